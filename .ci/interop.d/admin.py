@@ -8,6 +8,7 @@ from ringwood_client.api.default import (
     cluster_apply_post_v_1_cluster_apply,
     cluster_cancel_post_v_1_cluster_cancel,
     cluster_get_get_v_1_cluster,
+    cluster_hot_keys_get_v_1_cluster_hot_keys,
     cluster_leave_post_v_1_cluster_leave,
     cluster_moves_get_v_1_cluster_moves,
     cluster_nodes_get_v_1_cluster_nodes,
@@ -43,7 +44,7 @@ def use_namespaces(client: Client) -> None:
     body = models.CreateBody("pets", models.RequestedPolicy(default_ttl=60))
     created = namespace_create_post_v_1_namespaces.sync(client=client, body=body)
     assert expect(models.NamespaceReply, created).policy.default_ttl == 60
-    change = models.PolicyChange(default_ttl=None)
+    change = models.PolicyChange(default_ttl=None, read_consistency=None)
     namespace_set_put_v_1_namespaces_ns.sync("pets", client=client, body=change)
     changed = namespace_get_get_v_1_namespaces_ns.sync("pets", client=client)
     assert expect(models.NamespaceReply, changed).policy.default_ttl is None
@@ -75,6 +76,8 @@ def use_cluster_views(client: Client) -> None:
     assert expect(models.PartitionsReply, partitions).partitions
     where = cluster_where_get_v_1_cluster_where.sync(client=client, key="batch", versions=True)
     expect(models.WhereReply, where)
+    hot_keys = cluster_hot_keys_get_v_1_cluster_hot_keys.sync(client=client, limit=5)
+    assert expect(models.HotKeysReply, hot_keys).nodes_reporting > 0
     assert members(client)
 
 

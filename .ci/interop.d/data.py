@@ -141,3 +141,7 @@ def sets(client: Client) -> None:
         expect(models.SetReply, changed)
     tags = expect(models.SetReply, set_get_get_v_1_sets_key.sync("tags", client=client))
     assert tags.elements == ["b"]
+    minimal = set_change_post_v_1_sets_key.sync_detailed(
+        "tags", client=client, body=models.SetBody(add=["c"]), prefer="return=minimal"
+    )
+    assert (minimal.status_code, minimal.headers["Preference-Applied"]) == (204, "return=minimal")

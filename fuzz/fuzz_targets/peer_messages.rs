@@ -2,6 +2,7 @@
 //! failure detector that hears all of it.
 #![no_main]
 
+use ringwood_node::{HotKeysReport, ReplyBatch, RequestBatch};
 use ringwood_protocol::membership::{Detector, Input, Message, Standing, Tuning};
 use ringwood_protocol::{Time, bootstrap, consensus};
 use ringwood_types::NodeId;
@@ -21,6 +22,15 @@ libfuzzer_sys::fuzz_target!(|messages: Vec<(u8, u16, Vec<u8>)>| {
         }
         if let Ok(status) = bootstrap::Status::decode(&bytes) {
             assert_eq!(status.to_vec(), bytes);
+        }
+        if let Ok(batch) = RequestBatch::decode(&bytes) {
+            assert!(RequestBatch::decode(&batch.to_vec()).is_ok());
+        }
+        if let Ok(batch) = ReplyBatch::decode(&bytes) {
+            assert!(ReplyBatch::decode(&batch.to_vec()).is_ok());
+        }
+        if let Ok(report) = HotKeysReport::decode(&bytes) {
+            assert!(HotKeysReport::decode(&report.to_vec()).is_ok());
         }
         let Ok(message) = Message::decode(&bytes) else {
             continue;

@@ -8,10 +8,12 @@ use anyhow::{Result, ensure};
 use crate::cluster::Program;
 use crate::grpc::Grpc;
 use crate::http::Http;
+use crate::valkey::Valkey;
 
 pub(crate) enum Client {
     Ringwood(Http),
     Etcd(Grpc),
+    Valkey(Valkey),
 }
 
 impl Client {
@@ -20,6 +22,7 @@ impl Client {
         Ok(match program {
             Program::Ringwood | Program::Single => Self::Ringwood(Http::connect(node, patience)?),
             Program::Etcd => Self::Etcd(Grpc::connect(node, patience)?),
+            Program::Valkey => Self::Valkey(Valkey::connect(node, patience)?),
         })
     }
 
@@ -31,6 +34,7 @@ impl Client {
                 let request = [field(1, key.as_bytes()), field(2, value)].concat();
                 grpc.ask("/etcdserverpb.KV/Put", &request).map(drop)
             }
+            Self::Valkey(valkey) => valkey.call(&[b"SET", key.as_bytes(), value]).map(drop),
         }
     }
 
@@ -40,11 +44,15 @@ impl Client {
             Self::Ringwood(http) => http.ask("GET", &format!("/kv/{key}"), b""),
             // With what stands around the value: the same for every key.
             Self::Etcd(grpc) => grpc.ask("/etcdserverpb.KV/Range", &field(1, key.as_bytes())),
+            Self::Valkey(valkey) => valkey.call(&[b"GET", key.as_bytes()]),
         }
     }
 
     /// An error as long as not all nodes have what they are to have.
     pub(crate) fn whole(&mut self, nodes: usize) -> Result<()> {
+        if let Self::Valkey(valkey) = self {
+            return valkey.check_replicas(nodes - 1);
+        }
         // Members of etcd are one from the start, or do not answer.
         if let Self::Ringwood(http) = self {
             let cluster: serde_json::Value =
@@ -61,7 +69,7 @@ impl Client {
 }
 
 /// Bytes as a field of a protocol buffer.
-fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
     let mut field = vec![number << 3 | 2];
     let mut len = bytes.len();
     while len >= 0x80 {

@@ -11,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::client::Client;
 use crate::http::Http;
+use crate::valkey;
 
 const NODES: usize = 3;
 /// How long they may take until they are one.
@@ -23,6 +24,8 @@ pub(crate) enum Program {
     /// Ringwood as it was before it knew of others.
     Single,
     Etcd,
+    /// A primary with asynchronous replicas.
+    Valkey,
 }
 
 pub(crate) struct Cluster {
@@ -64,6 +67,9 @@ impl Cluster {
                     command.arg("--data-dir").arg(directory.join("single"));
                 }
                 Program::Etcd => etcd(&mut command, at, &cluster.addresses, &peers, directory),
+                Program::Valkey => {
+                    valkey::configure(&mut command, at, &cluster.addresses, directory)?
+                }
             }
             command.args(flags);
             let log = File::create(directory.join(format!("{program:?}-{at}.log")))?;
@@ -76,11 +82,19 @@ impl Cluster {
     }
 
     pub(crate) fn connect(&self, node: usize, patience: Duration) -> Result<Client> {
-        Client::connect(
-            self.program,
-            self.addresses[node % self.nodes.len()],
-            patience,
-        )
+        Client::connect(self.program, self.address(node), patience)
+    }
+
+    /// The address for client number `client`. Clients of Valkey all use the primary.
+    pub(crate) fn address(&self, client: usize) -> SocketAddr {
+        match self.program {
+            Program::Valkey => self.addresses[0],
+            _ => self.addresses[client % self.nodes.len()],
+        }
+    }
+
+    pub(crate) fn program(&self) -> Program {
+        self.program
     }
 
     pub(crate) fn pid(&self, node: usize) -> u32 {

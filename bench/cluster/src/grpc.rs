@@ -10,20 +10,20 @@ use anyhow::{Result, bail, ensure};
 
 use crate::http::connect;
 
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
-const RESET: u8 = 3;
-const SETTINGS: u8 = 4;
-const PING: u8 = 6;
-const GO_AWAY: u8 = 7;
+pub(crate) const DATA: u8 = 0;
+pub(crate) const HEADERS: u8 = 1;
+pub(crate) const RESET: u8 = 3;
+pub(crate) const SETTINGS: u8 = 4;
+pub(crate) const PING: u8 = 6;
+pub(crate) const GO_AWAY: u8 = 7;
 const WINDOW: u8 = 8;
 
 /// Of `DATA` and `HEADERS`.
-const END: u8 = 1;
+pub(crate) const END: u8 = 1;
 /// Of `HEADERS`: all of them.
 const WHOLE: u8 = 4;
 /// Of `SETTINGS` and `PING`.
-const ACKNOWLEDGED: u8 = 1;
+pub(crate) const ACKNOWLEDGED: u8 = 1;
 
 const WINDOW_MAX: u32 = 0x7fff_ffff;
 const WINDOW_FIRST: u32 = 0xffff;
@@ -48,16 +48,16 @@ impl Grpc {
         Ok(Self { stream, next: 1 })
     }
 
+    /// Returns the socket of a connection that has not made a call yet.
+    pub(crate) fn into_stream(self) -> TcpStream {
+        self.stream.into_inner()
+    }
+
     pub(crate) fn ask(&mut self, path: &str, message: &[u8]) -> Result<Vec<u8>> {
         let call = self.next;
         self.next += 2;
-        let len = u32::try_from(message.len())?.to_be_bytes();
-        let message = [&[0], &len[..], message].concat();
-        let request = [
-            frame(HEADERS, WHOLE, call, &headers(path)),
-            frame(DATA, END, call, &message),
-        ];
-        self.stream.get_mut().write_all(&request.concat())?;
+        let request = request(call, path, message)?;
+        self.stream.get_mut().write_all(&request)?;
         let mut answer = Vec::new();
         loop {
             let (kind, flags, stream, payload) = self.frame()?;
@@ -88,7 +88,18 @@ impl Grpc {
     }
 }
 
-fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+/// Encodes a call on the stream `call`.
+pub(crate) fn request(call: u32, path: &str, message: &[u8]) -> Result<Vec<u8>> {
+    let len = u32::try_from(message.len())?.to_be_bytes();
+    let message = [&[0], &len[..], message].concat();
+    let request = [
+        frame(HEADERS, WHOLE, call, &headers(path)),
+        frame(DATA, END, call, &message),
+    ];
+    Ok(request.concat())
+}
+
+pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let len = (payload.len() as u32).to_be_bytes();
     let head = [&len[1..], &[kind, flags], &stream.to_be_bytes()].concat();
     [&head, payload].concat()

@@ -1,6 +1,7 @@
 //! Three nodes of Ringwood: as quick as three members of etcd, and how they do without one of them.
 //!
 //! ```console
+//! $ cargo run --release -- targets
 //! $ cargo run --release -- speed
 //! $ cargo run --release -- cost
 //! $ cargo run --release -- availability
@@ -17,6 +18,8 @@ mod grpc;
 mod http;
 mod load;
 mod speed;
+mod targets;
+mod valkey;
 
 use std::path::PathBuf;
 
@@ -38,6 +41,8 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum What {
+    /// The performance targets: CPU time, throughput and latency, beside other builds, etcd and Valkey.
+    Targets(targets::Arguments),
     /// Puts and gets a second, and how long they take, beside `etcd`, which must be installed.
     Speed(speed::Arguments),
     /// What a put takes of the processors: alone, replicated, and over ten times the memory.
@@ -50,6 +55,7 @@ fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let data = tempfile::tempdir_in(&arguments.directory)?;
     match arguments.what {
+        What::Targets(what) => targets::measure(&what, &arguments.binary, data.path()),
         What::Speed(what) => speed::measure(&what, &arguments.binary, data.path()),
         What::Cost(what) => cost::measure(&what, &arguments.binary, data.path()),
         What::Availability(what) => availability::measure(&what, &arguments.binary, data.path()),

@@ -14,6 +14,7 @@ mod cluster_change;
 mod compat;
 mod crdt;
 mod encoding;
+mod hot_keys;
 mod kv;
 mod namespace;
 mod node;
@@ -35,6 +36,7 @@ pub use cluster_change::{
 pub use compat::{BatchEntry, CompatBatchBody, CompatDeleteReply, CompatNotFound, CompatPageReply};
 pub use crdt::{CountBody, CounterReply, SetBody, SetReply};
 pub use encoding::{Encoding, KeyText, base64_decode};
+pub use hot_keys::{HotKeyRow, HotKeysReply};
 pub use kv::{EntryReply, PageReply, PutBody, WriteReply, WriteStatus};
 pub use namespace::{CreateBody, DropReply, NamespaceList, NamespaceReply, Policy, PolicyChange};
 pub use node::{

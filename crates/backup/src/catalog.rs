@@ -14,7 +14,7 @@ use crate::document;
 use crate::error::{Error, Result};
 use crate::id::BackupId;
 use crate::layout;
-use crate::manifest::{Manifest, NamespaceEntry, PartIndex, Plan};
+use crate::manifest::{ClusterSettings, Manifest, NamespaceEntry, PartIndex, Plan};
 use crate::store::{self, Store};
 
 /// The number of backups among which the latest one, and the base of a new one, are sought.
@@ -225,7 +225,7 @@ pub async fn commit(
     store: &impl Store,
     id: &BackupId,
     namespaces: &[Arc<Namespace>],
-    settings: Option<serde_json::Value>,
+    settings: Option<ClusterSettings>,
     now: UnixMillis,
 ) -> Result<Manifest> {
     let withdrawn = || Error::Withdrawn(id.clone());
@@ -239,7 +239,8 @@ pub async fn commit(
         id: id.clone(),
         finished_at: now,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        settings,
+        auto_rebalance: settings.as_ref().and_then(|all| all.auto_rebalance),
+        settings: settings.map(|all| all.json),
         namespaces: namespaces.iter().map(|one| describe(one)).collect(),
         parts: uploaded_parts(store, &plan).await?,
         uploaded_bytes: 0,

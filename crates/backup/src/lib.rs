@@ -54,7 +54,7 @@ pub use dispatcher::{Dispatcher, LEASE, STALL_LIMIT};
 pub use document::FORMAT;
 pub use error::{Error, Result};
 pub use id::{BackupId, ClusterTag, InvalidId};
-pub use manifest::{Manifest, NamespaceEntry, Plan};
+pub use manifest::{ClusterSettings, Manifest, NamespaceEntry, Plan};
 pub use message::{Report, Request, Task};
 pub use progress::{Progress, Tally};
 pub use prune::{Pruned, Retention, prune};

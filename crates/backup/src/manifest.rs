@@ -60,6 +60,10 @@ pub struct Manifest {
     pub version: String,
     /// The cluster settings in their API form, or `None` for a standalone node.
     pub settings: Option<serde_json::Value>,
+    /// The cluster setting `auto_rebalance`, if the cluster has it. Release 0.4.0 rejects an unknown
+    /// field in `settings`, but ignores one here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auto_rebalance: Option<bool>,
     /// The namespaces. Keys of any other namespace in the segments are ignored.
     pub namespaces: Vec<NamespaceEntry>,
     /// The part indexes, by partition.
@@ -68,6 +72,15 @@ pub struct Manifest {
     pub uploaded_bytes: u64,
     /// The size of all segments that this backup refers to, in bytes.
     pub stored_bytes: u64,
+}
+
+/// The cluster settings that a manifest records.
+#[derive(Clone, Debug)]
+pub struct ClusterSettings {
+    /// See [`Manifest::settings`].
+    pub json: serde_json::Value,
+    /// See [`Manifest::auto_rebalance`].
+    pub auto_rebalance: Option<bool>,
 }
 
 /// A namespace in a backup.

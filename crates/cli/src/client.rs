@@ -201,6 +201,23 @@ impl Client {
         self.send_json("POST", path, body)
     }
 
+    /// Sends a JSON body with `POST`, and asks for a response without a body. An older server
+    /// ignores that preference, and must then return a `T`.
+    pub(crate) fn post_minimal<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<()> {
+        let mut request = Request::new(Method::POST, path, Expected::Minimal);
+        let minimal = HeaderValue::from_static("return=minimal");
+        request.headers.insert("prefer", minimal);
+        let response = self.send_with_body(request, body)?;
+        match response.has_no_content() {
+            true => Ok(()),
+            false => response.json::<T>().map(drop),
+        }
+    }
+
     /// Sends a JSON body with `POST` or `PUT` and decodes the JSON response. The required fields of
     /// `T` are the evidence that Ringwood made the change, so `T` must have some.
     pub(crate) fn send_json<T: DeserializeOwned>(
@@ -223,12 +240,17 @@ impl Client {
     }
 
     fn send_body(&self, method: Method, path: &str, body: &impl Serialize) -> Result<Response> {
+        self.send_with_body(Request::new(method, path, Expected::Json), body)
+    }
+
+    fn send_with_body(&self, mut request: Request<'_>, body: &impl Serialize) -> Result<Response> {
         let body = serde_json::to_vec(body).expect("request bodies are serializable");
-        let mut request = Request::new(method, path, Expected::Json);
         let json = HeaderValue::from_static("application/json");
         request.headers.insert(CONTENT_TYPE, json);
-        request.body = Some(&body);
-        self.send(&request)
+        self.send(&Request {
+            body: Some(&body),
+            ..request
+        })
     }
 
     /// Sends a request to the current server, and fails over to the others while that is safe.

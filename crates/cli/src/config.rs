@@ -48,12 +48,18 @@ pub(crate) use error::ConfigError;
 use keys::flatten;
 use ranges::numbers;
 pub(crate) use schema::LogFormat;
+use schema::RawStorage;
 use sources::DEFAULT;
 pub(crate) use sources::{Loaded, Sources};
 use units::Bytes;
 
 /// The default of `limits.connections` for `dev`.
 const DEV_CONNECTIONS: usize = 1000;
+/// The size up to which the engine derives its memtables from the memory budget, in bytes.
+const ENGINE_MEMTABLE_LEN_MAX: usize = 64 << 20;
+/// The largest default of a server's memtables, in bytes. Larger ones write no faster, take longer
+/// to recover, and exceed the disk reserve (decision 77).
+const MEMTABLE_LEN_MAX: usize = 256 << 20;
 
 /// A validated configuration.
 #[derive(Debug)]
@@ -279,6 +285,8 @@ impl Loaded {
         let bottom = compression("storage.bottom_compression", &storage.bottom_compression)?;
         let mut node = NodeConfig::new(self.raw.data_dir.clone());
         node.engine.memory_budget = storage.memory_budget.len();
+        node.partitions = self.partitions()?;
+        node.engine.memtable_len = memtable_len(storage);
         node.engine.threads = storage.background_threads;
         node.engine.background_rate = Some(storage.background_rate.0).filter(|rate| *rate > 0);
         node.engine.log_segment_len = storage.log_segment_len.0;
@@ -346,6 +354,16 @@ impl Loaded {
     }
 }
 
+/// Returns the configured size of a memtable, or else an eighth of the budget. Returns `None` if
+/// the engine's own default is that size.
+fn memtable_len(storage: &RawStorage) -> Option<usize> {
+    let derived = (storage.memory_budget.len() / 8).min(MEMTABLE_LEN_MAX);
+    match storage.memtable_len.len() {
+        0 => (derived > ENGINE_MEMTABLE_LEN_MAX).then_some(derived),
+        configured => Some(configured),
+    }
+}
+
 /// Maps an option name of the node or the engine to its configuration key.
 fn key_of(option: &str) -> &str {
     match option {
@@ -359,7 +377,8 @@ fn key_of(option: &str) -> &str {
         "garbage_percent" => "storage.value_garbage_percent",
         "table_len" => "storage.table_len",
         "log_segment_len" => "storage.log_segment_len",
-        "memory_budget" | "memtable_len" => "storage.memory_budget",
+        "memory_budget" => "storage.memory_budget",
+        "memtable_len" => "storage.memtable_len",
         "open_tables_max" => "storage.open_tables_max",
         "clock_leap_max" => "storage.clock_leap_max",
         "background_rate" => "storage.background_rate",

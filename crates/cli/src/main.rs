@@ -124,9 +124,13 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let parsed = help::lay_out(Arguments::command())
+    let parsed = help::lay_out(parser())
         .try_get_matches()
-        .and_then(|matches| Arguments::from_arg_matches(&matches));
+        .and_then(|matches| {
+            let mut arguments = Arguments::from_arg_matches(&matches)?;
+            arguments.target.note_empty_variable(&matches);
+            Ok(arguments)
+        });
     let arguments = match parsed {
         Ok(arguments) => arguments,
         Err(error) => {
@@ -150,6 +154,18 @@ fn main() -> ExitCode {
         outcome_of(&error)
     });
     outcome.into()
+}
+
+/// Builds the parser of the command line. It hides an empty variable of a global option from clap,
+/// which would pass it on as an empty value. [`Target::client`] refuses an empty server or namespace.
+fn parser() -> clap::Command {
+    Arguments::command().mut_args(|option| {
+        let value = option.get_env().and_then(std::env::var_os);
+        match value.is_some_and(|value| value.is_empty()) {
+            true => option.env(None),
+            false => option,
+        }
+    })
 }
 
 fn run(arguments: Arguments) -> Result<Outcome> {
@@ -180,7 +196,7 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Restore(restore) => restore.run(target.client()?, output),
         Command::Status(status) => status.run(&target.client()?, output),
         Command::Cluster(cluster) => cluster.run(&target.client()?, output),
-        Command::Repl(repl) => repl.run(&target, output, &Arguments::command()),
+        Command::Repl(repl) => repl.run(&target, output, &parser()),
         Command::Verify(verify) => verify.run(&target, output),
         Command::Repair(repair) => repair.run(output),
         Command::ResetClock(reset) => reset.run(output),

@@ -53,6 +53,9 @@ pub(crate) trait Cursor: Send {
         Ok(())
     }
 
+    /// Optionally prepares for seeks to these user keys. Does not move.
+    fn prefetch_seeks(&self, _keys: &[&[u8]]) {}
+
     /// The entry's key.
     fn key(&self) -> InternalKey<'_>;
 
@@ -90,6 +93,9 @@ impl<C: Cursor + ?Sized> Cursor for Box<C> {
     }
     fn skip_older_back(&mut self, seq: SeqNo, target: InternalKey<'_>) -> Result<()> {
         (**self).skip_older_back(seq, target)
+    }
+    fn prefetch_seeks(&self, keys: &[&[u8]]) {
+        (**self).prefetch_seeks(keys);
     }
     fn key(&self) -> InternalKey<'_> {
         (**self).key()

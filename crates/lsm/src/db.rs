@@ -214,6 +214,16 @@ impl Db {
         self.inner.store.submit(batch, durability)
     }
 
+    /// Runs `work`, and starts to commit the batches that it [submits](Db::submit) on this thread
+    /// only when it returns. They then usually share one log sync.
+    ///
+    /// This is an optimisation and gives no atomicity: a write of another thread can start the
+    /// commit earlier. `work` must not wait for a ticket, except with [`Db::wait_for`].
+    pub fn submit_together<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _hold = self.inner.store.commit.hold();
+        work()
+    }
+
     /// Waits for a submitted batch, and writes the log on this thread if no other thread can.
     ///
     /// Unlike [`Ticket::wait`], this works in a store without threads and inside a [completion

@@ -15,7 +15,8 @@
 //! | every node | `view_publisher` | passes the committed topology to the data path |
 //! | every node | `moves` | advances the moves and rebuilds in which this node takes part |
 //! | the leader | `admission` | admits new nodes, and readmits members that have lost data |
-//! | the leader | `reconciler` | chooses voters, places replicas, runs incarnation GC |
+//! | the leader | `reconciler` | chooses voters, places replicas, rebalances, runs incarnation GC |
+//! | the leader | `feature_gate` | records the protocol version that all members support |
 //!
 //! # Invariants
 //! - `cluster-1`: a command is applied once, however often it is retried, and its proposer is given
@@ -31,6 +32,7 @@ mod admission;
 mod bootstrap;
 mod clock_skew;
 mod context;
+mod feature_gate;
 mod health;
 mod incarnation_gc;
 mod interface;
@@ -51,14 +53,15 @@ mod view_publisher;
 mod voters;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::streaming::{Failure, Page};
 use ringwood_protocol::swim::{self, State};
-use ringwood_protocol::topology::{Command, CommandId, Outcome, Refused, Settings, View};
+use ringwood_protocol::topology::{
+    Command, CommandId, Outcome, Refused, Request, Settings, Topology,
+};
 use ringwood_types::{NodeId, PartitionId};
 
 use crate::anti_entropy::scheduler::{self, Scheduler};
@@ -67,7 +70,9 @@ use crate::metadata::{self, ProposalResult};
 use crate::node::slow_peers::OpClass;
 
 pub use interface::{Effect, Input, Message, StopReason};
-pub use message::{JoinRequest, JoinResponse, ProposeRequest, ProposeResponse};
+pub use message::{
+    JoinRequest, JoinResponse, ProposeRequest, ProposeResponse, VersionReport, VersionRequest,
+};
 pub use node_info::NodeInfo;
 pub use quotas::{ClusterQuotas, Usage};
 pub use report::{NodeReport, ReportRequest};
@@ -76,7 +81,8 @@ pub use rollback_check::StartupBlocker;
 use admission::Admission;
 use clock_skew::ClockSkew;
 use context::Context;
-use moves::Moves;
+use feature_gate::FeatureGate;
+use moves::{Moves, Pacer};
 use outbox::{PendingRpc, Purpose, StatusPurpose};
 use reconciler::Reconciler;
 use registration::Registration;
@@ -93,8 +99,10 @@ pub struct Cluster {
     clock_skew: ClockSkew,
     view_publisher: ViewPublisher,
     moves: Moves,
+    pacer: Pacer,
     admission: Admission,
     reconciler: Reconciler,
+    feature_gate: FeatureGate,
     anti_entropy: Scheduler,
     /// Commands that peers have forwarded to this node, each with the request that awaits it.
     forwarded: BTreeMap<CommandId, u64>,
@@ -142,6 +150,10 @@ impl Cluster {
             Input::StatusReplied { number, response } => {
                 self.on_status_response(now, number, response)
             }
+            Input::VersionReplied { number, report } => {
+                self.feature_gate.on_report(cx, number, report);
+            }
+            Input::RebalancePlanned(plan) => self.reconciler.on_planned(*plan),
             Input::ChunkPulled {
                 partition,
                 number,
@@ -182,6 +194,7 @@ impl Cluster {
             cx.health.detector.next_deadline(),
             cx.outbox.proposals.next_deadline(),
             self.anti_entropy.next_deadline(),
+            self.pacer.next_deadline(),
         ];
         let first = deadlines
             .into_iter()
@@ -200,6 +213,9 @@ impl Cluster {
             cx.health.detector.handle(now, swim::Input::Wake);
         }
         self.schedule(now, scheduler::Input::Wake);
+        if is_due(self.pacer.next_deadline()) {
+            self.visit_partitions(now);
+        }
         for purpose in self.cx.outbox.proposals.take_expired(now) {
             self.on_proposal_expired(purpose);
         }
@@ -214,17 +230,21 @@ impl Cluster {
         self.registration.tick(cx, now);
         self.clock_skew.tick(cx, now);
         self.publish_view();
+        let own_version = self.version_report();
         let cx = &mut self.cx;
         self.admission
             .tick(cx, now, self.registration.is_leader(cx));
-        match self.registration.is_leader(cx) {
-            true => (self.reconciler).tick(cx, now, self.admission.is_readmitting()),
-            false => self.reconciler.reset(),
+        if self.registration.is_leader(cx) {
+            self.feature_gate.tick(cx, now, own_version);
+            (self.reconciler).tick(cx, now, self.admission.is_readmitting());
+        } else {
+            self.reconciler.reset();
         }
         self.moves.advance(cx, &mut self.anti_entropy, now);
         self.moves.clean_up_leftovers(cx, &self.clock_skew);
         let store = &cx.node.shared.store;
         let due = (store.garbage).take_due(store.db().now(), now.since(Time::ZERO));
+        let due = cx.node.intents().purgeable(due);
         self.schedule(now, scheduler::Input::GarbageDue(&due));
         self.schedule(now, scheduler::Input::Tick);
         self.offer_hints(now);
@@ -245,6 +265,17 @@ impl Cluster {
                 return;
             }
             for request in due {
+                self.submit(now, request);
+            }
+        }
+    }
+
+    /// Submits a proposal, or refuses it here if a member might be unable to decode it.
+    fn submit(&mut self, now: Time, request: Request) {
+        let check = |topology: &Topology| topology.check_supported(&request.command).err();
+        match self.topology().and_then(check) {
+            Some(refused) => self.on_committed(now, request.id, Err(refused)),
+            None => {
                 let is_leader = self.is_leader();
                 self.cx.submit(now, request, is_leader);
             }
@@ -279,7 +310,7 @@ impl Cluster {
                 cx.outbox.push(Effect::Send { to, message });
             }
             metadata::Effect::Write { number, ticket } => cx.await_log_write(number, ticket),
-            metadata::Effect::View(view) => self.on_topology(now, view),
+            metadata::Effect::TopologyChanged => self.on_topology(now),
             metadata::Effect::Decided(id, decided) => match (self.forwarded.remove(&id), decided) {
                 (Some(call_id), decided) => {
                     let answer = match decided {
@@ -337,7 +368,7 @@ impl Cluster {
     }
 
     /// Brings every component up to date with a newly committed topology.
-    fn on_topology(&mut self, now: Time, view: Arc<View>) {
+    fn on_topology(&mut self, now: Time) {
         let cx = &mut self.cx;
         let Some(topology) = cx.metadata.topology() else {
             return;
@@ -355,11 +386,19 @@ impl Cluster {
         let cx = &mut self.cx;
         cx.health.detector.handle(now, members);
         cx.outbox.push(Effect::Addresses);
+        self.feature_gate.on_topology(cx);
         self.registration.tick(cx, now);
         self.clock_skew.tick(cx, now);
-        self.view_publisher.stage(view);
-        self.publish_view();
-        (self.moves).advance(&mut self.cx, &mut self.anti_entropy, now);
+        self.view_publisher.stage(cx);
+        self.visit_partitions(now);
+    }
+
+    /// Publishes a changed topology and advances the moves, either at once or when the pacer allows.
+    fn visit_partitions(&mut self, now: Time) {
+        if self.pacer.admit(now) {
+            self.publish_view();
+            (self.moves).advance(&mut self.cx, &mut self.anti_entropy, now);
+        }
     }
 
     /// INVARIANT cluster-2, clocks-1: the data path gets no view, and so serves nothing, until this
@@ -367,6 +406,11 @@ impl Cluster {
     fn publish_view(&mut self) {
         if self.registration.is_registered() && self.clock_skew.is_measured() {
             self.view_publisher.publish(&mut self.cx);
+        } else if self.clock_skew.is_measured() {
+            // Ownerless writes must not wait for the metadata group, unless the disk may be stale.
+            let is_trusted = self.registration.blocker(&self.cx).is_none();
+            let stored = self.cx.metadata.topology().filter(|_| is_trusted);
+            self.cx.node.intents().set_stored_topology(stored);
         }
     }
 
@@ -414,7 +458,10 @@ impl Cluster {
                 (self.admission).on_probe_response(cx, now, &probe, response, is_leader);
             }
             Some(PendingRpc::Readmit) => self.registration.on_readmission(cx, now, response),
-            Some(PendingRpc::Propose(_) | PendingRpc::Status { .. }) | None => {}
+            Some(
+                PendingRpc::Propose(_) | PendingRpc::Status { .. } | PendingRpc::Version { .. },
+            )
+            | None => {}
         }
     }
 
@@ -445,7 +492,7 @@ impl Cluster {
                     self.schedule(now, scheduler::Input::Status(&status));
                     self.moves.on_status(status);
                 }
-                (self.moves).advance(&mut self.cx, &mut self.anti_entropy, now);
+                self.visit_partitions(now);
             }
             (StatusPurpose::Precheck(began), Some(response)) => {
                 let input = scheduler::Input::PrecheckStatus {
@@ -478,7 +525,7 @@ impl Cluster {
         };
         self.schedule(now, input);
         if self.anti_entropy.inbound().finished(partition).is_some() {
-            (self.moves).advance(&mut self.cx, &mut self.anti_entropy, now);
+            self.visit_partitions(now);
         }
     }
 

@@ -55,6 +55,8 @@ const _: () = assert!(
 );
 /// Log space reserved beside a value for its key and metadata, in bytes.
 const VALUE_OVERHEAD: usize = 4 << 10;
+/// Log space that a snapshot of the topology may need for each partition, in bytes.
+const TOPOLOGY_LEN_PER_PARTITION: u64 = 1 << 10;
 
 /// The options for [`Node::open`](crate::Node::open). Sizes are in bytes.
 #[derive(Clone, Debug)]
@@ -81,6 +83,8 @@ pub struct NodeConfig {
     pub page_entries_max: usize,
     /// A scan page ends once its keys and values reach this size. Default: 8 MiB.
     pub page_len_max: usize,
+    /// A scan page ends once it has skipped this many deleted or expired keys. Default: 10,000.
+    pub page_skips_max: usize,
     /// The total memory for scans that are parked between two pages, in addition to the engine's
     /// budget. Default: 16 MiB.
     pub parked_scans_len: usize,
@@ -109,6 +113,7 @@ impl NodeConfig {
             namespaces_max: 1024,
             page_entries_max: 10_000,
             page_len_max: 8 << 20,
+            page_skips_max: 10_000,
             parked_scans_len: 16 << 20,
             parked_scans_time: Duration::from_secs(10),
             on_idle: || {},
@@ -146,6 +151,8 @@ impl NodeConfig {
                 "must be at most 16776933 bytes, which is 16 MiB minus 283 bytes",
             );
         }
+        let joined = self.joins.as_ref().map(|joins| joins.ring.partitions());
+        self.check_log_segment_len(joined.or(self.partitions).unwrap_or_default())?;
         if self.batch_items_max == 0 {
             return fail("batch_items_max", "must be at least 1");
         }
@@ -159,5 +166,23 @@ impl NodeConfig {
             return fail("page_entries_max", "must be at least 1");
         }
         Ok(())
+    }
+
+    /// Checks that a log segment can hold the topology of a cluster with this number of partitions.
+    ///
+    /// # Errors
+    /// [`OpenError::InvalidOption`].
+    pub fn check_log_segment_len(&self, partitions: PartitionCount) -> Result<(), OpenError> {
+        // The default number is exempt, because earlier releases accept any segment size for it.
+        if partitions.get() <= PartitionCount::DEFAULT.get()
+            || self.engine.log_segment_len
+                >= u64::from(partitions.get()) * TOPOLOGY_LEN_PER_PARTITION
+        {
+            return Ok(());
+        }
+        Err(OpenError::InvalidOption {
+            option: "log_segment_len",
+            why: "must be at least 1 KiB for each partition, to hold the cluster's topology",
+        })
     }
 }

@@ -45,6 +45,12 @@ states! {
     CopyDistrusted,
     /// Peers confirm a forward jump of the clock.
     ClockConfirmed,
+    /// A node stores a write for which no replica was available.
+    IntentStored,
+    /// A replica assigns a dot to an intent.
+    IntentDelivered,
+    /// A replica rejects an intent at or below its intent floor.
+    IntentObsolete,
 }
 
 thread_local! {

@@ -45,7 +45,7 @@ pub(crate) struct Position {
     pub(crate) range: u64,
     /// The id under which the scan may still be cached.
     pub(crate) warm: u64,
-    /// The last key of the page.
+    /// The last key that the page examined. It may be deleted or expired.
     pub(crate) last: Vec<u8>,
 }
 

@@ -7,6 +7,8 @@
 //! [`Execution`] that tells the caller how to complete the request: await a durable write, move to
 //! a blocking thread, or drive a coordinator.
 
+pub(crate) mod coalesce;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,6 +22,7 @@ use crate::eventual::coordinator::{PreparedBatch, PreparedKeyOp, PreparedScan, s
 use crate::eventual::prepare::{self, Prepared};
 use crate::local::{self, PendingWrite, Progress};
 use crate::namespace::Namespace;
+use crate::node::traffic::Access;
 use crate::node::{Node, NodeInner};
 use crate::request::{BatchItem, Consistency, ExecutionContext, Reply, Request, Scan};
 use crate::validate::{ValidatedScan, Validator};
@@ -41,6 +44,7 @@ impl Node {
         if let Err(error) = Validator::new(&self.shared, namespace).admit(request.cost()) {
             return Execution::Reply(Err(error));
         }
+        self.observe(&request);
         let cx = ExecutionContext {
             consistency,
             now,
@@ -60,6 +64,7 @@ impl Node {
         if let Err(error) = Validator::new(shared, namespace).admit(1) {
             return Execution::Reply(Err(error));
         }
+        self.observe_key(namespace, key, Access::Read);
         let tier = ReadTier::Memory;
         match Path::choose(shared, namespace, Some(key)) {
             Path::Standalone => match local::get(shared, namespace, key, consistency, tier) {
@@ -147,7 +152,8 @@ impl Path {
     /// Chooses the path for a request on one `key`, or on the whole namespace if there is none.
     fn choose(shared: &NodeInner, namespace: &Namespace, key: Option<&[u8]>) -> Self {
         // Multi-value keys have one implementation, which also runs with a single replica.
-        if namespace.policy().conflicts.keeps_siblings() {
+        // A sole replica that holds intents must leave tombstones until it has delivered them.
+        if namespace.policy().conflicts.keeps_siblings() || !shared.hints.intents.is_empty() {
             return Self::Eventual;
         }
         let holds_alone = |key| shared.is_sole_replica(shared.store.partition(namespace, key));
@@ -182,7 +188,8 @@ pub enum Execution {
     Pending(PendingWrite),
     /// The request must continue on a thread that may wait for the disk.
     Blocking(Blocking),
-    /// A coordinator must run the operation on the replicas of one partition.
+    /// A coordinator must run the operation on the replicas of one partition. Concurrent reads can
+    /// share one through [`PreparedKeyOp::coalesce`].
     ReplicatedKey(Box<PreparedKeyOp>),
     /// A coordinator must read the page from the replicas of all partitions in the range.
     ReplicatedScan(Box<PreparedScan>),

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ringwood_lsm as lsm;
+use ringwood_protocol::intents::OwnerlessFailure;
 use ringwood_protocol::quorum::{Failure, read, write};
 use ringwood_types::{ContextError, PartitionCount, PartitionId, RecordError};
 
@@ -315,6 +316,8 @@ pub enum QuorumFailure {
     Read(read::ReadFailure),
     /// A write failed.
     Write(write::WriteFailure),
+    /// No replica accepted a sloppy write, and other nodes could not hold it.
+    Ownerless(OwnerlessFailure),
 }
 
 impl fmt::Display for QuorumError {
@@ -329,6 +332,7 @@ impl fmt::Display for QuorumError {
                 write!(f, "only {answered} of {of} replicas confirmed the write")?;
             }
             QuorumFailure::Write(why @ write::WriteFailure::NobodyMints) => write!(f, "{why}")?,
+            QuorumFailure::Ownerless(why) => write!(f, "{why}")?,
             // No replica was asked.
             QuorumFailure::Read(why @ read::ReadFailure::TooFewUp(_)) => write!(f, "{why}")?,
             QuorumFailure::Read(why) => write!(f, "{why}; {answered} of {of} replicas answered")?,
@@ -377,7 +381,8 @@ pub enum OpenError {
 
     /// The configured number of partitions differs from the store's, which cannot be changed.
     #[error(
-        "this store has {stored} partitions, fixed when it was made; the configuration asks for {asked}"
+        "the store has {stored} partitions, but the configuration asks for {asked}; the number \
+         cannot be changed, so remove --partitions (cluster.partitions) or set it to {stored}"
     )]
     PartitionsMismatch {
         /// The number in the store.

@@ -5,7 +5,9 @@
 //! node's boots, and `watermark` tracks how far each disk has been synced.
 //!
 //! # Format
-//! Keyspace `system`, key `identity`: JSON, with its own format version.
+//! Keyspace `system`, key `identity`: JSON, with its own format version. Format 2 has the fields of
+//! format 1. It marks a store that releases before 0.5.0 cannot read, because of its cluster
+//! metadata, its intents or a policy with default consistency levels.
 
 pub(crate) mod boot_ids;
 pub(crate) mod watermark;
@@ -13,7 +15,7 @@ pub(crate) mod watermark;
 use std::path::Path;
 
 use ringwood_env::Random;
-use ringwood_lsm::{Batch, Keyspace};
+use ringwood_lsm::{Batch, Db, Durability, Keyspace};
 use ringwood_types::{ClusterId, Incarnation, NodeId, PartitionCount, Ring};
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +24,8 @@ use crate::cursor::Secret;
 use crate::error::OpenError;
 
 const KEY: &[u8] = b"identity";
-const FORMAT: u32 = 1;
+const FIRST_FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 
 /// A node's identity, and the parameters that were fixed when its cluster was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +107,7 @@ impl Identity {
         let format = serde_json::from_slice::<StoredFormat>(&stored)
             .map_err(|_| damaged())?
             .format;
-        if format != FORMAT {
+        if !(FIRST_FORMAT..=FORMAT).contains(&format) {
             return Err(OpenError::UnsupportedFormat {
                 path: path.to_owned(),
                 found: format,
@@ -123,24 +126,40 @@ impl Identity {
 
     /// Adds the identity to the batch that initializes a new store.
     pub(crate) fn store(&self, system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
+        batch.put(system.id(), KEY, &self.to_json(FIRST_FORMAT))
+    }
+
+    /// Durably rewrites the identity in the newest format, so that earlier releases refuse the
+    /// store.
+    pub(crate) fn upgrade_format(&self, db: &Db, system: &Keyspace) -> ringwood_lsm::Result<()> {
+        let json = self.to_json(FORMAT);
+        if system.get(KEY)?.is_some_and(|stored| *stored == *json) {
+            return Ok(());
+        }
+        let mut batch = Batch::new().allow_on_full_disk();
+        batch.put(system.id(), KEY, &json)?;
+        db.write(&batch, Durability::Synced).map(drop)
+    }
+
+    fn to_json(self, format: u32) -> Vec<u8> {
         let stored = Stored {
-            format: FORMAT,
+            format,
             node: self.node.get(),
             incarnation: self.incarnation.get(),
             partitions: self.ring.partitions().get(),
             seed: self.ring.seed(),
             secret: self.secret.0,
         };
-        let json = serde_json::to_vec(&stored).expect("integers always serialize");
-        batch.put(system.id(), KEY, &json)
+        serde_json::to_vec(&stored).expect("integers always serialize")
     }
 
-    /// Rejects a configuration whose partition count differs from the stored one.
+    /// Rejects a configuration whose partition count differs from the stored one, or whose log
+    /// segments are too small for the stored count.
     pub(crate) fn check(&self, config: &NodeConfig) -> Result<(), OpenError> {
         let stored = self.ring.partitions();
         match config.partitions {
             Some(asked) if asked != stored => Err(OpenError::PartitionsMismatch { stored, asked }),
-            _ => Ok(()),
+            _ => config.check_log_segment_len(stored),
         }
     }
 }

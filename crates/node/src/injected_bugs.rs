@@ -10,6 +10,12 @@
 pub enum Plant {
     /// The replica executes requests from earlier epochs.
     FenceIgnored,
+    /// A replica answers a batch before its writes are durable.
+    BatchAnsweredEarly,
+    /// The responses to a batch go to the wrong coordinators.
+    BatchRepliesReversed,
+    /// The requests of a batch are sent again although their outcome is unknown.
+    UnansweredBatchResent,
     /// Row 17: compaction drops expired values.
     ExpiredDropped,
     /// Row 54: a replica applies an increment that was addressed to another incarnation.
@@ -21,6 +27,16 @@ pub enum Plant {
     AheadIgnored,
     /// After a restart, the dot counter starts from zero instead of its stored high-water mark.
     CountsFromZero,
+    /// A read shares the result of a quorum read that was already in flight when it arrived.
+    ReadJoinsInFlight,
+    /// Rule 24: a replica reports its hybrid time although it may still mint an earlier intent.
+    IntentFloorNotReported,
+    /// Rule 24: a replica mints an intent at or below its intent floor.
+    IntentBelowFloorMinted,
+    /// Rule 24: the promise of a node ignores the intents that it holds.
+    HeldIntentNotReported,
+    /// Rule 24: an intent gets the time of its delivery.
+    IntentMintedAtDelivery,
 }
 
 #[cfg(feature = "plant")]

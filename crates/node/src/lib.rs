@@ -72,20 +72,25 @@ pub use bootstrap_state::BootstrapState;
 pub use cluster::{
     Cluster, ClusterQuotas, Effect as ClusterEffect, Input as ClusterInput, JoinRequest,
     JoinResponse, Message as ClusterMessage, NodeInfo, NodeReport, ProposeRequest, ProposeResponse,
-    ReportRequest, StartupBlocker, StopReason, Usage,
+    ReportRequest, StartupBlocker, StopReason, Usage, VersionReport, VersionRequest,
 };
 pub use config::{ClusterParams, NodeConfig};
 pub use coverage::CoverageProbe;
 pub use cursor::CursorError;
 pub use deprecated::*;
+pub use dispatch::coalesce::{ReadyOp, RoundCoordinator, Turn, WaitingRead};
 pub use dispatch::{Blocking, Execution};
 pub use error::{NodeError, OpenError, Outcome, QuorumError, QuorumFailure};
 pub use eventual::coordinator::{
-    BatchCoordinator, Coordinator, CoverageGap, Effect, KeyCoordinator, KeyLocation, KeyState,
-    PreparedBatch, PreparedKeyOp, PreparedScan, QuorumRead, QuorumScan, QuorumWrite, RangeOutcome,
-    RangeQuery, ScanCoordinator, Tag,
+    BatchCoordinator, Coordinator, CoverageGap, Effect, IntentTask, KeyCoordinator, KeyLocation,
+    KeyState, PreparedBatch, PreparedKeyOp, PreparedScan, QuorumRead, QuorumScan, QuorumWrite,
+    RangeOutcome, RangeQuery, ScanCoordinator, Tag,
 };
 pub use eventual::handoff::{HintDelivery, HintDeliveryResponse, HintPage, HintedHandoff};
+pub use eventual::intents::{IntentBacklog, Intents};
+pub use eventual::replica::stream::{
+    BatchExecution, Delivery, ReplyBatch, RequestBatch, RequestStream, SentBatch, StreamTuning,
+};
 pub use eventual::replica::{
     Deferred, GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, RangePart, RangeRequest,
     ReplicaExecution, ReplicaHandler, ReplicaRecord, ReplicaRequest, ReplyEnvelope, StoreHint,
@@ -97,13 +102,16 @@ pub use local::PendingWrite;
 pub use metadata::{
     Effect as MetadataEffect, Input as MetadataInput, Metadata, MetadataLog, ProposalResult,
 };
-pub use namespace::{ConflictPolicy, Mode, Namespace, Policy, PolicyChange, TTL_SECONDS_MAX};
+pub use namespace::{
+    ConflictPolicy, DefaultLevel, Mode, Namespace, Policy, PolicyChange, TTL_SECONDS_MAX,
+};
 pub use node::Node;
 pub use node::maintenance::Maintenance;
 pub use node::namespace_admin::NamespaceAdmin;
 pub use node::placement::PlacementView;
 pub use node::slow_peers::OpClass;
 pub use node::statistics::NodeStatistics;
+pub use node::traffic::{HotKey, HotKeysReport, HotKeysRequest, KeyRate, Routed, merge_hot_keys};
 pub use offline::force_new_cluster::OfflineMember;
 pub use offline::reset_clock::{expiry_filters, reset_clock};
 pub use offline::stopped_cluster::{Copies, StoppedCluster, StoppedClusterError};
@@ -115,7 +123,7 @@ pub use request::{
     Ttl,
 };
 pub use ringwood_lsm::Durability;
-pub use ringwood_types::Routing;
+pub use ringwood_types::{PartitionCount, Routing};
 pub use storage::catalog::DEFAULT_NAMESPACE;
 pub use storage::hint_store::HintBacklog;
 pub use storage::{Draft, Entry, PartitionKey, PurgeProgress, StableClocks};

@@ -14,7 +14,7 @@ use ringwood_types::NamespaceId;
 
 use crate::error::NodeError;
 
-pub use policy::{ConflictPolicy, Mode, Policy, PolicyChange, TTL_SECONDS_MAX};
+pub use policy::{ConflictPolicy, DefaultLevel, Mode, Policy, PolicyChange, TTL_SECONDS_MAX};
 use quota::{RateShare, SizeEstimate, TokenBucket};
 
 /// A namespace with the policy that it had when it was looked up.

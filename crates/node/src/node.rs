@@ -5,13 +5,16 @@
 //! namespace administration and maintenance are child modules of this one.
 
 mod idle;
+mod intent_state;
 pub(crate) mod maintenance;
 pub(crate) mod namespace_admin;
 mod open;
 pub(crate) mod placement;
+pub(crate) mod read_rounds;
 mod registers;
 pub(crate) mod slow_peers;
 pub(crate) mod statistics;
+pub(crate) mod traffic;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -39,15 +42,18 @@ use crate::storage::hint_store::HintStore;
 use crate::storage::{PartitionStore, Rejection};
 
 use idle::IdleTracker;
+use intent_state::IntentState;
+use read_rounds::ReadRounds;
 use slow_peers::SlowPeers;
 use statistics::{Counters, NodeStatistics};
+use traffic::Traffic;
 
 /// The keyspace of the node's own records.
 pub(crate) const SYSTEM: &str = "system";
 /// The keyspace of user keys.
 pub(crate) const DATA: &str = "data";
 /// The keyspace of hints for other nodes.
-const HINTS: &str = "hints";
+pub(crate) const HINTS: &str = "hints";
 
 /// A handle to an open node. Clones are cheap, and dropping the last one closes the node.
 ///
@@ -89,6 +95,7 @@ pub(crate) struct NodeInner {
     pub(crate) store: PartitionStore,
     /// The hints stored for other nodes.
     pub(crate) hints: HintStore,
+    pub(crate) intents: IntentState,
     /// The latest known topology. `None` without a cluster, or until the first view arrives.
     pub(crate) view: ArcSwapOption<View>,
     /// Serialises changes of `view`.
@@ -98,10 +105,12 @@ pub(crate) struct NodeInner {
     /// The peers that are not healthy.
     unhealthy: ArcSwap<BTreeMap<NodeId, Health>>,
     slow_peers: SlowPeers,
+    pub(crate) read_rounds: ReadRounds,
     pub(crate) disk_marks: Watermarks,
     pub(crate) catalog: Catalog,
     pub(crate) parked: ScanCache,
     pub(crate) counters: Counters,
+    traffic: Traffic,
     pub(crate) identity: Identity,
     idle: IdleTracker,
     on_idle: fn(),

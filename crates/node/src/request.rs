@@ -18,6 +18,7 @@ use ringwood_protocol::quorum::Level;
 use ringwood_types::{ContextToken, Incarnation, NamespaceId, PartitionId, Version};
 
 use crate::error::NodeError;
+use crate::identity::Identity;
 use crate::namespace::Namespace;
 use crate::replica_acks::ReplicaAcks;
 use crate::storage::{Entry, Written};
@@ -266,6 +267,8 @@ pub struct Scan {
     /// The page ends once its keys and values reach this many bytes. The node's own limit also
     /// applies.
     pub len_max: Option<usize>,
+    /// The page ends early once the clock of the engine reaches this time.
+    pub until: Option<UnixMillis>,
     /// The cursor of the previous page. The range and direction must be unchanged.
     pub cursor: Option<String>,
 }
@@ -360,6 +363,33 @@ pub struct Page {
     /// In a namespace of sets, the causal context for removing the elements as they were read.
     /// `None` if the page has more versions than a context can hold.
     pub context: Option<ContextToken>,
+}
+
+impl Page {
+    /// Appends the `next` page of the same set, and merges the causal contexts. `identity` is that
+    /// of the node that returned the pages.
+    ///
+    /// Returns `false` and changes nothing if both pages have a context and one context cannot
+    /// cover them both.
+    #[must_use]
+    pub fn extend_set(&mut self, next: Self, identity: &Identity, namespace: &Namespace) -> bool {
+        self.context = match (self.entries.first(), &self.context, next.context) {
+            (None, _, context) => context,
+            _ if next.entries.is_empty() => self.context.take(),
+            (Some(PageEntry { key, .. }), Some(one), Some(other)) => {
+                let partition = identity.ring.partition(key, namespace.policy().routing);
+                let tokens = [one, &other];
+                match context_token::merge(&identity.secret, namespace, partition, key, tokens) {
+                    None => return false,
+                    merged => merged,
+                }
+            }
+            _ => None,
+        };
+        self.entries.extend(next.entries);
+        self.cursor = next.cursor;
+        true
+    }
 }
 
 /// One page of the namespace list.

@@ -9,11 +9,12 @@
 //! - Versions: `versioning` (dots and timestamps), `seen_clock` (the dots that a replica has seen),
 //!   `max_timestamp`, `future_versions` and `clock_skew`.
 //! - Replicated writes: `replica_write` (common types and checks), `lww` (last write wins),
-//!   `siblings` (multi-value keys, counters and sets), `increment_ids`.
+//!   `siblings` (multi-value keys, counters and sets), `increment_ids`, `mint_intent` (ownerless
+//!   writes).
 //! - Anti-entropy: `export` (source side), `import` and `stream_session` (destination side),
 //!   `reconcile_clock`, and `restore` (versions that a scrub found missing).
 //! - Tombstone GC: `purge`, `expiry`, and `garbage_forecast` (when a purge is worthwhile).
-//! - Other records: `catalog` (namespaces) and `hint_store` (hinted handoff).
+//! - Other records: `catalog` (namespaces) and `hint_store` (hints and intents).
 
 pub(crate) mod catalog;
 mod clock_skew;
@@ -28,6 +29,7 @@ mod increment_ids;
 mod lww;
 mod maintenance;
 mod max_timestamp;
+mod mint_intent;
 mod partition_store;
 mod purge;
 mod reconcile_clock;
@@ -44,6 +46,7 @@ pub use entry::Entry;
 pub(crate) use expiry::{IncrementIdRetention, ReplicatedPartitions};
 pub(crate) use export::{PartitionStatus, partition_range};
 pub(crate) use import::{ImportedKey, PageImporter};
+pub(crate) use mint_intent::IntentOutcome;
 pub(crate) use partition_store::{Change, PartitionStore, Write, Written};
 pub use purge::{PurgeProgress, StableClocks};
 pub(crate) use replica_write::{Rejection, ReplicatedVersion, StoreOutcome};

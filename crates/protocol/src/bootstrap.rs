@@ -15,6 +15,7 @@
 //! A *quorum* is a set of at least the expected number of nodes that also covers a majority of the
 //! seeds. Any two quorums share a node if the seeds resolve to the same nodes everywhere, or if
 //! there are fewer than twice the expected number of nodes. Decision 68 has the reasons and limits.
+//! Only nodes that agree on the expected number and on the number of partitions count each other.
 //!
 //! # Invariants
 //! - `bootstrap-1`: a disk's vote counts towards at most one cluster. A second cluster is therefore
@@ -30,4 +31,4 @@ mod injected_bugs;
 mod record;
 
 pub use election::{Answer, Election, Seed, Wait};
-pub use record::{Phase, Record, Status};
+pub use record::{PartitionsRequest, Phase, Record, Status};

@@ -10,6 +10,7 @@
 //! | [`causality`] | Versions, conflict resolution and tombstone GC |
 //! | [`quorum`] | Coordinators of quorum reads and writes, including read repair |
 //! | [`handoff`] | Scheduling of hinted handoff |
+//! | [`intents`] | Ownerless writes, for keys whose replicas are all down |
 //! | [`streaming`] | Scheduling of partition streaming and anti-entropy |
 //! | [`time`] | Monotonic time for deadlines |
 //!
@@ -27,6 +28,7 @@ pub mod bootstrap;
 pub mod causality;
 pub mod handoff;
 mod injection;
+pub mod intents;
 pub mod quorum;
 pub mod raft;
 mod random;

@@ -3,6 +3,7 @@
 //! [`Topology`] is the replicated state machine of the metadata group. Each entry of its
 //! [Raft](crate::raft) log is a [`Command`]. [`placement`] assigns partitions to nodes, [`Plan`]
 //! describes the moves of a rebalance, and [`View`] is the read-only form used to route requests.
+//! A [`Feature`] that earlier releases cannot handle waits until every member supports it.
 //!
 //! This module only validates and applies commands. The caller decides when to propose them, and
 //! [`swim`](crate::swim) tracks node health.
@@ -27,6 +28,7 @@
 pub mod command;
 mod dedup;
 mod encode;
+mod feature;
 #[cfg(feature = "testing")]
 mod fixtures;
 #[cfg(feature = "plant")]
@@ -45,11 +47,12 @@ pub use command::{
 };
 pub use dedup::REMEMBERED_MAX;
 pub use encode::Unreadable;
+pub use feature::{BASELINE_PROTOCOL, Feature};
 #[cfg(feature = "testing")]
 pub use fixtures::settled;
 pub use model::{
-    Namespace, Node, NodeState, Partition, REPLICAS_MAX, Register, Replica, RetiredIncarnation,
-    RetirementStage, Settings, Stage, Transition, majority,
+    AutoRebalance, Namespace, Node, NodeRole, NodeState, Partition, REPLICAS_MAX, Register,
+    Replica, RetiredIncarnation, RetirementStage, Settings, Stage, Transition, majority,
 };
 pub use plan::{Load, Move, MoveReason, Plan};
 pub use state::{DEFAULT_NAMESPACE, Origin, Topology, Violation};

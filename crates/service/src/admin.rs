@@ -5,7 +5,7 @@
 //! | [`Namespaces`] | Create, list, change and drop namespaces |
 //! | [`ClusterView`] | Report nodes, partitions, moves, settings and the location of a key |
 //! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; start a repair |
-//! | [`Status`] | Report this node's state, readiness and metrics |
+//! | [`Status`] | Report this node's state, readiness and metrics, and the cluster's hot keys |
 //! | [`Maintenance`] | Verify this node's store and take a checkpoint |
 //!
 //! A cluster operation starts from a `ClusterSnapshot`, an immutable copy of this node's view of
@@ -14,6 +14,7 @@
 mod cluster_metrics;
 mod commit;
 mod control;
+mod hot_keys;
 mod locate;
 mod maintenance;
 mod namespaces;

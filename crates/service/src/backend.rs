@@ -4,18 +4,20 @@
 //! [`Backend::complete`] does that work within the request's deadline. It runs a blocking read on
 //! a disk thread, waits for a write to become durable, or drives a quorum coordinator.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::NodeState;
 use ringwood_env::UnixMillis;
-use ringwood_node::{Coordinator, Execution, Node, NodeError, Reply};
+use ringwood_node::{
+    Coordinator, Execution, Node, NodeError, PreparedKeyOp, Reply, Turn, WaitingRead,
+};
 use ringwood_protocol::Time;
 use ringwood_types::Epoch;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::admission::{Admission, Deadline, Limits};
 use crate::error::{Result, ServiceError};
@@ -116,10 +118,7 @@ impl Backend {
                 Some(reply) => reply,
                 None => return Err(timed_out("the write did not reach the disk", deadline)),
             },
-            Execution::ReplicatedKey(request) => {
-                self.coordinate(deadline, |now, until| request.begin(now, until))
-                    .await
-            }
+            Execution::ReplicatedKey(op) => self.coordinate_key(op, deadline).await,
             Execution::ReplicatedScan(page) => {
                 self.coordinate(deadline, |now, until| page.begin(now, until))
                     .await
@@ -133,6 +132,27 @@ impl Backend {
         Ok(reply?)
     }
 
+    /// Runs an operation on the replicas of one key. A read may share another read's result.
+    async fn coordinate_key(
+        &self,
+        op: Box<PreparedKeyOp>,
+        deadline: &Deadline,
+    ) -> Result<Reply, NodeError> {
+        let (driver, until) = (&self.replication, deadline.expires_at());
+        let (mut now, deadline) = (driver.time(Instant::now()), driver.time(until));
+        let mut turn = op.coalesce(now, deadline);
+        let op = loop {
+            match turn {
+                Turn::Run(op) => break op,
+                Turn::Shared(reply) => return Ok(reply),
+                // Without the box, the future of every request would contain a timer.
+                Turn::Wait(read) => turn = Box::pin(wait_for_turn(read, now)).await,
+            }
+            now = driver.time(Instant::now());
+        };
+        driver.drive(op.begin(now, deadline), until).await
+    }
+
     /// Starts a quorum coordinator and returns the future that drives it.
     fn coordinate<C>(
         &self,
@@ -144,8 +164,7 @@ impl Backend {
     {
         let (now, until) = (Instant::now(), deadline.expires_at());
         let coordinator = begin(self.replication.time(now), self.replication.time(until));
-        // Coordinators are large. Without the box, the future of every request would contain one.
-        Box::pin(self.replication.drive(coordinator, until))
+        self.replication.drive(coordinator, until)
     }
 
     /// Runs blocking `work` on a disk thread.
@@ -176,6 +195,14 @@ impl Backend {
             }
         }
     }
+}
+
+/// Waits until a coalesced read is ready, or until it must stop waiting.
+async fn wait_for_turn(mut read: WaitingRead, now: Time) -> Turn {
+    let patience = read.next_deadline().since(now);
+    // The read resumes in the same way after a timeout.
+    let _ = timeout(patience, poll_fn(|cx| read.poll_ready(cx.waker()))).await;
+    read.resume()
 }
 
 /// Reports work that missed its deadline and may still take effect.

@@ -140,7 +140,9 @@ fn code_of_replicas(why: QuorumFailure) -> Code {
         QuorumFailure::Read(read::ReadFailure::Deadline)
         | QuorumFailure::Write(write::WriteFailure::Deadline) => Code::DeadlineExceeded,
         QuorumFailure::Write(write::WriteFailure::Contended) => Code::Contended,
-        QuorumFailure::Read(_) | QuorumFailure::Write(_) => Code::InsufficientReplicas,
+        QuorumFailure::Read(_) | QuorumFailure::Write(_) | QuorumFailure::Ownerless(_) => {
+            Code::InsufficientReplicas
+        }
     }
 }
 
@@ -185,6 +187,7 @@ pub(crate) const fn code_of_refused(refused: &Refused) -> Code {
         Refused::DefaultNamespace => Code::NamespaceProtected,
         Refused::NamespacesExhausted => Code::NamespacesExhausted,
         Refused::NamespaceChanged { .. } | Refused::SettingsChanged => Code::ChangedMeanwhile,
+        Refused::NotUpgraded { .. } => Code::UpgradeRequired,
         Refused::InvalidSettings => Code::SettingsInvalid,
         _ => Code::ClusterRefused,
     }

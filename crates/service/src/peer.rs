@@ -4,7 +4,8 @@
 //!   responses to the requests on a link.
 //! - Incoming: [`PeerListener`] (in `listener`) accepts connections and passes requests to an
 //!   [`RpcHandler`]. `generations` detects two processes that run with the same node id.
-//! - Both directions use `connection` for framing and the handshake.
+//! - Both directions use `connection` for framing and the handshake. `version_floor` refuses
+//!   releases that the cluster has left behind.
 //! - [`join_call`] and `poll_seed` send the requests that a node may make before it is a member.
 //! - [`FaultProxy`] simulates network partitions for demonstrations and tests.
 //!
@@ -33,13 +34,15 @@ mod link;
 mod listener;
 #[cfg(test)]
 mod tests;
+mod version_floor;
 
 pub use client::Peers;
 pub use connection::ConnectionError;
 pub use fault_proxy::{BlockedRoutes, FaultProxy, Route};
-pub(crate) use join::poll_seed;
 pub use join::{join_call, node_at};
+pub(crate) use join::{poll_seed, version_at};
 pub use listener::{PeerListener, RpcHandler};
+pub use version_floor::VersionFloor;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,9 +69,19 @@ pub struct PeerConfig {
     pub local: Local,
     /// Generates handshake challenges and reconnection jitter.
     pub random: Arc<dyn Random>,
+    /// Restricts the protocol versions of `local`.
+    pub floor: VersionFloor,
 }
 
 impl PeerConfig {
+    /// Returns this node's side of a new handshake.
+    fn local(&self) -> Local {
+        Local {
+            versions: self.floor.apply(self.local.versions),
+            ..self.local.clone()
+        }
+    }
+
     fn challenge(&self) -> Challenge {
         let mut bytes = [0; 32];
         for part in bytes.chunks_mut(8) {

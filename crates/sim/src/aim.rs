@@ -2,6 +2,7 @@
 
 use ringwood_node::ConflictPolicy;
 use ringwood_node::plant::Plant as NodePlant;
+use ringwood_protocol::quorum::plant::Plant as CoordinatorPlant;
 
 use crate::mix::{Aim, Mix};
 use crate::plant::Plant;
@@ -14,7 +15,29 @@ impl Plant {
     pub fn aimed_at(self, seed: u64) -> Mix {
         let mut mix = Mix::draw(seed);
         match self {
-            Self::GapSeen => mix.aim = Some(Aim::CrashBeforeSync),
+            // These two bugs are in the simulator's path for single requests.
+            Self::AnswerBeforeSync => mix.streams = false,
+            Self::GapSeen => (mix.aim, mix.streams) = (Some(Aim::CrashBeforeSync), false),
+            Self::Node(NodePlant::BatchAnsweredEarly) => {
+                (mix.aim, mix.streams) = (Some(Aim::CrashBeforeSync), true);
+            }
+            Self::Node(NodePlant::BatchRepliesReversed | NodePlant::UnansweredBatchResent) => {
+                (mix.streams, mix.drop, mix.clients) = (true, 0.1, 6);
+            }
+            Self::Node(NodePlant::ReadJoinsInFlight) => {
+                mix = mix.plain().with_hot_key();
+                mix.coalesces = true;
+            }
+            Self::Node(NodePlant::HeldIntentNotReported | NodePlant::IntentMintedAtDelivery) => {
+                mix = with_outages(mix);
+            }
+            Self::Node(NodePlant::IntentFloorNotReported) => {
+                mix = with_holder(mix, Aim::HolderIsolated);
+            }
+            Self::Node(NodePlant::IntentBelowFloorMinted) => {
+                mix = with_holder(mix, Aim::HolderRolledBack);
+            }
+            Self::Coordinator(CoordinatorPlant::NeverFinal) => mix = mix.plain().with_hot_key(),
             Self::TtlCountedAnew | Self::TtlShort | Self::TtlLong => mix.ttl = 1.0,
             Self::Node(NodePlant::ExpiredDropped) => (mix.ttl, mix.compact_every) = (1.0, SECOND),
             Self::Node(NodePlant::SaidUnwritten) => mix.aim = Some(Aim::CrashAfterWord),
@@ -29,6 +52,7 @@ impl Plant {
             // and those do not contain the injected bug.
             Self::Coordinator(_) | Self::ReadNotMonotonic => {
                 (mix.ttl, mix.levels, mix.batches) = (0.0, 0.0, 0.0);
+                mix.coalesces = false;
             }
             Self::Backup(_) => {
                 mix = mix.with_backups();
@@ -37,5 +61,41 @@ impl Plant {
             _ => {}
         }
         mix
+    }
+}
+
+/// Returns a run whose only faults are outages of a key's replicas and unreliable links.
+fn with_outages(mix: Mix) -> Mix {
+    Mix {
+        members: 6,
+        auto_rebalance: true,
+        ownerless: true,
+        outage_every: 8 * SECOND,
+        cut_every: 8 * SECOND,
+        levels: 0.8,
+        clients: 6,
+        faults_for: 30 * SECOND,
+        ..mix.without_faults()
+    }
+}
+
+/// Returns a run in which one node holds intents while their keys are deleted and purged.
+fn with_holder(mix: Mix, aim: Aim) -> Mix {
+    Mix {
+        aim: Some(aim),
+        // An old cluster could not enable ownerless writes while a member is cut off.
+        auto_rebalance: true,
+        members: 5,
+        spares: 0,
+        clients: 6,
+        keys: 8,
+        keys_rest: true,
+        ttl: 0.0,
+        drop: 0.0,
+        straggle: 0.0,
+        slow_disk: 0.0,
+        ownerless: true,
+        audit_every: SECOND,
+        ..mix.without_faults()
     }
 }

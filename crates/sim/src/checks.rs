@@ -98,6 +98,9 @@ fn check_page(keys: &BTreeMap<u64, OfKey<'_>>, op: &Op, page: &Page) -> Result<(
     if !in_order || !page.keys.iter().all(|(key, _)| page.covers(*key)) {
         return Err((23, format!("keys out of order in {page:?}")));
     }
+    if page.up_to.is_some_and(|last| !page.covers(last)) {
+        return Err((23, format!("the scan makes no progress in {page:?}")));
+    }
     for (&key, of_key) in keys.iter().filter(|(key, _)| page.covers(**key)) {
         let read = Op { key, ..*op };
         match page.keys.iter().find(|(one, _)| *one == key) {
@@ -136,6 +139,11 @@ impl OfKey<'_> {
         let source = self.history.op(source);
         if source.told == Told::NotApplied {
             return Err((18, format!("{read:?} found {source:?}")));
+        }
+        // With a later timestamp, it could replace a write or a delete that began after it.
+        if matches!(source.told, Told::Applied(last) if last.time < found.time) {
+            let what = format!("{read:?} found {found}, which is later than {source:?}");
+            return Err((18, what));
         }
         self.lifetimes.check_shown(source, read)?;
         if let Some((_, write)) = self.last_written(read).filter(|(last, _)| found < *last) {

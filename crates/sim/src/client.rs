@@ -29,7 +29,18 @@ pub(crate) fn next(random: &SeededRandom, keys: u64) -> (Moment, u64, Kind) {
 
 /// Draws the consistency options of a request. The client assumes that there are `replicas`
 /// replicas.
-pub(crate) fn terms(random: &SeededRandom, mix: &Mix, replicas: u8, may_be_sloppy: bool) -> Terms {
+pub(crate) fn terms(
+    random: &SeededRandom,
+    mix: &Mix,
+    replicas: u8,
+    (kind, may_be_sloppy): (Kind, bool),
+) -> Terms {
+    if mix.isolates_holder() && may_be_sloppy && kind == Kind::Put {
+        return Terms {
+            sloppy: true,
+            ..Terms::of(Level::One)
+        };
+    }
     if mix.levels == 0.0 || !random.chance(mix.levels) {
         return Terms::of(Level::Quorum);
     }

@@ -50,6 +50,8 @@ pub(crate) struct Terms {
     /// For last-write-wins writes: whether hints may count towards the quorum. After the write is
     /// acknowledged: whether any hint did count.
     pub(crate) sloppy: bool,
+    /// After a write is acknowledged: whether only nodes that hold it as an intent had stored it.
+    pub(crate) ownerless: bool,
     /// For reads: whether later reads at the same level must not return an older version.
     pub(crate) monotonic: bool,
 }
@@ -59,6 +61,7 @@ impl Terms {
         Self {
             level,
             sloppy: false,
+            ownerless: false,
             monotonic: false,
         }
     }
@@ -82,6 +85,7 @@ pub(crate) struct Page {
     /// The key after which the page starts.
     pub(crate) after: Option<u64>,
     pub(crate) reverse: bool,
+    pub(crate) keys_only: bool,
     /// The keys returned, with their versions.
     pub(crate) keys: Vec<(u64, Version)>,
     /// The last key that the page covers, or `None` if it covers all remaining keys.

@@ -27,6 +27,9 @@ struct Arguments {
     /// seconds.
     #[arg(long)]
     backups: bool,
+    /// Let 24 clients share one key. This changes the defaults to three nodes and five seconds.
+    #[arg(long, conflicts_with = "backups")]
+    hot_key: bool,
     /// Print the configuration, the events and the report of each run.
     #[arg(long)]
     explain: bool,
@@ -40,6 +43,9 @@ impl Arguments {
         let mut mix = Mix::draw(seed);
         if self.backups {
             mix = mix.with_backups();
+        }
+        if self.hot_key {
+            mix = mix.with_hot_key();
         }
         mix.faults_for = self.seconds.map_or(mix.faults_for, |count| count * SECOND);
         mix.members = self.nodes.map_or(mix.members, usize::from);

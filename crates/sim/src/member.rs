@@ -12,13 +12,15 @@ use ringwood_node::{
     ReplicaStatus, reset_clock,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::{Namespace, View};
+use ringwood_protocol::topology::{Namespace, NewNode, NodeRole, View};
 use ringwood_types::{Hlc, NodeId, PartitionCount, PartitionId, Version};
 
 use crate::queue::{MILLI, Moment};
 
 const WALL_START: UnixMillis = 1_750_000_000_000;
 const PARTITIONS: u32 = 4;
+/// The peer protocol version of the previous release.
+const PREVIOUS_PROTOCOL: u16 = 3;
 
 /// Returns the correct wall-clock time at `now`.
 pub(crate) const fn wall(now: Moment) -> UnixMillis {
@@ -38,6 +40,8 @@ pub(crate) struct Member {
     pub(crate) up: Option<Up>,
     /// Whether the machine is unused: neither a member nor trying to join.
     pub(crate) is_spare: bool,
+    /// The first members, beginning with this node, of a cluster that it is about to found.
+    founders: Vec<NewNode>,
     /// The identity with which the node asks to join, until it is admitted.
     pub(crate) newcomer: Option<Newcomer>,
     /// Incremented at each start, so that events for an earlier process are dropped.
@@ -112,6 +116,8 @@ pub(crate) enum Waiting {
     Reply(CallId, usize, PeerReply),
     /// Run this deferred request again.
     Behind(CallId, usize, Deferred),
+    /// Try again to finish the batch with this number.
+    Batch(u64),
     /// Report the write with this number to the cluster state machine.
     Cluster(u64),
 }
@@ -139,6 +145,7 @@ impl Member {
             },
             up: None,
             is_spare: true,
+            founders: Vec::new(),
             newcomer: None,
             life: 0,
             paused_until: 0,
@@ -187,6 +194,10 @@ impl Member {
         let Some(node) = self.unless_faulty(Node::open(self.config.clone())) else {
             return;
         };
+        if let [founder, voters @ ..] = &std::mem::take(&mut self.founders)[..] {
+            let founded = Cluster::found(&node, founder.clone(), voters, PREVIOUS_PROTOCOL);
+            founded.expect("faults have not begun");
+        }
         let cluster = Cluster::open(&node, self.site.clone(), Time::from_micros(now));
         let Some(cluster) = self.unless_faulty(cluster) else {
             return;
@@ -199,6 +210,13 @@ impl Member {
             news: News::default(),
             wakes: None,
         });
+    }
+
+    /// Makes the next start found a cluster with the previous protocol version. `founders` begins
+    /// with this node. Returns the parameters for that start.
+    pub(crate) fn prepare_founding(&mut self, founders: Vec<NewNode>) -> ClusterParams {
+        self.founders = founders;
+        Cluster::founding_params(&self.config, &self.founders[0])
     }
 
     /// Opens a node that belongs to no cluster. It has fewer partitions than the clusters have.
@@ -228,6 +246,16 @@ impl Member {
         self.life += 1;
         self.is_spare = false;
         self.newcomer = Some(newcomer);
+    }
+
+    /// Whether the node stores data, and is not a coordinator-only node.
+    pub(crate) fn stores_data(&self) -> bool {
+        NodeRole::of_weight(self.site.weight) == NodeRole::Data
+    }
+
+    /// Sets the number of deleted or expired keys after which a scan page ends.
+    pub(crate) const fn limit_page_skips(&mut self, skips_max: usize) {
+        self.config.page_skips_max = skips_max;
     }
 
     pub(crate) fn is_copied(&self) -> bool {

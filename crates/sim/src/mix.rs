@@ -8,8 +8,10 @@ use ringwood_node::ConflictPolicy;
 
 use crate::queue::{MILLI, Moment, SECOND};
 
-/// The maximum number of nodes in a run, including spares.
+/// The maximum number of data nodes in a run, including spares.
 const NODES_MAX: usize = 9;
+/// How long the leader waits before an automatic rebalance.
+const SETTLING_DELAY: Moment = 10 * SECOND;
 
 /// The workload and the fault rates of one run.
 #[derive(Clone, Debug)]
@@ -98,6 +100,22 @@ pub struct Mix {
     pub zones: u64,
     /// Whether nodes have different weights.
     pub weights: bool,
+    /// Whether the cluster is created by this release, so that it rebalances automatically.
+    /// Otherwise it starts with the previous protocol version, and its leader raises that
+    /// during the faults.
+    pub auto_rebalance: bool,
+    /// Number of coordinator-only nodes, in addition to `members` and `spares`.
+    pub coordinators: usize,
+    /// Whether replica requests travel in batches, except to node 1, which acts as an old peer.
+    pub streams: bool,
+    /// Whether all requests for keys go through the node, which coalesces concurrent reads.
+    pub coalesces: bool,
+    /// The number of deleted or expired keys after which a scan page ends; 0 for the default.
+    pub page_skips_max: usize,
+    /// Whether nodes run the background tasks that enable ownerless writes.
+    pub ownerless: bool,
+    /// Mean time between outages of all replicas of a key; 0 for none.
+    pub outage_every: Moment,
     /// Whether the cluster runs backups and prunes. It is never drawn from the seed; see
     /// [`Mix::with_backups`].
     pub backups: bool,
@@ -122,11 +140,22 @@ pub enum Aim {
     /// A replica that is being filled also requests a page of anti-entropy. Real nodes postpone
     /// that until the replica is complete.
     RepairWhileFilled,
+    /// One node is cut off until the faults end, and collects intents meanwhile.
+    HolderIsolated,
+    /// One node is cut off for a while. Much later its disk is rolled back to that time, which
+    /// brings back the intents that it has delivered.
+    HolderRolledBack,
 }
 
 impl Mix {
     pub(crate) fn has_ttls(&self) -> bool {
         self.ttl > 0.0
+    }
+
+    /// Whether one node is cut off in order to hold intents. Every put is then a sloppy write at
+    /// level `one` on that node.
+    pub(crate) const fn isolates_holder(&self) -> bool {
+        matches!(self.aim, Some(Aim::HolderIsolated | Aim::HolderRolledBack))
     }
 
     /// Whether replicas never move and never lose data in this run.
@@ -148,7 +177,25 @@ impl Mix {
         (self.levels, self.batches, self.long) = (0.0, 0.0, 0.0);
         (self.given_up_after, self.hints_kept_for) = (0, 0);
         (self.reshapes, self.zones, self.weights) = (false, 0, false);
+        (self.auto_rebalance, self.coordinators) = (false, 0);
+        (self.streams, self.coalesces, self.page_skips_max) = (false, false, 0);
+        (self.ownerless, self.outage_every) = (false, 0);
         self
+    }
+
+    /// Returns this configuration with a short run in which 24 clients share one key.
+    #[must_use]
+    pub fn with_hot_key(self) -> Self {
+        Self {
+            members: 3,
+            coordinators: 0,
+            clients: 24,
+            keys: 1,
+            keys_rest: false,
+            ttl: 0.0,
+            faults_for: 5 * SECOND,
+            ..self
+        }
     }
 
     /// Returns this configuration with five nodes that run one backup after another.
@@ -180,6 +227,13 @@ impl Mix {
             clients: 0,
             keys: 0,
             backups: false,
+            ..self.clone().without_faults()
+        }
+    }
+
+    /// Returns the [plain](Self::plain) configuration without periodic faults.
+    pub(crate) fn without_faults(self) -> Self {
+        Self {
             crash_every: 0,
             cut_every: 0,
             pause_every: 0,
@@ -193,7 +247,7 @@ impl Mix {
             death_every: 0,
             compact_every: 0,
             fail_every: 0,
-            ..self.clone().plain()
+            ..self.plain()
         }
     }
 
@@ -212,7 +266,7 @@ impl Mix {
             false => 0.0,
         };
         let members = 3 + random.index(NODES_MAX - 2);
-        Self {
+        let mut mix = Self {
             seed,
             members,
             spares: random.index(3).min(NODES_MAX - members),
@@ -259,11 +313,30 @@ impl Mix {
             reshapes: random.chance(0.5),
             zones: often(&random, 0.4, 2, 5),
             weights: random.chance(0.4),
+            auto_rebalance: random.chance(0.5),
+            coordinators: random.index(3),
+            streams: random.chance(0.6),
+            coalesces: random.chance(0.4),
+            page_skips_max: random.index(3),
+            ownerless: random.chance(0.5),
+            outage_every: often(&random, 0.5, 5 * SECOND, 20 * SECOND),
             backups: false,
             store_failures: 0.0,
             aim: None,
             #[cfg(feature = "plant")]
             plant: None,
+        };
+        if mix.auto_rebalance {
+            mix.healing_for += SETTLING_DELAY;
+        } else {
+            mix.coordinators = 0;
         }
+        if mix.ownerless && mix.outage_every > 0 {
+            // Only requests with their own consistency options are sloppy.
+            mix.levels = mix.levels.max(0.5);
+        } else {
+            mix.outage_every = 0;
+        }
+        mix
     }
 }

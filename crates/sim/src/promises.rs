@@ -2,7 +2,8 @@
 //!
 //! Strict quorums intersect under all faults. Other levels intersect if R + W > N, but only while
 //! no replica is lost or moved, because rebuilds and moves preserve only the writes that a quorum
-//! holds. After a repair, every replica has every write that was not lost.
+//! holds. After a repair, every replica has every write that was not lost. An ownerless write is
+//! visible only once its intent has been delivered.
 
 use crate::history::{Op, Told};
 use crate::queue::Moment;
@@ -17,6 +18,8 @@ const QUORUM: usize = 2;
 pub(crate) struct Promises {
     /// When a disk was first lost, or a replica began to move.
     pub(crate) first_upset: Option<Moment>,
+    /// Whether the data on a disk was lost.
+    pub(crate) has_lost_disk: bool,
     /// When the cluster had recovered from the faults and a repair was requested.
     pub(crate) repair_began: Option<Moment>,
     /// When recovery and repair are complete. Every later request must succeed.
@@ -25,12 +28,17 @@ pub(crate) struct Promises {
 
 impl Op {
     /// The minimum number of replicas that responded. For a sloppy write, only the origin replica
-    /// is certain.
+    /// is certain, and for an ownerless write there is none.
     pub(crate) fn heard(&self) -> usize {
         match self.terms.sloppy {
-            true => 1,
-            false => self.terms.level.of(REPLICAS).expect("there may be so many"),
+            true => usize::from(!self.terms.ownerless),
+            false => self.copies(),
         }
+    }
+
+    /// The number of nodes that the level of the request requires.
+    fn copies(&self) -> usize {
+        self.terms.level.of(REPLICAS).expect("there may be so many")
     }
 
     /// Whether a quorum of replicas took part in the request.
@@ -47,7 +55,17 @@ impl Op {
 impl Promises {
     /// Whether `read` must return `write` or a successor.
     pub(crate) fn must_find(&self, write: &Op, read: &Op) -> bool {
-        write.is_before(read) && self.meets(write, write.heard(), read)
+        if !write.terms.ownerless {
+            return write.is_before(read) && self.meets(write, write.heard(), read);
+        }
+        let is_kept = write.copies() >= QUORUM || self.first_upset.is_none();
+        is_kept && self.is_repaired(write, read) && read.is_strict()
+    }
+
+    /// Whether the intent of an acknowledged ownerless write must reach a replica (rule 24). It may
+    /// be lost with all its holders, but a run loses at most one disk while intents are waiting.
+    pub(crate) fn must_deliver(&self, write: &Op) -> bool {
+        write.copies() > 1 || !self.has_lost_disk
     }
 
     /// Invariant 16: whether `read` must return the result of `earlier` or a successor (`read-3`).
@@ -65,11 +83,15 @@ impl Promises {
     /// Whether `read` must reach one of the `copies` replicas that hold the result of `op`.
     fn meets(&self, op: &Op, copies: usize, read: &Op) -> bool {
         let is_calm = self.is_calm(op, read.ended.unwrap_or(Moment::MAX));
-        let is_repaired = op.ended < self.repair_began && self.is_well(read);
+        let is_repaired = self.is_repaired(op, read);
         match copies >= QUORUM {
             true if read.is_strict() || is_repaired => true,
             _ => is_calm && (is_repaired || copies + read.heard() > REPLICAS),
         }
+    }
+
+    fn is_repaired(&self, op: &Op, read: &Op) -> bool {
+        op.ended < self.repair_began && self.is_well(read)
     }
 
     fn is_calm(&self, op: &Op, until: Moment) -> bool {

@@ -49,6 +49,16 @@ pub struct Report {
     pub batches: u64,
     /// Writes that were acknowledged by fewer replicas than a quorum.
     pub weak: u64,
+    /// Writes that were acknowledged as intents, without any replica.
+    pub ownerless: u64,
+    /// Replica requests that shared a batch with another one.
+    pub batched: u64,
+    /// Reads that received the result of another read.
+    pub coalesced: u64,
+    /// Scan pages that had no key but a cursor.
+    pub empty_pages: u64,
+    /// Automatic rebalances that were planned after the cluster had formed.
+    pub rebalances: u64,
     /// Tombstones that replicas purged.
     pub purged: u64,
     /// Key ranges that were scrubbed.

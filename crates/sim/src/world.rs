@@ -9,11 +9,14 @@ mod backup;
 mod batches;
 mod changes;
 mod cluster;
+mod coalescing;
 mod epochs;
 mod expiring;
 mod faults;
 mod group;
+mod health;
 mod held;
+mod intents;
 mod kept;
 mod minting;
 mod nodes;
@@ -21,15 +24,16 @@ mod nodes;
 mod planted;
 mod requests;
 mod story;
+mod streams;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringwood_env::{Random, SeededRandom, UnixMillis};
 use ringwood_node::{
-    ClusterInput, Coordinator, Deferred, KeyRequest, Node, NodeError, PeerReply, PeerRequest,
-    QuorumRead, QuorumScan, QuorumWrite, ReplicaExecution, ReplicaRequest, Reply, ReplyEnvelope,
-    Tag,
+    ClusterInput, Coordinator, Deferred, IntentTask, KeyRequest, Node, NodeError, PeerReply,
+    PeerRequest, QuorumRead, QuorumScan, QuorumWrite, ReplicaExecution, ReplicaRequest, Reply,
+    ReplyEnvelope, Tag,
 };
 use ringwood_protocol::topology::Command;
 use ringwood_types::{Epoch, NamespaceId, NodeId, Object, PartitionId, Routing, counter};
@@ -46,13 +50,20 @@ use crate::report::Report;
 
 use backup::{BackupEvent, Backups};
 use cluster::{Asked, CHANGES_WITHIN, Letter};
+use coalescing::Woken;
 use epochs::Epochs;
+use intents::Intents;
 use minting::Minting;
+use streams::{StreamEvent, StreamMessage, Streams};
 
 pub use story::Story;
 
 /// The default namespace, which uses last-write-wins.
 const NAMESPACE: NamespaceId = NamespaceId::new(1);
+
+/// The member that acts as a node of the previous release. It accepts no batches, and reports its
+/// protocol version only once the faults have begun.
+const OLD_PEER: usize = 1;
 
 /// How long the cluster may take to form.
 const FORMED_WITHIN: Moment = 60 * SECOND;
@@ -128,6 +139,8 @@ enum Event {
     Room { member: usize },
     /// The operator reboots a machine whose disk is failing.
     Reboot { member: usize },
+    /// A node's disk is copied or, if a copy exists, rolled back to it.
+    CopyOrRestore { member: usize },
     /// The operator corrects all clocks.
     SetClocks,
     /// The operator replaces a corrupt disk with an empty one.
@@ -144,6 +157,10 @@ enum Event {
     Propose(Command),
     /// The next fault of this kind is injected.
     Next(FaultKind),
+    /// The nodes start the background tasks of ownerless writes that are due.
+    StartIntentTasks,
+    /// A timer of a batched stream fires.
+    Stream(StreamEvent),
     /// A step of a backup or a restore.
     Backup(BackupEvent),
 }
@@ -163,10 +180,11 @@ enum FaultKind {
     Death,
     Compact,
     Fail,
+    Outage,
 }
 
 impl FaultKind {
-    const ALL: [Self; 13] = [
+    const ALL: [Self; 14] = [
         Self::Crash,
         Self::Cut,
         Self::Pause,
@@ -180,6 +198,7 @@ impl FaultKind {
         Self::Death,
         Self::Compact,
         Self::Fail,
+        Self::Outage,
     ];
 }
 
@@ -194,6 +213,7 @@ enum Message {
         call: CallId,
         answer: ReplyEnvelope,
     },
+    Stream(StreamMessage),
     Letter(Letter),
 }
 
@@ -214,9 +234,10 @@ struct Running {
 }
 
 enum Drive {
-    Write(QuorumWrite),
-    Read(QuorumRead),
+    Write(Box<QuorumWrite>),
+    Read(Box<QuorumRead>),
     Scan(Box<QuorumScan>),
+    Intent(Box<IntentTask>),
     Step(Box<dyn Coordinator<Outcome = Result<Reply, NodeError>>>),
 }
 
@@ -240,7 +261,10 @@ pub struct World {
     calls: BTreeMap<CallId, Call>,
     /// Requests to assign versions, tracked even after the coordinator has stopped waiting.
     minting: BTreeMap<CallId, Minting>,
+    intents: Intents,
+    streams: Streams,
     running: BTreeMap<OpId, Running>,
+    woken: Woken,
     history: History,
     lifetimes: Lifetimes,
     next_call: u64,
@@ -281,9 +305,16 @@ impl World {
             if mix.weights {
                 member.site.weight = *random.pick(&[1, 50, 100, 400]);
             }
+            if at >= mix.members + mix.spares {
+                member.site.weight = 0;
+            }
+            if mix.page_skips_max > 0 {
+                member.limit_page_skips(mix.page_skips_max);
+            }
             member
         };
-        let members = (0..mix.members + mix.spares).map(member).collect();
+        let machines = mix.members + mix.spares + mix.coordinators;
+        let members = (0..machines).map(member).collect();
         Self {
             waiting: vec![None; mix.clients],
             scanning: vec![None; mix.clients],
@@ -307,7 +338,10 @@ impl World {
             cut: BTreeSet::new(),
             calls: BTreeMap::new(),
             minting: BTreeMap::new(),
+            intents: Intents::default(),
+            streams: Streams::default(),
             running: BTreeMap::new(),
+            woken: Woken::default(),
             history: History::default(),
             next_call: 0,
             dead: None,
@@ -363,12 +397,18 @@ impl World {
 
     /// Bootstraps a cluster on one node, joins the others, and starts the clients and faults.
     fn form(&mut self) -> Result<(), (u8, String)> {
-        self.come_up(0, None);
-        for at in 1..self.mix.members {
+        let coordinators = self.mix.members + self.mix.spares..self.members.len();
+        for at in (1..self.mix.members).chain(coordinators) {
             self.begin_anew(at);
+        }
+        let founding = (!self.mix.auto_rebalance).then(|| self.prepare_old_cluster());
+        self.come_up(0, founding);
+        if self.mix.ownerless {
+            self.start_intent_tasks();
         }
         let formed = self.until_whole(FORMED_WITHIN);
         formed.map_err(|lacks| (27, format!("no cluster forms: {lacks}")))?;
+        self.check_balanced()?;
         self.make_kept();
         self.set_settings();
         (self.began, self.healing) = (self.now, false);
@@ -378,6 +418,9 @@ impl World {
         for kind in FaultKind::ALL {
             self.foresee(kind);
         }
+        if self.mix.isolates_holder() {
+            self.isolate_holder();
+        }
         Ok(())
     }
 
@@ -386,7 +429,7 @@ impl World {
     /// # Errors
     /// Describes the problem that remains at `end`.
     fn until_whole(&mut self, end: Moment) -> Result<(), String> {
-        while let Some(lacks) = self.lacks() {
+        while let Some(lacks) = self.lacks().or_else(|| self.pending_change()) {
             if self.now >= end {
                 return Err(lacks);
             }
@@ -404,6 +447,7 @@ impl World {
             self.now = at;
             self.report.events += 1;
             self.happen(event);
+            self.wake_reads();
             self.tell_topology();
         }
         self.now = end;
@@ -414,6 +458,7 @@ impl World {
             return Err(broken);
         }
         self.check_history()?;
+        self.check_intents_delivered()?;
         if let Some(lacks) = self.lacks() {
             return Err((27, format!("what was whole is not any more: {lacks}")));
         }
@@ -443,15 +488,19 @@ impl World {
     }
 
     /// Invariant 27: every request that began after recovery, and had time to finish, succeeded.
+    /// No strict write ever failed because of other writes.
     fn check_liveness(&self) -> Result<(), (u8, String)> {
         let well = self.promises.well.expect("it was lived through");
         let end = well + WELL_FOR - client::PATIENCE;
         for op in &self.history.ops {
+            if op.told == Told::Contended && !op.terms.sloppy {
+                return Err((27, format!("contention made {op:?} fail")));
+            }
             if (well..end).contains(&op.began)
                 && !self.history.beside_ahead.contains(&op.id)
                 && !matches!(
                     op.told,
-                    Told::Applied(_) | Told::Read(_) | Told::Listed | Told::Shown | Told::Contended
+                    Told::Applied(_) | Told::Read(_) | Told::Listed | Told::Shown
                 )
             {
                 return Err((27, format!("all was well, and {op:?} was not done")));
@@ -515,6 +564,7 @@ impl World {
     fn sum_up(&self) -> Report {
         let mut report = self.report;
         report.lived = self.now;
+        report.coalesced = self.woken.shared_results();
         report.requests = self.history.ops.len() as u64;
         let mut minted = BTreeMap::<OpId, u64>::new();
         for &op in self.history.dots.values() {
@@ -588,6 +638,7 @@ impl World {
             }
             Event::Reboot { member } => self.reboot(member),
             Event::Room { member } => self.members[member].fill_disk(false),
+            Event::CopyOrRestore { member } => self.restore(member),
             Event::SetClocks => self.set_clocks(),
             Event::ReplaceDisk { member } => self.replace_disk(member),
             Event::Cancel => self.propose(Command::Cancel { from: None }),
@@ -596,6 +647,8 @@ impl World {
             Event::Propose(command) => self.propose(command),
             Event::Remove { node } => self.remove(node),
             Event::Next(kind) => self.strike(kind),
+            Event::StartIntentTasks => self.start_intent_tasks(),
+            Event::Stream(event) => self.on_stream_event(event),
             Event::Backup(event) => self.on_backup_event(event),
         }
     }

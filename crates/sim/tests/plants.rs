@@ -1,7 +1,7 @@
 //! Checks that the simulator detects each injected bug within a fixed number of seeds.
 //!
 //! Set `RINGWOOD_SIM_FINDS` to continue until that many seeds have detected each bug. This shows
-//! how often a bug is triggered.
+//! how often a bug is triggered. `RINGWOOD_SIM_BUG` selects the bugs whose names contain its value.
 #![allow(clippy::unwrap_used)]
 
 use ringwood_backup::plant::InjectedBug as Backup;
@@ -12,7 +12,7 @@ use ringwood_sim::{Mix, Violation, World};
 
 /// Each bug, with the number of seeds allowed to detect it. Three coordinator bugs need a thousand
 /// seeds or more, and are covered by the smaller simulations in `ringwood_protocol` instead.
-const PLANTS: [(Plant, u64); 21] = [
+const PLANTS: [(Plant, u64); 29] = [
     (Plant::AnswerBeforeSync, 200),
     (Plant::PartitionLeftOut, 200),
     (Plant::BoundIgnored, 200),
@@ -29,6 +29,14 @@ const PLANTS: [(Plant, u64); 21] = [
     (Plant::Node(Node::AnyActorCounts), 1000),
     (Plant::Node(Node::SaidUnwritten), 200),
     (Plant::Node(Node::AheadIgnored), 200),
+    (Plant::Node(Node::BatchAnsweredEarly), 200),
+    (Plant::Node(Node::BatchRepliesReversed), 200),
+    (Plant::Node(Node::UnansweredBatchResent), 200),
+    (Plant::Node(Node::ReadJoinsInFlight), 200),
+    (Plant::Node(Node::HeldIntentNotReported), 200),
+    (Plant::Node(Node::IntentMintedAtDelivery), 200),
+    (Plant::Node(Node::IntentBelowFloorMinted), 200),
+    (Plant::Node(Node::IntentFloorNotReported), 200),
     (Plant::Coordinator(Coordinator::OlderIgnored), 500),
     (Plant::Coordinator(Coordinator::MintedAgainBehind), 200),
     (Plant::Coordinator(Coordinator::AnswersCarried), 200),
@@ -38,6 +46,11 @@ const PLANTS: [(Plant, u64); 21] = [
 
 fn wanted() -> usize {
     std::env::var("RINGWOOD_SIM_FINDS").map_or(1, |finds| finds.parse().unwrap())
+}
+
+fn is_selected(plant: Plant) -> bool {
+    let name = std::env::var("RINGWOOD_SIM_BUG").unwrap_or_default();
+    format!("{plant:?}").contains(&name)
 }
 
 /// Returns the violation that `plant` causes for `seed`, if any. The same run must pass without the
@@ -56,7 +69,7 @@ fn find(seed: u64, plant: Plant) -> Option<Violation> {
 #[test]
 fn every_planted_defect_is_found() {
     let mut alive = Vec::new();
-    for (plant, budget) in PLANTS {
+    for (plant, budget) in PLANTS.into_iter().filter(|one| is_selected(one.0)) {
         let finds = (0..budget).filter_map(|seed| find(seed, plant));
         let told = finds
             .take(wanted())
@@ -83,7 +96,11 @@ fn a_defect_is_found_as_what_it_is() {
         (Plant::ReadNotMonotonic, 16, 200),
         (Plant::SuspectGivenUp, 20, 200),
         (Plant::GroupTorn, 24, 200),
+        (Plant::Coordinator(Coordinator::NeverFinal), 27, 200),
     ] {
+        if !is_selected(plant) {
+            continue;
+        }
         let finds = (0..budget).filter_map(|seed| find(seed, plant));
         let finds = finds
             .filter(|found| found.invariant == invariant)
@@ -100,6 +117,9 @@ fn injected_backup_bugs_violate_invariant_26() {
         (Backup::ManifestBeforeData, 200),
         (Backup::SharedObjectPruned, 200),
     ] {
+        if !is_selected(Plant::Backup(bug)) {
+            continue;
+        }
         let finds = (0..budget).filter_map(|seed| find(seed, Plant::Backup(bug)));
         let finds = finds.filter(|found| found.invariant == 26).take(wanted());
         let found = finds.inspect(|found| println!("{bug:?}: {found}"));

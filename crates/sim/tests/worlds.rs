@@ -16,6 +16,7 @@ fn clients_of_any_world_are_told_the_truth() {
     let (mut applied, mut read, mut again, mut crashes) = (0, 0, 0, 0);
     let (mut spoiled, mut disk_failed) = (0, 0);
     let (mut weak, mut batches, mut returned) = (0, 0, 0);
+    let (mut batched, mut empty_pages, mut rebalances) = (0, 0, 0);
     for seed in 0..seeds() {
         let report = run(seed).unwrap_or_else(|violation| panic!("{violation}"));
         applied += report.applied;
@@ -27,11 +28,14 @@ fn clients_of_any_world_are_told_the_truth() {
         weak += report.weak;
         batches += report.batches;
         returned += report.returned;
+        batched += report.batched;
+        empty_pages += report.empty_pages;
+        rebalances += report.rebalances;
     }
     // The runs must reach the situations that they are meant to test.
     assert!(applied > 0 && read > 0 && again > 0 && crashes > 0 && spoiled > 0);
-    assert!(weak > 0 && batches > 0);
-    assert!(seeds() < 200 || disk_failed > 0 && returned > 0);
+    assert!(weak > 0 && batches > 0 && batched > 0 && empty_pages > 0);
+    assert!(seeds() < 200 || disk_failed > 0 && returned > 0 && rebalances > 0);
     // The remaining probes take thousands of runs to reach.
     let usual = [
         CoverageProbe::Fenced,
@@ -41,9 +45,24 @@ fn clients_of_any_world_are_told_the_truth() {
         CoverageProbe::CountedBefore,
         CoverageProbe::PurgeOutdated,
         CoverageProbe::OlderDisk,
+        CoverageProbe::IntentStored,
+        CoverageProbe::IntentDelivered,
     ];
     for rare in usual {
         assert!(seeds() < 200 || rare.take_count() > 0, "{rare:?}");
+    }
+}
+
+#[test]
+fn hot_key_refuses_no_write_and_coalesces_reads() {
+    for seed in 0..seeds().div_ceil(40) {
+        let mut mix = Mix::draw(seed).with_hot_key();
+        mix.coalesces = true;
+        let report = World::new(mix).live().unwrap();
+        assert!(
+            report.minted_again > 0 && report.coalesced > 0,
+            "{report:?}"
+        );
     }
 }
 

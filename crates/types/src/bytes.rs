@@ -133,6 +133,11 @@ impl Writer {
         Self(Vec::new())
     }
 
+    /// Makes room for at least `len` more bytes.
+    pub fn reserve(&mut self, len: usize) {
+        self.0.reserve(len);
+    }
+
     /// Writes bytes without a length prefix.
     pub fn put(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
@@ -193,6 +198,19 @@ impl Writer {
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.count(bytes.len());
         self.put(bytes);
+    }
+
+    /// Like [`bytes`](Self::bytes), for the bytes that `write` appends.
+    ///
+    /// # Panics
+    /// As [`count`](Self::count).
+    pub fn nested(&mut self, write: impl FnOnce(&mut Self)) {
+        let prefix = self.len();
+        self.u32(0);
+        let start = self.len();
+        write(self);
+        let len = u32::try_from(self.len() - start).expect("a piece has fewer than 2^32 bytes");
+        self.0[prefix..start].copy_from_slice(&len.to_le_bytes());
     }
 
     /// Writes text, prefixed with its `u32` length.

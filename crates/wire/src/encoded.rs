@@ -9,7 +9,8 @@ use core::fmt;
 
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{
-    ClusterId, Dot, DotSet, Epoch, Hlc, Incarnation, NamespaceId, NodeId, PartitionId, Version,
+    ClusterId, Dot, DotSet, Epoch, Hlc, Incarnation, NamespaceId, NodeId, PartitionCount,
+    PartitionId, Version,
 };
 
 mod generic;
@@ -65,6 +66,16 @@ impl fmt::Display for Malformed {
 }
 
 impl core::error::Error for Malformed {}
+
+impl Encoded for PartitionCount {
+    fn write(&self, to: &mut Writer) {
+        to.u32(self.get());
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        Self::new(from.u32()?)
+    }
+}
 
 /// Implements [`Encoded`] for types that wrap one number.
 macro_rules! numbers {

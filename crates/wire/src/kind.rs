@@ -79,6 +79,14 @@ kinds! {
     53 BootstrapStatus, Requests, since 3: "The bootstrap status of the polled node.";
     54 BackupRequest => BackupReport, Background, since 3: "A check of a backup target, or the assignment of a partition in a backup job.";
     55 BackupReport, Background, since 3: "The progress or the result of that check or partition.";
+    56 ReplicaBatch => ReplicaBatchReply, Requests, since 4: "Several requests of coordinators to one replica.";
+    57 ReplicaBatchReply, Requests, since 4: "The replica's responses to those requests, in the same order.";
+    58 HotKeysRequest => HotKeysReport, Background, since 4: "A request for the keys that a node's clients use most.";
+    59 HotKeysReport, Background, since 4: "Those keys, with their estimated request rates.";
+    60 VersionRequest => VersionReport, Background, since 4: "A request for the newest protocol version that a node supports.";
+    61 VersionReport, Background, since 4: "That version.";
+    62 AskPartitions => Partitions, Requests, since 4: "A new node asks a member for the number of partitions before it joins.";
+    63 Partitions, Requests, since 4: "The number of partitions of the cluster.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -324,6 +332,14 @@ mod tests {
         53 BootstrapStatus Requests 3
         54 BackupRequest Background 3
         55 BackupReport Background 3
+        56 ReplicaBatch Requests 4
+        57 ReplicaBatchReply Requests 4
+        58 HotKeysRequest Background 4
+        59 HotKeysReport Background 4
+        60 VersionRequest Background 4
+        61 VersionReport Background 4
+        62 AskPartitions Requests 4
+        63 Partitions Requests 4
     ";
 
     #[test]

@@ -82,6 +82,8 @@ enum Chore {
     TreeTest(system::tree_test::Arguments),
     /// Time a cluster's recovery from an outage, a lost disk, a new node and a dead node.
     HealTest(system::heal_test::Arguments),
+    /// Found, rebalance and scan a cluster of 4,096 partitions, and measure its idle CPU use.
+    PartitionTest(system::partition_test::Arguments),
     /// Time backups and a restore of a cluster, and measure their effect on a client.
     BackupTest(system::backup_test::Arguments),
     /// Measure memory and latency while clients send or read very slowly.
@@ -131,6 +133,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::RingTest(arguments) => system::ring_test::run(&root(), &arguments),
         Chore::TreeTest(arguments) => system::tree_test::run(&root(), &arguments),
         Chore::HealTest(arguments) => system::heal_test::run(&root(), &arguments),
+        Chore::PartitionTest(arguments) => system::partition_test::run(&root(), &arguments),
         Chore::BackupTest(arguments) => system::backup_test::run(&root(), &arguments),
         Chore::AttackTest(arguments) => system::attack_test::run(&root(), &arguments),
         Chore::BrowserTest(arguments) => system::browser_test::run(&root(), &arguments),

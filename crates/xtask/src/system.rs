@@ -7,6 +7,7 @@ pub(crate) mod full_disk_test;
 pub(crate) mod heal_test;
 pub(crate) mod idle_test;
 pub(crate) mod kill_test;
+pub(crate) mod partition_test;
 pub(crate) mod ring_test;
 pub(crate) mod start_test;
 pub(crate) mod tree_test;

@@ -189,7 +189,7 @@ codes! {
     InsufficientReplicas 503 "INSUFFICIENT_REPLICAS" true "Quorum not reached"
         "Fewer replicas responded than the consistency level requires.";
     Contended 503 "CONTENDED" true "Write contention"
-        "Every attempt of the write was overtaken by a later write of the same key.";
+        "A sloppy write reached too few replicas, and a later write of the same key overtook every attempt.";
     ClusterUndecided 503 "CLUSTER_UNDECIDED" true "Metadata quorum unavailable"
         "The metadata Raft group did not commit the change in time, and may still commit it.";
     Overloaded 503 "OVERLOADED" true "The server is overloaded"

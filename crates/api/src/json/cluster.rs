@@ -28,6 +28,15 @@ pub struct ClusterReply {
     pub partitions_unavailable: usize,
     /// Partitions that are moving or waiting to move.
     pub moves: usize,
+    /// Whether an automatic rebalance is due. It starts once no node has joined and all nodes have
+    /// been healthy for 10 seconds, and no partition is moving or rebuilding.
+    pub rebalance_pending: bool,
+    /// The version of the peer protocol that the cluster has recorded as supported by every member.
+    /// Features of a later version are unavailable.
+    pub peer_protocol: u16,
+    /// The members that keep `peer_protocol` below the responding node's version, because they run
+    /// an earlier release or did not respond within 0.5 s.
+    pub upgrade_blocked_by: Vec<String>,
     /// Replicas that lost data and are being rebuilt.
     pub rebuilding: usize,
     /// The number of nodes that reported the hint, repair and scrub figures below.
@@ -94,7 +103,10 @@ pub struct NodeRow {
     pub hints_waiting: Option<u64>,
     /// The failure domain of the node. Empty if it has none.
     pub zone: String,
-    /// The node's share of the data, relative to the weights of the other nodes.
+    /// `data`, or `coordinator` for a node that stores no data.
+    pub role: String,
+    /// The node's share of the data, relative to the weights of the other nodes. A coordinator has
+    /// the weight 0.
     pub weight: u32,
     /// The number of partitions of which the node is a replica.
     pub partitions: usize,

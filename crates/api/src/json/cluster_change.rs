@@ -133,6 +133,9 @@ pub struct SettingsReply {
     /// How many nodes may be declared permanently failed automatically while re-replication is
     /// still incomplete.
     pub failures_at_once: u32,
+    /// Whether a joining node gets its share of the partitions without a manual rebalance.
+    #[serde(default)]
+    pub auto_rebalance: bool,
 }
 
 /// A change to the cluster-wide settings. Omitted fields keep their values.
@@ -166,6 +169,10 @@ pub struct SettingsBody {
     /// How many nodes may be declared permanently failed automatically at the same time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub failures_at_once: Option<u32>,
+    /// Whether a joining node gets its share of the partitions without a manual rebalance.
+    /// Switching this on also balances the present nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub auto_rebalance: Option<bool>,
 }
 
 /// A duration that appears in JSON as seconds: an integer if possible, otherwise a fraction.

@@ -66,7 +66,8 @@ pub struct SetReply {
     /// The causal context to send with a removal. It is `null` if the page has more elements than
     /// one context can cover; request fewer with `limit`.
     pub context: Option<String>,
-    /// The cursor for the next page, if there are more elements.
+    /// The cursor for the next page. Only the last page has none; a page with a cursor may be short
+    /// or empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cursor: Option<String>,
 }

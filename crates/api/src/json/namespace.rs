@@ -73,6 +73,14 @@ pub struct Policy {
     pub default_ttl: Option<u64>,
     /// When a write is acknowledged: `synced` or `buffered`.
     pub durability: String,
+    /// The consistency level of reads that specify none: `one`, `quorum` or `all`. If the field is
+    /// absent, they use a quorum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_consistency: Option<String>,
+    /// The consistency level of writes that specify none: `one`, `quorum` or `all`. If the field is
+    /// absent, they use a quorum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub write_consistency: Option<String>,
     /// Whether hints count towards the write quorum (sloppy quorum).
     pub sloppy: bool,
     /// The maximum size of a value, in bytes.
@@ -95,6 +103,16 @@ pub struct PolicyChange {
     /// `synced` or `buffered`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub durability: Option<String>,
+    /// The default level of reads: `one`, `quorum` or `all`. `null` restores the quorum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present")]
+    #[schema(value_type = Option<String>)]
+    pub read_consistency: Option<Option<String>>,
+    /// The default level of writes: `one`, `quorum` or `all`. `null` restores the quorum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "present")]
+    #[schema(value_type = Option<String>)]
+    pub write_consistency: Option<Option<String>>,
     /// Whether hints count towards the write quorum (sloppy quorum).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sloppy: Option<bool>,
@@ -116,6 +134,8 @@ pub struct PolicyChange {
 }
 
 /// Distinguishes a field that is `null` from a field that is omitted.
-fn present<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Option<u64>>, D::Error> {
+fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    field: D,
+) -> Result<Option<Option<T>>, D::Error> {
     Option::deserialize(field).map(Some)
 }

@@ -19,6 +19,8 @@ const RESPONSE_LEN_MAX: u64 = 1 << 30;
 const REQUEST_ID: &str = "x-request-id";
 /// Every successful response of the raw API has this header.
 const REPLICAS: &str = "ringwood-replicas";
+/// The header with which a server confirms a preference (RFC 7240).
+const PREFERENCE_APPLIED: &str = "preference-applied";
 
 /// The kind of response that Ringwood sends for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub(crate) enum Expected {
     /// A raw value.
     Value,
     Json,
+    /// The empty response to `Prefer: return=minimal`, or JSON if the preference was ignored.
+    Minimal,
     Text,
     /// An error.
     Problem,
@@ -44,7 +48,10 @@ impl Expected {
             }
             Self::Value => status == StatusCode::OK && headers.contains_key(REPLICAS),
             _ if !headers.contains_key(REQUEST_ID) => false,
-            Self::Json => status.is_success() && has_type("application/json"),
+            Self::Minimal if status == StatusCode::NO_CONTENT => {
+                headers.contains_key(PREFERENCE_APPLIED)
+            }
+            Self::Json | Self::Minimal => status.is_success() && has_type("application/json"),
             Self::Text => status.is_success() && has_type("text/plain"),
             Self::Problem => status.as_u16() >= 400 && has_type("application/problem+json"),
         }
@@ -101,6 +108,11 @@ impl Response {
     /// Returns the value of a header, if it is text.
     pub(super) fn header(&self, name: &str) -> Option<String> {
         Some(self.headers.get(name)?.to_str().ok()?.to_owned())
+    }
+
+    /// Returns whether the status is 204.
+    pub(super) fn has_no_content(&self) -> bool {
+        self.status == StatusCode::NO_CONTENT
     }
 
     /// Decodes the body.

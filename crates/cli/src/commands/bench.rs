@@ -227,7 +227,12 @@ impl Bench {
             page: 1,
             ..Range::default()
         };
-        Ok(!client.page(&one, None)?.items.is_empty())
+        // The records of an earlier run leave deleted keys behind, which can fill several pages.
+        let mut page = client.page(&one, None)?;
+        while page.items.is_empty() && page.cursor.is_some() {
+            page = client.page(&one, page.cursor.as_deref())?;
+        }
+        Ok(!page.items.is_empty())
     }
 
     /// Deletes the records with these numbers and reports the result.

@@ -2,8 +2,10 @@
 //! repair, and key lookup.
 //!
 //! Each command calls the cluster API. With `--wait` it then polls until the partition moves have
-//! finished. `settings` implements `cluster settings`, and `rows` formats responses as text.
+//! finished. `settings` and `hot_keys` implement the commands of these names, and `rows` formats
+//! responses as text.
 
+mod hot_keys;
 mod rows;
 mod settings;
 
@@ -27,6 +29,7 @@ use crate::outcome::{Outcome, UsageError};
 use crate::ui::confirm;
 use crate::ui::output::{self, Format};
 
+use hot_keys::HotKeys;
 use settings::Settings;
 
 /// Polling interval of `--wait`.
@@ -48,7 +51,7 @@ pub(crate) enum Cluster {
     Apply(Wait),
     /// Balance the cluster: `plan` and `apply` in one step.
     Rebalance(Wait),
-    /// Cancel the partition moves started by `apply` or `rebalance`.
+    /// Cancel the partition moves of a manual or automatic rebalance.
     ///
     /// A move continues if it restores a missing replica, drains a leaving node, or has already
     /// switched reads to the new replica.
@@ -90,6 +93,7 @@ pub(crate) enum Cluster {
         /// Key to look up.
         key: String,
     },
+    HotKeys(HotKeys),
     Settings(Settings),
 }
 
@@ -162,6 +166,7 @@ impl Cluster {
             }
             Self::Repair => repair(client, format)?,
             Self::Where { key } => locate(client, &key, format)?,
+            Self::HotKeys(hot_keys) => hot_keys.run(client, format)?,
             Self::Settings(settings) => settings.run(client, format)?,
         }
         Ok(Outcome::Done)

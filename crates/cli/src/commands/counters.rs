@@ -5,10 +5,11 @@ use std::io;
 
 use anyhow::Result;
 use clap::Subcommand;
+use ringwood_api::error::Code;
 use ringwood_api::json::{CountBody, CounterReply, SetBody, SetReply, WriteReply};
 use serde_json::json;
 
-use crate::client::{Client, Reply};
+use crate::client::{Client, ClientError, Reply};
 use crate::outcome::Outcome;
 use crate::ui::output::{self, Format};
 
@@ -50,6 +51,8 @@ pub(crate) enum Set {
         key: String,
     },
     /// Add elements to a set.
+    ///
+    /// With `-o json`, the command also reads and prints the set, which is slower for a large one.
     Add {
         /// Key of the set.
         key: String,
@@ -58,6 +61,8 @@ pub(crate) enum Set {
         elements: Vec<String>,
     },
     /// Remove elements from a set.
+    ///
+    /// With `-o json`, the command also reads and prints the set, which is slower for a large one.
     Remove {
         /// Key of the set.
         key: String,
@@ -134,10 +139,16 @@ impl Set {
                 },
             ),
         };
-        let reply: Reply<SetReply> = client.post(&client.for_write(path(&key)), &change)?;
+        let path = client.for_write(path(&key));
         match format {
-            Format::Json => output::json(&mut io::stdout(), &reply)?,
-            Format::Table => output::note(format, "updated the set"),
+            Format::Json => {
+                let set: Reply<SetReply> = client.post(&path, &change)?;
+                output::json(&mut io::stdout(), &set)?;
+            }
+            Format::Table => {
+                client.post_minimal::<SetReply>(&path, &change)?;
+                output::note(format, "updated the set");
+            }
         }
         Ok(Outcome::Done)
     }
@@ -145,11 +156,14 @@ impl Set {
 
 /// Prints a set page by page. Each page has its own causal context.
 fn show(client: &Client, path: &str, format: Format) -> Result<Outcome> {
-    let mut next = path.to_owned();
+    let (mut next, mut has_elements) = (path.to_owned(), false);
     loop {
         let mut part: SetReply = client.get_json(&next)?;
         let cursor = part.cursor.take();
+        has_elements |= !part.elements.is_empty();
         match format {
+            // A page is empty if the server found only removed elements in it.
+            _ if part.elements.is_empty() => {}
             Format::Json => output::json(&mut io::stdout(), &part)?,
             Format::Table => {
                 let lines = part.elements.iter();
@@ -159,7 +173,11 @@ fn show(client: &Client, path: &str, format: Format) -> Result<Outcome> {
         }
         match cursor {
             Some(cursor) => next = format!("{path}?cursor={cursor}"),
-            None => return Ok(Outcome::Done),
+            None if has_elements => return Ok(Outcome::Done),
+            None => {
+                let detail = "the key has no value";
+                return Err(ClientError::rejected_locally(Code::KeyNotFound, detail).into());
+            }
         }
     }
 }

@@ -11,7 +11,7 @@ use ringwood_api::json::{DropReply, NamespaceReply, PolicyChange};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::client::{Client, Reply};
+use crate::client::{Client, Level, Reply};
 use crate::config::units::{Bytes, Rate, Seconds, Span};
 use crate::outcome::Outcome;
 use crate::ui::confirm;
@@ -82,6 +82,12 @@ struct Policy {
     /// Acknowledge writes after they are synced to disk (synced) or before (buffered).
     #[arg(long, value_enum)]
     durability: Option<Durability>,
+    /// Consistency level of reads that name none. `none` restores the default, a quorum.
+    #[arg(long, value_enum, value_name = "LEVEL", ignore_case = true)]
+    read_consistency: Option<DefaultLevel>,
+    /// Consistency level of writes that name none. `none` restores the default, a quorum.
+    #[arg(long, value_enum, value_name = "LEVEL", ignore_case = true)]
+    write_consistency: Option<DefaultLevel>,
     /// Use a sloppy quorum: a hint stored for an unavailable replica counts towards a write.
     #[arg(long, value_name = "true|false")]
     sloppy: Option<bool>,
@@ -101,6 +107,30 @@ struct Policy {
 enum Durability {
     Synced,
     Buffered,
+}
+
+/// The default consistency level of a namespace, or `none`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum DefaultLevel {
+    #[value(alias = "eventual")]
+    One,
+    #[value(alias = "strong")]
+    Quorum,
+    All,
+    None,
+}
+
+impl DefaultLevel {
+    /// Returns the value of the policy field.
+    fn name(self) -> Option<String> {
+        let level = match self {
+            Self::One => Level::One,
+            Self::Quorum => Level::Quorum,
+            Self::All => Level::All,
+            Self::None => return None,
+        };
+        Some(level.as_str().to_owned())
+    }
 }
 
 /// A limit, or `none`.
@@ -134,6 +164,8 @@ impl Policy {
                 .default_ttl
                 .map(|limit| limit.0.map(|Seconds(seconds)| seconds)),
             durability: self.durability.map(durability),
+            read_consistency: self.read_consistency.map(DefaultLevel::name),
+            write_consistency: self.write_consistency.map(DefaultLevel::name),
             sloppy: self.sloppy,
             value_len_max: self.value_len_max.map(bytes),
             requests_per_second: self
@@ -222,6 +254,15 @@ fn row(NamespaceReply { name, policy }: &NamespaceReply) -> [String; 3] {
     let limits = [
         Some(policy.conflicts.clone())
             .filter(|conflicts| !matches!(conflicts.as_str(), "" | "lww")),
+        policy
+            .read_consistency
+            .as_ref()
+            .map(|level| format!("reads at {level}")),
+        policy
+            .write_consistency
+            .as_ref()
+            .map(|level| format!("writes at {level}")),
+        policy.sloppy.then(|| "sloppy".to_owned()),
         policy
             .default_ttl
             .map(|ttl| format!("ttl {}", Span(ttl.saturating_mul(1000)))),

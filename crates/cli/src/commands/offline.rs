@@ -411,6 +411,12 @@ impl Recover {
         let survivor = OfflineMember::open(&options(&self.data_dir))
             .with_context(|| format!("cannot recover {}", self.data_dir.display()))?;
         let (name, others) = (survivor.name().to_owned(), survivor.others().join(", "));
+        if survivor.is_coordinator() {
+            bail!(
+                "{name} is a coordinator and stores no data, so it cannot found a cluster; run \
+                 `ringwood recover` on a data node"
+            );
+        }
         let (partitions, whole) = survivor.partitions();
         let cost = format!(
             "{name} would become the only node of a new cluster, with the {whole} of {partitions} \

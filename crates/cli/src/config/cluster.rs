@@ -7,12 +7,15 @@
 use std::num::NonZeroU32;
 use std::path::Path;
 
+use ringwood_node::PartitionCount;
 use ringwood_server::PeerSecret;
 use ringwood_service::runtime::MemberConfig;
 
 use super::address::{self, PEER_PORT};
 use super::error::ConfigError;
 use super::paths;
+use super::ranges::PARTITIONS_MAX;
+use super::schema::Role;
 use super::sources::Loaded;
 
 /// The limits of the topology, in bytes.
@@ -29,6 +32,7 @@ impl Loaded {
     ) -> Result<Option<MemberConfig>, ConfigError> {
         let cluster = &self.raw.cluster;
         self.check_names_and_peers(warnings)?;
+        self.check_role()?;
         if cluster.bootstrap_expect > 0 && cluster.join.0.is_empty() {
             let why = "the nodes need each other's addresses; list the peer addresses of all of \
                 them in cluster.join (--join)";
@@ -50,13 +54,53 @@ impl Loaded {
             join: cluster.join.0.clone(),
             name: cluster.name.0.clone(),
             zone: cluster.zone.or_empty(),
-            weight: cluster.weight,
+            weight: match cluster.role {
+                Role::Data => cluster.weight,
+                Role::Coordinator => MemberConfig::COORDINATOR_WEIGHT,
+            },
             bootstrap_expect: NonZeroU32::new(cluster.bootstrap_expect),
             secret: secret
                 .transpose()
                 .map_err(|why| self.invalid("cluster.peer_secret_file", why))?,
             insecure: self.raw.insecure,
         }))
+    }
+
+    /// Returns the configured number of partitions, or `None` if the node accepts any.
+    pub(super) fn partitions(&self) -> Result<Option<PartitionCount>, ConfigError> {
+        let given = self.raw.cluster.partitions;
+        let why = match PartitionCount::new(given) {
+            _ if given > PARTITIONS_MAX => {
+                format!("{given} is too large; use a power of two up to {PARTITIONS_MAX}")
+            }
+            None if given > 0 => {
+                let above = given.next_power_of_two();
+                format!(
+                    "{given} is not a power of two; use {} or {above}",
+                    above / 2
+                )
+            }
+            count => return Ok(count),
+        };
+        Err(self.invalid("cluster.partitions", why))
+    }
+
+    /// Rejects a coordinator that would have to store data, as a founder or a standalone node.
+    fn check_role(&self) -> Result<(), ConfigError> {
+        let cluster = &self.raw.cluster;
+        let may_be_member =
+            cluster.peer_listen.0.is_some() && paths::holds_store(&self.raw.data_dir);
+        let advice = match cluster.role {
+            Role::Coordinator if cluster.bootstrap_expect > 0 => {
+                "remove cluster.bootstrap_expect (--bootstrap-expect) from this node"
+            }
+            Role::Coordinator if cluster.join.0.is_empty() && !may_be_member => {
+                "set cluster.join (--join) to the peer address of a member"
+            }
+            Role::Coordinator | Role::Data => return Ok(()),
+        };
+        let why = format!("a coordinator stores no data, so it can only join a cluster; {advice}");
+        Err(self.invalid("cluster.role", why))
     }
 
     fn check_names_and_peers(&self, warnings: &mut Vec<String>) -> Result<(), ConfigError> {

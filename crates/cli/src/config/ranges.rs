@@ -22,6 +22,8 @@ const DAY: u64 = 86_400 * SECOND;
 const MILLION: u64 = 1_000_000;
 /// The engine's limit of 16 MiB, less the header that the node stores with each value.
 const VALUE_LEN_MAX: u64 = 16_776_933;
+/// The largest number of partitions for which a snapshot of the topology fits in one stored value.
+pub(super) const PARTITIONS_MAX: u32 = 16_384;
 
 /// A numeric key with its value and its range. It displays as the range.
 pub(super) struct Number<'a> {
@@ -43,8 +45,10 @@ pub(super) fn numbers(raw: &mut Raw) -> Vec<Number<'_>> {
     vec![
         key("grace", grace, 0..=DAY).clamps(ANY),
         key("cluster.bootstrap_expect", &mut cluster.bootstrap_expect, 0..=1000),
+        key("cluster.partitions", &mut cluster.partitions, 1..=PARTITIONS_MAX.into()).or_zero(),
         key("cluster.weight", &mut cluster.weight, 1..=MILLION),
         key("storage.memory_budget", &mut s.memory_budget, MIB..=TIB).clamps(MIB..=u64::MAX),
+        key("storage.memtable_len", &mut s.memtable_len, 256 * KIB..=2 * GIB).or_zero(),
         key("storage.background_threads", &mut s.background_threads, 1..=256).clamps(ANY),
         key("storage.background_rate", &mut s.background_rate, 64 * KIB..=TIB)
             .or_zero().clamps(ANY),

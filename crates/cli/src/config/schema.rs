@@ -4,6 +4,7 @@
 
 use std::path::PathBuf;
 
+use clap::ValueEnum;
 use ringwood_api::json::object;
 use serde::{Deserialize, Serialize};
 
@@ -52,13 +53,20 @@ pub(crate) struct RawCluster {
     /// cluster together. Give all nodes the same value. With 0, a node with `cluster.join` only joins
     /// an existing cluster.
     pub(super) bootstrap_expect: u32,
+    /// Number of partitions of a new cluster or standalone node, a power of two. It cannot be
+    /// changed later. With 0, the node takes the number of its data directory or of the cluster that
+    /// it joins, and otherwise creates 256.
+    pub(super) partitions: u32,
     /// Name of the node: up to 63 lower-case letters, digits, `.`, `_` and `-`, starting with a
     /// letter or a digit. The default is derived from the host name if
     /// `cluster.bootstrap_expect` is set, and otherwise from the node's id.
     pub(super) name: OptionalText,
     /// Failure domain of the node, such as a rack or a building. At most 255 bytes.
     pub(super) zone: OptionalText,
-    /// Share of the data that the node stores, relative to other nodes.
+    /// Role of the node: `data`, or `coordinator` for a node that serves clients and stores no
+    /// partitions. A coordinator must join an existing cluster. The role cannot be changed later.
+    pub(super) role: Role,
+    /// Share of the data that the node stores, relative to other nodes. A coordinator ignores it.
     pub(super) weight: u32,
     /// File with the secret that all nodes of the cluster share, at least 16 bytes long. A
     /// `cluster.peer_listen` beyond loopback requires it or `insecure`.
@@ -82,6 +90,10 @@ pub(crate) struct RawStorage {
     /// Total memory of the storage engine: memtables, block cache, open tables and compactions.
     /// The default is at most 3/8 of the cgroup memory limit.
     pub(super) memory_budget: Bytes,
+    /// Size at which a memtable is flushed, at most half of `storage.memory_budget`. The
+    /// write-ahead log can grow to four times this size. 0 means an eighth of the budget, from
+    /// 256 KiB to 256 MiB.
+    pub(super) memtable_len: Bytes,
     /// Number of threads for flushes and compactions.
     pub(super) background_threads: usize,
     /// Combined write rate of flushes and compactions, such as `20MiB/s`. 0 means no limit.
@@ -156,6 +168,16 @@ pub(crate) struct RawLog {
     pub(super) format: LogFormat,
 }
 
+/// The role of a cluster member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Role {
+    /// Stores partitions and serves clients.
+    Data,
+    /// Serves clients and stores no partitions.
+    Coordinator,
+}
+
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -190,8 +212,10 @@ impl Default for RawCluster {
             peer_advertise: OptionalText::default(),
             join: Names::default(),
             bootstrap_expect: 0,
+            partitions: 0,
             name: OptionalText::default(),
             zone: OptionalText::default(),
+            role: Role::Data,
             weight: 100,
             peer_secret_file: OptionalText::default(),
         }
@@ -202,6 +226,7 @@ impl Default for RawStorage {
     fn default() -> Self {
         Self {
             memory_budget: Bytes(512 << 20),
+            memtable_len: Bytes(0),
             background_threads: 2,
             background_rate: ByteRate(0),
             block_len: Bytes(4 << 10),

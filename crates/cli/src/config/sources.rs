@@ -10,7 +10,8 @@ use figment::{Figment, Metadata, Profile, Provider};
 use super::environment::Environment;
 use super::error::{ConfigError, explain};
 use super::keys::{Kind, defaults, variable};
-use super::schema::Raw;
+use super::ranges::PARTITIONS_MAX;
+use super::schema::{Raw, Role};
 use super::units::Bytes;
 use super::{cgroup, file, paths};
 
@@ -80,6 +81,11 @@ pub(crate) struct ClusterFlags {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) bootstrap_expect: Option<u32>,
 
+    /// Number of partitions of a new cluster, a power of two. The default is 256. It cannot be
+    /// changed later, and a node that joins takes the number of its cluster.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(PARTITIONS_MAX)))]
+    pub(crate) partitions: Option<u32>,
+
     /// Name of the node.
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
@@ -87,6 +93,10 @@ pub(crate) struct ClusterFlags {
     /// Failure domain of the node, such as a rack or a building.
     #[arg(long, value_name = "ZONE")]
     pub(crate) zone: Option<String>,
+
+    /// Role of the node. The default is data. It cannot be changed later.
+    #[arg(long, value_name = "ROLE", value_enum)]
+    pub(crate) role: Option<Role>,
 
     /// Share of the data that the node stores, relative to other nodes. The default is 100.
     #[arg(long, value_name = "WEIGHT")]
@@ -201,8 +211,10 @@ impl Sources {
             peer_advertise,
             join,
             bootstrap_expect,
+            partitions,
             name,
             zone,
+            role,
             weight,
             peer_secret_file,
         } = self.cluster.clone();
@@ -217,8 +229,13 @@ impl Sources {
                 "cluster.bootstrap_expect",
                 bootstrap_expect.map(Value::from),
             ),
+            ("cluster.partitions", partitions.map(Value::from)),
             ("cluster.name", text(name)),
             ("cluster.zone", text(zone)),
+            (
+                "cluster.role",
+                role.and_then(|role| Value::serialize(role).ok()),
+            ),
             ("cluster.weight", weight.map(Value::from)),
             ("cluster.peer_secret_file", text(peer_secret_file)),
             ("data_dir", path(self.data_dir.as_ref())),

@@ -3,8 +3,9 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args};
 use ringwood_server::Tokens;
 use ureq::http::uri::Authority;
 
@@ -14,6 +15,10 @@ use crate::outcome::UsageError;
 
 /// The default port of the HTTP API.
 const PORT: u16 = 7400;
+/// The variable that sets the default of `--url`.
+const URL: &str = "RINGWOOD_URL";
+/// The variable that sets the default of `--namespace`.
+const NAMESPACE: &str = "RINGWOOD_NAMESPACE";
 /// The variable that names a client's token file. Servers use `RINGWOOD_HTTP_TOKEN_FILE` instead.
 pub(crate) const TOKEN_FILE: &str = "RINGWOOD_TOKEN_FILE";
 /// The variable that sets the default of `--sloppy`.
@@ -28,7 +33,7 @@ pub(crate) struct Target {
     #[arg(
         long,
         global = true,
-        env = "RINGWOOD_URL",
+        env = URL,
         value_delimiter = ',',
         default_value = "http://127.0.0.1:7400"
     )]
@@ -39,7 +44,7 @@ pub(crate) struct Target {
         short,
         long,
         global = true,
-        env = "RINGWOOD_NAMESPACE",
+        env = NAMESPACE,
         default_value = "default",
         value_parser = NonEmptyStringValueParser::new()
     )]
@@ -51,8 +56,8 @@ pub(crate) struct Target {
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
 
-    /// Replicas that each read and write needs; a quorum by default. `eventual` is an alias of
-    /// `one`, and `strong` of `quorum`.
+    /// Replicas that each read and write needs. The default is the namespace's level, or else a
+    /// quorum. `eventual` is an alias of `one`, and `strong` of `quorum`.
     #[arg(
         long,
         global = true,
@@ -75,11 +80,31 @@ pub(crate) struct Target {
         default_missing_value = "true"
     )]
     pub(crate) sloppy: Option<bool>,
+
+    /// The variable for the server or the namespace that is empty, with no option to override it.
+    #[arg(skip)]
+    empty_variable: Option<&'static str>,
 }
 
 impl Target {
+    /// Records whether the server or the namespace has its default only because its variable is
+    /// empty. That is usually a mistake in a script, and the default could select the wrong data.
+    pub(crate) fn note_empty_variable(&mut self, matches: &ArgMatches) {
+        let mut options = [("url", URL), ("namespace", NAMESPACE)].into_iter();
+        let empty = options.find(|(option, variable)| {
+            matches.value_source(option) == Some(ValueSource::DefaultValue)
+                && std::env::var_os(variable).is_some_and(|value| value.is_empty())
+        });
+        self.empty_variable = empty.map(|(_, variable)| variable);
+    }
+
     /// Creates a client. It connects on first use.
     pub(crate) fn client(&self) -> anyhow::Result<Client> {
+        if let Some(variable) = self.empty_variable {
+            let message =
+                format!("{variable} is empty; set a value, or unset it to use the default");
+            return Err(UsageError::new(message).into());
+        }
         let authorization = self.tokens()?.map(|tokens| tokens.authorization());
         let namespace = self.namespace.clone();
         let consistency = Consistency {

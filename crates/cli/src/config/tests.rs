@@ -49,6 +49,67 @@ fn defaults_match_those_of_node_and_server() {
 }
 
 #[test]
+fn partition_count_must_be_a_power_of_two() {
+    let count = |text: &str| {
+        let config = set(&[&format!("cluster.partitions={text}")])?.check()?;
+        Ok::<_, ConfigError>(config.node.partitions.map(|count| count.get()))
+    };
+    assert_eq!(count("0").unwrap(), None);
+    assert_eq!(count("4_096").unwrap(), Some(4096));
+    for (bad, advice) in [
+        ("1000", "use 512 or 1024"),
+        ("32768", "up to 16384"),
+        ("4294967295", "up to 16384"),
+        ("-1", "whole number"),
+    ] {
+        let error = count(bad).unwrap_err().to_string();
+        assert!(error.starts_with("cluster.partitions in flag"), "{error}");
+        assert!(error.contains(advice), "{error}");
+    }
+}
+
+#[test]
+fn log_segment_must_hold_the_topology_of_all_partitions() {
+    let check = |segment| set(&["cluster.partitions=4096", segment]).unwrap().check();
+    assert!(check("storage.log_segment_len=4MiB").is_ok());
+    let error = check("storage.log_segment_len=1MiB").unwrap_err();
+    assert!(error.to_string().contains("for each partition"), "{error}");
+}
+
+#[test]
+fn coordinator_can_only_join_a_cluster() {
+    let check = |more: &[&str]| set(&[&["cluster.role=coordinator"], more].concat())?.check();
+    let (peers, join) = ("cluster.peer_listen=127.0.0.1:0", "cluster.join=n1:7410");
+    let member = check(&[peers, join]).unwrap().member.unwrap();
+    assert_eq!(member.weight, MemberConfig::COORDINATOR_WEIGHT);
+    for (more, advice) in [
+        (&[][..], "set cluster.join"),
+        (&[peers], "set cluster.join"),
+        (&[peers, join, "cluster.bootstrap_expect=3"], "remove"),
+        (&["cluster.role=proxy"], "expected data or coordinator"),
+    ] {
+        let error = check(more).unwrap_err().to_string();
+        assert!(error.starts_with("cluster.role in flag"), "{error}");
+        assert!(error.contains(advice), "{error}");
+    }
+}
+
+#[test]
+fn memtable_grows_with_the_budget_unless_it_is_set() {
+    let mib = |budget: &str, len: &str| {
+        let budget = format!("storage.memory_budget={budget}");
+        let config = set(&[&budget, &format!("storage.memtable_len={len}")])?.check()?;
+        Ok::<_, ConfigError>(config.node.engine.memtable_len.map(|len| len >> 20))
+    };
+    assert_eq!(mib("512MiB", "0").unwrap(), None);
+    assert_eq!(mib("1GiB", "0").unwrap(), Some(128));
+    assert_eq!(mib("28GiB", "0").unwrap(), Some(256));
+    assert_eq!(mib("28GiB", "2GiB").unwrap(), Some(2048));
+    let error = mib("512MiB", "1GiB").unwrap_err().to_string();
+    assert!(error.starts_with("storage.memtable_len in flag"), "{error}");
+}
+
+#[test]
 fn hosts_are_given_as_a_list_as_text_or_one_by_one() {
     let hosts = |sources: Sources| {
         sources

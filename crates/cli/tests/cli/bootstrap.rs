@@ -1,5 +1,8 @@
 //! Nodes with identical flags found one cluster, and nodes with empty disks join it.
 
+mod partitions;
+mod roles;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -218,3 +218,72 @@ fn consistency_one_works_with_two_of_three_nodes_down() {
         assert_eq!((ran.code, &*ran.out), (0, out), "{line}: {ran:?}");
     }
 }
+
+#[test]
+fn set_change_prefers_a_minimal_response_unless_it_prints_json() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    for is_old_server in [false, true] {
+        let url = server.url.clone();
+        let proxy = Proxy::start(move |request| {
+            let mut request = request.clone();
+            if is_old_server {
+                request.head = request.head.replace("prefer:", "x-ignored:");
+            }
+            request.forward(&url)
+        });
+        for (line, is_minimal) in [
+            ("set add s a b", true),
+            ("set remove s a", true),
+            ("set add s c -o json", false),
+        ] {
+            let ran = run_at(&proxy.url, directory.path(), line);
+            assert_eq!(ran.code, 0, "{line}: {ran:?}");
+            assert_eq!(ran.out.contains(r#""elements":["b","c"]"#), !is_minimal);
+            let head = proxy.take_requests().remove(0).head;
+            assert_eq!(head.contains("prefer: return=minimal"), is_minimal);
+            // The namespace's default level applies.
+            assert!(!head.contains("consistency"), "{head}");
+        }
+    }
+}
+
+#[test]
+fn set_get_skips_empty_pages() {
+    for (last, code, lines) in [(r#"["a"]"#, 0, 1), ("[]", 3, 0)] {
+        let proxy = Proxy::start(move |request| match request.head.contains("cursor=") {
+            true => response(200, JSON, &format!(r#"{{"elements":{last}}}"#)),
+            false => response(200, JSON, r#"{"elements":[],"cursor":"next"}"#),
+        });
+        let ran = run_at(&proxy.url, Path::new("."), "set get s -o json");
+        assert_eq!(
+            (ran.code, ran.out.lines().count()),
+            (code, lines),
+            "{ran:?}"
+        );
+    }
+}
+
+#[test]
+fn hot_keys_are_escaped_and_missing_nodes_are_named() {
+    let proxy = Proxy::start(|_| {
+        let row = r#""namespace":"default","truncated":false,"key_len":4,"reads_per_second":1200,
+            "writes_per_second":0,"partition":7,"replicas":["n1","n2"]"#;
+        let body = format!(
+            r#"{{"keys":[{{"key":"\u001b[2J\n\u009b",{row}}},{{"key64":"_xs",{row}}}],
+            "nodes_reporting":1,"nodes_unreachable":["n2"],"nodes_outdated":["n3"]}}"#
+        );
+        response(200, JSON, &body)
+    });
+    for (format, lines, key) in [("table", 3, r"\xff\u{1b}"), ("json", 1, "_xs")] {
+        let line = format!("cluster hot-keys -o {format}");
+        let ran = run_at(&proxy.url, Path::new("."), &line);
+        assert_eq!((ran.code, ran.out.lines().count()), (0, lines), "{ran:?}");
+        assert!(ran.out.contains(key), "{ran:?}");
+        assert!(!ran.out.contains(['\x1b', '\u{9b}']), "{ran:?}");
+        assert!(
+            ran.err.contains("respond: n2") && ran.err.contains("0.5.0: n3"),
+            "{ran:?}"
+        );
+    }
+}

@@ -179,7 +179,7 @@ fn moves_can_be_planned_watched_and_cancelled() {
     );
     must(
         &first,
-        "cluster settings --replicas=1 --streaming-throughput=1MB/s",
+        "cluster settings --replicas=1 --streaming-throughput=1MB/s --auto-rebalance=off",
     );
     let flags = format!(
         "--name n2 --zone b --weight 300 --peer-listen {} --join {peers}",

@@ -187,3 +187,26 @@ fn server_starts_with_values_of_release_0_1_and_warns() {
         }
     }
 }
+
+#[test]
+fn empty_variable_counts_as_unset_unless_it_selects_the_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = crate::support::Server::start(&directory.path().join("data"));
+    assert_eq!(server.run(&["put", "k", "v"]).code, 0);
+    for (name, option) in [
+        ("RINGWOOD_NAMESPACE", ["--namespace", "default"]),
+        ("RINGWOOD_URL", ["--url", server.url.as_str()]),
+    ] {
+        let ran = run(server.command(&["get", "k"]).env(name, ""));
+        assert_eq!(ran.code, 2, "{ran:?}");
+        assert!(ran.err.contains(&format!("{name} is empty")), "{ran:?}");
+        let ran = run(server.command(&["get", "k"]).args(option).env(name, ""));
+        assert_eq!((ran.code, ran.out.as_str()), (0, "v"), "{name}: {ran:?}");
+    }
+    for name in ["OUTPUT", "CONSISTENCY"] {
+        let mut get = server.command(&["get", "k"]);
+        let ran = run(get.env(format!("RINGWOOD_{name}"), ""));
+        assert_eq!((ran.code, ran.out.as_str()), (0, "v"), "{name}: {ran:?}");
+    }
+    assert_eq!(server.run(&["get", "k", "--namespace="]).code, 2);
+}

@@ -58,6 +58,25 @@ fn commands_keep_to_the_limits_of_the_server() {
 }
 
 #[test]
+fn commands_follow_the_cursor_of_an_empty_page() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(&directory.path().join("data"));
+    let delete = |n| format!("{{\"op\":\"delete\",\"key\":\"bench/{n:05}\"}}\n");
+    let put = |n| format!("{{\"op\":\"put\",\"key\":\"bench/z{n}\",\"value\":\"dg==\"}}\n");
+    // The first page ends after 10,000 of the deleted keys.
+    let items: String = (0..12_000).map(delete).chain((0..3).map(put)).collect();
+    let path = directory.path().join("items");
+    fs::write(&path, items).unwrap();
+    assert_eq!(server.run(&["batch", path.to_str().unwrap()]).code, 0);
+    let listed = server.run(&["keys", "--limit", "2"]);
+    assert_eq!(listed.out, "bench/z0\nbench/z1\n", "{listed:?}");
+    assert_eq!(server.run(&["count"]).out, "3\n");
+    assert_eq!(server.run(&["export", "ndjson"]).out.lines().count(), 3);
+    let bench = server.run(&["bench", "--records", "1", "--operations", "1"]);
+    assert_ne!(bench.code, 0, "the prefix is in use: {bench:?}");
+}
+
+#[test]
 fn status_and_repl_handle_thousands_of_namespaces() {
     const COUNT: usize = 3000;
     let directory = tempfile::tempdir().unwrap();

@@ -1,9 +1,13 @@
 //! The data directories of a cluster that an earlier release wrote open whole in this build.
 //!
-//! `fixtures/make-cluster.sh` wrote the fixture with release 0.2.0 (commit 5729277). Node `n3`
+//! `fixtures/make-cluster.sh` wrote a fixture with release 0.2.0 (commit 5729277). Node `n3`
 //! stopped first and missed the last three writes, `n2` was killed, and `n1` stopped cleanly. The
 //! fixture therefore holds tables, value logs, an unflushed write-ahead log, hints and the metadata
 //! log.
+//!
+//! `fixtures/make-intents.sh` wrote a second fixture with release 0.5.0. It has node format 2, eight
+//! partitions and a namespace with default consistency levels. Only `n1` was running for the last
+//! write of each key, and it was killed while it held these writes as hints and intents.
 
 use std::path::Path;
 use std::process::Command;
@@ -36,6 +40,22 @@ fn a_cluster_of_release_0_2_0_keeps_all_its_data() {
     assert_eq!(stdout(&nodes[0], &["get", "key/3"]), "new");
     assert_eq!(stdout(&nodes[1], &["counter", "add", "visits"]), "13\n");
     stdout(&nodes[1], &["namespace", "create", "fresh"]);
+}
+
+#[test]
+fn a_cluster_of_release_0_5_0_keeps_its_default_levels_and_delivers_its_intents() {
+    let directory = tempfile::tempdir().unwrap();
+    let nodes = start_fixture("intents-0.5.0.tar.gz", directory.path());
+    let get = |number| nodes[1].run(&["get", &format!("key/{number}")]);
+    wait_until("the held puts and deletes are delivered", || {
+        (0..8).all(|number| get(number).out == "new") && (8..16).all(|number| get(number).code == 3)
+    });
+    for node in &nodes {
+        let policy = &get_json(node, "/v1/namespaces/levels")["policy"];
+        assert_eq!(policy["read_consistency"], "one");
+        assert_eq!(policy["write_consistency"], "all");
+        assert_eq!(stdout(node, &["get", "-n", "levels", "ada"]), "token");
+    }
 }
 
 /// Unpacks a fixture, and starts its nodes on new addresses.

@@ -192,6 +192,12 @@ impl<C: Cursor> Cursor for MergeCursor<C> {
         })
     }
 
+    fn prefetch_seeks(&self, keys: &[&[u8]]) {
+        for child in &self.children {
+            child.prefetch_seeks(keys);
+        }
+    }
+
     #[inline]
     fn key(&self) -> InternalKey<'_> {
         self.children[self.order[0]].key()

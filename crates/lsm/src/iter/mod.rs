@@ -68,6 +68,26 @@ impl Iter {
         }
     }
 
+    /// Makes later moves also stop at keys that are deleted or expired but not compacted yet.
+    ///
+    /// By default, a move skips any number of such keys, so its duration has no bound. With this
+    /// option the caller skips them and can give up at any key. At such a key,
+    /// [`Iter::is_hidden`] returns `true` and the value is empty. Most keys under a range delete
+    /// are still skipped in bulk.
+    #[must_use]
+    pub fn with_hidden_keys(mut self) -> Self {
+        self.cursor.stop_at_hidden();
+        self
+    }
+
+    /// Returns whether the current key is deleted or expired. Only an iterator
+    /// [with hidden keys](Iter::with_hidden_keys) stops at such a key.
+    #[inline]
+    #[must_use]
+    pub fn is_hidden(&self) -> bool {
+        self.cursor.is_hidden()
+    }
+
     /// Returns whether the iterator is positioned at a key.
     #[inline]
     #[must_use]
@@ -111,6 +131,14 @@ impl Iter {
     pub fn seek_back(&mut self, key: &[u8]) -> Result<()> {
         self.cursor.seek_back(key)?;
         self.follow_pointer()
+    }
+
+    /// Announces that seeks to these keys follow. The iterator does not move.
+    ///
+    /// The seeks become faster in large memtables, because their CPU cache misses overlap. Pass one
+    /// or two dozen keys at a time. This never reads from disk.
+    pub fn prefetch_seeks(&self, keys: &[&[u8]]) {
+        self.cursor.prefetch_seeks(keys);
     }
 
     /// Moves to the next key. Does nothing if the iterator is not [valid](Iter::valid).

@@ -49,13 +49,15 @@ pub(crate) struct VisibleCursor<C> {
     lower: Bound<Vec<u8>>,
     upper: Bound<Vec<u8>>,
     place: Place,
-    /// The current key when going backward. Otherwise a scratch buffer.
+    /// The current key when going backward or at a hidden key. Otherwise a scratch buffer.
     key: Vec<u8>,
-    /// The current stored value when going backward.
+    /// The current stored value when going backward. Empty at a hidden key.
     value: Slice,
     /// The expiry time of the current entry.
     deadline: Option<UnixMillis>,
+    /// The kind of the current entry. [`Kind::Delete`] at a hidden key.
     kind: Kind,
+    stops_at_hidden: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +66,8 @@ enum Place {
     Nowhere,
     Forward,
     Backward,
+    /// Going forward, at a hidden key. The source is positioned at a change to that key.
+    ForwardHidden,
 }
 
 impl<C: Cursor> VisibleCursor<C> {
@@ -78,7 +82,19 @@ impl<C: Cursor> VisibleCursor<C> {
             value: Slice::empty(),
             deadline: None,
             kind: Kind::Put,
+            stops_at_hidden: false,
         }
+    }
+
+    /// Makes later moves stop at deleted and expired keys.
+    pub(crate) fn stop_at_hidden(&mut self) {
+        self.stops_at_hidden = true;
+    }
+
+    /// Whether the cursor is positioned at a deleted or expired key.
+    #[inline]
+    pub(crate) fn is_hidden(&self) -> bool {
+        self.kind == Kind::Delete && self.valid()
     }
 
     /// Whether the cursor is positioned at a key.
@@ -127,11 +143,15 @@ impl<C: Cursor> VisibleCursor<C> {
         self.find_backward()
     }
 
+    pub(crate) fn prefetch_seeks(&self, keys: &[&[u8]]) {
+        self.entries.prefetch_seeks(keys);
+    }
+
     /// Moves to the next key. Does nothing if the cursor is not positioned.
     pub(crate) fn next(&mut self) -> Result<()> {
         match std::mem::replace(&mut self.place, Place::Nowhere) {
             Place::Nowhere => Ok(()),
-            Place::Forward => {
+            Place::Forward | Place::ForwardHidden => {
                 self.key.clear();
                 self.key.extend_from_slice(self.entries.key().user);
                 self.entries.next()?;
@@ -148,7 +168,7 @@ impl<C: Cursor> VisibleCursor<C> {
     pub(crate) fn prev(&mut self) -> Result<()> {
         match std::mem::replace(&mut self.place, Place::Nowhere) {
             Place::Nowhere => Ok(()),
-            Place::Forward => {
+            Place::Forward | Place::ForwardHidden => {
                 self.key.clear();
                 self.key.extend_from_slice(self.entries.key().user);
                 self.entries.seek_back(before_all(&self.key))?;
@@ -161,7 +181,7 @@ impl<C: Cursor> VisibleCursor<C> {
     #[inline]
     pub(crate) fn key(&self) -> &[u8] {
         match self.place {
-            Place::Backward => &self.key,
+            Place::Backward | Place::ForwardHidden => &self.key,
             _ => self.entries.key().user,
         }
     }
@@ -170,7 +190,7 @@ impl<C: Cursor> VisibleCursor<C> {
     #[inline]
     pub(crate) fn value(&self) -> &[u8] {
         let stored = match self.place {
-            Place::Backward => &self.value,
+            Place::Backward | Place::ForwardHidden => &self.value,
             _ => self.entries.value(),
         };
         &stored[self.prefix_len()..]
@@ -178,7 +198,7 @@ impl<C: Cursor> VisibleCursor<C> {
 
     pub(crate) fn pin_value(&self) -> Slice {
         let stored = match self.place {
-            Place::Backward => self.value.clone(),
+            Place::Backward | Place::ForwardHidden => self.value.clone(),
             _ => self.entries.pin_value(),
         };
         stored.skip(self.prefix_len())
@@ -202,6 +222,12 @@ impl<C: Cursor> VisibleCursor<C> {
 
     fn prefix_len(&self) -> usize {
         self.deadline.map_or(0, |_| DEADLINE_LEN)
+    }
+
+    /// Positions the cursor at `self.key`, which is deleted or expired.
+    fn stop_hidden(&mut self, place: Place) {
+        (self.place, self.kind) = (place, Kind::Delete);
+        (self.value, self.deadline) = (Slice::empty(), None);
     }
 
     /// Advances the source to the next visible entry. If `passing`, skips the remaining changes to
@@ -235,11 +261,20 @@ impl<C: Cursor> VisibleCursor<C> {
                     (passing, passed) = (true, 0);
                     self.key.clear();
                     self.key.extend_from_slice(key.user);
+                    if self.stops_at_hidden {
+                        self.stop_hidden(Place::ForwardHidden);
+                        break;
+                    }
                     self.entries.next()?;
                 }
                 // All other visible changes to this key are older, so they are covered too.
                 Verdict::Covered(cover) => {
                     covered += 1;
+                    if self.stops_at_hidden && covered == PATIENCE {
+                        key.user.clone_into(&mut self.key);
+                        self.stop_hidden(Place::ForwardHidden);
+                        break;
+                    }
                     let end =
                         (covered % PATIENCE == 1).then(|| self.visibility.cover_end(key.user));
                     self.entries.next()?;
@@ -306,6 +341,11 @@ impl<C: Cursor> VisibleCursor<C> {
                 Verdict::Covered(cover) if keys % PATIENCE == 1 && self.entries.valid() => {
                     let start = self.visibility.cover_start(&self.key);
                     self.entries.skip_older_back(cover, before_all(start))?;
+                }
+                Verdict::Covered(_) if keys < PATIENCE => {}
+                Verdict::Covered(_) | Verdict::Gone if self.stops_at_hidden => {
+                    self.stop_hidden(Place::Backward);
+                    break;
                 }
                 Verdict::Covered(_) | Verdict::Gone => {}
             }

@@ -15,6 +15,8 @@ pub(crate) struct MemtableCursor {
     memtable: Arc<Memtable>,
     /// Always a position in `memtable`'s list.
     position: Option<Position>,
+    /// Whether the cursor has stepped forward since its last seek.
+    is_scanning: bool,
 }
 
 impl MemtableCursor {
@@ -22,6 +24,7 @@ impl MemtableCursor {
         Self {
             memtable,
             position: None,
+            is_scanning: false,
         }
     }
 
@@ -61,6 +64,7 @@ impl Cursor for MemtableCursor {
 
     fn seek_to_first(&mut self) -> Result<()> {
         self.position = self.memtable.list.first().map(Entry::position);
+        self.is_scanning = false;
         Ok(())
     }
 
@@ -72,6 +76,7 @@ impl Cursor for MemtableCursor {
     fn seek(&mut self, target: InternalKey<'_>) -> Result<()> {
         let found = self.memtable.list.at_or_after(target);
         self.position = found.map(Entry::position);
+        self.is_scanning = false;
         Ok(())
     }
 
@@ -83,7 +88,12 @@ impl Cursor for MemtableCursor {
 
     fn next(&mut self) -> Result<()> {
         let next = self.memtable.list.after(self.entry());
+        // A single step after a seek is common, and does not need the values ahead.
+        if let Some(next) = next.filter(|_| self.is_scanning) {
+            self.memtable.list.prefetch_after(next);
+        }
         self.position = next.map(Entry::position);
+        self.is_scanning = true;
         Ok(())
     }
 
@@ -91,6 +101,10 @@ impl Cursor for MemtableCursor {
         let previous = self.memtable.list.before(self.entry());
         self.position = previous.map(Entry::position);
         Ok(())
+    }
+
+    fn prefetch_seeks(&self, keys: &[&[u8]]) {
+        self.memtable.list.prefetch_seeks(keys);
     }
 
     fn key(&self) -> InternalKey<'_> {

@@ -22,6 +22,8 @@
 //!   newest entry.
 #![allow(unsafe_code)]
 
+mod interleaved;
+
 use std::cmp::Ordering::{Equal, Less};
 use std::marker::PhantomData;
 use std::mem::offset_of;
@@ -260,14 +262,16 @@ impl SkipList {
 
     /// The entry that follows `entry`.
     pub(super) fn after(&self, entry: Entry<'_>) -> Option<Entry<'_>> {
-        let next = self.entry(self.next(entry.node, 0))?;
-        // Neighbours are scattered in memory, so prefetch the following value and the node after
-        // it.
-        if let Some(ahead) = self.entry(self.next(next.node, 0)) {
+        self.entry(self.next(entry.node, 0))
+    }
+
+    /// Prefetches the value that follows `entry` and the node after that, because neighbours are
+    /// scattered in memory.
+    pub(super) fn prefetch_after(&self, entry: Entry<'_>) {
+        if let Some(ahead) = self.after(entry) {
             prefetch_all(ahead.value());
             Node::prefetch(self.next(ahead.node, 0));
         }
-        Some(next)
     }
 
     fn entry_before(&self, is_before: impl Fn(NonNull<Node>) -> bool) -> Option<Entry<'_>> {

@@ -23,6 +23,8 @@
 //! - commit-5: user code runs only on a thread that is not the leader and holds no lock of the
 //!   store, including key locks. Writes continue while it runs.
 
+mod hold;
+
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
@@ -230,7 +232,7 @@ impl CommitQueue {
             return Err(Error::Stalled);
         }
         let ticket = queue.push(batch, durability, &self.budget)?;
-        if !queue.has_leader {
+        if !queue.has_leader && !self.is_held() {
             self.wake(queue);
         }
         Ok(ticket)
@@ -284,6 +286,9 @@ impl CommitQueue {
 
     /// Waits for a submitted batch, and writes the log if no other thread will.
     pub(crate) fn finish(&self, ticket: Ticket, target: &impl CommitTarget) -> Result<SeqNo> {
+        if self.is_held() {
+            self.start_commit();
+        }
         self.wait(ticket, self.is_alone(), target)
     }
 

@@ -24,15 +24,18 @@ mod repair_precheck;
 mod repairs;
 mod scrubs;
 mod stream_progress;
+#[cfg(test)]
+mod tests;
 mod tombstone_gc;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::handoff::{self, Handoff};
 use ringwood_protocol::streaming::{self, Throttle, Transfer};
 use ringwood_protocol::topology::Topology;
-use ringwood_types::{NodeId, PartitionId};
+use ringwood_types::{Epoch, NodeId, PartitionId};
 
 pub(crate) use context::shared_partitions;
 pub(crate) use inbound::InboundStreams;
@@ -42,6 +45,10 @@ use context::{Context, Outbox};
 use repairs::{RepairEvent, Repairs};
 use scrubs::Scrubs;
 use tombstone_gc::TombstoneGc;
+
+/// The longest time between two surveys. A survey visits every partition, which is too costly for
+/// every tick of an idle node.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Schedules the anti-entropy work of one node.
 #[derive(Debug)]
@@ -58,6 +65,10 @@ pub(crate) struct Scheduler {
     tombstone_gc: TombstoneGc,
     handoff: Handoff,
     outbox: Outbox,
+    /// The partitions that this node replicates together with another node, as of the last survey.
+    shared: BTreeSet<PartitionId>,
+    /// The topology epoch and the time of the last survey.
+    surveyed: (Option<Epoch>, Time),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -80,6 +91,8 @@ impl Scheduler {
             tombstone_gc: TombstoneGc::new(seed),
             handoff: Handoff::new(now, throughput),
             outbox: Outbox::default(),
+            shared: BTreeSet::new(),
+            surveyed: (None, now),
         }
     }
 
@@ -229,15 +242,27 @@ impl Scheduler {
     }
 
     fn tick(&mut self, cx: &Context<'_>) {
-        let mine = shared_partitions(cx.topology, cx.me, None);
-        let mine = mine.into_iter().collect();
-        self.scrubs.retain(&mine);
+        self.survey(cx);
         let is_streaming = |partition| self.inbound.is_streaming(partition);
-        self.repairs.tick(cx, &mut self.outbox, &mine, is_streaming);
+        self.repairs
+            .tick(cx, &mut self.outbox, &self.shared, is_streaming);
         self.route_repair_events(cx.now);
         if let Some((partition, after)) = self.scrubs.next(cx.now) {
             self.outbox.push(Effect::Scrub { partition, after });
         }
+    }
+
+    /// Updates the state of all partitions if the topology has changed or a survey is due.
+    fn survey(&mut self, cx: &Context<'_>) {
+        let (epoch, (surveyed_in, surveyed_at)) = (cx.topology.map(Topology::epoch), self.surveyed);
+        if epoch != surveyed_in {
+            self.shared = BTreeSet::from_iter(shared_partitions(cx.topology, cx.me, None));
+        } else if cx.now.since(surveyed_at) < SURVEY_INTERVAL {
+            return;
+        }
+        self.surveyed = (epoch, cx.now);
+        self.scrubs.retain(&self.shared);
+        self.repairs.survey(cx, &self.shared);
     }
 
     /// Hands out as many turns as the throttle allows, and starts the next purge if one is due.

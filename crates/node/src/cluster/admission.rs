@@ -15,7 +15,7 @@ use std::time::Duration;
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Change;
 use ringwood_protocol::swim::State;
-use ringwood_protocol::topology::{Command, NewNode, NodeState, Outcome, Refused};
+use ringwood_protocol::topology::{Command, NewNode, Node, NodeRole, NodeState, Outcome, Refused};
 use ringwood_types::NodeId;
 
 use super::context::Context;
@@ -211,7 +211,19 @@ pub(super) fn on_admitted(cx: &mut Context, call_id: u64, newcomer: NewNode, out
 /// A newcomer with the member's name is the same node with an empty disk, or a duplicate. A
 /// newcomer with the member's id has a stale disk, has missed its join response, or sent the
 /// request long ago.
+///
+/// A newcomer with another role is refused. It could never serve as that member, and its
+/// readmission would make the member's own data directory stale.
 fn probe(cx: &mut Context, call_id: u64, newcomer: NewNode, member: NodeId) {
+    if let Some(role) = cx.member(member).map(Node::role)
+        && role != NodeRole::of_weight(newcomer.weight)
+    {
+        let response = JoinResponse::Refused(Refused::AnotherRole {
+            node: member,
+            is_coordinator: role == NodeRole::Coordinator,
+        });
+        return cx.outbox.reply_to_join(call_id, response);
+    }
     if member == cx.me {
         return refuse_claim(cx, call_id, &newcomer, member);
     }

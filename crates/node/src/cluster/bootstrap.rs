@@ -12,15 +12,17 @@ use ringwood_protocol::Time;
 use ringwood_protocol::raft::{Index, Term, Tuning};
 use ringwood_protocol::swim::Detector;
 use ringwood_protocol::topology::{
-    Command, CommandId, NewNode, Origin, Request, Settings, Topology,
+    Command, CommandId, NewNode, NodeRole, Origin, Request, Settings, Topology,
 };
 use ringwood_types::ClusterId;
+use ringwood_wire::Versions;
 
 use super::admission::Admission;
 use super::clock_skew::ClockSkew;
 use super::context::Context;
+use super::feature_gate::FeatureGate;
 use super::health::{self, PeerHealth};
-use super::moves::Moves;
+use super::moves::{Moves, Pacer};
 use super::node_info::NodeInfo;
 use super::outbox::Outbox;
 use super::peers::Peers;
@@ -92,12 +94,18 @@ impl Cluster {
 
     /// Durably creates a cluster whose members are `founder` and `voters`, unless the store already
     /// has a metadata log. The store must have been created with [`Self::founding_params`]. Call
-    /// this before [`Self::open`].
+    /// this before [`Self::open`]. `protocol` is the newest protocol version that all of these
+    /// nodes are known to support.
     ///
     /// # Errors
     /// [`OpenError::InvalidOption`] if the store or a member does not qualify, or a failed synced
     /// write.
-    pub fn found(node: &Node, founder: NewNode, voters: &[NewNode]) -> Result<(), OpenError> {
+    pub fn found(
+        node: &Node,
+        founder: NewNode,
+        voters: &[NewNode],
+        protocol: u16,
+    ) -> Result<(), OpenError> {
         let (db, system) = (node.shared.store.db(), node.shared.store.system());
         if has_log(system)? {
             return Ok(());
@@ -106,11 +114,34 @@ impl Cluster {
             option: "bootstrap_expect",
             why,
         };
+        for member in voters.iter().chain([&founder]) {
+            check_founding_weight(member.weight)?;
+        }
         let state = BootstrapState::load(system)?.filter(|state| state.node == founder.id);
         let state = state.ok_or_else(|| invalid("requires an empty data directory"))?;
         let first = Topology::found(origin(node, founder, state.cluster), voters)
             .map_err(|_| invalid("requires a valid name, zone and weight on every node"))?;
-        Metadata::bootstrap(db, system.clone(), state.node, &first)
+        Metadata::bootstrap(db, system.clone(), state.node, &first.limited_to(protocol))
+    }
+
+    /// Durably makes a standalone node the first member of a new cluster, which uses no features
+    /// beyond the protocol version `protocol`. [`Self::open`] does this by itself, with the newest
+    /// version.
+    ///
+    /// # Errors
+    /// [`OpenError::InvalidOption`] if the node is a coordinator, or a failed synced write.
+    pub fn create(node: &Node, info: &NodeInfo, protocol: u16) -> Result<(), OpenError> {
+        check_founding_weight(info.weight)?;
+        let (db, system) = (node.shared.store.db(), node.shared.store.system());
+        let random = &*node.shared.random;
+        let boot_id = random.next_u64();
+        let mut batch = Batch::new();
+        BootIds::put_first(db, system, &mut batch, boot_id, 0)?;
+        db.write(&batch, Durability::Synced)?;
+        let me = info.to_new_node(node.identity().node, boot_id);
+        let first = Topology::bootstrap(origin(node, me, new_cluster_id(random)));
+        let first = first.limited_to(protocol);
+        Metadata::bootstrap(db, system.clone(), node.identity().node, &first)
     }
 
     /// Opens the control plane and durably records a new boot of the node.
@@ -119,7 +150,8 @@ impl Cluster {
     /// created from a join response ([`ClusterParams`]).
     ///
     /// # Errors
-    /// [`OpenError::DamagedSystemRecord`], [`OpenError::LostEntries`], or a failed synced write.
+    /// [`OpenError::DamagedSystemRecord`], [`OpenError::LostEntries`], the errors of
+    /// [`Self::create`], or a failed synced write.
     pub fn open(node: &Node, info: NodeInfo, now: Time) -> Result<Self, OpenError> {
         let (db, system) = (node.shared.store.db(), node.shared.store.system());
         let random = &*node.shared.random;
@@ -129,7 +161,7 @@ impl Cluster {
         if !has_log(system)? {
             match &bootstrap {
                 Some(state) => Metadata::join(db, system.clone(), me, state.log_end)?,
-                None => create_cluster(node, &info)?,
+                None => Self::create(node, &info, Versions::OURS.newest())?,
             }
         }
         // INVARIANT starts-2: use the wall clock. The store's time can be ahead of it by an amount
@@ -162,8 +194,10 @@ impl Cluster {
             clock_skew: ClockSkew::new(now),
             view_publisher: ViewPublisher::default(),
             moves: Moves::new(node),
+            pacer: Pacer::new(node.identity().ring.partitions()),
             admission: Admission::default(),
             reconciler: Reconciler::default(),
+            feature_gate: FeatureGate::default(),
             anti_entropy: Scheduler::new(now, me, settings.streaming_throughput, random.next_u64()),
             forwarded: BTreeMap::new(),
             settings,
@@ -179,17 +213,14 @@ fn has_log(system: &Keyspace) -> Result<bool, OpenError> {
     Ok(stored.is_some())
 }
 
-/// Makes a standalone node the first member of a new cluster.
-fn create_cluster(node: &Node, info: &NodeInfo) -> Result<(), OpenError> {
-    let (db, system) = (node.shared.store.db(), node.shared.store.system());
-    let random = &*node.shared.random;
-    let boot_id = random.next_u64();
-    let mut batch = Batch::new();
-    BootIds::put_first(db, system, &mut batch, boot_id, 0)?;
-    db.write(&batch, Durability::Synced)?;
-    let me = info.to_new_node(node.identity().node, boot_id);
-    let first = Topology::bootstrap(origin(node, me, new_cluster_id(random)));
-    Metadata::bootstrap(db, system.clone(), node.identity().node, &first)
+fn check_founding_weight(weight: u32) -> Result<(), OpenError> {
+    match NodeRole::of_weight(weight) {
+        NodeRole::Data => Ok(()),
+        NodeRole::Coordinator => Err(OpenError::InvalidOption {
+            option: "role",
+            why: "a coordinator stores no data, so it cannot found a cluster; join an existing one",
+        }),
+    }
 }
 
 fn origin(node: &Node, me: NewNode, cluster: ClusterId) -> Origin {

@@ -4,7 +4,7 @@
 use ringwood_lsm::{Batch, Durability, Ticket};
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Tuning;
-use ringwood_protocol::topology::{self, Request};
+use ringwood_protocol::topology::{self, Command, Request};
 use ringwood_types::NodeId;
 
 use super::health::PeerHealth;
@@ -87,6 +87,13 @@ impl Context {
         }
     }
 
+    /// Appends a command to this leader's log at once. The command is not retried or forwarded.
+    pub(super) fn append_once(&mut self, now: Time, command: Command) {
+        let id = self.outbox.proposals.next_id();
+        let propose = metadata::Input::Propose(Request { id, command });
+        self.metadata.handle(now, propose);
+    }
+
     /// Passes an input to the anti-entropy scheduler, and queues the effects that result.
     pub(super) fn schedule(
         &mut self,
@@ -99,12 +106,12 @@ impl Context {
             let effect = match effect {
                 scheduler::Effect::RequestStatus {
                     to,
-                    partition,
+                    partitions,
                     precheck,
                 } => {
                     let purpose =
                         precheck.map_or(StatusPurpose::Replication, StatusPurpose::Precheck);
-                    self.outbox.request_status(purpose, to, [partition]);
+                    self.outbox.request_status(purpose, to, partitions);
                     continue;
                 }
                 scheduler::Effect::PullChunk {

@@ -27,7 +27,7 @@ use crate::anti_entropy::streaming::{ReplicaStatus, StatusResponse};
 /// The time between two passes. Each pass evaluates the responses to the previous one.
 const PASS_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum number of partitions whose statuses one pass requests.
-const BATCH_MAX: usize = 64;
+const BATCH_MAX: usize = 256;
 
 /// The leader's state between two passes.
 #[derive(Debug, Default)]

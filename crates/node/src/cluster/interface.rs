@@ -12,10 +12,10 @@ use ringwood_protocol::quorum::Health;
 use ringwood_protocol::raft::{self, Change};
 use ringwood_protocol::streaming::{Failure, Page, Source};
 use ringwood_protocol::swim;
-use ringwood_protocol::topology::{Command, Namespace, Outcome, View};
+use ringwood_protocol::topology::{Command, Namespace, NodeRole, Outcome, Plan, Topology, View};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
-use super::message::{JoinRequest, JoinResponse, ProposeRequest, ProposeResponse};
+use super::message::{JoinRequest, JoinResponse, ProposeRequest, ProposeResponse, VersionReport};
 use crate::anti_entropy::scrub::ScrubOutcome;
 use crate::anti_entropy::streaming::{StatusRequest, StatusResponse};
 use crate::storage::{PartitionKey, PurgeProgress, StableClocks};
@@ -115,6 +115,15 @@ pub enum Input {
         /// The response, or `None` if the RPC failed.
         response: Option<StatusResponse>,
     },
+    /// The RPC of an [`Effect::RequestVersion`] has ended.
+    VersionReplied {
+        /// The number from the effect.
+        number: u64,
+        /// The response, or `None` if the RPC failed or the peer does not understand it.
+        report: Option<VersionReport>,
+    },
+    /// The result of an [`Effect::PlanRebalance`].
+    RebalancePlanned(Box<Plan>),
     /// The result of an [`Effect::DeliverHints`].
     HintsDelivered {
         /// The number from the effect.
@@ -199,6 +208,17 @@ pub enum Effect {
         /// The request.
         request: StatusRequest,
     },
+    /// Call [`Cluster::version_report`](super::Cluster::version_report) on a peer. Answered by
+    /// [`Input::VersionReplied`].
+    RequestVersion {
+        /// The peer.
+        to: NodeId,
+        /// A number to return with the result.
+        number: u64,
+    },
+    /// Compute the [balancing plan](Plan::balance) of a topology, which can take a second. Answered
+    /// by [`Input::RebalancePlanned`].
+    PlanRebalance(Box<Topology>),
     /// Deliver the next batch of a hint queue to its replica, which may be on this node. Answered
     /// by [`Input::HintsDelivered`].
     DeliverHints {
@@ -253,8 +273,9 @@ pub enum Effect {
         /// The ticket of the write.
         ticket: Ticket,
     },
-    /// Peer addresses may have changed. Read them with
-    /// [`Cluster::addresses`](super::Cluster::addresses).
+    /// Peer addresses or the recorded protocol version may have changed. Read them with
+    /// [`Cluster::addresses`](super::Cluster::addresses) and
+    /// [`Cluster::topology`](super::Cluster::topology).
     Addresses,
     /// Install a new view with [`PlacementView::set_view`](crate::PlacementView::set_view), which
     /// blocks on disk I/O. A view may be skipped in favour of a later one, but its namespaces must
@@ -296,6 +317,11 @@ pub enum StopReason {
     /// The data directory is or may be stale, and no other voter exists that could readmit the
     /// node.
     StaleSoleVoter,
+    /// The node was started with another role than the one with which it joined.
+    RoleChanged {
+        /// The role with which the node joined.
+        joined_as: NodeRole,
+    },
     /// The control plane failed because of a bug or a disk error.
     Broken,
 }
@@ -317,6 +343,13 @@ impl fmt::Display for StopReason {
                 "another process was registered as this node; it was started from the same data \
                  directory or a copy of it, or it took over this node's name. Stop one \
                  of the two processes",
+            ),
+            Self::RoleChanged { joined_as } => write!(
+                f,
+                "this node joined its cluster with the role `{0}`, which cannot be changed; start it \
+                 with `--role {0}`. For another role, take the node out with `ringwood cluster leave` \
+                 and join it again with an empty data directory",
+                joined_as.name()
             ),
             Self::Broken => f.write_str(
                 "this node's control plane failed because of a bug or a disk error; see the log \

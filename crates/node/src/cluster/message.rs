@@ -1,4 +1,5 @@
-//! The control plane's RPCs: forwarding a proposal to the leader, and joining a cluster.
+//! The control plane's RPCs: forwarding a proposal to the leader, joining a cluster, and asking a
+//! member for its protocol version.
 //!
 //! # Format
 //! ```text
@@ -7,11 +8,13 @@
 //! JoinRequest      the record of the joining node
 //! JoinResponse     1 BootstrapState | 2 refused: reason | 3 member is running: node u64
 //!                  | 4 retry later | 5 redirect: node u64, peer address
+//! VersionRequest   empty
+//! VersionReport    newest protocol version u16 | boot id varint
 //! ```
 
-use ringwood_protocol::topology::{NewNode, Outcome, Refused, Request};
+use ringwood_protocol::topology::{NewNode, Node, Outcome, Refused, Request};
 use ringwood_types::NodeId;
-use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer};
+use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer, encoded_fields};
 
 use crate::bootstrap_state::BootstrapState;
 
@@ -48,6 +51,28 @@ pub enum JoinResponse {
     RetryLater,
     /// The request must go to this metadata leader, at this address.
     Redirect(NodeId, String),
+}
+
+/// A request for a node's [`VersionReport`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VersionRequest;
+
+/// The newest version of the peer protocol that a running node supports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VersionReport {
+    /// The version.
+    pub newest: u16,
+    /// The boot id of the reporting process.
+    pub start: u64,
+}
+
+impl VersionReport {
+    /// Returns whether the report comes from the registered boot of `member`, and allows a version
+    /// above `recorded`.
+    #[must_use]
+    pub const fn allows_raise(&self, member: &Node, recorded: u16) -> bool {
+        self.start == member.start && self.newest > recorded
+    }
 }
 
 impl RpcRequest for ProposeRequest {
@@ -149,6 +174,22 @@ impl Encoded for JoinResponse {
     }
 }
 
+impl RpcRequest for VersionRequest {
+    type Answer = VersionReport;
+    const KIND: Kind = Kind::VersionRequest;
+    const ANSWER: Kind = Kind::VersionReport;
+}
+
+impl Encoded for VersionRequest {
+    fn write(&self, _: &mut Writer) {}
+
+    fn read(_: &mut Reader<'_>) -> Option<Self> {
+        Some(Self)
+    }
+}
+
+encoded_fields!(VersionReport { newest, start });
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -183,6 +224,10 @@ mod tests {
             command: Command::AddNode { node: new.clone() },
         }));
         assert_round_trip(&JoinRequest(new));
+        assert_round_trip(&VersionReport {
+            newest: 4,
+            start: 9,
+        });
         let applied = Applied {
             epoch: Epoch::new(4),
             namespace: None,

@@ -8,6 +8,7 @@
 //! data.
 
 mod next_step;
+mod pacer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,6 +24,8 @@ use super::outbox::StatusPurpose;
 use crate::anti_entropy::scheduler::{self, Scheduler};
 use crate::anti_entropy::streaming::ReplicaStatus;
 use crate::node::Node;
+
+pub(super) use pacer::Pacer;
 
 use next_step::{NextStep, Planner, Statuses};
 
@@ -43,6 +46,11 @@ pub(super) struct Moves {
     on_disk: BTreeSet<PartitionId>,
     /// Partitions whose local data is being deleted.
     cleaning_up: BTreeSet<PartitionId>,
+    /// The latest epoch in which no partition was moving or rebuilding here. Until the topology
+    /// changes, a pass need not visit the partitions again.
+    nothing_moves_in: Option<Epoch>,
+    /// Likewise, the latest epoch in which the disk held no leftover data.
+    nothing_left_in: Option<Epoch>,
 }
 
 impl Moves {
@@ -60,14 +68,19 @@ impl Moves {
         let Some(topology) = cx.metadata.topology() else {
             return;
         };
+        if self.nothing_moves_in == Some(topology.epoch()) {
+            return cx.schedule(scheduler, now, scheduler::Input::Moving(&[]));
+        }
         let is_rebuilding = |one: &Replica| one.node == cx.me && one.rebuilding;
         let ids = topology.ring().partitions().iter();
         let moving: Vec<_> = (ids.zip(topology.partitions()))
             .filter(|(_, at)| at.transition.is_some() || at.members().any(is_rebuilding))
             .map(|(id, _)| id)
             .collect();
-        self.statuses.retain(|(id, _), _| moving.contains(id));
-        self.proposed.retain(|id, _| moving.contains(id));
+        self.nothing_moves_in = moving.is_empty().then(|| topology.epoch());
+        let is_moving = |id: &PartitionId| moving.binary_search(id).is_ok();
+        self.statuses.retain(|(id, _), _| is_moving(id));
+        self.proposed.retain(|id, _| is_moving(id));
         cx.schedule(scheduler, now, scheduler::Input::Moving(&moving));
         let mut wanted = BTreeMap::<NodeId, BTreeSet<PartitionId>>::new();
         for partition in moving {
@@ -107,6 +120,9 @@ impl Moves {
         let Some(topology) = topology.filter(|_| cx.node.placement().is_known()) else {
             return;
         };
+        if self.nothing_left_in.replace(topology.epoch()) == Some(topology.epoch()) {
+            return;
+        }
         let is_available = |one: &Replica| {
             !one.rebuilding
                 && clock_skew.has_responded(one.node)
@@ -120,17 +136,21 @@ impl Moves {
         for (partition, at) in ids.zip(topology.partitions()) {
             if at.members().any(|one| one.node == cx.me) {
                 self.on_disk.insert(partition);
-            } else if self.on_disk.contains(&partition)
-                && is_safe_elsewhere(at)
-                && self.cleaning_up.insert(partition)
-            {
-                tracing::info!(%partition, "deleting leftover data of a partition that other nodes hold");
-                cx.outbox.push(Effect::CleanUp { partition });
+            } else if self.on_disk.contains(&partition) {
+                self.nothing_left_in = None;
+                if is_safe_elsewhere(at) && self.cleaning_up.insert(partition) {
+                    tracing::info!(%partition, "deleting leftover data of a partition that other nodes hold");
+                    cx.outbox.push(Effect::CleanUp { partition });
+                }
             }
         }
     }
 
     pub(super) fn on_status(&mut self, status: ReplicaStatus) {
+        // The next pass that finds a move would take this old status for a current one.
+        if self.nothing_moves_in.is_some() {
+            return;
+        }
         let replica = (status.partition, status.attestation.incarnation);
         self.statuses.insert(replica, status);
     }
@@ -145,6 +165,7 @@ impl Moves {
         applied: Option<Epoch>,
     ) {
         self.cleaning_up.remove(&partition);
+        self.nothing_left_in = None;
         let Some(applied) = applied else {
             return;
         };

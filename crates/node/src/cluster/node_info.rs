@@ -1,6 +1,6 @@
 //! The configured description of a node that is published in the topology.
 
-use ringwood_protocol::topology::{NewNode, Node as TopologyNode, NodeChange};
+use ringwood_protocol::topology::{NewNode, Node as TopologyNode, NodeChange, NodeRole};
 use ringwood_types::NodeId;
 
 /// The name, addresses and placement attributes of a node.
@@ -14,11 +14,18 @@ pub struct NodeInfo {
     pub client_address: String,
     /// The node's failure domain, or an empty string for none.
     pub zone: String,
-    /// The node's share of the data, relative to the other nodes. The usual value is 100.
+    /// The node's share of the data, relative to the other nodes. The usual value is 100. A
+    /// coordinator has the weight 0.
     pub weight: u32,
 }
 
 impl NodeInfo {
+    /// Returns whether the node stores data or only coordinates requests.
+    #[must_use]
+    pub const fn role(&self) -> NodeRole {
+        NodeRole::of_weight(self.weight)
+    }
+
     /// Builds the record with which the node `id` asks to join. `start` is its boot id.
     #[must_use]
     pub fn to_new_node(&self, id: NodeId, start: u64) -> NewNode {

@@ -65,6 +65,8 @@ pub(super) enum PendingRpc {
         /// The monotonic time at which the request was sent.
         sent_at: Duration,
     },
+    /// A request for the newest protocol version of a member.
+    Version { peer: NodeId, sent_at: Time },
 }
 
 /// A join request that waits for a liveness probe of `member`.

@@ -47,11 +47,7 @@ impl<P> Proposals<P> {
 
     /// Adds a command, which is retried until it commits or the time `until` is reached.
     pub(super) fn add(&mut self, now: Time, command: Command, purpose: P, until: Time) {
-        self.last += 1;
-        let id = CommandId {
-            proposer: self.me,
-            number: self.last,
-        };
+        let id = self.next_id();
         let proposal = Proposal {
             command,
             purpose,
@@ -59,6 +55,15 @@ impl<P> Proposals<P> {
             until,
         };
         self.open.insert(id, proposal);
+    }
+
+    /// Returns an unused command id.
+    pub(super) const fn next_id(&mut self) -> CommandId {
+        self.last += 1;
+        CommandId {
+            proposer: self.me,
+            number: self.last,
+        }
     }
 
     /// Returns whether an equal command is in flight.

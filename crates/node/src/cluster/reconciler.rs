@@ -1,9 +1,12 @@
 //! The reconciliation loop of the metadata leader.
 //!
 //! On each tick the leader adjusts the Raft voters (`voters`), places missing replicas, aborts
-//! moves that cannot finish, starts planned moves, removes leaving nodes that have died, and runs
-//! incarnation GC. Every step follows from the committed topology and the health of the members, so
-//! a new leader continues where the previous one stopped.
+//! moves that cannot finish, starts planned moves, removes leaving nodes that have died, gives
+//! joining nodes their share (`auto_rebalance`), and runs incarnation GC. Every step follows from
+//! the committed topology and the health of the members, so a new leader continues where the
+//! previous one stopped.
+
+mod auto_rebalance;
 
 use std::time::Duration;
 
@@ -19,6 +22,8 @@ use super::incarnation_gc::IncarnationGc;
 use super::voters;
 use crate::metadata;
 
+use auto_rebalance::Rebalancer;
+
 /// How long a layout must be stable before planning, so that nodes that join together share a plan.
 const PLANNING_DELAY: Duration = Duration::from_millis(300);
 /// The maximum number of partitions that one node receives or sends concurrently.
@@ -31,6 +36,9 @@ pub(super) struct Reconciler {
     layout: Option<(Epoch, Time)>,
     /// The layout in which every replica that can be placed has been placed.
     complete: Option<Epoch>,
+    /// The latest epoch in which no move was to be aborted or started.
+    quiet: Option<Epoch>,
+    rebalancer: Rebalancer,
     pub(super) incarnation_gc: IncarnationGc,
 }
 
@@ -56,8 +64,27 @@ impl Reconciler {
     }
 
     /// Discards the planning state, because this node is not the leader.
-    pub(super) const fn reset(&mut self) {
+    pub(super) fn reset(&mut self) {
         (self.layout, self.complete) = (None, None);
+        self.rebalancer = Rebalancer::default();
+    }
+
+    /// Takes the plan of an automatic rebalance.
+    pub(super) fn on_planned(&mut self, plan: Plan) {
+        self.rebalancer.on_planned(plan);
+    }
+
+    /// Returns the commands that abort stuck moves and start planned ones. An idle cluster skips
+    /// the walk over all partitions.
+    fn advance_moves(&mut self, topology: &Topology) -> Vec<Command> {
+        if self.quiet == Some(topology.epoch()) {
+            return Vec::new();
+        }
+        let due = topology.due(STREAMS_MAX).into_iter();
+        let begins = due.map(|partition| Command::Begin { partition });
+        let commands: Vec<Command> = abort_stuck_moves(topology).chain(begins).collect();
+        self.quiet = commands.is_empty().then(|| topology.epoch());
+        commands
     }
 
     /// Runs one pass of the loop. This node must be the leader.
@@ -83,10 +110,10 @@ impl Reconciler {
                 false => commands.push(plan.command()),
             }
         }
-        commands.extend(abort_stuck_moves(topology));
         commands.extend(remove_dead_leavers(topology, &status, is_healthy));
-        let due = topology.due(STREAMS_MAX).into_iter();
-        commands.extend(due.map(|partition| Command::Begin { partition }));
+        commands.extend(self.advance_moves(topology));
+        let is_complete = self.complete == Some(layout);
+        (self.rebalancer).tick(&mut cx.outbox, now, topology, is_complete, is_healthy);
         if let Some(change) = change {
             cx.metadata.handle(now, metadata::Input::Change(change));
         }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Role;
-use ringwood_protocol::topology::{Command, NodeState, Refused};
+use ringwood_protocol::topology::{Command, NodeRole, NodeState, Refused};
 use ringwood_types::NodeId;
 
 use super::context::Context;
@@ -105,6 +105,13 @@ impl Registration {
         if self.is_leader(cx) {
             cx.peers.on_leader_contact(now);
         }
+        if let Some(me) = cx.member(cx.me)
+            && me.state != NodeState::Removed
+            && me.role() != cx.info.role()
+        {
+            let joined_as = me.role();
+            return cx.outbox.stop(StopReason::RoleChanged { joined_as });
+        }
         let record = cx.member(cx.me).map(|me| (me.state, me.start));
         // No leader contacts a removed node, and the removal can precede the node's first topology.
         // The node finds out by registering its boot id again, which changes nothing.
@@ -172,6 +179,13 @@ impl Registration {
             }
             Refused::NodeRemoved { .. } | Refused::NodeDeparting { .. } => {
                 cx.outbox.stop(StopReason::Removed);
+            }
+            Refused::AnotherRole { is_coordinator, .. } => {
+                let joined_as = match is_coordinator {
+                    true => NodeRole::Coordinator,
+                    false => NodeRole::Data,
+                };
+                cx.outbox.stop(StopReason::RoleChanged { joined_as });
             }
             refused => {
                 tracing::warn!(%refused, "the cluster refused to register this node's start")

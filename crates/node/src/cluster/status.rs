@@ -7,8 +7,10 @@ use ringwood_protocol::raft::Status;
 use ringwood_protocol::swim::{self, MemberView};
 use ringwood_protocol::topology::Topology;
 use ringwood_types::{ClusterId, NodeId, PartitionId};
+use ringwood_wire::Versions;
 
 use super::Cluster;
+use super::message::VersionReport;
 use super::report::NodeReport;
 use super::rollback_check::StartupBlocker;
 use crate::anti_entropy::progress::RepairBacklog;
@@ -32,6 +34,15 @@ impl Cluster {
     #[must_use]
     pub const fn generation(&self) -> u64 {
         self.registration.boot_ids().generation()
+    }
+
+    /// Returns the response to a [`VersionRequest`](crate::VersionRequest).
+    #[must_use]
+    pub fn version_report(&self) -> VersionReport {
+        VersionReport {
+            newest: Versions::OURS.newest(),
+            start: self.registration.boot_ids().current(),
+        }
     }
 
     /// Returns the latest committed topology that this node has applied, if it has received one.

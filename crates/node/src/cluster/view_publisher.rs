@@ -1,36 +1,41 @@
 //! Passes the committed topology to the data path.
 //!
-//! A node may not serve until it has passed its start-up checks, so the latest view waits here. The
-//! list of namespaces accompanies a view only if it has changed since the last one.
+//! A node may not serve until it has passed its start-up checks, so a topology may wait here. Its
+//! view is built only when it is published. The list of namespaces accompanies a view only if it has
+//! changed since the last one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringwood_protocol::topology::View;
-use ringwood_types::NamespaceId;
+use ringwood_protocol::topology::{Topology, View};
+use ringwood_types::{Epoch, NamespaceId};
 
 use super::context::Context;
 use super::interface::Effect;
 
-/// Holds the latest view until it may be published.
+/// Tracks the topology that has not been published yet.
 #[derive(Debug, Default)]
 pub(super) struct ViewPublisher {
-    staged: Option<Arc<View>>,
+    /// The epoch of that topology.
+    staged: Option<Epoch>,
     /// The revision of each namespace, as last published.
     revisions: BTreeMap<NamespaceId, u64>,
 }
 
 impl ViewPublisher {
-    /// Stores a view, replacing one that has not been published.
-    pub(super) fn stage(&mut self, view: Arc<View>) {
-        self.staged = Some(view);
+    /// Allows the current topology to be published. All components must have processed it.
+    pub(super) fn stage(&mut self, cx: &Context) {
+        self.staged = cx.metadata.topology().map(Topology::epoch);
     }
 
-    /// Publishes the staged view, if there is one.
+    /// Publishes the current topology, if it is staged.
     pub(super) fn publish(&mut self, cx: &mut Context) {
-        let (Some(topology), Some(view)) = (cx.metadata.topology(), self.staged.take()) else {
+        let staged = self.staged.take();
+        let Some(topology) = (cx.metadata.topology()).filter(|one| Some(one.epoch()) == staged)
+        else {
             return;
         };
+        let view = Arc::new(View::new(topology));
         let revisions = || topology.namespaces().map(|one| (one.id, one.revision));
         let is_same = revisions().eq(self.revisions.iter().map(|(&id, &at)| (id, at)));
         let namespaces = (!is_same).then(|| {

@@ -1,7 +1,8 @@
 //! Chooses the voters of the metadata Raft group.
 //!
 //! The group has one, three or five voters, depending on the size of the cluster, and spreads them
-//! over zones where possible. All other nodes are learners.
+//! over zones where possible. All other nodes are learners. Coordinators never vote, and do not
+//! count towards the size.
 //!
 //! # Invariants
 //! - `voters-1`: the number of voters changes by two, because a group of two stops if either fails.
@@ -16,7 +17,7 @@ use ringwood_protocol::raft::{Change, Status};
 use ringwood_protocol::topology::{Node, NodeState, Topology};
 use ringwood_types::NodeId;
 
-/// Returns the target number of voters for a cluster with this many joined nodes.
+/// Returns the target number of voters for a cluster with this many joined data nodes.
 const fn wanted(joined: usize) -> usize {
     match joined {
         0..=2 => 1,
@@ -50,7 +51,7 @@ pub(super) fn next_change(
         nodes.filter_map(|&node| topology.node(node)).collect()
     };
     let mut candidates = known(&status.caught_up);
-    candidates.retain(|node| node.state == NodeState::Joined && is_healthy(node.id));
+    candidates.retain(|node| node.accepts_replicas() && is_healthy(node.id));
     let selection = Selection {
         topology,
         voters: known(members.voters()),
@@ -110,7 +111,7 @@ impl<'a> Selection<'a> {
     }
 
     fn wanted(&self) -> usize {
-        let stays = |node: &&Node| node.state == NodeState::Joined;
+        let stays = |node: &&Node| node.accepts_replicas();
         let wanted = wanted(self.topology.nodes().filter(stays).count());
         // INVARIANT voters-2
         match self.voters.len() == 3 && !self.voters.iter().any(|node| leaves(node)) {

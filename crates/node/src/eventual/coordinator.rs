@@ -11,6 +11,7 @@
 //! client's reply.
 
 mod batch;
+mod intent_task;
 mod key;
 mod read;
 mod scan;
@@ -28,6 +29,7 @@ use crate::eventual::replica::{PeerReply, PeerRequest};
 use crate::node::slow_peers::OpClass;
 
 pub use batch::{BatchCoordinator, PreparedBatch};
+pub use intent_task::IntentTask;
 pub(crate) use key::KeyOp;
 pub use key::{KeyCoordinator, PreparedKeyOp};
 pub use read::QuorumRead;
@@ -89,6 +91,7 @@ pub struct Tag {
     kind: RequestKind,
     /// In a batch, the number of the part that sent the request.
     part: usize,
+    is_spare: bool,
 }
 
 impl Tag {
@@ -98,7 +101,21 @@ impl Tag {
             attempt,
             kind,
             part: 0,
+            is_spare: false,
         }
+    }
+
+    /// Sets the result of [`Self::is_spare`].
+    #[must_use]
+    pub const fn spare(self, is_spare: bool) -> Self {
+        Self { is_spare, ..self }
+    }
+
+    /// Returns whether the quorum is expected to be complete without this request. The driver may
+    /// then delay the request briefly, to send it in a batch.
+    #[must_use]
+    pub const fn is_spare(&self) -> bool {
+        self.is_spare
     }
 
     /// Returns whether the request is a read or a write.
@@ -106,9 +123,11 @@ impl Tag {
     pub const fn op_class(&self) -> OpClass {
         match self.kind {
             RequestKind::Read | RequestKind::Range => OpClass::Read,
-            RequestKind::Mint | RequestKind::Store | RequestKind::Hint | RequestKind::Repair => {
-                OpClass::Write
-            }
+            RequestKind::Intent
+            | RequestKind::Mint
+            | RequestKind::Store
+            | RequestKind::Hint
+            | RequestKind::Repair => OpClass::Write,
         }
     }
 }
@@ -121,6 +140,7 @@ enum RequestKind {
     Read,
     Repair,
     Range,
+    Intent,
 }
 
 /// An action that a coordinator needs its driver to perform.

@@ -19,6 +19,8 @@
 //! HintDeliveryResponse  flag, [one result per processed hint: count u32, flags] | watermark
 //! ```
 
+use std::collections::BTreeMap;
+
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{ReadTier, Ticket};
 use ringwood_protocol::handoff::{HandoffResult, HintQueue};
@@ -123,6 +125,12 @@ impl HintedHandoff<'_> {
     #[must_use]
     pub fn backlog(self) -> HintBacklog {
         self.node.shared.hints.backlog()
+    }
+
+    /// Returns the backlog of each node for which this node stores hints or has dropped some.
+    #[must_use]
+    pub fn backlog_by_target(self) -> BTreeMap<NodeId, HintBacklog> {
+        self.node.shared.hints.backlog_by_target()
     }
 
     /// Reads the next page of a hint queue. Waits for the disk.

@@ -165,7 +165,11 @@ fn key_op(
     consistency: Consistency,
     op: KeyOp,
 ) -> Result<Prepared, NodeError> {
-    let Some(targets) = node.placement().targets(location.1) else {
+    let stored = || match op {
+        KeyOp::Write { .. } => (node.shared).stored_targets((&location.0, location.1), consistency),
+        _ => None,
+    };
+    let Some(targets) = node.placement().targets(location.1).or_else(stored) else {
         return Err(NodeError::NoView);
     };
     let op = PreparedKeyOp::new(node.clone(), targets, location, consistency, op);

@@ -2,7 +2,7 @@
 //!
 //! `message` defines the requests and responses, and `encode` their wire format. `serve` is the
 //! entry point. `admission` decides whether to accept a request, `execute` runs reads, writes and
-//! hints against the store, and `range` serves scans.
+//! hints against the store, and `range` serves scans. `stream` carries many requests in one message.
 
 mod admission;
 mod encode;
@@ -10,6 +10,7 @@ mod execute;
 mod message;
 mod range;
 mod serve;
+pub(crate) mod stream;
 
 pub use message::{
     GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, RangePart, RangeRequest,

@@ -21,7 +21,7 @@ use ringwood_protocol::raft::{
     self, Change, Entry, Index, Message, Outcome, Payload, Persist, ProposalId, RaftNode, Status,
     Stored, Term, Tuning,
 };
-use ringwood_protocol::topology::{self, CommandId, Request, Topology, View};
+use ringwood_protocol::topology::{self, CommandId, Request, Topology};
 use ringwood_types::NodeId;
 
 use super::log::MetadataLog;
@@ -116,7 +116,7 @@ pub enum Effect {
         ticket: Ticket,
     },
     /// The topology has changed.
-    View(Arc<View>),
+    TopologyChanged,
     /// The result of a command that was proposed to this member.
     Decided(CommandId, ProposalResult),
 }
@@ -224,7 +224,7 @@ impl Metadata {
             effects: VecDeque::new(),
             stopped: false,
         };
-        member.publish_view();
+        member.announce_topology();
         member.drain_raft(now);
         Ok(Some(member))
     }
@@ -346,7 +346,7 @@ impl Metadata {
                 Err(error) => return self.stop(&format_args!("a snapshot is unreadable: {error}")),
             }
             (self.applied, self.snapshot_at) = (snapshot.index, snapshot.index);
-            self.publish_view();
+            self.announce_topology();
         }
         let has_room = |last: &mut PendingBatch| last.batch.encoded_len() < MERGED_LEN_MAX;
         let mut pending = self
@@ -427,7 +427,7 @@ impl Metadata {
             self.applied = entry.index;
         }
         if changed {
-            self.publish_view();
+            self.announce_topology();
         }
         self.compact(now);
     }
@@ -459,10 +459,9 @@ impl Metadata {
         self.effects.push_back(Effect::Decided(command, decided));
     }
 
-    fn publish_view(&mut self) {
-        if let Some(topology) = &self.topology {
-            let view = Arc::new(View::new(topology));
-            self.effects.push_back(Effect::View(view));
+    fn announce_topology(&mut self) {
+        if self.topology.is_some() {
+            self.effects.push_back(Effect::TopologyChanged);
         }
     }
 

@@ -1,8 +1,11 @@
 //! Namespace policies: consistency mode, conflict resolution, routing, TTL, durability and quotas.
 //!
-//! The JSON form of these types is both the HTTP representation and the stored format.
+//! The JSON form of these types is both the HTTP representation and the stored format. Releases
+//! before 0.5.0 reject a policy with the fields for default consistency levels, so these fields are
+//! omitted while they are unset.
 
 use ringwood_lsm::Durability;
+use ringwood_protocol::quorum::Level;
 use ringwood_types::Routing;
 use serde::{Deserialize, Serialize};
 
@@ -72,6 +75,34 @@ impl ConflictPolicy {
     }
 }
 
+/// A consistency level that a namespace can have as its default.
+///
+/// There is no variant for a number of replicas, because a later change of the replication factor
+/// could make it impossible to reach.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DefaultLevel {
+    /// One replica.
+    #[serde(alias = "eventual")]
+    One,
+    /// A majority of the replicas.
+    #[serde(alias = "strong")]
+    Quorum,
+    /// All replicas.
+    All,
+}
+
+impl From<DefaultLevel> for Level {
+    #[inline]
+    fn from(level: DefaultLevel) -> Self {
+        match level {
+            DefaultLevel::One => Self::One,
+            DefaultLevel::Quorum => Self::Quorum,
+            DefaultLevel::All => Self::All,
+        }
+    }
+}
+
 /// The policy of a namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -91,6 +122,12 @@ pub struct Policy {
     /// The durability of writes that specify none.
     #[serde(with = "DurabilityName")]
     pub durability: Durability,
+    /// The level of client reads that specify none. `None`: a quorum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_consistency: Option<DefaultLevel>,
+    /// The level of client writes that specify none. `None`: a quorum.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub write_consistency: Option<DefaultLevel>,
     /// Whether writes use a sloppy quorum by default, in which hints count as acknowledgements.
     pub sloppy: bool,
     /// Maximum value size in bytes. `None`: the node's limit applies.
@@ -111,6 +148,8 @@ impl Default for Policy {
             routing: Routing::WholeKey,
             default_ttl: None,
             durability: Durability::Synced,
+            read_consistency: None,
+            write_consistency: None,
             sloppy: false,
             value_len_max: None,
             requests_per_second: None,
@@ -129,6 +168,12 @@ pub struct PolicyChange {
     /// See [`Policy::durability`].
     #[serde(deserialize_with = "some_durability")]
     pub durability: Option<Durability>,
+    /// See [`Policy::read_consistency`]. `Some(None)` (JSON `null`) removes the default.
+    #[serde(deserialize_with = "some")]
+    pub read_consistency: Option<Option<DefaultLevel>>,
+    /// See [`Policy::write_consistency`]. `Some(None)` (JSON `null`) removes the default.
+    #[serde(deserialize_with = "some")]
+    pub write_consistency: Option<Option<DefaultLevel>>,
     /// See [`Policy::sloppy`].
     pub sloppy: Option<bool>,
     /// See [`Policy::value_len_max`]. `Some(None)` (JSON `null`) restores the node's limit.
@@ -221,6 +266,12 @@ impl Policy {
         if let Some(durability) = change.durability {
             policy.durability = durability;
         }
+        if let Some(level) = change.read_consistency {
+            policy.read_consistency = level;
+        }
+        if let Some(level) = change.write_consistency {
+            policy.write_consistency = level;
+        }
         if let Some(sloppy) = change.sloppy {
             policy.sloppy = sloppy;
         }
@@ -298,6 +349,18 @@ mod tests {
             Policy::default()
         );
         assert!(serde_json::from_str::<Policy>(r#"{"ttl":3}"#).is_err());
+    }
+
+    #[test]
+    fn policy_without_default_levels_has_the_format_of_older_releases() {
+        let change = |policy: &Policy, json| policy.changed(&serde_json::from_str(json).unwrap());
+        let set = change(&Policy::default(), r#"{"read_consistency":"one"}"#);
+        assert_eq!(set.read_consistency, Some(DefaultLevel::One));
+        let unset = change(&set, r#"{"read_consistency":null}"#);
+        assert_eq!(
+            serde_json::to_string(&unset).unwrap(),
+            r#"{"mode":"eventual","replicas":1,"conflicts":"lww","routing":"whole-key","default_ttl":null,"durability":"synced","sloppy":false,"value_len_max":null,"requests_per_second":null,"bytes_max":null}"#
+        );
     }
 
     #[test]

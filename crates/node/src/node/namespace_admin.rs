@@ -98,7 +98,10 @@ impl NamespaceAdmin<'_> {
             limits,
             ..
         } = self.shared;
-        catalog.create(store, name, policy.normalized(), limits.namespaces_max)
+        let policy = policy.normalized();
+        catalog.check_new(name, &policy, limits.namespaces_max)?;
+        self.upgrade_format_for(&policy)?;
+        catalog.create(store, name, policy, limits.namespaces_max)
     }
 
     /// Changes a namespace's policy.
@@ -106,7 +109,21 @@ impl NamespaceAdmin<'_> {
     /// # Errors
     /// [`NodeError::NoSuchNamespace`], [`NodeError::UnsupportedPolicy`], or the errors of a write.
     pub fn update(self, name: &str, change: &PolicyChange) -> Result<Arc<Namespace>, NodeError> {
-        self.shared.catalog.update(&self.shared.store, name, change)
+        let NodeInner { catalog, store, .. } = self.shared;
+        let policy = catalog.find(name)?.policy().changed(change);
+        policy.check()?;
+        self.upgrade_format_for(&policy)?;
+        catalog.update(store, name, change)
+    }
+
+    /// Upgrades the node format before a policy with default levels is stored. An earlier release
+    /// then reports a newer directory, instead of a damaged catalog.
+    fn upgrade_format_for(self, policy: &Policy) -> Result<(), NodeError> {
+        if policy.read_consistency.is_some() || policy.write_consistency.is_some() {
+            let store = &self.shared.store;
+            (self.shared.identity).upgrade_format(store.db(), store.system())?;
+        }
+        Ok(())
     }
 
     /// Drops a namespace with all its keys.

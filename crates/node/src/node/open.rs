@@ -11,8 +11,11 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, KeyspaceOptions, OpenReport};
 
 use super::idle::IdleTracker;
+use super::intent_state::IntentState;
+use super::read_rounds::ReadRounds;
 use super::slow_peers::SlowPeers;
 use super::statistics::Counters;
+use super::traffic::Traffic;
 use super::{DATA, HINTS, Node, NodeInner, SYSTEM};
 use crate::bootstrap_state::BootstrapState;
 use crate::config::{ClusterParams, NodeConfig};
@@ -86,16 +89,19 @@ impl Node {
         Ok(Self {
             shared: Arc::new(NodeInner {
                 hints: HintStore::open(db.clone(), hints)?,
+                intents: IntentState::default(),
                 store: PartitionStore::new(db, system, data, identity.ring, mint),
                 view: ArcSwapOption::empty(),
                 is_standalone: AtomicBool::new(is_standalone),
                 unhealthy: ArcSwap::default(),
                 slow_peers: SlowPeers::default(),
+                read_rounds: ReadRounds::default(),
                 disk_marks,
                 view_lock: Mutex::default(),
                 catalog,
                 parked: ScanCache::new(config.parked_scans_len, config.parked_scans_time),
                 counters: Counters::default(),
+                traffic: Traffic::default(),
                 identity,
                 idle: IdleTracker::default(),
                 on_idle: config.on_idle,

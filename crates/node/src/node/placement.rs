@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Release;
 use std::sync::{Arc, PoisonError};
 
 use ringwood_protocol::quorum::{Health, Nodes, Replica, ReplicaSet, ReplicaTargets, Stage};
-use ringwood_protocol::topology::{NodeState, View, ViewNode};
+use ringwood_protocol::topology::{Feature, NodeRole, NodeState, View, ViewNode};
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
 use super::slow_peers::OpClass;
@@ -29,9 +29,26 @@ impl Node {
     pub fn placement(&self) -> PlacementView<'_> {
         self.shared.placement()
     }
+
+    /// Returns whether every member of the cluster supports `feature`. This is true on a standalone
+    /// node, and false on a member that has no view yet.
+    ///
+    /// In a cluster, a feature that is supported stays supported.
+    #[must_use]
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.shared.supports(feature)
+    }
 }
 
 impl NodeInner {
+    /// See [`Node::supports`].
+    pub(crate) fn supports(&self, feature: Feature) -> bool {
+        match self.view.load().as_deref() {
+            Some(view) => view.supports(feature),
+            None => self.is_standalone(),
+        }
+    }
+
     pub(crate) fn placement(&self) -> PlacementView<'_> {
         PlacementView { shared: self }
     }
@@ -94,6 +111,12 @@ impl PlacementView<'_> {
         self.shared.unhealthy.store(Arc::new(unhealthy));
     }
 
+    /// Returns the health of a node. This node is always healthy.
+    pub(crate) fn health(self, node: NodeId) -> Health {
+        let unhealthy = self.shared.unhealthy.load();
+        unhealthy.get(&node).copied().unwrap_or(Health::Healthy)
+    }
+
     /// Marks a node, which may be this one, as slow or not slow for a class of operations.
     /// Coordinators try slow nodes last. Returns whether the mark changed.
     pub fn set_slow(self, node: NodeId, class: OpClass, is_slow: bool) -> bool {
@@ -108,6 +131,14 @@ impl PlacementView<'_> {
     #[must_use]
     pub fn is_known(self) -> bool {
         self.shared.is_standalone() || self.shared.view.load().is_some()
+    }
+
+    /// Returns whether this node may store hints and other data. A coordinator may not.
+    #[must_use]
+    pub fn stores_data(self) -> bool {
+        let view = self.shared.view.load();
+        let me = (view.as_ref()).and_then(|view| view.node(self.shared.identity.node));
+        me.is_none_or(|me| me.role == NodeRole::Data)
     }
 
     /// Returns the current replicas of a partition with their health, or `None` if this node has
@@ -164,7 +195,7 @@ impl PlacementView<'_> {
         Ok(owners.filter_map(actor).collect())
     }
 
-    /// Returns the healthy nodes that are not replicas of a partition and can store its hints.
+    /// Returns the healthy data nodes that are not replicas of a partition and can store its hints.
     /// The order is rotated by partition to spread the load.
     pub(crate) fn fallbacks(self, partition: PartitionId) -> Nodes {
         let Some(view) = self.shared.view.load_full() else {
@@ -173,6 +204,7 @@ impl PlacementView<'_> {
         let (unhealthy, replicas) = (self.shared.unhealthy.load(), view.replicas(partition));
         let is_fallback = |node: &&ViewNode| {
             node.state == NodeState::Joined
+                && node.role == NodeRole::Data
                 && !unhealthy.contains_key(&node.id)
                 && !replicas.contains(node.id)
         };

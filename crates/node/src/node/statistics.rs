@@ -46,6 +46,8 @@ counters! {
     keys_read,
     /// Keys read that had a value.
     keys_found,
+    /// Reads that shared the result of a concurrent read of the same key.
+    reads_coalesced,
     /// Requests that moved to a blocking thread to wait for the disk.
     requests_blocked,
     /// Keys set.
@@ -76,6 +78,10 @@ counters! {
     contexts_withheld,
     /// Writes that were given a new version because a replica held a newer one.
     writes_minted_again,
+    /// Writes that other nodes stored as intents because no replica was available.
+    writes_ownerless,
+    /// Intents that were deleted undelivered because they were at or below the intent floor.
+    intents_obsolete,
     /// Puts rejected by a namespace's storage quota.
     puts_over_quota,
     /// Keys for which a scrub restored versions that this node had silently lost.
@@ -88,7 +94,7 @@ pub(crate) struct QuorumFailures(Mutex<BTreeMap<(&'static str, &'static str), u6
 
 impl QuorumFailures {
     pub(crate) fn add(&self, why: QuorumFailure) {
-        use QuorumFailure::{Read, Write};
+        use QuorumFailure::{Ownerless, Read, Write};
         let names = match why {
             Read(read::ReadFailure::Impossible(_)) => ("read", "impossible"),
             Read(read::ReadFailure::TooFewUp(_)) => ("read", "too_few_up"),
@@ -97,7 +103,7 @@ impl QuorumFailures {
             Read(read::ReadFailure::Deadline) => ("read", "deadline"),
             Write(write::WriteFailure::Impossible(_)) => ("write", "impossible"),
             Write(write::WriteFailure::TooFewUp { .. }) => ("write", "too_few_up"),
-            Write(write::WriteFailure::NobodyMints) => ("write", "nobody_mints"),
+            Write(write::WriteFailure::NobodyMints) | Ownerless(_) => ("write", "nobody_mints"),
             Write(write::WriteFailure::TooFewAnswered) => ("write", "too_few_answered"),
             Write(write::WriteFailure::Deadline) => ("write", "deadline"),
             Write(write::WriteFailure::Contended) => ("write", "contended"),

@@ -15,7 +15,7 @@
 //! Keyspace `system`, key `lost entries`: an empty value, present if the disk must not rejoin.
 
 use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, Options};
-use ringwood_protocol::topology::{NodeState, Partition, Topology};
+use ringwood_protocol::topology::{NodeRole, NodeState, Partition, Topology};
 use ringwood_types::{ClusterId, NodeId};
 
 use crate::bootstrap_state::BootstrapState;
@@ -118,11 +118,18 @@ impl OfflineMember {
         )
     }
 
+    /// Returns whether the node is a coordinator, which stores no data and cannot found a cluster.
+    #[must_use]
+    pub fn is_coordinator(&self) -> bool {
+        (self.topology.node(self.me)).is_some_and(|node| node.role() == NodeRole::Coordinator)
+    }
+
     /// Durably makes this node the only member of a new cluster, and returns the cluster's id. Data
     /// that only other nodes held is lost.
     ///
     /// # Errors
-    /// Fails if a synced write fails. The new cluster is created atomically.
+    /// [`OpenError::InvalidOption`] for a coordinator, or a failed synced write. The new cluster is
+    /// created atomically.
     pub fn force_new_cluster(self) -> Result<ClusterId, OpenError> {
         let Self {
             db,
@@ -134,7 +141,11 @@ impl OfflineMember {
             ..
         } = self;
         let first = topology.survived_by(me, cluster, boot_ids.last_registered());
-        let first = first.expect("`open` has checked that the node is a member");
+        // `open` has checked that the node is a member, so only its role can be refused.
+        let first = first.map_err(|_| OpenError::InvalidOption {
+            option: "role",
+            why: "must be data for the first node of a cluster",
+        })?;
         Metadata::bootstrap(&db, system.clone(), me, &first)?;
         let mut batch = Batch::new();
         BootstrapState::delete(&system, &mut batch)?;

@@ -1,5 +1,6 @@
 //! Sets the time of a stopped node back to the system clock, after the node has followed a clock
-//! that was ahead. This covers the engine's time and the timestamps of new versions.
+//! that was ahead. This covers the engine's time, the timestamps of new versions and the intent
+//! floor.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 use ringwood_lsm::{ClockReset, Db, Error, ExpiryFilter, Options};
 
 use crate::error::OpenError;
-use crate::node::{DATA, SYSTEM};
+use crate::node::{DATA, HINTS, SYSTEM};
 use crate::storage;
 
 /// Returns the expiry filters with which a tool must open a node's store. They keep expired
@@ -46,6 +47,9 @@ pub fn reset_clock(engine: &Options) -> Result<ClockReset, OpenError> {
         }
         Err(Error::NoSuchKeyspace { .. }) => {}
         Err(error) => return Err(error.into()),
+    }
+    if let Ok(hints) = db.keyspace(HINTS) {
+        storage::hint_store::reset_intent_marks(&db, &hints, reset.now)?;
     }
     db.close()?;
     Ok(reset)

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Db, Iter, Keyspace, Options, ReadOptions};
 use ringwood_protocol::quorum::read::Joinable;
-use ringwood_protocol::topology::{Settings, Topology, majority};
+use ringwood_protocol::topology::{Topology, majority};
 use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId, Ring};
 
 use crate::error::{NodeError, OpenError};
@@ -131,10 +131,10 @@ impl StoppedCluster {
         self.nodes.iter().filter_map(|node| node.time_reached).min()
     }
 
-    /// Returns the cluster settings, or `None` for a standalone node.
+    /// Returns the newest topology, or `None` for a standalone node.
     #[must_use]
-    pub fn settings(&self) -> Option<&Settings> {
-        self.nodes[0].topology.as_ref().map(Topology::settings)
+    pub fn topology(&self) -> Option<&Topology> {
+        self.nodes[0].topology.as_ref()
     }
 
     /// Returns the namespaces of the directory with the newest topology.

@@ -56,6 +56,22 @@ pub(crate) fn verify(
     }
 }
 
+/// Returns a token that covers the versions of two `tokens` for `key`. Returns `None` if either is
+/// invalid, or if one token cannot hold that many versions.
+pub(crate) fn merge(
+    secret: &Secret,
+    namespace: &Namespace,
+    partition: PartitionId,
+    key: &[u8],
+    tokens: [&ContextToken; 2],
+) -> Option<ContextToken> {
+    let mut past = CausalHistory::new();
+    for token in tokens {
+        past.merge(&verify(secret, namespace, partition, key, token.as_str()).ok()?);
+    }
+    (past.len() <= CausalHistory::DOTS_MAX).then(|| issue(secret, namespace, partition, key, past))
+}
+
 fn signed(namespace: &Namespace, key: &[u8], text: &str) -> Vec<u8> {
     let group = namespace.policy().routing.group(key);
     [text.as_bytes(), b".", group].concat()
@@ -98,6 +114,27 @@ mod tests {
         let (_, tag) = token.as_str().rsplit_once('.').unwrap();
         assert!(take(&SECRET, b"a", &forged).is_err());
         assert!(take(&SECRET, b"a", &format!("{forged}.{tag}")).is_err());
+    }
+
+    #[test]
+    fn merged_token_covers_both_tokens_up_to_the_size_limit() {
+        let namespace = Namespace::new(NamespaceId::new(7), "sets".into(), Policy::default());
+        let token = |counters: std::ops::Range<u64>| {
+            let mut past = CausalHistory::new();
+            for counter in counters {
+                past.add_single(Dot {
+                    incarnation: Incarnation::new(1),
+                    counter: 2 * counter + 2,
+                });
+            }
+            issue(&SECRET, &namespace, PARTITION, b"a", past)
+        };
+        let merged = |end| {
+            let tokens = [&token(0..1000), &token(1000..end)];
+            merge(&SECRET, &namespace, PARTITION, b"a", tokens)
+        };
+        assert_eq!(merged(1024).unwrap().as_str(), token(0..1024).as_str());
+        assert!(merged(1025).is_none());
     }
 
     #[test]

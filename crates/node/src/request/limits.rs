@@ -19,6 +19,7 @@ pub(crate) struct Limits {
     pub(crate) namespaces_max: usize,
     pub(crate) page_entries_max: usize,
     pub(crate) page_len_max: usize,
+    pub(crate) page_skips_max: usize,
 }
 
 impl Limits {
@@ -30,6 +31,7 @@ impl Limits {
             namespaces_max: config.namespaces_max,
             page_entries_max: config.page_entries_max,
             page_len_max: config.page_len_max,
+            page_skips_max: config.page_skips_max,
         }
     }
 }

@@ -16,8 +16,6 @@ use crate::storage::PartitionStore;
 pub(crate) struct Bounds {
     pub(crate) lower: Vec<u8>,
     pub(crate) upper: Option<Vec<u8>>,
-    /// A prefix that all keys in the range share.
-    common: Vec<u8>,
     pub(crate) reverse: bool,
 }
 
@@ -38,28 +36,17 @@ impl Bounds {
             (Some(end), Some(behind)) => Some(end.min(behind)),
             (end, behind) => end.or(behind),
         };
-        let shared_by_bounds = upper.as_ref().map_or(0, |upper| {
-            start.iter().zip(upper).take_while(|(a, b)| a == b).count()
-        });
-        let common = if shared_by_bounds > prefix.len() {
-            start[..shared_by_bounds].to_vec()
-        } else {
-            prefix.clone()
-        };
         Ok(Self {
             lower: start.max(prefix),
             upper,
-            common,
             reverse: scan.reverse,
         })
     }
 
-    /// Creates bounds without a common prefix, so that they select all partitions.
     pub(crate) fn new(lower: &[u8], upper: Option<&[u8]>, reverse: bool) -> Self {
         Self {
             lower: lower.to_vec(),
             upper: upper.map(<[u8]>::to_vec),
-            common: Vec::new(),
             reverse,
         }
     }
@@ -95,13 +82,32 @@ impl Bounds {
         xxh3_64(&bytes)
     }
 
+    /// Returns the longest prefix of `lower` that all keys in the range share.
+    fn common_prefix(&self) -> &[u8] {
+        let (lower, upper) = (&self.lower, self.upper.as_deref());
+        let shared = lower.iter().zip(upper.unwrap_or_default());
+        let shared = shared.take_while(|(a, b)| a == b).count();
+        // The end is exclusive, so the range from `a/` to `a0` has the prefix `a/`.
+        let len = match upper.map(|upper| (&lower[shared..], &upper[shared..])) {
+            None => 0,
+            Some(([low, ..], [high])) if low.checked_add(1) == Some(*high) => shared + 1,
+            Some(_) => return &lower[..shared],
+        };
+        let maximal = lower[len..].iter().take_while(|&&byte| byte == u8::MAX);
+        &lower[..len + maximal.count()]
+    }
+
     /// Returns the partitions that can hold keys in the range, in the direction of the scan.
     pub(crate) fn partitions(
         &self,
         store: &PartitionStore,
         namespace: &Namespace,
     ) -> Vec<PartitionId> {
-        match namespace.policy().routing.group_of_prefix(&self.common) {
+        match namespace
+            .policy()
+            .routing
+            .group_of_prefix(self.common_prefix())
+        {
             Some(group) => vec![store.ring().partition_of_group(group)],
             None => {
                 let mut all: Vec<PartitionId> = store.ring().partitions().iter().collect();
@@ -125,11 +131,12 @@ pub(crate) fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{Node, NodeConfig, Policy};
     use proptest::prelude::*;
 
     fn keys() -> impl Strategy<Value = Vec<u8>> {
         proptest::collection::vec(
-            prop_oneof![Just(0), Just(b'a'), Just(b'/'), Just(255)],
+            prop_oneof![Just(0), Just(b'0'), Just(b'/'), Just(255)],
             0..4,
         )
     }
@@ -144,7 +151,7 @@ mod tests {
             start in maybe(keys()), end in maybe(keys()), prefix in maybe(keys()), key in keys(),
         ) {
             let inverted = start.clone().unwrap_or_default() > end.clone().unwrap_or_else(|| start.clone().unwrap_or_default());
-            let scan = Scan { start, end, prefix, limit: 1, ..Scan::default() };
+            let scan = Scan { start, end, prefix: prefix.clone(), limit: 1, ..Scan::default() };
             let bounds = match Bounds::of(&scan) {
                 Err(NodeError::InvertedRange) => {
                     prop_assert!(inverted);
@@ -153,13 +160,15 @@ mod tests {
                 bounds => bounds.unwrap(),
             };
             prop_assert!(!inverted);
+            let prefix = prefix.unwrap_or_default();
             let wanted = scan.start.is_none_or(|start| key >= start)
                 && scan.end.is_none_or(|end| key < end)
-                && scan.prefix.is_none_or(|prefix| key.starts_with(&prefix));
+                && key.starts_with(&prefix);
             prop_assert_eq!(bounds.contains(&key), wanted);
             if wanted {
                 prop_assert!(!bounds.is_empty());
-                prop_assert!(key.starts_with(&bounds.common));
+                prop_assert!(key.starts_with(bounds.common_prefix()));
+                prop_assert!(bounds.common_prefix().starts_with(&prefix));
             }
         }
 
@@ -167,6 +176,34 @@ mod tests {
         fn the_successor_is_the_first_key_behind_a_prefix(prefix in keys(), key in keys()) {
             let behind = successor(&prefix).is_some_and(|successor| key >= successor);
             prop_assert_eq!(behind, key > prefix && !key.starts_with(&prefix));
+        }
+    }
+
+    #[test]
+    fn range_inside_one_routing_group_selects_one_partition() {
+        let directory = tempfile::tempdir().unwrap();
+        let node = Node::open(NodeConfig::new(directory.path())).unwrap();
+        let cases = [
+            ("before:/", "ada/", "ada0", 1),
+            ("before:/", "ada/5", "ada0", 1),
+            ("before:/", "ada/1", "ada/5", 1),
+            ("before:/", "ada", "ada0", 256),
+            ("before:/", "ada/", "ada00", 256),
+            ("braces", "{ada}", "{ada~", 1),
+            ("whole-key", "ada/", "ada0", 256),
+        ];
+        for (number, (routing, start, end, count)) in cases.into_iter().enumerate() {
+            let policy = Policy {
+                routing: routing.parse().unwrap(),
+                ..Policy::default()
+            };
+            let name = format!("n{number}");
+            let namespace = node.namespace_admin().create(&name, policy).unwrap();
+            let bounds = Bounds::new(start.as_bytes(), Some(end.as_bytes()), false);
+            let store = &node.shared.store;
+            let partitions = bounds.partitions(store, &namespace);
+            assert_eq!(partitions.len(), count, "{routing}: {start} to {end}");
+            assert!(partitions.contains(&store.partition(&namespace, start.as_bytes())));
         }
     }
 

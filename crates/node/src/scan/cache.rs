@@ -17,7 +17,8 @@ use ringwood_env::UnixMillis;
 
 use crate::cursor::Position;
 
-use super::merge::{Merge, Projection};
+use super::item::Projection;
+use super::merge::Merge;
 
 /// The maximum age of a scan that is in steady use, as a multiple of the idle timeout.
 const MAX_AGE_FACTOR: u64 = 6;

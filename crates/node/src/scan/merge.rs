@@ -3,70 +3,73 @@
 //! One iterator per partition would pin hundreds of blocks, so a single engine iterator serves all
 //! partitions. It visits each partition in turn and prefetches a few entries. A heap holds the next
 //! entry of every partition.
+//!
+//! A visit skips only a few deleted or expired keys. It then leaves the last of them in the heap as
+//! a hidden item. All partitions therefore advance through a run of deleted keys together, and the
+//! merge can stop inside the run when its [`Budget`] is spent.
+//!
+//! # Invariants
+//! - `merge-1` (23): when an item leaves the heap, every partition has been read up to its key. A
+//!   page may therefore end at any item, including a hidden one.
 
 use std::cmp::Ordering;
 use std::collections::{BinaryHeap, VecDeque};
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_lsm::{Iter, Slice, Snapshot};
+use ringwood_lsm::Snapshot;
 use ringwood_types::{NamespaceId, PartitionId, RecordHead};
 
-use super::bounds::{Bounds, successor};
+use super::bounds::Bounds;
+use super::budget::Budget;
+use super::item::{Item, ItemBuilder, Projection, StoredRecord, Value};
+use super::partition_iter::PartitionIter;
 use crate::error::NodeError;
-use crate::request::PageEntry;
-use crate::storage::{Entry, PartitionStore, StoredKey, split};
+use crate::storage::{PartitionStore, StoredKey};
 
-/// Entries prefetched on the first visit to a partition. With many partitions, a page rarely needs
-/// more from one of them.
-const FIRST_PREFETCH: usize = 2;
-/// Entries prefetched on later visits.
-const LATER_PREFETCH: usize = 4;
-/// Entries prefetched per visit if the scan covers only one partition.
-const SINGLE_PARTITION_PREFETCH: usize = 128;
+/// The minimum number of entries prefetched on later visits to a partition.
+const LATER_PREFETCH_MIN: usize = 4;
+/// The maximum number of entries prefetched on one visit.
+const PREFETCH_MAX: usize = 128;
 /// A visit ends after it has prefetched this many bytes.
 const PREFETCH_BYTES: usize = 32 << 10;
-/// Values larger than this many bytes are not prefetched. They are read when they are returned.
-const COPIED_LEN_MAX: usize = 8 << 10;
+/// The limits of the number of deleted or expired keys after which a visit ends.
+const VISIT_SKIPS_MIN: usize = 8;
+const VISIT_SKIPS_MAX: usize = 64;
+/// The number of partitions whose first seeks are prepared together.
+const SEEK_GROUP: usize = 16;
 /// Estimated memory of an iterator and its snapshot, in bytes.
 const ITERATOR_LEN: usize = 64 << 10;
 
 /// The parameters of a scan.
 pub(crate) struct Range {
     pub(crate) namespace: NamespaceId,
-    /// In the direction of the scan.
+    /// In the direction of the scan. Must not be empty.
     pub(crate) partitions: Vec<PartitionId>,
     pub(crate) bounds: Bounds,
     pub(crate) shown: Projection,
+    /// The expected number of entries per page. It only sizes the visits.
+    pub(crate) page_entries: usize,
+    /// The number of deleted or expired keys that a page may skip. It only sizes the visits.
+    pub(crate) page_skips: usize,
 }
 
-/// The data that a scan returns.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Projection {
-    /// Live keys and their values.
-    Entries,
-    /// Live keys only.
-    Keys,
-    /// All stored records, including tombstones and expired versions, for a coordinator that merges
-    /// the results of several replicas.
-    Records,
-    /// Like `Records`, without the values.
-    Heads,
-}
-
-impl Projection {
-    /// Returns whether tombstones and expired versions are skipped.
-    fn is_live_only(self) -> bool {
-        matches!(self, Self::Entries | Self::Keys)
-    }
+/// The result of [`Merge::next`].
+pub(crate) enum Next {
+    /// The next key that the projection includes.
+    Found(Stored),
+    /// The budget ran out at this deleted or expired key. More keys may follow.
+    Stopped(Bytes),
+    /// The range has no more keys.
+    End,
 }
 
 /// A key and its stored record.
 pub(crate) struct Stored {
     pub(crate) key: Bytes,
-    partition: PartitionId,
+    pub(crate) partition: PartitionId,
     /// `None` in a scan of keys only.
-    pub(crate) record: Option<Slice>,
+    pub(crate) record: Option<StoredRecord>,
     pub(crate) deadline: Option<UnixMillis>,
 }
 
@@ -78,8 +81,13 @@ pub(crate) struct Merge {
     started_at: UnixMillis,
     snapshot: Snapshot,
     walk: PartitionIter,
+    items: ItemBuilder,
     sources: Vec<Source>,
     heap: BinaryHeap<Head>,
+    /// The number of entries prefetched on later visits.
+    later_prefetch: usize,
+    /// The number of deleted or expired keys after which a visit ends.
+    visit_skips: usize,
     /// Bytes of prefetched keys and values.
     prefetched_bytes: usize,
 }
@@ -92,24 +100,6 @@ struct Source {
     exhausted: bool,
 }
 
-/// A prefetched entry in one allocation: the key, followed by the record if it was copied.
-struct Item {
-    bytes: Vec<u8>,
-    key_len: usize,
-    value: Value,
-    deadline: Option<UnixMillis>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Value {
-    /// The scan does not need the value.
-    Omitted,
-    /// The value follows the key in the item's bytes.
-    Copied,
-    /// The value is large and must be read separately.
-    Deferred,
-}
-
 /// The next entry of a source.
 struct Head {
     item: Item,
@@ -117,26 +107,42 @@ struct Head {
     reverse: bool,
 }
 
+impl Range {
+    /// Returns the number of entries to prefetch on the first visit: slightly more than a
+    /// partition's share of a page, or only one if most partitions will contribute nothing.
+    fn first_prefetch(&self) -> usize {
+        match self.partitions.len() {
+            partitions if partitions / 4 >= self.page_entries => 1,
+            partitions => (self.page_entries / partitions + 2).min(PREFETCH_MAX),
+        }
+    }
+
+    /// Returns a partition's share of the keys that a page may skip.
+    fn visit_skips(&self) -> usize {
+        let share = self.page_skips / self.partitions.len();
+        let share = share.clamp(VISIT_SKIPS_MIN, VISIT_SKIPS_MAX);
+        share.min(self.page_skips)
+    }
+}
+
 impl Merge {
-    /// Starts a scan, or resumes it after the key `last`.
+    /// Starts a scan, or resumes it after the key `last`. Visits every partition once.
     pub(crate) fn start(
         store: &PartitionStore,
         range: Range,
         last: Option<&[u8]>,
         now: UnixMillis,
     ) -> Result<Self, NodeError> {
+        let (first_prefetch, visit_skips) = (range.first_prefetch(), range.visit_skips());
         let Range {
             namespace,
             partitions,
             bounds,
             shown,
+            ..
         } = range;
         let snapshot = store.db().snapshot();
         let iter = store.iter(namespace, &snapshot, !shown.is_live_only())?;
-        let first_prefetch = match partitions.len() {
-            1 => SINGLE_PARTITION_PREFETCH,
-            _ => FIRST_PREFETCH,
-        };
         let source = |&partition: &PartitionId| Source {
             partition,
             prefetched: VecDeque::new(),
@@ -147,143 +153,121 @@ impl Merge {
             shown,
             started_at: now,
             snapshot,
-            walk: PartitionIter {
-                iter,
-                reverse: bounds.reverse,
-                sought: None,
-            },
+            walk: PartitionIter::new(iter, namespace, bounds.reverse),
+            items: ItemBuilder::default(),
             sources: partitions.iter().map(source).collect(),
             heap: BinaryHeap::with_capacity(partitions.len()),
             bounds,
+            later_prefetch: first_prefetch.max(LATER_PREFETCH_MIN),
+            visit_skips,
             prefetched_bytes: 0,
         };
-        for index in 0..merge.sources.len() {
-            merge.prefetch(index, last, first_prefetch)?;
-            merge.push_head(index);
+        for (number, group) in partitions.chunks(SEEK_GROUP).enumerate() {
+            merge.walk.prefetch_seeks(group, &merge.bounds, last);
+            for index in (number * SEEK_GROUP..).take(group.len()) {
+                merge.prefetch(index, last, first_prefetch)?;
+                merge.push_head(index);
+            }
         }
         Ok(merge)
     }
 
-    /// Returns the next live key.
+    /// Advances to the next key that the projection includes, as far as `budget` allows.
     pub(crate) fn next(
         &mut self,
         store: &PartitionStore,
+        budget: &mut Budget,
         now: UnixMillis,
-    ) -> Result<Option<PageEntry>, NodeError> {
-        let Some(Stored {
-            key,
-            partition,
-            record,
-            deadline,
-        }) = self.next_stored(store, now)?
-        else {
-            return Ok(None);
-        };
-        let entry = record
-            .map(|record| Entry::decode((self.namespace, partition), record, deadline))
-            .transpose()
-            .map_err(|cause| NodeError::DamagedRecord { partition, cause })?
-            .map(|entry| entry.expect("tombstones were skipped"));
-        Ok(Some(PageEntry {
-            key,
-            entry,
-            siblings: Vec::new(),
-        }))
-    }
-
-    /// Returns the next key that the projection includes.
-    pub(crate) fn next_stored(
-        &mut self,
-        store: &PartitionStore,
-        now: UnixMillis,
-    ) -> Result<Option<Stored>, NodeError> {
+    ) -> Result<Next, NodeError> {
         while let Some(Head { item, source, .. }) = self.heap.pop() {
             self.prefetched_bytes -= item.len();
+            // INVARIANT merge-1: a partition has an item in the heap until it is exhausted.
             if self.sources[source].prefetched.is_empty() {
-                let prefetched = match self.sources.len() {
-                    1 => SINGLE_PARTITION_PREFETCH,
-                    _ => LATER_PREFETCH,
-                };
-                self.prefetch(source, Some(item.key()), prefetched)?;
+                self.prefetch(source, Some(&item.key), self.later_prefetch)?;
             }
             self.push_head(source);
-            if let Some(deadline) = item.deadline
-                && self.shown.is_live_only()
-                && store.db().has_expired(deadline, now)?
-            {
-                continue; // expired after it was prefetched
-            }
-            let partition = self.sources[source].partition;
-            if let Some(stored) = self.read(store, partition, item)? {
-                return Ok(Some(stored));
+            budget.charge(store.db(), item.skipped);
+            match self.read(store, self.sources[source].partition, item, now)? {
+                Next::Stopped(_) if !budget.is_spent() || !self.has_more() => {}
+                next => return Ok(next),
             }
         }
-        Ok(None)
+        Ok(Next::End)
     }
 
+    /// Returns an item with its record, or [`Next::Stopped`] if its key is hidden.
     fn read(
         &self,
         store: &PartitionStore,
         partition: PartitionId,
         item: Item,
-    ) -> Result<Option<Stored>, NodeError> {
-        let key = Bytes::copy_from_slice(item.key());
+        now: UnixMillis,
+    ) -> Result<Next, NodeError> {
+        let Item { key, deadline, .. } = item;
+        if let Some(deadline) = deadline
+            && self.shown.is_live_only()
+            && store.db().has_expired(deadline, now)?
+        {
+            return Ok(Next::Stopped(key)); // expired after it was prefetched
+        }
         let record = match item.value {
+            Value::Hidden => return Ok(Next::Stopped(key)),
             Value::Omitted => None,
-            Value::Copied => Some(Slice::from(item.bytes).skip(item.key_len)),
+            Value::Prefetched(record) => Some(record),
             Value::Deferred => {
-                let key = StoredKey::new(self.namespace, partition, &key);
-                let show_expired = !self.shown.is_live_only();
-                let Some(found) = store.get_at(&key, &self.snapshot, show_expired)? else {
-                    return Ok(None); // expired just now
-                };
-                Some(found.value)
+                let stored = StoredKey::new(self.namespace, partition, &key);
+                match store.get_at(&stored, &self.snapshot, !self.shown.is_live_only())? {
+                    Some(found) => Some(StoredRecord::Pinned(found.value)),
+                    None => return Ok(Next::Stopped(key)), // expired just now
+                }
             }
         };
-        Ok(Some(Stored {
+        Ok(Next::Found(Stored {
             key,
             partition,
             record,
-            deadline: item.deadline,
+            deadline,
         }))
     }
 
-    /// Prefetches up to `count` entries of a partition, from the start of the range or after
-    /// `last`.
+    /// Visits a partition and prefetches up to `count` entries, from the start of the range or
+    /// after `last`.
     fn prefetch(
         &mut self,
         source: usize,
         last: Option<&[u8]>,
         count: usize,
     ) -> Result<(), NodeError> {
-        let Self {
-            namespace,
-            bounds,
-            shown,
-            walk,
-            sources,
-            prefetched_bytes,
-            ..
-        } = self;
-        let source = &mut sources[source];
+        let source = &mut self.sources[source];
         if source.exhausted {
             return Ok(());
         }
-        walk.seek(*namespace, source.partition, bounds, last)?;
-        let mut len = 0;
-        while source.prefetched.len() < count && len < PREFETCH_BYTES {
-            let Some(key) = walk.key_in(source.partition, bounds) else {
-                source.exhausted = true;
-                break;
-            };
-            if !shown.is_live_only() || !RecordHead::is_tombstone_stored(walk.iter.value()) {
-                let item = Item::copy(key, &walk.iter, *shown);
+        self.walk.seek(source.partition, &self.bounds, last)?;
+        let (mut len, mut skipped, mut skips_left) = (0, 0, self.visit_skips);
+        while let Some((key, iter)) = self.walk.entry_in(source.partition, &self.bounds) {
+            let is_hidden = iter.is_hidden()
+                || (self.shown.is_live_only() && RecordHead::is_tombstone_stored(iter.value()));
+            if is_hidden {
+                skipped += 1;
+                skips_left = skips_left.saturating_sub(1);
+            }
+            let is_last_skip = is_hidden && skips_left == 0;
+            if is_last_skip || !is_hidden {
+                let item = match is_hidden {
+                    true => self.items.hidden(key, skipped),
+                    false => self.items.entry(key, iter, self.shown, skipped),
+                };
+                skipped = 0;
                 len += item.len();
+                self.prefetched_bytes += item.len();
                 source.prefetched.push_back(item);
             }
-            walk.advance()?;
+            if is_last_skip || source.prefetched.len() >= count || len >= PREFETCH_BYTES {
+                return Ok(());
+            }
+            self.walk.advance()?;
         }
-        *prefetched_bytes += len;
+        source.exhausted = true;
         Ok(())
     }
 
@@ -303,6 +287,7 @@ impl Merge {
         store.db().snapshot().seq() == self.snapshot.seq()
     }
 
+    /// Returns whether more keys may follow. They may all be deleted or expired.
     pub(crate) fn has_more(&self) -> bool {
         !self.heap.is_empty()
     }
@@ -323,40 +308,10 @@ impl Merge {
     }
 }
 
-impl Item {
-    fn copy(key: &[u8], iter: &Iter, shown: Projection) -> Self {
-        let stored = iter.value();
-        let (value, stored) = match stored.len() {
-            _ if shown == Projection::Keys => (Value::Omitted, &[][..]),
-            // Copy a corrupt record in full, so that its reader reports the corruption.
-            len if shown == Projection::Heads => {
-                let end = RecordHead::decode(stored).map_or(len, |head| head.value_start());
-                (Value::Copied, &stored[..end])
-            }
-            0..=COPIED_LEN_MAX => (Value::Copied, stored),
-            _ => (Value::Deferred, &[][..]),
-        };
-        Self {
-            bytes: [key, stored].concat(),
-            key_len: key.len(),
-            value,
-            deadline: iter.deadline(),
-        }
-    }
-
-    fn key(&self) -> &[u8] {
-        &self.bytes[..self.key_len]
-    }
-
-    fn len(&self) -> usize {
-        size_of::<Self>() + self.bytes.len()
-    }
-}
-
 /// Orders heads so that the scan's next key is the maximum of the heap.
 impl Ord for Head {
     fn cmp(&self, other: &Self) -> Ordering {
-        let ascending = self.item.key().cmp(other.item.key());
+        let ascending = self.item.key[..].cmp(&other.item.key[..]);
         if self.reverse {
             ascending
         } else {
@@ -378,83 +333,3 @@ impl PartialEq for Head {
 }
 
 impl Eq for Head {}
-
-/// The shared engine iterator, which moves between partitions in the direction of the scan.
-struct PartitionIter {
-    iter: Iter,
-    reverse: bool,
-    /// The last seek target. All entries between it and the iterator's position have been
-    /// prefetched.
-    sought: Option<Vec<u8>>,
-}
-
-impl PartitionIter {
-    /// Positions the iterator at a partition's first entry in the range, or at the entry after
-    /// `last`.
-    fn seek(
-        &mut self,
-        namespace: NamespaceId,
-        partition: PartitionId,
-        bounds: &Bounds,
-        last: Option<&[u8]>,
-    ) -> Result<(), NodeError> {
-        let stored = |key: &[u8]| StoredKey::new(namespace, partition, key).as_ref().to_vec();
-        // Going forwards, the target is inclusive. Going backwards, it is exclusive.
-        let target = match (self.reverse, last, bounds.upper.as_deref()) {
-            (false, None, _) => StoredKey::new(namespace, partition, &bounds.lower)
-                .as_ref()
-                .to_vec(),
-            (false, Some(last), _) => {
-                let mut after = StoredKey::new(namespace, partition, last).as_ref().to_vec();
-                after.push(0);
-                after
-            }
-            (true, Some(last), _) | (true, None, Some(last)) => {
-                StoredKey::new(namespace, partition, last).as_ref().to_vec()
-            }
-            (true, None, None) => {
-                successor(&stored(&[])).expect("namespaces end before the last prefix")
-            }
-        };
-        if !self.is_positioned_for(&target) {
-            if self.reverse {
-                self.iter.seek_back(&target)?;
-            } else {
-                self.iter.seek(&target)?;
-            }
-        }
-        if self.reverse && self.iter.valid() && self.iter.key() == &target[..] {
-            self.iter.prev()?;
-        }
-        self.sought = Some(target);
-        Ok(())
-    }
-
-    /// Returns whether the iterator is already where a seek to `target` would put it. This saves
-    /// the seek for partitions that have no entries in the range.
-    fn is_positioned_for(&self, target: &[u8]) -> bool {
-        let Some(sought) = &self.sought else {
-            return false;
-        };
-        let order = |a: &[u8], b: &[u8]| if self.reverse { a >= b } else { a <= b };
-        order(sought, target) && (!self.iter.valid() || order(target, self.iter.key()))
-    }
-
-    /// Returns the current user key if it belongs to the partition and the range.
-    fn key_in(&self, partition: PartitionId, bounds: &Bounds) -> Option<&[u8]> {
-        if !self.iter.valid() {
-            return None;
-        }
-        let (_, here, key) = split(self.iter.key())?;
-        (here == partition && bounds.contains(key)).then_some(key)
-    }
-
-    fn advance(&mut self) -> Result<(), NodeError> {
-        if self.reverse {
-            self.iter.prev()?;
-        } else {
-            self.iter.next()?;
-        }
-        Ok(())
-    }
-}

@@ -20,7 +20,10 @@
 //! node u64 | partition u16 | order u64 → PeerRequest
 //! ```
 //! `order` is the hybrid time at which the hint was stored, raised if necessary to be unique. All
-//! orders in a queue are greater than `since`.
+//! orders in a queue are greater than `since`. The keys under node id 0 belong to the child module
+//! `intents`.
+
+mod intents;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -33,6 +36,8 @@ use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::topology::Settings;
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{Hlc, NodeId, PartitionId};
+
+pub(crate) use intents::{IntentId, IntentStore, Marks, StoredIntent, reset_intent_marks};
 
 const QUEUE_PREFIX_LEN: usize = 10;
 /// Maximum bytes of hints returned by one read. A larger hint is returned on its own.
@@ -47,6 +52,8 @@ pub(crate) struct HintStore {
     keyspace: Keyspace,
     /// Locked while a batch is queued, so that hints reach the log in order.
     state: Mutex<State>,
+    /// The writes that this node holds because no replica was available.
+    pub(crate) intents: IntentStore,
 }
 
 #[derive(Debug)]
@@ -106,6 +113,14 @@ impl HintBacklog {
         let since = self.since?;
         Some(Duration::from_millis(now.saturating_sub(since)))
     }
+
+    fn add(&mut self, queue: &QueueSummary) {
+        self.count += queue.count;
+        self.len += queue.len;
+        self.dropped += queue.dropped;
+        let since = (queue.count > 0).then(|| queue.since.millis());
+        self.since = self.since.into_iter().chain(since).min();
+    }
 }
 
 impl HintStore {
@@ -113,7 +128,7 @@ impl HintStore {
     pub(crate) fn open(db: Db, keyspace: Keyspace) -> ringwood_lsm::Result<Self> {
         let mut queues = BTreeMap::new();
         let mut iter = keyspace.range(
-            (Bound::Unbounded, Bound::Unbounded),
+            (Bound::Included(&intents::END[..]), Bound::Unbounded),
             &ReadOptions::default(),
         )?;
         iter.seek_to_first()?;
@@ -144,6 +159,7 @@ impl HintStore {
             ttl_ms: 0,
         });
         let hints = Self {
+            intents: IntentStore::open(db.clone(), keyspace.clone())?,
             db,
             keyspace,
             state,
@@ -152,8 +168,10 @@ impl HintStore {
         Ok(hints)
     }
 
-    /// Applies the size limit and time to live from the cluster settings.
+    /// Applies the size limit and time to live from the cluster settings. Intents have a separate
+    /// budget of the same size.
     pub(crate) fn configure(&self, settings: &Settings) {
+        self.intents.set_len_max(settings.hint_bytes_max);
         let mut state = self.lock();
         (state.len_max, state.ttl_ms) = (settings.hint_bytes_max, settings.hint_ttl_ms);
     }
@@ -331,14 +349,18 @@ impl HintStore {
     }
 
     pub(crate) fn backlog(&self) -> HintBacklog {
-        let state = self.lock();
-        let queues = || state.queues.values().filter(|summary| summary.count > 0);
-        HintBacklog {
-            count: queues().map(|summary| summary.count).sum(),
-            len: state.len,
-            dropped: state.queues.values().map(|summary| summary.dropped).sum(),
-            since: queues().map(|summary| summary.since.millis()).min(),
+        let mut backlog = HintBacklog::default();
+        (self.lock().queues.values()).for_each(|summary| backlog.add(summary));
+        backlog
+    }
+
+    /// Returns the backlog of each node that has stored or dropped hints.
+    pub(crate) fn backlog_by_target(&self) -> BTreeMap<NodeId, HintBacklog> {
+        let mut backlogs = BTreeMap::<_, HintBacklog>::new();
+        for (queue, summary) in &self.lock().queues {
+            backlogs.entry(queue.target).or_default().add(summary);
         }
+        backlogs
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

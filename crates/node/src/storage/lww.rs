@@ -318,6 +318,37 @@ mod tests {
         assert_eq!(dots.len(), all, "{dots:?}");
     }
 
+    /// If the origin of the first write loses its disk, peers must still learn that it is here.
+    #[test]
+    fn seen_3_the_stored_clocks_cover_writes_that_shared_a_sync() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = || Node::open(NodeConfig::new(directory.path())).unwrap();
+        let (node, partition) = (open(), PartitionId::new(0));
+        let namespace = node.namespace(DEFAULT_NAMESPACE).unwrap();
+        let dots = [1, 2].map(|counter| Dot {
+            incarnation: Incarnation::new(9),
+            counter,
+        });
+        let store = |dot: Dot| {
+            let (now, key) = (node.now(), dot.counter.to_be_bytes());
+            let time = Hlc::at(now);
+            let record = ringwood_types::Record::tombstone(Version { time, dot });
+            let arrival = ReplicatedVersion::new(partition, &key, &record, None).unwrap();
+            let (store, epoch) = (&node.shared.store, Epoch::default());
+            store.store(&namespace, &[arrival], epoch, now, ReadTier::Disk)
+        };
+        for outcome in node.engine().submit_together(|| dots.map(store)) {
+            let Ok(StoreOutcome::Stored(ticket, _)) = outcome else {
+                panic!("{outcome:?}");
+            };
+            ticket.wait().unwrap();
+        }
+        node.close().unwrap();
+        let known = open().shared.store.status(partition).known;
+        assert!(!known.is_covered_by(&dots[1..].iter().copied().collect()));
+        assert!(known.is_covered_by(&dots.into_iter().collect()));
+    }
+
     /// serve-1 (3): a request may read the view before an epoch change and take the lock after it.
     #[test]
     fn writes_of_an_earlier_epoch_are_fenced() {

@@ -1,9 +1,9 @@
 //! A partition's seen-clock (the set of dots that this replica has seen) and its in-flight writes.
 //!
-//! The clocks are written in the same log record as the versions that they cover. They list only
-//! writes known to have succeeded, so the last stored clocks may omit writes that were in flight at
-//! the same time. After a restart a replica may therefore hold more than its clock covers, but
-//! never less.
+//! The clocks are written in the same log record as the versions that they cover. The seen-clock
+//! lists only writes known to have succeeded. Other writes that are in flight at the same time are
+//! stored in the `maybe_stored` clock. After a restart a replica may therefore hold more than its
+//! seen-clock covers, but never less.
 //!
 //! # Invariants
 //! - `seen-1` (12): a dot is in the clock only if its version, or one that supersedes it, is in the
@@ -21,6 +21,8 @@
 //! Each clock uses the encoding of `ringwood_types::clock`. The last two are omitted if both are
 //! empty.
 
+use std::borrow::Cow;
+
 use ringwood_lsm::{Batch, Keyspace, Ticket};
 use ringwood_protocol::causality::{CausalState, Closed, Session};
 use ringwood_protocol::topology::{RetiredIncarnation, RetirementStage};
@@ -30,6 +32,8 @@ use ringwood_types::{Dot, DotSet, Incarnation, PartitionId, Version};
 use crate::error::OpenError;
 
 const SEEN: &[u8] = b"seen/";
+/// Enough bytes for the encoded clocks of a partition with three replicas.
+const USUAL_LEN: usize = 128;
 
 /// The clocks and in-flight writes of one partition, protected by the partition lock.
 #[derive(Debug)]
@@ -48,6 +52,8 @@ pub(crate) struct KnownClocks {
     /// Dots that may be stored here although the seen-clock does not cover them. They come from
     /// unfinished stream sessions and from earlier incarnations of this replica.
     maybe_stored: DotSet,
+    /// The dots of in-flight writes that enter the seen-clock if they succeed.
+    arriving: Vec<Dot>,
 }
 
 #[derive(Debug)]
@@ -78,6 +84,7 @@ impl SeenClock {
             known: KnownClocks {
                 clocks,
                 maybe_stored,
+                arriving: Vec::new(),
             },
             in_flight: Vec::new(),
             unrecorded: 0,
@@ -114,6 +121,9 @@ impl SeenClock {
             }
             !is_done
         });
+        let arriving = in_flight.iter().filter(|one| one.is_recorded);
+        known.arriving.clear();
+        known.arriving.extend(arriving.map(|one| one.version.dot));
     }
 
     /// Returns the ticket of the in-flight write with this dot.
@@ -262,6 +272,7 @@ impl KnownClocks {
         Self {
             clocks,
             maybe_stored,
+            arriving: self.arriving.clone(),
         }
     }
 
@@ -303,6 +314,7 @@ impl KnownClocks {
         Self {
             clocks,
             maybe_stored,
+            arriving: self.arriving.clone(),
         }
     }
 
@@ -314,11 +326,13 @@ impl KnownClocks {
         partition: PartitionId,
         batch: &mut Batch,
     ) -> ringwood_lsm::Result<()> {
-        let Self {
-            clocks,
-            maybe_stored,
-        } = self;
+        let (clocks, mut maybe_stored) = (&self.clocks, Cow::Borrowed(&self.maybe_stored));
+        // INVARIANT seen-3: this record replaces the ones in which those writes list their dots.
+        for &dot in &self.arriving {
+            maybe_stored.to_mut().add(dot);
+        }
         let mut writer = Writer::new();
+        writer.reserve(USUAL_LEN);
         clocks.seen().write(&mut writer);
         if !(clocks.purged().is_empty() && maybe_stored.is_empty()) {
             clocks.purged().write(&mut writer);

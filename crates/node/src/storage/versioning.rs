@@ -239,10 +239,11 @@ impl VersionAllocator {
     }
 
     /// Applies a new replica state. Afterwards, no write of an earlier epoch is versioned or
-    /// stored. A change of incarnation is durable on return.
+    /// stored. A change of incarnation is durable after the next synced write, such as the first
+    /// mint or the end of `set_view`. Thousands of partitions can thus share one sync.
     ///
     /// # Errors
-    /// Fails if the synced write fails. The partition then keeps its previous state.
+    /// Fails if the write fails. The partition then keeps its previous state.
     pub(crate) fn set_replica_state(
         &self,
         db: &Db,
@@ -261,10 +262,11 @@ impl VersionAllocator {
         Ok(())
     }
 
-    /// Replaces the list of the partition's retired incarnations. Durable on return.
+    /// Replaces the list of the partition's retired incarnations. Durable after the next synced
+    /// write.
     ///
     /// # Errors
-    /// Fails if the synced write fails. The new list is then not applied in memory.
+    /// Fails if the write fails. The new list is then not applied in memory.
     pub(crate) fn retire(
         &self,
         db: &Db,
@@ -281,7 +283,7 @@ impl VersionAllocator {
         if known.clocks().seen() != state.seen.known().clocks().seen() {
             let mut batch = Batch::new().allow_on_full_disk();
             known.write(&self.system, partition, &mut batch)?;
-            db.write(&batch, Durability::Synced)?;
+            db.write(&batch, Durability::Buffered)?;
         }
         state.seen.set_known(known);
         Ok(())
@@ -302,7 +304,7 @@ impl VersionAllocator {
         let last = known.last(incarnation);
         self.put_dots(&mut batch, partition, last, incarnation)?;
         known.write(&self.system, partition, &mut batch)?;
-        db.write(&batch, Durability::Synced)?;
+        db.write(&batch, Durability::Buffered)?;
         state.seen.set_known(known);
         state.last = last;
         state.mark = HighWaterMark::at(last);

@@ -1,6 +1,6 @@
 //! A test harness that runs the control planes of a cluster over in-memory disks and network.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringwood_env::faulty::FaultyDisk;
@@ -16,7 +16,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::quorum;
 use ringwood_protocol::streaming::{Failure, Page, Source};
-use ringwood_protocol::topology::{Command, Outcome, Topology};
+use ringwood_protocol::topology::{Command, Outcome, Plan, Topology};
 use ringwood_types::{Hlc, NamespaceId, NodeId, PartitionCount, PartitionId, Routing};
 
 use crate::world::START;
@@ -68,6 +68,10 @@ pub(crate) struct World {
     pub(crate) pages: u32,
     /// Applies to nodes that start from here on.
     pub(crate) partitions: u32,
+    /// The machines that send no version reports, like an earlier release.
+    pub(crate) outdated: BTreeSet<usize>,
+    /// The machines that start as coordinators.
+    pub(crate) coordinators: BTreeSet<usize>,
 }
 
 pub(crate) fn site(at: usize) -> NodeInfo {
@@ -87,6 +91,10 @@ fn machine_at(address: &str) -> usize {
 
 impl World {
     pub(crate) fn new(seed: u64) -> Self {
+        Self::with_partitions(seed, 64)
+    }
+
+    pub(crate) fn with_partitions(seed: u64, partitions: u32) -> Self {
         let mut world = Self {
             random: SeededRandom::new(seed),
             now: Time::from_micros(1),
@@ -101,7 +109,9 @@ impl World {
             on_page: Box::new(|_, _, _| None),
             purges: Vec::new(),
             pages: 0,
-            partitions: 64,
+            partitions,
+            outdated: BTreeSet::new(),
+            coordinators: BTreeSet::new(),
         };
         world.add_machine();
         world.start(0, None);
@@ -132,14 +142,26 @@ impl World {
         config
     }
 
+    /// Describes the node on a machine, with its role.
+    pub(crate) fn info(&self, at: usize) -> NodeInfo {
+        match self.coordinators.contains(&at) {
+            true => NodeInfo {
+                weight: 0,
+                ..site(at)
+            },
+            false => site(at),
+        }
+    }
+
     pub(crate) fn start(&mut self, at: usize, joins: Option<ClusterParams>) {
         let config = NodeConfig {
             joins,
             ..self.config(at)
         };
+        let info = self.info(at);
         let machine = &mut self.machines[at];
         let node = Node::open(config).unwrap();
-        let cluster = Cluster::open(&node, site(at), self.now);
+        let cluster = Cluster::open(&node, info, self.now);
         machine.up = Some((node, cluster.unwrap()));
         machine.writing.clear();
         self.carry(at);
@@ -152,7 +174,7 @@ impl World {
 
     /// Sends join requests from a node with an empty disk until it is accepted or refused.
     pub(crate) fn join(&mut self, at: usize, through: usize) -> Result<(), JoinResponse> {
-        self.join_as(at, site(at), through)
+        self.join_as(at, self.info(at), through)
     }
 
     pub(crate) fn join_as(
@@ -252,6 +274,17 @@ impl World {
                         response: told.filter(|_| comes),
                     };
                     self.packets.push((at, at, Packet::Came(response)));
+                }
+                Effect::RequestVersion { to, number } => {
+                    let peer = address(to).filter(|peer| !self.outdated.contains(peer));
+                    let peer = peer.and_then(|peer| self.machines[peer].up.as_ref());
+                    let report = peer.map(|(_, cluster)| cluster.version_report());
+                    let replied = Input::VersionReplied { number, report };
+                    self.packets.push((at, at, Packet::Came(replied)));
+                }
+                Effect::PlanRebalance(topology) => {
+                    let planned = Input::RebalancePlanned(Box::new(Plan::balance(&topology)));
+                    self.packets.push((at, at, Packet::Came(planned)));
                 }
                 Effect::DeliverHints { number, queue } => {
                     let node = node.clone();
@@ -427,6 +460,11 @@ impl World {
             self.step();
         }
         panic!("it never comes to be");
+    }
+
+    /// Lets a number of simulated seconds pass.
+    pub(crate) fn run_for(&mut self, seconds: u64) {
+        (0..seconds * 1_000_000 / STEP_MICROS).for_each(|_| self.step());
     }
 
     pub(crate) fn topology(&self, at: usize) -> Option<&Topology> {

@@ -1,7 +1,10 @@
 //! The control plane: bootstrap, joining, boot registration, stale and lost disks, voters and
 //! clocks.
 
+mod auto_rebalance;
+mod coordinators;
 mod empty_disks;
+mod feature_gate;
 
 use std::ops::Bound::Unbounded;
 use std::time::Duration;

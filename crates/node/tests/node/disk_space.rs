@@ -129,6 +129,8 @@ fn many_tombstones_are_purged_early_and_few_are_not() {
 fn partitions_that_moved_away_release_their_space() {
     let mut world = quiet_cluster();
     fill(&world, None);
+    let manual = Command::SetAutoRebalance { enabled: false };
+    world.propose(0, manual).unwrap().unwrap();
     world.grow(4);
     let (topology, nodes) = (world.topology(0).unwrap(), [1, 2, 3].map(|at| world.id(at)));
     let partitions = topology.ring().partitions().iter();

@@ -7,8 +7,8 @@ use std::thread;
 use ringwood_env::faulty::{Class, Failure, Fault, FaultPlan};
 use ringwood_lsm::ReadOptions;
 use ringwood_node::{
-    ConflictPolicy, DEFAULT_NAMESPACE as NS, Mode, Node, NodeError, Outcome, Policy, PolicyChange,
-    Request, Scan,
+    ConflictPolicy, DEFAULT_NAMESPACE as NS, DefaultLevel, Mode, Node, NodeError, Outcome, Policy,
+    PolicyChange, Request, Scan,
 };
 
 use crate::world::{World, bytes, put};
@@ -368,4 +368,32 @@ fn namespace_count_is_limited_and_the_list_is_paged() {
         world.node().namespace_admin().list(0, None),
         Err(NodeError::InvalidLimit { .. })
     ));
+}
+
+#[test]
+fn first_default_level_upgrades_the_node_format() {
+    let has_new_format = |world: &World| {
+        let system = world.node().engine().keyspace("system").unwrap();
+        let identity = system.get(b"identity").unwrap().unwrap();
+        identity.starts_with(br#"{"format":2,"#)
+    };
+    let policy = Policy {
+        read_consistency: Some(DefaultLevel::One),
+        ..Policy::default()
+    };
+    let world = World::new();
+    let admin = world.node().namespace_admin();
+    admin.create("plain", Policy::default()).unwrap();
+    admin.create("plain", policy.clone()).unwrap_err();
+    assert!(!has_new_format(&world));
+    admin.create("levels", policy).unwrap();
+    assert!(has_new_format(&world.after_power_cut(0)));
+
+    let world = World::new();
+    let change = PolicyChange {
+        write_consistency: Some(Some(DefaultLevel::All)),
+        ..PolicyChange::default()
+    };
+    world.node().namespace_admin().update(NS, &change).unwrap();
+    assert!(has_new_format(&world.after_power_cut(0)));
 }

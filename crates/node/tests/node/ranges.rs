@@ -1,16 +1,19 @@
 //! A replica's responses to range requests.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
 use ringwood_node::{
-    Payload, PeerReply, PeerRequest, RangePart, RangeRequest, ReplicaExecution, ReplicaRecord,
+    DEFAULT_NAMESPACE, Payload, PeerReply, PeerRequest, RangePart, RangeRequest, ReplicaExecution,
+    ReplicaRecord,
 };
 use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::topology::View;
 use ringwood_types::{Epoch, PartitionId, RecordHead, Routing};
 
-use crate::replicas::{FIRST, mint, replica, serve, settle};
+use crate::replicas::{FIRST, mint, replica, serve, settle, topology};
 use crate::world::{START, World};
 
 /// Returns a request for all records of a replica.
@@ -137,6 +140,36 @@ proptest! {
                 }
             }
         }
+    }
+}
+
+#[test]
+fn response_ends_with_a_placeholder_inside_a_run_of_removed_keys() {
+    let world = World::with(|config| {
+        config.engine.threads = 0;
+        config.page_skips_max = 4;
+    });
+    // A standalone node removes deleted keys from the engine, as tombstone GC does on a replica.
+    for key in 0..200 {
+        world.set(DEFAULT_NAMESPACE, [key], "value");
+        if key != 100 {
+            world.delete(DEFAULT_NAMESPACE, [key]);
+        }
+    }
+    let view = Arc::new(View::new(&topology(&world)));
+    world.node().placement().set_view(view).unwrap();
+    let has_value = |(_, found): &(Bytes, ReplicaRecord)| {
+        !RecordHead::decode(&found.record).unwrap().is_tombstone()
+    };
+    for reverse in [false, true] {
+        let asked = RangeRequest {
+            reverse,
+            ..everything(&world)
+        };
+        let first = part(&world, &asked);
+        assert!(first.has_more && first.keys.len() == 1 && !has_value(&first.keys[0]));
+        let live = parts(&world, asked).into_iter().filter(has_value);
+        assert_eq!(Vec::from_iter(live.map(|(key, _)| key[0])), [100]);
     }
 }
 

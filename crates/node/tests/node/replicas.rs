@@ -323,7 +323,7 @@ fn malformed_replica_requests_are_rejected() {
 
 /// The replica learns of an epoch shortly after the coordinator.
 #[test]
-fn a_read_of_a_later_epoch_waits_until_that_is_known() {
+fn reads_and_mints_of_a_later_epoch_wait_until_that_is_known() {
     let world = replica();
     settle(&world, serve(&world, "a", mint(put("value"))));
     let node = world.node();
@@ -341,11 +341,13 @@ fn a_read_of_a_later_epoch_waits_until_that_is_known() {
     later.apply(&topology::Request { id, command }).unwrap();
     let later = Arc::new(View::new(&later));
     let (_, replicas) = later.route(b"a", Routing::WholeKey);
-    let request = PeerRequest::Key(KeyRequest {
-        epoch: replicas.epoch(),
-        namespace: FIRST,
-        key: "a".into(),
-        request: ReplicaRequest::Read,
+    let [request, write] = [ReplicaRequest::Read, mint(put("later"))].map(|request| {
+        PeerRequest::Key(KeyRequest {
+            epoch: replicas.epoch(),
+            namespace: FIRST,
+            key: "a".into(),
+            request,
+        })
     });
     let early = |serving| match serving {
         ReplicaExecution::Early(deferred) => deferred,
@@ -353,7 +355,10 @@ fn a_read_of_a_later_epoch_waits_until_that_is_known() {
     };
     let deferred = early(node.replica().serve(node.now(), request));
     let deferred = early(deferred.run(node.now()));
+    let write = early(node.replica().serve(node.now(), write));
     node.placement().set_view(later).unwrap();
+    let minted = settle(&world, write.run(node.now()));
+    assert!(matches!(minted, PeerReply::Minted(_)), "{minted:?}");
     let ReplicaExecution::Reply(PeerReply::Found(found)) = deferred.run(node.now()) else {
         panic!("it is known now");
     };

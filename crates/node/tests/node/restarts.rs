@@ -38,11 +38,24 @@ fn different_partition_count_is_refused_and_unset_keeps_the_stored_one() {
     let refused = world.open().unwrap_err();
     assert_eq!(
         refused.to_string(),
-        "this store has 16 partitions, fixed when it was made; the configuration asks for 32"
+        "the store has 16 partitions, but the configuration asks for 32; the number cannot be \
+         changed, so remove --partitions (cluster.partitions) or set it to 16"
     );
     world.config.partitions = None;
     world.start();
     assert_eq!(world.node().identity().ring.partitions().get(), 16);
+}
+
+#[test]
+fn log_segments_must_fit_the_stored_partition_count() {
+    let mut world = World::with(|config| config.partitions = PartitionCount::new(1024));
+    world.stop();
+    world.config.partitions = None;
+    world.config.engine.log_segment_len = 512 << 10;
+    let refused = world.open().unwrap_err().to_string();
+    assert!(refused.contains("1 KiB for each partition"), "{refused}");
+    world.config.engine.log_segment_len = 1 << 20;
+    world.start();
 }
 
 #[test]
@@ -62,14 +75,14 @@ fn foreign_store_is_refused_and_left_unchanged() {
 fn store_with_a_newer_format_is_refused_with_its_version() {
     let mut world = World::new();
     let system = world.node().engine().keyspace("system").unwrap();
-    let newer = br#"{"format":2,"whatever":"that has"}"#;
+    let newer = br#"{"format":3,"whatever":"that has"}"#;
     system.put(b"identity", newer, Durability::Synced).unwrap();
     world.stop();
     assert!(matches!(
         world.open(),
         Err(OpenError::UnsupportedFormat {
-            found: 2,
-            supported: 1,
+            found: 3,
+            supported: 2,
             ..
         })
     ));

@@ -11,6 +11,8 @@ use ringwood_node::{
 
 use crate::world::{World, bytes, put};
 
+mod short_pages;
+
 fn scan(limit: usize) -> Scan {
     Scan {
         limit,
@@ -338,6 +340,7 @@ impl Question {
         let bytes = |text: &Option<String>| text.as_ref().map(bytes);
         Scan {
             len_max: None,
+            until: None,
             start: bytes(&self.start),
             end: bytes(&self.end),
             prefix: bytes(&self.prefix),

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use ringwood_types::NodeId;
+use ringwood_types::{NodeId, PartitionCount};
 
 use super::injected_bugs::{Plant, Planted};
 use super::record::{Phase, Record, Status};
@@ -64,6 +64,7 @@ pub enum Wait {
 pub struct Election {
     node: NewNode,
     expect: u32,
+    partitions: PartitionCount,
     /// INVARIANT bootstrap-3: only `on_stored` changes this.
     record: Record,
     /// The latest status of each other node, with the time of its arrival.
@@ -82,11 +83,19 @@ impl Election {
         Self {
             node,
             expect,
+            partitions: PartitionCount::DEFAULT,
             record,
             peers: Vec::new(),
             is_seed: false,
             planted: Planted::default(),
         }
+    }
+
+    /// Sets the number of partitions of the cluster to be founded, in place of the default.
+    #[must_use]
+    pub const fn with_partitions(mut self, partitions: PartitionCount) -> Self {
+        self.partitions = partitions;
+        self
     }
 
     /// Injects a bug.
@@ -111,6 +120,7 @@ impl Election {
             expect: self.expect,
             attempt: self.record.attempt,
             phase: self.record.phase.clone(),
+            partitions: self.partitions,
         }
     }
 
@@ -260,10 +270,10 @@ impl Election {
         candidates.min_by_key(|peer| peer.node.id)
     }
 
-    /// Returns the peers in sight that expect the same number of nodes.
+    /// Returns the peers in sight that expect the same numbers of nodes and partitions.
     fn electors(&self) -> impl Iterator<Item = &Status> {
         let peers = self.peers.iter().map(|(_, peer)| peer);
-        peers.filter(|peer| peer.expect == self.expect)
+        peers.filter(|peer| (peer.expect, peer.partitions) == (self.expect, self.partitions))
     }
 
     fn peer(&self, id: NodeId) -> Option<&Status> {
@@ -281,6 +291,8 @@ mod tests {
     use alloc::string::{String, ToString};
     use alloc::vec;
 
+    use ringwood_wire::Encoded;
+
     use super::*;
 
     fn node(id: u64) -> NewNode {
@@ -293,6 +305,33 @@ mod tests {
             weight: 100,
             start: 0,
         }
+    }
+
+    fn undecided(id: u64, partitions: u32) -> Election {
+        Election::new(node(id), 2, Record::new(NodeId::new(id), 0))
+            .with_partitions(PartitionCount::new(partitions).unwrap())
+    }
+
+    #[test]
+    fn node_with_another_partition_count_does_not_count() {
+        for (theirs, wait) in [(256, Wait::Nodes(1)), (16, Wait::Votes)] {
+            let mut election = undecided(1, 16);
+            let v4 = vec![Answer::Own, Answer::Empty(undecided(2, theirs).status())];
+            let seeds = [Seed { v4, v6: vec![] }];
+            let has_voted = election.on_round(Time::ZERO, &seeds).is_some();
+            assert_eq!(election.wait(&seeds), wait);
+            assert_eq!(has_voted, wait == Wait::Votes);
+        }
+    }
+
+    #[test]
+    fn status_carries_only_a_partition_count_that_is_not_the_default() {
+        let [usual, other] = [256, 16].map(|count| undecided(1, count).status());
+        let version_3 = [node(1).to_vec(), 2_u32.to_vec(), vec![0, 1]].concat();
+        assert_eq!(usual.to_vec(), version_3);
+        assert_eq!(Status::decode(&version_3), Ok(usual));
+        assert_eq!(Status::decode(&other.to_vec()), Ok(other));
+        assert!(Status::decode(&[version_3, 256_u32.to_vec()].concat()).is_err());
     }
 
     /// The simulator rarely reaches a second candidacy with a late vote for the first.
@@ -317,6 +356,7 @@ mod tests {
                 expect: 2,
                 attempt: 0,
                 phase: Phase::Voted { candidate, attempt },
+                partitions: PartitionCount::DEFAULT,
             };
             let v4 = vec![Answer::Own, Answer::Empty(voter)];
             let record = election.on_round(Time::ZERO, &[Seed { v4, v6: vec![] }]);

@@ -3,15 +3,17 @@
 //! # Format
 //! ```text
 //! Record  id u64 | start varint | attempt varint | Phase
-//! Status  NewNode | expect u32 | attempt varint | Phase
+//! Status  NewNode | expect u32 | attempt varint | Phase | [partitions u32]
 //! Phase   1 undecided | 2 voted: candidate u64, attempt varint | 3 founding: list of NewNode
 //!         | 4 joining
 //! ```
+//! A status omits the default number of partitions. A node of protocol version 3 rejects the longer
+//! form, so it never founds a cluster together with a node that asks for another number.
 
 use alloc::vec::Vec;
 
-use ringwood_types::NodeId;
-use ringwood_wire::{Kind, RpcRequest, encoded_fields, encoded_variants};
+use ringwood_types::{NodeId, PartitionCount};
+use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer, encoded_fields, encoded_variants};
 
 use crate::topology::NewNode;
 
@@ -73,6 +75,8 @@ pub struct Status {
     pub attempt: u64,
     /// See [`Record::phase`].
     pub phase: Phase,
+    /// The number of partitions with which the sender would found the cluster.
+    pub partitions: PartitionCount,
 }
 
 impl Status {
@@ -87,6 +91,24 @@ impl RpcRequest for Status {
     const ANSWER: Kind = Kind::BootstrapStatus;
 }
 
+/// A new node's request for the number of partitions of a member's cluster. It has no body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartitionsRequest;
+
+impl RpcRequest for PartitionsRequest {
+    type Answer = PartitionCount;
+    const KIND: Kind = Kind::AskPartitions;
+    const ANSWER: Kind = Kind::Partitions;
+}
+
+impl Encoded for PartitionsRequest {
+    fn write(&self, _: &mut Writer) {}
+
+    fn read(_: &mut Reader<'_>) -> Option<Self> {
+        Some(Self)
+    }
+}
+
 encoded_fields!(Record {
     id,
     start,
@@ -94,12 +116,30 @@ encoded_fields!(Record {
     phase
 });
 
-encoded_fields!(Status {
-    node,
-    expect,
-    attempt,
-    phase
-});
+impl Encoded for Status {
+    fn write(&self, to: &mut Writer) {
+        self.node.write(to);
+        self.expect.write(to);
+        self.attempt.write(to);
+        self.phase.write(to);
+        if self.partitions != PartitionCount::DEFAULT {
+            self.partitions.write(to);
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            node: Encoded::read(from)?,
+            expect: Encoded::read(from)?,
+            attempt: Encoded::read(from)?,
+            phase: Encoded::read(from)?,
+            partitions: match from.is_empty() {
+                true => PartitionCount::DEFAULT,
+                false => Encoded::read(from).filter(|count| *count != PartitionCount::DEFAULT)?,
+            },
+        })
+    }
+}
 
 encoded_variants!(Phase {
     1 => Undecided {},
@@ -111,8 +151,6 @@ encoded_variants!(Phase {
 #[cfg(test)]
 mod tests {
     use alloc::vec;
-
-    use ringwood_wire::Encoded;
 
     use super::*;
 

@@ -20,12 +20,14 @@ pub enum Plant {
     NotAboveTheLimit,
     /// Row 36: the acknowledgements of one version carry over to the next.
     AnswersCarried,
-    /// Row 37: the second version skips the order check.
+    /// Row 37: the second version skips the order check after fewer than R responses.
     SecondUnchecked,
     /// Row 40: a rebuilding replica mints.
     RebuildingMints,
-    /// Row 42: a write is re-versioned on any replica.
-    SecondMintingAnywhere,
+    /// Row 42: every version must pass the order check.
+    NeverFinal,
+    /// Row 74: a final version need not be later than the timestamps that replicas returned.
+    FinalBelowAnswers,
     /// A write whose outcome is unknown is minted again.
     MintedAfterUnknown,
     /// During a move, a quorum of the old replica set is enough.

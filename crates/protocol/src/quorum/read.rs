@@ -30,6 +30,7 @@
 //! - `read-5`: the client gets exactly one reply, no later than its deadline.
 
 mod interface;
+mod preference;
 mod repair;
 
 use alloc::collections::VecDeque;
@@ -45,6 +46,7 @@ use super::tally::{Impossible, ReadQuorum, WriteQuorum};
 use super::targets::{Attempt, ReplicaTargets};
 use crate::time::Time;
 pub use interface::{Ask, Effect, Input, Joinable, Outcome, ReadFailure, Request, Tuning};
+pub use preference::preference;
 
 /// The coordinator of one read.
 #[derive(Clone)]

@@ -5,8 +5,13 @@
 //! and 17 of `models/CAUSALITY.md`. A last-write-wins write that loses to a later timestamp is
 //! *re-versioned*: it is minted again above that timestamp.
 //!
+//! The responses to the first version double as a quorum read of the key's timestamp, as in the
+//! ABD register. Once R readable replicas have responded in any way, the coordinator knows a
+//! timestamp that no previously acknowledged write exceeds. A version above it is *final*: it needs
+//! W durable copies but no order check, so concurrent writes cannot force a third version.
+//!
 //! ```text
-//!             minted                 R held, W durable
+//!             minted                 W durable, and R held or final
 //!  Minting ─────────────▶ Storing ─────────────────────▶ Reply(Applied). Replication continues
 //!   │   ▲                  │ │                            until the deadline; the rest is hinted.
 //!   │   │   Pausing ◀──────┘ │ a later version prevents R held: re-version
@@ -28,6 +33,8 @@
 //! - `write-4`: the outcome is [`Outcome::NotApplied`] only if no mint request can have taken
 //!   effect.
 //! - `write-5`: the client gets exactly one reply, no later than its deadline.
+//! - `write-6`: a version skips the order check only if it is later than every timestamp that R
+//!   readable replicas of one epoch held when they responded to an earlier version.
 
 mod interface;
 mod replication;
@@ -58,6 +65,8 @@ pub struct Write {
     request: Request,
     /// The only node that may mint this write, if the origin is fixed.
     minter: Option<NodeId>,
+    /// Whether this node may store hints.
+    stores_hints: bool,
     tuning: Tuning,
     started: Time,
     needs: WriteQuorum,
@@ -67,6 +76,9 @@ pub struct Write {
     attempt: Attempt,
     /// Every later version must have a timestamp above this one.
     floor: Hlc,
+    /// No write that was acknowledged before this one began is above `floor`, so every version
+    /// minted from here on is final (`write-6`).
+    is_final: bool,
     /// The number of versions minted for this write.
     rounds: u8,
     /// The most recent version.
@@ -121,7 +133,8 @@ enum Phase {
         /// The time at which outstanding replicas count as unresponsive. `None` afterwards.
         patience: Option<Time>,
     },
-    /// Waiting for a random backoff, so that competing writes do not retry in lockstep.
+    /// Waiting for a random backoff, so that competing writes whose versions are not final do not
+    /// retry in lockstep.
     Pausing { until: Time },
     /// Waiting for the replica set of a later epoch.
     Renewing,
@@ -143,6 +156,14 @@ impl Write {
         Self::planted(request, tuning, now, (Some(minter), Planted::default()))
     }
 
+    /// Sets whether this node may store hints. The default is true. A coordinator-only node must
+    /// not, because it may be removed at any time.
+    #[must_use]
+    pub const fn storing_hints(mut self, stores_hints: bool) -> Self {
+        self.stores_hints = stores_hints;
+        self
+    }
+
     /// Builds an instance with an injected bug.
     #[cfg(feature = "plant")]
     #[must_use]
@@ -158,6 +179,7 @@ impl Write {
     ) -> Self {
         let mut write = Self {
             minter,
+            stores_hints: true,
             floor: request.context,
             random: Random::new(request.seed),
             request,
@@ -167,6 +189,7 @@ impl Write {
             phase: Phase::Over,
             answered: false,
             attempt: Attempt::default(),
+            is_final: false,
             rounds: 0,
             version: None,
             copies: Progress::default(),

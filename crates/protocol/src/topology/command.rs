@@ -7,6 +7,7 @@ use core::fmt;
 
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
 
+use super::feature::Feature;
 use super::model::{REPLICAS_MAX, Settings};
 
 /// Uniquely identifies a command, so that a duplicate is applied only once.
@@ -194,7 +195,8 @@ pub enum Command {
     /// A move continues if it restores a missing replica, drains a departing node, or has already
     /// switched reads to the new set.
     Cancel {
-        /// If set, cancels only moves away from this node.
+        /// If set, cancels only moves away from this node. Otherwise an automatic rebalance that is
+        /// due is cancelled too.
         from: Option<NodeId>,
     },
     /// Starts the next move of a partition towards its target placement (rule 13, join).
@@ -327,6 +329,26 @@ pub enum Command {
         revision: u64,
         /// The new value.
         value: Box<[u8]>,
+    },
+    /// Records that every member supports a version of the peer protocol. Has no effect unless the
+    /// version is higher than the recorded one.
+    ///
+    /// The proposer must have checked every member, because earlier releases cannot decode this.
+    RaiseProtocol {
+        /// The version.
+        version: u16,
+    },
+    /// Switches automatic rebalancing on or off. Switching it on makes a rebalance due.
+    SetAutoRebalance {
+        /// The new value of the setting.
+        enabled: bool,
+    },
+    /// As `ApplyPlan`, for the automatic rebalance that is due. Has no effect if none is due.
+    AutoRebalance {
+        /// The layout epoch on which the plan is based.
+        based_on: Epoch,
+        /// The new target placements.
+        wanted: Vec<TargetPlacement>,
     },
 }
 
@@ -512,6 +534,23 @@ pub enum Refused {
     InvalidSettings,
     /// The register was modified since it was read.
     RegisterChanged,
+    /// The cluster has not recorded that every member supports a feature.
+    NotUpgraded {
+        /// The feature.
+        feature: Feature,
+    },
+    /// The command requires a node that stores data, but this node is a coordinator.
+    CoordinatorOnly {
+        /// The node.
+        node: NodeId,
+    },
+    /// A joining node claims the name or the id of a member that has the other role.
+    AnotherRole {
+        /// The member.
+        node: NodeId,
+        /// Whether the member is a coordinator.
+        is_coordinator: bool,
+    },
 }
 
 impl fmt::Display for Refused {
@@ -619,6 +658,19 @@ impl fmt::Display for Refused {
             Self::DefaultNamespace => f.write_str("the default namespace cannot be dropped"),
             Self::NamespacesExhausted => f.write_str("all namespace ids are used up"),
             Self::RegisterChanged => f.write_str("the value was modified concurrently"),
+            Self::NotUpgraded { feature } => write!(
+                f,
+                "{feature} requires Ringwood {} or later on every member; upgrade or remove the members that `ringwood status` lists, and retry",
+                feature.release()
+            ),
+            Self::CoordinatorOnly { node } => {
+                write!(f, "node {node} is a coordinator and cannot store data; choose a data node")
+            }
+            Self::AnotherRole { node, is_coordinator } => write!(
+                f,
+                "node {node} has that name and the role `{0}`, which cannot be changed; use `--role {0}` to rebuild that node, or choose another name",
+                if *is_coordinator { "coordinator" } else { "data" }
+            ),
             Self::SettingsChanged => {
                 f.write_str("the settings were modified concurrently; read them again and retry")
             }

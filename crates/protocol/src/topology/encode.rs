@@ -8,7 +8,9 @@
 //!           nodes | partitions | namespaces | next namespace? | outcomes | forgotten
 //! ```
 //! Format 2 adds registers: the command that sets one, and a list of them at the end of a snapshot.
-//! Everything else is still written in format 1, which earlier releases read.
+//! Format 3 adds the commands that record a protocol version and control automatic rebalancing.
+//! Its snapshots end with `registers | protocol u16 | auto-rebalance u8`. Each command and snapshot
+//! is written in the lowest format that can hold it, so that earlier releases can read it.
 //!
 //! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
 //! count (u32), an optional value with a byte 0 or 1, and text or opaque bytes with their length
@@ -30,15 +32,17 @@ use super::command::{
     TargetPlacement,
 };
 use super::dedup::DedupTable;
+use super::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL, Feature};
 use super::injected_bugs::Planted;
 use super::model::{
-    Namespace, Node, NodeState, Partition, Register, Replica, RetiredIncarnation, RetirementStage,
-    Settings, Stage, Transition,
+    AutoRebalance, Namespace, Node, NodeState, Partition, Register, Replica, RetiredIncarnation,
+    RetirementStage, Settings, Stage, Transition,
 };
 use super::state::Topology;
 
 const FORMAT: u8 = 1;
 const FORMAT_WITH_REGISTERS: u8 = 2;
+const FORMAT_WITH_PROTOCOL: u8 = 3;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +60,7 @@ impl fmt::Display for Unreadable {
             Self::Format(found) => {
                 write!(
                     f,
-                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_REGISTERS}"
+                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_PROTOCOL}"
                 )
             }
             Self::Malformed => f.write_str("the cluster metadata is corrupt"),
@@ -94,6 +98,9 @@ impl Command {
     fn format(&self) -> u8 {
         match self {
             Self::SetRegister { .. } => FORMAT_WITH_REGISTERS,
+            Self::RaiseProtocol { .. }
+            | Self::SetAutoRebalance { .. }
+            | Self::AutoRebalance { .. } => FORMAT_WITH_PROTOCOL,
             _ => FORMAT,
         }
     }
@@ -104,11 +111,8 @@ impl Topology {
     #[must_use]
     pub fn to_snapshot(&self) -> Vec<u8> {
         let mut to = Writer::new();
-        let has_registers = !self.registers.is_empty();
-        to.u8(match has_registers {
-            true => FORMAT_WITH_REGISTERS,
-            false => FORMAT,
-        });
+        let format = self.format();
+        to.u8(format);
         self.cluster.write(&mut to);
         to.u32(self.ring.partitions().get());
         to.varint(self.ring.seed());
@@ -136,8 +140,12 @@ impl Topology {
             proposer.write(&mut to);
             number.write(&mut to);
         }
-        if has_registers {
+        if format >= FORMAT_WITH_REGISTERS {
             write_values(&self.registers, &mut to);
+        }
+        if format >= FORMAT_WITH_PROTOCOL {
+            to.u16(self.protocol);
+            self.auto_rebalance.write(&mut to);
         }
         to.into_vec()
     }
@@ -149,10 +157,21 @@ impl Topology {
     pub fn from_snapshot(bytes: &[u8]) -> Result<Self, Unreadable> {
         let (format, rest) = checked(bytes)?;
         let mut from = Reader(rest);
-        let topology = Self::read(&mut from, format).filter(|_| from.is_empty());
+        let topology = Self::read(&mut from, format)
+            .filter(|topology| from.is_empty() && topology.format() == format);
         let topology = topology.ok_or(Unreadable::Malformed)?;
         topology.check().map_err(|_| Unreadable::Malformed)?;
         Ok(topology)
+    }
+
+    fn format(&self) -> u8 {
+        if self.protocol >= FIRST_RECORDED_PROTOCOL {
+            FORMAT_WITH_PROTOCOL
+        } else if self.registers.is_empty() {
+            FORMAT
+        } else {
+            FORMAT_WITH_REGISTERS
+        }
     }
 
     fn read(from: &mut Reader<'_>, format: u8) -> Option<Self> {
@@ -182,8 +201,15 @@ impl Topology {
             },
             registers: match format {
                 FORMAT => BTreeMap::new(),
-                _ => read_by_id(from, |register: &Register| register.name.clone())
-                    .filter(|registers| !registers.is_empty())?,
+                _ => read_by_id(from, |register: &Register| register.name.clone())?,
+            },
+            protocol: match format {
+                FORMAT_WITH_PROTOCOL => from.u16()?,
+                _ => BASELINE_PROTOCOL,
+            },
+            auto_rebalance: match format {
+                FORMAT_WITH_PROTOCOL => Encoded::read(from)?,
+                _ => AutoRebalance::Off,
             },
             planted: Planted::default(),
         })
@@ -193,7 +219,7 @@ impl Topology {
 /// Checks the format byte, and returns it with the bytes after it.
 fn checked(bytes: &[u8]) -> Result<(u8, &[u8]), Unreadable> {
     match bytes.split_first() {
-        Some((&format @ (FORMAT | FORMAT_WITH_REGISTERS), rest)) => Ok((format, rest)),
+        Some((&format @ (FORMAT..=FORMAT_WITH_PROTOCOL), rest)) => Ok((format, rest)),
         Some((&other, _)) => Err(Unreadable::Format(other)),
         None => Err(Unreadable::Malformed),
     }
@@ -265,6 +291,9 @@ encoded_variants!(Command {
     30 => Left { node, clear },
     31 => Cancel { from },
     40 => SetRegister { name, revision, value },
+    41 => RaiseProtocol { version },
+    42 => SetAutoRebalance { enabled },
+    43 => AutoRebalance { based_on, wanted },
 });
 
 encoded_variants!(Refused {
@@ -304,6 +333,22 @@ encoded_variants!(Refused {
     34 => SettingsChanged {},
     35 => InvalidSettings {},
     40 => RegisterChanged {},
+    41 => NotUpgraded { feature },
+    42 => CoordinatorOnly { node },
+    43 => AnotherRole { node, is_coordinator },
+});
+
+encoded_variants!(Feature {
+    1 => DefaultLevels {},
+    2 => OwnerlessWrites {},
+    3 => CoordinatorRole {},
+    4 => AutoRebalance {},
+});
+
+encoded_variants!(AutoRebalance {
+    1 => Off {},
+    2 => Idle {},
+    3 => Due {},
 });
 
 encoded_fields!(Register {
@@ -455,7 +500,7 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[3, 0]), Err(Unreadable::Format(3)));
+        assert_eq!(Request::from_bytes(&[4, 0]), Err(Unreadable::Format(4)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
             Topology::from_snapshot(&[9]).err(),

@@ -28,7 +28,8 @@ pub struct Node {
     pub client_address: String,
     /// The failure domain, or an empty string for none.
     pub zone: String,
-    /// The node's share of the data, relative to the other nodes. The default is 100.
+    /// The node's share of the data, relative to the other nodes. The default is 100. A weight of
+    /// 0 marks a [coordinator](NodeRole::Coordinator).
     pub weight: u32,
     /// The committed state.
     pub state: NodeState,
@@ -40,6 +41,54 @@ pub struct Node {
     /// The incarnation under which the node mints versions for partitions that it does not
     /// replicate.
     pub guest: Incarnation,
+}
+
+impl Node {
+    /// Returns whether the node stores data or only coordinates requests.
+    #[must_use]
+    pub const fn role(&self) -> NodeRole {
+        NodeRole::of_weight(self.weight)
+    }
+
+    /// Returns whether partitions may be placed on the node: it is a regular member that stores
+    /// data.
+    #[must_use]
+    pub const fn accepts_replicas(&self) -> bool {
+        matches!(
+            (self.state, self.role()),
+            (NodeState::Joined, NodeRole::Data)
+        )
+    }
+}
+
+/// The part that a node plays in its cluster. It is fixed when the node joins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum NodeRole {
+    /// The node stores data and coordinates requests.
+    #[default]
+    Data,
+    /// The node only coordinates requests. It stores no data and does not vote.
+    Coordinator,
+}
+
+impl NodeRole {
+    /// Returns the role that a weight stands for. A coordinator has the weight 0.
+    #[must_use]
+    pub const fn of_weight(weight: u32) -> Self {
+        match weight {
+            0 => Self::Coordinator,
+            _ => Self::Data,
+        }
+    }
+
+    /// Returns the name of the role, as used in the configuration and the API.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Data => "data",
+            Self::Coordinator => "coordinator",
+        }
+    }
 }
 
 /// The committed state of a node. Health is tracked separately, by [`swim`](crate::swim).
@@ -311,6 +360,25 @@ impl Settings {
             && (1..=REPLICAS_MAX).contains(&self.replicas)
             && self.streaming_throughput >= Self::STREAMING_THROUGHPUT_MIN
             && self.failures_at_once_max > 0
+    }
+}
+
+/// The state of automatic rebalancing, which gives a joining node its share of the partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AutoRebalance {
+    /// Only an operator starts a rebalance.
+    Off,
+    /// The next join makes a rebalance due.
+    Idle,
+    /// The leader starts a rebalance once the cluster has settled.
+    Due,
+}
+
+impl AutoRebalance {
+    /// Returns the value of the setting `auto_rebalance`.
+    #[must_use]
+    pub const fn is_on(self) -> bool {
+        !matches!(self, Self::Off)
     }
 }
 

@@ -131,6 +131,12 @@ impl Plan {
         plan
     }
 
+    /// Computes the plan that gives every node its share, without size estimates.
+    #[must_use]
+    pub fn balance(topology: &Topology) -> Self {
+        Self::new(topology, Goal::Balance, &[])
+    }
+
     /// Returns whether the plan changes nothing.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -215,9 +221,7 @@ impl Topology {
     /// # Errors
     /// [`Refused`] if a node is invalid, or has the name or address of another.
     pub fn found(origin: Origin, others: &[NewNode]) -> Result<Self, Refused> {
-        Self::found_with(origin, others, |topology| {
-            Plan::new(topology, Goal::Balance, &[]).wanted
-        })
+        Self::found_with(origin, others, |topology| Plan::balance(topology).wanted)
     }
 
     /// Returns the shortages of the current replicas, ignoring moves in progress.
@@ -274,7 +278,7 @@ fn candidates(topology: &Topology) -> Vec<Candidate<'_>> {
             node: node.id,
             weight: node.weight,
             zone: &node.zone,
-            holds: node.state == NodeState::Joined,
+            holds: node.accepts_replicas(),
         })
         .collect()
 }

@@ -8,12 +8,16 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use ringwood_types::{ClusterId, Epoch, Incarnation, NamespaceId, NodeId, PartitionId, Ring};
+use ringwood_wire::Versions;
 
 use super::command::{Applied, Attestation, Command, NewNode, Outcome, Refused, Request};
 use super::dedup::DedupTable;
 use super::injected_bugs::{Plant, Planted};
-use super::model::{Namespace, Node, NodeState, Partition, Register, Replica, Settings, majority};
+use super::model::{
+    AutoRebalance, Namespace, Node, NodeState, Partition, Register, Replica, Settings, majority,
+};
 
+mod auto_rebalance;
 mod check;
 mod force_new_cluster;
 mod founding;
@@ -21,6 +25,7 @@ mod incarnation_gc;
 mod moves;
 mod namespaces;
 mod nodes;
+mod protocol;
 mod registers;
 mod restarts;
 
@@ -66,6 +71,9 @@ pub struct Topology {
     /// `None` once all ids are used up.
     pub(super) next_namespace: Option<NamespaceId>,
     pub(super) registers: BTreeMap<String, Register>,
+    /// The version of the peer protocol that every member supports.
+    pub(super) protocol: u16,
+    pub(super) auto_rebalance: AutoRebalance,
     pub(super) dedup: DedupTable,
     pub(super) planted: Planted,
 }
@@ -86,7 +94,8 @@ enum Changed {
 type Change = Result<Changed, Refused>;
 
 impl Topology {
-    /// Creates a cluster of one node, which hosts all partitions.
+    /// Creates a cluster of one node, which hosts all partitions. The cluster has all features of
+    /// this release, unless it is then [limited](Self::limited_to).
     #[must_use]
     pub fn bootstrap(origin: Origin) -> Self {
         let epoch = Epoch::new(1);
@@ -122,6 +131,8 @@ impl Topology {
             namespaces: namespaces.map(|one| (one.id, one)).collect(),
             next_namespace: Some(origin.next_namespace),
             registers: BTreeMap::new(),
+            protocol: Versions::OURS.newest(),
+            auto_rebalance: AutoRebalance::Idle,
             dedup: DedupTable::default(),
             planted: Planted::default(),
         };
@@ -203,6 +214,10 @@ impl Topology {
                 fence,
             } => self.rebuilt(*partition, *incarnation, compared, fence),
             Command::AcceptLoss { partitions } => self.accept_loss(partitions),
+            Command::Cancel { from: None } => {
+                let changed = self.cancel(None)?;
+                Ok(self.clear_due_rebalance(changed))
+            }
             Command::Cancel { from } => self.cancel(*from),
             Command::ApplyPlan { based_on, wanted } => self.apply_plan(*based_on, wanted),
             Command::Begin { partition } => self.begin(*partition),
@@ -260,6 +275,11 @@ impl Topology {
                 revision,
                 value,
             } => self.set_register(name, *revision, value),
+            Command::RaiseProtocol { version } => Ok(self.raise_protocol(*version)),
+            Command::SetAutoRebalance { enabled } => self.set_auto_rebalance(*enabled),
+            Command::AutoRebalance { based_on, wanted } => {
+                self.start_auto_rebalance(*based_on, wanted)
+            }
         }
     }
 
@@ -288,7 +308,7 @@ impl Topology {
     }
 
     /// Returns the layout epoch: the epoch of the last change to nodes, zones, weights or target
-    /// placements. The progress of a move does not change it.
+    /// placements. The progress of a move and an automatic rebalance do not change it.
     #[must_use]
     pub const fn layout(&self) -> Epoch {
         self.layout
@@ -443,7 +463,7 @@ fn distinct<T: Ord + Copy>(items: &[T]) -> bool {
     items.iter().copied().collect::<BTreeSet<_>>().len() == items.len()
 }
 
-/// Whether a node takes part in placement.
+/// Whether a node is a regular member.
 const fn stays(state: NodeState) -> bool {
     matches!(state, NodeState::Joined)
 }

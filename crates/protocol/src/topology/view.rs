@@ -10,7 +10,8 @@ use core::mem::size_of;
 
 use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId, Ring, Routing};
 
-use super::model::{self, NodeState, Partition, RetiredIncarnation};
+use super::feature::Feature;
+use super::model::{self, NodeRole, NodeState, Partition, RetiredIncarnation};
 use super::state::Topology;
 use crate::replicas::{Part, REPLICAS_MAX, Replica, ReplicaSet, Stage};
 
@@ -29,6 +30,8 @@ pub struct ViewNode {
     pub zone: String,
     /// The committed state.
     pub state: NodeState,
+    /// Whether the node stores data.
+    pub role: NodeRole,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +47,8 @@ struct ViewPartition {
 pub struct View {
     epoch: Epoch,
     ring: Ring,
+    /// The version of the peer protocol that every member supports.
+    protocol: u16,
     /// Sorted by id, without removed nodes.
     nodes: Vec<ViewNode>,
     partitions: Vec<ViewPartition>,
@@ -65,10 +70,12 @@ impl View {
             client_address: node.client_address.clone(),
             zone: node.zone.clone(),
             state: node.state,
+            role: node.role(),
         });
         Self {
             epoch: topology.epoch(),
             ring: topology.ring(),
+            protocol: topology.protocol(),
             nodes: nodes.collect(),
             partitions: topology
                 .partitions()
@@ -93,6 +100,18 @@ impl View {
     #[must_use]
     pub const fn ring(&self) -> Ring {
         self.ring
+    }
+
+    /// Returns the recorded version of the peer protocol, which every member supports.
+    #[must_use]
+    pub const fn protocol(&self) -> u16 {
+        self.protocol
+    }
+
+    /// Returns whether every member supports `feature`. Once true, this is true in all later views.
+    #[must_use]
+    pub const fn supports(&self, feature: Feature) -> bool {
+        self.protocol >= feature.protocol()
     }
 
     /// Returns the partition of `key` and its replicas.

@@ -5,6 +5,7 @@
 mod driver;
 mod exhaustive_reads;
 mod exhaustive_writes;
+mod final_versions;
 #[cfg(feature = "plant")]
 mod injected_bugs;
 mod read_scripts;

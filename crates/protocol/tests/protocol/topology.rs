@@ -1,9 +1,11 @@
-//! Topology tests: single commands, partition moves, rebalancing plans and random histories.
+//! Topology tests: single commands, partition moves, rebalancing plans, gated features and random
+//! histories.
 //!
 //! `cluster` is the harness.
 
 pub mod cluster;
 mod commands;
+mod features;
 mod histories;
 #[cfg(feature = "plant")]
 mod injected_bugs;

@@ -42,6 +42,7 @@ pub(crate) async fn dispatch(call: Call<'_>) -> Result<FullResponse> {
         Action::ClusterNodes => cluster::nodes(call).await,
         Action::ClusterPartitions => cluster::partitions(call).await,
         Action::ClusterMoves => cluster::moves(call).await,
+        Action::ClusterHotKeys => Box::pin(cluster::hot_keys(call)).await,
         Action::ClusterWhere => cluster::locate(call).await,
         Action::ClusterPlan => cluster::plan(call).await,
         Action::ClusterApply => cluster::apply(call).await,

@@ -6,6 +6,7 @@ pub(crate) mod headers;
 pub(crate) mod json;
 pub(crate) mod params;
 pub(crate) mod preconditions;
+pub(crate) mod prefer;
 pub(crate) mod query;
 pub(crate) mod ranges;
 pub(crate) mod request_id;

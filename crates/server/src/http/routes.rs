@@ -121,6 +121,10 @@ pub(crate) const RESOURCES: &[Resource] = &[
         methods: &[(Method::GET, Action::ClusterMoves)],
     },
     Resource {
+        paths: &["/v1/cluster/hot-keys"],
+        methods: &[(Method::GET, Action::ClusterHotKeys)],
+    },
+    Resource {
         paths: &["/v1/cluster/where"],
         methods: &[(Method::GET, Action::ClusterWhere)],
     },

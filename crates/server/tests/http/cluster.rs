@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use ringwood_env::{Clock, SystemClock, SystemRandom, UnixMillis};
 use ringwood_node::{ClusterParams, Node, PeerRequest};
-use ringwood_protocol::topology::{NewNode, Origin, View, settled};
-use ringwood_server::peers::{PeerConfig, PeerListener, Peers, RpcHandler};
+use ringwood_protocol::topology::{NewNode, Origin, Topology, View, settled};
+use ringwood_server::peers::{PeerConfig, PeerListener, Peers, RpcHandler, VersionFloor};
 use ringwood_server::{ReplicationDriver, ServerConfig};
 use ringwood_types::{ClusterId, NamespaceId, NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Local, Refusal};
@@ -139,6 +139,15 @@ impl Member {
 
     /// Installs a topology with the given replication factor. A higher factor gives a later epoch.
     pub(crate) fn hear(&self, members: &[Self], replicas: usize) {
+        self.install(&Self::topology(members, replicas));
+    }
+
+    pub(crate) fn install(&self, topology: &Topology) {
+        let view = Arc::new(View::new(topology));
+        self.running.node.placement().set_view(view).unwrap();
+    }
+
+    pub(crate) fn topology(members: &[Self], replicas: usize) -> Topology {
         let node = |(at, member): (usize, &Self)| NewNode {
             id: member.id,
             name: format!("n{}", at + 1),
@@ -159,9 +168,7 @@ impl Member {
             next_namespace: NamespaceId::new(2),
         };
         let others = members.iter().enumerate().skip(1).map(node);
-        let topology = settled(origin, others.collect(), replicas);
-        let view = Arc::new(View::new(&topology));
-        self.running.node.placement().set_view(view).unwrap();
+        settled(origin, others.collect(), replicas)
     }
 
     fn meet(&self, members: &[Self]) {
@@ -211,5 +218,6 @@ fn peer_config(at: usize, node: NodeId) -> PeerConfig {
             secret: None,
         },
         random: Arc::new(SystemRandom),
+        floor: VersionFloor::default(),
     }
 }

@@ -11,6 +11,7 @@ mod compat;
 mod conditional;
 mod connections;
 mod data;
+mod default_levels;
 mod disk;
 mod json_bodies;
 mod members;
@@ -20,8 +21,10 @@ mod quotas;
 mod ranges;
 mod replicas;
 mod service;
+mod sets;
 mod siblings;
 mod tokens;
+mod traffic;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,5 +1,7 @@
 //! Full cluster members in one process: joining, stopping, and the responses to cluster changes.
 
+mod features;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +9,7 @@ use std::time::Duration;
 use ringwood_env::SystemRandom;
 use ringwood_node::{Node, ReportRequest, StopReason};
 use ringwood_protocol::topology::{Command, Settings};
-use ringwood_server::peers::{PeerConfig, Peers};
+use ringwood_server::peers::{PeerConfig, Peers, VersionFloor};
 use ringwood_server::{JoinError, Joining, Member, MemberConfig, PeerSecret, Server, ServerConfig};
 use ringwood_types::PartitionCount;
 use ringwood_wire::Versions;
@@ -236,7 +238,11 @@ async fn peers_5_a_member_stops_once_another_has_met_a_later_start_of_it() {
         secret: None,
     };
     let random = Arc::new(SystemRandom);
-    let later = Peers::new(PeerConfig { local, random });
+    let later = Peers::new(PeerConfig {
+        local,
+        random,
+        floor: VersionFloor::default(),
+    });
     let to = first.member.inspect(|cluster| cluster.id()).await.unwrap();
     later.set_address(to, &first.peer_address);
     let until = Instant::now() + PATIENCE;

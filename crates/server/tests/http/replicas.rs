@@ -301,3 +301,46 @@ async fn metrics_tell_how_long_each_peer_takes_and_why_quorums_fail() {
         assert!(page.contains(sample), "{sample} is missing in\n{page}");
     }
 }
+
+/// The value grows by one byte in each round, so that `HEAD` shows its version too.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_reads_of_one_key_share_quorum_reads_and_see_acknowledged_writes() {
+    let members = three().await;
+    let mut writer = members[1].client().await;
+    let mut readers = Vec::new();
+    for _ in 0..12 {
+        readers.push(members[0].client().await);
+    }
+    for member in &members {
+        member.slow_ms.store(2, Relaxed);
+    }
+    let coalesced = || members[0].running.node.statistics().reads_coalesced;
+    let (get, head) = (
+        request("GET", "/kv/hot", &[], b""),
+        request("HEAD", "/kv/hot", &[], b""),
+    );
+    let (early, late) = readers.split_at_mut(3);
+    for round in 1.. {
+        assert!(round < 1000, "no read was coalesced");
+        // These reads are in flight during the write.
+        for reader in &mut *early {
+            reader.send(&get).await;
+        }
+        let value = "x".repeat(round);
+        assert_eq!(writer.put("/kv/hot", value.as_bytes()).await.status, 204);
+        for (at, reader) in late.iter_mut().enumerate() {
+            reader.send(if at % 2 == 0 { &get } else { &head }).await;
+        }
+        for (at, reader) in late.iter_mut().enumerate() {
+            let found = reader.answer(at % 2 == 1).await;
+            assert_eq!(found.header("content-length"), Some(&*round.to_string()));
+            assert!(matches!(replicas(&found), (2..=3, 3)));
+        }
+        for reader in &mut *early {
+            assert!(matches!(reader.answer(false).await.status, 200 | 404));
+        }
+        if coalesced() >= 30 {
+            break;
+        }
+    }
+}

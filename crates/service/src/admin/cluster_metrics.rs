@@ -1,18 +1,109 @@
-//! Renders the Prometheus metrics for membership, hinted handoff, anti-entropy repair and scrub.
+//! Renders the Prometheus metrics for membership, request routing, replication lag, hinted handoff,
+//! anti-entropy repair and scrub.
 //!
 //! The figures come from this node alone, so a scrape sends no requests to other nodes.
 
+use std::collections::BTreeMap;
+
 use ringwood_api::json::ClusterReply;
+use ringwood_node::{HintBacklog, Node};
+use ringwood_protocol::topology::{NodeState, Partition};
 
 use super::snapshot::ClusterSnapshot;
 use super::view::summarize;
-use crate::telemetry::Page;
+use crate::telemetry::{Page, label};
 
-pub(super) fn render(snapshot: &ClusterSnapshot, page: &mut Page) {
+pub(super) fn render(node: &Node, snapshot: &ClusterSnapshot, page: &mut Page) {
     let summary = summarize(snapshot, snapshot.backlog, 1);
     render_topology(&summary, page);
+    render_share(node, snapshot, page);
+    render_lag(node, snapshot, page);
     render_hints(&summary, page);
     render_anti_entropy(snapshot, &summary, page);
+}
+
+pub(super) fn render_routing(node: &Node, page: &mut Page) {
+    page.family(
+        "ringwood_requests_routed_total",
+        "counter",
+        "Client requests for a key, counting each batch item. The route is `local` if this node is a replica of the key, and otherwise `forwarded`.",
+    );
+    let routed = node.requests_routed();
+    page.sample("", "route=\"local\"", routed.local);
+    page.sample("", "route=\"forwarded\"", routed.forwarded);
+}
+
+/// Renders this node's share of the data. Other nodes report their own, so there is no node label.
+fn render_share(node: &Node, snapshot: &ClusterSnapshot, page: &mut Page) {
+    page.single(
+        "ringwood_node_partitions",
+        "gauge",
+        "Partitions of which this node is a replica.",
+        own_partitions(node, snapshot).count(),
+    );
+    page.single(
+        "ringwood_node_data_bytes",
+        "gauge",
+        "Approximate size of the user data on this node. Overwritten and deleted values count until they are compacted.",
+        node.data_len(),
+    );
+}
+
+/// Renders the writes that this node knows each peer to lack, which are its hints for that peer.
+///
+/// A series for every pair of nodes would be a million series in a cluster of 1,000. A peer
+/// therefore has samples only if it shares a partition with this node, or has a backlog here.
+fn render_lag(node: &Node, snapshot: &ClusterSnapshot, page: &mut Page) {
+    let mut backlogs: BTreeMap<_, HintBacklog> = node.hints().backlog_by_target();
+    for replica in own_partitions(node, snapshot).flat_map(|partition| &partition.replicas) {
+        if replica.node != node.identity().node {
+            backlogs.entry(replica.node).or_default();
+        }
+    }
+    // A removed node's name can be in use again, and a label value must be unique.
+    let peers = backlogs.into_iter().filter_map(|(peer, backlog)| {
+        let peer = snapshot
+            .topology
+            .node(peer)
+            .filter(|peer| peer.state != NodeState::Removed)?;
+        Some((label("peer", &peer.name), backlog))
+    });
+    let (peers, now): (Vec<_>, _) = (peers.collect(), node.now());
+    let mut gauge = |name, help, value: &dyn Fn(&HintBacklog) -> u64| {
+        page.family(name, "gauge", help);
+        for (peer, backlog) in &peers {
+            page.sample("", peer, value(backlog));
+        }
+    };
+    gauge(
+        "ringwood_replication_lag_seconds",
+        "Upper bound on the age of the oldest hint that this node stores for a peer, or 0 if there is none.",
+        &|backlog| backlog.age(now).map_or(0, |age| age.as_secs()),
+    );
+    gauge(
+        "ringwood_replication_backlog_writes",
+        "Writes that a peer has not acknowledged, and that this node stores as hints.",
+        &|backlog| backlog.count,
+    );
+    gauge(
+        "ringwood_replication_backlog_bytes",
+        "Size of the hints that this node stores for a peer.",
+        &|backlog| backlog.len,
+    );
+    gauge(
+        "ringwood_replication_dropped_writes",
+        "Writes whose hints for a peer were dropped. They count until the peer has been told to repair.",
+        &|backlog| backlog.dropped,
+    );
+}
+
+fn own_partitions<'a>(
+    node: &Node,
+    snapshot: &'a ClusterSnapshot,
+) -> impl Iterator<Item = &'a Partition> + use<'a> {
+    let me = node.identity().node;
+    let partitions = snapshot.topology.partitions().iter();
+    partitions.filter(move |partition| partition.replica(me).is_some())
 }
 
 fn render_topology(summary: &ClusterReply, page: &mut Page) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{ChangeReply, PlanReply, RepairReply, SettingsBody, SettingsReply};
 use ringwood_protocol::swim::State;
-use ringwood_protocol::topology::{self, Command, CommandId, Refused, Request};
+use ringwood_protocol::topology::{self, Command, CommandId, Feature, Refused, Request};
 use ringwood_types::{Epoch, NodeId};
 
 use super::commit::commit;
@@ -90,7 +90,8 @@ impl<'a> ClusterControl<'a> {
         }
     }
 
-    /// Cancels the moves that are not needed for redundancy or for a departing node.
+    /// Cancels the moves that are not needed for redundancy or for a departing node, and an
+    /// automatic rebalance that has not started.
     ///
     /// # Errors
     /// `UNAVAILABLE` if this node has no topology.
@@ -202,7 +203,8 @@ impl<'a> ClusterControl<'a> {
     /// Changes cluster-wide settings and returns the new settings.
     ///
     /// # Errors
-    /// `SETTINGS_INVALID`, or `CHANGED_MEANWHILE` after a concurrent change.
+    /// `SETTINGS_INVALID`, `CHANGED_MEANWHILE` after a concurrent change, or `UPGRADE_REQUIRED` if
+    /// a member does not support a setting.
     pub async fn update_settings(
         self,
         context: &RequestContext<'_>,
@@ -211,13 +213,14 @@ impl<'a> ClusterControl<'a> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
         let before = *snapshot.topology.settings();
         let after = settings::with_changes(before, changes)?;
-        self.execute(
-            context,
-            &snapshot,
-            vec![Command::SetSettings { before, after }],
-        )
-        .await?;
-        Ok(settings::describe(&after))
+        let mut commands = vec![Command::SetSettings { before, after }];
+        // A cluster without the feature has the setting off, and cannot decode the command.
+        let is_supported = snapshot.topology.supports(Feature::AutoRebalance);
+        let enabled = (changes.auto_rebalance).filter(|&enabled| enabled || is_supported);
+        commands.extend(enabled.map(|enabled| Command::SetAutoRebalance { enabled }));
+        self.execute(context, &snapshot, commands).await?;
+        let was_enabled = snapshot.topology.auto_rebalance().is_on();
+        Ok(settings::describe(&after, enabled.unwrap_or(was_enabled)))
     }
 
     /// Schedules an anti-entropy repair of every replica, without waiting for it to finish.

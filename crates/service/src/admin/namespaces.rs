@@ -11,9 +11,10 @@ use std::time::Duration;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{NamespaceList, NamespaceReply};
 use ringwood_node::{
-    Cluster, ConflictPolicy, DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange,
+    Cluster, ConflictPolicy, DEFAULT_NAMESPACE, DefaultLevel, Namespace, NodeError, Policy,
+    PolicyChange,
 };
-use ringwood_protocol::topology::{Command, Settings};
+use ringwood_protocol::topology::{Command, Feature, Refused, Settings};
 use tokio::time::{Instant, sleep};
 
 use super::commit::{commit, wait_for_namespace, wait_for_peers};
@@ -93,7 +94,8 @@ impl<'a> Namespaces<'a> {
     /// Creates a namespace. `requested_replicas` is the replication factor if the client gave one.
     ///
     /// # Errors
-    /// `NAMESPACE_EXISTS`, `NAMESPACE_INVALID`, `NAMESPACES_EXHAUSTED` or `CLUSTER_UNDECIDED`.
+    /// `NAMESPACE_EXISTS`, `NAMESPACE_INVALID`, `NAMESPACES_EXHAUSTED`, `UPGRADE_REQUIRED` or
+    /// `CLUSTER_UNDECIDED`.
     pub async fn create(
         self,
         context: &RequestContext<'_>,
@@ -101,6 +103,7 @@ impl<'a> Namespaces<'a> {
         mut policy: Policy,
         requested_replicas: Option<u8>,
     ) -> Result<NamespaceReply<Policy>> {
+        self.check_default_levels([policy.read_consistency, policy.write_consistency])?;
         let replicas = self.replication_factor().await;
         if let Some(requested) = requested_replicas {
             check_replicas(requested, replicas, self.backend.member().is_none())?;
@@ -120,13 +123,16 @@ impl<'a> Namespaces<'a> {
     /// Changes the policy of a namespace.
     ///
     /// # Errors
-    /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_INVALID`, `CHANGED_MEANWHILE` or `CLUSTER_UNDECIDED`.
+    /// `NAMESPACE_NOT_FOUND`, `NAMESPACE_INVALID`, `CHANGED_MEANWHILE`, `UPGRADE_REQUIRED` or
+    /// `CLUSTER_UNDECIDED`.
     pub async fn update(
         self,
         context: &RequestContext<'_>,
         name: &str,
         change: PolicyChange,
     ) -> Result<NamespaceReply<Policy>> {
+        let levels = [change.read_consistency, change.write_consistency];
+        self.check_default_levels(levels.map(Option::flatten))?;
         let (node, owned_name) = (self.backend.node.clone(), name.to_owned());
         let namespace = match self.backend.member() {
             None => {
@@ -161,6 +167,19 @@ impl<'a> Namespaces<'a> {
                 self.change_in_cluster(context, member, command).await
             }
         }
+    }
+
+    /// Rejects default consistency levels while a member may be unable to decode them. That member
+    /// would ignore the whole policy.
+    pub(crate) fn check_default_levels(self, levels: [Option<DefaultLevel>; 2]) -> Result<()> {
+        let (node, feature) = (&self.backend.node, Feature::DefaultLevels);
+        if levels == [None; 2] || node.supports(feature) {
+            return Ok(());
+        }
+        if !node.placement().is_known() {
+            return Err(NodeError::NoView.into());
+        }
+        Err(Refused::NotUpgraded { feature }.into())
     }
 
     /// Resolves the namespace for a read of `data_type`. Returns `None` if the node is standalone

@@ -10,7 +10,7 @@ use ringwood_protocol::topology::Settings;
 
 use crate::error::{Result, ServiceError};
 
-pub(crate) fn describe(settings: &Settings) -> SettingsReply {
+pub(crate) fn describe(settings: &Settings, auto_rebalance: bool) -> SettingsReply {
     let seconds = |millis| Seconds(Duration::from_millis(millis));
     SettingsReply {
         replicas: settings.replicas,
@@ -22,6 +22,7 @@ pub(crate) fn describe(settings: &Settings) -> SettingsReply {
         max_hints_per_node: settings.hint_bytes_max,
         streaming_throughput: settings.streaming_throughput,
         failures_at_once: settings.failures_at_once_max,
+        auto_rebalance,
     }
 }
 

@@ -1,11 +1,12 @@
-//! Reports on this node: its state and limits, its readiness, and its metrics.
+//! Reports on this node: its state and limits, its readiness, and its metrics. The hot keys are
+//! the one report here that also asks the other nodes.
 
 use ringwood_api::error::Code;
-use ringwood_api::json::{CheckpointState, LimitsReply, NodeReply, NodeState};
+use ringwood_api::json::{CheckpointState, HotKeysReply, LimitsReply, NodeReply, NodeState};
 use ringwood_node::NodeError;
 
-use super::cluster_metrics;
 use super::snapshot::ClusterSnapshot;
+use super::{cluster_metrics, hot_keys};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -85,6 +86,19 @@ impl<'a> Status<'a> {
         }
     }
 
+    /// Lists the keys that receive the most requests in the whole cluster: `limit` keys, or 20.
+    ///
+    /// # Errors
+    /// `PARAMETER_INVALID` if `limit` is not from 1 to 100. `UNAVAILABLE` if this node has not
+    /// received the topology yet, or has left the cluster.
+    pub async fn hot_keys(
+        self,
+        _context: &RequestContext<'_>,
+        limit: Option<usize>,
+    ) -> Result<HotKeysReply> {
+        hot_keys::hot_keys(self.backend, limit).await
+    }
+
     /// Appends the metrics of the service, the engine and the cluster to `page`.
     pub async fn render_metrics(self, _context: &RequestContext<'_>, page: &mut Page) {
         let backend = self.backend;
@@ -102,9 +116,10 @@ impl<'a> Status<'a> {
             backend.started_at() / 1000,
         );
         engine_metrics::render(&backend.node, page);
+        cluster_metrics::render_routing(&backend.node, page);
         // A node that has left its cluster still reports the metrics above.
         if let Ok(snapshot) = ClusterSnapshot::take(backend).await {
-            cluster_metrics::render(&snapshot, page);
+            cluster_metrics::render(&backend.node, &snapshot, page);
         }
     }
 }

@@ -9,8 +9,9 @@ use ringwood_api::json::{
 };
 use ringwood_node::{NodeReport, RepairBacklog};
 use ringwood_protocol::swim::State;
-use ringwood_protocol::topology::{self, Partition, majority};
+use ringwood_protocol::topology::{self, AutoRebalance, NodeState, Partition, majority};
 use ringwood_types::{NodeId, PartitionId};
+use ringwood_wire::Versions;
 
 use super::snapshot::{ClusterSnapshot, is_departing};
 use super::{locate, progress, settings};
@@ -39,13 +40,17 @@ impl<'a> ClusterView<'a> {
     /// Summarizes the cluster, with the hint and repair figures of all healthy nodes.
     pub async fn summary(self, _context: &RequestContext<'_>) -> Result<ClusterReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
-        let reports = snapshot.reports(self.backend).await;
+        let (reports, upgrade_blocked_by) = tokio::join!(
+            snapshot.reports(self.backend),
+            upgrade_blockers(self.backend, &snapshot)
+        );
         let backlogs = reports.values().map(|report| report.backlog);
         let backlog = backlogs
             .reduce(RepairBacklog::and)
             .unwrap_or(snapshot.backlog);
         Ok(ClusterReply {
             partitions_unavailable: count_unavailable(&snapshot, &reports),
+            upgrade_blocked_by,
             ..summarize(&snapshot, backlog, reports.len().max(1))
         })
     }
@@ -86,7 +91,10 @@ impl<'a> ClusterView<'a> {
     /// Returns the cluster-wide settings.
     pub async fn settings(self, _context: &RequestContext<'_>) -> Result<SettingsReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
-        Ok(settings::describe(snapshot.topology.settings()))
+        Ok(settings::describe(
+            snapshot.topology.settings(),
+            snapshot.topology.auto_rebalance().is_on(),
+        ))
     }
 
     /// Returns the partition and replicas of a key. With `with_versions`, it also reads the key
@@ -102,8 +110,8 @@ impl<'a> ClusterView<'a> {
     }
 }
 
-/// Builds the summary from a `backlog` that covers `nodes_reporting` nodes. The number of
-/// unavailable partitions needs the nodes' reports, and is left at 0.
+/// Builds the summary from a `backlog` that covers `nodes_reporting` nodes. The unavailable
+/// partitions and the members that block an upgrade need the nodes' reports, and are left empty.
 pub(super) fn summarize(
     snapshot: &ClusterSnapshot,
     backlog: RepairBacklog,
@@ -129,6 +137,9 @@ pub(super) fn summarize(
             .count(),
         partitions_unavailable: 0,
         moves: snapshot.moving_partitions().count(),
+        rebalance_pending: topology.auto_rebalance() == AutoRebalance::Due,
+        peer_protocol: topology.protocol(),
+        upgrade_blocked_by: Vec::new(),
         rebuilding: replicas.filter(|replica| replica.rebuilding).count(),
         nodes_heard: nodes_reporting,
         hints_waiting: backlog.hints,
@@ -143,6 +154,28 @@ pub(super) fn summarize(
         awaits: blocker.map(|blocker| snapshot.with_names(&blocker.to_string())),
         brake: snapshot.failure_guard.map(|guard| guard.to_string()),
     }
+}
+
+/// Returns the names of the members that keep the recorded protocol version below this node's.
+async fn upgrade_blockers(backend: &Backend, snapshot: &ClusterSnapshot) -> Vec<String> {
+    let recorded = snapshot.topology.protocol();
+    let Some(member) = backend
+        .member()
+        .filter(|_| recorded < Versions::OURS.newest())
+    else {
+        return Vec::new();
+    };
+    let healthy: Vec<NodeId> = snapshot.healthy_nodes().collect();
+    let reports = member.versions(&healthy).await;
+    let blocks = |node: &&topology::Node| {
+        let report = reports.get(&node.id);
+        node.state != NodeState::Removed
+            && !report.is_some_and(|report| report.allows_raise(node, recorded))
+    };
+    let blockers = snapshot.topology.nodes().filter(blocks);
+    let mut names: Vec<String> = blockers.map(|node| node.name.clone()).collect();
+    names.sort();
+    names
 }
 
 /// Counts the partitions that lack a read quorum of in-sync replicas on nodes that report serving.
@@ -214,6 +247,7 @@ fn node_row(
         votes: snapshot.raft_members.has_voter(node.id),
         hints_waiting: report.map(|report| report.backlog.hints),
         zone: node.zone.clone(),
+        role: node.role().name().to_owned(),
         weight: node.weight,
         partitions: load.partitions,
         primary: load.primary,

@@ -20,7 +20,7 @@ use super::BackupRuntime;
 use super::members::Members;
 use super::namespaces::RestoredNamespaces;
 use super::operations::Backups;
-use super::report::settings_json;
+use super::report::cluster_settings;
 use super::target::{Target, TargetUrl};
 use crate::error::{Result, ServiceError};
 
@@ -188,7 +188,7 @@ impl PhaseRunner<'_> {
         );
         match (job.phase, &mut job.work) {
             (Phase::Commit, Work::Backup { id, .. }) => {
-                let look = |cluster: &Cluster| Some(settings_json(cluster.topology()?.settings()));
+                let look = |cluster: &Cluster| cluster.topology().map(cluster_settings);
                 let settings = match backend.member() {
                     Some(member) => member.inspect(look).await.flatten(),
                     None => None,

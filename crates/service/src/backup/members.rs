@@ -8,6 +8,7 @@ use ringwood_backup::{BackupId, Report, Request};
 use ringwood_node::Cluster;
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::swim::State;
+use ringwood_protocol::topology::BASELINE_PROTOCOL;
 use ringwood_types::NodeId;
 use tokio::time::Instant;
 
@@ -70,17 +71,19 @@ impl Members<'_> {
     /// Checks that the other nodes can use a target, and see the plan of `backup` in it.
     ///
     /// A node that does not respond is left out of the job. Before the cluster's first job, however,
-    /// every active member must respond: a release up to 0.3.0 cannot read the ledger.
+    /// every active member must respond, because a release up to 0.3.0 cannot read the ledger. A
+    /// recorded protocol version proves that no member runs such a release.
     pub(super) async fn probe(self, url: &TargetUrl, backup: Option<&BackupId>) -> Result<()> {
         let Some(view) = self.0.backend.node.view() else {
             return Ok(());
         };
-        let is_first_job = self.0.ledger.read().await?.revision == 0;
+        let must_check_all =
+            view.protocol() == BASELINE_PROTOCOL && self.0.ledger.read().await?.revision == 0;
         let healthy = self.healthy().await;
         let active = view.nodes().iter().filter(|node| node.state.is_active());
         let nodes = active.map(|node| node.id);
         let nodes =
-            nodes.filter(|node| *node != self.me() && (is_first_job || healthy.contains(node)));
+            nodes.filter(|node| *node != self.me() && (must_check_all || healthy.contains(node)));
         let probes = nodes.map(|node| async move {
             let probe = Request::Probe {
                 url: url.to_string(),
@@ -102,7 +105,7 @@ impl Members<'_> {
                     let cause = "its version has no cluster backup; upgrade all nodes first";
                     (Code::UpgradeRequired, cause.to_owned())
                 }
-                Err(failure) if is_first_job => {
+                Err(failure) if must_check_all => {
                     let cause = format!(
                         "{failure}. The first backup job of a cluster must check the version of \
                          every member; start the node or remove it"

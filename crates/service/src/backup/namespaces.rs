@@ -10,14 +10,13 @@ use ringwood_api::json::{RestoreBody, SettingsBody};
 use ringwood_backup::ledger::{Ledger, Restore, RestoreTarget};
 use ringwood_backup::{Manifest, NamespaceEntry};
 use ringwood_env::{Random, SystemRandom};
-use ringwood_node::{
-    Consistency, DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange, Scan,
-};
+use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange, Scan};
+use ringwood_protocol::topology::{Feature, NodeRole};
 
 use super::job_context;
 use crate::admin::{ClusterControl, LatestPlan, Namespaces};
 use crate::backend::Backend;
-use crate::data::Kv;
+use crate::data::{Kv, RequestedConsistency};
 use crate::error::{Result, ServiceError};
 
 /// The time in milliseconds within which a repeated request resumes an interrupted restore. Later,
@@ -63,6 +62,8 @@ impl<'a> RestoredNamespaces<'a> {
         for target in &mut restore.targets {
             let (name, policy) = (&target.name, self.policy(target)?);
             self.backend.node.namespace_admin().check(name, &policy)?;
+            let levels = [policy.read_consistency, policy.write_consistency];
+            Namespaces::new(self.backend).check_default_levels(levels)?;
             let Some(existing) = self.existing(name)? else {
                 continue;
             };
@@ -194,11 +195,14 @@ impl<'a> RestoredNamespaces<'a> {
         let nodes = view
             .nodes()
             .iter()
-            .filter(|node| node.state.is_active())
+            .filter(|node| node.state.is_active() && node.role == NodeRole::Data)
             .count();
         settings.replicas = settings
             .replicas
             .filter(|&count| usize::from(count) <= nodes);
+        // A cluster that is being upgraded would reject this setting.
+        settings.auto_rebalance =
+            (self.manifest.auto_rebalance).filter(|_| view.supports(Feature::AutoRebalance));
         let no_plan = LatestPlan::default();
         let control = ClusterControl::new(self.backend, &no_plan);
         control.update_settings(&job_context(), &settings).await?;
@@ -213,6 +217,8 @@ impl<'a> RestoredNamespaces<'a> {
         let change = PolicyChange {
             default_ttl: Some(policy.default_ttl),
             durability: Some(policy.durability),
+            read_consistency: Some(policy.read_consistency),
+            write_consistency: Some(policy.write_consistency),
             sloppy: Some(policy.sloppy),
             value_len_max: Some(policy.value_len_max),
             requests_per_second: Some(policy.requests_per_second),
@@ -265,7 +271,7 @@ impl<'a> RestoredNamespaces<'a> {
                 &context,
                 Arc::clone(namespace),
                 scan,
-                Consistency::default(),
+                RequestedConsistency::QUORUM,
             );
             let page = page.await?.page;
             if !page.entries.is_empty() || page.cursor.is_none() {

@@ -4,11 +4,11 @@ use ringwood_api::error::Code;
 use ringwood_api::json::{
     BackupNamespace, BackupRow, BackupStatus, JobReply, LastBackup, ScheduleReply,
 };
-use ringwood_backup::Error;
 use ringwood_backup::catalog::{Entry, State};
 use ringwood_backup::ledger::{Job, Ledger, Outcome, Work};
+use ringwood_backup::{ClusterSettings, Error};
 use ringwood_env::UnixMillis;
-use ringwood_protocol::topology::Settings;
+use ringwood_protocol::topology::{Feature, Topology};
 
 use crate::admin::describe_settings;
 use crate::error::ServiceError;
@@ -111,8 +111,17 @@ pub(super) fn job(job: &Job) -> JobReply {
 }
 
 /// Returns the cluster settings as a manifest stores them.
-pub(super) fn settings_json(settings: &Settings) -> serde_json::Value {
-    serde_json::to_value(describe_settings(settings)).expect("settings are JSON")
+pub(super) fn cluster_settings(topology: &Topology) -> ClusterSettings {
+    let is_on = topology.auto_rebalance().is_on();
+    let settings = describe_settings(topology.settings(), is_on);
+    let mut json = serde_json::to_value(settings).expect("settings are JSON");
+    if let Some(fields) = json.as_object_mut() {
+        fields.remove("auto_rebalance");
+    }
+    ClusterSettings {
+        json,
+        auto_rebalance: topology.supports(Feature::AutoRebalance).then_some(is_on),
+    }
 }
 
 pub(super) fn render_metrics(status: &BackupStatus, page: &mut Page) {

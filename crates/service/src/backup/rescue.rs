@@ -16,7 +16,7 @@ use ringwood_node::{Namespace, Page, StoppedCluster};
 use ringwood_types::PartitionId;
 
 use super::new_backup_id;
-use super::report::{self, settings_json};
+use super::report::{self, cluster_settings};
 use super::target::{Target, TargetUrl};
 use crate::error::{Result, ServiceError};
 
@@ -78,7 +78,7 @@ pub async fn rescue(
     }
     let (namespaces, settings) = (
         source.namespaces(),
-        source.cluster.settings().map(settings_json),
+        source.cluster.topology().map(cluster_settings),
     );
     source.cluster.close()?;
     let manifest =

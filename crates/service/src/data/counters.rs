@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
-use ringwood_node::{ConflictPolicy, Consistency, Namespace, ReplicaAcks, Request};
+use ringwood_node::{ConflictPolicy, Namespace, ReplicaAcks, Request};
 use ringwood_types::Incarnation;
 
+use super::consistency::RequestedConsistency;
 use super::kv::{Kv, WriteOptions};
 use super::results::{Lookup, Missing, Written};
 use crate::admin::{DataType, Namespaces};
@@ -71,14 +72,14 @@ impl<'a> Counters<'a> {
         context: &RequestContext<'_>,
         namespace: Option<&str>,
         key: &[u8],
-        consistency: Consistency,
+        consistency: RequestedConsistency,
     ) -> Result<Counter> {
         let namespaces = Namespaces::new(self.backend);
         let Some(namespace) = namespaces.for_read(context, namespace, COUNTERS).await? else {
             return Ok(Counter::Missing(Missing::default()));
         };
         let node = &self.backend.node;
-        let step = node.get(consistency, &namespace, key);
+        let step = node.get(consistency.for_read(namespace.policy()), &namespace, key);
         let actor = node.placement().actor(&namespace, key);
         let reply = self.backend.complete(step, &context.deadline).await?;
         Counter::new(Lookup::from_reply(reply)?, actor)

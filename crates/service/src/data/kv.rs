@@ -11,10 +11,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_node::{
-    BatchItem, Consistency, DEFAULT_NAMESPACE, Durability, Execution, Namespace, Put, Reply,
-    Request, Scan,
+    BatchItem, DEFAULT_NAMESPACE, Durability, Execution, Namespace, Put, Reply, Request, Scan,
 };
+use tokio::time::Instant;
 
+use super::consistency::RequestedConsistency;
 use super::results::{BatchResults, ItemResult, Lookup, ScanPage, Written};
 use crate::admission::{Admission, Deadline};
 use crate::backend::Backend;
@@ -31,7 +32,7 @@ pub struct Kv<'a> {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WriteOptions {
     /// The number of replicas that must acknowledge the write.
-    pub consistency: Consistency,
+    pub consistency: RequestedConsistency,
     /// Whether the write must be synced to disk. `None` uses the policy of the namespace.
     pub durability: Option<Durability>,
 }
@@ -61,7 +62,7 @@ impl<'a> Kv<'a> {
         context: &RequestContext<'_>,
         namespace: Option<&str>,
         key: &[u8],
-        consistency: Consistency,
+        consistency: RequestedConsistency,
     ) -> Result<Lookup> {
         match self.begin_get(context, namespace, key, consistency)? {
             Read::Ready(lookup) => Ok(lookup),
@@ -79,11 +80,14 @@ impl<'a> Kv<'a> {
         _context: &RequestContext<'_>,
         namespace: Option<&str>,
         key: &[u8],
-        consistency: Consistency,
+        consistency: RequestedConsistency,
     ) -> Result<Read> {
         let node = &self.backend.node;
         let name = namespace.unwrap_or(DEFAULT_NAMESPACE);
-        match node.in_namespace(name, |namespace| node.get(consistency, namespace, key))? {
+        let get = |namespace: &Arc<Namespace>| {
+            node.get(consistency.for_read(namespace.policy()), namespace, key)
+        };
+        match node.in_namespace(name, get)? {
             Execution::Reply(reply) => Ok(Read::Ready(Lookup::from_reply(reply?)?)),
             step => Ok(Read::Pending(PendingRead(step))),
         }
@@ -146,7 +150,8 @@ impl<'a> Kv<'a> {
         Written::from_reply(reply)
     }
 
-    /// Reads one page of a key range.
+    /// Reads one page of a key range. The page may be short or empty; only a missing cursor marks
+    /// the end of the range.
     ///
     /// # Errors
     /// Fails if the range, limit or cursor is invalid, or if a part of the range has no read quorum.
@@ -154,11 +159,17 @@ impl<'a> Kv<'a> {
         self,
         context: &RequestContext<'_>,
         namespace: Arc<Namespace>,
-        scan: Scan,
-        consistency: Consistency,
+        mut scan: Scan,
+        consistency: RequestedConsistency,
     ) -> Result<ScanPage> {
+        let consistency = consistency.for_read(namespace.policy());
         let node = &self.backend.node;
         let now = node.now();
+        // End the page in time to send it. A coordinator applies the same rule to its own deadline.
+        let expires_at = context.deadline.expires_at();
+        let half_left = expires_at.saturating_duration_since(Instant::now()) / 2;
+        let half_left = u64::try_from(half_left.as_millis()).ok();
+        scan.until = half_left.map(|millis| node.engine().now().saturating_add(millis));
         let step = node.execute(now, consistency, Request::Scan { namespace, scan });
         match self.backend.complete(step, &context.deadline).await? {
             Reply::Page(page) => Ok(ScanPage { page, now }),
@@ -233,7 +244,7 @@ impl<'a> Kv<'a> {
         let node = &self.backend.node;
         Admission::throttle_write(node, deadline).await;
         let now = node.now();
-        let step = node.execute(now, options.consistency, request);
+        let step = node.execute(now, options.consistency.for_write(&request), request);
         Ok((self.backend.complete(step, deadline).await?, now))
     }
 }

@@ -14,10 +14,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{SetBody, SetReply};
-use ringwood_node::{
-    BatchItem, ConflictPolicy, Consistency, KEY_LEN_MAX, Namespace, PageEntry, Put, Scan,
-};
+use ringwood_node::{BatchItem, ConflictPolicy, KEY_LEN_MAX, Namespace, PageEntry, Put, Scan};
+use tokio::time::Instant;
 
+use super::consistency::RequestedConsistency;
 use super::kv::{Kv, WriteOptions};
 use super::results::ItemResult;
 use crate::admin::{DataType, Namespaces};
@@ -49,7 +49,7 @@ impl<'a> Sets<'a> {
     }
 
     /// Reads up to `limit` elements, or as many as a page can hold, starting at `cursor`.
-    /// Returns `None` if the set has no elements.
+    /// Returns `None` if the set has no elements. A page with a cursor may be short or empty.
     ///
     /// # Errors
     /// `OTHER_KIND` if the namespace does not store sets, or the errors of [`Kv::scan`].
@@ -60,7 +60,7 @@ impl<'a> Sets<'a> {
         key: &SetKey,
         limit: Option<usize>,
         cursor: Option<String>,
-        consistency: Consistency,
+        consistency: RequestedConsistency,
     ) -> Result<Option<SetReply>> {
         let namespaces = Namespaces::new(self.backend);
         match namespaces.for_read(context, namespace, SETS).await? {
@@ -72,11 +72,29 @@ impl<'a> Sets<'a> {
         }
     }
 
-    /// Removes and then adds elements, and returns the first page of the resulting set.
+    /// Removes and then adds elements. The cost does not depend on the size of the set.
     ///
     /// # Errors
     /// `KEY_TOO_LARGE`, `OTHER_KIND`, or the errors of [`Kv::put`]. If only some elements were
     /// written, the outcome is unknown and the client can send the same change again.
+    pub async fn apply(
+        self,
+        context: &RequestContext<'_>,
+        namespace: Option<&str>,
+        key: &SetKey,
+        change: &SetBody,
+        options: WriteOptions,
+    ) -> Result<()> {
+        let mut context = *context;
+        self.write(&mut context, namespace, key, change, options)
+            .await
+            .map(drop)
+    }
+
+    /// Changes a set like [`Sets::apply`], and returns the first page of the resulting set.
+    ///
+    /// # Errors
+    /// The errors of [`Sets::apply`], or those of [`Sets::get`] with the outcome `applied`.
     pub async fn change(
         self,
         context: &RequestContext<'_>,
@@ -85,22 +103,10 @@ impl<'a> Sets<'a> {
         change: &SetBody,
         options: WriteOptions,
     ) -> Result<SetReply> {
-        let items = key.writes(change)?;
-        let namespace = Namespaces::new(self.backend)
-            .for_write(context, namespace, SETS)
-            .await?;
-        // Validate all items first, so that one invalid element cannot cause a partial change.
-        self.backend.node.check_changes(&namespace, &items)?;
         let mut context = *context;
-        let results = Kv::new(self.backend)
-            .write_batch(
-                &mut context.deadline,
-                Arc::clone(&namespace),
-                items,
-                options,
-            )
+        let namespace = self
+            .write(&mut context, namespace, key, change, options)
             .await?;
-        require_all(results.items)?;
         match self
             .read(&context, namespace, key, None, None, options.consistency)
             .await
@@ -110,6 +116,38 @@ impl<'a> Sets<'a> {
         }
     }
 
+    /// Writes a change and returns the namespace. Backpressure may extend the deadline of `context`.
+    async fn write(
+        self,
+        context: &mut RequestContext<'_>,
+        namespace: Option<&str>,
+        key: &SetKey,
+        change: &SetBody,
+        options: WriteOptions,
+    ) -> Result<Arc<Namespace>> {
+        let items = key.writes(change)?;
+        let namespace = Namespaces::new(self.backend)
+            .for_write(context, namespace, SETS)
+            .await?;
+        // Validate all items first, so that one invalid element cannot cause a partial change.
+        self.backend.node.check_changes(&namespace, &items)?;
+        let results = Kv::new(self.backend)
+            .write_batch(
+                &mut context.deadline,
+                Arc::clone(&namespace),
+                items,
+                options,
+            )
+            .await?;
+        require_all(results.items)?;
+        Ok(namespace)
+    }
+
+    /// Reads one page of a set.
+    ///
+    /// A scan ends early if it passes over many removed elements. This function continues it for up
+    /// to half of the timeout, so that a small set normally arrives in one page. If a continuation
+    /// fails, the read fails, because a client could take a partial page for the whole set.
     async fn read(
         self,
         context: &RequestContext<'_>,
@@ -117,17 +155,34 @@ impl<'a> Sets<'a> {
         key: &SetKey,
         limit: Option<usize>,
         cursor: Option<String>,
-        consistency: Consistency,
+        consistency: RequestedConsistency,
     ) -> Result<Option<SetReply>> {
         let kv = Kv::new(self.backend);
         let is_first_page = cursor.is_none();
-        let scan = Scan {
-            prefix: Some(key.prefix.clone()),
-            limit: limit.unwrap_or_else(|| kv.page_entries_max()),
-            cursor,
-            ..Scan::default()
+        let scan = |limit, len_max, cursor| {
+            let scan = Scan {
+                prefix: Some(key.prefix.clone()),
+                limit,
+                len_max,
+                cursor,
+                ..Scan::default()
+            };
+            kv.scan(context, Arc::clone(&namespace), scan, consistency)
         };
-        let page = kv.scan(context, namespace, scan, consistency).await?.page;
+        let limit = limit.unwrap_or_else(|| kv.page_entries_max());
+        let mut page = scan(limit, None, cursor).await?.page;
+        let stop_at = context.deadline.expires_at() - context.deadline.timeout() / 2;
+        while page.cursor.is_some() && page.entries.len() < limit && Instant::now() < stop_at {
+            let len: usize = page.entries.iter().map(|entry| entry.key.len()).sum();
+            if len >= kv.page_len_max() {
+                break;
+            }
+            let (count, len) = (limit - page.entries.len(), kv.page_len_max() - len);
+            let next = scan(count, Some(len), page.cursor.clone()).await?;
+            if !page.extend_set(next.page, self.backend.node.identity(), &namespace) {
+                break;
+            }
+        }
         if is_first_page && page.cursor.is_none() && page.entries.is_empty() {
             return Ok(None);
         }

@@ -11,8 +11,8 @@ use ringwood_wire::{Encoded, Kind, RpcRequest};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::PeerConfig;
 use super::link::Link;
+use super::{PeerConfig, VersionFloor};
 use crate::telemetry::{Histogram, Page, label};
 
 /// The addresses of the other nodes and the outgoing connections to them.
@@ -49,6 +49,13 @@ impl Peers {
             replaced: watch::Sender::new(None),
             nodes: RwLock::default(),
         }
+    }
+
+    /// Returns the lower limit on the protocol version. A listener that has a clone of this client's
+    /// configuration shares it.
+    #[must_use]
+    pub const fn version_floor(&self) -> &VersionFloor {
+        &self.config.floor
     }
 
     /// Sets the address (`host:port`) of a node. Connections are opened on demand, and the host
@@ -122,7 +129,8 @@ impl Peers {
         let link = node.link(Q::KIND);
         let began = Instant::now();
         let answer = link.call(Q::KIND, question.to_vec(), deadline).await;
-        if Q::KIND == Kind::Replica && matches!(answer, Ok(_) | Err(Failure::NoResponse)) {
+        let is_timed = matches!(Q::KIND, Kind::Replica | Kind::ReplicaBatch);
+        if is_timed && matches!(answer, Ok(_) | Err(Failure::NoResponse)) {
             node.latency.add(began.elapsed());
         }
         Q::Answer::decode(&answer?).map_err(|cause| {
@@ -130,6 +138,13 @@ impl Peers {
             // The node received the request, but its outcome is unknown.
             Failure::NoResponse
         })
+    }
+
+    /// Returns whether the latest connection to a node had a protocol version with this kind of
+    /// message. It is `false` until the first connection for the kind's class is established.
+    pub fn supports(&self, node: NodeId, kind: Kind) -> bool {
+        let node = self.node(node);
+        node.is_some_and(|node| kind.is_known_in(node.link(kind).version()))
     }
 
     /// Sends a one-way message without waiting. The message is silently dropped if there is no
@@ -145,7 +160,7 @@ impl Peers {
         page.family(
             "ringwood_peer_request_duration_seconds",
             "histogram",
-            "Latency of replica requests to other nodes, including requests that timed out.",
+            "Latency of replica requests to other nodes, including requests that timed out. A batch counts once.",
         );
         for member in view.nodes().iter().filter(|one| one.state.is_active()) {
             if let Some(node) = self.node(member.id) {

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use ringwood_wire::frame::{Decoder, Frame, FrameError};
+use ringwood_wire::frame::{Decoder, Frame, FrameError, Head};
 use ringwood_wire::handshake::{
     self, Failure, Handshake, Identity, Message, PAYLOAD_LEN_MAX, Peer, Progress, Refusal,
 };
@@ -158,9 +158,12 @@ pub(super) async fn perform_handshake(
 /// Yields before a write, so that other ready tasks can add their messages to it.
 ///
 /// Tokio runs a newly woken task next. Without the yield, the requests that one log sync completes
-/// would each be sent with a separate system call.
-pub(super) async fn yield_for_batching() {
-    tokio::task::yield_now().await;
+/// would each be sent with a separate system call. A message that is a batch already does not wait.
+pub(super) async fn yield_for_batching(first: &Head) {
+    let batches = [Kind::ReplicaBatch, Kind::ReplicaBatchReply];
+    if !batches.map(Kind::number).contains(&first.kind) {
+        tokio::task::yield_now().await;
+    }
 }
 
 /// Writes and clears `bytes`. Times out only if the peer stops reading, not if it reads slowly.

@@ -13,7 +13,8 @@ use super::connection::{self, Connection, ConnectionError};
 
 /// Sends one request to `address` (`host:port`) over a new connection.
 ///
-/// `config` has no cluster id and no node id yet, so the peer accepts only [`Kind::Join`].
+/// `config` has no cluster id and no node id yet, so the peer accepts only [`Kind::Join`] and
+/// [`Kind::AskPartitions`].
 ///
 /// # Errors
 /// [`ConnectionError`] if no response arrives. Unless the error occurred while connecting or during
@@ -25,7 +26,7 @@ pub async fn join_call<Q: RpcRequest>(
     deadline: Instant,
 ) -> Result<Q::Answer, ConnectionError> {
     let call = async {
-        let (handshake, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
+        let (handshake, hello) = Handshake::dial(config.local(), None, config.challenge());
         call(connection::dial(address, handshake, hello).await?, question).await
     };
     timeout_at(deadline, call)
@@ -42,7 +43,7 @@ pub(crate) async fn poll_seed(
     deadline: Instant,
 ) -> Result<Option<Status>, ConnectionError> {
     let poll = async {
-        let (handshake, hello) = Handshake::dial_seed(config.local.clone(), config.challenge());
+        let (handshake, hello) = Handshake::dial_seed(config.local(), config.challenge());
         let connection = connection::dial(address, handshake, hello).await?;
         match connection.peer.identity.cluster {
             Some(_) => Ok(None),
@@ -56,9 +57,17 @@ pub(crate) async fn poll_seed(
 
 /// Performs a handshake with `address` and returns the id of the node there.
 pub async fn node_at(address: &str, config: &PeerConfig) -> Option<NodeId> {
-    let (handshake, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
+    let (handshake, hello) = Handshake::dial(config.local(), None, config.challenge());
     let connection = connection::dial(address, handshake, hello).await.ok()?;
     connection.peer.identity.node
+}
+
+/// Performs a handshake with `address`, where a node may have no cluster yet, and returns the newest
+/// protocol version that both nodes support.
+pub(crate) async fn version_at(address: &str, config: &PeerConfig) -> Option<u16> {
+    let (handshake, hello) = Handshake::dial_seed(config.local(), config.challenge());
+    let connection = connection::dial(address, handshake, hello).await.ok()?;
+    Some(connection.peer.version)
 }
 
 async fn call<Q: RpcRequest>(
@@ -70,6 +79,9 @@ async fn call<Q: RpcRequest>(
         mut write,
         peer,
     } = connection;
+    if !Q::KIND.is_known_in(peer.version) {
+        return Err(ConnectionError::Unsupported);
+    }
     let mut bytes = Vec::new();
     Q::KIND.head(1, false).write(&question.to_vec(), &mut bytes);
     connection::write(&mut write, &mut bytes).await?;

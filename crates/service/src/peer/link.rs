@@ -4,7 +4,7 @@
 //! fails all outstanding requests and reconnects with exponential backoff. It never resends a
 //! request (`peers-1`). It stops reconnecting when the link has been unused for a minute.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -35,6 +35,8 @@ pub(super) struct Link {
     numbering: Mutex<()>,
     /// Limits the bytes in the queue.
     budget: Arc<Semaphore>,
+    /// The protocol version of the latest connection, or 0 before the first.
+    version: Arc<AtomicU16>,
     task: AbortHandle,
 }
 
@@ -56,7 +58,9 @@ impl Link {
     ) -> Self {
         let calls = Arc::new(Calls::default());
         let (queue, outgoing) = mpsc::unbounded_channel();
+        let version = Arc::<AtomicU16>::default();
         let task = LinkTask {
+            version: Arc::clone(&version),
             config,
             node,
             address,
@@ -68,6 +72,7 @@ impl Link {
         Self {
             calls,
             queue,
+            version,
             numbering: Mutex::default(),
             budget: Arc::new(Semaphore::new(BYTES_MAX)),
             task: tokio::spawn(task.run()).abort_handle(),
@@ -112,6 +117,11 @@ impl Link {
         }
     }
 
+    /// Returns the protocol version of the latest connection, or 0 before the first.
+    pub(super) fn version(&self) -> u16 {
+        self.version.load(Relaxed)
+    }
+
     /// Queues a one-way message, or drops it if the queue is full.
     pub(super) fn send_one_way(&self, kind: Kind, payload: Vec<u8>) {
         if payload.len() > Frame::PAYLOAD_LEN_MAX {
@@ -153,6 +163,7 @@ struct LinkTask {
     node: NodeId,
     address: Arc<str>,
     calls: Arc<Calls>,
+    version: Arc<AtomicU16>,
     outgoing: mpsc::UnboundedReceiver<Outgoing>,
     /// The last time at which the link was connected or a message was queued.
     wanted_at: Instant,
@@ -245,6 +256,7 @@ impl LinkTask {
             mut write,
             peer,
         } = connection;
+        self.version.store(peer.version, Relaxed);
         let keepalive = Keepalive::new(Arc::clone(&incoming.received));
         tokio::select! {
             why = receive_responses(&mut incoming, peer.version, &self.calls) => why,
@@ -258,7 +270,7 @@ async fn dial(
     node: NodeId,
     address: &str,
 ) -> Result<Connection, ConnectionError> {
-    let (handshake, hello) = Handshake::dial(config.local.clone(), Some(node), config.challenge());
+    let (handshake, hello) = Handshake::dial(config.local(), Some(node), config.challenge());
     connection::dial(address, handshake, hello).await
 }
 
@@ -273,7 +285,9 @@ async fn send(
     let mut next = first;
     let mut ticker = interval(Keepalive::INTERVAL);
     loop {
-        connection::yield_for_batching().await;
+        if let Some(first) = &next {
+            connection::yield_for_batching(&first.head).await;
+        }
         while let Some(one) = next {
             put(&one, calls, &mut bytes);
             next = match bytes.len() < WRITE_LEN {

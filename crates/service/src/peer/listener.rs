@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use ringwood_types::NodeId;
+use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::frame::{Frame, Head};
 use ringwood_wire::handshake::{Failure, Handshake, Identity, Peer, Refusal, Refused, TIMEOUT};
 use ringwood_wire::kind::NotUnderstood;
@@ -44,7 +44,7 @@ const PENDING_RESPONSES_MAX: usize = 1024;
 /// Handles the messages that a [`PeerListener`] receives.
 pub trait RpcHandler: Send + Sync + 'static {
     /// Decides whether to accept an authenticated peer. A peer without a node id or cluster id is a
-    /// new node, which may only send one join request or bootstrap poll.
+    /// new node, which may send only one request: to join, to poll, or for the partition count.
     ///
     /// # Errors
     /// The reason for the refusal, which is sent to the peer.
@@ -82,6 +82,11 @@ pub trait RpcHandler: Send + Sync + 'static {
     /// Like [`Self::handle_request`], for the [`Kind::BootstrapPoll`] of a new node. Must not block.
     fn handle_bootstrap_poll(&self, payload: &[u8]) -> Option<Vec<u8>> {
         let _ = payload;
+        None
+    }
+
+    /// Returns the number of partitions, if this node is a cluster member.
+    fn partitions(&self) -> Option<PartitionCount> {
         None
     }
 }
@@ -182,7 +187,7 @@ async fn serve_connection<O: RpcHandler>(
     handler: &Arc<O>,
     generations: &Generations,
 ) -> ConnectionError {
-    let handshake = Handshake::accept(config.local.clone(), config.challenge());
+    let handshake = Handshake::accept(config.local(), config.challenge());
     let admit = |peer: &Identity| {
         if let Some(node) = member(peer) {
             generations.record(node, peer.generation);
@@ -247,6 +252,7 @@ async fn serve_join<O: RpcHandler>(
     let answer = match kind {
         Kind::Join if is_request => handler.handle_join(&peer.identity, payload).await,
         Kind::BootstrapPoll if is_request => handler.handle_bootstrap_poll(&payload),
+        Kind::AskPartitions if is_request => handler.partitions().map(|count| count.to_vec()),
         _ => return Err(ConnectionError::Unexpected(kind)),
     };
     let mut bytes = Vec::new();
@@ -393,7 +399,7 @@ async fn send_responses(
     let mut bytes = Vec::new();
     while let Some(first) = pending.recv().await {
         first.frame.write(&mut bytes);
-        connection::yield_for_batching().await;
+        connection::yield_for_batching(&first.frame.head).await;
         while bytes.len() < WRITE_LEN
             && let Ok(next) = pending.try_recv()
         {

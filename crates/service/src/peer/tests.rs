@@ -20,7 +20,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{PeerConfig, PeerListener, Peers, RpcHandler};
+use super::{PeerConfig, PeerListener, Peers, RpcHandler, VersionFloor};
 
 mod limits;
 mod messages;
@@ -43,6 +43,7 @@ fn config(node: u64, cluster: u128, secret: Option<&[u8]>) -> PeerConfig {
             secret: secret.map(|secret| Secret::new(secret).unwrap()),
         },
         random: Arc::new(SystemRandom),
+        floor: VersionFloor::default(),
     }
 }
 

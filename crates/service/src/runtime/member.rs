@@ -8,6 +8,7 @@
 //! - `topology_applier` applies committed topologies to the node.
 //! - `rpc_handler` serves the requests of other nodes.
 //! - `reports` polls other nodes for their status and quota usage.
+//! - `versions` asks them for their protocol versions.
 //!
 //! # Invariants
 //! - `join-1`: a member serves no data request before it knows the cluster's topology, so it never
@@ -22,6 +23,7 @@ mod join;
 mod reports;
 mod rpc_handler;
 mod topology_applier;
+mod versions;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,8 +5,8 @@
 //! RPCs, sets its timers and passes the replies back. [`ReplicationDriver::serve`] is the replica
 //! side, for local and remote coordinators alike.
 //!
-//! Each coordinator is owned by the task of its request and needs no lock. Decision 63 lists the
-//! locks that requests share in the peer transport and on the replica.
+//! Each coordinator is owned by the task of its request and needs no lock. Its requests to other
+//! nodes travel in the batches of `streams`, and the responses arrive in its `mailbox`.
 //!
 //! # Invariants
 //! - `ring-3`: a coordinator's replication and read repair continue after the client has its
@@ -14,11 +14,16 @@
 //!   [`Limits::behind_bytes`](crate::admission::Limits::behind_bytes).
 
 mod drive;
+mod mailbox;
+mod streams;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ringwood_node::{Deferred, Node, OpClass, PeerReply, PeerRequest, ReplicaExecution};
+use futures_util::future::join_all;
+use ringwood_node::{
+    Deferred, Node, OpClass, PeerReply, PeerRequest, ReplicaExecution, ReplyBatch, RequestBatch,
+};
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
@@ -29,6 +34,7 @@ use crate::admission::Limits;
 use crate::peer::Peers;
 use crate::runtime::disk_threads::{DiskJobError, DiskThreads};
 use crate::telemetry::Page;
+use streams::Streams;
 
 /// How long a replica that delayed a request is tried last.
 const SLOW_FOR: Duration = Duration::from_secs(5);
@@ -38,6 +44,7 @@ pub struct ReplicationDriver {
     node: Node,
     /// Unset until the node has joined a cluster.
     peers: OnceLock<Arc<Peers>>,
+    streams: Streams,
     /// The threads for requests that block on disk I/O.
     pub disk: DiskThreads,
     /// The memory budget of coordinators that continue after their response.
@@ -52,6 +59,7 @@ impl ReplicationDriver {
         Self {
             node,
             peers: OnceLock::new(),
+            streams: Streams::default(),
             disk: DiskThreads::new(limits.blocking_reads, limits.blocking_queue),
             background: Budget::new(limits.behind_bytes),
             started: Instant::now(),
@@ -64,7 +72,7 @@ impl ReplicationDriver {
         let _ = self.peers.set(peers);
     }
 
-    /// Sends a replica request to another node and waits for the reply until `until`.
+    /// Sends a replica request to another node, outside a batch, and waits for the reply until `until`.
     pub async fn ask(&self, to: NodeId, request: &PeerRequest, until: Instant) -> PeerReply {
         let answer = match self.peers.get() {
             Some(peers) => peers.call(to, request, until).await,
@@ -79,6 +87,23 @@ impl ReplicationDriver {
     pub async fn serve(&self, request: PeerRequest, until: Instant) -> PeerReply {
         let serving = self.node.replica().serve(self.node.now(), request);
         self.await_reply(serving, until).await
+    }
+
+    /// Executes a batch of replica requests from another node.
+    pub async fn serve_batch(&self, batch: RequestBatch, until: Instant) -> ReplyBatch {
+        let replica = self.node.replica();
+        let mut execution = replica.serve_batch(self.node.now(), batch);
+        let deferred = execution.take_deferred().into_iter();
+        let deferred =
+            deferred.map(async |(index, one)| (index, self.await_reply(one, until).await));
+        for (index, reply) in join_all(deferred).await {
+            execution.complete(index, reply);
+        }
+        while let Some(ticket) = execution.pending_write() {
+            // `finish_batch` reports the outcome of each write.
+            let _ = ticket.await;
+        }
+        replica.finish_batch(execution)
     }
 
     /// Marks a replica as slow, so that coordinators prefer others. The mark is removed when the
@@ -138,6 +163,7 @@ impl ReplicationDriver {
         if let (Some(peers), Some(view)) = (self.peers.get(), self.node.view()) {
             peers.render(&view, page);
         }
+        self.streams.render(page);
         page.single(
             "ringwood_http_blocking_queue",
             "gauge",

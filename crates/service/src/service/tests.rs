@@ -7,7 +7,7 @@ use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::SetBody;
 use ringwood_env::faulty::{Class, Delay, FaultPlan};
 use ringwood_env::{FaultyDisk, SystemClock};
-use ringwood_node::{Consistency, NodeConfig, Put};
+use ringwood_node::{NodeConfig, Put};
 use ringwood_protocol::quorum::Level;
 
 use super::*;
@@ -53,9 +53,12 @@ async fn put(service: &Service, context: &RequestContext<'_>) -> Result<()> {
 async fn stored_value_is_read_back_synchronously() {
     let (service, context) = (service(), context(60_000));
     put(&service, &context).await.unwrap();
-    let read = service
-        .kv()
-        .begin_get(&context, None, b"key", Consistency::default());
+    let read = service.kv().begin_get(
+        &context,
+        None,
+        b"key",
+        crate::data::RequestedConsistency::default(),
+    );
     assert!(matches!(read, Ok(Read::Ready(Lookup::Found(entry))) if entry.value() == b"value"));
 }
 
@@ -123,7 +126,7 @@ async fn increment_with_an_id_counts_once_and_is_unknown_without_a_quorum() {
             actor: None,
         };
         let mut options = WriteOptions::default();
-        options.consistency.write = Level::Exactly(replicas);
+        options.consistency.write = Some(Level::Exactly(replicas));
         let counters = service.counters();
         counters
             .increment(&context, None, "hits".into(), increment, options)

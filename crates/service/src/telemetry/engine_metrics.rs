@@ -18,6 +18,7 @@ pub fn render(node: &Node, page: &mut Page) {
         let labels = format!("operation=\"{operation}\",reason=\"{reason}\"");
         page.sample("", &labels, count);
     }
+    render_intents(node, page);
     let engine = node.engine().statistics();
     render_resources(&engine, page);
     render_log(&engine, page);
@@ -31,6 +32,40 @@ pub fn render(node: &Node, page: &mut Page) {
         failed,
     );
     clock_metrics::render(node, &engine, page);
+}
+
+fn render_intents(node: &Node, page: &mut Page) {
+    let backlog = node.intents().backlog();
+    let age_ms = (backlog.since).map_or(0, |since| node.now().saturating_sub(since));
+    for (name, help, value) in [
+        (
+            "ringwood_ownerless_writes_enabled",
+            "1 if this node can hold writes for keys whose replicas are all down.",
+            u64::from(node.intents().is_enabled()),
+        ),
+        (
+            "ringwood_intents_waiting",
+            "Writes that this node holds until a replica of their keys is available.",
+            backlog.count,
+        ),
+        (
+            "ringwood_intent_bytes",
+            "Total size of the intents that this node holds.",
+            backlog.len,
+        ),
+        (
+            "ringwood_intent_age_seconds",
+            "Age of the oldest intent that this node holds.",
+            age_ms / 1000,
+        ),
+        (
+            "ringwood_tombstone_gc_delay_seconds",
+            "How long tombstone GC has waited for nodes that are down or hold intents.",
+            backlog.gc_delay.as_secs(),
+        ),
+    ] {
+        page.single(name, "gauge", help, value);
+    }
 }
 
 fn render_node(counts: &NodeStatistics, page: &mut Page) {
@@ -59,6 +94,16 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
             "ringwood_writes_minted_again_total",
             "Last-write-wins writes retried with a later timestamp because a replica held a later version.",
             counts.writes_minted_again,
+        ),
+        (
+            "ringwood_ownerless_writes_total",
+            "Sloppy writes that other nodes stored as intents because no replica was available.",
+            counts.writes_ownerless,
+        ),
+        (
+            "ringwood_intents_obsolete_total",
+            "Intents that were deleted without delivery because a replica's intent floor had passed them.",
+            counts.intents_obsolete,
         ),
         (
             "ringwood_siblings_crowded_total",
@@ -104,6 +149,11 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
             "ringwood_requests_blocked_total",
             "Requests that could not be served from memory and moved to a thread that blocks on disk I/O.",
             counts.requests_blocked,
+        ),
+        (
+            "ringwood_reads_coalesced_total",
+            "Reads that shared the result of a concurrent read of the same key.",
+            counts.reads_coalesced,
         ),
         (
             "ringwood_pages_warm_total",

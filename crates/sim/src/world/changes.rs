@@ -30,7 +30,8 @@ impl World {
     /// Kills a node permanently and schedules its removal. At least two nodes remain.
     pub(super) fn die(&mut self, member: usize, unnoticed_for: Moment) {
         let left = if self.mix.reshapes { 2 } else { 3 };
-        let others = self.members.iter().filter(|one| one.is_up()).count() > left;
+        let data_nodes = self.members.iter().filter(|one| one.stores_data());
+        let others = data_nodes.filter(|one| one.is_up()).count() > left;
         let may = |_: &_| others && self.third().is_none() && self.can_lose(member);
         let Some(node) = self.members[member].serving().filter(may) else {
             return;
@@ -47,7 +48,7 @@ impl World {
         self.dead = Some(node);
         self.epochs.by_operator.insert(node);
         self.epochs.may_move = true;
-        self.upset();
+        self.lose_disk();
         let end = self.began + self.mix.faults_for;
         self.queue
             .push(end.min(self.now + unnoticed_for), Event::Remove { node });
@@ -103,7 +104,7 @@ impl World {
             // leave without a third node remaining.
             let fewer = self.reshapes(0.5)
                 && self.third().is_none_or(|third| third == node)
-                && joined.len() >= 3
+                && self.joined().filter(|node| node.accepts_replicas()).count() >= 3
                 && self.is_whole();
             if fewer {
                 self.leaves_fewer = Some(node);

@@ -1,8 +1,7 @@
 //! The driver of each node's cluster state machine.
 //!
 //! Executes the state machine's effects (control-plane messages, disk writes, streaming, hinted
-//! handoff, scrubbing and view updates) and feeds the results back as inputs. Also handles joins,
-//! and determines whether the cluster is fully healthy.
+//! handoff, scrubbing and view updates) and feeds the results back as inputs. Also handles joins.
 
 use std::time::Duration;
 
@@ -12,17 +11,15 @@ use ringwood_node::{
     ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, ClusterParams, HintDelivery,
     HintDeliveryResponse, HintPage, JoinRequest, JoinResponse, Node, ProposeRequest,
     ProposeResponse, PullRequest, PullResponse, ScrubRequest, ScrubResponse, ScrubSession,
-    ScrubStep, StatusRequest, StatusResponse, StopReason,
+    ScrubStep, StatusRequest, StatusResponse, StopReason, VersionReport,
 };
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::handoff::HandoffResult;
-use ringwood_protocol::raft::{Role, Status};
 use ringwood_protocol::streaming::{Failure, Source};
-use ringwood_protocol::swim::State;
-use ringwood_protocol::topology::{Command, NodeState, Partition, Refused, Topology};
+use ringwood_protocol::topology::{Command, Plan, Refused};
 use ringwood_types::{NodeId, PartitionId};
 
-use super::{Event, Message, World};
+use super::{Event, Message, OLD_PEER, World};
 use crate::member::{Member, Newcomer, Up, Waiting};
 use crate::mix::Aim;
 use crate::queue::{MILLI, Moment, SECOND};
@@ -57,6 +54,7 @@ pub(super) enum Question {
     Words(StatusRequest),
     HandOver(HintDelivery),
     Inquiry(ScrubRequest),
+    Version,
 }
 
 #[derive(Clone)]
@@ -67,6 +65,7 @@ pub(super) enum Answer {
     Words(StatusResponse),
     HandedOver(HintDeliveryResponse),
     Testimony(ScrubResponse),
+    Version(VersionReport),
 }
 
 /// A request that awaits its response.
@@ -86,6 +85,7 @@ enum About {
     Words(u64),
     HandOver(u64, HintPage),
     Audit(Box<ScrubSession>),
+    Version(u64),
 }
 
 impl World {
@@ -185,6 +185,15 @@ impl World {
                     self.address(at, to)
                 };
                 self.inquire(at, to, About::Words(number), Question::Words(request));
+            }
+            Effect::RequestVersion { to, number } => {
+                let about = About::Version(number);
+                self.inquire(at, self.address(at, to), about, Question::Version);
+            }
+            Effect::PlanRebalance(topology) => {
+                self.report.rebalances += u64::from(self.began > 0);
+                let plan = Box::new(Plan::balance(&topology));
+                self.soon(at, Input::RebalancePlanned(plan));
             }
             Effect::DeliverHints { number, queue } => {
                 match node.hints().next_page(node.now(), queue) {
@@ -374,6 +383,11 @@ impl World {
                 );
             }
             Question::Join(join) => self.tell_cluster(at, Input::JoinRequested { call_id, join }),
+            Question::Version if at == OLD_PEER && self.began == 0 => {}
+            Question::Version => {
+                let up = self.members[at].up.as_ref().expect("it is up");
+                self.reply(at, call_id, Answer::Version(up.cluster.version_report()));
+            }
             Question::Pull(pull) => {
                 let pulled = node.streaming().pull(&pull);
                 #[cfg(feature = "plant")]
@@ -455,6 +469,14 @@ impl World {
                 let Some(node) = self.node(at) else { return };
                 return self.audit(at, auditor.on_response(&node, node.now(), testimony));
             }
+            (About::Version(number), Some(Answer::Version(report))) => {
+                let report = Some(report);
+                Input::VersionReplied { number, report }
+            }
+            (About::Version(number), _) => Input::VersionReplied {
+                number,
+                report: None,
+            },
             (About::Audit(_), _) => Input::Scrubbed(Err(Failure::Unreachable)),
             (About::Words(number), Some(Answer::Words(response))) => {
                 let response = Some(response);
@@ -568,116 +590,33 @@ impl World {
         }
     }
 
-    /// Gives a node an empty disk and makes it ask to join.
-    pub(super) fn begin_anew(&mut self, at: usize) {
-        let newcomer = Newcomer {
+    /// Prepares member 0 to found a cluster of the previous release together with members 1 and 2,
+    /// which must be asking to join.
+    pub(super) fn prepare_old_cluster(&mut self) -> ClusterParams {
+        self.members[0].newcomer = Some(self.draw_newcomer());
+        let founder = |member: &Member| {
+            let Newcomer { id, start } = member.newcomer.expect("it has not joined");
+            member.site.to_new_node(id, start)
+        };
+        let founders = self.members[..3].iter().map(founder).collect();
+        self.members[0].prepare_founding(founders)
+    }
+
+    fn draw_newcomer(&self) -> Newcomer {
+        Newcomer {
             id: NodeId::new(self.random.next_u64()),
             start: self.random.next_u64(),
-        };
+        }
+    }
+
+    /// Gives a node an empty disk and makes it ask to join.
+    pub(super) fn begin_anew(&mut self, at: usize) {
+        let newcomer = self.draw_newcomer();
         self.drop_work(at);
         self.tell(|| format!("n{at} has an empty disk"));
         self.members[at].begin_anew(self.random.next_u64(), newcomer);
         let life = self.members[at].life;
         self.ask_to_join(at, life, None);
-    }
-
-    /// Returns the most recent topology known to any running node.
-    pub(super) fn topology(&self) -> Option<&Topology> {
-        let up = self.members.iter().filter_map(|member| member.up.as_ref());
-        let known = up.filter_map(|up| up.cluster.topology());
-        known.max_by_key(|topology| topology.epoch())
-    }
-
-    /// Whether the cluster is fully healthy: all members have joined and know the latest topology,
-    /// all replicas are in place and in sync, and no hints remain.
-    pub(super) fn is_whole(&self) -> bool {
-        self.lacks().is_none()
-    }
-
-    /// Describes the first reason why the cluster is not fully healthy.
-    pub(super) fn lacks(&self) -> Option<String> {
-        let Some(topology) = self.topology() else {
-            return Some("nobody knows what the cluster is".to_owned());
-        };
-        if let Some(dead) = self.dead {
-            let up = self.members.iter().flat_map(|one| &one.up);
-            let group: Vec<_> = up
-                .map(|up| (up.cluster.id(), up.cluster.status()))
-                .collect();
-            return Some(format!(
-                "the dead {:?} is not removed by {group:?}",
-                topology.node(dead)
-            ));
-        }
-        if let Some(at) = self.members.iter().position(|one| one.is_rotten) {
-            return Some(format!("n{at} has damaged tables"));
-        }
-        let epoch = topology.epoch();
-        for (at, member) in self.members.iter().enumerate() {
-            let view = member.serving().and_then(Node::view);
-            if !member.is_spare && view.as_ref().is_none_or(|view| view.epoch() != epoch) {
-                let known = view.map(|view| view.epoch());
-                let up = member.up.as_ref().map(|up| up.cluster.status());
-                let leader = self.leader();
-                return Some(format!(
-                    "n{at} knows {known:?} of {epoch:?}, and is {up:?}, led by {leader:?}"
-                ));
-            }
-            let hints = member.serving().map(|node| node.hints().backlog());
-            if let Some(hints) = hints.filter(|hints| hints.count + hints.dropped > 0) {
-                let up = member.up.as_ref().map(|up| &up.cluster);
-                let unwell = up.into_iter().flat_map(|cluster| cluster.members());
-                let unwell = unwell.filter(|one| one.state != State::Healthy);
-                let unwell: Vec<_> = unwell.collect();
-                return Some(format!(
-                    "n{at} keeps {hints:?} for others, and sees {unwell:?}"
-                ));
-            }
-        }
-        let id = |member: &Member| member.up.as_ref().map(|up| up.cluster.id());
-        let members = self.members.iter().filter(|member| !member.is_spare);
-        for node in members.filter_map(|member| topology.node(id(member)?)) {
-            if node.state != NodeState::Joined {
-                return Some(format!("{} is {:?}", node.name, node.state));
-            }
-        }
-        let nodes = topology.nodes();
-        let joined = nodes.filter(|node| node.state == NodeState::Joined).count();
-        let voters = match joined {
-            0..=2 => 1,
-            3..=4 => 3,
-            _ => 5,
-        };
-        let leader = self.leader();
-        // Until the voter change is committed, a smaller set of voters is in effect, and losing one
-        // of their disks could lose the metadata group.
-        let stands = |leader: &Status| {
-            let members = &leader.members;
-            !members.is_joint() && members.voters().len() == voters && leader.commit == leader.last
-        };
-        if !leader.as_ref().is_some_and(stands) {
-            return Some(format!("{voters} are to vote: {leader:?}"));
-        }
-        let replicas = joined.min(usize::from(topology.settings().replicas));
-        let partitions = topology.partitions().iter().enumerate();
-        let is_whole = |at: &Partition| {
-            at.transition.is_none()
-                && at.wanted.is_empty()
-                && at.replicas.len() == replicas
-                && !at.replicas.iter().any(|one| one.rebuilding)
-                && at.gone.is_empty()
-        };
-        let mut open = partitions.filter(|(_, one)| !is_whole(one));
-        let (at, partition) = open.next()?;
-        Some(format!("partition {at}, of {joined} nodes: {partition:?}"))
-    }
-
-    /// Returns the status of the metadata leader with the highest term.
-    fn leader(&self) -> Option<Status> {
-        let up = self.members.iter().filter_map(|member| member.up.as_ref());
-        let statuses = up.map(|up| up.cluster.status());
-        let leaders = statuses.filter(|status| status.role == Role::Leader);
-        leaders.max_by_key(|status| status.term)
     }
 
     /// Proposes a topology command on a random node.

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_node::Node;
-use ringwood_protocol::topology::{NodeState, Partition, Plan, Topology, majority};
+use ringwood_protocol::topology::{
+    self, AutoRebalance, NodeRole, NodeState, Partition, Plan, Topology, majority,
+};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::World;
@@ -34,11 +36,13 @@ impl World {
             return;
         };
         let before = self.epochs.last.take().unwrap_or_else(|| topology.clone());
+        self.epochs.may_move |= self.began > 0 && topology.auto_rebalance() == AutoRebalance::Due;
         let checked = topology
             .check()
             .map_err(|broken| (broken.invariant, broken.to_string()));
         let checked = checked
             .and_then(|()| self.check_nodes(&before, &topology))
+            .and_then(|()| self.check_coordinators(at, &topology))
             .and_then(|()| self.check_partitions(&before, &topology));
         if let Err((invariant, what)) = checked {
             let what = format!("in {:?}: {what}", topology.epoch());
@@ -68,6 +72,31 @@ impl World {
             self.report.returned += u64::from(is_back);
         }
         Ok(())
+    }
+
+    /// Invariant 6: no coordinator-only node is a replica or, as member `at` sees it, a voter.
+    fn check_coordinators(&self, at: usize, topology: &Topology) -> Result<(), (u8, String)> {
+        let is_coordinator = |node: &&topology::Node| node.role() == NodeRole::Coordinator;
+        for node in topology.nodes().filter(is_coordinator) {
+            let partitions = topology.partitions().iter();
+            let mut replicas = partitions.flat_map(Partition::members);
+            let mut up = self.members[at].up.iter();
+            if replicas.any(|one| one.node == node.id)
+                || up.any(|up| up.cluster.status().members.voters().contains(&node.id))
+            {
+                return Err((6, format!("the coordinator {node:?} is a replica or votes")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Invariant 6: with automatic rebalancing, every node of a new cluster has its share.
+    pub(super) fn check_balanced(&self) -> Result<(), (u8, String)> {
+        let topology = self.topology().filter(|_| self.mix.auto_rebalance);
+        match topology.map(Plan::balance).filter(|plan| !plan.is_empty()) {
+            Some(plan) => Err((6, format!("the new cluster still needs {plan:?}"))),
+            None => Ok(()),
+        }
     }
 
     fn check_partitions(
@@ -142,8 +171,14 @@ impl World {
         }
     }
 
+    /// Records that the data on a disk is lost.
+    pub(super) fn lose_disk(&mut self) {
+        self.promises.has_lost_disk = true;
+        self.upset();
+    }
+
     /// Records that, from this time on, writes held by fewer replicas than a quorum may be lost.
-    pub(super) fn upset(&mut self) {
+    fn upset(&mut self) {
         self.promises.first_upset.get_or_insert(self.now);
     }
 }
@@ -159,10 +194,10 @@ fn check_placed(topology: &Topology, id: PartitionId, partition: &Partition) -> 
     layout::check_flags(&held, wants, distinct(&all), &flags)
 }
 
-/// Returns the zone of each of `nodes` that is in the `Joined` state.
+/// Returns the zone of each of `nodes` that may hold replicas.
 fn zones(topology: &Topology, nodes: impl IntoIterator<Item = NodeId>) -> Vec<&str> {
     let nodes = nodes.into_iter().filter_map(|id| topology.node(id));
-    let staying = nodes.filter(|node| node.state == NodeState::Joined);
+    let staying = nodes.filter(|node| node.accepts_replicas());
     staying.map(|node| node.zone.as_str()).collect()
 }
 

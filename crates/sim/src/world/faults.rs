@@ -75,6 +75,7 @@ impl World {
             FaultKind::Death => self.mix.death_every,
             FaultKind::Compact => self.mix.compact_every,
             FaultKind::Fail => self.mix.fail_every,
+            FaultKind::Outage => self.mix.outage_every,
         };
         if every > 0 {
             let wait = self.random.below(2 * every);
@@ -91,7 +92,10 @@ impl World {
             true => self.random.below(500 * MILLI),
             false => self.random.below(15 * SECOND),
         };
-        let may_be_long = matches!(kind, FaultKind::Crash | FaultKind::Cut | FaultKind::Pause);
+        let may_be_long = matches!(
+            kind,
+            FaultKind::Crash | FaultKind::Cut | FaultKind::Pause | FaultKind::Outage
+        );
         let lasts = match may_be_long && self.mix.long > 0.0 && self.random.chance(self.mix.long) {
             true => LONG_MIN + self.random.below(LONG_MAX - LONG_MIN),
             false => lasts,
@@ -118,7 +122,7 @@ impl World {
             // fully healthy cluster.
             FaultKind::Wipe if self.can_lose(member) => {
                 self.report.wiped += 1;
-                self.upset();
+                self.lose_disk();
                 self.begin_anew(member);
             }
             FaultKind::Wipe => {}
@@ -131,17 +135,18 @@ impl World {
             FaultKind::Death => self.die(member, lasts),
             FaultKind::Compact => self.compact(member),
             FaultKind::Fail => self.fail(member, lasts),
+            FaultKind::Outage => self.cut_off_replicas(lasts),
         }
         self.foresee(kind);
     }
 
     /// Copies a node's disk or, if a copy exists, restarts the node from that copy.
-    fn restore(&mut self, member: usize) {
+    pub(super) fn restore(&mut self, member: usize) {
         if !self.members[member].is_copied() {
             self.members[member].copy_disk(self.random.next_u64());
         } else if self.can_lose(member) {
             self.report.restored += 1;
-            self.upset();
+            self.lose_disk();
             // A restored volume image is indistinguishable locally, so only running peers can
             // detect the rollback. Crash a peer only for a file-by-file copy.
             let by_files = self.random.chance(0.5).then(|| self.random.next_u64());
@@ -199,7 +204,7 @@ impl World {
     fn rot(&mut self, member: usize, lasts: Moment) {
         if self.can_lose(member) {
             self.report.rotten += 1;
-            self.upset();
+            self.lose_disk();
             self.tell(|| format!("n{member} has damaged tables, for {lasts} µs"));
             self.members[member].rot(&self.random);
             self.queue

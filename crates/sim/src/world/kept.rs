@@ -144,7 +144,10 @@ impl World {
         };
         let (now, deadline) = (self.time(), self.time().after(Duration::from_millis(2500)));
         match node.execute(node.now(), consistency, request) {
-            Execution::ReplicatedKey(step) => Ok(Drive::Step(Box::new(step.begin(now, deadline)))),
+            Execution::ReplicatedKey(step) => {
+                let step = self.woken.coalesce(id, step, now, deadline);
+                Ok(Drive::Step(Box::new(step)))
+            }
             Execution::ReplicatedBatch(step) => {
                 Ok(Drive::Step(Box::new(step.begin(now, deadline))))
             }

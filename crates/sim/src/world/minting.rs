@@ -14,11 +14,22 @@ use crate::member::{CallId, wall};
 /// Writes that a replica is asked to version together.
 pub(super) struct Minting {
     writes: Vec<OpId>,
-    /// The timestamp that the new versions must exceed.
-    above: Hlc,
+    /// The timestamp that the new versions must exceed. An intent keeps its own, and has none.
+    above: Option<Hlc>,
     /// Whether the timestamp comes from the replica's own clock, and not from a key with a future
     /// timestamp (`ahead-1`).
     is_own: bool,
+}
+
+impl Minting {
+    /// Describes the delivery of an intent. Unlike other requests to mint, it may be repeated.
+    pub(super) const fn of_intent(writes: Vec<OpId>) -> Self {
+        Self {
+            writes,
+            above: None,
+            is_own: false,
+        }
+    }
 }
 
 impl World {
@@ -43,13 +54,7 @@ impl World {
             _ => return,
         };
         for &(id, payload) in &writes {
-            if let Payload::Put {
-                deadline: Some(deadline),
-                ..
-            } = *payload
-            {
-                self.lifetimes.deadlines.entry(id).or_insert(deadline);
-            }
+            self.note_deadline(id, payload);
         }
         let is_ahead = |&(id, _): &(OpId, _)| {
             let latest = self
@@ -66,10 +71,21 @@ impl World {
         }
         let minting = Minting {
             writes: writes.into_iter().map(|(id, _)| id).collect(),
-            above,
+            above: Some(above),
             is_own: false,
         };
         self.minting.insert(call, minting);
+    }
+
+    /// Records the expiry time of a write, unless it is known.
+    pub(super) fn note_deadline(&mut self, id: OpId, payload: &Payload) {
+        if let Payload::Put {
+            deadline: Some(deadline),
+            ..
+        } = *payload
+        {
+            self.lifetimes.deadlines.entry(id).or_insert(deadline);
+        }
     }
 
     /// Records the versions that a replica has assigned. They may reach its disk even if the
@@ -81,7 +97,7 @@ impl World {
         let (Some(node), Some(minting)) = (self.node(at), self.minting.get_mut(&call)) else {
             return;
         };
-        minting.is_own = last.time <= node.hybrid_time(node.now());
+        minting.is_own = minting.above.is_some() && last.time <= node.hybrid_time(node.now());
         let (above, given) = (minting.above, self.members[at].minted_up_to);
         let mut writes = Vec::new();
         for (&op, version) in minting
@@ -96,7 +112,7 @@ impl World {
                 .or_default()
                 .insert(version, op);
             writes.push((key, version));
-            if version.time <= above.max(given) {
+            if above.is_some_and(|above| version.time <= above.max(given)) {
                 let what = format!("n{at} mints {version:?}, above {above:?} and behind {given:?}");
                 self.broken.get_or_insert((13, what));
             }
@@ -132,6 +148,11 @@ impl World {
                 let what = format!("{op:?} has the dot of {other:?}: {version:?}");
                 self.broken.get_or_insert((7, what));
             }
+        }
+        if minting.above.is_none() {
+            self.minting.insert(call, minting);
+            // An old timestamp must not bring back a key whose tombstone was purged.
+            self.check_held(at);
         }
     }
 }

@@ -2,12 +2,13 @@
 
 use ringwood_lsm::Ticket;
 use ringwood_node::{
-    ClusterInput as Input, Deferred, Node, PeerReply, PeerRequest, ReplicaExecution,
+    ClusterInput as Input, Deferred, Node, PeerReply, PeerRequest, ReplicaExecution, WriteGroup,
 };
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::Routing;
 
 use super::cluster::Letter;
+use super::streams::StreamMessage;
 use super::{Event, Message, NAMESPACE, World};
 use crate::member::{CallId, Waiting};
 use crate::mix::Aim;
@@ -27,6 +28,7 @@ impl World {
         let may_repeat = match &message {
             Message::Question { request, .. } => !request.is_mint(),
             Message::Answer { .. } => true,
+            Message::Stream(message) => matches!(message, StreamMessage::Replies(..)),
             Message::Letter(letter) => matches!(letter, Letter::Tell(..)),
         };
         if may_repeat && !self.healing && self.random.chance(self.mix.duplicate) {
@@ -74,6 +76,7 @@ impl World {
                 let reply = node.replica().unwrap_reply(answer);
                 self.told(call, reply);
             }
+            Message::Stream(message) => self.on_stream_message(to, message),
             Message::Letter(letter) => self.read_letter(to, letter),
         }
     }
@@ -194,6 +197,7 @@ impl World {
                 Waiting::Behind(call, from, deferred) => {
                     self.run_deferred(at, life, from, call, deferred);
                 }
+                Waiting::Batch(number) => self.finish_batch(at, number),
                 Waiting::Cluster(number) => {
                     let result = written;
                     self.tell_cluster(at, Input::Written { number, result });
@@ -209,8 +213,27 @@ impl World {
         let Some(node) = self.node(member) else {
             return;
         };
-        match reply {
-            PeerReply::Minted(version) => self.check_dots(member, &node, call, version),
+        if let Some(reply) = self.complete_in_batch(member, call, reply) {
+            self.check_reply(member, &node, call, &reply);
+            let answer = node.replica().wrap_reply(reply);
+            self.send(member, from, Message::Answer { call, answer });
+        }
+    }
+
+    /// Checks a replica's response at the moment when it is sent.
+    pub(super) fn check_reply(
+        &mut self,
+        member: usize,
+        node: &Node,
+        call: CallId,
+        reply: &PeerReply,
+    ) {
+        match *reply {
+            PeerReply::Minted(version) => self.check_dots(member, node, call, version),
+            PeerReply::HintStored if !self.members[member].stores_data() => {
+                let what = format!("the coordinator n{member} stores a hint or an intent");
+                self.broken.get_or_insert((14, what));
+            }
             PeerReply::Stored(_) => {
                 if let Some(group) = self
                     .calls
@@ -223,20 +246,21 @@ impl World {
             PeerReply::Failed(Failure::DiskFailed) => self.report.disk_failed += 1,
             _ => {}
         }
-        let answer = node.replica().wrap_reply(reply);
-        self.send(member, from, Message::Answer { call, answer });
     }
 }
 
 /// Invariant 3: whether a request has an earlier epoch than the node has applied. Covers write
 /// groups and keys of the default namespace.
-fn is_fenced(node: &Node, request: &PeerRequest) -> bool {
+pub(super) fn is_fenced(node: &Node, request: &PeerRequest) -> bool {
     node.view().is_some_and(|view| match request {
         PeerRequest::Key(asked) => {
             let (_, replicas) = view.route(&asked.key, Routing::WholeKey);
             asked.namespace == NAMESPACE && asked.epoch < replicas.epoch()
         }
-        PeerRequest::Group(asked) => asked.epoch < view.replicas(asked.partition).epoch(),
-        PeerRequest::Range(_) | PeerRequest::StoreHint(_) => false,
+        PeerRequest::Group(asked) => {
+            let is_fenced = !matches!(asked.request, WriteGroup::Hold { .. });
+            is_fenced && asked.epoch < view.replicas(asked.partition).epoch()
+        }
+        PeerRequest::Range(_) | PeerRequest::StoreHint(_) | PeerRequest::Promise(_) => false,
     })
 }

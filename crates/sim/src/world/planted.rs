@@ -13,6 +13,7 @@ use ringwood_protocol::topology::Command;
 use ringwood_types::{Hlc, Incarnation, NodeId, PartitionId};
 
 use super::held::stored_key;
+use super::intents::is_intent_task;
 use super::{Event, NAMESPACE, World};
 use crate::history::{Kind, OpId};
 use crate::member::wall;
@@ -47,6 +48,9 @@ impl World {
     }
 
     pub(super) fn planted_question(&self, op: OpId, mut asked: PeerRequest) -> PeerRequest {
+        if is_intent_task(op) {
+            return asked;
+        }
         if self.mix.plant == Some(Plant::TtlCountedAnew)
             && let PeerRequest::Key(KeyRequest { request, .. }) = &mut asked
             && let ReplicaRequest::Mint { payload, .. } = request

@@ -8,13 +8,17 @@ use ringwood_node::{
     QuorumScan, QuorumWrite, RangeOutcome, RangeQuery, ReplicaRecord, Reply, Tag,
 };
 use ringwood_protocol::Time;
-use ringwood_protocol::quorum::write::{Conflict, Outcome as WriteOutcome};
-use ringwood_protocol::quorum::{Failure, Level, Nodes, ReplicaTargets, read, write};
 #[cfg(feature = "plant")]
-use ringwood_protocol::quorum::{Read, Write};
-use ringwood_types::{Epoch, Hlc, NodeId, PartitionId, RecordHead, Routing, Version};
+use ringwood_protocol::quorum::Read;
+use ringwood_protocol::quorum::write::{Conflict, Outcome as WriteOutcome};
+use ringwood_protocol::quorum::{Failure, Level, Nodes, ReplicaTargets, Write, read, write};
+use ringwood_types::{
+    Epoch, Hlc, Incarnation, NodeId, Object, PartitionId, RecordHead, Routing, Version,
+};
 
 use super::backup::is_task_request;
+use super::intents::is_intent_task;
+use super::streams::Link;
 use super::{Call, Drive, Event, Message, NAMESPACE, Running, World, group, key_name, key_of};
 use crate::client;
 use crate::history::{Kind, OpId, Page, Terms, Told};
@@ -25,7 +29,7 @@ use crate::plant::Plant;
 use crate::queue::{MILLI, Moment};
 
 /// The timeout of a request to a replica.
-const CALL_PATIENCE: Moment = 1000 * MILLI;
+pub(super) const CALL_PATIENCE: Moment = 1000 * MILLI;
 /// How often a coordinator checks whether its node has applied a newer epoch.
 const LOOK: Moment = 5 * MILLI;
 
@@ -77,6 +81,7 @@ impl World {
     /// Drops the coordinators and the backup tasks of a member that has stopped.
     pub(super) fn drop_work(&mut self, member: usize) {
         self.running.retain(|_, running| running.at.0 != member);
+        self.streams.drop_member(member);
         self.drop_tasks(member);
     }
 
@@ -90,6 +95,7 @@ impl World {
             match running.drive.poll() {
                 None => break,
                 Some(Wanted::Ask { to, tag, request }) => self.question(op, at, to, tag, request),
+                Some(Wanted::Nothing) => {}
                 Some(Wanted::Told(told)) => self.end(op, told),
                 Some(Wanted::Answered(reply)) if is_task_request(op) => {
                     self.reply_to_task(op, reply);
@@ -162,8 +168,11 @@ impl World {
         let call = CallId(self.next_call);
         // The history, which these checks need, has only the requests of clients.
         let mut stores = None;
-        if !is_task_request(op) {
+        if is_intent_task(op) {
+            self.note_delivery(call, &request);
+        } else if !is_task_request(op) {
             self.note_minting(call, op, &request);
+            self.note_intent(op, &request);
             stores = group::stored(&request);
         }
         #[cfg(feature = "plant")]
@@ -179,15 +188,23 @@ impl World {
         );
         self.queue
             .push(self.now + CALL_PATIENCE, Event::CallOver { call });
-        let from = at.0;
+        match (at.0, self.address(at.0, to)) {
+            (_, None) => {}
+            (from, Some(to)) if self.mix.streams && from != to => {
+                self.push_to_stream((from, to), call, request, tag.is_spare());
+            }
+            (from, Some(to)) => self.send_alone((from, to), call, request),
+        }
+    }
+
+    /// Sends a request to a replica outside a batch.
+    pub(super) fn send_alone(&mut self, (from, to): Link, call: CallId, request: PeerRequest) {
         let message = Message::Question {
             call,
             from,
             request,
         };
-        if let Some(to) = self.address(from, to) {
-            self.send(from, to, message);
-        }
+        self.send(from, to, message);
     }
 
     pub(super) fn ask(&mut self, client: usize) {
@@ -212,11 +229,14 @@ impl World {
             .filter(|(_, one)| !one.is_spare)
             .map(|(at, _)| at)
             .collect();
-        let at = *self.random.pick(&members);
+        let at = match self.mix.isolates_holder() && kind == Kind::Put && kept.is_none() {
+            true => self.mix.members - 1,
+            false => *self.random.pick(&members),
+        };
         let may_be_sloppy = kept.is_none() && matches!(kind, Kind::Put | Kind::Delete);
         // After the faults every request must succeed, even if only two nodes remain.
         let replicas = if self.healing { 2 } else { 3 };
-        let terms = client::terms(&self.random, &self.mix, replicas, may_be_sloppy);
+        let terms = client::terms(&self.random, &self.mix, replicas, (kind, may_be_sloppy));
         let op = self.history.begin(key, kind, terms, self.now);
         self.history.kept.extend(kept.map(|kept| (op, kept)));
         self.draw_ttl(op);
@@ -226,6 +246,7 @@ impl World {
             let page = Page {
                 after: after.map(|(key, _)| key),
                 reverse: after.map_or_else(|| self.random.chance(0.5), |(_, reverse)| reverse),
+                keys_only: self.random.chance(0.3),
                 ..Page::default()
             };
             self.history.pages.insert(op, page);
@@ -248,9 +269,7 @@ impl World {
         let drive = match self.history.kept.contains_key(&op) {
             true => self.coordinate_kept(&node, op),
             false if self.history.batches.contains_key(&op) => self.coordinate_batch(&node, op),
-            false if self.meets_ttl(op) || self.has_own_terms(op) => {
-                self.coordinate_plain(&node, op)
-            }
+            false if self.meets_ttl(op) || self.needs_node(op) => self.coordinate_plain(&node, op),
             false => Ok(self.coordinate(&node, op, key, kind)),
         };
         let drive = match drive {
@@ -262,11 +281,12 @@ impl World {
         self.drive(op);
     }
 
-    /// Whether a request has custom consistency options, which the node must interpret. The final
-    /// reads bypass the node because they must return tombstones too.
-    fn has_own_terms(&self, op: OpId) -> bool {
+    /// Whether the node must interpret a request's consistency options, or may coalesce it. The
+    /// final reads bypass the node because they must return tombstones too.
+    fn needs_node(&self, op: OpId) -> bool {
         let op = self.history.op(op);
-        op.kind != Kind::Scan && op.terms != Terms::of(Level::Quorum) && !self.finishing
+        let is_special = self.mix.coalesces || op.terms != Terms::of(Level::Quorum);
+        op.kind != Kind::Scan && is_special && !self.finishing
     }
 
     pub(super) fn coordinate(&mut self, node: &Node, op: OpId, key: u64, kind: Kind) -> Drive {
@@ -303,9 +323,14 @@ impl World {
                 #[cfg(feature = "plant")]
                 if let Some(Plant::Coordinator(plant)) = self.mix.plant {
                     let machine = Read::with_plant(request, tuning, self.time(), plant);
-                    return Drive::Read(QuorumRead::of(machine, place));
+                    return Drive::Read(Box::new(QuorumRead::of(machine, place)));
                 }
-                Drive::Read(QuorumRead::new(request, tuning, self.time(), place))
+                Drive::Read(Box::new(QuorumRead::new(
+                    request,
+                    tuning,
+                    self.time(),
+                    place,
+                )))
             }
             Kind::Scan => Drive::Scan(Box::new(self.scan(node, op))),
             Kind::Put | Kind::Delete | Kind::Count => {
@@ -331,19 +356,26 @@ impl World {
                     _ => Payload::Delete,
                 };
                 let tuning = write::Tuning::default();
+                let stores_hints = node.placement().stores_data();
                 #[cfg(feature = "plant")]
                 if let Some(Plant::Coordinator(plant)) = self.mix.plant {
                     let machine = Write::with_plant(request, tuning, self.time(), plant);
-                    return Drive::Write(QuorumWrite::of(machine, place, payload));
+                    let machine = machine.storing_hints(stores_hints);
+                    return Drive::Write(Box::new(QuorumWrite::of(machine, place, payload)));
                 }
-                let time = self.time();
-                Drive::Write(QuorumWrite::new(request, tuning, time, place, payload))
+                let machine = Write::new(request, tuning, self.time()).storing_hints(stores_hints);
+                Drive::Write(Box::new(QuorumWrite::of(machine, place, payload)))
             }
         }
     }
 
     fn scan(&self, node: &Node, op: OpId) -> QuorumScan {
-        let Page { after, reverse, .. } = self.history.pages[&op];
+        let Page {
+            after,
+            reverse,
+            keys_only,
+            ..
+        } = self.history.pages[&op];
         let after = after.map(key_name);
         let view = node.view().expect("it was told");
         let (lower, upper) = match (after, reverse) {
@@ -360,7 +392,7 @@ impl World {
             lower,
             upper,
             reverse,
-            keys_only: self.random.chance(0.3),
+            keys_only,
             limit: 1 + self.random.index(3),
             len_max: 1 << 20,
             now: node.now(),
@@ -376,23 +408,43 @@ impl World {
             let targets = node.placement().targets(partition).expect("it was told");
             (partition, targets)
         };
-        QuorumScan::new(page, partitions.map(targets), self.time())
+        let scan = QuorumScan::new(page, partitions.map(targets), self.time());
+        match self.mix.page_skips_max {
+            0 => scan,
+            skips_max => scan.with_skips_max(skips_max),
+        }
     }
 
     fn listed(&mut self, op: OpId, keys: &[(Bytes, ReplicaRecord)], up_to: Option<&[u8]>) {
         let version =
             |found: &ReplicaRecord| RecordHead::decode(&found.record).expect("a record").version;
+        if !self.history.pages[&op].keys_only {
+            keys.iter()
+                .for_each(|(key, found)| self.check_listed_value(key_of(key), found));
+        }
         let page = self.history.pages.get_mut(&op).expect("it was begun");
         page.keys = keys
             .iter()
             .map(|(key, found)| (key_of(key), version(found)))
             .collect();
         page.up_to = up_to.map(key_of);
+        self.report.empty_pages += u64::from(keys.is_empty() && up_to.is_some());
         let next = page.up_to.map(|last| (last, page.reverse));
         if let Some(client) = self.waiting.iter().position(|one| *one == Some(op)) {
             self.scanning[client] = next;
         }
         self.end(op, Told::Listed);
+    }
+
+    /// Invariant 23: a scan lists each version with the value that was written.
+    fn check_listed_value(&mut self, key: u64, found: &ReplicaRecord) {
+        let object = Object::decode(&found.record, found.deadline).expect("a record");
+        let listed = object.latest().expect("it has a value");
+        let source = self.history.versions(key).get(&listed.version);
+        if source.is_some_and(|source| source.0.to_le_bytes() != listed.value[..]) {
+            let what = format!("a scan lists {listed:?}, which {source:?} did not write");
+            self.broken.get_or_insert((23, what));
+        }
     }
 
     pub(super) fn give_up(&mut self, client: usize, op: OpId) {
@@ -414,7 +466,11 @@ impl World {
     /// Records an acknowledged write, for which `hints` hints were stored. Without hints, a sloppy
     /// write is as strict as its level.
     pub(super) fn applied(&mut self, op: OpId, version: Version, hints: usize) -> Told {
-        self.history.terms_mut(op).sloppy &= hints > 0;
+        // The version of an ownerless write has no dot yet.
+        let is_ownerless = version.dot.incarnation == Incarnation::new(0);
+        let terms = self.history.terms_mut(op);
+        (terms.sloppy, terms.ownerless) = (terms.sloppy && hints > 0, is_ownerless);
+        self.report.ownerless += u64::from(is_ownerless);
         self.report.weak += u64::from(!self.history.op(op).is_strict());
         Told::Applied(version)
     }
@@ -472,6 +528,8 @@ enum Wanted {
         tag: Tag,
         request: PeerRequest,
     },
+    /// A background task has finished.
+    Nothing,
     Told(Told),
     Listed {
         keys: Vec<(Bytes, ReplicaRecord)>,
@@ -487,6 +545,7 @@ impl Drive {
             Self::Write(write) => write.on_reply(now, tag, reply),
             Self::Read(read) => read.on_reply(now, tag, reply),
             Self::Scan(scan) => scan.on_reply(now, tag, reply),
+            Self::Intent(task) => task.on_reply(now, tag, reply),
             Self::Step(step) => step.on_reply(now, tag, reply),
         }
     }
@@ -496,6 +555,7 @@ impl Drive {
             Self::Write(write) => write.wake(now),
             Self::Read(read) => read.wake(now),
             Self::Scan(scan) => scan.wake(now),
+            Self::Intent(task) => task.wake(now),
             Self::Step(step) => step.wake(now),
         }
     }
@@ -505,6 +565,7 @@ impl Drive {
             Self::Write(write) => write.on_renewed(now, partition, targets),
             Self::Read(read) => read.on_renewed(now, partition, targets),
             Self::Scan(scan) => scan.on_renewed(now, partition, targets),
+            Self::Intent(task) => task.on_renewed(now, partition, targets),
             Self::Step(step) => step.on_renewed(now, partition, targets),
         }
     }
@@ -514,6 +575,7 @@ impl Drive {
             Self::Write(write) => write.next_deadline(),
             Self::Read(read) => read.next_deadline(),
             Self::Scan(scan) => scan.next_deadline(),
+            Self::Intent(task) => task.next_deadline(),
             Self::Step(step) => step.next_deadline(),
         }
     }
@@ -539,6 +601,7 @@ impl Drive {
                     read::Outcome::Refused { .. } => Told::Refused,
                 })
             }),
+            Self::Intent(task) => wanted(task.poll_effect()?, |()| Wanted::Nothing),
             Self::Step(step) => wanted(step.poll_effect()?, Wanted::Answered),
             Self::Scan(scan) => wanted(scan.poll_effect()?, |outcome| match outcome {
                 RangeOutcome::Page { keys, up_to } => Wanted::Listed { keys, up_to },

@@ -86,7 +86,8 @@ mod tests {
             [
                 "docs/benchmarks/engines.json",
                 "docs/benchmarks/http.json",
-                "docs/benchmarks/counts.json"
+                "docs/benchmarks/counts.json",
+                "docs/benchmarks/cluster.json"
             ]
         );
     }

@@ -28,6 +28,7 @@ pub(super) fn nodes(nodes: &[NodeRow]) -> Vec<Vec<String>> {
     let members = members.map(|node| {
         let notes = [
             Some(&*node.state),
+            (node.role == "coordinator").then_some("coordinator"),
             node.leaving.then_some("leaving"),
             node.trouble.as_ref().map(|_| "degraded"),
         ];

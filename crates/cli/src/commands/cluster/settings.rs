@@ -2,6 +2,7 @@
 
 use anyhow::Result;
 use clap::Args;
+use clap::builder::BoolishValueParser;
 use ringwood_api::json::{SettingsBody, SettingsReply};
 use serde_json::{Value, json};
 
@@ -44,6 +45,10 @@ pub(crate) struct Settings {
     /// replicas have been rebuilt.
     #[arg(long, value_name = "COUNT")]
     failures_at_once: Option<u32>,
+    /// Give a joining node its share of the partitions without `cluster rebalance`. Switching this
+    /// on also balances the present nodes.
+    #[arg(long, value_name = "on|off", value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    auto_rebalance: Option<bool>,
 }
 
 impl Settings {
@@ -75,6 +80,7 @@ impl Settings {
             max_hints_per_node: self.max_hints_per_node.map(|Bytes(bytes)| bytes),
             streaming_throughput: self.streaming_throughput.map(|ByteRate(rate)| rate),
             failures_at_once: self.failures_at_once,
+            auto_rebalance: self.auto_rebalance,
         }
     }
 }
@@ -88,6 +94,8 @@ fn rows(settings: &Value) -> Vec<Vec<String>> {
             ("streaming_throughput", Some(rate), _) => format!("{}/s", human::bytes(rate)),
             ("replicas" | "failures_at_once", Some(count), _) => count.to_string(),
             (_, _, Some(seconds)) => Span(human::round(seconds * 1000.0)).to_string(),
+            _ if *value == true => "on".to_owned(),
+            _ if *value == false => "off".to_owned(),
             _ => value.to_string(),
         };
         vec![name.clone(), shown]
@@ -103,13 +111,14 @@ mod tests {
     fn settings_are_shown_with_their_units() {
         let settings = json!({
             "replicas": 3, "gossip_interval": 0.25, "hint_ttl": 10800, "max_hints_per_node": 10_000_000_000_u64,
-            "streaming_throughput": 50_000_000,
+            "streaming_throughput": 50_000_000, "auto_rebalance": true,
         });
         let mut shown: Vec<String> = rows(&settings).iter().map(|row| row.join(" ")).collect();
         shown.sort();
         assert_eq!(
             shown,
             [
+                "auto_rebalance on",
                 "gossip_interval 250ms",
                 "hint_ttl 3h",
                 "max_hints_per_node 9.3 GiB",

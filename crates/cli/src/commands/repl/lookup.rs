@@ -40,6 +40,7 @@ pub(super) fn keys(client: &Client, typed: &str) -> Vec<String> {
     let prefix = Some(typed.as_bytes().to_vec()).filter(|prefix| !prefix.is_empty());
     let mut names: Vec<String> = Vec::new();
     let mut start: Option<Vec<u8>> = None;
+    let mut cursor: Option<String> = None;
     while names.len() < NAMES && begun.elapsed() < ALL {
         let range = Range {
             prefix: prefix.clone(),
@@ -49,7 +50,7 @@ pub(super) fn keys(client: &Client, typed: &str) -> Vec<String> {
             ..Range::default()
         };
         // On an error, offer the candidates found so far.
-        let Ok(page) = client.page(&range, None) else {
+        let Ok(page) = client.page(&range, cursor.as_deref()) else {
             break;
         };
         for item in &page.items {
@@ -67,9 +68,11 @@ pub(super) fn keys(client: &Client, typed: &str) -> Vec<String> {
                     .filter(|name| can_be_typed(name)),
             );
         }
-        if page.cursor.is_none() || page.items.is_empty() {
+        if page.cursor.is_none() {
             break;
         }
+        // An empty page leaves `start` unchanged, so only its cursor makes progress.
+        cursor = page.cursor.filter(|_| page.items.is_empty());
     }
     names.truncate(NAMES);
     names

@@ -10,7 +10,7 @@ use crate::ui::output::printable;
 use crate::ui::terminal::{Line, Style};
 
 use super::items::{LABEL, plural};
-use super::reading::Reading;
+use super::reading::{Reading, is_coordinator};
 use super::text::hanging;
 
 /// Maximum number of nodes listed. Unhealthy nodes come first.
@@ -103,7 +103,9 @@ fn work(cluster: &ClusterReply, nodes: usize) -> Option<String> {
         .repair_age_seconds
         .filter(|_| nodes > 1)
         .map(|age| format!("oldest repair {} ago", span(age)));
-    let all: Vec<_> = counts.chain(repaired).collect();
+    let pending =
+        (cluster.rebalance_pending).then(|| "a rebalance will start automatically".to_owned());
+    let all: Vec<_> = counts.chain(pending).chain(repaired).collect();
     (!all.is_empty()).then(|| all.join(", "))
 }
 
@@ -156,12 +158,13 @@ fn row(now: &Reading, member: &NodeRow, columns: &[usize; 3], width: usize) -> V
         let text = printable(text.as_bytes());
         Line::new().with(style, text).padded(width)
     };
-    let held = format!(
-        "{:>6} {:<12}{:<7}",
-        human::count(member.partitions as u64),
-        plural(member.partitions as u64, "partition"),
-        if member.votes { "voter" } else { "" }
-    );
+    let partitions = member.partitions as u64;
+    let (count, noun) = match is_coordinator(member) {
+        true => (String::new(), member.role.clone()),
+        false => (human::count(partitions), plural(partitions, "partition")),
+    };
+    let vote = if member.votes { "voter" } else { "" };
+    let held = format!("{count:>6} {noun:<12}{vote:<7}");
     let cells = Line::new()
         .padded(2)
         .then(cell(Style::Plain, &member.name, columns[0]))

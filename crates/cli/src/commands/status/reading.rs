@@ -93,6 +93,11 @@ pub(super) const KINDS: [Kind; 6] = [
     },
 ];
 
+/// Returns whether a member serves clients without storing partitions.
+pub(super) fn is_coordinator(member: &NodeRow) -> bool {
+    member.role == "coordinator"
+}
+
 /// A cumulative histogram: each bucket's upper bound in seconds, and its count.
 pub(super) type Latencies = Vec<(f64, f64)>;
 

@@ -5,6 +5,8 @@
 
 mod backups;
 mod cluster;
+mod intents;
+mod placement;
 
 use std::time::Duration;
 
@@ -44,6 +46,8 @@ pub(super) fn detect(now: &Reading, before: Option<&Reading>) -> Vec<Warning> {
     ];
     let mut warnings: Vec<_> = states.into_iter().flatten().collect();
     warnings.extend(cluster::detect(now));
+    warnings.extend(intents::detect(now));
+    warnings.extend(placement::detect(now));
     warnings.extend(now.backups.iter().flat_map(backups::detect));
     if let Some(before) = before.filter(|before| before.node.started_at == now.node.started_at) {
         warnings.extend(counter_increases(now, before));

@@ -79,7 +79,10 @@ fn values(node: &Server) -> BTreeMap<String, String> {
 fn backup_1_holds_when_the_leader_of_five_nodes_dies_under_writes() {
     let site = Site::new();
     let mut nodes = start_cluster(&site, "n", 5);
-    site.run(&nodes[0], "cluster settings --hint-ttl 7h");
+    site.run(
+        &nodes[0],
+        "cluster settings --hint-ttl 7h --auto-rebalance off",
+    );
     put_keys(&nodes[0], "default", 0..KEYS, 2000);
     delete_keys(&nodes[0], 0..100);
     let leader = get(&nodes[0], "/v1/cluster")["leader"].take();
@@ -126,7 +129,9 @@ fn backup_1_holds_when_the_leader_of_five_nodes_dies_under_writes() {
     let three = start_cluster(&site, "m", 3);
     site.run(&three[0], "restore URL");
     assert!(values(&three[1]) == restored, "the two restores differ");
-    assert_eq!(get(&three[0], "/v1/cluster/settings")["hint_ttl"], 25_200.0);
+    let settings = get(&three[0], "/v1/cluster/settings");
+    assert_eq!(settings["hint_ttl"], 25_200.0);
+    assert_eq!(settings["auto_rebalance"], false);
 }
 
 #[test]

@@ -24,7 +24,8 @@ fn every_kind_of_data_survives_a_round_trip() {
         "-n carts put cart eggs --ttl 2h",
         "namespace create limited --default-ttl 1d --durability buffered",
         "-n limited put eternal value --ttl never",
-        "namespace create empty --conflicts g-set",
+        "namespace create empty --conflicts g-set --read-consistency one",
+        "namespace set default --write-consistency all",
     ] {
         site.run(&old, command);
     }

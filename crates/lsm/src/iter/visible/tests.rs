@@ -163,6 +163,7 @@ proptest! {
         lower in any_bound(),
         upper in any_bound(),
         steps in proptest::collection::vec(any_step(), 1..80),
+        stops_at_hidden: bool,
     ) {
         let (entries, ranges) = split_ranges(entries, &ranges);
         let (left, right) = ranges.split_at(ranges.len() / 2);
@@ -176,8 +177,19 @@ proptest! {
         };
         let mut model = Model::new(&entries, &ranges, &view, now);
         let mut cursor = VisibleCursor::new(sources(&entries, &places, table_len), view);
+        if stops_at_hidden {
+            cursor.stop_at_hidden();
+        }
         for step in &steps {
             make(&mut cursor, step).unwrap();
+            while cursor.is_hidden() {
+                prop_assert!(stops_at_hidden && !model.shown.contains_key(cursor.key()));
+                prop_assert!(cursor.value().is_empty() && cursor.deadline().is_none());
+                match step {
+                    Step::First | Step::Seek(_) | Step::Next => cursor.next().unwrap(),
+                    Step::Last | Step::SeekBack(_) | Step::Prev => cursor.prev().unwrap(),
+                }
+            }
             model.make(step);
             prop_assert_eq!(cursor.valid().then(|| cursor.key()), model.at.as_deref(), "{:?}", step);
             if let Some(key) = &model.at {
@@ -364,5 +376,41 @@ fn a_failed_move_shows_nothing_until_the_next_search() {
         assert!(failed, "the failure of move {fail_at} was swallowed");
         cursor.seek(b"5").unwrap();
         assert_eq!(cursor.key(), b"5");
+    }
+}
+
+#[test]
+fn moves_stop_at_hidden_keys_in_both_directions() {
+    let entries = |kind| {
+        let entry = |n: u8| Entry {
+            user: vec![n],
+            seq: SeqNo::new(u64::from(n)),
+            kind,
+            value: vec![0; DEADLINE_LEN],
+        };
+        VecCursor::new((1..=100).map(entry).collect())
+    };
+    let range = RangeTombstone {
+        start: vec![0],
+        end: vec![200],
+        seq: SeqNo::new(101),
+    };
+    let cases = [
+        (Kind::Delete, None, [1, 100]),
+        (Kind::PutExpiring, None, [1, 100]),
+        (Kind::Put, Some(range), [16, 85]),
+    ];
+    for (kind, range, stops) in cases {
+        let view = View {
+            tombstones: vec![Arc::new(range.into_iter().collect())],
+            ..whole_view(200)
+        };
+        let mut cursor = VisibleCursor::new(entries(kind), view);
+        cursor.stop_at_hidden();
+        for (step, stop) in [Step::First, Step::Last].iter().zip(stops) {
+            make(&mut cursor, step).unwrap();
+            assert!(cursor.is_hidden(), "{kind:?} {step:?}");
+            assert_eq!(cursor.key(), [stop]);
+        }
     }
 }

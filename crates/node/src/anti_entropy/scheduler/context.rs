@@ -40,6 +40,32 @@ impl Outbox {
         self.effects.push_back(effect);
     }
 
+    /// Requests the status of a replica. Requests to one node share a message, and so a disk sync,
+    /// until the owner collects it.
+    pub(super) fn request_status(
+        &mut self,
+        node: NodeId,
+        partition: PartitionId,
+        began: Option<Time>,
+    ) {
+        let queued = self.effects.iter_mut().find_map(|effect| match effect {
+            Effect::RequestStatus {
+                to,
+                partitions,
+                precheck,
+            } if (*to, *precheck) == (node, began) => Some(partitions),
+            _ => None,
+        });
+        match queued {
+            Some(partitions) => partitions.push(partition),
+            None => self.push(Effect::RequestStatus {
+                to: node,
+                partitions: vec![partition],
+                precheck: began,
+            }),
+        }
+    }
+
     pub(super) fn pop(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }

@@ -77,9 +77,10 @@ impl InboundStreams {
         self.streams.iter().map(|(&id, one)| (id, &one.transfer))
     }
 
-    /// Drops the streams of all partitions that are not in `moving`.
+    /// Drops the streams of all partitions that are not in `moving`, which is sorted.
     pub(super) fn retain(&mut self, now: Time, moving: &[PartitionId]) {
-        self.streams.retain(|id, _| moving.contains(id));
+        self.streams
+            .retain(|id, _| moving.binary_search(id).is_ok());
         if moving.is_empty() {
             self.meter.on_idle(now);
         }

@@ -23,7 +23,8 @@ pub(crate) enum Input<'a> {
     Dispatch,
     /// The `streaming_throughput` setting has changed to this many bytes per second.
     Throughput(u64),
-    /// Only these partitions are moving or rebuilding. Inbound streams of all others are dropped.
+    /// Only these partitions, in ascending order, are moving or rebuilding. Inbound streams of all
+    /// others are dropped.
     Moving(&'a [PartitionId]),
     /// Start or update the inbound stream of this partition, if this node's replica needs one.
     Stream(PartitionId),
@@ -75,10 +76,10 @@ pub(crate) enum Effect {
         source: Source,
         path: Path,
     },
-    /// Request the status of a replica, which may be on this node.
+    /// Request the status of some replicas on one node, which may be this node.
     RequestStatus {
         to: NodeId,
-        partition: PartitionId,
+        partitions: Vec<PartitionId>,
         /// The start time of the precheck that needs the status, if any.
         precheck: Option<Time>,
     },

@@ -18,8 +18,8 @@ use crate::anti_entropy::streaming::ReplicaStatus;
 const ARRIVAL_DELAY: Duration = Duration::from_millis(300);
 /// A precheck that has no local status after this time ends without skipping a replica.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The maximum number of prechecks that are running or waiting for their repair.
-const CONCURRENCY_MAX: usize = 16;
+/// The maximum number of batches of prechecks that are running or waiting for their repair.
+const BATCHES_MAX: usize = 4;
 
 /// The prechecks in progress, at most one per partition.
 #[derive(Debug, Default)]
@@ -41,9 +41,9 @@ enum Local {
 }
 
 impl Prechecks {
-    /// Returns how many more prechecks may begin.
-    pub(super) fn free_slots(&self) -> usize {
-        CONCURRENCY_MAX.saturating_sub(self.0.len())
+    /// Returns whether another batch of this size may begin.
+    pub(super) fn has_room_for(&self, batch_len: usize) -> bool {
+        self.0.len() + batch_len <= BATCHES_MAX * batch_len
     }
 
     pub(super) fn contains(&self, partition: PartitionId) -> bool {

@@ -10,6 +10,10 @@
 //! 2. A transfer pulls the missing versions from the remaining replicas.
 //! 3. If all replicas responded, the repair requests the status of each. Tombstones that all of
 //!    them have seen become eligible for tombstone GC (`models/CAUSALITY.md`, rules 7, 8, 15, 16).
+//!
+//! Repairs begin in batches that share their status requests. A batch grows with the number of
+//! partitions, so a round over replicas in sync takes about the same number of messages and disk
+//! syncs however finely the ring is divided.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -21,7 +25,6 @@ use ringwood_protocol::topology::{Attestation, Partition, RetirementStage, Stage
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
 use super::context::{Context, Outbox, shared_partitions};
-use super::interface::Effect;
 use super::repair_precheck::Prechecks;
 use crate::anti_entropy::streaming::ReplicaStatus;
 use crate::storage::StableClocks;
@@ -32,8 +35,10 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
 const CONVERGENCE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long [`CONVERGENCE_INTERVAL`] applies before the usual interval takes over again.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
-/// The maximum number of partitions that are repaired concurrently.
+/// The maximum number of concurrent transfers (phase 2), and the smallest size of a batch.
 const CONCURRENCY_MAX: usize = 4;
+/// The number of batches in a round over all partitions of this node.
+const BATCHES_PER_ROUND: usize = 64;
 /// How long phase 3 waits for the statuses. After that, the next repair requests them again.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an expedited repair waits for hinted handoff to start.
@@ -56,6 +61,8 @@ pub(super) struct Repairs {
     completed: BTreeMap<PartitionId, Time>,
     /// Partitions that go ahead of the periodic repairs, each with its earliest start.
     expedited: BTreeMap<PartitionId, Time>,
+    /// The partitions whose periodic repair was due at the last survey and has not begun.
+    overdue: BTreeSet<PartitionId>,
     /// Expedited partitions for which hints were lost. They do not wait for hinted handoff.
     gaps: BTreeSet<PartitionId>,
     /// When a peer last delivered hints to this node.
@@ -105,22 +112,25 @@ impl Repairs {
             self.expedite(cx, None);
         }
         self.ticked_at = cx.now;
-        self.sync_with_topology(cx, mine);
-        for partition in self.due(cx.now, mine, is_streaming) {
-            self.begin_precheck(cx, outbox, partition);
+        self.running.retain(|_, one| !one.has_timed_out(cx.now));
+        let batch_len = (mine.len() / BATCHES_PER_ROUND).max(CONCURRENCY_MAX);
+        if self.prechecks.has_room_for(batch_len) {
+            // An inbound stream copies everything, so its partition needs no repair.
+            let may_begin = |&id: &PartitionId| mine.contains(&id) && !is_streaming(id);
+            let batch: Vec<_> = self.due(cx.now).filter(may_begin).take(batch_len).collect();
+            for partition in batch {
+                self.begin_precheck(cx, outbox, partition);
+            }
         }
         while let Some((partition, began)) = self.prechecks.next_local_request(cx.now) {
-            outbox.push(Effect::RequestStatus {
-                to: cx.me,
-                partition,
-                precheck: Some(began),
-            });
+            outbox.request_status(cx.me, partition, Some(began));
         }
         let running: Vec<_> = self.running.keys().copied().collect();
         for partition in running {
             self.update_sources(cx, outbox, partition);
         }
-        while self.running.len() < CONCURRENCY_MAX
+        while self.running.len() < batch_len
+            && self.transfers_running() < CONCURRENCY_MAX
             && let Some((partition, skipped)) = self.prechecks.next_finished(cx.now)
         {
             self.begin_transfer(cx, outbox, partition, &skipped);
@@ -220,9 +230,10 @@ impl Repairs {
         self.keys_fetched
     }
 
-    /// Drops the state of partitions that have moved away, and expedites new partitions.
-    fn sync_with_topology(&mut self, cx: &Context<'_>, mine: &BTreeSet<PartitionId>) {
-        (self.running).retain(|id, one| mine.contains(id) && !one.has_timed_out(cx.now));
+    /// Drops the state of partitions that have moved away, expedites new partitions, and finds the
+    /// periodic repairs that are due.
+    pub(super) fn survey(&mut self, cx: &Context<'_>, mine: &BTreeSet<PartitionId>) {
+        self.running.retain(|id, _| mine.contains(id));
         self.attempted.retain(|id, _| mine.contains(id));
         self.completed.retain(|id, _| mine.contains(id));
         self.expedited.retain(|id, _| mine.contains(id));
@@ -230,45 +241,49 @@ impl Repairs {
         self.views.retain(|id, _| mine.contains(id));
         let must_converge = |id| cx.partition(id).is_some_and(needs_convergence);
         (self.converging).retain(|id, _| mine.contains(id) && must_converge(*id));
+        self.overdue.clear();
         for &id in mine {
             if must_converge(id) {
                 self.converging.entry(id).or_insert(cx.now);
             }
-            if !self.attempted.contains_key(&id) && !self.has_begun(id) {
-                let start = cx.now.after(HINTS_GRACE);
-                self.expedited.entry(id).or_insert(start);
+            match self.attempted.get(&id) {
+                _ if self.has_begun(id) => {}
+                None => {
+                    let start = cx.now.after(HINTS_GRACE);
+                    self.expedited.entry(id).or_insert(start);
+                }
+                Some(at) if cx.now.since(*at) >= self.interval(cx.now, id) => {
+                    self.overdue.insert(id);
+                }
+                Some(_) => {}
             }
         }
     }
 
-    /// Returns the partitions whose repair starts now, expedited ones first.
-    fn due(
-        &self,
-        now: Time,
-        mine: &BTreeSet<PartitionId>,
-        is_streaming: impl Fn(PartitionId) -> bool,
-    ) -> Vec<PartitionId> {
+    /// Returns the time between two periodic repairs of a partition.
+    fn interval(&self, now: Time, partition: PartitionId) -> Duration {
+        match self.converging.get(&partition) {
+            Some(since) if now.since(*since) < CONVERGENCE_TIMEOUT => CONVERGENCE_INTERVAL,
+            _ => REPAIR_INTERVAL,
+        }
+    }
+
+    /// Returns the partitions whose repair is due, expedited ones first.
+    fn due(&self, now: Time) -> impl Iterator<Item = PartitionId> {
         let delay = match now.since(self.hints_received_at) >= HINTS_IDLE {
             true => Duration::ZERO,
             false => HINTS_WAIT_MAX,
         };
         let expedited = (self.expedited.iter())
-            .filter(|(id, start)| self.gaps.contains(id) || start.after(delay) <= now)
+            .filter(move |(id, start)| self.gaps.contains(id) || start.after(delay) <= now)
             .map(|(id, _)| id);
-        let interval = |id: &PartitionId| match self.converging.get(id) {
-            Some(since) if now.since(*since) < CONVERGENCE_TIMEOUT => CONVERGENCE_INTERVAL,
-            _ => REPAIR_INTERVAL,
-        };
-        let periodic = mine.iter().filter(|id| {
-            let last = self.attempted.get(id);
-            last.is_some_and(|at| now.since(*at) >= interval(id))
-                && !self.expedited.contains_key(id)
-        });
-        // An inbound stream copies everything, so its partition needs no repair.
-        (expedited.chain(periodic).copied())
-            .filter(|&id| !self.has_begun(id) && !is_streaming(id))
-            .take(self.prechecks.free_slots().min(CONCURRENCY_MAX))
-            .collect()
+        let periodic = (self.overdue.iter()).filter(|id| !self.expedited.contains_key(id));
+        (expedited.chain(periodic).copied()).filter(|&id| !self.has_begun(id))
+    }
+
+    fn transfers_running(&self) -> usize {
+        let repairs = self.running.values();
+        repairs.filter(|one| one.awaited.is_none()).count()
     }
 
     fn has_begun(&self, partition: PartitionId) -> bool {
@@ -277,14 +292,11 @@ impl Repairs {
 
     fn begin_precheck(&mut self, cx: &Context<'_>, outbox: &mut Outbox, partition: PartitionId) {
         self.expedited.remove(&partition);
+        self.overdue.remove(&partition);
         self.gaps.remove(&partition);
         self.prechecks.begin(cx.now, partition);
         for member in cx.members(partition).filter(|one| one.node != cx.me) {
-            outbox.push(Effect::RequestStatus {
-                to: member.node,
-                partition,
-                precheck: Some(cx.now),
-            });
+            outbox.request_status(member.node, partition, Some(cx.now));
         }
     }
 
@@ -334,11 +346,7 @@ impl Repairs {
             self.completed.insert(partition, cx.now);
             self.events.push_back(RepairEvent::Completed(partition));
             for member in cx.members(partition) {
-                outbox.push(Effect::RequestStatus {
-                    to: member.node,
-                    partition,
-                    precheck: None,
-                });
+                outbox.request_status(member.node, partition, None);
             }
         }
     }

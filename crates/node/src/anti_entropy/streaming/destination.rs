@@ -22,6 +22,7 @@ use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::namespace::Namespace;
 use crate::request::limits::check_key;
+use crate::storage::hint_store::Marks;
 use crate::storage::{
     ImportedKey, PREFIX_LEN, PageImporter, PartitionKey, Rejection, ReplicatedVersion, StoredKey,
     StreamSession,
@@ -125,6 +126,10 @@ impl Streaming<'_> {
     ) -> Result<Page, Rejection> {
         let before = self.store.stream_session(pull.partition)?;
         let mut run = self.session_of(pull, chunk, before.as_ref())?;
+        // ORDER: the source may have purged tombstones up to its floor. This replica must reject
+        // earlier intents before it learns of those deletes by their absence (rule 24).
+        let (fence, floor) = (chunk.intent_floor, chunk.intent_floor);
+        (self.node.shared.hints.intents).raise(Marks { fence, floor })?;
         if pull.after.is_none() {
             self.store.begin_stream(&run, &chunk.session)?;
         }

@@ -4,20 +4,21 @@
 //! ```text
 //! PullRequest   partition u16 | epoch varint | source u64 | destination u64 | path u8 (1 fast, 2 full)
 //!               | seen clock | after flag, [KeyAt] | length u32 | salt u64 | fingerprint bytes (u64 …)
-//! PullResponse  1 | PulledChunk, or 2 | failure u8
+//! PullResponse  1 | PulledChunk, or 2 | failure u8, or 3 | intent floor u64 | PulledChunk
 //! PulledChunk   source: incarnation u64, applied epoch varint | epoch varint | path u8 | destination u64
 //!               | seen clock | purged clock | hybrid time u64 | count u32, StreamEntry … | up to flag, [KeyAt]
 //!               | bytes left flag, [varint] | same: count u32, KeyAt … | bytes read varint
 //! StreamEntry   KeyAt | expiry flag, [milliseconds varint] | record bytes
 //! KeyAt         namespace u32 | key bytes
 //! ```
+//! Tag 3 replaces tag 1 if the source has an intent floor. All members then support it.
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_protocol::causality::{Path, Session};
 use ringwood_protocol::streaming::Failure;
 use ringwood_protocol::topology::Attestation;
-use ringwood_types::{DotSet, Epoch, Incarnation, PartitionId};
+use ringwood_types::{DotSet, Epoch, Hlc, Incarnation, PartitionId};
 use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer, encoded_fields};
 
 use super::fingerprints::Fingerprints;
@@ -93,18 +94,38 @@ pub struct PulledChunk {
     pub same: Vec<PartitionKey>,
     /// The number of bytes that the source read for this chunk.
     pub read: u64,
+    /// The source's intent floor from after it read the chunk. The source has purged no later
+    /// last-write-wins tombstone.
+    pub intent_floor: Hlc,
 }
 
-encoded_fields!(PulledChunk {
-    source,
-    epoch,
-    session,
-    items,
-    up_to,
-    left,
-    same,
-    read
-});
+impl PulledChunk {
+    /// Writes all fields but the intent floor.
+    fn write(&self, to: &mut Writer) {
+        self.source.write(to);
+        self.epoch.write(to);
+        self.session.write(to);
+        self.items.write(to);
+        self.up_to.write(to);
+        self.left.write(to);
+        self.same.write(to);
+        self.read.write(to);
+    }
+
+    fn read(intent_floor: Hlc, from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            source: Encoded::read(from)?,
+            epoch: Encoded::read(from)?,
+            session: Encoded::read(from)?,
+            items: Encoded::read(from)?,
+            up_to: Encoded::read(from)?,
+            left: Encoded::read(from)?,
+            same: Encoded::read(from)?,
+            read: Encoded::read(from)?,
+            intent_floor,
+        })
+    }
+}
 
 /// One stored record of the source. It may be a tombstone or have expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,8 +148,13 @@ impl StreamEntry {
 impl Encoded for PullResponse {
     fn write(&self, to: &mut Writer) {
         match self {
-            Self::Chunk(page) => {
+            Self::Chunk(page) if page.intent_floor == Hlc::ZERO => {
                 to.u8(1);
+                page.write(to);
+            }
+            Self::Chunk(page) => {
+                to.u8(3);
+                page.intent_floor.write(to);
                 page.write(to);
             }
             Self::Failed(failure) => {
@@ -140,8 +166,12 @@ impl Encoded for PullResponse {
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         Some(match from.u8()? {
-            1 => Self::Chunk(PulledChunk::read(from)?),
+            1 => Self::Chunk(PulledChunk::read(Hlc::ZERO, from)?),
             2 => Self::Failed(Failure::read(from)?),
+            3 => {
+                let floor = Hlc::read(from).filter(|&floor| floor > Hlc::ZERO)?;
+                Self::Chunk(PulledChunk::read(floor, from)?)
+            }
             _ => return None,
         })
     }
@@ -167,7 +197,7 @@ impl Encoded for StreamEntry {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use ringwood_types::{Dot, Hlc, NamespaceId};
+    use ringwood_types::{Dot, NamespaceId};
 
     fn bytes() -> impl Strategy<Value = Bytes> {
         proptest::collection::vec(any::<u8>(), 0..20).prop_map(Bytes::from)
@@ -250,6 +280,7 @@ mod tests {
                 left: up_to.as_ref().map(|_| hybrid),
                 same: up_to.iter().cloned().collect(),
                 read: epoch,
+                intent_floor: Hlc::from_bits(applied % 3),
                 up_to,
             })
         });

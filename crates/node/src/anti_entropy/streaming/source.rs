@@ -90,6 +90,7 @@ impl Streaming<'_> {
             up_to,
             same,
             read: read as u64,
+            intent_floor: self.node.shared.hints.intents.marks().floor,
         })
     }
 

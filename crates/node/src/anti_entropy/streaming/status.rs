@@ -13,13 +13,14 @@
 //!                   | taken clock | purged clock | hybrid time u64
 //! ```
 
-use ringwood_protocol::topology::Attestation;
+use ringwood_protocol::topology::{Attestation, NodeState};
 use ringwood_types::{DotSet, Epoch, Hlc, NodeId, PartitionId};
 use ringwood_wire::{Kind, RpcRequest, encoded_fields};
 
 use super::Streaming;
 use crate::error::NodeError;
 use crate::identity::watermark::DurableWatermark;
+use crate::injected_bugs::{Plant, is_planted};
 
 /// A request for the status of a node's replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +37,7 @@ pub struct StatusResponse {
     /// The status of each requested partition that the responder replicates, in request order.
     pub statuses: Vec<ReplicaStatus>,
     /// The responder holds no hint of an incarnation that was retired by this epoch
-    /// (`models/CAUSALITY.md`, rule 14).
+    /// (`models/CAUSALITY.md`, rule 14). If it is leaving in this epoch, it holds no intent either.
     pub hint_free_epoch: Epoch,
     /// The responder's own time, not adjusted to any peer.
     pub time: Hlc,
@@ -66,6 +67,7 @@ pub struct ReplicaStatus {
     /// The dots that the replica has purged.
     pub purged: DotSet,
     /// Every version that the replica assigns in the future has a later timestamp than this.
+    /// An intent keeps its own timestamp, so this is at most the intent floor (rule 24).
     pub hybrid: Hlc,
 }
 
@@ -109,6 +111,9 @@ impl Streaming<'_> {
         }
         let applied = view.as_ref().map_or(Epoch::default(), |view| view.epoch());
         let namespaces = catalog.by_id();
+        let intents = &self.node.shared.hints.intents;
+        // ORDER: the floor is read before the clocks, so they cover every intent up to the floor.
+        let floor = intents.marks().floor;
         let mut last = None;
         for &partition in &request.partitions {
             if partition.index() >= store.ring().partitions().get() as usize {
@@ -121,6 +126,8 @@ impl Streaming<'_> {
                 continue;
             };
             let clocks = local.known.clocks();
+            let may_mint_intents =
+                intents.marks().fence > Hlc::ZERO && !is_planted(Plant::IntentFloorNotReported);
             statuses.push(ReplicaStatus {
                 partition,
                 attestation: Attestation {
@@ -131,7 +138,10 @@ impl Streaming<'_> {
                 seen: clocks.seen().clone(),
                 taken: local.known.maybe_stored().clone(),
                 purged: clocks.purged().clone(),
-                hybrid: local.hybrid,
+                hybrid: match may_mint_intents {
+                    true => local.hybrid.min(floor),
+                    false => local.hybrid,
+                },
             });
         }
         // Writes become durable in order, so waiting for the last ticket covers all of them.
@@ -140,8 +150,14 @@ impl Streaming<'_> {
         }
         // ORDER: the view was read before the hints are counted. No hint of an incarnation that was
         // retired in that view can arrive afterwards.
+        // A leaving node accepts no intents, and must deliver those that it has.
+        let me = view
+            .as_ref()
+            .and_then(|view| view.node(self.node.identity().node));
+        let is_leaving = me.is_some_and(|me| me.state == NodeState::Leaving);
+        let must_deliver = is_leaving && intents.totals().oldest.is_some();
         let hint_free_epoch = match self.node.shared.hints.backlog().count {
-            0 => applied,
+            0 if !must_deliver => applied,
             _ => Epoch::default(),
         };
         Ok(self.status_response(request, statuses, hint_free_epoch))

@@ -14,6 +14,7 @@ use ringwood_types::{DotSet, Epoch, Incarnation, NodeId, PartitionId};
 use crate::anti_entropy::scheduler::InboundStreams;
 use crate::anti_entropy::streaming::ReplicaStatus;
 use crate::cluster::context::Context;
+use crate::node::Node;
 
 /// The latest status of each replica that was asked.
 pub(super) type Statuses = BTreeMap<(PartitionId, Incarnation), ReplicaStatus>;
@@ -37,6 +38,7 @@ pub(super) struct Planner<'a> {
     partition: &'a Partition,
     statuses: &'a Statuses,
     inbound: &'a InboundStreams,
+    node: &'a Node,
 }
 
 impl<'a> Planner<'a> {
@@ -55,6 +57,7 @@ impl<'a> Planner<'a> {
             partition: topology.partition(id)?,
             statuses,
             inbound,
+            node: &cx.node,
         })
     }
 
@@ -94,6 +97,12 @@ impl<'a> Planner<'a> {
             Stage::Join => {
                 let sources = match transition.joins {
                     Some(_) => Ok(self.streamed_from(began)?),
+                    // A sole replica keeps no tombstones, so no intent may arrive there (rule 24).
+                    None if at.new_set().count() == 1
+                        && !self.node.intents().are_delivered_since(began) =>
+                    {
+                        return None;
+                    }
                     None => self.remaining_have_caught_up(transition)?,
                 };
                 propose_with(sources, |sources| Command::Streamed {

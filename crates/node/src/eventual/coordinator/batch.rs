@@ -29,8 +29,12 @@ use crate::request::Reply;
 pub use prepared::PreparedBatch;
 use prepared::{Part, PartOp};
 
-/// The maximum number of parts that run concurrently.
-const CONCURRENT_PARTS_MAX: usize = 32;
+/// The number of running parts at which no further part that reads starts. It bounds the memory of
+/// the responses.
+const CONCURRENT_READS_MAX: usize = 32;
+/// The same for last-write-wins writes, whose values are in memory anyway. Parts that run together
+/// share their messages to each peer and their log syncs.
+const CONCURRENT_WRITES_MAX: usize = 256;
 
 impl PreparedBatch {
     /// Starts the coordinator, which replies by `deadline`.
@@ -92,12 +96,14 @@ impl BatchCoordinator {
             busy_keys,
             ..
         } = self;
-        if self.has_replied || self.in_flight >= CONCURRENT_PARTS_MAX || now >= self.deadline {
+        if self.has_replied || now >= self.deadline {
             return None;
         }
         let can_start = |part: &mut Part| match &part.op {
-            PartOp::Get { key, .. } | PartOp::MultiValue { key, .. } => !busy_keys.contains(key),
-            PartOp::Writes(_) => batch.early_gets == 0,
+            PartOp::Get { key, .. } | PartOp::MultiValue { key, .. } => {
+                self.in_flight < CONCURRENT_READS_MAX && !busy_keys.contains(key)
+            }
+            PartOp::Writes(_) => self.in_flight < CONCURRENT_WRITES_MAX && batch.early_gets == 0,
         };
         let part = batch.waiting.pop_front_if(can_start)?;
         if let PartOp::MultiValue { key, .. } = &part.op {
@@ -106,7 +112,7 @@ impl BatchCoordinator {
         let number = self.started;
         self.started += 1;
         self.in_flight += 1;
-        match batch.node().placement().targets(part.partition) {
+        match batch.targets(&part) {
             Some(targets) => {
                 let replicated = batch.key_op(&part, targets);
                 let coordinator = replicated.begin(now, self.deadline);

@@ -3,8 +3,9 @@
 //! [`PreparedKeyOp`] is the validated request. [`KeyCoordinator`] runs a quorum read or a quorum
 //! write for it. Counter operations and some deletes of multi-value keys run a read first and then
 //! a write that depends on the result. The child module `reply` converts the quorum's outcome into
-//! the client's reply.
+//! the client's reply, and `ownerless` takes over a sloppy write that no replica accepts.
 
+mod ownerless;
 mod reply;
 
 use std::sync::Arc;
@@ -23,9 +24,12 @@ use crate::error::NodeError;
 use crate::eventual::replica::PeerReply;
 use crate::namespace::Namespace;
 use crate::node::Node;
+use crate::node::read_rounds::ReadKey;
 use crate::node::slow_peers::OpClass;
 use crate::request::siblings::MultiValueWrite;
 use crate::request::{Consistency, Reply};
+
+use ownerless::{OwnerlessWrite, Takeover};
 
 /// A validated operation on one partition's replicas. Nothing has been sent yet.
 #[derive(Debug)]
@@ -76,6 +80,29 @@ impl PreparedKeyOp {
         &self.node
     }
 
+    /// Describes this operation if it is a read that needs other nodes. A read that this node
+    /// answers alone costs less than waiting for another read.
+    pub(crate) fn shareable_read(&self) -> Option<ReadKey<'_>> {
+        let KeyOp::Read(key) = &self.op else {
+            return None;
+        };
+        let (replicas, level) = (self.targets.replicas(), self.consistency.read);
+        let is_local = level.of(replicas.nodes().len()) == Ok(1)
+            && replicas.contains(self.node.identity().node);
+        (!is_local).then(|| ReadKey {
+            namespace: self.namespace.id(),
+            key,
+            level,
+        })
+    }
+
+    /// Looks up the replicas and their health again, after the operation has waited.
+    pub(crate) fn refresh_targets(&mut self) {
+        if let Some(targets) = self.node.placement().targets(self.partition) {
+            self.targets = targets;
+        }
+    }
+
     /// Starts the coordinator, which replies by `deadline`.
     #[must_use]
     pub fn begin(self, now: Time, deadline: Time) -> KeyCoordinator {
@@ -95,10 +122,13 @@ impl PreparedKeyOp {
             consistency,
             deadline,
         };
-        let mut next = None;
+        let (mut next, mut takeover) = (None, None);
         let phase = match op {
             KeyOp::Read(key) => Phase::Read(cx.read(targets, key, now)),
             KeyOp::Write { writes, context } => {
+                takeover = cx
+                    .is_sloppy()
+                    .then(|| Takeover::new(now, deadline, context));
                 Phase::Write(cx.write(targets, writes, context, now))
             }
             KeyOp::MultiValue { key, change } => {
@@ -119,6 +149,7 @@ impl PreparedKeyOp {
             cx,
             phase,
             next,
+            takeover,
             counter_before: None,
             now,
         }
@@ -141,6 +172,8 @@ pub struct KeyCoordinator {
     phase: Phase,
     /// The write to start when the preceding read completes.
     next: Option<NextWrite>,
+    /// Set while a sloppy last-write-wins write may become an ownerless write.
+    takeover: Option<Takeover>,
     /// The counter's state before an increment, used to compute the total for the reply.
     counter_before: Option<Object>,
     /// The time of the latest input.
@@ -166,18 +199,22 @@ struct NextWrite {
 
 enum Phase {
     Read(QuorumRead),
-    Write(QuorumWrite),
+    Write(Box<QuorumWrite>),
+    Ownerless(Box<OwnerlessWrite>),
 }
 
 impl Context {
+    fn is_sloppy(&self) -> bool {
+        (self.consistency.sloppy).unwrap_or(self.namespace.policy().sloppy)
+    }
+
     fn read(&self, targets: ReplicaTargets, key: Bytes, now: Time) -> QuorumRead {
-        let me = self.node.identity().node;
         let level = self.consistency.read;
-        let is_replica = targets.replicas().contains(me);
+        let targets =
+            targets.deprioritize_slow(|node| self.node.placement().is_slow(node, OpClass::Read));
         let request = read::Request {
-            targets: targets
-                .deprioritize_slow(|node| self.node.placement().is_slow(node, OpClass::Read)),
-            best: Nodes::of(is_replica.then_some(me).as_slice()),
+            targets,
+            best: QuorumRead::preference(&self.node, &targets, now),
             level,
             // Monotonic reads cost nothing when the replicas agree. A client that reads from one
             // replica has not asked for them.
@@ -199,14 +236,11 @@ impl Context {
         writes: Writes,
         context: Hlc,
         now: Time,
-    ) -> QuorumWrite {
+    ) -> Box<QuorumWrite> {
         let (node, level) = (&self.node, self.consistency.write);
         let me = node.identity().node;
         let hybrid = node.hybrid_time(node.now());
-        let sloppy = self
-            .consistency
-            .sloppy
-            .unwrap_or(self.namespace.policy().sloppy);
+        let sloppy = self.is_sloppy();
         let fallbacks = match sloppy {
             true => node.placement().fallbacks(self.partition),
             false => Nodes::default(),
@@ -232,8 +266,9 @@ impl Context {
             Some(minter) => Write::by(minter, request, tuning, now),
             None => Write::new(request, tuning, now),
         };
+        let machine = machine.storing_hints(node.placement().stores_data());
         let location = (self.namespace.id(), self.partition);
-        QuorumWrite::of_writes(machine, location, writes)
+        Box::new(QuorumWrite::of_writes(machine, location, writes))
     }
 
     /// Chooses the origin replica for an increment with an idempotency id. This is the actor that
@@ -260,7 +295,7 @@ impl Context {
         next_write: &NextWrite,
         known: Option<&Object>,
         now: Time,
-    ) -> QuorumWrite {
+    ) -> Box<QuorumWrite> {
         let conflicts = self.namespace.policy().conflicts;
         let writes = Writes::MultiValue {
             key: next_write.key.clone(),
@@ -281,6 +316,7 @@ impl Coordinator for KeyCoordinator {
             // A late response to the read that preceded this write.
             Phase::Write(_) if matches!(tag.kind, RequestKind::Read | RequestKind::Repair) => {}
             Phase::Write(write) => write.on_reply(now, tag, reply),
+            Phase::Ownerless(write) => write.on_reply(now, tag, &reply),
         }
     }
 
@@ -288,7 +324,17 @@ impl Coordinator for KeyCoordinator {
         self.now = now;
         match &mut self.phase {
             Phase::Read(read) => read.wake(now),
-            Phase::Write(write) => write.wake(now),
+            Phase::Write(write) => {
+                if let Some(takeover) = &mut self.takeover
+                    && takeover.at.take_if(|at| *at <= now).is_some()
+                    && let Some(ownerless) = self.cx.take_over(write, takeover.context, now)
+                {
+                    self.phase = Phase::Ownerless(Box::new(ownerless));
+                } else {
+                    write.wake(now);
+                }
+            }
+            Phase::Ownerless(write) => write.wake(now),
         }
     }
 
@@ -297,13 +343,16 @@ impl Coordinator for KeyCoordinator {
         match &mut self.phase {
             Phase::Read(read) => read.on_renewed(now, partition, targets),
             Phase::Write(write) => write.on_renewed(now, partition, targets),
+            Phase::Ownerless(_) => {}
         }
     }
 
     fn on_abandoned(&mut self, now: Time) {
+        self.takeover = None;
         match &mut self.phase {
             Phase::Read(read) => read.on_abandoned(now),
             Phase::Write(write) => write.on_abandoned(now),
+            Phase::Ownerless(write) => write.on_abandoned(now),
         }
     }
 
@@ -313,6 +362,7 @@ impl Coordinator for KeyCoordinator {
                 cx,
                 phase,
                 next,
+                takeover,
                 counter_before,
                 now,
             } = self;
@@ -336,8 +386,17 @@ impl Coordinator for KeyCoordinator {
                 },
                 Phase::Write(write) => {
                     let effect = write.poll_effect()?;
+                    if let Effect::Reply(outcome) = &effect
+                        && let Some(Takeover { context, .. }) = takeover.take()
+                        && ownerless::is_unminted(outcome)
+                        && let Some(ownerless) = cx.take_over(write, context, *now)
+                    {
+                        *phase = Phase::Ownerless(Box::new(ownerless));
+                        continue;
+                    }
                     effect.map(|outcome| cx.write_reply(write, counter_before.as_ref(), outcome))
                 }
+                Phase::Ownerless(write) => write.poll_effect(cx)?,
             });
         }
     }
@@ -345,7 +404,12 @@ impl Coordinator for KeyCoordinator {
     fn next_deadline(&self) -> Option<Time> {
         match &self.phase {
             Phase::Read(read) => read.next_deadline(),
-            Phase::Write(write) => write.next_deadline(),
+            Phase::Write(write) => {
+                let takeover = self.takeover.and_then(|takeover| takeover.at);
+                let deadline = write.next_deadline()?;
+                Some(takeover.map_or(deadline, |at| at.min(deadline)))
+            }
+            Phase::Ownerless(write) => write.next_deadline(),
         }
     }
 
@@ -353,6 +417,7 @@ impl Coordinator for KeyCoordinator {
         match &self.phase {
             Phase::Read(read) => read.bytes_held(),
             Phase::Write(write) => write.bytes_held(),
+            Phase::Ownerless(write) => write.bytes_held(),
         }
     }
 }

@@ -6,12 +6,13 @@
 use bytes::Bytes;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::read::{self, Input, Outcome, Tuning};
-use ringwood_protocol::quorum::{Failure, Read, ReplicaTargets};
+use ringwood_protocol::quorum::{Failure, Nodes, Read, ReplicaTargets};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::state::KeyState;
 use super::{Coordinator, Effect, KeyLocation, RequestKind, Tag};
 use crate::eventual::replica::{KeyRequest, PeerReply, PeerRequest, ReplicaRecord, ReplicaRequest};
+use crate::node::Node;
 
 /// A quorum read of one key.
 pub struct QuorumRead {
@@ -36,6 +37,14 @@ impl QuorumRead {
             machine,
             location,
         }
+    }
+
+    /// Returns the order in which a read that `node` starts at `now` queries the replicas.
+    pub(super) fn preference(node: &Node, targets: &ReplicaTargets, now: Time) -> Nodes {
+        let (me, view) = (node.identity().node, node.shared.view.load());
+        let zone = |id| Some(&view.as_ref()?.node(id)?.zone);
+        let own_zone = zone(me);
+        read::preference(targets, me, |id| zone(id) == own_zone, now)
     }
 
     pub(super) fn key(&self) -> &Bytes {

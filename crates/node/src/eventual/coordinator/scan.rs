@@ -6,6 +6,14 @@
 //! asked for more. The partitions of a failed source move to other nodes, which start at the
 //! current position of the merge.
 //!
+//! A source whose partitions all have an earlier source sends only the *heads* of its records: the
+//! versions without the values. If such a version wins the merge, the source is asked again with
+//! values.
+//!
+//! A page ends early, possibly without keys, when it has skipped too many deleted or expired keys
+//! or has used half of its time. It always ends after at least one examined key, so a scan makes
+//! progress.
+//!
 //! `cover` chooses the sources, and `source` fetches from them. The conversion from and to the
 //! client's page is in `scan_request`.
 //!
@@ -69,7 +77,7 @@ pub struct RangeQuery {
 /// The result of a quorum scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RangeOutcome {
-    /// The keys that have a value.
+    /// The keys that have a value. There may be none even if the range is not exhausted.
     Page {
         /// The keys with their records, in scan order.
         keys: Vec<(Bytes, ReplicaRecord)>,
@@ -92,6 +100,12 @@ pub struct QuorumScan {
     last: Option<Bytes>,
     keys: Vec<(Bytes, ReplicaRecord)>,
     len: usize,
+    /// The number of merged keys that had no value.
+    skipped: usize,
+    /// The page ends once `skipped` reaches this number.
+    skips_max: usize,
+    /// From this time on, a page that has made progress ends instead of asking for more keys.
+    wrap_up_at: Time,
     attempt: Attempt,
     /// The partition whose replica set is being fetched for a later epoch.
     renewing: Option<PartitionId>,
@@ -116,12 +130,15 @@ impl QuorumScan {
     ) -> Self {
         let mut scan = Self {
             cover: Cover::new(page.me, page.level),
+            wrap_up_at: now.after(page.deadline.since(now) / 2),
             page,
             sources: Vec::new(),
             failures: Vec::new(),
             last: None,
             keys: Vec::new(),
             len: 0,
+            skipped: 0,
+            skips_max: usize::MAX,
             attempt: Attempt::default(),
             renewing: None,
             effects: VecDeque::new(),
@@ -133,6 +150,14 @@ impl QuorumScan {
             Err(gap) => scan.end(RangeOutcome::Refused(gap)),
         }
         scan
+    }
+
+    /// Ends the page once it has skipped `skips_max` deleted or expired keys. Without this call,
+    /// only the deadline limits them.
+    #[must_use]
+    pub fn with_skips_max(self, skips_max: usize) -> Self {
+        let skips_max = skips_max.max(1);
+        Self { skips_max, ..self }
     }
 
     pub(super) const fn page(&self) -> &RangeQuery {
@@ -149,15 +174,10 @@ impl QuorumScan {
         if self.is_finished {
             return;
         }
-        while let Some((node, partitions)) = self.cover.choose() {
-            self.sources.push(Source {
-                node,
-                partitions,
-                buffer: VecDeque::new(),
-                is_exhausted: false,
-                limit: 0,
-                in_flight: None,
-            });
+        for choice in self.cover.choose() {
+            let heads_only = choice.is_redundant && !self.page.keys_only;
+            let source = Source::new(choice.node, choice.partitions, heads_only);
+            self.sources.push(source);
         }
         match self.cover.shortfall() {
             None => self.merge(now),
@@ -171,47 +191,81 @@ impl QuorumScan {
     }
 
     fn merge(&mut self, now: Time) {
-        while self.keys.len() < self.page.limit && self.len < self.page.len_max {
+        while self.keys.len() < self.page.limit
+            && self.len < self.page.len_max
+            && self.skipped < self.skips_max
+        {
             // INVARIANT coordinate-scan-1: a source with an empty buffer may hold the next key.
-            let needs_refill = |source: &Source| source.buffer.is_empty() && !source.is_exhausted;
-            if self.sources.iter().any(needs_refill) {
+            if self.sources.iter().any(Source::needs_refill) {
+                let has_given_up = |source: &Source| source.needs_refill() && source.has_given_up;
+                let must_end = now >= self.wrap_up_at || self.sources.iter().any(has_given_up);
+                if must_end && self.last.is_some() {
+                    break;
+                }
                 return self.refill_sources(now);
             }
-            let Some((key, state)) = self.next_key() else {
+            let Some(key) = self.next_key() else {
                 break;
             };
+            if let Some(index) = self.source_of_missing_value(&key) {
+                self.sources[index].switch_to_values();
+                continue;
+            }
+            let state = self.take_versions(&key);
             self.last = Some(key.clone());
             self.emit(key, &state);
         }
         self.end_merged();
     }
 
-    /// Removes the next key in scan order from all buffers and joins its versions.
-    fn next_key(&mut self) -> Option<(Bytes, KeyState)> {
+    /// Returns the next buffered key in scan order.
+    fn next_key(&self) -> Option<Bytes> {
         let heads = self.sources.iter().filter_map(|one| one.buffer.front());
         let heads = heads.map(|(key, _)| key);
-        let key = match self.page.reverse {
-            true => heads.max(),
-            false => heads.min(),
-        };
-        let key = key?.clone();
-        let mut joined = KeyState::default();
-        for source in &mut self.sources {
-            if source.buffer.front().is_some_and(|(head, _)| *head == key) {
-                let (_, state) = source.buffer.pop_front().expect("the buffer has a head");
-                joined.join(&state);
-            }
+        match self.page.reverse {
+            true => heads.max().cloned(),
+            false => heads.min().cloned(),
         }
-        Some((key, joined))
     }
 
-    /// Adds a key to the page, if it has a value.
+    /// Returns the source with the newest version of `key`, if that version has a value that no
+    /// source has sent. Multi-value records always arrive whole.
+    fn source_of_missing_value(&self, key: &[u8]) -> Option<usize> {
+        let versions = self.sources.iter().enumerate();
+        let versions = versions.filter_map(|(index, source)| {
+            let state = source.state_of(key)?;
+            Some(((state.latest()?.0, !source.heads_only), index, state))
+        });
+        let ((_, is_whole), index, state) = versions.max_by_key(|(rank, ..)| *rank)?;
+        (!is_whole && state.has_value(self.page.now)).then_some(index)
+    }
+
+    /// Removes `key` from all buffers and joins its versions.
+    fn take_versions(&mut self, key: &[u8]) -> KeyState {
+        let mut joined = KeyState::default();
+        for source in &mut self.sources {
+            if source.state_of(key).is_none() {
+                continue;
+            }
+            let (_, mut state) = source.buffer.pop_front().expect("the buffer has a head");
+            // A join keeps its left side if the versions are equal, so values go on the left.
+            if !source.heads_only {
+                std::mem::swap(&mut joined, &mut state);
+            }
+            joined.join(&state);
+        }
+        joined
+    }
+
+    /// Adds a key to the page if it has a value, and counts it as skipped otherwise.
     fn emit(&mut self, key: Bytes, state: &KeyState) {
         if state.has_value(self.page.now)
             && let Some(found) = state.stored()
         {
             self.len += key.len() + found.record.len();
             self.keys.push((key, found));
+        } else {
+            self.skipped += 1;
         }
     }
 
@@ -241,6 +295,9 @@ impl QuorumScan {
         let late = pending.flat_map(|source| &source.partitions).next();
         let partition = late.copied().or(self.renewing);
         let partition = partition.expect("the scan waits for a response or a new epoch");
+        // A source that was replaced for being late may be healthy.
+        self.failures
+            .retain(|(_, failure)| *failure != Failure::NoResponse);
         self.refuse(self.cover.gap(partition, ReadFailure::Deadline));
     }
 
@@ -277,6 +334,8 @@ impl Coordinator for QuorumScan {
         };
         match reply {
             PeerReply::Range(part) => self.buffer_response(index, part),
+            // Requests time out together with the scan, which is no fault of their replicas.
+            _ if now >= self.page.deadline => return self.deadline_passed(),
             PeerReply::Failed(failure) => self.remove_source(index, failure),
             _ => self.remove_source(index, Failure::Refused),
         }

@@ -109,7 +109,8 @@ impl PreparedScan {
             now: self.now,
             deadline,
         };
-        let scan = QuorumScan::new(page, partitions.into_iter().map(targets), now);
+        let scan = QuorumScan::new(page, partitions.into_iter().map(targets), now)
+            .with_skips_max(node.shared.limits.page_skips_max);
         ScanCoordinator {
             has_context: self.only.is_none() && namespace.policy().conflicts.has_sets(),
             node,

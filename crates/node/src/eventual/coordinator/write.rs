@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::write::{self, Input, Outcome, Tuning};
-use ringwood_protocol::quorum::{Failure, ReplicaTargets, Write};
+use ringwood_protocol::quorum::{Attempt, Failure, ReplicaTargets, Write};
 use ringwood_types::{Epoch, Hlc, NamespaceId, NodeId, Object, PartitionId, Version};
 use ringwood_wire::Encoded;
 
@@ -28,6 +28,14 @@ pub struct QuorumWrite {
     namespace: NamespaceId,
     partition: PartitionId,
     writes: Writes,
+    /// The fixed timestamp of the last write, if the write delivers an intent.
+    intent_time: Option<Hlc>,
+    /// The encoded record of a single key, which all store requests of that version share.
+    record: Option<(Version, Bytes)>,
+    /// The latest mint request with its timestamp limit, unless it certainly had no effect.
+    last_mint: Option<(Attempt, Hlc)>,
+    /// The highest limit of the earlier mint requests that may have taken effect.
+    earlier_limit: Option<Hlc>,
 }
 
 /// The data of a quorum write.
@@ -44,6 +52,17 @@ pub(crate) enum Writes {
         /// All of the origin replica's versions of the key. Empty until the write is minted.
         object: Bytes,
     },
+}
+
+impl Writes {
+    /// Returns the total size of the values in bytes.
+    pub(crate) fn value_len(&self) -> usize {
+        match self {
+            Self::Key(_, payload) => payload.value_len(),
+            Self::Group(writes) => writes.iter().map(|(_, payload)| payload.value_len()).sum(),
+            Self::MultiValue { draft, object, .. } => draft.sibling.value.len() + object.len(),
+        }
+    }
 }
 
 impl QuorumWrite {
@@ -77,6 +96,24 @@ impl QuorumWrite {
             namespace,
             partition,
             writes,
+            intent_time: None,
+            record: None,
+            last_mint: None,
+            earlier_limit: None,
+        }
+    }
+
+    /// Wraps a quorum state machine that has just been created, for the delivery of an intent whose
+    /// last timestamp is `last`.
+    pub(super) fn of_intent(
+        machine: Write,
+        location: (NamespaceId, PartitionId),
+        writes: Arc<[(Bytes, Payload)]>,
+        last: Hlc,
+    ) -> Self {
+        Self {
+            intent_time: Some(last),
+            ..Self::of_writes(machine, location, Writes::Group(writes))
         }
     }
 
@@ -93,6 +130,17 @@ impl QuorumWrite {
         self.machine.mintings() > 1
     }
 
+    /// Returns whether a replica has confirmed a version of the write.
+    pub(super) fn is_minted(&self) -> bool {
+        self.machine.mintings() > 0
+    }
+
+    /// Returns the latest timestamp that a mint request may have assigned, or `None` if no request
+    /// can have taken effect.
+    pub(super) fn unanswered_limit(&self) -> Option<Hlc> {
+        (self.earlier_limit).max(self.last_mint.map(|(_, limit)| limit))
+    }
+
     fn mint(&self, epoch: Epoch, above: Hlc, limit: Hlc) -> PeerRequest {
         match &self.writes {
             Writes::Key(key, payload) => {
@@ -105,7 +153,11 @@ impl QuorumWrite {
                 self.key_request(epoch, key, request)
             }
             Writes::Group(writes) => {
-                self.group_request(epoch, writes, WriteGroup::Mint { above, limit })
+                let request = match self.intent_time {
+                    Some(last) => WriteGroup::MintIntent { last },
+                    None => WriteGroup::Mint { above, limit },
+                };
+                self.group_request(epoch, writes, request)
             }
             // A sibling is stored beside concurrent versions, so its timestamp needs no bounds.
             Writes::MultiValue { key, draft, .. } => {
@@ -114,11 +166,14 @@ impl QuorumWrite {
         }
     }
 
-    fn store(&self, epoch: Epoch, version: Version) -> PeerRequest {
+    fn store(&mut self, epoch: Epoch, version: Version) -> PeerRequest {
         match &self.writes {
             Writes::Key(key, payload) => {
+                self.record.take_if(|(encoded, _)| *encoded != version);
+                let (_, record) =
+                    (self.record).get_or_insert_with(|| (version, payload.record(version)));
                 let request = ReplicaRequest::Store {
-                    record: payload.record(version),
+                    record: record.clone(),
                     deadline: payload.deadline(),
                 };
                 self.key_request(epoch, key, request)
@@ -170,6 +225,9 @@ impl Coordinator for QuorumWrite {
         let Tag {
             to, attempt, kind, ..
         } = tag;
+        if matches!(reply, PeerReply::Failed(failure) if failure.did_nothing()) {
+            self.last_mint.take_if(|(asked, _)| *asked == attempt);
+        }
         let input = match (kind, reply) {
             (RequestKind::Mint, PeerReply::Minted(version)) => Input::Minted { attempt, version },
             (RequestKind::Mint, PeerReply::MintedSibling { version, object }) => {
@@ -228,6 +286,8 @@ impl Coordinator for QuorumWrite {
                 limit,
                 guest_for: _, // A node that is not a replica refuses to mint.
             } => {
+                self.earlier_limit = self.unanswered_limit();
+                self.last_mint = Some((attempt, limit));
                 let request = self.mint(epoch, above, limit);
                 let tag = Tag::new(to, attempt, RequestKind::Mint);
                 Effect::Send { to, tag, request }
@@ -239,7 +299,8 @@ impl Coordinator for QuorumWrite {
                 version,
             } => {
                 let request = self.store(epoch, version);
-                let tag = Tag::new(to, attempt, RequestKind::Store);
+                let tag =
+                    Tag::new(to, attempt, RequestKind::Store).spare(self.machine.is_spare(to));
                 Effect::Send { to, tag, request }
             }
             write::Effect::Hint {
@@ -277,10 +338,6 @@ impl Coordinator for QuorumWrite {
     }
 
     fn bytes_held(&self) -> usize {
-        match &self.writes {
-            Writes::Key(_, payload) => payload.value_len(),
-            Writes::Group(writes) => writes.iter().map(|(_, payload)| payload.value_len()).sum(),
-            Writes::MultiValue { draft, object, .. } => draft.sibling.value.len() + object.len(),
-        }
+        self.writes.value_len()
     }
 }

@@ -58,9 +58,11 @@ pub(super) fn fence(
     }
     let is_early = epoch > here;
     let has_role = match role {
-        // Reject an early request without waiting: another replica can mint it.
-        Role::Minter => !is_early && replicas.minters().as_slice().contains(&me),
-        Role::Owner | Role::Reader if is_early => return Err(Rejection::UnknownEpoch),
+        // The request waits for its epoch, because the coordinator may be ahead of all replicas.
+        Role::Minter | Role::Owner | Role::Reader if is_early => {
+            return Err(Rejection::UnknownEpoch);
+        }
+        Role::Minter => replicas.minters().as_slice().contains(&me),
         Role::Owner => {
             let (in_sync, rebuilding) = (replicas.minters(), replicas.rebuilding());
             let mut owners = in_sync.as_slice().iter().chain(rebuilding.as_slice());

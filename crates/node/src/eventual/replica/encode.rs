@@ -14,6 +14,9 @@
 //!               9 Store a hint   node u64 | partition u16 | incarnation u64 | PeerRequest to the end
 //!               10 Mint a sibling  supersedes stored versions | flag, [id u128] | flag, [actor u64]
 //!                                | an object with one version to the end
+//!               20 Hold an intent  as 7 up to the writes, then: last time u64 | copies u8
+//!               21 Mint an intent  as 7 up to the writes, then: last time u64
+//!               22 Promise       fence u64 | floor u64 | drained epoch varint
 //!               writes: count u32, (key bytes, flag, [Deadline | content type: length u8, text | value bytes]) …
 //! Envelope      durability watermark | PeerReply
 //! PeerReply     1 Minted: version | 2 Stored, held | 3 Stored, but a newer version exists: time u64
@@ -23,10 +26,13 @@
 //!                 | left out: count u32, (partition u16, Failure) …
 //!               8 Hint stored
 //!               9 Minted a sibling: version | the key's record to the end
+//!               20 Obsolete intent
+//!               21 Promised: epoch varint | clear u64 | fence u64 | floor u64 | latest u64 | is empty
 //! Failure       reason u8, with 3 Fenced: epoch varint, with 6 AboveLimit and 11 KeyAhead: time u64
 //! Deadline      flag, [milliseconds varint]
 //! ```
-//! A trailing value or record has no length prefix. It extends to the end of the frame.
+//! A trailing value or record has no length prefix. It extends to the end of the frame. Tags
+//! from 20 on need peer protocol 4, and are sent only when every member supports it.
 //!
 //! # Invariants
 //! - `replica-encode-1`: any byte string decodes to exactly one message or is rejected. Keys and

@@ -1,10 +1,13 @@
 //! Executes an accepted replica request against the store: mint, store, read, or store a hint.
+//! The child module `intents` executes the requests of ownerless writes.
 //!
 //! # Invariants
 //! - `serve-1` (3): a write is minted only in the partition's current epoch on this node, and is
 //!   never stored in an earlier epoch.
 //! - `serve-2` (1): a replica acknowledges a mint or a store only when it is synced to disk,
 //!   regardless of the namespace's durability policy.
+
+mod intents;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
@@ -49,7 +52,7 @@ pub(super) fn request(
 ) -> Result<Executed, Rejection> {
     let view = shared.view.load();
     let view = view.as_deref();
-    if view.is_none() && !shared.is_standalone() {
+    if view.is_none() && !shared.is_standalone() && request.needs_view() {
         return Ok(refused());
     }
     let executor = Executor {
@@ -69,6 +72,7 @@ pub(super) fn request(
             Ok(Executed::Reply(PeerReply::Range(part)))
         }
         PeerRequest::StoreHint(request) => executor.store_hint(request),
+        PeerRequest::Promise(request) => executor.promise(request),
     }
 }
 
@@ -176,23 +180,25 @@ impl Executor<'_> {
             if self.shared.store.partition(&namespace, key) != partition {
                 return Ok(refused());
             }
-            if let WriteGroup::Mint { .. } = request.request {
+            if let WriteGroup::Mint { .. } | WriteGroup::Hold { .. } = request.request {
                 check_payload(&self.shared.limits, payload)?;
             }
         }
-        let role = match request.request {
-            WriteGroup::Mint { .. } => Role::Minter,
-            WriteGroup::Store { .. } => Role::Holder,
-        };
-        self.fence(partition, epoch, role)?;
         match request.request {
+            WriteGroup::Hold { last, .. } => self.hold_intent(request, last),
+            WriteGroup::MintIntent { last } => {
+                self.fence(partition, epoch, Role::Minter)?;
+                self.mint_intent(&namespace, request, last)
+            }
             WriteGroup::Mint { above, limit } => {
+                self.fence(partition, epoch, Role::Minter)?;
                 let writes = writes.iter();
                 let writes = writes.map(|(key, payload)| to_write(partition, key, payload));
                 let writes: Vec<_> = writes.collect();
                 self.mint(&namespace, &writes, epoch, (above, limit))
             }
             WriteGroup::Store { last } => {
+                self.fence(partition, epoch, Role::Holder)?;
                 let Some(records) = group_records(last, writes) else {
                     return Ok(refused());
                 };

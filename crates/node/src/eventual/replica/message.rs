@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
+use ringwood_protocol::intents::floor::{Promise, PromiseRequest};
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::quorum::write::Answer;
 use ringwood_types::{Epoch, Hlc, Incarnation, NamespaceId, NodeId, PartitionId, Record, Version};
@@ -87,6 +88,8 @@ pub enum PeerRequest {
     Range(RangeRequest),
     /// Stores a hint for another node. The response is [`PeerReply::HintStored`].
     StoreHint(StoreHint),
+    /// Raises the fence for intents. The response is [`PeerReply::Promised`].
+    Promise(PromiseRequest),
 }
 
 impl PeerRequest {
@@ -99,7 +102,17 @@ impl PeerRequest {
                 ReplicaRequest::Mint { .. } | ReplicaRequest::MintSibling(_)
             ),
             Self::Group(inner) => matches!(inner.request, WriteGroup::Mint { .. }),
-            Self::Range(_) | Self::StoreHint(_) => false,
+            Self::Range(_) | Self::StoreHint(_) | Self::Promise(_) => false,
+        }
+    }
+
+    /// Returns whether only a node with a view may execute the request. A node that waits for its
+    /// view can already hold intents.
+    pub(crate) const fn needs_view(&self) -> bool {
+        match self {
+            Self::Group(inner) => !matches!(inner.request, WriteGroup::Hold { .. }),
+            Self::Promise(_) => false,
+            _ => true,
         }
     }
 
@@ -188,6 +201,20 @@ pub enum WriteGroup {
         /// The version of the last write.
         last: Version,
     },
+    /// Stores the writes as an intent, on a node that need not be a replica. The response is
+    /// [`PeerReply::HintStored`].
+    Hold {
+        /// The timestamp of the last write.
+        last: Hlc,
+        /// The number of replicas that must store the writes before the intent is deleted.
+        copies: u8,
+    },
+    /// Assigns dots to the writes of an intent and stores them. Unlike [`WriteGroup::Mint`], this
+    /// may be repeated. The response is [`PeerReply::Minted`] or [`PeerReply::Obsolete`].
+    MintIntent {
+        /// The timestamp of the last write.
+        last: Hlc,
+    },
 }
 
 /// A request for the first keys of a range, in scan order, from a set of partitions.
@@ -237,7 +264,8 @@ pub struct ReplicaRecord {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangePart {
     /// Every stored key up to the last one listed, in scan order, including tombstones and expired
-    /// values.
+    /// values. The last record may be a placeholder, which loses against every version and marks
+    /// where the replica stopped skipping removed keys.
     pub keys: Vec<(Bytes, ReplicaRecord)>,
     /// Whether more keys may follow the last one.
     pub has_more: bool,
@@ -272,8 +300,12 @@ pub enum PeerReply {
     Found(Option<ReplicaRecord>),
     /// The stored records of a range. Values are omitted in a keys-only request.
     Range(RangePart),
-    /// The hint is durable on this node.
+    /// The hint or the intent is durable on this node.
     HintStored,
+    /// The intent is at or below this replica's intent floor, so it was not stored.
+    Obsolete,
+    /// The node's durable promise about its intents.
+    Promised(Promise),
     /// The request failed. The [`Failure`] tells whether it may still have taken effect.
     Failed(Failure),
 }

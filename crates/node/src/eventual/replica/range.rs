@@ -1,5 +1,10 @@
 //! Serves range reads for the coordinator of a quorum scan.
 //!
+//! Tombstones and expired values are part of the response, so its limits bound the work for them.
+//! Keys that were removed from the engine are not. If the replica gives up inside a run of removed
+//! keys, it ends the response with a *placeholder*: a record for the key that it reached, which
+//! loses against every version. Coordinators of all releases merge it like a tombstone.
+//!
 //! # Invariants
 //! - `range-1` (23): the response contains every key up to its last key that is stored in the
 //!   partitions it covers, as of one snapshot taken after the request arrived.
@@ -8,14 +13,15 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{MAX_VALUE_LEN, ReadTier};
 use ringwood_protocol::topology::View;
-use ringwood_types::{Epoch, PartitionId};
+use ringwood_types::{Dot, Epoch, Hlc, Incarnation, Object, PartitionId, Record, Version};
 use ringwood_wire::frame::Frame;
 
 use super::admission::{Role, fence, find_namespace, rejection_failure};
 use super::message::{RangePart, RangeRequest, ReplicaRecord};
 use crate::error::NodeError;
+use crate::namespace::Namespace;
 use crate::node::NodeInner;
-use crate::scan::{Bounds, Merge, Projection, Range};
+use crate::scan::{Bounds, Budget, Merge, Next, Projection, Range};
 use crate::storage::Rejection;
 
 /// The approximate encoding overhead per key in a response, in bytes.
@@ -24,6 +30,21 @@ const KEY_OVERHEAD: usize = 16;
 /// The maximum byte limit of a response. With one more value of the maximum size, the response
 /// still fits in a frame.
 const LEN_MAX: usize = Frame::PAYLOAD_LEN_MAX - MAX_VALUE_LEN - (1 << 20);
+
+/// A response ends after merging keys for this many milliseconds. This is well below the time after
+/// which a coordinator replaces a source.
+const TIME_MAX: UnixMillis = 100;
+
+/// The expiry time that identifies a placeholder. A stored record without a value has none.
+const PLACEHOLDER_DEADLINE: Option<UnixMillis> = Some(0);
+
+impl RangePart {
+    /// Returns whether the replica gave up inside a run of removed keys.
+    pub(crate) fn ends_with_placeholder(&self) -> bool {
+        let last = self.keys.last();
+        last.is_some_and(|(_, found)| found.deadline == PLACEHOLDER_DEADLINE)
+    }
+}
 
 /// Reads the first keys of a range. Waits for the disk.
 pub(super) fn read(
@@ -61,9 +82,11 @@ pub(super) fn read(
             true => Projection::Heads,
             false => Projection::Records,
         },
+        page_entries: request.limit as usize,
+        page_skips: shared.limits.page_skips_max,
     };
     let merge = Merge::start(&shared.store, range, None, now)?;
-    fill_part(shared, &mut part, merge, request, now)?;
+    fill_part(shared, &namespace, &mut part, merge, request, now)?;
     partitions
         .into_iter()
         .try_for_each(|one| shared.check_still_held(one))?;
@@ -72,6 +95,7 @@ pub(super) fn read(
 
 fn fill_part(
     shared: &NodeInner,
+    namespace: &Namespace,
     part: &mut RangePart,
     mut merge: Merge,
     request: &RangeRequest,
@@ -81,18 +105,87 @@ fn fill_part(
     let len_max = (request.len_max as usize)
         .min(shared.limits.page_len_max)
         .min(LEN_MAX);
+    let until = shared.store.db().now().saturating_add(TIME_MAX);
+    let mut budget = Budget::new(shared.limits.page_skips_max, Some(until));
     let mut len = 0;
-    while part.keys.len() < limit && (len < len_max || part.keys.is_empty()) {
-        let Some(stored) = merge.next_stored(&shared.store, now)? else {
-            return Ok(());
+    part.keys.reserve(limit.min(1024));
+    while part.keys.len() < limit && (len < len_max || part.keys.is_empty()) && !budget.is_spent() {
+        let (key, found) = match merge.next(&shared.store, &mut budget, now)? {
+            Next::Found(stored) => {
+                let record = stored.record.expect("this merge returns records").into();
+                let deadline = stored.deadline;
+                (stored.key, ReplicaRecord { record, deadline })
+            }
+            Next::Stopped(key) => (key, placeholder(namespace)),
+            Next::End => break,
         };
-        let found = ReplicaRecord {
-            record: Bytes::from_owner(stored.record.expect("this merge returns records")),
-            deadline: stored.deadline,
-        };
-        len += stored.key.len() + found.record.len() + KEY_OVERHEAD;
-        part.keys.push((stored.key, found));
+        len += key.len() + found.record.len() + KEY_OVERHEAD;
+        part.keys.push((key, found));
     }
     part.has_more = merge.has_more();
     Ok(())
+}
+
+/// Returns a record that has no value and leaves any version unchanged when it is joined with it.
+fn placeholder(namespace: &Namespace) -> ReplicaRecord {
+    let oldest = Version {
+        time: Hlc::ZERO,
+        dot: Dot {
+            incarnation: Incarnation::new(0),
+            counter: 0,
+        },
+    };
+    ReplicaRecord {
+        record: match namespace.policy().conflicts.keeps_siblings() {
+            true => Object::new().to_vec().into(),
+            false => Bytes::copy_from_slice(&Record::tombstone(oldest)),
+        },
+        deadline: PLACEHOLDER_DEADLINE,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringwood_protocol::quorum::read::Joinable;
+    use ringwood_types::{CausalHistory, Sibling};
+
+    use super::*;
+    use crate::{ConflictPolicy, KeyState, Node, NodeConfig, Policy};
+
+    #[test]
+    fn placeholder_has_no_value_and_loses_against_any_version() {
+        let directory = tempfile::tempdir().unwrap();
+        let node = Node::open(NodeConfig::new(directory.path())).unwrap();
+        let version = Version {
+            time: Hlc::ZERO,
+            dot: Dot {
+                incarnation: Incarnation::new(0),
+                counter: 1,
+            },
+        };
+        let object = Object::from(Sibling::tombstone(version, CausalHistory::new()));
+        let cases = [
+            (
+                "lww",
+                ConflictPolicy::default(),
+                Record::tombstone(version).to_vec(),
+            ),
+            ("set", ConflictPolicy::OrSet, object.to_vec()),
+        ];
+        for (name, conflicts, record) in cases {
+            let policy = Policy {
+                conflicts,
+                ..Policy::default()
+            };
+            let namespace = node.namespace_admin().create(name, policy).unwrap();
+            let nothing = KeyState::new(Some(placeholder(&namespace))).unwrap();
+            assert!(!nothing.has_value(0));
+            let (record, deadline) = (record.into(), None);
+            let stored = KeyState::new(Some(ReplicaRecord { record, deadline })).unwrap();
+            for (mut left, right) in [(nothing.clone(), &stored), (stored.clone(), &nothing)] {
+                left.join(right);
+                assert_eq!(left, stored);
+            }
+        }
+    }
 }

@@ -21,7 +21,7 @@ use crate::storage::Rejection;
 /// Handles replica requests and their response envelopes. See [`Node::replica`].
 #[derive(Clone, Copy, Debug)]
 pub struct ReplicaHandler<'a> {
-    node: &'a Node,
+    pub(super) node: &'a Node,
 }
 
 impl Node {

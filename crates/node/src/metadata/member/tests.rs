@@ -133,9 +133,9 @@ impl World {
                 Effect::Write { number, ticket } => {
                     self.machines[at].writing.push((number, ticket));
                 }
-                Effect::View(view) => {
+                Effect::TopologyChanged => {
                     // topology-3: the epoch never decreases while a member runs.
-                    let epoch = view.epoch().get();
+                    let epoch = member.topology().unwrap().epoch().get();
                     assert!(epoch >= self.machines[at].epoch);
                     self.machines[at].epoch = epoch;
                 }

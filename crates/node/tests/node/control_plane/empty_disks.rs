@@ -6,6 +6,7 @@ use ringwood_node::{
 };
 use ringwood_protocol::topology::{NewNode, Refused};
 use ringwood_types::{Epoch, Incarnation, NodeId};
+use ringwood_wire::Versions;
 
 use crate::cluster_world::{Packet, World, site};
 
@@ -18,7 +19,7 @@ fn request_join(world: &mut World, at: usize, node: &NewNode) -> JoinResponse {
 }
 
 /// Repeats a join request until it is accepted, and starts the node.
-fn join(world: &mut World, at: usize, node: &NewNode) {
+pub(super) fn join(world: &mut World, at: usize, node: &NewNode) {
     for _ in 0..200 {
         if let JoinResponse::Accepted(welcome) = request_join(world, at, node) {
             return world.start(at, Some(ClusterParams::of(*welcome, node.start)));
@@ -39,7 +40,13 @@ fn founding_members_stay_in_sync_when_they_crash_before_serving() {
         config.joins = Some(Cluster::founding_params(&config, &nodes[0]));
         let founder = Node::open(config).unwrap();
         assert!(!founder.placement().is_known(), "it must not serve alone");
-        Cluster::found(&founder, nodes[0].clone(), &nodes[1..]).unwrap();
+        Cluster::found(
+            &founder,
+            nodes[0].clone(),
+            &nodes[1..],
+            Versions::OURS.newest(),
+        )
+        .unwrap();
         drop(founder);
         for _ in 1..3 {
             world.add_machine();

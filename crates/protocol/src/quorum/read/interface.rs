@@ -72,7 +72,7 @@ pub enum Ask {
 pub struct Request {
     /// The replicas and their health.
     pub targets: ReplicaTargets,
-    /// The replicas to query first: this node if it is a replica, then the fastest. Unlisted
+    /// The replicas to query first, as [`preference`](super::preference()) orders them. Unlisted
     /// replicas follow.
     pub best: Nodes,
     /// How many replicas have to answer.

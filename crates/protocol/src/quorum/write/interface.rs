@@ -61,7 +61,7 @@ pub struct Tuning {
     pub slack: Duration,
     /// The maximum tolerated clock skew between nodes. Default: 500 ms.
     pub skew_max: Duration,
-    /// The maximum number of versions per write before it fails as contended. Default: 4.
+    /// The maximum number of versions of a write that cannot get a final one. Default: 4.
     pub rounds_max: u8,
     /// The upper bound of the first random backoff. It doubles with each retry. Default: 10 ms.
     pub pause: Duration,
@@ -257,7 +257,8 @@ pub enum WriteFailure {
     TooFewAnswered,
     /// The deadline passed.
     Deadline,
-    /// Concurrent writes of the key had a later timestamp in every round.
+    /// Concurrent writes of the key had a later timestamp in every round. Only a sloppy write that
+    /// reaches too few replicas for a final version can fail in this way.
     Contended,
 }
 

@@ -14,6 +14,23 @@ use super::{Phase, Write};
 use crate::time::Time;
 
 impl Write {
+    /// Returns whether the first version can reach its quorum without the replica `node`. The
+    /// caller may delay such a store request briefly in order to batch it.
+    ///
+    /// The quorum consists of the origin and the healthy replicas in cyclic order of their ids,
+    /// starting at this node. A coordinator thus always prefers the same peers.
+    #[must_use]
+    pub fn is_spare(&self, node: NodeId) -> bool {
+        let (replicas, me) = (self.replicas(), self.request.me);
+        let distance = |node: NodeId| node.get().wrapping_sub(me.get());
+        let is_preferred = |&index: &usize| {
+            distance(replicas.node(index)) < distance(node) && self.failures[index].is_none()
+        };
+        let preferred = self.request.targets.healthy.iter().filter(is_preferred);
+        let quorum = self.copies.held.union(preferred.collect());
+        self.rounds == 1 && node != me && self.is_durable(quorum) && self.is_ordered(quorum)
+    }
+
     /// Sends the version to every replica that lacks it, including leaving, joining and rebuilding
     /// ones.
     pub(super) fn store_all(&mut self, now: Time, version: Version) {
@@ -38,7 +55,9 @@ impl Write {
 
     /// Handles a replica's acknowledgement of a store request.
     pub(super) fn stored(&mut self, now: Time, from: NodeId, attempt: Attempt, answer: Answer) {
-        if let Answer::Older(time) = answer {
+        if let Answer::Older(time) = answer
+            && !self.planted.has(Plant::FinalBelowAnswers)
+        {
             self.floor = self.floor.max(time);
         }
         let last = self.attempt == attempt || self.planted.has(Plant::AnyMintingAcknowledged);
@@ -164,18 +183,24 @@ impl Write {
             self.reply(Outcome::Applied { version, copies });
             return self.evaluate(now);
         }
-        // An unresponsive replica may still respond with `Held`. Do not wait for it after the
-        // timeout if a later version is known to exist.
-        let may_hold = match older && patience.is_none() {
-            true => hinting,
-            false => open,
-        };
-        if !self.is_durable(durable.union(open)) || !older && !self.is_ordered(held.union(open)) {
-            match self.fenced {
+        let possible = durable.union(open);
+        if !self.is_durable(possible) || !self.is_ordered(possible) {
+            return match self.fenced {
                 Some(epoch) => self.renew(epoch),
                 None => self.end(now, WriteFailure::TooFewAnswered),
-            }
-        } else if !self.is_ordered(held.union(may_hold)) {
+            };
+        }
+        // An outstanding replica may still respond with `Held`, but it may also be slow. Wait for
+        // it only if the conflict is so far ahead that replicas may reject a version above it.
+        let awaited = match patience {
+            Some(_) if self.is_far_ahead(now) => self.copies.asked,
+            _ => Members::default(),
+        };
+        let may_pass = self.is_ordered(held.union(hinting).union(awaited));
+        if !may_pass && self.is_ordered(durable) {
+            // A hint does not reveal the timestamp on its replica, so it does not count here.
+            self.is_final =
+                self.is_ordered(self.copies.durable) && !self.planted.has(Plant::NeverFinal);
             self.mint_again(now);
         }
     }
@@ -190,11 +215,13 @@ impl Write {
         self.needs.is_durable(self.replicas(), copies)
     }
 
+    /// Returns whether the replicas in `held` suffice for the order check. A final version needs
+    /// none.
     fn is_ordered(&self, held: Members) -> bool {
         let replicas = self.replicas();
         let unchecked = self.planted.has(Plant::MintedAgainBehind)
             || self.planted.has(Plant::SecondUnchecked) && self.rounds > 1;
-        if unchecked {
+        if self.is_final || unchecked {
             return true;
         }
         if self.planted.has(Plant::RebuildingVouches) {
@@ -209,9 +236,14 @@ impl Write {
     /// Ends the write and stores a hint for every replica that may lack it.
     ///
     /// These hints are stored locally, because the coordinator could not react if another node
-    /// failed to store them.
+    /// failed to store them. A node that stores no data sends them to a replica that has the write.
     pub(super) fn finish(&mut self) {
-        if let Phase::Storing { version, .. } = self.phase {
+        let holder = match self.stores_hints {
+            true => Some(self.request.me),
+            false => self.copies().nodes.as_slice().first().copied(),
+        };
+        if let (Phase::Storing { version, .. }, Some(holder)) = (&self.phase, holder) {
+            let version = *version;
             let kept = self.copies.hinting.iter().map(|&(_, index)| index);
             let kept = kept.chain(self.copies.hinted.iter()).collect();
             let missing = self
@@ -220,7 +252,7 @@ impl Write {
                 .without(self.copies.durable)
                 .without(kept);
             for index in missing.iter() {
-                self.hint(index, self.request.me, version);
+                self.hint(index, holder, version);
             }
         }
         self.phase = Phase::Over;

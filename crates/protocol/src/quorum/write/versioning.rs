@@ -65,9 +65,8 @@ impl Write {
 
     /// Chooses the next origin replica.
     ///
-    /// The first version is minted on this node if possible. Otherwise the origin is the first
-    /// healthy replica in table order. All coordinators then re-version on the same replica, which
-    /// guarantees that one of several competing writes finishes.
+    /// This node mints if it can, which saves a round trip. Otherwise the origin is the first
+    /// healthy replica in table order.
     fn next_minter(&self) -> Option<usize> {
         let targets = &self.request.targets;
         let left = |all: Members| all.and(targets.reachable).without(self.tried);
@@ -76,13 +75,11 @@ impl Write {
             return index.filter(|&index| left(targets.replicas.old()).contains(index));
         }
         let in_sync = left(targets.replicas.minting());
-        let first =
-            self.rounds == 0 && !self.may_exist() || self.planted.has(Plant::SecondMintingAnywhere);
         let me = targets.replicas.index(self.request.me);
         if self.planted.has(Plant::RebuildingMints) {
             return left(targets.replicas.old()).iter().last();
         }
-        let own = me.filter(|&index| first && in_sync.and(targets.healthy).contains(index));
+        let own = me.filter(|&index| in_sync.and(targets.healthy).contains(index));
         own.or_else(|| in_sync.and(targets.healthy).iter().next())
             .or_else(|| in_sync.iter().next())
             .or_else(|| match self.request.conflict {
@@ -136,6 +133,15 @@ impl Write {
         let base = self.hybrid(now).max(self.floor).max(at_least);
         let slack = millis(self.tuning.slack).max(1);
         Hlc::at(base.millis().saturating_add(slack))
+    }
+
+    /// Returns whether the next version would be more than `slack` ahead of this node's time.
+    pub(super) fn is_far_ahead(&self, now: Time) -> bool {
+        let near = self
+            .hybrid(now)
+            .millis()
+            .saturating_add(millis(self.tuning.slack));
+        self.floor.millis() > near
     }
 
     /// Estimates this node's hybrid time from the time elapsed since the request began.
@@ -243,6 +249,8 @@ impl Write {
         let in_bounds = version.time > ask.above && version.time <= ask.limit;
         self.rounds = self.rounds.saturating_add(1);
         self.floor = self.floor.max(version.time);
+        // INVARIANT write-1: this version supersedes the result of any earlier request.
+        self.unanswered = None;
         if self.request.conflict == Conflict::LastWriteWins
             && !in_bounds
             && !self.planted.has(Plant::NotAboveTheLimit)
@@ -271,7 +279,8 @@ impl Write {
         self.store_all(now, version);
     }
 
-    /// Re-versions a write that lost to a later timestamp, or fails it after `rounds_max` versions.
+    /// Re-versions a write that lost to a later timestamp, or fails it after `rounds_max` versions
+    /// that were not final.
     pub(super) fn mint_again(&mut self, now: Time) {
         if self.planted.has(Plant::MintedAfterUnknown) {
             self.reply(super::Outcome::Unknown {
@@ -280,6 +289,7 @@ impl Write {
             });
         }
         match self.rounds {
+            _ if self.is_final => self.ask_next(now),
             rounds if rounds >= self.tuning.rounds_max => self.end(now, WriteFailure::Contended),
             0 | 1 => self.ask_next(now),
             rounds => {

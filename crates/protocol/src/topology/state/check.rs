@@ -6,7 +6,7 @@ use core::fmt;
 
 use ringwood_types::PartitionId;
 
-use super::super::model::{NodeState, Partition, REPLICAS_MAX, Stage};
+use super::super::model::{Node, NodeRole, NodeState, Partition, REPLICAS_MAX, Stage};
 use super::{Topology, distinct};
 
 /// No sequence of commands reaches a higher epoch or incarnation.
@@ -78,6 +78,10 @@ impl Topology {
         }
         if names(false).any(|node| self.holds(node.id)) {
             return Err(whole("a removed node hosts a replica"));
+        }
+        let is_coordinator = |node: &&Node| node.role() == NodeRole::Coordinator;
+        if (names(true).filter(is_coordinator)).any(|node| self.holds(node.id)) {
+            return Err(whole("a coordinator hosts a replica"));
         }
         for (id, partition) in self.partition_ids().zip(&self.partitions) {
             self.check_partition(partition)

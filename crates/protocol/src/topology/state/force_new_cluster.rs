@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use ringwood_types::{ClusterId, NamespaceId, NodeId, PartitionId};
 
 use super::super::command::Refused;
-use super::super::model::{NodeState, Partition, Replica};
+use super::super::model::{NodeRole, NodeState, Partition, Replica};
 use super::Topology;
 
 /// An upper bound on the incarnations that a cluster issues without the survivor's knowledge.
@@ -30,14 +30,16 @@ impl Topology {
     /// are empty. `start` is the last boot id stored on its disk.
     ///
     /// # Errors
-    /// [`Refused`] if `survivor` is not a member.
+    /// [`Refused`] if `survivor` is not a member, or is a coordinator.
     pub fn survived_by(
         mut self,
         survivor: NodeId,
         cluster: ClusterId,
         start: u64,
     ) -> Result<Self, Refused> {
-        self.member(survivor)?;
+        if self.member(survivor)?.role() == NodeRole::Coordinator {
+            return Err(Refused::CoordinatorOnly { node: survivor });
+        }
         self.cluster = cluster;
         self.skip_unknown_numbers();
         for id in self.partition_ids() {

@@ -6,7 +6,7 @@
 use alloc::vec::Vec;
 
 use super::super::command::{NewNode, Refused, TargetPlacement};
-use super::super::model::Replica;
+use super::super::model::{AutoRebalance, Replica};
 use super::{Origin, Topology};
 
 impl Topology {
@@ -35,6 +35,8 @@ impl Topology {
             let replicas: Vec<Replica> = target.nodes.into_iter().map(replica).collect();
             topology.partitions[target.partition.index()].replicas = replicas;
         }
+        // The placement is already balanced.
+        topology.auto_rebalance = AutoRebalance::Idle;
         Ok(topology)
     }
 }

@@ -14,7 +14,7 @@ use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId};
 
 use super::super::command::{Attestation, Refused, TargetPlacement};
 use super::super::injected_bugs::Plant;
-use super::super::model::{Partition, REPLICAS_MAX, Replica, Stage, Transition};
+use super::super::model::{Node, Partition, REPLICAS_MAX, Replica, Stage, Transition};
 use super::{Change, Changed, Topology, count, distinct, enough, meets_quorum, stays};
 
 /// The next move of a partition towards its target placement.
@@ -33,15 +33,16 @@ impl Topology {
             });
         }
         let ids: Vec<_> = wanted.iter().map(|one| one.partition).collect();
+        let are_distinct = distinct(&ids);
         for TargetPlacement { partition, nodes } in wanted {
             let at = self.find_partition(*partition)?;
             let may_hold = |node: &NodeId| {
                 let member = at.members().any(|replica| replica.node == *node);
-                member || self.nodes.get(node).is_some_and(|node| stays(node.state))
+                member || self.nodes.get(node).is_some_and(Node::accepts_replicas)
             };
             let valid = (1..=usize::from(REPLICAS_MAX)).contains(&nodes.len())
                 && distinct(nodes)
-                && distinct(&ids)
+                && are_distinct
                 && nodes.iter().all(may_hold);
             if !valid {
                 let partition = *partition;

@@ -6,7 +6,8 @@ use alloc::string::String;
 use ringwood_types::{Epoch, NodeId};
 
 use super::super::command::{NewNode, NodeChange, Refused};
-use super::super::model::{Node, NodeState, Partition, Replica, Settings};
+use super::super::feature::Feature;
+use super::super::model::{Node, NodeRole, NodeState, Partition, Replica, Settings};
 use super::{Change, Changed, Topology, meets_quorum, stays};
 
 /// Highest weight of a node.
@@ -29,6 +30,11 @@ impl Topology {
             &new.zone,
             new.weight,
         )?;
+        let role = NodeRole::of_weight(new.weight);
+        // Earlier releases decode this command, and must reach the same outcome.
+        if role == NodeRole::Coordinator && !self.supports(Feature::CoordinatorRole) {
+            return Err(Refused::InvalidNode);
+        }
         let members = || self.members();
         if let Some(other) = members().find(|node| node.name == new.name) {
             return Err(Refused::NameTaken {
@@ -40,6 +46,10 @@ impl Topology {
             return Err(Refused::AddressTaken { by: other.id });
         }
         self.insert_node(new.clone(), self.next_epoch());
+        if role == NodeRole::Coordinator {
+            return Ok(Changed::Something);
+        }
+        self.request_rebalance();
         Ok(Changed::Layout)
     }
 
@@ -77,6 +87,9 @@ impl Topology {
             &node.zone,
             node.weight,
         )?;
+        if node.role() != self.member(id)?.role() {
+            return Err(Refused::InvalidNode);
+        }
         let same_address = |other: &&Node| other.peer_address == node.peer_address;
         let mut others = self.members().filter(|other| other.id != id);
         if let Some(other) = others.find(same_address) {
@@ -135,7 +148,11 @@ impl Topology {
         if !state.is_active() {
             return Ok(Changed::Nothing);
         }
-        if self.members().filter(|node| node.state.is_active()).count() == 1 {
+        let stores_data = |node: &Node| node.state.is_active() && node.role() == NodeRole::Data;
+        if !self
+            .members()
+            .any(|node| node.id != id && stores_data(node))
+        {
             return Err(Refused::LastNode);
         }
         let failed = self
@@ -189,6 +206,9 @@ impl Topology {
         if !stays(successor) || old == new {
             return Err(Refused::NodeDeparting { node: new });
         }
+        if self.member(new)?.role() == NodeRole::Coordinator {
+            return Err(Refused::CoordinatorOnly { node: new });
+        }
         // If the successor already has a replica of a partition, the old node's replica gets no
         // replacement there. Apply the same check as for `leave`.
         let lacks_replacement = |partition: &Partition| {
@@ -216,6 +236,9 @@ impl Topology {
         }
         self.set_state(old, next);
         self.finish_removal(old);
+        // The successor may have received a share of its own when it joined. The setting is off in
+        // a cluster with members of earlier releases, so they reach the same state.
+        self.request_rebalance();
         Ok(Changed::Layout)
     }
 
@@ -261,10 +284,13 @@ impl Topology {
         }
     }
 
-    /// Checks that enough nodes remain without `id`.
+    /// Checks that enough data nodes remain without `id`.
     fn check_remaining_nodes(&self, id: NodeId, fewer: bool) -> Result<(), Refused> {
+        if self.member(id)?.role() == NodeRole::Coordinator {
+            return Ok(());
+        }
         let others = self.members().filter(|node| node.id != id);
-        let left = others.filter(|node| stays(node.state)).count();
+        let left = others.filter(|node| node.accepts_replicas()).count();
         let left = u32::try_from(left).unwrap_or(u32::MAX);
         let replicas = self.settings.replicas;
         match left {
@@ -330,7 +356,7 @@ fn check_node(
             .iter()
             .all(|text| (1..=TEXT_LEN_MAX).contains(&text.len()))
         && zone.len() <= TEXT_LEN_MAX
-        && (1..=WEIGHT_MAX).contains(&weight);
+        && weight <= WEIGHT_MAX;
     valid.then_some(()).ok_or(Refused::InvalidNode)
 }
 

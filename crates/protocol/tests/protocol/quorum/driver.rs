@@ -67,6 +67,7 @@ pub struct Plan {
     pub fallbacks: Vec<u64>,
     pub conflict: Conflict,
     pub context: u64,
+    pub stores_hints: bool,
 }
 
 impl Plan {
@@ -82,6 +83,7 @@ impl Plan {
             fallbacks: Vec::new(),
             conflict: Conflict::LastWriteWins,
             context: 0,
+            stores_hints: true,
         }
     }
 
@@ -116,7 +118,8 @@ impl Plan {
 
     pub fn write(self) -> Script {
         Script {
-            write: Write::new(self.request(), tuning(), Time::ZERO),
+            write: Write::new(self.request(), tuning(), Time::ZERO)
+                .storing_hints(self.stores_hints),
             now: Time::ZERO,
             over: false,
         }
@@ -201,6 +204,12 @@ impl Script {
 
     pub fn is_over(&self) -> bool {
         self.write.is_over()
+    }
+
+    /// Returns those of `nodes` whose store requests the quorum does not need.
+    pub fn spares(&self, nodes: &[u64]) -> Vec<u64> {
+        let is_spare = |&node: &u64| self.write.is_spare(NodeId::new(node));
+        nodes.iter().copied().filter(is_spare).collect()
     }
 
     pub fn mintings(&self) -> u8 {

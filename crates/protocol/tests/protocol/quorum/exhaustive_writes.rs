@@ -346,8 +346,12 @@ impl State {
         None
     }
 
-    /// Checks a state without successors.
-    fn at_rest(&self) -> Option<String> {
+    /// Checks a state without successors. Without a fault, every write must be acknowledged.
+    fn at_rest(&self, bound: Bound) -> Option<String> {
+        let refused = self.writes.iter().any(|one| one.acknowledged.is_none());
+        if refused && self.left.faults == bound.faults {
+            return Some("a write was refused without a fault".to_owned());
+        }
         let open = self.writes.iter().any(|one| !one.is_answered);
         open.then(|| "a write was never answered".to_owned())
     }
@@ -370,11 +374,15 @@ fn explore(scope: &Scope, all: &mut Visited) -> Option<String> {
         if let Some(why) = state.wrong() {
             return Some(why);
         }
-        let mut coordinators = state.writes.iter().flat_map(|one| &one.coordinator);
-        all.minted_again += usize::from(coordinators.any(|one| one.0.mintings() > 1));
+        let coordinators = state.writes.iter().flat_map(|one| &one.coordinator);
+        let versions = coordinators.map(|one| one.0.mintings()).max();
+        if versions > Some(2) {
+            return Some("a write got a third version".to_owned());
+        }
+        all.minted_again += usize::from(versions == Some(2));
         let next = scope.next(&state);
         if next.is_empty() {
-            if let Some(why) = state.at_rest() {
+            if let Some(why) = state.at_rest(scope.bound) {
                 return Some(why);
             }
             all.ends += 1;
@@ -424,6 +432,7 @@ fn shortcuts_are_found_in_every_order_of_messages() {
     for (plant, faults) in [
         (Plant::OlderIgnored, 0),
         (Plant::AnswersCarried, 0),
+        (Plant::FinalBelowAnswers, 0),
         (Plant::AnyMintingAcknowledged, 1),
         (Plant::NotAboveTheLimit, 1),
     ] {

@@ -41,6 +41,7 @@ fn every_shortcut_of_a_coordinator_is_found() {
         (Plant::NotAboveTheLimit, 2000),
         (Plant::AnswersCarried, 100),
         (Plant::SecondUnchecked, 40000),
+        (Plant::FinalBelowAnswers, 200),
         (Plant::MintedAfterUnknown, 50),
         (Plant::OldSetOnly, 200),
         (Plant::HintCounts, 50),
@@ -194,11 +195,11 @@ fn fence(fencer: &mut Fencer, number: usize, now: Time, replicas: &mut [Replica]
 }
 
 #[test]
-fn competing_writes_finish_when_re_versioned_on_one_replica() {
+fn competing_writes_in_lockstep_finish_with_final_versions() {
     let stands = |outcome| matches!(outcome, Some(Outcome::Applied { .. }));
     let right = duel(None);
     assert!(right.into_iter().all(stands), "{right:?}");
-    let wrong = duel(Some(Plant::SecondMintingAnywhere));
+    let wrong = duel(Some(Plant::NeverFinal));
     let contended = |outcome| {
         let why = WriteFailure::Contended;
         matches!(outcome, Some(Outcome::Unknown { why: is, .. }) if is == why)

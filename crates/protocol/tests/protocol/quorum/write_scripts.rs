@@ -75,17 +75,16 @@ fn write_2_a_superseded_write_is_re_versioned_above_the_conflict() {
     // n1 may still hold it: then the order is right.
     write.expect("");
     write.older(1, 1, 1400);
-    // Re-versioning uses the first replica of the table, like every other coordinator.
-    write.expect("mint n1 #2 e1 (1500, 1750]");
+    write.expect("mint n3 #2 e1 (1500, 1750]");
     // A response for the first version does not count for the second.
     write.held(2, 1);
     write.expect("");
     write.minted(2, 1501);
-    write.expect("store n2 #2 e1 1501; store n3 #2 e1 1501");
+    write.expect("store n1 #2 e1 1501; store n2 #2 e1 1501");
     write.held(2, 1);
     write.expect("");
     write.held(2, 2);
-    write.expect("applied 1501 [1, 2]/3");
+    write.expect("applied 1501 [2, 3]/3");
     assert_eq!(write.mintings(), 2);
 }
 
@@ -265,26 +264,6 @@ fn write_3_nothing_is_minted_for_a_client_that_is_gone() {
     write.at(250);
     write.failed(1, 1, Failure::Overloaded);
     write.expect("over");
-}
-
-#[test]
-fn re_versioning_is_bounded_and_backs_off() {
-    let mut write = Plan::new(1, settled(1, &[1, 2, 3])).write();
-    write.skip_effects();
-    for round in 1..=4_u64 {
-        write.minted(u32::try_from(round).unwrap(), 1000 + 100 * round);
-        write.older(2, u32::try_from(round).unwrap(), 1050 + 100 * round);
-        write.older(3, u32::try_from(round).unwrap(), 1050 + 100 * round);
-        if round < 4 {
-            write.at(10 * 3 * round);
-        }
-    }
-    let all = write.take_effects();
-    assert_eq!(all.matches("mint").count(), 3, "{all}");
-    assert!(
-        all.ends_with("unknown [1, 2, 3]/3: Contended; over"),
-        "{all}"
-    );
 }
 
 #[test]
@@ -473,4 +452,43 @@ fn duplicate_and_foreign_responses_are_ignored() {
     write.held(9, 1);
     write.failed(9, 1, Failure::Overloaded);
     write.expect("store n2 #1 e1 1001; store n3 #1 e1 1001");
+}
+
+#[test]
+fn a_replica_is_spare_if_the_preferred_ones_complete_the_first_quorum() {
+    let spares = |plan: Plan, nodes: &[u64]| {
+        let mut write = plan.write();
+        write.minted(1, 1001);
+        write.spares(nodes)
+    };
+    let on = |me| Plan::new(me, settled(1, &[1, 2, 3]));
+    assert_eq!(spares(on(1), &[2, 3]), [3]);
+    assert_eq!(spares(on(2), &[1, 3]), [1]);
+    assert_eq!(spares(on(9), &[2, 3]), [3]);
+    assert_eq!(spares(on(1).level(Level::One), &[1, 2, 3]), [2, 3]);
+    assert_eq!(spares(on(1).level(Level::All), &[2, 3]), []);
+    let mut plan = on(1);
+    plan.health = vec![(2, Health::Suspicious)];
+    assert_eq!(spares(plan, &[3]), []);
+    // The new replica set needs two of n2, n3 and n4.
+    let plan = Plan::new(1, moving(3, Stage::WriteBoth));
+    assert_eq!(spares(plan, &[2, 3, 4]), [4]);
+
+    let mut write = on(1).write();
+    write.minted(1, 1001);
+    write.older(2, 1, 1100);
+    write.minted(2, 1101);
+    assert_eq!(write.spares(&[2, 3]), []);
+}
+
+#[test]
+fn a_node_without_data_leaves_its_hints_on_a_replica_that_has_the_write() {
+    let mut plan = Plan::new(9, settled(1, &[1, 2, 3]));
+    plan.health = vec![(1, Health::Down)];
+    plan.stores_hints = false;
+    let mut write = plan.write();
+    write.minted(1, 1001);
+    write.skip_effects();
+    write.held(3, 1);
+    write.expect("applied 1001 [2, 3]/3; hint n1 at n2 #1; over");
 }

@@ -193,7 +193,7 @@ fn names_and_addresses_belong_to_one_node() {
         node: wiped.clone(),
     });
     assert_eq!(refused, Refused::AddressTaken { by });
-    wiped.weight = 0;
+    wiped.weight = 1_000_001;
     let refused = cluster.refuses(Command::AddNode { node: wiped });
     assert_eq!(refused, Refused::InvalidNode);
     let set = |change| Command::SetNode {

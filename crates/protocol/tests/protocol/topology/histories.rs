@@ -140,7 +140,7 @@ fn an_executed_plan_reaches_its_target_placement() {
 fn fixtures_of_an_earlier_version_decode_unchanged() {
     let log = include_bytes!("../../fixtures/topology-1.log");
     let snapshot = &include_bytes!("../../fixtures/topology-1.snapshot")[..];
-    let mut replayed = Topology::bootstrap(origin(4));
+    let mut replayed = Topology::bootstrap(origin(4)).limited_to(2);
     let mut log = Reader(&log[..]);
     while let Some(bytes) = log.bytes() {
         let request = Request::from_bytes(bytes).unwrap();
@@ -155,12 +155,12 @@ fn fixtures_of_an_earlier_version_decode_unchanged() {
     );
 }
 
-/// Writes the fixtures of the present format, for a version that changes it.
+/// Writes the fixtures of format 1.
 #[test]
 #[ignore = "writes files of the source tree"]
 #[allow(clippy::disallowed_methods)]
 fn write_fixtures() {
-    let mut history = History::new(3);
+    let mut history = History::with(3, |topology| topology.limited_to(2));
     let mut log = Writer::new();
     for _ in 0..250 {
         history.step().unwrap();

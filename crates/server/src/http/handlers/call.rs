@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::Method;
 use ringwood_api::error::Code;
-use ringwood_node::{Consistency, Namespace};
+use ringwood_node::Namespace;
 use ringwood_service::RequestContext;
-use ringwood_service::data::WriteOptions;
+use ringwood_service::data::{RequestedConsistency, WriteOptions};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -62,7 +62,7 @@ impl<'a> Call<'a> {
         params::key(self.route.key, &mut self.query)
     }
 
-    pub(super) fn consistency(&mut self) -> Result<Consistency> {
+    pub(super) fn consistency(&mut self) -> Result<RequestedConsistency> {
         params::consistency(&self.headers, &mut self.query)
     }
 

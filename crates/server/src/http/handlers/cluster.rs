@@ -5,6 +5,7 @@ use ringwood_api::error::Code;
 use ringwood_api::json::{ApplyBody, NodeBody, ReplaceBody, SettingsBody, base64_decode};
 
 use super::call::{Call, NoArguments};
+use crate::http::request::params;
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, json};
 
@@ -30,6 +31,13 @@ pub(super) async fn moves(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let view = call.app.service.cluster_view();
     Ok(json::ok(&view.moves(&call.context).await?))
+}
+
+pub(super) async fn hot_keys(mut call: Call<'_>) -> Result<FullResponse> {
+    let limit = params::limit(&mut call.query)?;
+    call.query.finish()?;
+    let status = call.app.service.status();
+    Ok(json::ok(&status.hot_keys(&call.context, limit).await?))
 }
 
 pub(super) async fn settings(call: Call<'_>) -> Result<FullResponse> {

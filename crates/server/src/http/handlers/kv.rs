@@ -198,6 +198,7 @@ pub(super) async fn scan(mut call: Call<'_>) -> Result<FullResponse> {
         keys_only: query.take_flag("keys_only")?,
         cursor: query.take("cursor")?.map(Cow::into_owned),
         len_max: None,
+        until: None,
     };
     let encoding = params::encoding(query)?;
     let consistency = call.consistency()?;

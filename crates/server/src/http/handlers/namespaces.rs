@@ -86,9 +86,16 @@ mod tests {
             let object = value.as_object().unwrap().clone();
             object.into_iter().map(|(name, _)| name).collect::<Vec<_>>()
         };
-        assert_eq!(
-            fields(serde_json::to_value(ringwood_api::json::Policy::default()).unwrap()),
-            fields(serde_json::to_value(Policy::default()).unwrap())
-        );
+        for json in [
+            "{}",
+            r#"{"read_consistency":"one","write_consistency":"all"}"#,
+        ] {
+            let of_api: ringwood_api::json::Policy = serde_json::from_str(json).unwrap();
+            let of_node: Policy = serde_json::from_str(json).unwrap();
+            assert_eq!(
+                fields(serde_json::to_value(of_api).unwrap()),
+                fields(serde_json::to_value(of_node).unwrap())
+            );
+        }
     }
 }

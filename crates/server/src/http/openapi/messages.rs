@@ -44,6 +44,10 @@ pub(super) fn responses(operation: &Operation, method: &Method) -> Vec<(&'static
         all.push(("304", response(method, about, Shape::Nothing, headers)));
         all.push(("412", error("`If-Match` does not list the current version")));
     }
+    if operation.has_minimal_response() {
+        let about = "Success, for a request with `Prefer: return=minimal`";
+        all.push(("204", response(method, about, Shape::Nothing, headers)));
+    }
     if operation.has_ranges(method) {
         let headers = [headers, &["Content-Range"]].concat();
         let about = "The requested byte range";

@@ -143,7 +143,8 @@ const fn native(action: Action) -> Operation {
         Action::SetGet => op("List the elements of a set", Json("SetReply")).query(SET_GET),
         Action::SetChange => op("Add and remove set elements", Json("SetReply"))
             .query(WRITE)
-            .headers(CONTEXT)
+            .headers(&["Ringwood-Context", "Prefer"])
+            .reply_headers(&["Preference-Applied"])
             .body(Json("SetBody")),
         Action::NamespaceList => op("List namespaces", Json("NamespaceList")).query(PAGE),
         Action::NamespaceCreate => op("Create a namespace", Json("NamespaceReply"))
@@ -161,6 +162,9 @@ const fn native(action: Action) -> Operation {
             Json("PartitionsReply"),
         ),
         Action::ClusterMoves => op("List running and planned moves", Json("MovesReply")),
+        Action::ClusterHotKeys => {
+            op("List the keys with the most requests", Json("HotKeysReply")).query(&["limit"])
+        }
         Action::ClusterWhere => op("Find the replicas of a key", Json("WhereReply")).query(WHERE),
         Action::ClusterPlan => op("Compute a rebalancing plan", Json("PlanReply")),
         Action::ClusterApply => op("Apply a plan if the ring is unchanged", Json("ChangeReply"))
@@ -250,6 +254,10 @@ impl Operation {
 
     pub(super) fn is_conditional(&self) -> bool {
         self.headers.contains(&"If-Match")
+    }
+
+    pub(super) fn has_minimal_response(&self) -> bool {
+        self.headers.contains(&"Prefer")
     }
 
     pub(super) fn has_ranges(&self, method: &Method) -> bool {

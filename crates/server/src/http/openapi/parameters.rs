@@ -66,11 +66,12 @@ fn request_header(name: &str) -> &'static str {
     match name {
         "Ringwood-Consistency" => {
             "The consistency level: one, quorum or all. `eventual` means one, and `strong` means \
-             quorum."
+             quorum. The policy of the namespace sets the default."
         }
         "Ringwood-Context" => "The causal context of the versions that the write replaces",
         "If-Match" => "Fail with 412 unless one of these quoted versions is current",
         "If-None-Match" => "Return 304 if one of these quoted versions is current",
+        "Prefer" => "`return=minimal` omits the response body, and the read that it needs",
         "Range" => "One byte range of the value, such as `bytes=0-99`",
         "If-Range" => "Return the whole value unless this quoted version is current",
         "X-Request-Id" => "An id that the response and the log repeat",
@@ -92,6 +93,7 @@ pub(super) fn response_header(name: &str) -> Header {
         "Accept-Ranges" => (String, "`bytes`, for a value larger than 16 KiB"),
         "Content-Range" => (String, "The returned byte range and the value's length"),
         "Cache-Control" => (String, "`no-cache`: a cache must revalidate the response"),
+        "Preference-Applied" => (String, "The preference of `Prefer` that was followed"),
         "Location" => (String, "The path of the new resource"),
         "Retry-After" => (Integer, "The seconds to wait before a retry"),
         "WWW-Authenticate" => (String, "`Bearer`, if the request needs a token"),

@@ -41,6 +41,7 @@ pub(super) fn components() -> Components {
     schemas.add::<json::NodesReply>();
     schemas.add::<json::PartitionsReply>();
     schemas.add::<json::MovesReply>();
+    schemas.add::<json::HotKeysReply>();
     schemas.add::<json::WhereReply>();
     schemas.add::<json::PlanReply>();
     schemas.add::<json::ApplyBody>();

@@ -50,6 +50,7 @@ head! {
     content_range "content-range",
     transfer_encoding "transfer-encoding",
     expect "expect",
+    prefer "prefer",
     range "range",
     if_range "if-range",
     if_match "if-match",

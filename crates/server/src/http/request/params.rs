@@ -6,9 +6,9 @@ use std::borrow::Cow;
 use hyper::header::{self, HeaderName, HeaderValue};
 use ringwood_api::error::Code;
 use ringwood_api::json::{Encoding, base64_decode};
-use ringwood_node::{Consistency, Durability, TTL_SECONDS_MAX, Ttl};
+use ringwood_node::{Durability, TTL_SECONDS_MAX, Ttl};
 use ringwood_protocol::quorum::Level;
-use ringwood_service::data::WriteOptions;
+use ringwood_service::data::{RequestedConsistency, WriteOptions};
 
 use super::headers::KnownHeaders;
 use super::query::{Query, invalid_parameter, number, percent_decode};
@@ -58,8 +58,8 @@ pub(crate) fn key<'a>(path: &'a str, query: &mut Query<'_>) -> Result<Cow<'a, [u
 pub(crate) fn consistency(
     headers: &KnownHeaders<'_>,
     query: &mut Query<'_>,
-) -> Result<Consistency> {
-    let mut wanted = Consistency::default();
+) -> Result<RequestedConsistency> {
+    let mut wanted = RequestedConsistency::default();
     for (name, given) in [
         (CONSISTENCY_ALIAS, headers.consistency_alias),
         (CONSISTENCY, headers.consistency),
@@ -69,7 +69,7 @@ pub(crate) fn consistency(
                 let detail = format!("{name} must be one (or eventual), quorum (or strong) or all");
                 Problem::new(Code::HeaderInvalid, detail)
             })?;
-            (wanted.read, wanted.write) = (level, level);
+            (wanted.read, wanted.write) = (Some(level), Some(level));
         }
     }
     if query.is_empty() {
@@ -77,7 +77,9 @@ pub(crate) fn consistency(
     }
     for (name, wanted) in [("r", &mut wanted.read), ("w", &mut wanted.write)] {
         if let Some(count) = query.take_number(name, 1, u64::from(u8::MAX))? {
-            *wanted = Level::Exactly(u8::try_from(count).expect("within its bounds"));
+            *wanted = Some(Level::Exactly(
+                u8::try_from(count).expect("within its bounds"),
+            ));
         }
     }
     wanted.sloppy = query.take_switch("sloppy")?;
@@ -279,8 +281,8 @@ mod tests {
             query.finish()?;
             Ok((wanted.read, wanted.write))
         };
-        let both = |level| (level, level);
-        assert_eq!(take(None, None, None).unwrap(), both(Level::Quorum));
+        let both = |level| (Some(level), Some(level));
+        assert_eq!(take(None, None, None).unwrap(), (None, None));
         assert_eq!(take(Some("ALL"), None, None).unwrap(), both(Level::All));
         assert_eq!(
             take(Some("one"), Some("all"), None).unwrap(),
@@ -295,7 +297,7 @@ mod tests {
             both(Level::One)
         );
         let numbers = take(None, Some("all"), Some("w=2&sloppy=true")).unwrap();
-        assert_eq!(numbers, (Level::All, Level::Exactly(2)));
+        assert_eq!(numbers, (Some(Level::All), Some(Level::Exactly(2))));
         assert_eq!(
             code(take(Some("two"), None, None)),
             Some(Code::HeaderInvalid)

@@ -59,6 +59,7 @@ actions! {
     ClusterNodes "cluster_nodes" Monitor;
     ClusterPartitions "cluster_partitions" Monitor;
     ClusterMoves "cluster_moves" Monitor;
+    ClusterHotKeys "cluster_hot_keys" Monitor;
     ClusterWhere "cluster_where" Read;
     ClusterPlan "cluster_plan" Read;
     ClusterApply "cluster_apply" Write;

@@ -1,29 +1,34 @@
-//! Runs one step of partition streaming, scrubbing or hinted handoff.
+//! Runs one step of partition streaming, scrubbing or hinted handoff, and the tasks of
+//! ownerless writes.
 //!
 //! Each step alternates between local work that blocks on the disk and an RPC to another replica.
 //! The cluster task spawns these functions and receives their results as inputs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_node::{
     ClusterInput as Input, HintDelivery, HintDeliveryResponse, Node, PartitionKey, ScrubOutcome,
-    ScrubStep,
+    ScrubStep, StopReason,
 };
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::handoff::{HandoffResult, HintQueue};
 use ringwood_protocol::streaming::{Failure, Page, Source};
 use ringwood_types::PartitionId;
-use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
 use super::command::ClusterCommand;
 use crate::peer::Peers;
+use crate::runtime::replication::ReplicationDriver;
 
 /// Target size of one page of a partition stream, in bytes.
 const PAGE_LEN: u32 = 1 << 20;
 /// Timeout of an RPC that transfers a page, a scrub step or a batch of hints.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time between two searches for tasks of ownerless writes.
+const INTENT_TICK: Duration = Duration::from_millis(100);
 
 /// Fetches the next page of a partition from `source` and applies it.
 pub(super) async fn next_page(
@@ -114,4 +119,27 @@ pub(super) async fn apply_hints(
         sleep(delay).await;
     }
     Some(taken)
+}
+
+/// Delivers intents and raises the intent floor, until the node stops.
+pub(super) async fn run_intent_tasks(
+    node: Node,
+    driver: Arc<ReplicationDriver>,
+    mut stopped: watch::Receiver<Option<StopReason>>,
+) {
+    let mut running = JoinSet::new();
+    loop {
+        tokio::select! {
+            () = sleep(INTENT_TICK) => {}
+            Some(_) = running.join_next() => {}
+            _ = stopped.wait_for(Option::is_some) => return,
+        }
+        let start = Instant::now();
+        let (here, now) = (node.clone(), driver.time(start));
+        let due = move || std::iter::from_fn(|| here.intents().next_task(now)).collect::<Vec<_>>();
+        for task in spawn_blocking(due).await.unwrap_or_default() {
+            let (driver, until) = (Arc::clone(&driver), start + task.deadline().since(now));
+            running.spawn(async move { driver.drive(task, until).await });
+        }
+    }
 }

@@ -10,14 +10,14 @@ use std::time::Duration;
 
 use ringwood_node::{
     Cluster, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, JoinResponse,
-    PartitionKey, ProposeResponse, StableClocks, StatusRequest, StopReason,
+    PartitionKey, ProposeResponse, StableClocks, StatusRequest, StopReason, VersionRequest,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::raft;
 use ringwood_protocol::streaming::Source;
-use ringwood_protocol::topology::Outcome;
+use ringwood_protocol::topology::{Outcome, Plan};
 use ringwood_types::{NodeId, PartitionId};
 use ringwood_wire::{Encoded, Kind, RpcRequest};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -124,6 +124,10 @@ impl ClusterTask {
             ClusterCommand::ReportRequest(answer) => {
                 return drop(answer.send(self.cluster.report(now)));
             }
+            ClusterCommand::VersionRequest(answer) => {
+                let _ = answer.send(self.cluster.version_report());
+                return;
+            }
             ClusterCommand::Inspect(look) => return look(&self.cluster),
         };
         self.cluster.handle(now, input);
@@ -175,6 +179,13 @@ impl ClusterTask {
                     number,
                     request,
                 } => self.request_status(to, number, request),
+                Effect::RequestVersion { to, number } => {
+                    let input = move |report| Input::VersionReplied { number, report };
+                    self.spawn_call(to, VersionRequest, input);
+                }
+                Effect::PlanRebalance(topology) => self.spawn_disk_work(move || {
+                    Input::RebalancePlanned(Box::new(Plan::balance(&topology)))
+                }),
                 Effect::DeliverHints { number, queue } => self.start_hint_delivery(number, queue),
                 Effect::Scrub { partition, after } => self.scrub(partition, after),
                 Effect::Purge {
@@ -300,8 +311,11 @@ impl ClusterTask {
         });
     }
 
-    /// Passes the members' current addresses to the RPC client.
+    /// Passes the members' current addresses and the recorded protocol version to the transport.
     fn update_addresses(&self) {
+        if let Some(topology) = self.cluster.topology() {
+            self.peers.version_floor().raise(topology.protocol());
+        }
         for (node, address) in self.cluster.addresses() {
             self.peers.set_address(node, &address);
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ringwood_node::{
     Cluster, ClusterInput, JoinRequest, JoinResponse, NodeReport, ProposeRequest, ProposeResponse,
+    VersionReport,
 };
 use ringwood_protocol::topology::{Command, Outcome};
 use ringwood_types::NodeId;
@@ -20,6 +21,7 @@ pub(super) enum ClusterCommand {
         answer: oneshot::Sender<Option<Outcome>>,
     },
     ReportRequest(oneshot::Sender<NodeReport>),
+    VersionRequest(oneshot::Sender<VersionReport>),
     Inspect(Box<dyn FnOnce(&Cluster) + Send>),
 }
 

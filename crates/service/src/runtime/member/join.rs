@@ -25,21 +25,22 @@ use ringwood_node::{
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::bootstrap::{Phase, Record};
-use ringwood_protocol::topology::NewNode;
+use ringwood_protocol::topology::{BASELINE_PROTOCOL, NewNode};
 use ringwood_types::{ClusterId, NodeId};
 use ringwood_wire::Versions;
-use ringwood_wire::handshake::{Identity, Local, Secret};
+use ringwood_wire::handshake::{self, Identity, Local, Secret};
 use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
 use super::Member;
+use super::anti_entropy::run_intent_tasks;
 use super::cluster_task::{ClusterTask, PendingReplies};
 use super::command::ClusterCommand;
 use super::rpc_handler::MemberRpcHandler;
 use super::topology_applier::TopologyApplier;
 use crate::auth::ExposedPort;
-use crate::peer::{PeerConfig, PeerListener, Peers, node_at};
+use crate::peer::{PeerConfig, PeerListener, Peers, VersionFloor, node_at, version_at};
 use crate::runtime::replication::ReplicationDriver;
 
 pub use config::MemberConfig;
@@ -120,7 +121,7 @@ impl Joining {
         };
         if discovers && !progress.is_complete() {
             let peers = joining.peer_config(None, None, 1);
-            let discovery = Discovery::new(me.clone(), expect, progress.record, peers);
+            let discovery = Discovery::new(me.clone(), expect, store, progress.record, peers);
             let (seeds, file) = (&mut joining.seeds, &joining.file);
             progress = discovery.run(&joining.listener, seeds, file).await?;
         }
@@ -168,6 +169,7 @@ impl Joining {
                 secret: self.secret.clone(),
             },
             random: Arc::new(SystemRandom),
+            floor: VersionFloor::default(),
         }
     }
 
@@ -189,9 +191,11 @@ impl Joining {
         }
         let (opened, site) = (node.clone(), self.site.clone());
         let (file, founders) = (self.file.clone(), self.founders.take());
+        let voters = founders.as_ref().map_or(&[][..], |(_, voters)| voters);
+        let protocol = common_protocol(voters, &self.peer_config(None, None, 1)).await;
         let open = move || {
             if let Some((founder, voters)) = founders {
-                Cluster::found(&opened, founder, &voters)?;
+                Cluster::found(&opened, founder, &voters, protocol)?;
             }
             let cluster = Cluster::open(&opened, site, Time::ZERO)?;
             // ORDER: the record goes once the store holds the membership, and before the node serves.
@@ -243,6 +247,11 @@ impl Joining {
         tokio::spawn(self.seeds.announce(config.clone(), applier.has_topology()));
         tokio::spawn(self.listener.serve(config, Arc::new(handler)));
         tokio::spawn(Arc::clone(&applier).run());
+        tokio::spawn(run_intent_tasks(
+            node.clone(),
+            Arc::clone(driver),
+            stopped.clone(),
+        ));
         let stops = task.stopped.clone();
         tokio::spawn(async move {
             // A node whose cluster task has panicked must stop serving.
@@ -268,4 +277,14 @@ impl Joining {
             started,
         })
     }
+}
+
+/// Returns the newest protocol version that this node and all `voters` are known to support.
+async fn common_protocol(voters: &[NewNode], config: &PeerConfig) -> u16 {
+    let mut common = Versions::OURS.newest();
+    for voter in voters {
+        let version = timeout(handshake::TIMEOUT, version_at(&voter.peer_address, config)).await;
+        common = common.min(version.ok().flatten().unwrap_or(BASELINE_PROTOCOL));
+    }
+    common
 }

@@ -1,10 +1,12 @@
-//! Polls other nodes for their reports: on demand for status requests, and continuously for
+//! Polls other nodes for their reports: on demand for status and hot keys, and continuously for
 //! cluster-wide quotas (decision 51).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use ringwood_node::{NodeReport, ReportRequest};
+use ringwood_node::{HotKeysReport, HotKeysRequest, NodeReport, ReportRequest};
+use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -12,6 +14,8 @@ use tokio::time::{Instant, sleep};
 use super::Member;
 
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Longer than [`REPORT_TIMEOUT`], because a node with a hot key may be overloaded.
+const HOT_KEYS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum nodes polled for quota usage per interval. Larger clusters are polled in rotation.
 const NODES_PER_POLL: usize = 32;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,6 +37,20 @@ impl Member {
             });
         }
         asking.join_all().await.into_iter().flatten().collect()
+    }
+
+    /// Asks other nodes for their hot keys, and waits up to two seconds for the answers.
+    pub async fn hot_keys(
+        &self,
+        nodes: &[NodeId],
+    ) -> Vec<(NodeId, Result<HotKeysReport, Failure>)> {
+        let until = Instant::now() + HOT_KEYS_TIMEOUT;
+        let mut asking = JoinSet::new();
+        for &node in nodes {
+            let peers = Arc::clone(&self.peers);
+            asking.spawn(async move { (node, peers.call(node, &HotKeysRequest, until).await) });
+        }
+        asking.join_all().await
     }
 
     /// Polls the peers' quota usage and passes it to the node. Never returns, and sends no requests

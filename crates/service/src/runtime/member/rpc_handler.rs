@@ -7,7 +7,7 @@ use ringwood_node::{
     ClusterInput as Input, ClusterMessage, HintDelivery, JoinRequest, Node, PeerRequest,
     ProposeRequest, PullRequest, ReportRequest, ScrubRequest, StatusRequest,
 };
-use ringwood_types::NodeId;
+use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Refusal};
 use ringwood_wire::{Encoded, Kind};
 use tokio::sync::{mpsc, oneshot};
@@ -63,6 +63,12 @@ impl RpcHandler for MemberRpcHandler {
                 let reply = self.driver.serve(request, until).await;
                 Some(self.node.replica().wrap_reply(reply).to_vec())
             }
+            Kind::ReplicaBatch => {
+                let batch = Encoded::decode(&payload).ok()?;
+                drop(payload);
+                let until = Instant::now() + REPLICA_DEADLINE;
+                Some(self.driver.serve_batch(batch, until).await.to_vec())
+            }
             Kind::Propose => {
                 let propose = ProposeRequest::decode(&payload).ok()?;
                 let command = |answer| ClusterCommand::ForwardedProposal(from, propose, answer);
@@ -98,6 +104,10 @@ impl RpcHandler for MemberRpcHandler {
                         .to_vec(),
                 )
             }
+            Kind::HotKeysRequest => {
+                ringwood_node::HotKeysRequest::decode(&payload).ok()?;
+                Some(self.node.hot_keys().to_vec())
+            }
             Kind::AskReport => {
                 ReportRequest::decode(&payload).ok()?;
                 Some(
@@ -111,6 +121,10 @@ impl RpcHandler for MemberRpcHandler {
                 let request = Encoded::decode(&payload).ok()?;
                 self.backup_requests.send((request, answer)).ok()?;
                 Some(answered.await.ok()?.to_vec())
+            }
+            Kind::VersionRequest => {
+                let report = self.call_cluster_task(ClusterCommand::VersionRequest);
+                Some(report.await?.to_vec())
             }
             Kind::StatusRequest => {
                 let ask = StatusRequest::decode(&payload).ok()?;
@@ -140,6 +154,10 @@ impl RpcHandler for MemberRpcHandler {
                 tracing::warn!(%from, %kind, %cause, "dropping a malformed peer message")
             }
         }
+    }
+
+    fn partitions(&self) -> Option<PartitionCount> {
+        Some(self.node.identity().ring.partitions())
     }
 
     async fn handle_join(&self, _: &Identity, payload: Vec<u8>) -> Option<Vec<u8>> {

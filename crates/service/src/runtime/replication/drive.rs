@@ -7,16 +7,17 @@
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use ringwood_node::{Coordinator, Effect, OpClass, PeerReply, PeerRequest, ReplicaExecution, Tag};
+use ringwood_node::{Coordinator, Effect, PeerReply, PeerRequest, ReplicaExecution, Tag};
 use ringwood_protocol::quorum::ReplicaTargets;
 use ringwood_types::{Epoch, NodeId, PartitionId};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::ReplicationDriver;
+use super::mailbox::Mailbox;
 
 /// Estimated memory of a coordinator in bytes, excluding the values that it holds.
 const COORDINATOR_OVERHEAD: usize = 4 << 10;
@@ -31,26 +32,36 @@ impl ReplicationDriver {
     ///
     /// # Panics
     /// If the coordinator finishes without an outcome, which is a bug.
-    pub async fn drive<C>(self: &Arc<Self>, coordinator: C, until: Instant) -> C::Outcome
+    pub fn drive<C>(
+        self: &Arc<Self>,
+        coordinator: C,
+        until: Instant,
+    ) -> impl Future<Output = C::Outcome> + use<C>
     where
         C: Coordinator + Send + 'static,
     {
-        let mut guard = DetachOnDrop(Some(Running {
+        // Coordinators are large. In a box, they are not copied when they move to the background.
+        let mut guard = DetachOnDrop(Some(Box::new(Running {
             driver: Arc::clone(self),
             coordinator,
             until,
             is_answered: false,
-            pending: Vec::new(),
+            requests: Vec::new(),
+            unanswered: 0,
+            mailbox: Arc::default(),
+            local: Vec::new(),
             timer: None,
-        }));
-        let running = guard.0.as_mut().expect("only `drop` takes the coordinator");
-        let outcome = running.next_outcome().await;
-        outcome.expect("a coordinator produces an outcome before it finishes")
+        })));
+        poll_fn(move |context| {
+            let running = guard.0.as_mut().expect("only `drop` takes the coordinator");
+            let outcome = ready!(running.poll_outcome(context));
+            Poll::Ready(outcome.expect("a coordinator produces an outcome before it finishes"))
+        })
     }
 }
 
-/// Moves the coordinator to the background when the request's future completes or is dropped.
-struct DetachOnDrop<C: Coordinator + Send + 'static>(Option<Running<C>>);
+/// Moves the coordinator to the background when the request's future is dropped.
+struct DetachOnDrop<C: Coordinator + Send + 'static>(Option<Box<Running<C>>>);
 
 impl<C: Coordinator + Send + 'static> Drop for DetachOnDrop<C> {
     fn drop(&mut self) {
@@ -68,52 +79,54 @@ struct Running<C> {
     /// The deadline of all work, including background work.
     until: Instant,
     is_answered: bool,
-    /// There are only a few, so all are polled on every wake-up.
-    pending: Vec<Pending>,
+    /// The requests by number. A response empties the place of its request.
+    requests: Vec<Option<Request>>,
+    /// The number of requests without a response.
+    unanswered: usize,
+    /// Receives the responses of other nodes.
+    mailbox: Arc<Mailbox>,
+    /// The requests to this node and the waits for an epoch. All are polled on every wake-up.
+    local: Vec<Pin<Box<dyn Future<Output = Event> + Send>>>,
     /// Fires at or before the coordinator's next deadline.
-    timer: Option<(Instant, Pin<Box<Sleep>>)>,
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
-/// An outstanding replica request or wait for an epoch.
-struct Pending {
-    /// The replica and the class of the operation. `None` for a wait for an epoch.
-    replica: Option<(NodeId, OpClass)>,
-    /// Whether a deadline of the coordinator has passed without this reply.
+/// An outstanding replica request.
+struct Request {
+    to: NodeId,
+    tag: Tag,
+    /// Whether its duration shows if the replica is slow. That of a range read depends on the range.
+    is_timed: bool,
+    /// Whether a deadline of the coordinator has passed without the response.
     is_overdue: bool,
-    answer: Pin<Box<dyn Future<Output = Event> + Send>>,
 }
 
-/// The completion of a [`Pending`] operation.
+/// An input for the coordinator.
 enum Event {
-    Reply(Tag, PeerReply),
+    /// The response to the request with this number.
+    Reply(usize, PeerReply),
     Renewed(PartitionId, ReplicaTargets),
 }
 
 impl<C: Coordinator + Send + 'static> Running<C> {
-    /// Runs until the coordinator produces an outcome. Returns `None` if it has finished or timed
+    /// Runs until the coordinator produces an outcome. Yields `None` if it has finished or timed
     /// out.
-    async fn next_outcome(&mut self) -> Option<C::Outcome> {
+    fn poll_outcome(&mut self, context: &mut Context<'_>) -> Poll<Option<C::Outcome>> {
         loop {
             if let Some(outcome) = self.execute_effects() {
-                return Some(outcome);
+                return Poll::Ready(Some(outcome));
+            }
+            if self.handle_event(context) {
+                continue;
             }
             let deadline = match self.coordinator.next_deadline() {
                 Some(time) => self.driver.instant(time),
-                None if self.is_finished() => return None,
+                None if self.is_finished() => return Poll::Ready(None),
                 None => self.until,
             };
-            let event = poll_fn(|context| self.poll_next(context, deadline)).await;
-            let now = self.driver.time(Instant::now());
-            match event {
-                Some(Event::Reply(tag, reply)) => self.coordinator.on_reply(now, tag, reply),
-                Some(Event::Renewed(partition, standing)) => {
-                    self.coordinator.on_renewed(now, partition, standing);
-                }
-                None => {
-                    self.mark_overdue();
-                    self.coordinator.wake(now);
-                }
-            }
+            ready!(self.poll_timer(context, deadline));
+            self.mark_overdue();
+            self.coordinator.wake(self.driver.time(Instant::now()));
         }
     }
 
@@ -133,96 +146,119 @@ impl<C: Coordinator + Send + 'static> Running<C> {
 
     /// Returns whether a coordinator without a deadline has finished.
     fn is_finished(&self) -> bool {
-        self.pending.is_empty() || Instant::now() >= self.until
+        self.unanswered == 0 && self.local.is_empty() || Instant::now() >= self.until
     }
 
-    /// Polls for the next event. Yields `None` at the deadline.
-    fn poll_next(&mut self, context: &mut Context<'_>, deadline: Instant) -> Poll<Option<Event>> {
-        for index in 0..self.pending.len() {
-            if let Poll::Ready(event) = self.pending[index].answer.as_mut().poll(context) {
-                let pending = self.pending.swap_remove(index);
-                if let Some((node, work)) = pending.replica.filter(|_| !pending.is_overdue) {
-                    self.driver.node.placement().set_slow(node, work, false);
+    /// Passes the next event to the coordinator, and returns whether there was one.
+    fn handle_event(&mut self, context: &mut Context<'_>) -> bool {
+        let Poll::Ready(event) = self.poll_event(context) else {
+            return false;
+        };
+        let now = self.driver.time(Instant::now());
+        match event {
+            Event::Reply(number, reply) => {
+                let request = self.requests[number].take();
+                let request = request.expect("a request has one response");
+                self.unanswered -= 1;
+                if request.is_timed && !request.is_overdue {
+                    let placement = self.driver.node.placement();
+                    placement.set_slow(request.to, request.tag.op_class(), false);
                 }
-                return Poll::Ready(Some(event));
+                self.coordinator.on_reply(now, request.tag, reply);
+            }
+            Event::Renewed(partition, targets) => {
+                self.coordinator.on_renewed(now, partition, targets);
             }
         }
+        true
+    }
+
+    fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Event> {
+        if self.unanswered > 0
+            && let Poll::Ready((number, reply)) = self.mailbox.poll_next(context)
+        {
+            return Poll::Ready(Event::Reply(number, reply));
+        }
+        for index in 0..self.local.len() {
+            if let Poll::Ready(event) = self.local[index].as_mut().poll(context) {
+                drop(self.local.remove(index));
+                return Poll::Ready(event);
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Completes at `deadline`.
+    fn poll_timer(&mut self, context: &mut Context<'_>, deadline: Instant) -> Poll<()> {
+        let new_timer = || Box::pin(sleep_until(deadline));
+        let timer = self.timer.get_or_insert_with(new_timer);
         // Each reply moves the deadline. To save timer operations, reset the timer only if it would
         // fire too late.
+        if timer.deadline() > deadline {
+            timer.as_mut().reset(deadline);
+        }
         loop {
-            if self.timer.as_ref().is_none_or(|(at, _)| *at > deadline) {
-                self.timer = Some((deadline, Box::pin(sleep_until(deadline))));
-            }
-            let (_, timer) = self.timer.as_mut().expect("it was set just now");
-            if timer.as_mut().poll(context).is_pending() {
-                return Poll::Pending;
-            }
-            self.timer = None;
+            ready!(timer.as_mut().poll(context));
             if Instant::now() >= deadline {
-                return Poll::Ready(None);
+                return Poll::Ready(());
             }
+            timer.as_mut().reset(deadline);
         }
     }
 
     /// Marks every replica that has not replied yet as slow.
     fn mark_overdue(&mut self) {
-        for pending in &mut self.pending {
-            pending.is_overdue = true;
-            if let Some((node, work)) = pending.replica {
-                self.driver.mark_slow(node, work);
+        for request in self.requests.iter_mut().flatten() {
+            request.is_overdue = true;
+            if request.is_timed {
+                self.driver.mark_slow(request.to, request.tag.op_class());
             }
         }
     }
 
     fn ask(&mut self, to: NodeId, tag: Tag, request: PeerRequest) {
-        let (driver, until) = (Arc::clone(&self.driver), self.until);
-        let replica = Some((to, tag.op_class()));
-        if to != driver.node.identity().node {
-            self.wait_for(replica, async move {
-                Event::Reply(tag, driver.ask(to, &request, until).await)
-            });
-            return;
-        }
-        match driver.node.replica().serve(driver.node.now(), request) {
-            ReplicaExecution::Reply(reply) => {
-                let now = driver.time(Instant::now());
-                self.coordinator.on_reply(now, tag, reply);
+        let is_timed = !matches!(request, PeerRequest::Range(_));
+        let (number, until, node) = (self.requests.len(), self.until, &self.driver.node);
+        if to != node.identity().node {
+            let address = self.mailbox.address(number, until);
+            self.driver.send(to, request, tag.is_spare(), address);
+        } else {
+            let serving = node.replica().serve(node.now(), request);
+            if let ReplicaExecution::Reply(reply) = serving {
+                let now = self.driver.time(Instant::now());
+                return self.coordinator.on_reply(now, tag, reply);
             }
-            serving => self.wait_for(replica, async move {
-                Event::Reply(tag, driver.await_reply(serving, until).await)
-            }),
+            let driver = Arc::clone(&self.driver);
+            self.local.push(Box::pin(async move {
+                Event::Reply(number, driver.await_reply(serving, until).await)
+            }));
         }
-    }
-
-    fn wait_for(
-        &mut self,
-        replica: Option<(NodeId, OpClass)>,
-        answer: impl Future<Output = Event> + Send + 'static,
-    ) {
-        self.pending.push(Pending {
-            replica,
+        self.unanswered += 1;
+        self.requests.push(Some(Request {
+            to,
+            tag,
+            is_timed,
             is_overdue: false,
-            answer: Box::pin(answer),
-        });
+        }));
     }
 
     /// Waits until this node has applied `epoch`, which a replica has reported.
     fn renew(&mut self, partition: PartitionId, epoch: Epoch) {
         let node = self.driver.node.clone();
-        self.wait_for(None, async move {
+        self.local.push(Box::pin(async move {
             loop {
                 match node.placement().targets(partition) {
-                    Some(standing) if standing.replicas().epoch() >= epoch => {
-                        return Event::Renewed(partition, standing);
+                    Some(targets) if targets.replicas().epoch() >= epoch => {
+                        return Event::Renewed(partition, targets);
                     }
                     _ => sleep(EPOCH_POLL_INTERVAL).await,
                 }
             }
-        });
+        }));
     }
 
     /// Finishes the remaining work on a background task, if the budget allows it (`ring-3`).
-    fn detach(mut self) {
+    fn detach(mut self: Box<Self>) {
         if !self.is_answered {
             let now = self.driver.time(Instant::now());
             self.coordinator.on_abandoned(now);
@@ -238,7 +274,10 @@ impl<C: Coordinator + Send + 'static> Running<C> {
         {
             runtime.spawn(async move {
                 let _permit = permit;
-                while self.next_outcome().await.is_some() {}
+                while poll_fn(|context| self.poll_outcome(context))
+                    .await
+                    .is_some()
+                {}
             });
             return;
         }

@@ -32,7 +32,11 @@ fn healthy(metrics: &str) -> Reading {
 fn every_unhealthy_condition_needs_attention() {
     type Change = fn(&mut Reading);
     assert!(text(&healthy(BUSY), None, 80).contains(ALL_IS_WELL));
-    let changes: [(Change, &str); 8] = [
+    let changes: [(Change, &str); 9] = [
+        (
+            |now| now.cluster.summary.upgrade_blocked_by = vec!["n2".to_owned()],
+            "The features of this release are off",
+        ),
         (
             |now| now.members[1].state = "suspicious".to_owned(),
             "Not responding: n2.",
@@ -87,6 +91,53 @@ fn advice_for_a_dead_node_follows_its_departure() {
     assert_eq!(advice("down", false), [true, false]);
     assert_eq!(advice("down", true), [false, true]);
     assert_eq!(advice("permanently_failed", true), [false, false]);
+}
+
+/// Returns a healthy cluster with further nodes of one role, which hold `partitions` each.
+fn grown(more: usize, role: &str, partitions: usize) -> Reading {
+    let mut now = healthy(BUSY);
+    let template = now.members[0].clone();
+    now.members.extend((0..more).map(|at| NodeRow {
+        name: format!("m{at}"),
+        id: format!("m{at}"),
+        role: role.to_owned(),
+        partitions,
+        ..template.clone()
+    }));
+    now
+}
+
+#[test]
+fn data_nodes_that_outgrow_the_partitions_are_reported_with_a_larger_count() {
+    assert!(text(&grown(93, "data", 8), None, 200).contains(ALL_IS_WELL));
+    assert!(text(&grown(200, "coordinator", 0), None, 200).contains(ALL_IS_WELL));
+    let page = text(&grown(94, "data", 8), None, 200);
+    assert!(page.contains("256 partitions are too few"), "{page}");
+    assert!(page.contains("--partitions 512"), "{page}");
+}
+
+#[test]
+fn rebalance_is_advised_only_for_a_data_node_that_gets_no_share_by_itself() {
+    let mut now = grown(1, "data", 0);
+    assert!(text(&now, None, 200).contains("ringwood cluster rebalance"));
+    now.cluster.summary.rebalance_pending = true;
+    let page = text(&now, None, 200);
+    assert!(page.contains("will start automatically"), "{page}");
+    assert!(page.contains(ALL_IS_WELL), "{page}");
+}
+
+#[test]
+fn coordinator_is_shown_and_never_counts_as_a_replica() {
+    let mut now = grown(1, "coordinator", 0);
+    assert!(text(&now, None, 200).contains("coordinator"));
+    let mut advice = |down: usize| {
+        now.members[down].state = "down".to_owned();
+        let page = text(&now, None, 200);
+        now.members[down].state = "healthy".to_owned();
+        ["cluster replace", "cluster remove"].map(|command| page.contains(command))
+    };
+    assert_eq!(advice(2), [true, false]);
+    assert_eq!(advice(3), [false, true]);
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! Detects the conditions of a cluster that need an operator: lost quorums, unhealthy members and
-//! missing replicas.
+//! unfinished upgrades.
 
 use ringwood_api::json::{NodeRow, NodeState};
 
 use crate::ui::human;
 
-use super::super::reading::Reading;
+use super::super::reading::{Reading, is_coordinator};
 use super::Warning;
 
 /// Returns the warnings about the cluster. A standalone node has none.
@@ -20,8 +20,7 @@ pub(super) fn detect(now: &Reading) -> Vec<Warning> {
         departing(now),
         unresponsive(now),
         disputed(now),
-        too_few_nodes(now),
-        empty_member(now),
+        upgrade_blocked(now),
     ];
     let degraded = now.members.iter().map(|member| degraded(now, member));
     cluster.into_iter().chain(degraded).flatten().collect()
@@ -106,18 +105,22 @@ fn down(now: &Reading) -> Option<Warning> {
     });
     // `remove` is refused if fewer nodes than replicas would remain.
     let others = names(now, |one| {
-        one.name != first && !one.leaving && is_active(one)
+        one.name != first && !one.leaving && is_active(one) && !is_coordinator(one)
     });
-    let remove = match others.len() >= usize::from(now.cluster.summary.replicas) {
-        true => format!("run `ringwood cluster remove {first}`, or "),
-        false => String::new(),
+    let remove = format!("run `ringwood cluster remove {first}`");
+    let replace = format!("join a new node and run `ringwood cluster replace {first} NEW`");
+    let way_out = if (now.members.iter()).any(|one| one.name == first && is_coordinator(one)) {
+        remove
+    } else if others.len() >= usize::from(now.cluster.summary.replicas) {
+        format!("{remove}, or {replace}")
+    } else {
+        replace
     };
     Some(Warning {
         severe: false,
         message: format!("Down: {}.{brake}", down.join(", ")),
         action: format!(
-            "Restart the node, and it catches up automatically. If it is lost, {remove}join a new \
-             node and run `ringwood cluster replace {first} NEW`."
+            "Restart the node, and it catches up automatically. If it is lost, {way_out}."
         ),
     })
 }
@@ -194,34 +197,16 @@ fn disputed(now: &Reading) -> Option<Warning> {
     })
 }
 
-fn too_few_nodes(now: &Reading) -> Option<Warning> {
-    let (nodes, replicas) = (staying(now), now.cluster.summary.replicas);
-    let is_short = now.cluster.summary.partitions_under_replicated > 0;
-    (is_short && (1..usize::from(replicas)).contains(&nodes)).then(|| Warning {
+fn upgrade_blocked(now: &Reading) -> Option<Warning> {
+    let names = &now.cluster.summary.upgrade_blocked_by;
+    (!names.is_empty()).then(|| Warning {
         severe: false,
         message: format!(
-            "The cluster has too few nodes for {replicas} replicas of each partition."
+            "The features of this release are off, because these members run an earlier release \
+             or do not respond: {}.",
+            names.join(", ")
         ),
-        action: format!(
-            "Join more nodes, or run `ringwood cluster settings --replicas {nodes}` to accept \
-             fewer replicas."
-        ),
-    })
-}
-
-fn empty_member(now: &Reading) -> Option<Warning> {
-    let mut healthy = now
-        .members
-        .iter()
-        .filter(|one| one.state == "healthy" && !one.leaving);
-    let name = &healthy.find(|one| one.partitions == 0)?.name;
-    let is_stable =
-        now.cluster.summary.moves == 0 && now.cluster.summary.partitions_under_replicated == 0;
-    is_stable.then(|| Warning {
-        severe: false,
-        message: format!("{name} has joined but stores no partitions."),
-        action: "Run `ringwood cluster plan` to preview the rebalancing, and `ringwood cluster \
-            apply` to start it."
+        action: "Upgrade, restart or remove them. The features then switch on automatically."
             .to_owned(),
     })
 }
@@ -230,11 +215,6 @@ fn empty_member(now: &Reading) -> Option<Warning> {
 fn names(now: &Reading, condition: impl Fn(&NodeRow) -> bool) -> Vec<&str> {
     let members = now.members.iter().filter(|one| condition(one));
     members.map(|one| &*one.name).collect()
-}
-
-/// Counts the members that are not leaving or being removed.
-fn staying(now: &Reading) -> usize {
-    names(now, |one| one.state != "removed" && !one.leaving).len()
 }
 
 fn is_down(member: &NodeRow) -> bool {

@@ -221,6 +221,19 @@ impl PreparedBatch {
         PreparedKeyOp::new(self.node.clone(), targets, location, self.consistency, op)
     }
 
+    /// Returns the replicas for a part, or `None` if this node has no view that the part may use.
+    pub(super) fn targets(&self, part: &Part) -> Option<ReplicaTargets> {
+        let location = (&*self.namespace, part.partition);
+        let stored = || match part.op {
+            PartOp::Writes(_) => (self.node.shared).stored_targets(location, self.consistency),
+            _ => None,
+        };
+        self.node
+            .placement()
+            .targets(part.partition)
+            .or_else(stored)
+    }
+
     pub(super) fn record_key_result(&mut self, item: usize, reply: Result<Reply, NodeError>) {
         self.early_gets = self.early_gets.saturating_sub(1);
         let reply = reply.map(|reply| match reply {

@@ -145,33 +145,50 @@ impl Context {
         if write.was_reversioned() {
             self.node.shared.counters.writes_minted_again.add(1);
         }
-        let (why, outcome, copies) =
-            match outcome {
-                write::Outcome::Applied { version, copies } => {
-                    let location = (self.namespace.id(), self.partition);
-                    let answered = self.acks(copies.nodes).with_hints(copies.hints);
-                    let reply = |payload: &Payload, version| {
-                        KeyReply::of_write(location, &payload.written(version), answered.clone())
-                    };
-                    return Ok(match write.writes() {
-                        Writes::Key(_, payload) => Reply::Key(reply(payload, version)),
-                        Writes::MultiValue { key, object, .. } => Reply::Key(
-                            self.multi_value_reply(key, version, object, counter_before, answered)?,
-                        ),
-                        Writes::Group(writes) => {
-                            let writes = writes.iter().zip(group_versions(version, writes.len()));
-                            let replies =
-                                writes.map(|((_, payload), version)| Ok(reply(payload, version)));
-                            Reply::Batch(replies.collect())
-                        }
-                    });
-                }
-                write::Outcome::NotApplied { why } => (why, Outcome::NotApplied, Nodes::default()),
-                write::Outcome::Unknown { why, copies } => (why, Outcome::Unknown, copies.nodes),
-            };
+        let (why, outcome, copies) = match outcome {
+            write::Outcome::Applied { version, copies } => {
+                let answered = self.acks(copies.nodes).with_hints(copies.hints);
+                return self.applied_reply(write.writes(), version, counter_before, answered);
+            }
+            write::Outcome::NotApplied { why } => (why, Outcome::NotApplied, Nodes::default()),
+            write::Outcome::Unknown { why, copies } => (why, Outcome::Unknown, copies.nodes),
+        };
         self.node.shared.counters.writes_failed.add(1);
         let counts = self.replicas.coverage(copies.as_slice());
-        Err(self.error(QuorumFailure::Write(why), outcome, counts, write.failures()))
+        let why = match (why, self.check_ownerless(write)) {
+            (write::WriteFailure::NobodyMints, Some(Err(why))) => QuorumFailure::Ownerless(why),
+            _ => QuorumFailure::Write(why),
+        };
+        Err(self.error(why, outcome, counts, write.failures()))
+    }
+
+    /// Builds the reply to `writes`, the last of which was acknowledged with `version`.
+    pub(super) fn applied_reply(
+        &self,
+        writes: &Writes,
+        version: Version,
+        counter_before: Option<&Object>,
+        answered: ReplicaAcks,
+    ) -> Result<Reply, NodeError> {
+        let location = (self.namespace.id(), self.partition);
+        let reply = |payload: &Payload, version| {
+            KeyReply::of_write(location, &payload.written(version), answered.clone())
+        };
+        Ok(match writes {
+            Writes::Key(_, payload) => Reply::Key(reply(payload, version)),
+            Writes::MultiValue { key, object, .. } => Reply::Key(self.multi_value_reply(
+                key,
+                version,
+                object,
+                counter_before,
+                answered,
+            )?),
+            Writes::Group(writes) => {
+                let writes = writes.iter().zip(group_versions(version, writes.len()));
+                let replies = writes.map(|((_, payload), version)| Ok(reply(payload, version)));
+                Reply::Batch(replies.collect())
+            }
+        })
     }
 
     /// Warns about a key that approaches the sibling limit. The warnings back off exponentially.
@@ -197,7 +214,7 @@ impl Context {
         ReplicaAcks::new(names.collect(), self.replicas.nodes().len())
     }
 
-    fn error(
+    pub(super) fn error(
         &self,
         why: QuorumFailure,
         outcome: Outcome,

@@ -2,7 +2,7 @@
 //!
 //! This is a greedy set cover: it uses few nodes, and prefers this node and then healthy nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BinaryHeap};
 
 use ringwood_protocol::quorum::read::ReadFailure;
 use ringwood_protocol::quorum::{Failure, Level, Members, ReadQuorum, ReplicaTargets};
@@ -31,6 +31,24 @@ struct Part {
     failed: Members,
     /// The latest epoch with which a replica has fenced the scan.
     fenced: Option<Epoch>,
+}
+
+/// A node that was chosen to serve some partitions.
+#[derive(Debug)]
+pub(super) struct Choice {
+    pub(super) node: NodeId,
+    /// In ascending order.
+    pub(super) partitions: Vec<PartitionId>,
+    /// Whether each of the partitions is already being read from another node.
+    pub(super) is_redundant: bool,
+}
+
+/// The uncovered partitions that one node can serve.
+#[derive(Debug, Default)]
+struct Offer {
+    is_healthy: bool,
+    /// For each partition, its position in the cover and the node's position among its replicas.
+    places: Vec<(usize, usize)>,
 }
 
 /// A partition that a scan cannot read at the requested consistency level.
@@ -150,36 +168,74 @@ impl Cover {
         part.targets.replicas().epoch()
     }
 
-    /// Chooses the next source and its partitions. The order of preference is this node, then
-    /// healthy nodes, then the node that covers the most partitions.
-    pub(super) fn choose(&mut self) -> Option<(NodeId, Vec<PartitionId>)> {
-        let mut gains: BTreeMap<NodeId, (bool, usize)> = BTreeMap::new();
-        for part in self.parts.iter().filter(|part| part.is_uncovered()) {
-            for index in part.candidates().iter() {
-                let node = part.targets.replicas().nodes()[index];
-                let (is_healthy, count) = gains.entry(node).or_default();
-                *is_healthy = part.targets.healthy().contains(index);
-                *count += 1;
+    /// Chooses sources until no uncovered partition has a candidate. The order of preference is
+    /// this node, then healthy nodes, then the node that covers the most partitions.
+    pub(super) fn choose(&mut self) -> Vec<Choice> {
+        let mut choices = Vec::new();
+        // A replica that timed out becomes a candidate only when the others are in use, so one pass
+        // may not suffice.
+        loop {
+            let offers = self.offers();
+            if offers.is_empty() {
+                return choices;
             }
+            self.accept(offers, &mut choices);
         }
-        // Break ties differently on each coordinator, to spread the load.
-        let rank = |&(&node, &(is_healthy, count)): &(&NodeId, &(bool, usize))| {
-            let order = node.get() ^ self.me.get();
-            (node == self.me, is_healthy, count, order)
-        };
-        let (&node, _) = gains.iter().max_by_key(rank)?;
-        let mut partitions = Vec::new();
-        for part in self.parts.iter_mut().filter(|part| part.is_uncovered()) {
-            let index = part.index(node);
-            if let Some(index) = index.filter(|&index| part.candidates().contains(index)) {
-                part.reading.insert(index);
-                partitions.push(part.partition);
-            }
-        }
-        Some((node, partitions))
     }
 
-    /// Returns the reason why a partition is still uncovered after `choose` has returned `None`.
+    fn offers(&self) -> BTreeMap<NodeId, Offer> {
+        let mut offers: BTreeMap<NodeId, Offer> = BTreeMap::new();
+        let parts = self.parts.iter().enumerate();
+        for (at, part) in parts.filter(|(_, part)| part.is_uncovered()) {
+            for index in part.candidates().iter() {
+                let node = part.targets.replicas().nodes()[index];
+                let offer = offers.entry(node).or_default();
+                offer.is_healthy = part.targets.healthy().contains(index);
+                offer.places.push((at, index));
+            }
+        }
+        offers
+    }
+
+    /// Accepts offers in the order of preference. An offer only shrinks as others are accepted, so
+    /// it is ranked again only when it reaches the top of the heap.
+    fn accept(&mut self, offers: BTreeMap<NodeId, Offer>, choices: &mut Vec<Choice>) {
+        let me = self.me;
+        // Break ties differently on each coordinator, to spread the load.
+        let rank = |node: NodeId, offer: &Offer| {
+            let order = node.get() ^ me.get();
+            (node == me, offer.is_healthy, offer.places.len(), order)
+        };
+        let mut offers = Vec::from_iter(offers);
+        let ranks = offers.iter().map(|(node, offer)| rank(*node, offer));
+        let mut heap: BinaryHeap<_> = ranks.zip(0..offers.len()).collect();
+        while let Some((ranked, number)) = heap.pop() {
+            let (node, offer) = &mut offers[number];
+            let parts = &mut self.parts;
+            offer.places.retain(|&(at, _)| parts[at].is_uncovered());
+            if offer.places.is_empty() {
+                continue;
+            }
+            if rank(*node, offer) < ranked {
+                heap.push((rank(*node, offer), number));
+                continue;
+            }
+            let mut choice = Choice {
+                node: *node,
+                partitions: Vec::with_capacity(offer.places.len()),
+                is_redundant: true,
+            };
+            for &(at, index) in &offer.places {
+                let part = &mut parts[at];
+                choice.is_redundant &= !part.reading.is_empty();
+                choice.partitions.push(part.partition);
+                part.reading.insert(index);
+            }
+            choices.push(choice);
+        }
+    }
+
+    /// Returns the reason why a partition is still uncovered after [`Cover::choose`].
     pub(super) fn shortfall(&self) -> Option<Shortfall> {
         let part = self.parts.iter().find(|part| part.is_uncovered())?;
         Some(match part.fenced {

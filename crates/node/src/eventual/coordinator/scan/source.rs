@@ -30,6 +30,10 @@ pub(super) struct Source {
     pub(super) buffer: VecDeque<(Bytes, KeyState)>,
     /// Whether the node has no keys beyond the buffered ones.
     pub(super) is_exhausted: bool,
+    /// Whether the node sends versions without their values, because other sources send those.
+    pub(super) heads_only: bool,
+    /// Whether the node's latest response ended inside a long run of removed keys.
+    pub(super) has_given_up: bool,
     /// The key limit of the latest request, or 0 before the first.
     pub(super) limit: usize,
     pub(super) in_flight: Option<InFlight>,
@@ -43,6 +47,34 @@ pub(super) struct InFlight {
 }
 
 impl Source {
+    pub(super) const fn new(node: NodeId, partitions: Vec<PartitionId>, heads_only: bool) -> Self {
+        Self {
+            node,
+            partitions,
+            buffer: VecDeque::new(),
+            is_exhausted: false,
+            heads_only,
+            has_given_up: false,
+            limit: 0,
+            in_flight: None,
+        }
+    }
+
+    pub(super) fn needs_refill(&self) -> bool {
+        self.buffer.is_empty() && !self.is_exhausted
+    }
+
+    /// Returns the node's versions of `key`, if that is its next buffered key.
+    pub(super) fn state_of(&self, key: &[u8]) -> Option<&KeyState> {
+        let (head, state) = self.buffer.front()?;
+        (head == key).then_some(state)
+    }
+
+    /// Discards the buffered heads, so that the node is asked for the same keys with their values.
+    pub(super) fn switch_to_values(&mut self) {
+        *self = Self::new(self.node, std::mem::take(&mut self.partitions), false);
+    }
+
     pub(super) fn serves(&self, partition: PartitionId) -> bool {
         self.partitions.binary_search(&partition).is_ok()
     }
@@ -53,7 +85,7 @@ impl QuorumScan {
     pub(super) fn refill_sources(&mut self, now: Time) {
         for index in 0..self.sources.len() {
             let source = &self.sources[index];
-            if source.buffer.is_empty() && !source.is_exhausted && source.in_flight.is_none() {
+            if source.needs_refill() && source.in_flight.is_none() {
                 self.request_keys(now, index);
             }
         }
@@ -82,7 +114,7 @@ impl QuorumScan {
             lower,
             upper,
             reverse: page.reverse,
-            keys_only: page.keys_only,
+            keys_only: page.keys_only || source.heads_only,
             limit: u32::try_from(limit).unwrap_or(u32::MAX),
             len_max: u32::try_from(len_max).unwrap_or(u32::MAX),
         });
@@ -95,14 +127,23 @@ impl QuorumScan {
     }
 
     /// Returns the number of keys to request from a source: its likely share of the rest of the
-    /// page, and at least twice the previous request.
+    /// page, and at least twice the previous request, but no more than the page can examine.
     fn key_limit(&self, index: usize) -> usize {
         let source = &self.sources[index];
         let left = self.page.limit - self.keys.len() + 1; // One extra key shows whether more follow.
-        let share = left * source.partitions.len() / self.cover.len();
+        let skips_left = self.skips_max - self.skipped;
+        // Deleted keys come in runs, so expect several times as many as were met so far.
+        let mut expected_skips = 4 * self.skipped;
+        // Each request seeks in every partition, so small requests are a slow way through a run.
+        if self.skipped > self.keys.len() {
+            expected_skips = expected_skips.max(self.cover.len() / 4);
+        }
+        let wanted = left + skips_left.min(expected_skips);
+        let share = wanted * source.partitions.len() / self.cover.len();
         // Keys are distributed randomly, so allow three standard deviations above the mean.
         let likely = share + 3 * share.isqrt() + 2;
-        likely.min(left).max(2 * source.limit)
+        let limit = likely.min(wanted).max(2 * source.limit);
+        limit.min(left.saturating_add(skips_left))
     }
 
     fn byte_limit(&self, index: usize) -> usize {
@@ -117,6 +158,7 @@ impl QuorumScan {
         }
         let Self { page, cover, .. } = self;
         let source = &mut self.sources[index];
+        source.has_given_up = part.ends_with_placeholder();
         for (partition, failure) in part.left_out {
             if let Ok(position) = source.partitions.binary_search(&partition) {
                 source.partitions.remove(position);
@@ -127,13 +169,14 @@ impl QuorumScan {
         source.is_exhausted = !part.has_more;
         // Drop keys of partitions that were taken from this source after the request was sent. They
         // are being read in another epoch.
-        let keys = part.keys.into_iter();
-        let keys = keys.filter(|(key, _)| source.serves(page.partition(key)));
-        let states = keys.map(|(key, found)| Some((key, KeyState::new(Some(found)).ok()?)));
-        let states: Option<VecDeque<_>> = states.collect();
-        match states {
-            Some(buffer) => source.buffer = buffer,
-            None => self.remove_source(index, Failure::Refused),
+        source.buffer.reserve(part.keys.len());
+        for (key, found) in part.keys {
+            if source.serves(page.partition(&key)) {
+                let Ok(state) = KeyState::new(Some(found)) else {
+                    return self.remove_source(index, Failure::Refused);
+                };
+                source.buffer.push_back((key, state));
+            }
         }
     }
 

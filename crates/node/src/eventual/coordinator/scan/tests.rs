@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use ringwood_protocol::quorum::{Health, Replica, ReplicaSet, Stage};
-use ringwood_types::{Dot, Epoch, Hlc, Incarnation, PartitionCount, Record, Version};
+use ringwood_types::{Dot, Epoch, Hlc, Incarnation, PartitionCount, Record, RecordHead, Version};
 
 use super::source::SOURCE_TIMEOUT;
 use super::*;
 use crate::eventual::replica::{PeerRequest, RangePart, RangeRequest};
+
+mod work;
 
 const NODES: u64 = 5;
 const REPLICAS: u64 = 3;
@@ -30,6 +32,8 @@ struct Cluster {
     down: BTreeSet<NodeId>,
     /// The requests sent so far.
     asked: usize,
+    /// The records with values that were returned so far.
+    values_sent: usize,
 }
 
 fn node(number: u64) -> NodeId {
@@ -87,6 +91,7 @@ impl Cluster {
             nodes: (0..NODES).map(|n| (node(n), Held::new())).collect(),
             down: BTreeSet::new(),
             asked: 0,
+            values_sent: 0,
         }
     }
 
@@ -146,6 +151,12 @@ impl Cluster {
         let limit = most.clamp(1, request.limit as usize);
         part.has_more = keys.len() > limit;
         keys.truncate(limit);
+        for (_, found) in &mut keys {
+            match request.keys_only {
+                true => found.record.truncate(RecordHead::LEN),
+                false => self.values_sent += 1,
+            }
+        }
         part.keys = keys;
         PeerReply::Range(part)
     }
@@ -227,7 +238,7 @@ proptest! {
     fn coordinate_scan_1_and_2_pages_contain_all_acknowledged_writes(
         writes in proptest::collection::vec((0u8..60, written(), proptest::option::of(0usize..3)), 0..120),
         down in proptest::option::of(0..NODES),
-        limit in 1usize..20,
+        (limit, skips_max) in (1usize..20, 1usize..9),
         (reverse, epoch) in (any::<bool>(), 1u64..3),
         choices in proptest::collection::vec(any::<usize>(), 50),
     ) {
@@ -249,7 +260,7 @@ proptest! {
         let (mut all, mut after) = (Vec::new(), None);
         loop {
             let scan = cluster.begin(cluster.page(limit, reverse, after));
-            match cluster.run(scan, &mut choices) {
+            match cluster.run(scan.with_skips_max(skips_max), &mut choices) {
                 RangeOutcome::Page { keys, up_to } => {
                     prop_assert!(keys.len() <= limit);
                     all.extend(keys);

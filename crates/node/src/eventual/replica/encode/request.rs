@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
+use ringwood_protocol::intents::floor::PromiseRequest;
 use ringwood_types::{Epoch, Hlc, NamespaceId, Object, Sibling, Version};
 use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer};
 
@@ -34,6 +35,8 @@ impl Encoded for PeerRequest {
                 to.u8(match request.request {
                     WriteGroup::Mint { .. } => 7,
                     WriteGroup::Store { .. } => 8,
+                    WriteGroup::Hold { .. } => 20,
+                    WriteGroup::MintIntent { .. } => 21,
                 });
                 request.write(to);
             }
@@ -44,6 +47,12 @@ impl Encoded for PeerRequest {
                 keep.minter.write(to);
                 to.put(&keep.request);
             }
+            Self::Promise(request) => {
+                to.u8(22);
+                request.fence.write(to);
+                request.floor.write(to);
+                request.drained.write(to);
+            }
         }
     }
 
@@ -51,12 +60,17 @@ impl Encoded for PeerRequest {
         match from.u8()? {
             tag @ (1..=4 | 10) => KeyRequest::read(tag, from).map(Self::Key),
             6 => RangeRequest::read(from).map(Self::Range),
-            tag @ 7..=8 => GroupRequest::read(tag, from).map(Self::Group),
+            tag @ (7 | 8 | 20 | 21) => GroupRequest::read(tag, from).map(Self::Group),
             9 => Some(Self::StoreHint(StoreHint {
                 target: Encoded::read(from)?,
                 partition: Encoded::read(from)?,
                 minter: Encoded::read(from)?,
                 request: rest(from),
+            })),
+            22 => Some(Self::Promise(PromiseRequest {
+                fence: Encoded::read(from)?,
+                floor: Encoded::read(from)?,
+                drained: Encoded::read(from)?,
             })),
             _ => None,
         }
@@ -160,6 +174,11 @@ impl GroupRequest {
                 limit.write(to);
             }
             WriteGroup::Store { last } => last.write(to),
+            WriteGroup::Hold { last, copies } => {
+                last.write(to);
+                copies.write(to);
+            }
+            WriteGroup::MintIntent { last } => last.write(to),
         }
     }
 
@@ -184,6 +203,13 @@ impl GroupRequest {
                 7 => WriteGroup::Mint {
                     above: Hlc::read(from)?,
                     limit: Hlc::read(from)?,
+                },
+                20 => WriteGroup::Hold {
+                    last: Hlc::read(from)?,
+                    copies: from.u8()?,
+                },
+                21 => WriteGroup::MintIntent {
+                    last: Hlc::read(from)?,
                 },
                 _ => WriteGroup::Store {
                     last: Version::read(from)?,

@@ -1,12 +1,15 @@
 //! Encodes and decodes replica responses. The parent module documents the format.
 
+use bytes::Bytes;
+use ringwood_protocol::intents::floor::Promise;
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::quorum::write::Answer;
 use ringwood_types::{Epoch, Hlc, Version};
 use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 
-use super::{read_bytes, read_key, rest};
+use super::rest;
 use crate::eventual::replica::message::{PeerReply, RangePart, ReplicaRecord, ReplyEnvelope};
+use crate::request::limits::check_key;
 
 /// The minimum encoded size of a key in a range: key length, one key byte, the expiry flag and the
 /// record length.
@@ -46,6 +49,15 @@ impl Encoded for PeerReply {
                 part.write(to);
             }
             Self::HintStored => to.u8(8),
+            Self::Obsolete => to.u8(20),
+            Self::Promised(promise) => {
+                to.u8(21);
+                promise.epoch.write(to);
+                for time in [promise.clear, promise.fence, promise.floor, promise.latest] {
+                    time.write(to);
+                }
+                promise.is_empty.write(to);
+            }
         }
     }
 
@@ -66,6 +78,15 @@ impl Encoded for PeerReply {
                 version: Version::read(from)?,
                 object: rest(from),
             },
+            20 => Self::Obsolete,
+            21 => Self::Promised(Promise {
+                epoch: Encoded::read(from)?,
+                clear: Encoded::read(from)?,
+                fence: Encoded::read(from)?,
+                floor: Encoded::read(from)?,
+                latest: Encoded::read(from)?,
+                is_empty: Encoded::read(from)?,
+            }),
             _ => return None,
         })
     }
@@ -88,10 +109,17 @@ impl Encoded for RangePart {
     }
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
+        // All keys and records share one allocation.
+        let buffer = Bytes::copy_from_slice(from.0);
+        let shared = |from: &mut Reader<'_>| {
+            let len = from.bytes()?.len();
+            let end = buffer.len() - from.0.len();
+            Some(buffer.slice(end - len..end))
+        };
         let stored = |from: &mut Reader<'_>| {
-            let key = read_key(from)?;
+            let key = shared(from).filter(|key| check_key(key).is_ok())?;
             let deadline = Encoded::read(from)?;
-            let record = read_bytes(from)?;
+            let record = shared(from)?;
             Some((key, ReplicaRecord { record, deadline }))
         };
         let left_out = |from: &mut Reader<'_>| Some((Encoded::read(from)?, read_failure(from)?));

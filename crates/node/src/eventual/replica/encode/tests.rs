@@ -8,6 +8,7 @@ use crate::request::limits::KEY_LEN_MAX;
 use crate::storage::Draft;
 use bytes::Bytes;
 use proptest::prelude::*;
+use ringwood_protocol::intents::floor::{Promise, PromiseRequest};
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::quorum::write::Answer;
 use ringwood_types::{
@@ -44,7 +45,25 @@ fn request() -> impl Strategy<Value = PeerRequest> {
         1 => group_request().prop_map(PeerRequest::Group),
         1 => range_request().prop_map(PeerRequest::Range),
         1 => keep().prop_map(PeerRequest::StoreHint),
+        1 => (hlc(), hlc(), any::<u64>()).prop_map(|(fence, floor, drained)| {
+            let drained = Epoch::new(drained);
+            PeerRequest::Promise(PromiseRequest { fence, floor, drained })
+        }),
     ]
+}
+
+fn promise() -> impl Strategy<Value = Promise> {
+    let times = (hlc(), hlc(), hlc(), hlc());
+    (any::<(u64, bool)>(), times).prop_map(|((epoch, is_empty), (clear, fence, floor, latest))| {
+        Promise {
+            epoch: Epoch::new(epoch),
+            clear,
+            fence,
+            floor,
+            latest,
+            is_empty,
+        }
+    })
 }
 
 fn keep() -> impl Strategy<Value = StoreHint> {
@@ -85,6 +104,8 @@ fn group_request() -> impl Strategy<Value = GroupRequest> {
     let request = prop_oneof![
         (hlc(), hlc()).prop_map(|(above, limit)| WriteGroup::Mint { above, limit }),
         version().prop_map(|last| WriteGroup::Store { last }),
+        (hlc(), any::<u8>()).prop_map(|(last, copies)| WriteGroup::Hold { last, copies }),
+        hlc().prop_map(|last| WriteGroup::MintIntent { last }),
     ];
     let place = (any::<u64>(), any::<u32>(), any::<u16>());
     (place, writes, request).prop_map(|((epoch, namespace, partition), writes, request)| {
@@ -192,7 +213,11 @@ fn reply() -> impl Strategy<Value = PeerReply> {
         }))),
         failure().prop_map(PeerReply::Failed),
         part().prop_map(PeerReply::Range),
-        Just(PeerReply::HintStored),
+        prop_oneof![
+            Just(PeerReply::HintStored),
+            Just(PeerReply::Obsolete),
+            promise().prop_map(PeerReply::Promised),
+        ],
     ]
 }
 
@@ -236,7 +261,7 @@ proptest! {
                 _ => 0,
             },
             PeerRequest::StoreHint(keep) => keep.request.len(),
-            PeerRequest::Range(_) | PeerRequest::Group(_) => 0,
+            PeerRequest::Range(_) | PeerRequest::Group(_) | PeerRequest::Promise(_) => 0,
         };
         assert_round_trip(&sent, last);
     }

@@ -35,7 +35,8 @@ pub struct MemberConfig {
     pub name: Option<String>,
     /// The node's failure domain, or an empty string for none.
     pub zone: String,
-    /// The node's share of the data relative to other nodes. The usual value is 100.
+    /// The node's share of the data relative to other nodes. The usual value is 100. See also
+    /// [`Self::COORDINATOR_WEIGHT`].
     pub weight: u32,
     /// The secret shared by all nodes. Without one, any process that can reach the peer port has
     /// full access to the cluster.
@@ -45,6 +46,9 @@ pub struct MemberConfig {
 }
 
 impl MemberConfig {
+    /// The weight of a coordinator: a member that serves clients and stores no partitions.
+    pub const COORDINATOR_WEIGHT: u32 = 0;
+
     /// Runs the checks of [`Joining::begin`](super::Joining::begin) that need no I/O.
     ///
     /// # Errors

@@ -8,11 +8,11 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ringwood_node::{BootstrapState, JoinRequest, JoinResponse};
+use ringwood_node::{BootstrapState, JoinRequest, JoinResponse, NodeConfig};
 use ringwood_protocol::Time;
-use ringwood_protocol::bootstrap::{Election, Phase, Record, Status, Wait};
-use ringwood_protocol::topology::NewNode;
-use ringwood_types::NodeId;
+use ringwood_protocol::bootstrap::{Election, PartitionsRequest, Phase, Record, Status, Wait};
+use ringwood_protocol::topology::{Feature, NewNode, NodeRole, Refused};
+use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Refusal};
 use ringwood_wire::{Encoded, Kind};
 use tokio::time::{Instant, sleep};
@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::error::{JOIN_TIMEOUT, JoinError};
 use super::record_file::{Progress, RecordFile};
 use super::seeds::Seeds;
-use crate::peer::{PeerConfig, PeerListener, RpcHandler, join_call};
+use crate::peer::{ConnectionError, PeerConfig, PeerListener, RpcHandler, join_call};
 
 /// Timeout of one join request.
 const RPC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,17 +35,27 @@ pub(super) struct Discovery {
     me: NewNode,
     /// The number of nodes that found a cluster together, or 0 if this node only joins.
     expect: u32,
+    /// The configuration of the store, which must suit the cluster's number of partitions.
+    store: NodeConfig,
     config: PeerConfig,
     election: Mutex<Election>,
     started: Instant,
 }
 
 impl Discovery {
-    pub(super) fn new(me: NewNode, expect: u32, record: Record, config: PeerConfig) -> Self {
+    pub(super) fn new(
+        me: NewNode,
+        expect: u32,
+        store: &NodeConfig,
+        record: Record,
+        config: PeerConfig,
+    ) -> Self {
+        let election = Election::new(me.clone(), expect, record);
         Self {
-            election: Mutex::new(Election::new(me.clone(), expect, record)),
+            election: Mutex::new(election.with_partitions(store.partitions.unwrap_or_default())),
             me,
             expect,
+            store: store.clone(),
             config,
             started: Instant::now(),
         }
@@ -66,7 +76,11 @@ impl Discovery {
             found = this.search(seeds, file) => found,
             never = listener.serve_until_dropped(this.config.clone(), Arc::clone(&this)) => match never {},
         };
-        if matches!(found, Err(JoinError::Refused(_))) && this.expect == 0 {
+        let is_refused = matches!(
+            found,
+            Err(JoinError::Refused(_) | JoinError::Partitions { .. } | JoinError::Open(_))
+        );
+        if is_refused && this.expect == 0 {
             // The refusal may concern the stored id, so the next start draws another.
             file.remove()?;
         }
@@ -88,7 +102,9 @@ impl Discovery {
                 }
             }
             for &member in &round.members {
-                if let Some(welcome) = self.request_join(member, seeds).await? {
+                if self.check_partitions(member, seeds).await?
+                    && let Some(welcome) = self.request_join(member, seeds).await?
+                {
                     let record = self.election().record().clone();
                     return self.store(file, record, Some(welcome)).await;
                 }
@@ -110,6 +126,30 @@ impl Discovery {
         }
     }
 
+    /// Checks the configuration against a member's number of partitions, before a join request
+    /// changes the cluster. Returns `false` if the member did not answer.
+    async fn check_partitions(
+        &self,
+        member: SocketAddr,
+        seeds: &mut Seeds,
+    ) -> Result<bool, JoinError> {
+        let (address, deadline) = (member.to_string(), Instant::now() + RPC_TIMEOUT);
+        let cluster = match join_call(&address, &self.config, &PartitionsRequest, deadline).await {
+            Ok(cluster) => cluster,
+            // A release without this request creates only clusters of the default number.
+            Err(ConnectionError::Unsupported) => PartitionCount::DEFAULT,
+            Err(error) => {
+                seeds.report(unanswered(&address, &error));
+                return Ok(false);
+            }
+        };
+        if let Some(asked) = self.store.partitions.filter(|&asked| asked != cluster) {
+            return Err(JoinError::Partitions { cluster, asked });
+        }
+        self.store.check_log_segment_len(cluster)?;
+        Ok(true)
+    }
+
     /// Sends a join request to a member and follows its redirects. Returns `None` if the request
     /// should be repeated later.
     async fn request_join(
@@ -122,6 +162,13 @@ impl Discovery {
             let deadline = Instant::now() + RPC_TIMEOUT;
             match join_call(&address, &self.config, &join, deadline).await {
                 Ok(JoinResponse::Accepted(welcome)) => return Ok(Some(*welcome)),
+                // A leader of an earlier release takes a coordinator's weight for a mistake.
+                Ok(JoinResponse::Refused(Refused::InvalidNode))
+                    if NodeRole::of_weight(self.me.weight) == NodeRole::Coordinator =>
+                {
+                    let feature = Feature::CoordinatorRole;
+                    return Err(JoinError::Refused(Refused::NotUpgraded { feature }));
+                }
                 Ok(JoinResponse::Refused(refused)) => return Err(JoinError::Refused(refused)),
                 Ok(JoinResponse::MemberRunning(node)) => {
                     return Err(JoinError::AlreadyRunning(node));
@@ -132,10 +179,7 @@ impl Discovery {
                 }
                 Ok(JoinResponse::RetryLater | JoinResponse::Redirect(..)) => break,
                 Err(error) => {
-                    seeds.report(format!(
-                        "the member at {address} did not answer the join request ({error}); check \
-                         that it is running and reachable from this node"
-                    ));
+                    seeds.report(unanswered(&address, &error));
                     return Ok(None);
                 }
             }
@@ -192,6 +236,13 @@ impl Discovery {
     fn now(&self) -> Time {
         Time::ZERO.after(self.started.elapsed())
     }
+}
+
+fn unanswered(address: &str, error: &ConnectionError) -> String {
+    format!(
+        "the member at {address} did not answer the join request ({error}); check that it is \
+         running and reachable from this node"
+    )
 }
 
 impl RpcHandler for Discovery {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ringwood_node::OpenError;
 use ringwood_protocol::topology::Refused;
-use ringwood_types::NodeId;
+use ringwood_types::{NodeId, PartitionCount};
 
 use crate::auth::ExposedPort;
 use crate::peer::ConnectionError;
@@ -41,6 +41,17 @@ pub enum JoinError {
     /// The cluster rejected the join request.
     #[error("the cluster rejected the join request: {0}")]
     Refused(Refused),
+    /// The configured number of partitions is not that of the cluster.
+    #[error(
+        "the cluster has {cluster} partitions, but this node is configured for {asked}; remove \
+         --partitions (cluster.partitions) to use the cluster's number"
+    )]
+    Partitions {
+        /// The number in the cluster.
+        cluster: PartitionCount,
+        /// The number in the configuration.
+        asked: PartitionCount,
+    },
     /// A running member already has this name and peer address.
     #[error(
         "running node {0} already has this name and peer address; choose a different name and \

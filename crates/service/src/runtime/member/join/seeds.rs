@@ -259,6 +259,10 @@ fn diagnose(error: &ConnectionError) -> String {
              --peer-listen address instead of its --listen address"
                 .to_owned()
         }
+        ConnectionError::Unsupported => {
+            "runs an earlier release, which cannot found a cluster with --partitions; upgrade it"
+                .to_owned()
+        }
         ConnectionError::Handshake(failure) => format!("failed the handshake: {failure}"),
         error => format!(
             "does not respond ({error}); check that the node is running, that this is its \
@@ -283,6 +287,12 @@ fn conflict(ours: &Status, theirs: &Status) -> Option<String> {
             "does not count, because it was not started with --bootstrap-expect {}; use the same \
              number on all nodes",
             ours.expect
+        )
+    } else if ours.partitions != theirs.partitions {
+        format!(
+            "does not count, because it would create {} partitions and this node {}; restart the \
+             nodes with the same --partitions",
+            theirs.partitions, ours.partitions
         )
     } else {
         return None;

@@ -39,7 +39,11 @@ fn config(member: Option<NodeId>) -> PeerConfig {
         secret: None,
     };
     let random = Arc::new(SystemRandom);
-    PeerConfig { local, random }
+    PeerConfig {
+        local,
+        random,
+        floor: crate::peer::VersionFloor::default(),
+    }
 }
 
 fn status() -> Status {
@@ -57,6 +61,7 @@ fn status() -> Status {
         expect: 3,
         attempt: 0,
         phase: Phase::Undecided {},
+        partitions: ringwood_types::PartitionCount::DEFAULT,
     }
 }
 

@@ -1,0 +1,186 @@
+//! A connection with one request in flight, in the protocol of the measured system.
+//!
+//! The load generator shares the processors with the servers. A connection therefore reuses its
+//! buffers, and parses only enough of a response to find its end and to detect a failure.
+
+use std::io::{ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::requests::{Operation, Requests};
+use crate::cluster::Program;
+use crate::{grpc, http, load};
+
+/// The initial size of the receive buffer. The buffer grows to hold the largest response.
+const RECEIVE_LEN: usize = 16 << 10;
+
+/// A complete response: success, or a description of the failure.
+pub(super) type Outcome = Result<(), String>;
+
+pub(super) struct Connection {
+    pub(super) stream: TcpStream,
+    program: Program,
+    operation: Operation,
+    output: Vec<u8>,
+    input: Vec<u8>,
+    /// The number of bytes at the start of `input` that are received and not yet consumed.
+    received: usize,
+    /// The HTTP/2 stream id of the next gRPC call.
+    next_call: u32,
+    /// The bytes of the gRPC response that have arrived in earlier frames.
+    message_len: usize,
+}
+
+impl Connection {
+    pub(super) fn open(program: Program, server: SocketAddr, operation: Operation) -> Result<Self> {
+        let stream = match program {
+            Program::Etcd => grpc::Grpc::connect(server, load::PATIENCE)?.into_stream(),
+            _ => http::connect(server, load::PATIENCE)?,
+        };
+        Ok(Self {
+            stream,
+            program,
+            operation,
+            output: Vec::new(),
+            input: vec![0; RECEIVE_LEN],
+            received: 0,
+            next_call: 1,
+            message_len: 0,
+        })
+    }
+
+    /// Sends the next request. Blocks only if the request exceeds the socket's send buffer.
+    pub(super) fn send(&mut self, requests: &mut Requests) -> Result<()> {
+        self.output.clear();
+        match self.program {
+            Program::Ringwood | Program::Single => requests.http(&mut self.output)?,
+            Program::Valkey => requests.valkey(&mut self.output)?,
+            Program::Etcd => {
+                requests.grpc(self.next_call, &mut self.output)?;
+                self.next_call += 2;
+            }
+        }
+        Ok(self.stream.write_all(&self.output)?)
+    }
+
+    /// Reads once from a socket that is ready. Returns the outcome if the response is complete.
+    pub(super) fn receive(&mut self) -> Result<Option<Outcome>> {
+        if self.received == self.input.len() {
+            self.input.resize(2 * self.received, 0);
+        }
+        match self.stream.read(&mut self.input[self.received..]) {
+            Ok(0) => bail!("the server closed the connection"),
+            Ok(len) => self.received += len,
+            Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(None),
+            Err(error) => return Err(error.into()),
+        }
+        let input = &self.input[..self.received];
+        let outcome = match self.program {
+            Program::Ringwood | Program::Single => parse_http(input, self.operation)?,
+            Program::Valkey => parse_valkey(input)?,
+            Program::Etcd => return self.consume_frames(),
+        };
+        if outcome.is_some() {
+            self.received = 0;
+        }
+        Ok(outcome)
+    }
+
+    /// Consumes the complete HTTP/2 frames in the buffer, and acknowledges settings and pings.
+    fn consume_frames(&mut self) -> Result<Option<Outcome>> {
+        let mut outcome = None;
+        let mut rest = &self.input[..self.received];
+        while let Some((&[a, b, c, kind, flags, ..], after)) = rest.split_first_chunk::<9>() {
+            let len = u32::from_be_bytes([0, a, b, c]) as usize;
+            let Some((payload, after)) = after.split_at_checked(len) else {
+                break;
+            };
+            rest = after;
+            match kind {
+                grpc::DATA => self.message_len += len,
+                grpc::HEADERS if flags & grpc::END != 0 => {
+                    let len = std::mem::take(&mut self.message_len);
+                    outcome = Some(check_len(len, self.operation.min_response_len().max(1)));
+                }
+                grpc::SETTINGS | grpc::PING if flags & grpc::ACKNOWLEDGED == 0 => {
+                    let echo = if kind == grpc::PING { payload } else { &[] };
+                    let acknowledgement = grpc::frame(kind, grpc::ACKNOWLEDGED, 0, echo);
+                    self.stream.write_all(&acknowledgement)?;
+                }
+                grpc::RESET | grpc::GO_AWAY => bail!("the server reset the stream"),
+                _ => {}
+            }
+        }
+        let consumed = self.received - rest.len();
+        self.input.copy_within(consumed..self.received, 0);
+        self.received -= consumed;
+        Ok(outcome)
+    }
+}
+
+fn parse_http(input: &[u8], operation: Operation) -> Result<Option<Outcome>> {
+    let mut body_len = 0;
+    let mut rest = input;
+    loop {
+        let Some((line, after)) = split_line(rest) else {
+            return Ok(None);
+        };
+        rest = after;
+        if line.is_empty() {
+            break;
+        }
+        if let Some(len) = line.strip_prefix(b"content-length: ") {
+            body_len = str::from_utf8(len)?.parse()?;
+        }
+        ensure!(
+            !line.starts_with(b"transfer-encoding"),
+            "the response is chunked"
+        );
+    }
+    let Some(body) = rest.get(..body_len) else {
+        return Ok(None);
+    };
+    let succeeded = input.starts_with(b"HTTP/1.1 2")
+        && (operation != Operation::Batch || has_no_failed_items(body));
+    Ok(Some(if succeeded {
+        check_len(body.len(), operation.min_response_len())
+    } else {
+        Err(String::from_utf8_lossy(&body[..body.len().min(400)]).into())
+    }))
+}
+
+/// The counts follow the results, so the search starts at the end.
+fn has_no_failed_items(batch_response: &[u8]) -> bool {
+    const NONE_FAILED: &[u8] = br#""failed":0"#;
+    let mut windows = batch_response.windows(NONE_FAILED.len());
+    windows.rfind(|&window| window == NONE_FAILED).is_some()
+}
+
+fn parse_valkey(input: &[u8]) -> Result<Option<Outcome>> {
+    let Some((line, rest)) = split_line(input) else {
+        return Ok(None);
+    };
+    Ok(match line.split_first().context("the reply is empty")? {
+        (b'+', _) => Some(Ok(())),
+        (b'$', len) if len != b"-1" => {
+            let len: usize = str::from_utf8(len)?.parse()?;
+            (rest.len() >= len + 2).then_some(Ok(()))
+        }
+        _ => Some(Err(String::from_utf8_lossy(line).into())),
+    })
+}
+
+fn split_line(input: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (line, rest) = input.split_at(input.iter().position(|&byte| byte == b'\n')?);
+    Some((line.trim_ascii_end(), &rest[1..]))
+}
+
+fn check_len(len: usize, min: usize) -> Outcome {
+    if len < min {
+        return Err(format!(
+            "the response has {len} bytes, but needs at least {min}"
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,121 @@
+//! The load generator: one thread that drives all connections through `epoll`.
+//!
+//! In a closed loop, a connection sends its next request when it receives a response. In an open
+//! loop, requests become due at a fixed rate, and latency counts from the time at which a request
+//! was due. A server that stalls is therefore charged for the requests that had to wait for a free
+//! connection, which avoids coordinated omission.
+
+use std::collections::VecDeque;
+use std::num::NonZeroU64;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use rustix::buffer::spare_capacity;
+use rustix::event::{Timespec, epoll};
+use rustix::io::retry_on_intr;
+
+use super::connection::Connection;
+use super::requests::Requests;
+use crate::cluster::Cluster;
+use crate::load::PATIENCE;
+
+/// When requests are sent.
+#[derive(Clone, Copy)]
+pub(super) enum Pace {
+    /// A closed loop that sends this number of requests.
+    Count(u64),
+    /// A closed loop that runs for this long.
+    Saturate(Duration),
+    /// An open loop that sends this many requests per second for this long.
+    Fixed(f64, Duration),
+}
+
+impl Pace {
+    /// Returns the time at which request `number` is due, or `None` if the load has ended. Times
+    /// count from the start of the load.
+    fn due(self, number: u64, now: Duration) -> Option<Duration> {
+        match self {
+            Self::Count(count) => (number < count).then_some(now),
+            Self::Saturate(duration) => (now < duration).then_some(now),
+            Self::Fixed(rate, duration) => {
+                Some(Duration::from_secs_f64(number as f64 / rate)).filter(|&due| due < duration)
+            }
+        }
+    }
+}
+
+/// What the generator observed.
+#[derive(Default)]
+pub(super) struct Tally {
+    /// The latencies of the successful requests, in ascending order.
+    pub(super) latencies: Vec<Duration>,
+    pub(super) failed: u64,
+    pub(super) first_failure: Option<String>,
+    pub(super) elapsed: Duration,
+}
+
+/// Sends requests over `connections` that are spread over the cluster, and awaits all responses.
+pub(super) fn run(
+    cluster: &Cluster,
+    connections: usize,
+    mut requests: Requests,
+    pace: Pace,
+) -> Result<Tally> {
+    // By default, the kernel may delay a timer by 50 µs, which would count as latency.
+    rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;
+    let poller = epoll::create(epoll::CreateFlags::CLOEXEC)?;
+    // Each connection, and the time at which its request in flight was due.
+    let mut slots = Vec::new();
+    for number in 0..connections {
+        let connection = Connection::open(
+            cluster.program(),
+            cluster.address(number),
+            requests.operation,
+        )?;
+        let token = epoll::EventData::new_u64(number as u64);
+        epoll::add(&poller, &connection.stream, token, epoll::EventFlags::IN)?;
+        slots.push((connection, Duration::ZERO));
+    }
+    let mut idle: VecDeque<usize> = (0..connections).collect();
+    let mut events = Vec::with_capacity(connections);
+    let mut tally = Tally::default();
+    let (start, mut sent) = (Instant::now(), 0);
+    loop {
+        let now = start.elapsed();
+        let until_due = match (pace.due(sent, now), idle.front()) {
+            (Some(due), Some(&number)) if due <= now => {
+                idle.pop_front();
+                slots[number].0.send(&mut requests)?;
+                slots[number].1 = due;
+                sent += 1;
+                continue;
+            }
+            (Some(due), Some(_)) => Some(due - now),
+            (None, _) if idle.len() == connections => break,
+            _ => None,
+        };
+        let timeout = Timespec::try_from(until_due.unwrap_or(PATIENCE))?;
+        let ready =
+            retry_on_intr(|| epoll::wait(&poller, spare_capacity(&mut events), Some(&timeout)))?;
+        ensure!(
+            ready > 0 || until_due.is_some(),
+            "no response within {PATIENCE:?}"
+        );
+        for event in events.drain(..) {
+            let number = event.data.u64() as usize;
+            let (connection, due) = &mut slots[number];
+            match connection.receive()? {
+                None => continue,
+                Some(Ok(())) => tally.latencies.push(start.elapsed() - *due),
+                Some(Err(failure)) => {
+                    tally.failed += 1;
+                    tally.first_failure.get_or_insert(failure);
+                }
+            }
+            idle.push_back(number);
+        }
+    }
+    tally.elapsed = start.elapsed();
+    tally.latencies.sort_unstable();
+    Ok(tally)
+}

@@ -1,0 +1,206 @@
+//! Generates the requests of a load. Every system receives the same keys and values.
+
+use std::io::Write;
+use std::sync::LazyLock;
+
+use anyhow::{Result, bail};
+
+use crate::{client, grpc, load, valkey};
+
+/// The number of keys in a batch.
+pub(super) const BATCH_KEYS: u64 = 1000;
+/// The namespace whose keys are routed by the part before the slash.
+pub(super) const GROUPED_NAMESPACE: &str = "grouped";
+/// The number of keys in [`GROUPED_NAMESPACE`].
+pub(super) const GROUPED_KEYS: u64 = 10_000;
+
+const GROUP_KEYS: u64 = 200;
+const PAGE_KEYS: u64 = 100;
+const VALUE_LEN: usize = 1024;
+
+/// Text of which every value is a slice. Half of it is random letters, and half is dots.
+static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let mut text = vec![b'.'; 4 << 20];
+    let mut random = 0;
+    for chunk in text.as_chunks_mut::<16>().0 {
+        random = load::next(random);
+        chunk[..8].copy_from_slice(&random.to_le_bytes().map(|byte| b'a' + byte % 26));
+    }
+    text
+});
+
+/// A kind of request. Only Ringwood supports more than `Put` and `Get`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Operation {
+    Put,
+    Get,
+    /// Puts [`BATCH_KEYS`] consecutive keys.
+    Batch,
+    /// Reads a first page of the default namespace, starting at any key.
+    Page,
+    /// Puts a key of [`GROUPED_NAMESPACE`].
+    GroupPut,
+    /// Reads the first page of one routing group.
+    GroupPage,
+}
+
+impl Operation {
+    /// The number of operations that one request counts as.
+    pub(super) fn weight(self) -> u64 {
+        if self == Self::Batch { BATCH_KEYS } else { 1 }
+    }
+
+    /// A successful response that is shorter than this lacks a value.
+    pub(super) fn min_response_len(self) -> usize {
+        match self {
+            Self::Put | Self::Batch | Self::GroupPut => 0,
+            Self::Get => VALUE_LEN,
+            Self::Page | Self::GroupPage => PAGE_KEYS as usize * VALUE_LEN,
+        }
+    }
+}
+
+/// An endless sequence of requests of one kind.
+pub(super) struct Requests {
+    pub(super) operation: Operation,
+    keys: u64,
+    /// The next key, if keys are used in order and not at random.
+    next_key: Option<u64>,
+    random: u64,
+    /// A reusable buffer for a key or the body of a batch.
+    scratch: Vec<u8>,
+}
+
+impl Requests {
+    /// Draws keys uniformly from the first `keys`.
+    pub(super) fn random(operation: Operation, keys: u64, seed: u64) -> Self {
+        LazyLock::force(&TEXT);
+        Self {
+            operation,
+            keys,
+            next_key: None,
+            random: seed,
+            scratch: Vec::new(),
+        }
+    }
+
+    /// Uses the first `keys` in order.
+    pub(super) fn sequential(operation: Operation, keys: u64) -> Self {
+        Self {
+            next_key: Some(0),
+            ..Self::random(operation, keys, 0)
+        }
+    }
+
+    /// Appends the next request for Ringwood to `out`.
+    pub(super) fn http(&mut self, out: &mut Vec<u8>) -> Result<()> {
+        let key = self.key();
+        let group = key % GROUPED_KEYS / GROUP_KEYS;
+        let body = match self.operation {
+            Operation::Put => {
+                write!(out, "PUT /kv/key-{key:08}")?;
+                self.value()
+            }
+            Operation::Get => {
+                write!(out, "GET /kv/key-{key:08}")?;
+                &[]
+            }
+            Operation::Batch => {
+                write!(out, "POST /v1/batch?encoding=utf8")?;
+                self.batch(key)?
+            }
+            Operation::Page => {
+                let start = key.min(self.keys - PAGE_KEYS);
+                write!(out, "GET /v1/kv?start=key-{start:08}&limit={PAGE_KEYS}")?;
+                &[]
+            }
+            Operation::GroupPut => {
+                write!(
+                    out,
+                    "PUT /v1/namespaces/{GROUPED_NAMESPACE}/raw/{group}/key-{key:08}"
+                )?;
+                self.value()
+            }
+            Operation::GroupPage => {
+                write!(out, "GET /v1/namespaces/{GROUPED_NAMESPACE}/kv")?;
+                write!(out, "?prefix={group}/&limit={PAGE_KEYS}")?;
+                &[]
+            }
+        };
+        out.extend_from_slice(b" HTTP/1.1\r\nHost: localhost\r\n");
+        if !body.is_empty() {
+            write!(out, "Content-Length: {}\r\n", body.len())?;
+        }
+        out.extend_from_slice(b"\r\n");
+        out.extend_from_slice(body);
+        Ok(())
+    }
+
+    /// Appends the next request for Valkey to `out`.
+    pub(super) fn valkey(&mut self, out: &mut Vec<u8>) -> Result<()> {
+        let (operation, value) = (self.operation, self.value());
+        let key = self.key_name()?;
+        match operation {
+            Operation::Put => valkey::encode(&[b"SET", key, value], out),
+            Operation::Get => valkey::encode(&[b"GET", key], out),
+            other => bail!("{other:?} is not measured on Valkey"),
+        }
+    }
+
+    /// Appends the next request for etcd to `out`, on the HTTP/2 stream `call`.
+    pub(super) fn grpc(&mut self, call: u32, out: &mut Vec<u8>) -> Result<()> {
+        let mut message = client::field(1, self.key_name()?);
+        let path = match self.operation {
+            Operation::Put => {
+                message.extend(client::field(2, self.value()));
+                "/etcdserverpb.KV/Put"
+            }
+            Operation::Get => "/etcdserverpb.KV/Range",
+            other => bail!("{other:?} is not measured on etcd"),
+        };
+        out.extend(grpc::request(call, path, &message)?);
+        Ok(())
+    }
+
+    fn batch(&mut self, first_key: u64) -> Result<&[u8]> {
+        self.scratch.clear();
+        self.scratch.extend_from_slice(br#"{"items":["#);
+        for key in first_key..first_key + BATCH_KEYS {
+            let (key, value) = (key % self.keys, self.value());
+            write!(
+                self.scratch,
+                r#"{{"op":"put","key":"key-{key:08}","value":""#
+            )?;
+            self.scratch.extend_from_slice(value);
+            self.scratch.extend_from_slice(br#""},"#);
+        }
+        self.scratch.pop();
+        self.scratch.extend_from_slice(b"]}");
+        Ok(&self.scratch)
+    }
+
+    fn key_name(&mut self) -> Result<&[u8]> {
+        let key = self.key();
+        self.scratch.clear();
+        write!(self.scratch, "key-{key:08}")?;
+        Ok(&self.scratch)
+    }
+
+    fn key(&mut self) -> u64 {
+        let key = match &mut self.next_key {
+            Some(next) => std::mem::replace(next, *next + self.operation.weight()),
+            None => self.draw(),
+        };
+        key % self.keys
+    }
+
+    fn value(&mut self) -> &'static [u8] {
+        let start = self.draw() as usize % (TEXT.len() - VALUE_LEN);
+        &TEXT[start..start + VALUE_LEN]
+    }
+
+    fn draw(&mut self) -> u64 {
+        self.random = load::next(self.random);
+        self.random
+    }
+}

@@ -1,0 +1,150 @@
+//! A running cluster that is ready to be measured: balanced, and filled with keys.
+
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::generator::{self, Pace};
+use super::requests::{GROUPED_KEYS, GROUPED_NAMESPACE, Operation, Requests};
+use crate::cluster::{Cluster, Program};
+use crate::http::Http;
+use crate::load::PATIENCE;
+
+/// The longest time that the partition moves of an empty cluster may take.
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(300);
+const FILL_CONNECTIONS: usize = 60;
+
+pub(super) struct System {
+    pub(super) name: String,
+    pub(super) nodes: usize,
+    pub(super) cluster: Cluster,
+    /// Declared after `cluster`, so that it is removed after the servers have stopped.
+    _directory: TempDir,
+}
+
+impl System {
+    /// Starts the servers in a new subdirectory of `parent`, and prints their process ids.
+    pub(super) fn start(
+        name: &str,
+        program: Program,
+        binary: &Path,
+        nodes: usize,
+        parent: &Path,
+    ) -> Result<Self> {
+        let directory = tempfile::tempdir_in(parent)?;
+        let cluster = Cluster::start_with(program, binary, directory.path(), nodes, &[])?;
+        let system = Self {
+            name: name.into(),
+            nodes,
+            cluster,
+            _directory: directory,
+        };
+        if program == Program::Ringwood && nodes > 1 {
+            system.rebalance()?;
+        }
+        eprintln!("{system}: process ids {}", system.process_ids());
+        Ok(system)
+    }
+
+    /// The servers' process ids, in the form that `perf record -p` takes.
+    pub(super) fn process_ids(&self) -> String {
+        let ids = (0..self.nodes).map(|node| self.cluster.pid(node).to_string());
+        ids.collect::<Vec<_>>().join(",")
+    }
+
+    /// Stores every key once.
+    pub(super) fn fill(&self, keys: u64) -> Result<()> {
+        match self.cluster.program() {
+            Program::Ringwood => self.store(Operation::Batch, 2, keys),
+            _ => self.store(Operation::Put, FILL_CONNECTIONS, keys),
+        }
+    }
+
+    /// Creates and fills the namespace of routing groups.
+    pub(super) fn fill_groups(&self) -> Result<()> {
+        let namespace = json!({"name": GROUPED_NAMESPACE, "policy": {"routing": "before:/"}});
+        self.call(0, "POST", "/v1/namespaces", &namespace.to_string())?;
+        let path = format!("/v1/namespaces/{GROUPED_NAMESPACE}");
+        for node in 0..self.nodes {
+            retry(PATIENCE, || self.call(node, "GET", &path, "").map(drop))?;
+        }
+        self.store(Operation::GroupPut, FILL_CONNECTIONS, GROUPED_KEYS)
+    }
+
+    /// Waits for background work to end, and returns the servers' CPU time at that moment.
+    /// Compactions thus count towards the load that caused them.
+    pub(super) fn cpu_time_at_rest(&self) -> Result<Duration> {
+        const INTERVAL: Duration = Duration::from_millis(200);
+        let start = Instant::now();
+        loop {
+            let before = self.cluster.cpu_time()?;
+            sleep(INTERVAL);
+            if self.cluster.cpu_time()? - before <= INTERVAL / 5 {
+                return Ok(before);
+            }
+            ensure!(
+                start.elapsed() < PATIENCE,
+                "{self} stays busy without a load"
+            );
+        }
+    }
+
+    /// Stores the first `keys`. Starts again if a request fails, which can happen while the
+    /// topology settles after the moves.
+    fn store(&self, operation: Operation, connections: usize, keys: u64) -> Result<()> {
+        let pace = Pace::Count(keys.div_ceil(operation.weight()));
+        retry(PATIENCE, || {
+            let requests = Requests::sequential(operation, keys);
+            let tally = generator::run(&self.cluster, connections, requests, pace)?;
+            if let Some(failure) = tally.first_failure {
+                eprintln!("{self}: a write failed during the fill: {failure}");
+                bail!("cannot fill {self}");
+            }
+            Ok(())
+        })
+    }
+
+    /// Rebalances until no move is left. A cluster that rebalances by itself may reject the
+    /// request while its own moves run, so a failure only causes another attempt.
+    fn rebalance(&self) -> Result<()> {
+        retry(REBALANCE_TIMEOUT, || {
+            for node in 0..self.nodes {
+                self.cluster.connect(node, PATIENCE)?.whole(self.nodes)?;
+            }
+            let reply = self.call(0, "POST", "/v1/cluster/rebalance", "")?;
+            ensure!(reply["moves"] == 0, "moves are outstanding: {reply}");
+            Ok(())
+        })
+        .with_context(|| format!("cannot rebalance {self}"))
+    }
+
+    fn call(&self, node: usize, method: &str, path: &str, body: &str) -> Result<Value> {
+        let mut http = Http::connect(self.cluster.address(node), PATIENCE)?;
+        Ok(serde_json::from_slice(&http.ask(
+            method,
+            path,
+            body.as_bytes(),
+        )?)?)
+    }
+}
+
+impl std::fmt::Display for System {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} × {}", self.name, self.nodes)
+    }
+}
+
+/// Repeats `attempt` until it succeeds. Returns its last error after `timeout`.
+fn retry(timeout: Duration, attempt: impl Fn() -> Result<()>) -> Result<()> {
+    let start = Instant::now();
+    loop {
+        match attempt() {
+            Err(_) if start.elapsed() < timeout => sleep(Duration::from_millis(200)),
+            result => return result,
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Results of `bench/cluster`: builds of Ringwood beside etcd and Valkey, and the targets that
+//! are computed from them.
+
+use std::fmt::Write as _;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Results, median, number};
+
+/// The name of the system against which throughput targets are set.
+pub const ETCD: &str = "etcd";
+
+/// One round of one load on one cluster.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Sample {
+    /// Successful operations per second. Each key of a batch is one operation.
+    pub per_second: f64,
+    /// CPU time of all servers per successful operation, in microseconds.
+    pub cpu_us: f64,
+    /// Median latency of a request, in milliseconds.
+    pub p50_ms: f64,
+    /// 99th percentile of the latency of a request, in milliseconds.
+    pub p99_ms: f64,
+    /// The number of requests that failed.
+    pub failed: u64,
+}
+
+/// All rounds of one load on one cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Row {
+    pub load: String,
+    pub system: String,
+    pub nodes: usize,
+    pub rounds: Vec<Sample>,
+}
+
+/// Selects one figure of a sample.
+type Figure = fn(&Sample) -> f64;
+
+const RATE: Figure = |sample| sample.per_second;
+const CPU: Figure = |sample| sample.cpu_us;
+const P50: Figure = |sample| sample.p50_ms;
+const P99: Figure = |sample| sample.p99_ms;
+
+impl Row {
+    fn median(&self, figure: Figure) -> f64 {
+        median(self.rounds.iter().map(figure).collect())
+    }
+}
+
+/// Everything that one run measured.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Run {
+    pub machine: String,
+    pub rounds: usize,
+    pub seconds: u64,
+    pub connections: usize,
+    pub keys: u64,
+    /// The names of the Ringwood builds: first the build under test, then the baselines.
+    pub builds: Vec<String>,
+    pub rows: Vec<Row>,
+}
+
+/// A line of the table of targets: its name, its goal, and the figure that one build reached.
+type Target = (&'static str, &'static str, Option<f64>);
+
+impl Run {
+    /// Computes the targets for one build. A figure is missing if one of its loads did not run.
+    fn targets(&self, build: &str) -> [Target; 11] {
+        let own = |load, nodes, figure| self.median(build, nodes, load, figure);
+        let etcd = |load| self.median(ETCD, 3, load, RATE);
+        let baseline = |load| self.median(self.builds.get(1)?, 3, load, CPU);
+        let ratio = |a: Option<f64>, b: Option<f64>| Some(a? / b?);
+        let put = |nodes| own("put", nodes, CPU);
+        let cpu = |load| own(load, 3, CPU);
+        let against_etcd = |load| ratio(own(load, 3, RATE), etcd(load));
+        [
+            (
+                "CPU of a put, 3 nodes / 1 node",
+                "≤ 3",
+                ratio(put(3), put(1)),
+            ),
+            (
+                "CPU of a put, 6 nodes / 3 nodes",
+                "≤ 1.5",
+                ratio(put(6), put(3)),
+            ),
+            ("Puts per second / etcd", "≥ 3.5", against_etcd("put")),
+            ("Gets per second / etcd", "≥ 4.5", against_etcd("get")),
+            (
+                "CPU per key of a batch / baseline",
+                "≤ 0.5",
+                ratio(cpu("batch"), baseline("batch")),
+            ),
+            (
+                "CPU of a page / baseline",
+                "≤ 0.5",
+                ratio(cpu("page"), baseline("page")),
+            ),
+            (
+                "CPU of a page in one group / baseline's page of a namespace",
+                "≤ 0.1",
+                ratio(cpu("group-page"), baseline("page")),
+            ),
+            (
+                "Get at half load, p50 in ms",
+                "< 1",
+                own("half-get", 3, P50),
+            ),
+            (
+                "Get at half load, p99 in ms",
+                "< 10",
+                own("half-get", 3, P99),
+            ),
+            (
+                "Put at half load, p50 in ms",
+                "< 5",
+                own("half-put", 3, P50),
+            ),
+            (
+                "Put at half load, p99 in ms",
+                "< 10",
+                own("half-put", 3, P99),
+            ),
+        ]
+    }
+
+    fn median(&self, system: &str, nodes: usize, load: &str, figure: Figure) -> Option<f64> {
+        let mut rows = self.rows.iter();
+        let row = rows.find(|row| row.system == system && row.nodes == nodes && row.load == load);
+        row.map(|row| row.median(figure))
+    }
+
+    /// Renders the targets for which the run has figures. Returns nothing if there are none.
+    fn table_of_targets(&self) -> String {
+        let columns: Vec<_> = self
+            .builds
+            .iter()
+            .map(|build| self.targets(build))
+            .collect();
+        let mut lines = String::new();
+        for (line, (name, goal, reached)) in columns.first().into_iter().flatten().enumerate() {
+            if reached.is_some() {
+                let cells = columns.iter().map(|column| column[line].2.map(number));
+                let cells: Vec<_> = cells.map(Option::unwrap_or_default).collect();
+                let _ = writeln!(lines, "| {name} | {goal} | {} |", cells.join(" | "));
+            }
+        }
+        if lines.is_empty() {
+            return lines;
+        }
+        format!(
+            "| On 3 nodes, unless stated | Target | {} |\n|---|---|{}\n{lines}\n",
+            self.builds.join(" | "),
+            "---|".repeat(self.builds.len())
+        )
+    }
+}
+
+impl Results for Run {
+    const NAME: &'static str = "cluster";
+
+    fn page(&self) -> String {
+        let mut text = format!(
+            "# Clusters\n\nMedians of {} rounds of {} s, with {} connections and {} keys; {}.\n\n{}\
+             | Load | System | Nodes | Per second | CPU µs each | p50 ms | p99 ms | Failed |\n\
+             |---|---|---|---|---|---|---|---|\n",
+            self.rounds,
+            self.seconds,
+            self.connections,
+            self.keys,
+            self.machine,
+            self.table_of_targets()
+        );
+        for row in &self.rows {
+            let figures = [RATE, CPU, P50, P99].map(|figure| number(row.median(figure)));
+            let failed: u64 = row.rounds.iter().map(|sample| sample.failed).sum();
+            let _ = writeln!(
+                text,
+                "| {} | {} | {} | {} | {failed} |",
+                row.load,
+                row.system,
+                row.nodes,
+                figures.join(" | ")
+            );
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(load: &str, system: &str, nodes: usize, cpu_us: &[f64]) -> Row {
+        let sample = |&cpu_us| Sample {
+            per_second: 1e6 / cpu_us,
+            cpu_us,
+            p50_ms: 1.0,
+            p99_ms: 2.0,
+            failed: 1,
+        };
+        Row {
+            load: load.into(),
+            system: system.into(),
+            nodes,
+            rounds: cpu_us.iter().map(sample).collect(),
+        }
+    }
+
+    #[test]
+    fn targets_are_ratios_of_medians_and_omit_loads_that_did_not_run() {
+        let run = Run {
+            machine: "a machine".into(),
+            rounds: 3,
+            seconds: 1,
+            connections: 60,
+            keys: 1000,
+            builds: vec!["new".into(), "old".into()],
+            rows: vec![
+                row("put", "new", 1, &[40.0]),
+                row("put", "new", 3, &[900.0, 100.0, 90.0]),
+                row("put", ETCD, 3, &[400.0]),
+                row("page", "old", 3, &[3000.0]),
+                row("group-page", "new", 3, &[300.0]),
+            ],
+        };
+        let page = run.page();
+        for line in [
+            "| CPU of a put, 3 nodes / 1 node | ≤ 3 | 2.50 |  |",
+            "| Puts per second / etcd | ≥ 3.5 | 4.00 |  |",
+            "page of a namespace | ≤ 0.1 | 0.10 |  |",
+            "| put | new | 3 | 10.0k | 100 | 1.00 | 2.00 | 3 |",
+        ] {
+            assert!(page.contains(line), "{line} is not in {page}");
+        }
+        assert!(!page.contains("6 nodes"), "{page}");
+    }
+}

@@ -1,0 +1,61 @@
+//! Detects ownerless writes that have not reached a replica, and tombstone GC that waits for them.
+
+use std::time::Duration;
+
+use crate::ui::human;
+
+use super::super::reading::Reading;
+use super::Warning;
+
+/// Tombstone GC that has waited for less than this is not reported. A restart can take as long.
+const GC_DELAY_MAX: Duration = Duration::from_secs(300);
+
+/// Returns the warnings about this node's intents.
+pub(super) fn detect(now: &Reading) -> Vec<Warning> {
+    let warnings = [
+        undelivered(now.integer("ringwood_intents_waiting")),
+        gc_delayed(now.integer("ringwood_tombstone_gc_delay_seconds")),
+    ];
+    warnings.into_iter().flatten().collect()
+}
+
+fn undelivered(intents: u64) -> Option<Warning> {
+    (intents > 0).then(|| Warning {
+        severe: false,
+        message: format!(
+            "This node holds writes whose replicas were down. Waiting for delivery: {}.",
+            human::count(intents)
+        ),
+        action: "Restart the nodes that are down. Keep this node's data directory, because it may \
+            have the only copy of these writes."
+            .to_owned(),
+    })
+}
+
+fn gc_delayed(seconds: u64) -> Option<Warning> {
+    let delay = Duration::from_secs(seconds);
+    (delay >= GC_DELAY_MAX).then(|| Warning {
+        severe: false,
+        message: format!(
+            "Tombstone GC has waited {} for a node that is down or holds undelivered writes, so \
+             deleted keys keep their disk space.",
+            human::duration(delay)
+        ),
+        action:
+            "Restart the nodes that are down, and run `ringwood cluster remove` for those that \
+            will not return."
+                .to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn held_intents_and_a_long_gc_delay_are_reported() {
+        assert_eq!((undelivered(0), gc_delayed(299)), (None, None));
+        assert!(undelivered(12).unwrap().message.ends_with(": 12."));
+        assert!(gc_delayed(300).unwrap().action.contains("cluster remove"));
+    }
+}

@@ -1,0 +1,71 @@
+//! Sloppy writes on real servers while all replicas of their key are down.
+
+use crate::cluster::{free_address, wait_until};
+use crate::support::{Ran, Server};
+
+fn sloppy(node: &Server, command: &[&str]) -> Ran {
+    node.run(&[command, &["--sloppy", "--consistency", "one"]].concat())
+}
+
+/// Reads a metric, or returns `None` if the node does not respond.
+fn metric(node: &Server, name: &str) -> Option<f64> {
+    let status = node.run(&["-o", "json", "status"]);
+    (status.code == 0).then(|| status.json()["metrics"][name].as_f64())?
+}
+
+/// Three of four nodes are killed, so the metadata group has no quorum either.
+#[test]
+fn last_node_accepts_writes_across_a_restart_and_delivers_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let peers = [(); 4].map(|()| free_address());
+    let mut nodes = [0, 1, 2, 3].map(|index| {
+        let name = format!("n{index}");
+        let mut arguments = vec!["--name", &name, "--peer-listen", &peers[index]];
+        match index {
+            0 => arguments.extend(["--partitions", "8"]),
+            _ => arguments.extend(["--join", &peers[0]]),
+        }
+        Server::start_with(&directory.path().join(&name), &arguments)
+    });
+    wait_until("every partition has three replicas", || {
+        let is_zero = |name| metric(&nodes[0], name) == Some(0.0);
+        is_zero("ringwood_cluster_partitions_under_replicated") && is_zero("ringwood_cluster_moves")
+    });
+    wait_until("ownerless writes are enabled", || {
+        let is_enabled = |node| metric(node, "ringwood_ownerless_writes_enabled") == Some(1.0);
+        nodes.iter().all(is_enabled)
+    });
+    let found = nodes[0]
+        .run(&["-o", "json", "cluster", "where", "key"])
+        .json();
+    let replicas = found["replicas"].as_array().unwrap();
+    let is_replica = |index: &usize| {
+        replicas
+            .iter()
+            .any(|one| one["node"] == format!("n{index}"))
+    };
+    nodes.swap(0, (0..4).find(|index| !is_replica(index)).unwrap());
+    let [survivor, replicas @ ..] = &mut nodes;
+
+    replicas.iter_mut().for_each(Server::kill);
+    assert_ne!(survivor.run(&["put", "key", "strict"]).code, 0);
+    for command in [&["put", "key", "first"][..], &["delete", "key"]] {
+        let written = sloppy(survivor, command);
+        assert_eq!(written.code, 0, "{written:?}");
+    }
+    survivor.kill();
+    survivor.begin_restart();
+    wait_until("the restarted node accepts a write", || {
+        sloppy(survivor, &["put", "key", "last"]).code == 0
+    });
+    survivor.kill();
+
+    survivor.begin_restart();
+    replicas.iter_mut().for_each(Server::begin_restart);
+    wait_until("the intents are delivered", || {
+        metric(survivor, "ringwood_intents_waiting") == Some(0.0)
+    });
+    wait_until("the replicas have the last write", || {
+        replicas[0].run(&["get", "key", "--consistency", "all"]).out == "last"
+    });
+}

@@ -1,0 +1,132 @@
+//! Raises the recorded version of the peer protocol once every member supports a later one. The
+//! recorded version decides which [`Feature`](ringwood_protocol::topology::Feature)s are available.
+//!
+//! While the recorded version is below its own, the leader asks the members for theirs. A member of
+//! an earlier release does not understand the request, so it holds the version back. So does a
+//! member that is down or permanently failed, because it could return with an earlier release.
+//!
+//! # Invariants
+//! - `gate-1`: the leader appends the raise only if every member has just reported the version for
+//!   its registered boot, and every earlier entry is applied. The command is never queued or
+//!   forwarded, so no join or restart can come between this check and the entry.
+//! - `gate-2`: no earlier release serves after the raise. A member that is downgraded after its
+//!   report must apply its new boot before it serves. That entry follows the raise, which the member
+//!   cannot decode. Peers also refuse its connections, and a data directory that has applied the
+//!   raise has a node format that earlier releases refuse.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+use ringwood_protocol::topology::{BASELINE_PROTOCOL, Command, Node, NodeState, Topology};
+use ringwood_types::NodeId;
+
+use super::context::Context;
+use super::interface::Effect;
+use super::message::VersionReport;
+use super::outbox::PendingRpc;
+
+/// The time between two rounds of requests.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a report counts towards a raise, from the time of its request.
+const REPORT_TTL: Duration = Duration::from_secs(3);
+
+/// The latest report of each member.
+#[derive(Debug, Default)]
+pub(super) struct FeatureGate {
+    /// Each report with the time of its request.
+    reports: BTreeMap<NodeId, (Time, VersionReport)>,
+    next_poll: Time,
+    /// Whether the data directory is known to have the format that earlier releases refuse.
+    is_format_upgraded: bool,
+}
+
+impl FeatureGate {
+    /// Raises the version if all members allow it, or else polls them. This node must be the
+    /// leader, and `own` is its report.
+    pub(super) fn tick(&mut self, cx: &mut Context, now: Time, own: VersionReport) {
+        let is_behind = |topology: &&Topology| topology.protocol() < own.newest;
+        let Some(topology) = cx.metadata.topology().filter(is_behind) else {
+            return self.reports.clear();
+        };
+        self.reports.insert(cx.me, (now, own));
+        let report = |member: &Node| {
+            let known = self.reports.get(&member.id);
+            known.filter(|(_, report)| report.allows_raise(member, topology.protocol()))
+        };
+        let agreed = members(topology).try_fold(own.newest, |lowest, member| {
+            let (asked_at, report) = report(member)?;
+            (now.since(*asked_at) < REPORT_TTL).then(|| lowest.min(report.newest))
+        });
+        if let Some(version) = agreed.filter(|_| is_log_settled(cx, topology)) {
+            tracing::info!(
+                version,
+                "every member supports a later peer protocol; recording it. Earlier releases can \
+                 then neither join nor restart in this cluster"
+            );
+            self.reports.clear();
+            return cx.append_once(now, Command::RaiseProtocol { version });
+        }
+        if now < self.next_poll {
+            return;
+        }
+        // Refresh the other reports only when no member holds the version back.
+        let is_held_back = members(topology).any(|member| report(member).is_none());
+        let targets = members(topology)
+            .filter(|member| member.id != cx.me && (!is_held_back || report(member).is_none()));
+        let targets: Vec<NodeId> = targets.map(|member| member.id).collect();
+        self.next_poll = now.after(POLL_INTERVAL);
+        for to in targets {
+            let number = (cx.outbox).start_rpc(PendingRpc::Version {
+                peer: to,
+                sent_at: now,
+            });
+            cx.outbox.push(Effect::RequestVersion { to, number });
+        }
+    }
+
+    /// Handles the end of a request. A member that sends no report loses its earlier one.
+    pub(super) fn on_report(
+        &mut self,
+        cx: &mut Context,
+        number: u64,
+        report: Option<VersionReport>,
+    ) {
+        let Some(PendingRpc::Version { peer, sent_at }) = cx.outbox.finish_rpc(number) else {
+            return;
+        };
+        match report {
+            Some(report) => self.reports.insert(peer, (sent_at, report)),
+            None => self.reports.remove(&peer),
+        };
+    }
+
+    /// INVARIANT gate-2: upgrades the node format once the topology records a version. An earlier
+    /// release then reports a newer directory, instead of damaged cluster metadata.
+    pub(super) fn on_topology(&mut self, cx: &Context) {
+        let is_recorded = |topology: &Topology| topology.protocol() > BASELINE_PROTOCOL;
+        if self.is_format_upgraded || !cx.metadata.topology().is_some_and(is_recorded) {
+            return;
+        }
+        let store = &cx.node.shared.store;
+        match (cx.node.identity()).upgrade_format(store.db(), store.system()) {
+            Ok(()) => self.is_format_upgraded = true,
+            Err(error) => tracing::warn!(
+                %error,
+                "cannot upgrade the format of the data directory; retrying at the next topology change"
+            ),
+        }
+    }
+}
+
+fn members(topology: &Topology) -> impl Iterator<Item = &Node> {
+    (topology.nodes()).filter(|node| node.state != NodeState::Removed)
+}
+
+/// INVARIANT gate-1: returns whether the topology reflects the whole log, and lists every node to
+/// which the log is replicated.
+fn is_log_settled(cx: &Context, topology: &Topology) -> bool {
+    let status = cx.metadata.status();
+    let is_member = |id| (topology.node(id)).is_some_and(|node| node.state != NodeState::Removed);
+    status.commit == status.last && status.members.all().into_iter().all(is_member)
+}

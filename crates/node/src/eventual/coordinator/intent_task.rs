@@ -1,0 +1,297 @@
+//! The background work of ownerless writes, as coordinators (`models/CAUSALITY.md`, rule 24).
+//!
+//! A task either delivers a page of intents or asks some nodes for their promises. A delivery is a
+//! quorum write in which the origin keeps the intent's timestamp.
+//!
+//! # Invariants
+//! - `intent-task-1` (1): an intent is deleted only when as many replicas store it as its write
+//!   level required, when it is at or below a replica's intent floor, or when its namespace was
+//!   dropped.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+use ringwood_protocol::intents::delivery::PageResult;
+use ringwood_protocol::intents::delivery_level;
+use ringwood_protocol::intents::floor::PromiseRequest;
+use ringwood_protocol::quorum::write::{self, Conflict, Outcome};
+use ringwood_protocol::quorum::{Attempt, Nodes, ReplicaTargets, Write};
+use ringwood_types::{Hlc, NodeId, PartitionId};
+use ringwood_wire::Encoded;
+
+use super::{Coordinator, Effect, QuorumWrite, RequestKind, Tag};
+use crate::eventual::replica::{GroupRequest, PeerReply, PeerRequest, WriteGroup};
+use crate::node::Node;
+use crate::storage::hint_store::{IntentId, StoredIntent};
+
+/// The maximum duration of a task.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// One step of the background work of ownerless writes. See
+/// [`Intents::next_task`](crate::Intents::next_task).
+///
+/// A task may be dropped at any time. Its work is then repeated later.
+#[derive(Debug)]
+pub struct IntentTask {
+    node: Node,
+    deadline: Time,
+    /// The partition of the intents, until the scheduler has the result of the page.
+    partition: Option<PartitionId>,
+    deliveries: Vec<Delivery>,
+    /// The intents that can be deleted.
+    delivered: Vec<IntentId>,
+    /// The number of intents in the page.
+    page_len: usize,
+    /// The nodes whose promise is outstanding.
+    asked: Vec<NodeId>,
+    has_replied: bool,
+    effects: VecDeque<Effect<()>>,
+}
+
+#[derive(Debug)]
+struct Delivery {
+    /// The intent, until its delivery has succeeded or failed.
+    id: Option<IntentId>,
+    /// `None` if a replica has rejected the intent as obsolete.
+    write: Option<QuorumWrite>,
+    has_failed: bool,
+}
+
+impl IntentTask {
+    /// Starts the delivery of a page of intents to the replicas in `targets`.
+    pub(crate) fn deliver(
+        node: Node,
+        (partition, targets): (PartitionId, ReplicaTargets),
+        page: Vec<StoredIntent>,
+        now: Time,
+    ) -> Self {
+        let mut task = Self::new(node, now);
+        (task.partition, task.page_len) = (Some(partition), page.len());
+        for (id, stored) in page {
+            match task.begin_write(&stored, targets, now) {
+                Some(write) => task.deliveries.push(Delivery {
+                    id: Some(id),
+                    write: Some(write),
+                    has_failed: false,
+                }),
+                None => task.delivered.push(id),
+            }
+        }
+        task.advance(0..task.deliveries.len());
+        task
+    }
+
+    /// Starts to ask `nodes` for their promises.
+    pub(crate) fn collect(
+        node: Node,
+        request: PromiseRequest,
+        nodes: Vec<NodeId>,
+        now: Time,
+    ) -> Self {
+        let mut task = Self::new(node, now);
+        task.effects.extend(nodes.iter().map(|&to| Effect::Send {
+            to,
+            tag: Tag::new(to, Attempt::default(), RequestKind::Read),
+            request: PeerRequest::Promise(request),
+        }));
+        task.asked = nodes;
+        task
+    }
+
+    /// Returns the time by which the task ends.
+    #[must_use]
+    pub const fn deadline(&self) -> Time {
+        self.deadline
+    }
+
+    fn new(node: Node, now: Time) -> Self {
+        Self {
+            node,
+            deadline: now.after(TIMEOUT),
+            partition: None,
+            deliveries: Vec::new(),
+            delivered: Vec::new(),
+            page_len: 0,
+            asked: Vec::new(),
+            has_replied: false,
+            effects: VecDeque::new(),
+        }
+    }
+
+    /// Returns the write that delivers a stored intent, or `None` if it has no destination.
+    fn begin_write(
+        &self,
+        stored: &[u8],
+        targets: ReplicaTargets,
+        now: Time,
+    ) -> Option<QuorumWrite> {
+        let Ok(PeerRequest::Group(GroupRequest {
+            namespace,
+            partition,
+            writes,
+            request: WriteGroup::Hold { last, copies },
+            ..
+        })) = PeerRequest::decode(stored)
+        else {
+            tracing::error!(
+                "deleting a stored intent that is corrupt; other nodes may hold a copy"
+            );
+            return None;
+        };
+        // This node knew the namespace when it accepted the intent, so an unknown one was dropped.
+        self.node.shared.catalog.find_id(namespace).ok()?;
+        let level = delivery_level(copies, targets.replicas());
+        let request = write::Request {
+            me: self.node.identity().node,
+            targets,
+            // The timestamp is fixed, so the write has no order check and is minted only once.
+            conflict: Conflict::Siblings,
+            level,
+            order: level,
+            sloppy: false,
+            fallbacks: Nodes::default(),
+            context: Hlc::ZERO,
+            hybrid: last,
+            deadline: self.deadline,
+            seed: last.to_bits(),
+        };
+        let machine = Write::new(request, write::Tuning::default(), now);
+        Some(QuorumWrite::of_intent(
+            machine,
+            (namespace, partition),
+            writes,
+            last,
+        ))
+    }
+
+    /// Collects the effects of the deliveries with these numbers, and replies when all work is done.
+    fn advance(&mut self, parts: std::ops::Range<usize>) {
+        for part in parts {
+            let Delivery {
+                id,
+                write,
+                has_failed,
+            } = &mut self.deliveries[part];
+            while let Some(effect) = write.as_mut().and_then(Coordinator::poll_effect) {
+                match effect {
+                    // The intent stays, so a hint would only duplicate it.
+                    Effect::Send { tag, .. } if *has_failed && tag.kind == RequestKind::Hint => {}
+                    Effect::Send { to, tag, request } => {
+                        let tag = Tag { part, ..tag };
+                        self.effects.push_back(Effect::Send { to, tag, request });
+                    }
+                    Effect::Renew { partition, epoch } => {
+                        self.effects.push_back(Effect::Renew { partition, epoch });
+                    }
+                    // INVARIANT intent-task-1.
+                    Effect::Reply(Outcome::Applied { .. }) => self.delivered.extend(id.take()),
+                    Effect::Reply(_) => (*id, *has_failed) = (None, true),
+                }
+            }
+        }
+        let is_done = self.asked.is_empty() && self.deliveries.iter().all(|one| one.id.is_none());
+        if is_done && !self.has_replied {
+            self.has_replied = true;
+            self.end_page();
+            self.effects.push_back(Effect::Reply(()));
+        }
+    }
+
+    /// Deletes the delivered intents, and gives the partition's turn back to the scheduler.
+    fn end_page(&mut self) {
+        let Some(partition) = self.partition.take() else {
+            return;
+        };
+        let shared = &self.node.shared;
+        let is_partial = |one: &Delivery| {
+            one.has_failed && one.write.as_ref().is_some_and(QuorumWrite::is_minted)
+        };
+        let mut result = if self.delivered.len() == self.page_len {
+            PageResult::Delivered
+        } else if self.deliveries.iter().any(is_partial) {
+            PageResult::TooFewCopies
+        } else {
+            PageResult::Failed
+        };
+        if !self.delivered.is_empty()
+            && let Err(error) = shared.hints.intents.remove(partition, &self.delivered)
+        {
+            tracing::warn!(%error, "cannot delete delivered intents; they will be delivered again");
+            result = PageResult::Failed;
+        }
+        (shared.intents.schedule().deliveries).finish(partition, result);
+    }
+
+    /// Passes an input to every delivery.
+    fn for_each_write(&mut self, input: impl Fn(&mut QuorumWrite)) {
+        let deliveries = self.deliveries.iter_mut();
+        deliveries
+            .filter_map(|one| one.write.as_mut())
+            .for_each(input);
+        self.advance(0..self.deliveries.len());
+    }
+
+    fn writes(&self) -> impl Iterator<Item = &QuorumWrite> {
+        self.deliveries.iter().filter_map(|one| one.write.as_ref())
+    }
+}
+
+impl Coordinator for IntentTask {
+    type Outcome = ();
+
+    fn on_reply(&mut self, now: Time, tag: Tag, reply: PeerReply) {
+        let shared = &self.node.shared;
+        let Some(delivery) = self.deliveries.get_mut(tag.part) else {
+            if let (PeerReply::Promised(promise), Some(view)) = (reply, shared.intent_view()) {
+                (shared.intents.schedule().collector).record(tag.to, promise, view.epoch());
+            }
+            self.asked.retain(|&node| node != tag.to);
+            return self.advance(0..0);
+        };
+        match (reply, &mut delivery.write) {
+            (PeerReply::Obsolete, write) => {
+                shared.counters.intents_obsolete.add(1);
+                self.delivered.extend(delivery.id.take());
+                *write = None;
+            }
+            (reply, Some(write)) => write.on_reply(now, tag, reply),
+            (_, None) => {}
+        }
+        self.advance(tag.part..tag.part + 1);
+    }
+
+    fn wake(&mut self, now: Time) {
+        if now >= self.deadline {
+            self.asked.clear();
+        }
+        self.for_each_write(|write| write.wake(now));
+    }
+
+    fn on_renewed(&mut self, now: Time, partition: PartitionId, targets: ReplicaTargets) {
+        self.for_each_write(|write| write.on_renewed(now, partition, targets));
+    }
+
+    /// Does nothing, because no client waits for a task.
+    fn on_abandoned(&mut self, _: Time) {}
+
+    fn poll_effect(&mut self) -> Option<Effect<()>> {
+        self.effects.pop_front()
+    }
+
+    fn next_deadline(&self) -> Option<Time> {
+        let promises = (!self.asked.is_empty()).then_some(self.deadline);
+        let writes = self.writes().filter_map(Coordinator::next_deadline);
+        writes.chain(promises).min()
+    }
+
+    fn bytes_held(&self) -> usize {
+        self.writes().map(Coordinator::bytes_held).sum()
+    }
+}
+
+impl Drop for IntentTask {
+    fn drop(&mut self) {
+        self.end_page();
+    }
+}

@@ -1,0 +1,261 @@
+//! Takes over a sloppy last-write-wins write that no replica has minted, and stores it on other
+//! nodes as an intent (`models/CAUSALITY.md`, rule 24).
+//!
+//! The takeover happens when every replica has failed, or when none has responded within
+//! [`REPLICA_TIMEOUT`]. An unanswered mint request may still take effect. The intent is later than
+//! the limit of that request, so it supersedes such a version.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_protocol::Time;
+use ringwood_protocol::intents::write::{self as machine, Input, IntentWrite};
+use ringwood_protocol::intents::{OwnerlessFailure, are_allowed, holders_needed};
+use ringwood_protocol::quorum::{Attempt, Failure, Health, write};
+use ringwood_protocol::topology::{Feature, NodeRole, NodeState, View};
+use ringwood_types::{Dot, Hlc, Incarnation, NodeId, Version};
+
+use super::Context;
+use crate::error::{NodeError, Outcome, QuorumFailure};
+use crate::eventual::coordinator::{Coordinator, Effect, QuorumWrite, RequestKind, Tag, Writes};
+use crate::eventual::replica::{GroupRequest, Payload, PeerReply, PeerRequest, WriteGroup};
+use crate::replica_acks::ReplicaAcks;
+use crate::request::Reply;
+
+/// How long the replicas have to mint a sloppy write. Three of them are tried within this time.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);
+/// An intent starts at a random one of this many timestamps in its millisecond, so that the intents
+/// of different coordinators rarely tie.
+const TIE_BREAKERS: u64 = 1 << 14;
+
+/// The conditions under which an ordinary write becomes an ownerless one.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Takeover {
+    /// When to stop waiting for the replicas. `None` once that time has passed.
+    pub(super) at: Option<Time>,
+    /// The timestamp of the version that the client has read.
+    pub(super) context: Hlc,
+}
+
+impl Takeover {
+    pub(super) fn new(now: Time, deadline: Time, context: Hlc) -> Self {
+        let at = Some(now.after(REPLICA_TIMEOUT.min(deadline.since(now) / 2)));
+        Self { at, context }
+    }
+}
+
+/// Returns whether a write has failed because no replica minted it.
+pub(super) fn is_unminted(outcome: &write::Outcome) -> bool {
+    use write::Outcome::{NotApplied, Unknown};
+    matches!(outcome, NotApplied { why } | Unknown { why, .. } if *why == write::WriteFailure::NobodyMints)
+}
+
+/// A write that is being stored as an intent.
+pub(super) struct OwnerlessWrite {
+    machine: IntentWrite,
+    writes: Writes,
+    intent: GroupRequest,
+    /// The timestamp of the last write.
+    last: Hlc,
+    needed: usize,
+    /// The failures of the replicas.
+    failures: Vec<(NodeId, Failure)>,
+    /// Whether a mint request of the ordinary write may have taken effect.
+    is_in_doubt: bool,
+}
+
+impl Context {
+    /// Checks whether `write` may continue as an ownerless write, and returns the view to use.
+    ///
+    /// Returns `None` if the replicas are available and have rejected the write for a reason of
+    /// their own, such as a full disk or overload. The client must see that reason.
+    pub(super) fn check_ownerless(
+        &self,
+        write: &QuorumWrite,
+    ) -> Option<Result<Arc<View>, OwnerlessFailure>> {
+        use Failure::{DiskFailed, Fenced, NoResponse, Refused, Unreachable};
+        let is_outage = |(_, failure)| {
+            matches!(
+                failure,
+                Unreachable | NoResponse | Refused | DiskFailed | Fenced(_)
+            )
+        };
+        if !self.is_sloppy() || write.is_minted() || !write.failures().all(is_outage) {
+            return None;
+        }
+        let view = self.node.shared.intent_view()?;
+        Some(if self.namespace.policy().conflicts.keeps_siblings() {
+            Err(OwnerlessFailure::Siblings)
+        } else if !are_allowed(view.replicas(self.partition)) {
+            Err(OwnerlessFailure::SoleReplica)
+        } else if !view.supports(Feature::OwnerlessWrites) {
+            Err(OwnerlessFailure::NotEnabled)
+        } else {
+            Ok(view)
+        })
+    }
+
+    /// Starts an ownerless write in place of `write`, if that is allowed.
+    pub(super) fn take_over(
+        &self,
+        write: &QuorumWrite,
+        context: Hlc,
+        now: Time,
+    ) -> Option<OwnerlessWrite> {
+        let view = self.check_ownerless(write)?.ok()?;
+        self.namespace.check_alive().ok()?;
+        let replicas = view.replicas(self.partition);
+        let copies = holders_needed(self.consistency.write, replicas)?;
+        let failures: Vec<_> = write.failures().collect();
+        let candidates = self.candidates(&view, &failures);
+        let needed = usize::from(copies);
+        // A replica may still respond, which is better than a certain failure.
+        if candidates.len() < needed && write.next_deadline().is_some() {
+            return None;
+        }
+        let group: Arc<[(Bytes, Payload)]> = match write.writes() {
+            Writes::Key(key, payload) => Arc::new([(key.clone(), payload.clone())]),
+            Writes::Group(writes) => Arc::clone(writes),
+            Writes::MultiValue { .. } => return None,
+        };
+        let shared = &self.node.shared;
+        // INVARIANT clocks-1.
+        if (shared.store.peer_time()).is_too_far_ahead(shared.store.own_time()) {
+            return None;
+        }
+        let wall = shared.store.peer_time().correct_if_behind(self.node.now());
+        let tie_breaker = Hlc::at(wall).later(shared.random.next_u64() % TIE_BREAKERS);
+        let times = (context.max(tie_breaker), group.len());
+        let own = shared.store.intent_time(self.partition, times, wall).ok()?;
+        // The limit may lie in the future. The write waits for it, so that no clock runs ahead.
+        let limit = write.unanswered_limit();
+        let above = limit
+            .unwrap_or_default()
+            .max(shared.hints.intents.marks().fence);
+        let last = own.max(above.later(group.len() as u64));
+        let wait = Duration::from_millis(last.millis() - own.millis());
+        if now.after(wait) >= self.deadline {
+            return None;
+        }
+        let request = machine::Request {
+            candidates,
+            needed,
+            start: now.after(wait),
+            patience: write::Tuning::default().patience,
+            deadline: self.deadline,
+        };
+        Some(OwnerlessWrite {
+            machine: IntentWrite::new(request, now),
+            writes: write.writes().clone(),
+            intent: GroupRequest {
+                epoch: replicas.epoch(),
+                namespace: self.namespace.id(),
+                partition: self.partition,
+                writes: group,
+                request: WriteGroup::Hold { last, copies },
+            },
+            last,
+            needed,
+            failures,
+            is_in_doubt: limit.is_some(),
+        })
+    }
+
+    /// Returns the nodes that may hold the intent: this node, then the healthy nodes, and last the
+    /// replicas. A replica that cannot mint, for example while it is rebuilding, can still hold it.
+    fn candidates(&self, view: &View, failures: &[(NodeId, Failure)]) -> Vec<NodeId> {
+        let (placement, me) = (self.node.placement(), self.node.identity().node);
+        let has_failed = |id| {
+            let mut failures = failures.iter();
+            failures.any(|&(node, failure)| node == id && failure != Failure::Refused)
+        };
+        let members = view.nodes().iter();
+        let members =
+            members.filter(|node| node.state == NodeState::Joined && node.role == NodeRole::Data);
+        let mut nodes: Vec<_> = members.map(|node| node.id).collect();
+        nodes.retain(|&id| placement.health(id) != Health::Down && !has_failed(id));
+        let first = self.partition.index() % nodes.len().max(1);
+        nodes.rotate_left(first);
+        let replicas = view.replicas(self.partition);
+        let is_suspicious = |id| placement.health(id) != Health::Healthy;
+        nodes.sort_by_key(|&id| (id != me, is_suspicious(id), replicas.contains(id)));
+        nodes
+    }
+
+    /// Builds the reply to an ownerless write.
+    fn ownerless_reply(
+        &self,
+        write: &OwnerlessWrite,
+        outcome: machine::Outcome,
+    ) -> Result<Reply, NodeError> {
+        let (outcome, stored) = match outcome {
+            machine::Outcome::Stored { copies } => {
+                self.node.shared.counters.writes_ownerless.add(1);
+                // The dot is assigned at delivery. Incarnation 0 stands for "not assigned".
+                let dot = Dot {
+                    incarnation: Incarnation::new(0),
+                    counter: write.intent.writes.len() as u64,
+                };
+                let version = Version {
+                    time: write.last,
+                    dot,
+                };
+                let acks = ReplicaAcks::new(Vec::new(), self.replicas.nodes().len());
+                return self.applied_reply(&write.writes, version, None, acks.with_hints(copies));
+            }
+            machine::Outcome::Unknown { copies } => (Outcome::Unknown, copies),
+            machine::Outcome::NotStored if write.is_in_doubt => (Outcome::Unknown, 0),
+            machine::Outcome::NotStored => (Outcome::NotApplied, 0),
+        };
+        self.node.shared.counters.writes_failed.add(1);
+        let needed = write.needed;
+        let why = QuorumFailure::Ownerless(OwnerlessFailure::TooFewHolders { needed, stored });
+        let is_new =
+            |&(node, _): &(NodeId, Failure)| write.failures.iter().all(|one| one.0 != node);
+        let holders = write.machine.failures().filter(is_new);
+        let failures = write.failures.iter().copied().chain(holders);
+        Err(self.error(why, outcome, self.replicas.coverage(&[]), failures))
+    }
+}
+
+impl OwnerlessWrite {
+    pub(super) fn on_reply(&mut self, now: Time, tag: Tag, reply: &PeerReply) {
+        // Any other response is a late one to the ordinary write.
+        if tag.kind == RequestKind::Intent {
+            let input = match *reply {
+                PeerReply::HintStored => Input::Stored(tag.to),
+                PeerReply::Failed(failure) => Input::Failed(tag.to, failure),
+                _ => Input::Failed(tag.to, Failure::NoResponse),
+            };
+            self.machine.handle(now, input);
+        }
+    }
+
+    pub(super) fn wake(&mut self, now: Time) {
+        self.machine.handle(now, Input::Wake);
+    }
+
+    pub(super) fn on_abandoned(&mut self, now: Time) {
+        self.machine.handle(now, Input::Abandoned);
+    }
+
+    pub(super) fn poll_effect(&mut self, cx: &Context) -> Option<Effect<Result<Reply, NodeError>>> {
+        Some(match self.machine.poll_effect()? {
+            machine::Effect::Store(to) => Effect::Send {
+                to,
+                tag: Tag::new(to, Attempt::default(), RequestKind::Intent),
+                request: PeerRequest::Group(self.intent.clone()),
+            },
+            machine::Effect::Reply(outcome) => Effect::Reply(cx.ownerless_reply(self, outcome)),
+        })
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        self.machine.next_deadline()
+    }
+
+    pub(super) fn bytes_held(&self) -> usize {
+        self.writes.value_len()
+    }
+}

@@ -1,0 +1,176 @@
+//! The background work of ownerless writes, and the limits that they put on other work.
+//!
+//! An *intent* is a sloppy last-write-wins write that other nodes hold because no replica was
+//! available. [`ringwood_protocol::intents`] describes the protocol. [`Intents::next_task`] starts
+//! the deliveries of this node's intents. On one node it also polls all data nodes for the promises
+//! that raise the intent floor, above which no tombstone is purged.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringwood_env::UnixMillis;
+use ringwood_protocol::Time;
+use ringwood_protocol::intents::delivery::PageResult;
+use ringwood_protocol::intents::floor::{Collector, counted_nodes};
+use ringwood_protocol::quorum::Health;
+use ringwood_protocol::topology::{Feature, Topology, View};
+use ringwood_types::{Epoch, Hlc, PartitionId};
+
+use super::coordinator::IntentTask;
+use crate::node::Node;
+use crate::storage::hint_store::Marks;
+
+/// The intents that a node holds, and their effect on tombstone GC.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct IntentBacklog {
+    /// The number of intents. The writes of a batch to one partition are one intent.
+    pub count: u64,
+    /// The total size of the intents in bytes.
+    pub len: u64,
+    /// A lower bound on the time at which the oldest intent was written.
+    pub since: Option<UnixMillis>,
+    /// The intent floor. Last-write-wins tombstones with a later timestamp are not purged.
+    pub floor: Hlc,
+    /// How long tombstone GC has been waiting for the floor to rise.
+    pub gc_delay: Duration,
+}
+
+/// Runs and reports the background work of ownerless writes. See [`Node::intents`].
+#[derive(Clone, Copy, Debug)]
+pub struct Intents<'a> {
+    node: &'a Node,
+}
+
+impl Node {
+    /// Returns the interface for ownerless writes.
+    #[must_use]
+    pub fn intents(&self) -> Intents<'_> {
+        Intents { node: self }
+    }
+}
+
+impl Intents<'_> {
+    /// Returns the next task that is due. May wait for the disk.
+    ///
+    /// A cluster member calls this every 100 ms, and after a task has ended, until it returns
+    /// `None`. It drives each task like any other coordinator. Ownerless writes stay disabled in a
+    /// cluster that runs no tasks.
+    #[must_use]
+    pub fn next_task(self, now: Time) -> Option<IntentTask> {
+        let view = self.node.shared.intent_view()?;
+        if !view.supports(Feature::OwnerlessWrites) {
+            return None;
+        }
+        self.watch_floor();
+        (self.next_poll(now, &view)).or_else(|| self.next_delivery(now, &view))
+    }
+
+    /// Returns whether this node has an intent floor, without which it holds no intents.
+    #[must_use]
+    pub fn is_enabled(self) -> bool {
+        self.node.shared.hints.intents.marks().floor > Hlc::ZERO
+    }
+
+    /// Returns the number, size and age of this node's intents, and the delay of tombstone GC.
+    #[must_use]
+    pub fn backlog(self) -> IntentBacklog {
+        let shared = &self.node.shared;
+        let totals = shared.hints.intents.totals();
+        let awaited = shared.intents.schedule().awaited;
+        let waited = |(_, since)| shared.clock.monotonic().saturating_sub(since);
+        IntentBacklog {
+            count: totals.count,
+            len: totals.len,
+            since: totals.oldest.map(Hlc::millis),
+            floor: shared.hints.intents.marks().floor,
+            gc_delay: awaited.map(waited).unwrap_or_default(),
+        }
+    }
+
+    /// Sets the topology that ownerless writes use until the node has a view.
+    pub(crate) fn set_stored_topology(self, topology: Option<&Topology>) {
+        let stored = &self.node.shared.intents.stored_view;
+        if stored.load().as_deref().map(View::epoch) != topology.map(Topology::epoch) {
+            stored.store(topology.map(View::new).map(Arc::new));
+        }
+    }
+
+    /// Returns whether every intent that was accepted before `epoch` has been delivered.
+    pub(crate) fn are_delivered_since(self, epoch: Epoch) -> bool {
+        !self.is_enabled() || self.node.shared.intents.schedule().drained >= epoch
+    }
+
+    /// Holds back partitions that are `due` for tombstone GC until the floor has passed their
+    /// present tombstones, and returns the partitions for which it has.
+    pub(crate) fn purgeable(self, due: Vec<PartitionId>) -> Vec<PartitionId> {
+        if !self.is_enabled() {
+            return due;
+        }
+        let shared = &self.node.shared;
+        let floor = shared.hints.intents.marks().floor;
+        let garbage = &mut shared.intents.schedule().garbage;
+        for partition in due {
+            (garbage.entry(partition)).or_insert_with(|| shared.store.latest_time());
+        }
+        let passed = garbage.extract_if(.., |_, latest| *latest <= floor);
+        passed.map(|(partition, _)| partition).collect()
+    }
+
+    /// Measures how long the floor takes to reach this node's latest timestamp.
+    fn watch_floor(self) {
+        let shared = &self.node.shared;
+        let Marks { fence, floor } = shared.hints.intents.marks();
+        let latest = shared.store.latest_time();
+        let awaited = &mut shared.intents.schedule().awaited;
+        if awaited.is_none_or(|(time, _)| time <= floor) {
+            let is_behind = fence > Hlc::ZERO && floor < latest;
+            *awaited = is_behind.then(|| (latest, shared.clock.monotonic()));
+        }
+    }
+
+    /// Asks the next nodes for their promises, if this node is the collector: the first healthy
+    /// data node.
+    fn next_poll(self, now: Time, view: &View) -> Option<IntentTask> {
+        let shared = &self.node.shared;
+        let is_healthy = |id| shared.placement().health(id) == Health::Healthy;
+        let first = counted_nodes(view).find(|node| node.state.is_active() && is_healthy(node.id));
+        if first.map(|node| node.id) != Some(shared.identity.node) {
+            shared.intents.schedule().collector = Collector::default();
+            return None;
+        }
+        let counted: Vec<_> = counted_nodes(view).map(|node| node.id).collect();
+        let wall = shared.store.peer_time().correct_if_behind(self.node.now());
+        let (request, nodes) = (shared.intents.schedule().collector).poll(now, wall, &counted)?;
+        Some(IntentTask::collect(self.node.clone(), request, nodes, now))
+    }
+
+    /// Reads the next page of intents for a partition that has a healthy in-sync replica.
+    fn next_delivery(self, now: Time, view: &View) -> Option<IntentTask> {
+        let (shared, placement) = (&self.node.shared, self.node.placement());
+        let mut ready = shared.hints.intents.partitions();
+        ready.retain(|&partition| {
+            let minters = view.replicas(partition).minters();
+            (minters.as_slice().iter()).any(|&id| placement.health(id) == Health::Healthy)
+        });
+        let partition = shared.intents.schedule().deliveries.start(now, &ready)?;
+        let page = shared.hints.intents.read_oldest(partition);
+        let page = page.inspect_err(|error| {
+            tracing::warn!(%partition, %error, "cannot read intents; their delivery will be retried");
+        });
+        let (Ok(page), Some(targets)) = (page, shared.intent_targets(partition)) else {
+            shared
+                .intents
+                .schedule()
+                .deliveries
+                .finish(partition, PageResult::Failed);
+            return None;
+        };
+        Some(IntentTask::deliver(
+            self.node.clone(),
+            (partition, targets),
+            page,
+            now,
+        ))
+    }
+}

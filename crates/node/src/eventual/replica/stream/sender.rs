@@ -1,0 +1,236 @@
+//! The sending side of a stream: collects requests into batches and matches the responses.
+//!
+//! On an idle stream a request is sent at once. While a batch is unanswered, later requests of its
+//! lane wait for that response, so batches grow with the load. A *spare* write, which its quorum
+//! does not need, waits longer and travels with the next batch of writes.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+use ringwood_protocol::quorum::Failure;
+
+use super::super::message::{PeerReply, PeerRequest};
+use super::message::{BATCH_LEN, Lane, REQUESTS_MAX, RequestBatch, classify};
+use crate::injected_bugs::{Plant, is_planted};
+
+/// How long a stream may hold a request back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StreamTuning {
+    /// A batch of reads follows an unanswered one after this time. It bounds the delay on a slow
+    /// network or behind a slow request. Default: 1 ms.
+    pub read_hold: Duration,
+    /// The same for writes, which would wait for the replica's current log sync anyway. Default: 5 ms.
+    pub write_hold: Duration,
+    /// Spare writes alone are sent at most once in this time. Default: 10 ms.
+    pub spare_interval: Duration,
+}
+
+impl Default for StreamTuning {
+    fn default() -> Self {
+        Self {
+            read_hold: Duration::from_millis(1),
+            write_hold: Duration::from_millis(5),
+            spare_interval: Duration::from_millis(10),
+        }
+    }
+}
+
+/// The requests that wait to be sent to one replica. `W` identifies the sender of a request.
+#[derive(Debug)]
+pub struct RequestStream<W> {
+    tuning: StreamTuning,
+    /// Indexed by [`Lane`].
+    lanes: [LaneState<W>; 2],
+    /// Batches that have reached their size limit. They are sent at once.
+    full: VecDeque<SentBatch<W>>,
+}
+
+#[derive(Debug)]
+struct LaneState<W> {
+    open: SentBatch<W>,
+    /// The estimated size of `open` in bytes.
+    len: usize,
+    /// Whether `open` holds a request that is not spare.
+    is_urgent: bool,
+    /// The time at which the latest batch was sent.
+    sent_at: Option<Time>,
+    /// The number of batches that were sent and have not finished.
+    in_flight: usize,
+}
+
+/// A batch that the caller must send once and then pass to [`RequestStream::finish`].
+#[derive(Debug)]
+#[must_use = "its senders are not answered yet"]
+pub struct SentBatch<W> {
+    lane: Lane,
+    requests: RequestBatch,
+    senders: Vec<W>,
+}
+
+/// The result of a request for its sender.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Delivery {
+    /// The replica's response, or the reason why there is none.
+    Reply(PeerReply),
+    /// The request had no effect, and must be sent outside a batch.
+    SendAlone(PeerRequest),
+}
+
+impl<W> RequestStream<W> {
+    /// Creates an idle stream.
+    #[must_use]
+    pub fn new(tuning: StreamTuning) -> Self {
+        Self {
+            tuning,
+            lanes: [Lane::Reads, Lane::Writes].map(LaneState::new),
+            full: VecDeque::new(),
+        }
+    }
+
+    /// Queues a request.
+    ///
+    /// # Errors
+    /// Returns a request that must be sent outside a batch, with its sender.
+    pub fn push(
+        &mut self,
+        request: PeerRequest,
+        is_spare: bool,
+        sender: W,
+    ) -> Result<(), Box<(PeerRequest, W)>> {
+        let Some((lane, len)) = classify(&request) else {
+            return Err(Box::new((request, sender)));
+        };
+        let lane = &mut self.lanes[lane as usize];
+        lane.open.requests.0.push(request);
+        lane.open.senders.push(sender);
+        lane.len += len;
+        lane.is_urgent |= !is_spare;
+        if lane.len >= BATCH_LEN || lane.open.senders.len() == REQUESTS_MAX {
+            self.full.push_back(lane.take());
+        }
+        Ok(())
+    }
+
+    /// Returns when the next batch is due, or `None` if nothing is queued. The time may be in the
+    /// past. It changes with each call of another method.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Time> {
+        if !self.full.is_empty() {
+            return Some(Time::ZERO);
+        }
+        let lanes = self.lanes.iter();
+        lanes.filter_map(|lane| lane.due(self.tuning)).min()
+    }
+
+    /// Returns a batch that is due.
+    pub fn poll_batch(&mut self, now: Time) -> Option<SentBatch<W>> {
+        let is_due = |lane: &&mut LaneState<W>| lane.due(self.tuning).is_some_and(|due| due <= now);
+        let batch = match self.full.pop_front() {
+            Some(full) => full,
+            None => self.lanes.iter_mut().find(is_due)?.take(),
+        };
+        let lane = &mut self.lanes[batch.lane as usize];
+        lane.sent_at = Some(now);
+        lane.in_flight += 1;
+        Some(batch)
+    }
+
+    /// Ends a batch with the replica's responses or the failure of the transport, and returns the
+    /// result for each sender. [`Failure::Refused`] means that the replica does not support batches.
+    pub fn finish(
+        &mut self,
+        batch: SentBatch<W>,
+        result: Result<Vec<Option<PeerReply>>, Failure>,
+    ) -> impl Iterator<Item = (W, Delivery)> + use<W> {
+        self.lanes[batch.lane as usize].in_flight -= 1;
+        let count = batch.senders.len();
+        let failed = |failure| vec![Some(PeerReply::Failed(failure)); count];
+        let mut replies = match result {
+            Ok(replies) if replies.len() == count => replies,
+            // INVARIANT stream-2: no response can be matched to its request.
+            Ok(_) => failed(Failure::NoResponse),
+            // INVARIANT stream-3.
+            Err(Failure::Refused) => vec![None; count],
+            Err(_) if is_planted(Plant::UnansweredBatchResent) => vec![None; count],
+            Err(failure) => failed(failure),
+        };
+        if is_planted(Plant::BatchRepliesReversed) {
+            replies.reverse();
+        }
+        let deliveries = batch.requests.0.into_iter().zip(replies);
+        let deliveries = deliveries.map(|(request, reply)| match reply {
+            Some(reply) => Delivery::Reply(reply),
+            None => Delivery::SendAlone(request),
+        });
+        batch.senders.into_iter().zip(deliveries)
+    }
+}
+
+impl<W> LaneState<W> {
+    fn new(lane: Lane) -> Self {
+        Self {
+            open: SentBatch::new(lane, 0),
+            len: 0,
+            is_urgent: false,
+            sent_at: None,
+            in_flight: 0,
+        }
+    }
+
+    /// Returns when the open batch is due, or `None` if it is empty.
+    fn due(&self, tuning: StreamTuning) -> Option<Time> {
+        let wait = match (self.is_urgent, self.in_flight) {
+            _ if self.open.senders.is_empty() => return None,
+            (true, 0) => return Some(Time::ZERO),
+            (true, _) if self.open.lane == Lane::Reads => tuning.read_hold,
+            (true, _) => tuning.write_hold,
+            (false, _) => tuning.spare_interval,
+        };
+        Some(self.sent_at.map_or(Time::ZERO, |at| at.after(wait)))
+    }
+
+    fn take(&mut self) -> SentBatch<W> {
+        (self.len, self.is_urgent) = (0, false);
+        // The next batch probably has a similar size.
+        let empty = SentBatch::new(self.open.lane, self.open.senders.len());
+        mem::replace(&mut self.open, empty)
+    }
+}
+
+impl<W> SentBatch<W> {
+    fn new(lane: Lane, capacity: usize) -> Self {
+        Self {
+            lane,
+            requests: RequestBatch(Vec::with_capacity(capacity)),
+            senders: Vec::with_capacity(capacity),
+        }
+    }
+
+    /// Returns the message to send.
+    pub const fn requests(&self) -> &RequestBatch {
+        &self.requests
+    }
+
+    /// Returns the sender of each request.
+    #[must_use]
+    pub fn senders(&self) -> &[W] {
+        &self.senders
+    }
+
+    /// Removes the reads and mints whose senders have stopped waiting. Call it before sending the
+    /// batch. A store remains, because the replica needs it anyway.
+    pub fn retain(&mut self, is_waiting: impl Fn(&W) -> bool) {
+        let mut index = 0;
+        while let Some(sender) = self.senders.get(index) {
+            let is_store = self.lane == Lane::Writes && !self.requests.0[index].is_mint();
+            if is_store || is_waiting(sender) {
+                index += 1;
+            } else {
+                self.senders.remove(index);
+                self.requests.0.remove(index);
+            }
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The entries that a scan prefetches, and the part of each record that it keeps.
+//!
+//! Most prefetched entries of a first page are never returned, so they must be cheap. Keys and
+//! small records share allocations. Larger records are pinned in the engine's memory or read later.
+
+use bytes::{Bytes, BytesMut};
+use ringwood_env::UnixMillis;
+use ringwood_lsm::{Iter, Slice};
+use ringwood_types::RecordHead;
+
+/// Keys and records of up to this many bytes are copied into shared chunks.
+const SHARED_LEN_MAX: usize = 256;
+/// The size of a shared chunk in bytes. It is small because one item keeps a whole chunk alive.
+const CHUNK_LEN: usize = 1000;
+/// Records larger than this many bytes are not prefetched. They are read when they are returned.
+const PREFETCHED_LEN_MAX: usize = 8 << 10;
+
+/// The data that a scan returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Projection {
+    /// Live keys and their values.
+    Entries,
+    /// Live keys only.
+    Keys,
+    /// All stored records, including tombstones and expired versions, for a coordinator that merges
+    /// the results of several replicas.
+    Records,
+    /// Like `Records`, without the values.
+    Heads,
+}
+
+impl Projection {
+    /// Returns whether tombstones and expired versions are skipped.
+    pub(super) fn is_live_only(self) -> bool {
+        matches!(self, Self::Entries | Self::Keys)
+    }
+}
+
+/// A prefetched entry.
+pub(super) struct Item {
+    pub(super) key: Bytes,
+    pub(super) value: Value,
+    pub(super) deadline: Option<UnixMillis>,
+    /// The number of deleted or expired keys since the partition's previous item.
+    pub(super) skipped: usize,
+}
+
+pub(super) enum Value {
+    /// The key is deleted or expired. The item only marks how far its partition has been read.
+    Hidden,
+    /// The scan does not need the record.
+    Omitted,
+    Prefetched(StoredRecord),
+    /// The record is large and must be read separately.
+    Deferred,
+}
+
+/// The bytes of a stored record.
+pub(crate) enum StoredRecord {
+    Copied(Bytes),
+    Pinned(Slice),
+}
+
+/// Creates the items of one scan.
+#[derive(Default)]
+pub(super) struct ItemBuilder {
+    chunk: BytesMut,
+}
+
+impl ItemBuilder {
+    /// Creates the item for the current entry of `iter`, whose user key is `key`.
+    pub(super) fn entry(
+        &mut self,
+        key: &[u8],
+        iter: &Iter,
+        shown: Projection,
+        skipped: usize,
+    ) -> Item {
+        let stored = iter.value();
+        let mut copied = |bytes| Value::Prefetched(StoredRecord::Copied(self.copy(bytes)));
+        let value = match (shown, stored.len()) {
+            (Projection::Keys, _) => Value::Omitted,
+            // Copy a multi-value record in full. Do the same with a corrupt record, so that its
+            // reader reports the corruption.
+            (Projection::Heads, len) => {
+                copied(&stored[..RecordHead::decode(stored).map_or(len, |head| head.value_start())])
+            }
+            (_, len) if len > PREFETCHED_LEN_MAX => Value::Deferred,
+            (Projection::Records, len) if len > SHARED_LEN_MAX => {
+                Value::Prefetched(StoredRecord::Pinned(iter.pin_value()))
+            }
+            // A scan of entries may be cached between pages, and must not pin blocks for that long.
+            _ => copied(stored),
+        };
+        Item {
+            key: self.copy(key),
+            value,
+            deadline: iter.deadline(),
+            skipped,
+        }
+    }
+
+    /// Creates the item for the last of `skipped` deleted or expired keys.
+    pub(super) fn hidden(&mut self, key: &[u8], skipped: usize) -> Item {
+        Item {
+            key: self.copy(key),
+            value: Value::Hidden,
+            deadline: None,
+            skipped,
+        }
+    }
+
+    fn copy(&mut self, bytes: &[u8]) -> Bytes {
+        if bytes.len() > SHARED_LEN_MAX {
+            return Bytes::copy_from_slice(bytes);
+        }
+        if self.chunk.capacity() < bytes.len() {
+            self.chunk = BytesMut::with_capacity(CHUNK_LEN);
+        }
+        self.chunk.extend_from_slice(bytes);
+        self.chunk.split().freeze()
+    }
+}
+
+impl Item {
+    /// Returns the estimated memory of the item in bytes.
+    pub(super) fn len(&self) -> usize {
+        let record = match &self.value {
+            Value::Prefetched(StoredRecord::Copied(bytes)) => bytes.len(),
+            Value::Prefetched(StoredRecord::Pinned(slice)) => slice.len(),
+            Value::Hidden | Value::Omitted | Value::Deferred => 0,
+        };
+        size_of::<Self>() + self.key.len() + record
+    }
+}
+
+impl From<StoredRecord> for Bytes {
+    fn from(record: StoredRecord) -> Self {
+        match record {
+            StoredRecord::Copied(bytes) => bytes,
+            StoredRecord::Pinned(slice) => Self::from_owner(slice),
+        }
+    }
+}
+
+impl From<StoredRecord> for Slice {
+    fn from(record: StoredRecord) -> Self {
+        match record {
+            StoredRecord::Copied(bytes) => Self::from_owner(bytes),
+            StoredRecord::Pinned(slice) => slice,
+        }
+    }
+}

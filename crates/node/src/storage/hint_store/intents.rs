@@ -1,0 +1,374 @@
+//! Durable storage for intents: writes that this node holds because no replica was available.
+//!
+//! An intent may be the only copy of an acknowledged write. Unlike a hint, it is therefore never
+//! dropped because of its age or a size limit; a full store rejects new intents. The store also keeps
+//! this node's fence and intent floor (`models/CAUSALITY.md`, rule 24).
+//!
+//! # Invariants
+//! - `intents-1` (1): a promise covers no intent that is stored here or will be accepted later, even
+//!   after a restart.
+//! - `intents-2` (10): the floor is durable before any caller sees it, and never decreases.
+//!
+//! # Format
+//! Keyspace `hints`, under the node id 0, which no hint queue has; numbers in keys are big-endian:
+//! ```text
+//! 0 u64                                      → fence u64 | floor u64
+//! 0 u64 | partition u16 | time u64 | id u64  → PeerRequest
+//! ```
+//! `time` is the earliest timestamp in the intent, and `id` is random.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ringwood_env::UnixMillis;
+use ringwood_lsm::{
+    Batch, CLOCK_LEAD_TOLERANCE, Db, Durability, Error, Keyspace, ReadOptions, Ticket,
+};
+use ringwood_types::bytes::{Reader, Writer};
+use ringwood_types::{Hlc, PartitionId};
+
+use super::{HINT_LEN_MAX, PAGE_LEN};
+use crate::injected_bugs::{Plant, is_planted};
+
+const MARKS: [u8; 8] = [0; 8];
+/// The first key after all records of this module.
+pub(super) const END: [u8; 8] = 1_u64.to_be_bytes();
+const KEY_LEN: usize = 26;
+/// The maximum number of intents in a page.
+const PAGE_INTENTS: usize = 64;
+
+/// The intents on this node, with an in-memory summary for each partition.
+#[derive(Debug)]
+pub(crate) struct IntentStore {
+    db: Db,
+    keyspace: Keyspace,
+    state: Mutex<State>,
+    /// Whether `state` has no queues. The path of every request reads this.
+    is_empty: AtomicBool,
+    /// Held while the marks are written, so that they never decrease in the log.
+    raising: Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    queues: BTreeMap<PartitionId, Queue>,
+    /// Total bytes of all intents.
+    len: u64,
+    len_max: u64,
+    durable: Marks,
+    /// The fence that new intents must exceed. It is raised before the durable fence.
+    fence: Hlc,
+    /// Counts the writes to all queues.
+    changes: u64,
+}
+
+/// The summary of one partition's intents. It may include intents whose write failed.
+#[derive(Debug, Default)]
+struct Queue {
+    count: u64,
+    len: u64,
+    /// No intent has an earlier timestamp.
+    oldest: Hlc,
+    /// The latest write to the queue, with its number in `State::changes`.
+    changed: Option<(u64, Ticket)>,
+}
+
+/// The two times that a node records for rule 24. Both are zero until a collector has raised them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Marks {
+    /// This node accepts no intent at or below this time. It is never below the floor.
+    pub(crate) fence: Hlc,
+    /// All intents up to this time have been delivered, on every node.
+    pub(crate) floor: Hlc,
+}
+
+/// The totals of all intents on this node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct IntentTotals {
+    pub(crate) count: u64,
+    pub(crate) len: u64,
+    /// A lower bound on the timestamps, or `None` if there are no intents.
+    pub(crate) oldest: Option<Hlc>,
+}
+
+/// Identifies a stored intent.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct IntentId {
+    key: [u8; KEY_LEN],
+    len: u64,
+}
+
+/// An intent that was read for delivery: its id and its encoded request.
+pub(crate) type StoredIntent = (IntentId, Box<[u8]>);
+
+impl IntentStore {
+    /// Loads the marks, and reads all intents to build the summaries.
+    pub(super) fn open(db: Db, keyspace: Keyspace) -> Result<Self, Error> {
+        let mut state = State::default();
+        let range = (Bound::Unbounded, Bound::Excluded(&END[..]));
+        let mut iter = keyspace.range(range, &ReadOptions::default())?;
+        iter.seek_to_first()?;
+        while iter.valid() {
+            match split(iter.key()) {
+                Some((partition, time)) => drop(state.add(partition, time, iter.value())),
+                None => state.durable = read_marks(iter.value()).unwrap_or(state.durable),
+            }
+            iter.next()?;
+        }
+        state.fence = state.durable.fence;
+        Ok(Self {
+            db,
+            keyspace,
+            is_empty: state.queues.is_empty().into(),
+            state: Mutex::new(state),
+            raising: Mutex::default(),
+        })
+    }
+
+    /// Sets the total size in bytes above which new intents are rejected.
+    pub(super) fn set_len_max(&self, len_max: u64) {
+        self.lock().len_max = len_max;
+    }
+
+    /// Queues an intent whose earliest timestamp is `time`. `id` must be random.
+    ///
+    /// Returns `None` if the store has no floor yet, has no room, has promised to accept nothing at
+    /// that time, or if `may_hold` returns false. `may_hold` runs under the lock that
+    /// [`IntentStore::totals`] takes.
+    pub(crate) fn append(
+        &self,
+        (partition, time, id): (PartitionId, Hlc, u64),
+        request: &[u8],
+        may_hold: impl FnOnce() -> bool,
+    ) -> Result<Option<Ticket>, Error> {
+        let mut state = self.lock();
+        let has_room =
+            state.len + len_of(request) <= state.len_max && request.len() <= HINT_LEN_MAX;
+        // INVARIANT intents-1.
+        if state.durable.floor == Hlc::ZERO || time <= state.fence || !has_room || !may_hold() {
+            return Ok(None);
+        }
+        let mut batch = Batch::new();
+        batch.put(self.keyspace.id(), &key(partition, time, id), request)?;
+        let ticket = self.db.submit(&batch, Durability::Synced)?;
+        let change = state.next_change(&ticket);
+        state.add(partition, time, request).changed = change;
+        self.is_empty.store(false, Ordering::Release);
+        Ok(Some(ticket))
+    }
+
+    /// Returns the earliest intents of a partition, and corrects its summary. Blocks on disk I/O.
+    pub(crate) fn read_oldest(&self, partition: PartitionId) -> Result<Vec<StoredIntent>, Error> {
+        let summary = |queue: &Queue| (queue.oldest, queue.changed.clone());
+        let Some((oldest, changed)) = self.lock().queues.get(&partition).map(summary) else {
+            return Ok(Vec::new());
+        };
+        let (change, ticket) = changed.unzip();
+        // Writes complete in order. A write that failed leaves nothing to read.
+        let _ = ticket.map(|ticket| self.db.wait_for(ticket));
+        let start = key(partition, oldest, 0);
+        let end = key(partition, Hlc::from_bits(u64::MAX), u64::MAX);
+        let range = (Bound::Included(&start[..]), Bound::Included(&end[..]));
+        let mut iter = self.keyspace.range(range, &ReadOptions::default())?;
+        iter.seek_to_first()?;
+        let (mut page, mut page_len) = (Vec::<StoredIntent>::new(), 0);
+        while iter.valid() && page.len() < PAGE_INTENTS && page_len < PAGE_LEN {
+            if let Ok(key) = iter.key().try_into() {
+                let len = len_of(iter.value());
+                page.push((IntentId { key, len }, iter.value().into()));
+                page_len += iter.value().len();
+            }
+            iter.next()?;
+        }
+        let first = page.first().and_then(|(id, _)| split(&id.key));
+        let mut state = self.lock();
+        state.correct(partition, change, first.map(|(_, time)| time));
+        (self.is_empty).store(state.queues.is_empty(), Ordering::Release);
+        Ok(page)
+    }
+
+    /// Queues the deletion of delivered intents. A crash may undo it, and they are delivered again.
+    pub(crate) fn remove(&self, partition: PartitionId, ids: &[IntentId]) -> Result<(), Error> {
+        let mut batch = Batch::new().allow_on_full_disk();
+        for id in ids {
+            batch.delete(self.keyspace.id(), &id.key)?;
+        }
+        let mut state = self.lock();
+        let ticket = self.db.submit(&batch, Durability::Buffered)?;
+        let change = state.next_change(&ticket);
+        if let Some(queue) = state.queues.get_mut(&partition) {
+            let len = queue.len.min(ids.iter().map(|id| id.len).sum());
+            queue.count = queue.count.saturating_sub(ids.len() as u64);
+            queue.len -= len;
+            queue.changed = change;
+            state.len -= len;
+        }
+        Ok(())
+    }
+
+    /// Returns whether this node certainly holds no intents.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.is_empty.load(Ordering::Acquire)
+    }
+
+    /// Returns whether this node may hold intents of a partition.
+    pub(crate) fn holds(&self, partition: PartitionId) -> bool {
+        self.lock().queues.contains_key(&partition)
+    }
+
+    /// Returns the partitions that may have intents, in order.
+    pub(crate) fn partitions(&self) -> Vec<PartitionId> {
+        self.lock().queues.keys().copied().collect()
+    }
+
+    pub(crate) fn totals(&self) -> IntentTotals {
+        let state = self.lock();
+        IntentTotals {
+            count: state.queues.values().map(|queue| queue.count).sum(),
+            len: state.len,
+            oldest: state.queues.values().map(|queue| queue.oldest).min(),
+        }
+    }
+
+    /// Returns the durable marks.
+    pub(crate) fn marks(&self) -> Marks {
+        self.lock().durable
+    }
+
+    /// Returns the time up to which this node holds no intent and will accept none.
+    pub(crate) fn promise(&self) -> Hlc {
+        // ORDER: every intent that is accepted after this read is later than the fence.
+        let fence = self.marks().fence;
+        match self.totals().oldest {
+            Some(oldest) if !is_planted(Plant::HeldIntentNotReported) => {
+                fence.min(Hlc::from_bits(oldest.to_bits().saturating_sub(1)))
+            }
+            _ => fence,
+        }
+    }
+
+    /// Raises the marks to at least `to`. Durable on return, and does not write if they are that
+    /// high already.
+    pub(crate) fn raise(&self, to: Marks) -> Result<(), Error> {
+        let _raising = self.raising.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.lock();
+        let marks = Marks {
+            fence: state.durable.fence.max(to.fence).max(to.floor),
+            floor: state.durable.floor.max(to.floor),
+        };
+        if marks == state.durable {
+            return Ok(());
+        }
+        state.fence = state.fence.max(marks.fence);
+        drop(state);
+        // INVARIANT intents-1, intents-2.
+        write_marks(&self.db, &self.keyspace, marks)?;
+        self.lock().durable = marks;
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn add(&mut self, partition: PartitionId, time: Hlc, request: &[u8]) -> &mut Queue {
+        let queue = self.queues.entry(partition).or_insert_with(|| Queue {
+            oldest: time,
+            ..Queue::default()
+        });
+        queue.count += 1;
+        queue.len += len_of(request);
+        queue.oldest = queue.oldest.min(time);
+        self.len += len_of(request);
+        queue
+    }
+
+    fn next_change(&mut self, ticket: &Ticket) -> Option<(u64, Ticket)> {
+        self.changes += 1;
+        Some((self.changes, ticket.clone()))
+    }
+
+    /// Records the time of the first intent that a read found after the write `change`.
+    fn correct(&mut self, partition: PartitionId, change: Option<u64>, first: Option<Hlc>) {
+        // INVARIANT intents-1: the read may have missed a later write.
+        let is_unchanged =
+            |queue: &&mut Queue| queue.changed.as_ref().map(|(number, _)| *number) == change;
+        let Some(queue) = self.queues.get_mut(&partition).filter(is_unchanged) else {
+            return;
+        };
+        match first {
+            Some(first) => queue.oldest = first,
+            None => {
+                self.len -= queue.len;
+                self.queues.remove(&partition);
+            }
+        }
+    }
+}
+
+/// Resets the marks of a stopped node if a wrong clock has raised them far beyond `now`. This is the
+/// only exception to `intents-2`.
+///
+/// The floor restarts from its lowest value, because other nodes may hold intents from before `now`.
+pub(crate) fn reset_intent_marks(db: &Db, hints: &Keyspace, now: UnixMillis) -> Result<(), Error> {
+    let stored = hints.get(&MARKS)?.and_then(|stored| read_marks(&stored));
+    let Marks { fence, floor } = stored.unwrap_or_default();
+    let is_ahead =
+        |time: Hlc| Duration::from_millis(time.millis().saturating_sub(now)) > CLOCK_LEAD_TOLERANCE;
+    if !is_ahead(fence) {
+        return Ok(());
+    }
+    let floor = if is_ahead(floor) {
+        Hlc::from_bits(1)
+    } else {
+        floor
+    };
+    let fence = Hlc::at(now).max(floor);
+    write_marks(db, hints, Marks { fence, floor })
+}
+
+fn write_marks(db: &Db, keyspace: &Keyspace, marks: Marks) -> Result<(), Error> {
+    let mut value = Writer::new();
+    value.u64(marks.fence.to_bits());
+    value.u64(marks.floor.to_bits());
+    // Tombstone GC depends on the marks, and a full disk depends on tombstone GC.
+    let mut batch = Batch::new().allow_on_full_disk();
+    batch.put(keyspace.id(), &MARKS, &value.into_vec())?;
+    db.write(&batch, Durability::Synced).map(drop)
+}
+
+fn len_of(request: &[u8]) -> u64 {
+    (KEY_LEN + request.len()) as u64
+}
+
+fn key(partition: PartitionId, time: Hlc, id: u64) -> [u8; KEY_LEN] {
+    let mut key = [0; KEY_LEN];
+    key[8..10].copy_from_slice(&partition.get().to_be_bytes());
+    key[10..18].copy_from_slice(&time.to_bits().to_be_bytes());
+    key[18..].copy_from_slice(&id.to_be_bytes());
+    key
+}
+
+/// Returns the partition and the time in the key of an intent, or `None` for any other key.
+fn split(key: &[u8]) -> Option<(PartitionId, Hlc)> {
+    let mut reader = Reader(key.strip_prefix(&MARKS)?);
+    let partition = PartitionId::new(u16::from_be_bytes(reader.array()?));
+    Some((
+        partition,
+        Hlc::from_bits(u64::from_be_bytes(reader.array()?)),
+    ))
+}
+
+fn read_marks(stored: &[u8]) -> Option<Marks> {
+    let mut reader = Reader(stored);
+    Some(Marks {
+        fence: Hlc::from_bits(reader.u64()?),
+        floor: Hlc::from_bits(reader.u64()?),
+    })
+}

@@ -1,0 +1,115 @@
+//! The timestamps of intents, and the replica's write path for their delivery
+//! (`models/CAUSALITY.md`, rule 24).
+//!
+//! An ordinary write is later than everything that its origin stores. An intent keeps the timestamp
+//! that its coordinator chose, so the origin must compare it with the stored version.
+
+use ringwood_env::UnixMillis;
+use ringwood_lsm::{Batch, Durability, ReadTier, Ticket};
+use ringwood_types::{Epoch, Hlc, PartitionId, SkewTooLarge, Version};
+
+use super::hint_store::IntentStore;
+use super::partition_store::{DeleteMode, PartitionStore, Write};
+use super::replica_write::{Rejection, check_epoch};
+use super::stored_key::StoredKey;
+use super::versioning::group_versions;
+use crate::injected_bugs::{Plant, is_planted};
+use crate::namespace::Namespace;
+
+/// The result of delivering an intent to its origin replica.
+#[derive(Debug)]
+pub(crate) enum IntentOutcome {
+    /// The intent has this last version, which is durable once the ticket completes.
+    Minted(Ticket, Version),
+    /// The intent is at or below the intent floor. Nothing was changed.
+    Obsolete,
+    /// The result depends on an in-flight write. Retry when its ticket completes, with any outcome.
+    RetryAfter(Ticket),
+}
+
+impl PartitionStore {
+    /// Takes `count` consecutive timestamps above `above` from the hybrid clock, and returns the
+    /// last.
+    pub(crate) fn intent_time(
+        &self,
+        partition: PartitionId,
+        (above, count): (Hlc, usize),
+        now: UnixMillis,
+    ) -> Result<Hlc, SkewTooLarge> {
+        // The guard submits nothing, so the dots are not consumed.
+        let mut guard = self.allocator.lock(&[partition]);
+        guard.observe(above, now)?;
+        Ok(guard.versions(partition, count, now).time)
+    }
+
+    /// Assigns dots to the writes of an intent, whose last timestamp is `last`, and queues them in
+    /// one synced log record.
+    ///
+    /// A write that loses to the stored version still gets a dot, so that the other replicas can
+    /// store it. The intent then has its copies even if the later version exists only here.
+    pub(crate) fn mint_intent(
+        &self,
+        namespace: &Namespace,
+        (writes, last): (&[Write<'_>], Hlc),
+        (epoch, intents): (Epoch, &IntentStore),
+        now: UnixMillis,
+        tier: ReadTier,
+    ) -> Result<IntentOutcome, Rejection> {
+        let partition = writes.first().ok_or(Rejection::Malformed)?.partition;
+        let mut guard = self.allocator.lock(&[partition]);
+        // INVARIANT serve-1.
+        check_epoch(epoch, guard.replica_state(partition).epoch)?;
+        namespace.check_alive()?;
+        // ORDER: the floor is read under the partition lock. A status that reports a higher floor
+        // therefore includes these dots.
+        let marks = intents.marks();
+        if marks.fence == Hlc::ZERO {
+            return Err(Rejection::WrongRole); // this node does not limit tombstone GC yet
+        }
+        let first = last.to_bits().saturating_sub(writes.len() as u64 - 1);
+        if first <= marks.floor.to_bits() && !is_planted(Plant::IntentBelowFloorMinted) {
+            return Ok(IntentOutcome::Obsolete);
+        }
+        // A sole replica keeps no tombstones. All intents were delivered before it became one,
+        // except its own after `ringwood recover`, and it keeps tombstones while it holds those.
+        if guard.is_alone() && !intents.holds(partition) {
+            return Ok(IntentOutcome::Obsolete);
+        }
+        // INVARIANT ahead-1: an intent from a wrong clock is stored at once, so that later writes
+        // supersede it. If it waited for its time, it would supersede them.
+        guard.observe_stored(last, now);
+        let mut minted = guard.versions(partition, writes.len(), now);
+        if !is_planted(Plant::IntentMintedAtDelivery) {
+            minted.time = last;
+        }
+        guard.restrict_to_keys(writes.iter().map(|write| write.key));
+        let versioned = || writes.iter().zip(group_versions(minted, writes.len()));
+        let key = |write: &Write<'_>| StoredKey::new(namespace.id(), partition, write.key);
+        let mut winners = Vec::with_capacity(writes.len());
+        for (write, version) in versioned() {
+            // INVARIANT seen-2. ORDER: a write that has left the in-flight list is visible.
+            let later = (guard.seen(partition)).later_write(key(write).as_ref(), Some(version));
+            if self.newest(&key(write), partition, tier)? > Some(version) {
+                continue;
+            }
+            match later {
+                Some(ticket) => return Ok(IntentOutcome::RetryAfter(ticket)),
+                None => winners.push((write, version)),
+            }
+        }
+        let mut batch = Batch::new();
+        for &(write, version) in &winners {
+            let deletes = DeleteMode::LeaveTombstone;
+            self.put_write(namespace, write, version, deletes, &mut batch)?;
+        }
+        let dots = versioned().map(|(_, version)| version.dot);
+        let known = guard.seen(partition).known().with(dots);
+        known.write(&self.system, partition, &mut batch)?;
+        let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
+        let seen = guard.seen(partition);
+        for (write, version) in winners {
+            seen.track(key(write).as_ref(), version, false, &ticket);
+        }
+        Ok(IntentOutcome::Minted(ticket, minted))
+    }
+}

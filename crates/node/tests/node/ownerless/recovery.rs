@@ -1,0 +1,84 @@
+//! Ownerless writes together with wrong clocks and with a node that becomes a sole replica.
+
+use std::sync::Arc;
+
+use ringwood_node::{Payload, PeerReply, PeerRequest, WriteGroup, reset_clock};
+use ringwood_protocol::quorum::Level;
+use ringwood_protocol::topology::View;
+use ringwood_types::ClusterId;
+
+use super::first_sent;
+use super::outage::{Outage, REPLICAS};
+use crate::world::START;
+
+const DAY_MS: u64 = 86_400_000;
+
+/// Restarts a node with its clock at `wall`, and resets its store's time if `is_reset`.
+fn restart_at(outage: &mut Outage, at: usize, wall: u64, is_reset: bool) {
+    let world = &mut outage.cluster.nodes[at];
+    world.stop();
+    world.clock.set_wall(wall);
+    if is_reset {
+        reset_clock(&world.config.engine).unwrap();
+    }
+    world.start();
+}
+
+#[test]
+fn intent_from_a_clock_that_is_ahead_loses_to_writes_after_its_delivery() {
+    let mut outage = Outage::new();
+    restart_at(&mut outage, 3, START + DAY_MS, false);
+    outage.cluster.tell_all();
+    outage.down = &[0, 1, 2, 4];
+    let request = outage.put_request(3, "key", "ahead");
+    outage.run(3, Level::One, request).unwrap();
+    outage.down = &[];
+    outage.settle();
+    assert_eq!(outage.intents(), [0; 5]);
+    outage.purge();
+    assert_eq!(outage.get("key").as_deref(), Some("ahead"));
+    outage.cluster.mint(0, b"key", Payload::Delete);
+    outage.purge();
+    assert_eq!(outage.get("key"), None);
+}
+
+#[test]
+fn reset_clock_enables_ownerless_writes_again() {
+    let mut outage = Outage::new();
+    (0..5).for_each(|at| restart_at(&mut outage, at, START + DAY_MS, false));
+    outage.cluster.tell_all();
+    outage.put(0, "earlier", "value").unwrap();
+    outage.settle();
+    (0..5).for_each(|at| restart_at(&mut outage, at, START + 60_000, true));
+    outage.cluster.tell_all();
+    outage.down = REPLICAS;
+    outage.put(3, "key", "value").unwrap();
+    outage.down = &[];
+    outage.settle();
+    assert_eq!(outage.get("key").as_deref(), Some("value"));
+}
+
+/// `ringwood recover` makes a holder the sole replica of every partition.
+#[test]
+fn delete_on_a_recovered_node_wins_over_its_own_intent() {
+    let mut outage = Outage::new();
+    outage.down = REPLICAS;
+    outage.put(3, "deleted", "value").unwrap();
+    outage.put(3, "kept", "value").unwrap();
+    let (topology, survivor) = (outage.cluster.topology.clone(), outage.cluster.id(3));
+    let alone = topology
+        .survived_by(survivor, ClusterId::new(2), 1)
+        .unwrap();
+    outage.cluster.nodes[3].restart();
+    let view = Arc::new(View::new(&alone));
+    outage.node(3).placement().set_view(view).unwrap();
+    outage.down = &[0, 1, 2, 4];
+    outage.delete(3, "deleted");
+    outage.settle();
+    assert_eq!(outage.intents()[3], 0);
+    let get = |key| outage.cluster.nodes[3].get("default", key);
+    assert_eq!((get("deleted"), get("kept")), (None, Some("value".into())));
+    let (_, mint) = first_sent(&outage, |one| matches!(one, WriteGroup::MintIntent { .. }));
+    let repeated = outage.cluster.answer(3, PeerRequest::Group(mint));
+    assert_eq!(repeated, PeerReply::Obsolete);
+}

@@ -1,0 +1,113 @@
+//! Ownerless writes: sloppy last-write-wins writes for which no replica is available (rule 24).
+//!
+//! Only a replica may assign a dot. If no replica responds, the coordinator stores the write on
+//! other nodes as an *intent*: the keys, the values and a timestamp, but no dot. Each *holder* later
+//! delivers the intent to a replica, which assigns a dot and keeps the timestamp.
+//!
+//! A delivered intent is a new version with an old timestamp, so a tombstone must outlive every
+//! earlier intent. The *intent floor* is a time up to which all intents have been delivered.
+//! Replicas reject intents at or below the floor, and purge no tombstone above it.
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | [`write`](mod@write) | Stores an intent on enough holders |
+//! | [`delivery`] | Schedules the delivery of the intents that a node holds |
+//! | [`floor`] | Collects the promises of all holders, and raises the intent floor |
+//!
+//! `models/ownerless` checks the rule exhaustively.
+
+pub mod delivery;
+pub mod floor;
+pub mod write;
+
+use core::fmt;
+
+use crate::quorum::Level;
+use crate::replicas::ReplicaSet;
+
+/// The reason why a sloppy write failed although it needs no replica in principle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum OwnerlessFailure {
+    /// The namespace keeps siblings, counters or sets.
+    Siblings,
+    /// The partition has a single replica, which keeps no tombstones.
+    SoleReplica,
+    /// Some member runs an earlier release, or the members have not all responded yet.
+    NotEnabled,
+    /// Too few nodes stored the intent.
+    TooFewHolders {
+        /// The number of nodes that the write level requires.
+        needed: usize,
+        /// The number of nodes that stored the intent.
+        stored: usize,
+    },
+}
+
+impl fmt::Display for OwnerlessFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("no replica accepted the write, and ")?;
+        match self {
+            Self::Siblings => f.write_str("other nodes can hold only last-write-wins writes"),
+            Self::SoleReplica => {
+                f.write_str("other nodes cannot hold writes for a partition with one replica")
+            }
+            Self::NotEnabled => f.write_str(
+                "other nodes cannot hold it until every member runs version 0.5.0 or later",
+            ),
+            Self::TooFewHolders { needed, stored } => {
+                write!(f, "only {stored} of the {needed} required nodes stored it")
+            }
+        }
+    }
+}
+
+/// Returns whether a partition may have intents.
+///
+/// A sole replica deletes keys without tombstones, so an intent could bring a deleted key back. The
+/// same applies while a move leads to or from a sole replica.
+#[must_use]
+pub fn are_allowed(replicas: &ReplicaSet) -> bool {
+    smaller_set(replicas) > 1
+}
+
+/// Returns the number of holders that a write at `level` needs, or `None` if the level is
+/// impossible.
+#[must_use]
+pub fn holders_needed(level: Level, replicas: &ReplicaSet) -> Option<u8> {
+    let larger_set = replicas.old().len().max(replicas.new_set().len());
+    u8::try_from(level.of(larger_set).ok()?).ok()
+}
+
+/// Returns the write level for the delivery of an intent that was acknowledged with `copies` copies.
+///
+/// A holder deletes its copy only when that many replicas store the write. During a move the level
+/// never exceeds the smaller set, because the replica that leaves may be dead.
+#[must_use]
+pub fn delivery_level(copies: u8, replicas: &ReplicaSet) -> Level {
+    let replicas = u8::try_from(smaller_set(replicas)).unwrap_or(u8::MAX);
+    Level::Exactly(copies.min(replicas).max(1))
+}
+
+fn smaller_set(replicas: &ReplicaSet) -> usize {
+    replicas.old().len().min(replicas.new_set().len())
+}
+
+#[cfg(test)]
+mod tests {
+    use ringwood_types::{Epoch, NodeId};
+
+    use super::*;
+    use crate::replicas::{Part, Replica, Stage};
+
+    #[test]
+    fn delivery_does_not_need_the_replica_that_leaves_a_sole_one_behind() {
+        let stays = Replica::in_sync(NodeId::new(1));
+        let leaves = Replica {
+            part: Part::Leaves,
+            ..Replica::in_sync(NodeId::new(2))
+        };
+        let replicas = ReplicaSet::new(Epoch::new(1), Stage::WriteBoth, &[stays, leaves]).unwrap();
+        assert!(!are_allowed(&replicas));
+        assert_eq!(delivery_level(2, &replicas), Level::Exactly(1));
+    }
+}

@@ -1,0 +1,64 @@
+//! The feature gate: the features that members of an earlier release cannot handle.
+//!
+//! The topology records a version of the peer protocol that every member supports. A feature is
+//! available once that version has reached the one that introduced the feature. The recorded
+//! version never decreases, so a caller may check a feature once and rely on it afterwards.
+//!
+//! To gate a new feature, add a variant with the protocol version of its release. If it adds a
+//! command, also list the command in `Command::feature`.
+
+use core::fmt;
+
+/// The protocol version of a cluster that has recorded none. Every release supports it.
+pub const BASELINE_PROTOCOL: u16 = 2;
+/// The first protocol version whose nodes can decode a recorded version.
+pub(super) const FIRST_RECORDED_PROTOCOL: u16 = 4;
+
+/// A feature that may be used only when every member supports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Feature {
+    /// A namespace policy sets default read and write levels.
+    DefaultLevels,
+    /// A sloppy write succeeds while all replicas of its key are down.
+    OwnerlessWrites,
+    /// A member holds no data and only coordinates requests.
+    CoordinatorRole,
+    /// The leader gives a joining node its share of the partitions.
+    AutoRebalance,
+}
+
+impl Feature {
+    /// Returns the version of the peer protocol that introduced the feature.
+    #[must_use]
+    pub const fn protocol(self) -> u16 {
+        match self {
+            Self::DefaultLevels
+            | Self::OwnerlessWrites
+            | Self::CoordinatorRole
+            | Self::AutoRebalance => 4,
+        }
+    }
+
+    /// Returns the release that introduced the feature.
+    #[must_use]
+    pub const fn release(self) -> &'static str {
+        match self {
+            Self::DefaultLevels
+            | Self::OwnerlessWrites
+            | Self::CoordinatorRole
+            | Self::AutoRebalance => "0.5.0",
+        }
+    }
+}
+
+impl fmt::Display for Feature {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::DefaultLevels => "a default consistency level",
+            Self::OwnerlessWrites => "a write without a live replica",
+            Self::CoordinatorRole => "the coordinator role",
+            Self::AutoRebalance => "automatic rebalancing",
+        })
+    }
+}

@@ -1,0 +1,73 @@
+//! The recorded version of the peer protocol, which decides the [`Feature`]s that a cluster may
+//! use.
+//!
+//! The recorded version never decreases.
+
+use super::super::command::{Command, Refused};
+use super::super::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL, Feature};
+use super::super::model::{AutoRebalance, NodeRole};
+use super::{Changed, Topology};
+
+impl Topology {
+    /// Returns the recorded version of the peer protocol, which every member supports.
+    #[must_use]
+    pub const fn protocol(&self) -> u16 {
+        self.protocol
+    }
+
+    /// Returns whether every member supports `feature`. Once true, this stays true.
+    #[must_use]
+    pub const fn supports(&self, feature: Feature) -> bool {
+        self.protocol >= feature.protocol()
+    }
+
+    /// Limits a topology that has just been created to the protocol `version`, because one of its
+    /// first members supports no later one.
+    #[must_use]
+    pub fn limited_to(mut self, version: u16) -> Self {
+        self.protocol = match version >= FIRST_RECORDED_PROTOCOL {
+            true => self.protocol.min(version),
+            false => BASELINE_PROTOCOL,
+        };
+        if !self.supports(Feature::AutoRebalance) {
+            self.auto_rebalance = AutoRebalance::Off;
+        }
+        self
+    }
+
+    /// Checks that every member can apply `command`. A proposer must call this first, because a
+    /// member that cannot decode an entry stops applying the log.
+    ///
+    /// # Errors
+    /// [`Refused::NotUpgraded`].
+    pub fn check_supported(&self, command: &Command) -> Result<(), Refused> {
+        match command.feature() {
+            Some(feature) if !self.supports(feature) => Err(Refused::NotUpgraded { feature }),
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) const fn raise_protocol(&mut self, version: u16) -> Changed {
+        if version <= self.protocol || version < FIRST_RECORDED_PROTOCOL {
+            return Changed::Nothing;
+        }
+        self.protocol = version;
+        Changed::Something
+    }
+}
+
+impl Command {
+    /// Returns the feature that the command requires, if any.
+    const fn feature(&self) -> Option<Feature> {
+        match self {
+            Self::AddNode { node } => match NodeRole::of_weight(node.weight) {
+                NodeRole::Coordinator => Some(Feature::CoordinatorRole),
+                NodeRole::Data => None,
+            },
+            Self::SetAutoRebalance { .. } | Self::AutoRebalance { .. } => {
+                Some(Feature::AutoRebalance)
+            }
+            _ => None,
+        }
+    }
+}
