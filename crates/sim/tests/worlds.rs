@@ -55,15 +55,16 @@ fn clients_of_any_world_are_told_the_truth() {
 
 #[test]
 fn hot_key_refuses_no_write_and_coalesces_reads() {
+    let (mut again, mut coalesced) = (0, 0);
     for seed in 0..seeds().div_ceil(40) {
         let mut mix = Mix::draw(seed).with_hot_key();
         mix.coalesces = true;
         let report = World::new(mix).live().unwrap();
-        assert!(
-            report.minted_again > 0 && report.coalesced > 0,
-            "{report:?}"
-        );
+        again += report.minted_again;
+        coalesced += report.coalesced;
     }
+    // On a fast network, a single run may have no reads that overlap.
+    assert!(again > 0 && coalesced > 0);
 }
 
 #[test]
