@@ -546,8 +546,16 @@ fn scrub_quotas_and_failures_are_visible_across_nodes() {
     });
     assert_eq!(first.run(&["cluster", "repair"]).code, 0);
 
-    // The new node stores no data, so it can learn the quota usage only from its peers.
-    let (empty, _) = start("n4", Some(&peers));
+    // A coordinator stores no data, so it can learn the quota usage only from its peers.
+    let address = free_address();
+    let arguments = [
+        "--role=coordinator",
+        "--peer-listen",
+        &address,
+        "--join",
+        &peers,
+    ];
+    let empty = Server::start_with(&directory.path().join("n4"), &arguments);
     let set = first.run(&["namespace", "set", "default", "--bytes-max", "1"]);
     assert_eq!(set.code, 0, "{set:?}");
     wait_until("the quota holds there", || {

@@ -77,11 +77,16 @@ impl RpcHandler for Replica {
         Ok(())
     }
 
-    async fn handle_request(&self, _: NodeId, _: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
-        let request = PeerRequest::decode(&payload).ok()?;
+    async fn handle_request(&self, _: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
         self.asked.fetch_add(1, Relaxed);
         sleep(Duration::from_millis(self.delay_ms.load(Relaxed))).await;
-        let reply = self.ring.serve(request, Instant::now() + PATIENCE).await;
+        let until = Instant::now() + PATIENCE;
+        if kind == Kind::ReplicaBatch {
+            let batch = Encoded::decode(&payload).unwrap();
+            return Some(self.ring.serve_batch(batch, until).await.to_vec());
+        }
+        let request = PeerRequest::decode(&payload).unwrap();
+        let reply = self.ring.serve(request, until).await;
         Some(self.node.replica().wrap_reply(reply).to_vec())
     }
 }

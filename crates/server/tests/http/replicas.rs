@@ -1,12 +1,14 @@
 //! Quorum reads and writes on three nodes.
 
+use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use ringwood_node::{Consistency, DEFAULT_NAMESPACE, Execution, Put, Request};
 use ringwood_server::{Limits, ServerConfig};
 use serde_json::json;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use crate::client::{Answer, request};
 use crate::cluster::{Member, SKEW_MS, cluster};
@@ -193,8 +195,10 @@ async fn a_slow_replica_holds_nobody_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_lets_reads_wait_is_asked_last_until_it_is_quick_again() {
-    let members = three().await;
+async fn slow_replica_is_read_last_until_it_is_quick_again() {
+    let mut members = three().await;
+    // A coordinator reads its own copy and that of the node with the next id.
+    members.sort_by_key(|member| member.id);
     let mut client = members[0].client().await;
     let mut asked = async |slow_ms| {
         members[1].slow_ms.store(slow_ms, Relaxed);
@@ -268,9 +272,10 @@ async fn ring_3_a_write_reaches_all_replicas_without_its_client() {
         };
         let (now, until) = (Instant::now(), Instant::now() + Duration::from_secs(10));
         let coordinator = request.begin(ring.time(now), ring.time(until));
-        // At most, the write has been assigned its version and is waiting for the disk.
-        let gone = timeout(Duration::ZERO, ring.drive(coordinator, until)).await;
-        assert!(gone.is_err());
+        // After one poll, the write has at most started. The client then disconnects.
+        let write = pin!(ring.drive(coordinator, until));
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(write.poll(&mut context).is_pending());
     }
     for member in &members {
         let mut client = member.client().await;

@@ -91,7 +91,8 @@ fn batches_are_bounded_by_count_and_size() {
     (0..5).for_each(|key| stream.push(put(key, BATCH_LEN / 4), true, key).unwrap());
     let batches = std::iter::from_fn(|| stream.poll_batch(at(0)));
     let counts: Vec<_> = batches.map(|batch| batch.senders().len()).collect();
-    assert_eq!(counts, [REQUESTS_MAX, 4]);
+    // The last read is due at once. The last write is spare and waits.
+    assert_eq!(counts, [REQUESTS_MAX, 4, 1]);
 }
 
 #[test]
