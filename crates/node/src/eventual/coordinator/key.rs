@@ -197,6 +197,10 @@ struct NextWrite {
     change: MultiValueWrite,
 }
 
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would cost every quorum read an allocation"
+)]
 enum Phase {
     Read(QuorumRead),
     Write(Box<QuorumWrite>),
