@@ -65,6 +65,9 @@ const NAMESPACE: NamespaceId = NamespaceId::new(1);
 /// protocol version only once the faults have begun.
 const OLD_PEER: usize = 1;
 
+/// The timeout of a request to a replica.
+const CALL_PATIENCE: Moment = SECOND;
+
 /// How long the cluster may take to form.
 const FORMED_WITHIN: Moment = 60 * SECOND;
 

@@ -243,3 +243,15 @@ fn commit_5_a_callback_may_update_the_key_that_is_being_updated() {
         wait(&hear).unwrap();
     }
 }
+
+#[test]
+fn batches_submitted_together_commit_at_the_end_or_when_they_are_awaited() {
+    let site = site(2);
+    let ticket = site.db.submit_together(|| {
+        site.db.wait_for(submit(&site, b"awaited")).unwrap();
+        site.db.submit_together(|| submit(&site, b"nested"))
+    });
+    ticket.wait().unwrap();
+    submit(&site, b"after").wait().unwrap();
+    assert!(site.space.get(b"nested").unwrap().is_some());
+}

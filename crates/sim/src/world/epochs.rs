@@ -1,14 +1,15 @@
-//! Checks each topology that the metadata group commits, when the first node applies it.
+//! Checks each topology that the metadata group commits, when the first node applies it, and the
+//! fences that it sets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ringwood_node::Node;
+use ringwood_node::{Node, PeerRequest, WriteGroup};
 use ringwood_protocol::topology::{
     self, AutoRebalance, NodeRole, NodeState, Partition, Plan, Topology, majority,
 };
-use ringwood_types::{Epoch, NodeId, PartitionId};
+use ringwood_types::{Epoch, NodeId, PartitionId, Routing};
 
-use super::World;
+use super::{NAMESPACE, World};
 use crate::layout::{self, Checked};
 use crate::member::Member;
 use crate::queue::MILLI;
@@ -203,4 +204,20 @@ fn zones(topology: &Topology, nodes: impl IntoIterator<Item = NodeId>) -> Vec<&s
 
 fn distinct(zones: &[&str]) -> usize {
     zones.iter().collect::<BTreeSet<_>>().len()
+}
+
+/// Invariant 3: whether a request has an earlier epoch than the node has applied. Covers write
+/// groups and keys of the default namespace.
+pub(super) fn is_fenced(node: &Node, request: &PeerRequest) -> bool {
+    node.view().is_some_and(|view| match request {
+        PeerRequest::Key(asked) => {
+            let (_, replicas) = view.route(&asked.key, Routing::WholeKey);
+            asked.namespace == NAMESPACE && asked.epoch < replicas.epoch()
+        }
+        PeerRequest::Group(asked) => {
+            let is_fenced = !matches!(asked.request, WriteGroup::Hold { .. });
+            is_fenced && asked.epoch < view.replicas(asked.partition).epoch()
+        }
+        PeerRequest::Range(_) | PeerRequest::StoreHint(_) | PeerRequest::Promise(_) => false,
+    })
 }

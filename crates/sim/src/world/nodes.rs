@@ -2,14 +2,14 @@
 
 use ringwood_lsm::Ticket;
 use ringwood_node::{
-    ClusterInput as Input, Deferred, Node, PeerReply, PeerRequest, ReplicaExecution, WriteGroup,
+    ClusterInput as Input, Deferred, Node, PeerReply, PeerRequest, ReplicaExecution,
 };
 use ringwood_protocol::quorum::Failure;
-use ringwood_types::Routing;
 
 use super::cluster::Letter;
+use super::epochs::is_fenced;
 use super::streams::StreamMessage;
-use super::{Event, Message, NAMESPACE, World};
+use super::{Event, Message, World};
 use crate::member::{CallId, Waiting};
 use crate::mix::Aim;
 use crate::queue::Moment;
@@ -247,20 +247,4 @@ impl World {
             _ => {}
         }
     }
-}
-
-/// Invariant 3: whether a request has an earlier epoch than the node has applied. Covers write
-/// groups and keys of the default namespace.
-pub(super) fn is_fenced(node: &Node, request: &PeerRequest) -> bool {
-    node.view().is_some_and(|view| match request {
-        PeerRequest::Key(asked) => {
-            let (_, replicas) = view.route(&asked.key, Routing::WholeKey);
-            asked.namespace == NAMESPACE && asked.epoch < replicas.epoch()
-        }
-        PeerRequest::Group(asked) => {
-            let is_fenced = !matches!(asked.request, WriteGroup::Hold { .. });
-            is_fenced && asked.epoch < view.replicas(asked.partition).epoch()
-        }
-        PeerRequest::Range(_) | PeerRequest::StoreHint(_) | PeerRequest::Promise(_) => false,
-    })
 }

@@ -19,7 +19,9 @@ use ringwood_types::{
 use super::backup::is_task_request;
 use super::intents::is_intent_task;
 use super::streams::Link;
-use super::{Call, Drive, Event, Message, NAMESPACE, Running, World, group, key_name, key_of};
+use super::{
+    CALL_PATIENCE, Call, Drive, Event, Message, NAMESPACE, Running, World, group, key_name, key_of,
+};
 use crate::client;
 use crate::history::{Kind, OpId, Page, Terms, Told};
 use crate::member::CallId;
@@ -28,8 +30,6 @@ use crate::mix::Aim;
 use crate::plant::Plant;
 use crate::queue::{MILLI, Moment};
 
-/// The timeout of a request to a replica.
-pub(super) const CALL_PATIENCE: Moment = 1000 * MILLI;
 /// How often a coordinator checks whether its node has applied a newer epoch.
 const LOOK: Moment = 5 * MILLI;
 

@@ -12,9 +12,8 @@ use ringwood_node::{
 };
 use ringwood_protocol::quorum::Failure;
 
-use super::nodes::is_fenced;
-use super::requests::CALL_PATIENCE;
-use super::{Event, Message, OLD_PEER, World};
+use super::epochs::is_fenced;
+use super::{CALL_PATIENCE, Event, Message, OLD_PEER, World};
 use crate::member::{CallId, Waiting};
 use crate::mix::Aim;
 

@@ -48,28 +48,3 @@ impl Drop for Hold<'_> {
         self.queue.start_commit();
     }
 }
-
-#[cfg(all(test, not(shuttle)))]
-mod tests {
-    use crate::{Batch, Db, Durability, KeyspaceOptions, Options};
-
-    #[test]
-    fn held_batches_commit_at_the_end_or_when_they_are_awaited() {
-        let directory = tempfile::tempdir().unwrap();
-        let db = Db::open(Options::new(directory.path())).unwrap();
-        let keys = db.create_keyspace("keys", KeyspaceOptions::default());
-        let keys = keys.unwrap();
-        let submit = |key: &[u8]| {
-            let mut batch = Batch::new();
-            batch.put(keys.id(), key, b"value").unwrap();
-            db.submit(&batch, Durability::Synced).unwrap()
-        };
-        let ticket = db.submit_together(|| {
-            db.wait_for(submit(b"awaited")).unwrap();
-            db.submit_together(|| submit(b"nested"))
-        });
-        ticket.wait().unwrap();
-        submit(b"after").wait().unwrap();
-        assert!(keys.get(b"nested").unwrap().is_some());
-    }
-}
