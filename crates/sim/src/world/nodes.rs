@@ -1,9 +1,7 @@
 //! The simulated network and disk latency, and the execution of peer requests on replicas.
 
 use ringwood_lsm::Ticket;
-use ringwood_node::{
-    ClusterInput as Input, Deferred, Node, PeerReply, PeerRequest, ReplicaExecution,
-};
+use ringwood_node::{ClusterInput as Input, Deferred, Node, PeerReply, ReplicaExecution};
 use ringwood_protocol::quorum::Failure;
 
 use super::cluster::Letter;
