@@ -13,6 +13,7 @@ libfuzzer_sys::fuzz_target!(|messages: Vec<(u8, u16, Vec<u8>)>| {
     let standing = |node| Standing {
         node: NodeId::new(node),
         has_failed: false,
+        stores_data: true,
     };
     detector.handle(Time::ZERO, Input::Members((1..=4).map(standing).collect()));
     let mut now = Time::ZERO;

@@ -188,8 +188,9 @@ impl ClientError {
                     Some("read the key, then write it with the returned context")
                 }
                 Code::InsufficientReplicas => Some(
-                    "`ringwood status` shows which nodes are down; `--consistency one` needs only \
-                     one replica, but its reads can miss recent writes",
+                    "`ringwood status` shows which nodes are down; a lower `--consistency` needs \
+                     fewer replicas, and a write with `--sloppy` can use other nodes, but reads \
+                     can then miss recent writes",
                 ),
                 Code::DiskFull => {
                     Some("free space on the server's disk; writes resume without a restart")

@@ -254,6 +254,8 @@ fn row(NamespaceReply { name, policy }: &NamespaceReply) -> [String; 3] {
     let limits = [
         Some(policy.conflicts.clone())
             .filter(|conflicts| !matches!(conflicts.as_str(), "" | "lww")),
+        (!matches!(policy.routing.as_str(), "" | "whole-key"))
+            .then(|| format!("routing {}", policy.routing)),
         policy
             .read_consistency
             .as_ref()

@@ -211,7 +211,7 @@ fn consistency_one_works_with_two_of_three_nodes_down() {
     drop(others);
     let quorum = first.run(&["get", "k"]);
     assert_eq!(quorum.code, 5, "{quorum:?}");
-    assert!(quorum.err.contains("--consistency one"), "{quorum:?}");
+    assert!(quorum.err.contains("`--consistency`"), "{quorum:?}");
     for (line, out) in [("get k", "v"), ("put l w", ""), ("get l", "w")] {
         let mut command = first.command(&line.split(' ').collect::<Vec<_>>());
         let ran = run(command.env("RINGWOOD_CONSISTENCY", "one"));

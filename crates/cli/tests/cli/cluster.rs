@@ -356,7 +356,7 @@ fn isolated_member_serves_only_after_reaching_a_peer() {
     first.begin_restart();
     wait_until("it answers", || {
         let status = first.run(&["status"]);
-        status.out.starts_with("NO OTHER MEMBER RESPONDS")
+        status.out.starts_with("WAITING FOR OTHER MEMBERS")
     });
     let got = first.run(&["get", "key"]);
     assert_eq!(got.code, 5, "{got:?}");

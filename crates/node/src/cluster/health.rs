@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use ringwood_protocol::quorum::Health;
 use ringwood_protocol::swim::{self, CommittedMember, Detector, State};
-use ringwood_protocol::topology::{NodeState, Settings, Topology};
+use ringwood_protocol::topology::{NodeRole, NodeState, Settings, Topology};
 use ringwood_types::NodeId;
 
 use super::interface::Effect;
@@ -61,6 +61,7 @@ pub(super) fn members(topology: &Topology) -> swim::Input {
     let states = members.map(|one| CommittedMember {
         node: one.id,
         has_failed: !one.state.is_active(),
+        stores_data: one.role() == NodeRole::Data,
     });
     swim::Input::Members(states.collect())
 }

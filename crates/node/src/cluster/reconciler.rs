@@ -14,7 +14,9 @@ use ringwood_protocol::Time;
 use ringwood_protocol::raft::Status;
 use ringwood_protocol::swim::State;
 use ringwood_protocol::topology::placement::Goal;
-use ringwood_protocol::topology::{Command, Node, NodeState, Partition, Plan, Stage, Topology};
+use ringwood_protocol::topology::{
+    Command, Node, NodeRole, NodeState, Partition, Plan, Stage, Topology,
+};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::context::Context;
@@ -156,15 +158,16 @@ fn abort_stuck_moves(topology: &Topology) -> impl Iterator<Item = Command> + '_ 
 /// - The node is a replica of no partition. Its moves have passed the barrier that allows the
 ///   deletion of its copies (invariants 5 and 21), and the new replicas fence its epochs (3 and 11).
 /// - Its demotion from voter is committed, so the metadata group does not need its vote.
-/// - All staying nodes are healthy and no replica is rebuilding, so anti-entropy repair can replace
-///   the hints that it holds.
+/// - All staying data nodes are healthy and no replica is rebuilding, so anti-entropy repair can
+///   replace the hints that it holds.
 fn remove_dead_leavers(
     topology: &Topology,
     status: &Status,
     is_healthy: impl Fn(NodeId) -> bool,
 ) -> Vec<Command> {
     let in_state = |state| topology.nodes().filter(move |node| node.state == state);
-    if !status.members_are_settled || !in_state(NodeState::Joined).all(|node| is_healthy(node.id)) {
+    let mut staying = in_state(NodeState::Joined).filter(|node| node.role() == NodeRole::Data);
+    if !status.members_are_settled || !staying.all(|node| is_healthy(node.id)) {
         return Vec::new();
     }
     let is_needed = |node: &Node| {

@@ -36,6 +36,20 @@ fn replacement_of_a_node_that_has_just_died_ends_soon() {
     assert!(world.found(3, "key").is_some());
 }
 
+#[test]
+fn replacement_does_not_wait_for_a_dead_coordinator() {
+    let mut world = with_a_spare();
+    let coordinator = world.add_machine();
+    world.coordinators.insert(coordinator);
+    world.join(coordinator, 0).unwrap();
+    world.steps(SOON, |world| world.serves(coordinator));
+    let (old, new) = (world.id(2), world.id(3));
+    (world.machines[2].up, world.machines[coordinator].up) = (None, None);
+    let replace = Command::Replace { old, new };
+    world.propose(0, replace).unwrap().unwrap();
+    world.steps(SOON, |world| state(world, old) == NodeState::Removed);
+}
+
 /// With a second replica down, the old node's copy is needed to fill the new one.
 #[test]
 fn topology_21_unresponsive_leaving_node_stays_while_its_copy_is_needed() {

@@ -48,8 +48,8 @@ const COMPARE_INTERVALS: u32 = 30;
 ///
 /// let (me, other) = (NodeId::new(1), NodeId::new(2));
 /// let mut detector = Detector::new(me, 1, Tuning::default(), 42, Time::ZERO);
-/// let members = [me, other].map(|node| CommittedMember { node, has_failed: false });
-/// detector.handle(Time::ZERO, Input::Members(members.to_vec()));
+/// let member = |node| CommittedMember { node, has_failed: false, stores_data: true };
+/// detector.handle(Time::ZERO, Input::Members(vec![member(me), member(other)]));
 /// // The other node never responds.
 /// let mut changes = Vec::new();
 /// while changes.len() < 2 {
@@ -258,7 +258,7 @@ impl Detector {
         for standing in standings.iter().filter(|standing| standing.node != me) {
             let node = standing.node;
             if let Entry::Vacant(vacant) = self.members.entry(node) {
-                vacant.insert(Member::new(running, now));
+                vacant.insert(Member::new(running, now, standing.stores_data));
                 let place = self.random.below(self.order.len() + 1);
                 self.order.insert(place, node);
             }

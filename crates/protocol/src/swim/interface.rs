@@ -18,6 +18,8 @@ pub struct CommittedMember {
     pub node: NodeId,
     /// Whether the node is marked as permanently failed.
     pub has_failed: bool,
+    /// Whether the node may hold replicas. Only such nodes count towards the [`FailureGuard`].
+    pub stores_data: bool,
 }
 
 /// An input to the failure detector.
@@ -88,14 +90,14 @@ pub enum FailureGuard {
     NoMember,
     /// At most half of the members are reachable, so this node is probably partitioned.
     MostUnreachable {
-        /// The number of suspicious or down members.
+        /// The number of suspicious or down data nodes.
         unreachable: usize,
-        /// The number of members, including this node.
+        /// The number of data nodes, including this node.
         members: usize,
     },
     /// So many members are down that a common, possibly temporary cause is likely.
     ManyDown {
-        /// The number of members that are down.
+        /// The number of data nodes that are down.
         down: usize,
         /// The highest number that does not activate the guard.
         allowed: usize,

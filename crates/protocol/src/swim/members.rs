@@ -26,6 +26,8 @@ pub(super) struct Member {
     pub(super) missed_since: Option<Time>,
     /// When it was last proposed as failed.
     pub(super) proposed: Option<Time>,
+    /// Whether the member may hold replicas.
+    pub(super) stores_data: bool,
     pub(super) state: State,
     pub(super) since: Time,
     pub(super) why: StateReason,
@@ -40,13 +42,14 @@ pub(super) struct Silence {
 }
 
 impl Member {
-    pub(super) fn new(running: Time, now: Time) -> Self {
+    pub(super) fn new(running: Time, now: Time, stores_data: bool) -> Self {
         Self {
             liveness: Liveness::UNKNOWN,
             heard: running,
             silence: None,
             missed_since: None,
             proposed: None,
+            stores_data,
             state: State::Healthy,
             since: now,
             why: StateReason::Member,
@@ -115,7 +118,7 @@ mod tests {
     fn thresholds_divide_states_and_one_reporter_is_doubted() {
         let tuning = Tuning::default();
         let at = |seconds: u64| Time::from_micros(seconds * 1_000_000);
-        let mut member = Member::new(at(0), at(0));
+        let mut member = Member::new(at(0), at(0), true);
         let next = |member: &Member, seconds| member.next_state(at(seconds), &tuning, 3);
         assert_eq!(next(&member, 1000), None);
         let reporters = Vec::from([NodeId::new(1)]);

@@ -81,6 +81,8 @@ async fn hot_keys_limit_is_checked() {
     for limit in ["0", "101", "many"] {
         let refused = client.get(&format!("{HOT_KEYS}?limit={limit}")).await;
         assert_eq!(refused.code(), "PARAMETER_INVALID");
+        let detail = refused.json()["detail"].to_string();
+        assert!(detail.contains("from 1 to 100"), "{detail}");
     }
 }
 

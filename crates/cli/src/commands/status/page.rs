@@ -122,8 +122,8 @@ fn head(now: &Reading, healthy: bool, width: usize) -> Vec<Line> {
         ),
         NodeState::Waiting => (
             Style::Bad,
-            "NO OTHER MEMBER RESPONDS",
-            format!(" for {elapsed}: this node serves once it reaches one"),
+            "WAITING FOR OTHER MEMBERS",
+            format!(" for {elapsed}: this node serves once enough respond"),
         ),
         NodeState::Stopping => (
             Style::Warning,

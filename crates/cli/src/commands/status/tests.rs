@@ -211,7 +211,7 @@ fn every_state_is_the_first_line_in_words() {
             ),
             (
                 NodeState::Waiting,
-                "NO OTHER MEMBER RESPONDS for 3 h 12 min: this node serves once it reaches one",
+                "WAITING FOR OTHER MEMBERS for 3 h 12 min: this node serves once enough respond",
                 "",
             ),
             (

@@ -1,7 +1,7 @@
 //! Derives member states from reports of silence, and proposes permanent failures.
 //!
 //! The [`FailureGuard`] suspends proposals while this node may be partitioned or unhealthy, or
-//! while many members are down.
+//! while many data nodes are down.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -168,7 +168,7 @@ impl Detector {
         let local = self
             .members
             .values()
-            .filter(|member| member.state.is_local());
+            .filter(|member| member.stores_data && member.state.is_local());
         let (mut members, mut unreachable, mut down) = (1, 0, 0);
         for member in local {
             members += 1;

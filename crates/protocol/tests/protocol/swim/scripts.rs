@@ -192,6 +192,18 @@ fn a_dead_node_is_proposed_one_threshold_after_the_others_return() {
 }
 
 #[test]
+fn dead_coordinators_do_not_delay_the_failure_of_a_data_node() {
+    let mut world = World::with_coordinators(Plan::calm(7, 9, Tuning::default()), &[8, 9]);
+    world.run_for(60);
+    for one in [1, 8, 9] {
+        world.kill(node(one));
+    }
+    world.run_for(660);
+    assert!(world.proposals.iter().any(|(_, _, of)| *of == node(1)));
+    end(&world);
+}
+
+#[test]
 fn thresholds_change_at_run_time() {
     let mut world = calm(3);
     let tuning = Tuning {
@@ -258,6 +270,7 @@ impl Alone {
         let standing = |number| CommittedMember {
             node: node(number),
             has_failed: failed == Some(number),
+            stores_data: true,
         };
         self.input(Input::Members((1..=count).map(standing).collect()));
     }

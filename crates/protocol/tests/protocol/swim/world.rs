@@ -163,10 +163,16 @@ pub struct World {
 
 impl World {
     pub fn new(plan: Plan) -> Self {
+        Self::with_coordinators(plan, &[])
+    }
+
+    /// Creates a world in which the nodes with these numbers store no data.
+    pub fn with_coordinators(plan: Plan, coordinators: &[u64]) -> Self {
         let ids = (1..=plan.nodes).map(NodeId::new);
         let standings = ids.map(|node| CommittedMember {
             node,
             has_failed: false,
+            stores_data: !coordinators.contains(&node.get()),
         });
         let mut world = Self {
             now: Time::ZERO,

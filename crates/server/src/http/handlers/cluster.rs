@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_api::json::{ApplyBody, NodeBody, ReplaceBody, SettingsBody, base64_decode};
+use ringwood_node::HotKeysReport;
 
 use super::call::{Call, NoArguments};
 use crate::http::request::params;
@@ -34,7 +35,7 @@ pub(super) async fn moves(call: Call<'_>) -> Result<FullResponse> {
 }
 
 pub(super) async fn hot_keys(mut call: Call<'_>) -> Result<FullResponse> {
-    let limit = params::limit(&mut call.query)?;
+    let limit = params::limit_up_to(&mut call.query, HotKeysReport::KEYS_MAX as u64)?;
     call.query.finish()?;
     let status = call.app.service.status();
     Ok(json::ok(&status.hot_keys(&call.context, limit).await?))

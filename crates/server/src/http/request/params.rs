@@ -196,7 +196,12 @@ pub(crate) fn encoding(query: &mut Query<'_>) -> Result<Encoding> {
 
 /// Decodes the parameter `limit`. The node checks it against its maximum.
 pub(crate) fn limit(query: &mut Query<'_>) -> Result<Option<usize>> {
-    let limit = query.take_number("limit", 1, u64::from(u32::MAX))?;
+    limit_up_to(query, u32::MAX.into())
+}
+
+/// Decodes the parameter `limit` of a route that rejects values above `most`.
+pub(crate) fn limit_up_to(query: &mut Query<'_>, most: u64) -> Result<Option<usize>> {
+    let limit = query.take_number("limit", 1, most)?;
     Ok(limit.map(|limit| usize::try_from(limit).unwrap_or(usize::MAX)))
 }
 

@@ -57,7 +57,7 @@ fn every_unhealthy_condition_needs_attention() {
             |now| now.cluster.error = Some("overloaded".to_owned()),
             "is unknown: overloaded",
         ),
-        (|now| now.node.state = NodeState::Waiting, "NO OTHER MEMBER"),
+        (|now| now.node.state = NodeState::Waiting, "OTHER MEMBERS"),
         (
             |now| {
                 now.members.pop();
