@@ -16,8 +16,19 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("ringwood-wire", &["ringwood-types"]),
     ("ringwood-protocol", &["ringwood-wire", "ringwood-types"]),
     (
+        "ringwood-strong",
+        &[
+            "ringwood-protocol",
+            "ringwood-wire",
+            "ringwood-lsm",
+            "ringwood-env",
+            "ringwood-types",
+        ],
+    ),
+    (
         "ringwood-node",
         &[
+            "ringwood-strong",
             "ringwood-protocol",
             "ringwood-wire",
             "ringwood-lsm",
@@ -29,6 +40,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "ringwood-backup",
         &[
             "ringwood-node",
+            "ringwood-strong",
             "ringwood-protocol",
             "ringwood-wire",
             "ringwood-env",
@@ -42,6 +54,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "ringwood-backup",
             "ringwood-api",
             "ringwood-node",
+            "ringwood-strong",
             "ringwood-protocol",
             "ringwood-wire",
             "ringwood-lsm",
@@ -55,6 +68,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "ringwood-service",
             "ringwood-api",
             "ringwood-node",
+            "ringwood-strong",
             "ringwood-protocol",
             "ringwood-wire",
             "ringwood-lsm",
@@ -69,6 +83,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "ringwood-service",
             "ringwood-api",
             "ringwood-node",
+            "ringwood-strong",
             "ringwood-lsm",
             "ringwood-env",
         ],
@@ -78,6 +93,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
         &[
             "ringwood-backup",
             "ringwood-node",
+            "ringwood-strong",
             "ringwood-protocol",
             "ringwood-wire",
             "ringwood-lsm",

@@ -1,0 +1,1 @@
+//! Strong namespaces: shards that Raft groups replicate, and transactions across them.
