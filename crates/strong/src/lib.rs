@@ -1,1 +1,4 @@
 //! Strong namespaces: shards that Raft groups replicate, and transactions across them.
+
+#[doc(hidden)]
+pub mod injected_bugs;

@@ -1,0 +1,115 @@
+//! Bugs that tests inject on purpose, to check that the simulator detects them.
+//!
+//! Without the cargo feature `plant`, `is_planted` is a constant `false` and the compiler removes
+//! the buggy branches.
+
+/// A bug that can be injected into the code of strong namespaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Plant {
+    // Reads
+    /// A leader answers a failed condition without a read-index round.
+    FailureWithoutReadIndex,
+    /// A deposed leader keeps the overlay of its uncommitted entries.
+    OverlayKept,
+    /// A follower measures its staleness from the arrival of a read-index answer, and not from the
+    /// time at which it sent the request.
+    StalenessFromReply,
+    /// A read ignores the exclusive lock of a prepared transaction.
+    ReadIgnoresLock,
+
+    // Storage
+    /// The applied index is written in a later batch than the state that it describes.
+    AppliedIndexSeparate,
+    /// A sole voter answers before its batch is durable.
+    SoleVoterAnswersEarly,
+    /// The driver drops a batch that the engine refused, and continues with the next one.
+    RefusedBatchSkipped,
+    /// A slot is activated before the whole snapshot is stored in it.
+    SlotActivatedEarly,
+
+    // Members
+    /// A node that lost its disk votes as the member that it was before.
+    WipedMemberKeepsIdentity,
+    /// A node deletes its copy when the replica table drops it, although it still votes.
+    LeaverDeletesEarly,
+    /// A group accepts messages from an older generation.
+    OldGenerationHeard,
+    /// A resting group does not wake when its leader restarts.
+    RestsThroughRestart,
+    /// A leader whose disk stalls does not step down.
+    StalledLeaderStays,
+
+    // Cross-shard commit
+    /// A participant votes before its prepare entry is committed.
+    VoteBeforeCommit,
+    /// A participant takes no shared locks for the keys that it only reads.
+    NoSharedLocks,
+    /// The coordinator sends aborts although it has appended the decision to commit.
+    AbortAfterDecision,
+    /// A leader answers an inquiry with an abort without a read-index round.
+    DeposedLeaderAnswersInquiry,
+    /// A leader acknowledges a resolve that appends nothing without a read-index round.
+    DeposedLeaderAcknowledgesResolve,
+    /// A decision commits a prepare entry whose index it does not name.
+    PrepareIndexIgnored,
+    /// A decision is deleted before every participant has acknowledged it.
+    DecisionDeletedEarly,
+
+    // Backup
+    /// The backup cut releases the lock on a shard before it holds the locks on all shards.
+    CutAtDifferentPoints,
+    /// A restored shard starts at a generation that was used before.
+    RestoreReusesGeneration,
+
+    // Retries
+    /// A request runs again although a record of its idempotency key exists.
+    NoDeduplication,
+    /// A failed condition leaves no record of the idempotency key.
+    FailureNotRecorded,
+    /// An aborted attempt is retried with its old effects, and is not evaluated again.
+    RetryWithoutEvaluation,
+
+    // Time
+    /// A follower hides a key whose deadline has passed on its own clock.
+    FollowerExpiresKey,
+    /// A leader confirms a keep-alive without a read-index round.
+    DeposedLeaderRenewsLease,
+    /// A deposed leader keeps its lease timers, so it revokes leases that its successor renewed.
+    DeposedLeaderRevokesLease,
+    /// A waiter acquires a lock although its lease has ended.
+    DeadLeaseAcquires,
+
+    // Watches
+    /// A watch advances its cursor past events that it has not delivered.
+    ProgressBeforeEvents,
+    /// A watch that resumes on a lagging replica moves its cursor back to that replica's position.
+    ResumeGoesBackwards,
+    /// A watch whose cursor is below the compaction floor continues from the floor.
+    EventLostAtFloor,
+    /// A watch drops the events that do not fit into the buffer of a slow watcher.
+    SlowWatcherLosesEvents,
+}
+
+#[cfg(feature = "plant")]
+thread_local! {
+    static PLANTED: std::cell::Cell<Option<Plant>> = const { std::cell::Cell::new(None) };
+}
+
+/// Injects a bug into every node that runs on this thread. `None` removes it.
+#[cfg(feature = "plant")]
+pub fn plant(bug: Option<Plant>) {
+    PLANTED.set(bug);
+}
+
+/// Returns whether `bug` is injected on this thread.
+#[cfg(feature = "plant")]
+pub fn is_planted(bug: Plant) -> bool {
+    PLANTED.get() == Some(bug)
+}
+
+/// Returns `false`, because this build has no injected bugs.
+#[cfg(not(feature = "plant"))]
+#[inline]
+pub const fn is_planted(_bug: Plant) -> bool {
+    false
+}
