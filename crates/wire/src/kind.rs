@@ -87,6 +87,8 @@ kinds! {
     61 VersionReport, Background, since 4: "That version.";
     62 AskPartitions => Partitions, Requests, since 4: "A new node asks a member for the number of partitions before it joins.";
     63 Partitions, Requests, since 4: "The number of partitions of the cluster.";
+    64 Strong, Requests, since 5: "Raft messages, forwarded requests and heartbeats of strong namespaces.";
+    65 StrongBulk, Bulk, since 5: "Parts of snapshots of strong shards.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -340,6 +342,8 @@ mod tests {
         61 VersionReport Background 4
         62 AskPartitions Requests 4
         63 Partitions Requests 4
+        64 Strong Requests 5
+        65 StrongBulk Bulk 5
     ";
 
     #[test]
