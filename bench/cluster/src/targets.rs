@@ -5,11 +5,13 @@
 //! speed therefore affects all systems alike.
 //!
 //! `system` prepares a cluster, `requests` generates a load, and `generator` sends it over
-//! `connection`s. The targets themselves are in `ringwood_bench_report::cluster`.
+//! `connection`s. `swap` encodes the compare-and-set load. The targets themselves are in
+//! `ringwood_bench_report::cluster`.
 
 mod connection;
 mod generator;
 mod requests;
+mod swap;
 mod system;
 
 use std::collections::BTreeMap;
@@ -41,7 +43,7 @@ pub(crate) struct Arguments {
     #[arg(default_value = "put,get,half-put,half-get,batch,page,group-page")]
     loads: Vec<Load>,
     /// Run every load on Ringwood clusters of these sizes. By default, `put` and `get` run on 1, 3
-    /// and 6 nodes, and the other loads on 3.
+    /// and 6 nodes, `strong-put` on 1 and 3, and the other loads on 3.
     #[arg(long, value_delimiter = ',')]
     nodes: Vec<NonZeroUsize>,
     /// Measure neither etcd nor Valkey.
@@ -59,6 +61,9 @@ pub(crate) struct Arguments {
     /// The number of keys. Each has a value of 1 KiB.
     #[arg(long, default_value_t = 50_000, value_parser = clap::value_parser!(u64).range(BATCH_KEYS..))]
     keys: u64,
+    /// The number of shards of the strong namespace.
+    #[arg(long, default_value_t = 1)]
+    shards: u32,
     /// The etcd program.
     #[arg(long, default_value = "etcd")]
     etcd: PathBuf,
@@ -91,6 +96,12 @@ enum Load {
     Page,
     /// First pages of 100 entries of one routing group, from six clients.
     GroupPage,
+    /// Puts of random keys in a strong namespace, at saturation.
+    StrongPut,
+    /// Linearizable gets of random keys in a strong namespace, at saturation.
+    StrongGet,
+    /// Conditional puts in a strong namespace, at saturation. Each connection has its own key.
+    CompareAndSet,
 }
 
 impl Load {
@@ -106,6 +117,9 @@ impl Load {
             Self::Batch => Operation::Batch,
             Self::Page => Operation::Page,
             Self::GroupPage => Operation::GroupPage,
+            Self::StrongPut => Operation::StrongPut,
+            Self::StrongGet => Operation::StrongGet,
+            Self::CompareAndSet => Operation::CompareAndSet,
         }
     }
 
@@ -179,10 +193,18 @@ impl Arguments {
     }
 
     fn runs(&self, load: Load, program: Program, nodes: usize) -> bool {
+        let operation = load.operation();
         if program == Program::Ringwood {
-            !self.nodes.is_empty() || nodes == MAIN_NODES || matches!(load, Load::Put | Load::Get)
+            let is_default = match load {
+                Load::Put | Load::Get => true,
+                Load::StrongPut => nodes <= MAIN_NODES,
+                _ => nodes == MAIN_NODES,
+            };
+            is_default || !self.nodes.is_empty()
         } else {
-            !self.only_ringwood && matches!(load.operation(), Operation::Put | Operation::Get)
+            let is_supported = matches!(operation, Operation::Put | Operation::Get)
+                || program == Program::Etcd && operation.is_strong();
+            is_supported && !self.only_ringwood
         }
     }
 
@@ -212,6 +234,10 @@ impl Arguments {
             system.fill(self.keys)?;
             if loads.contains(&Load::GroupPage) {
                 system.fill_groups()?;
+            }
+            let is_strong = |load: &Load| load.operation().is_strong();
+            if program == Program::Ringwood && loads.iter().any(is_strong) {
+                system.fill_strong(self.shards, self.keys)?;
             }
             system.cpu_time_at_rest()?;
             systems.push(system);

@@ -66,7 +66,7 @@ type Target = (&'static str, &'static str, Option<f64>);
 
 impl Run {
     /// Computes the targets for one build. A figure is missing if one of its loads did not run.
-    fn targets(&self, build: &str) -> [Target; 11] {
+    fn targets(&self, build: &str) -> [Target; 18] {
         let own = |load, nodes, figure| self.median(build, nodes, load, figure);
         let etcd = |load| self.median(ETCD, 3, load, RATE);
         let baseline = |load| self.median(self.builds.get(1)?, 3, load, CPU);
@@ -74,6 +74,7 @@ impl Run {
         let put = |nodes| own("put", nodes, CPU);
         let cpu = |load| own(load, 3, CPU);
         let against_etcd = |load| ratio(own(load, 3, RATE), etcd(load));
+        let p99_against_etcd = |load| ratio(own(load, 3, P99), self.median(ETCD, 3, load, P99));
         [
             (
                 "CPU of a put, 3 nodes / 1 node",
@@ -121,6 +122,41 @@ impl Run {
                 "Put at half load, p99 in ms",
                 "< 10",
                 own("half-put", 3, P99),
+            ),
+            (
+                "Strong puts per second / etcd",
+                "≥ 3",
+                against_etcd("strong-put"),
+            ),
+            (
+                "Strong put, p99 / etcd",
+                "< 1",
+                p99_against_etcd("strong-put"),
+            ),
+            (
+                "Linearizable gets per second / etcd",
+                "≥ 4",
+                against_etcd("strong-get"),
+            ),
+            (
+                "Linearizable get, p99 / etcd",
+                "< 1",
+                p99_against_etcd("strong-get"),
+            ),
+            (
+                "Compare-and-sets per second / etcd",
+                "≥ 3",
+                against_etcd("compare-and-set"),
+            ),
+            (
+                "Compare-and-set, p99 / etcd",
+                "< 1",
+                p99_against_etcd("compare-and-set"),
+            ),
+            (
+                "Strong puts / eventual puts per second, 1 node",
+                "≥ 0.8",
+                ratio(own("strong-put", 1, RATE), own("put", 1, RATE)),
             ),
         ]
     }

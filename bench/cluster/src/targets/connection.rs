@@ -9,6 +9,7 @@ use std::net::{SocketAddr, TcpStream};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::requests::{Operation, Requests};
+use super::swap::Swap;
 use crate::cluster::Program;
 use crate::{grpc, http, load};
 
@@ -30,10 +31,18 @@ pub(super) struct Connection {
     next_call: u32,
     /// The bytes of the gRPC response that have arrived in earlier frames.
     message_len: usize,
+    /// The state of a compare-and-set load. `None` for other loads.
+    swap: Option<Swap>,
 }
 
 impl Connection {
-    pub(super) fn open(program: Program, server: SocketAddr, operation: Operation) -> Result<Self> {
+    /// Opens the connection with this `number` among those of a load.
+    pub(super) fn open(
+        program: Program,
+        server: SocketAddr,
+        operation: Operation,
+        number: usize,
+    ) -> Result<Self> {
         let stream = match program {
             Program::Etcd => grpc::Grpc::connect(server, load::PATIENCE)?.into_stream(),
             _ => http::connect(server, load::PATIENCE)?,
@@ -47,20 +56,22 @@ impl Connection {
             received: 0,
             next_call: 1,
             message_len: 0,
+            swap: (operation == Operation::CompareAndSet).then(|| Swap::new(number)),
         })
     }
 
     /// Sends the next request. Blocks only if the request exceeds the socket's send buffer.
     pub(super) fn send(&mut self, requests: &mut Requests) -> Result<()> {
         self.output.clear();
-        match self.program {
-            Program::Ringwood | Program::Single => requests.http(&mut self.output)?,
-            Program::Valkey => requests.valkey(&mut self.output)?,
-            Program::Etcd => {
-                requests.grpc(self.next_call, &mut self.output)?;
-                self.next_call += 2;
-            }
+        let (call, out) = (self.next_call, &mut self.output);
+        match (self.program, &mut self.swap) {
+            (Program::Valkey, _) => requests.valkey(out)?,
+            (Program::Etcd, Some(swap)) => swap.grpc(call, requests.value(), out)?,
+            (Program::Etcd, None) => requests.grpc(call, out)?,
+            (_, Some(swap)) => swap.http(requests.value(), out)?,
+            (_, None) => requests.http(out)?,
         }
+        self.next_call += 2;
         Ok(self.stream.write_all(&self.output)?)
     }
 
@@ -84,7 +95,10 @@ impl Connection {
         if outcome.is_some() {
             self.received = 0;
         }
-        Ok(outcome)
+        Ok(match (outcome, &mut self.swap) {
+            (Some(Ok(())), Some(swap)) => Some(swap.on_http_response(input)),
+            (outcome, _) => outcome,
+        })
     }
 
     /// Consumes the complete HTTP/2 frames in the buffer, and acknowledges settings and pings.
@@ -98,10 +112,18 @@ impl Connection {
             };
             rest = after;
             match kind {
-                grpc::DATA => self.message_len += len,
+                grpc::DATA => {
+                    self.message_len += len;
+                    if let Some(swap) = &mut self.swap {
+                        swap.on_grpc_data(payload);
+                    }
+                }
                 grpc::HEADERS if flags & grpc::END != 0 => {
                     let len = std::mem::take(&mut self.message_len);
-                    outcome = Some(check_len(len, self.operation.min_response_len().max(1)));
+                    outcome = Some(match &mut self.swap {
+                        Some(swap) => swap.on_grpc_end(),
+                        None => check_len(len, self.operation.min_response_len().max(1)),
+                    });
                 }
                 grpc::SETTINGS | grpc::PING if flags & grpc::ACKNOWLEDGED == 0 => {
                     let echo = if kind == grpc::PING { payload } else { &[] };

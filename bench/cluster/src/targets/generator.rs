@@ -71,6 +71,7 @@ pub(super) fn run(
             cluster.program(),
             cluster.address(number),
             requests.operation,
+            number,
         )?;
         let token = epoll::EventData::new_u64(number as u64);
         epoll::add(&poller, &connection.stream, token, epoll::EventFlags::IN)?;

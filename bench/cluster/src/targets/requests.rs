@@ -13,6 +13,8 @@ pub(super) const BATCH_KEYS: u64 = 1000;
 pub(super) const GROUPED_NAMESPACE: &str = "grouped";
 /// The number of keys in [`GROUPED_NAMESPACE`].
 pub(super) const GROUPED_KEYS: u64 = 10_000;
+/// The strong namespace.
+pub(super) const STRONG_NAMESPACE: &str = "strong";
 
 const GROUP_KEYS: u64 = 200;
 const PAGE_KEYS: u64 = 100;
@@ -29,7 +31,7 @@ static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| {
     text
 });
 
-/// A kind of request. Only Ringwood supports more than `Put` and `Get`.
+/// A kind of request. Valkey supports only `Put` and `Get`, and etcd also the strong operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Operation {
     Put,
@@ -42,9 +44,23 @@ pub(super) enum Operation {
     GroupPut,
     /// Reads the first page of one routing group.
     GroupPage,
+    /// Puts a key of [`STRONG_NAMESPACE`].
+    StrongPut,
+    /// Reads a key of [`STRONG_NAMESPACE`] linearizably.
+    StrongGet,
+    /// Puts the connection's own key if it still has the revision that the connection last wrote.
+    CompareAndSet,
 }
 
 impl Operation {
+    /// Whether Ringwood runs the operation in [`STRONG_NAMESPACE`].
+    pub(super) fn is_strong(self) -> bool {
+        matches!(
+            self,
+            Self::StrongPut | Self::StrongGet | Self::CompareAndSet
+        )
+    }
+
     /// The number of operations that one request counts as.
     pub(super) fn weight(self) -> u64 {
         if self == Self::Batch { BATCH_KEYS } else { 1 }
@@ -53,8 +69,8 @@ impl Operation {
     /// A successful response that is shorter than this lacks a value.
     pub(super) fn min_response_len(self) -> usize {
         match self {
-            Self::Put | Self::Batch | Self::GroupPut => 0,
-            Self::Get => VALUE_LEN,
+            Self::Put | Self::Batch | Self::GroupPut | Self::StrongPut | Self::CompareAndSet => 0,
+            Self::Get | Self::StrongGet => VALUE_LEN,
             Self::Page | Self::GroupPage => PAGE_KEYS as usize * VALUE_LEN,
         }
     }
@@ -126,6 +142,21 @@ impl Requests {
                 write!(out, "?prefix={group}/&limit={PAGE_KEYS}")?;
                 &[]
             }
+            Operation::StrongPut => {
+                write!(
+                    out,
+                    "PUT /v1/namespaces/{STRONG_NAMESPACE}/raw/key-{key:08}"
+                )?;
+                self.value()
+            }
+            Operation::StrongGet => {
+                write!(
+                    out,
+                    "GET /v1/namespaces/{STRONG_NAMESPACE}/raw/key-{key:08}"
+                )?;
+                &[]
+            }
+            Operation::CompareAndSet => bail!("a compare-and-set needs its connection's revision"),
         };
         out.extend_from_slice(b" HTTP/1.1\r\nHost: localhost\r\n");
         if !body.is_empty() {
@@ -151,11 +182,11 @@ impl Requests {
     pub(super) fn grpc(&mut self, call: u32, out: &mut Vec<u8>) -> Result<()> {
         let mut message = client::field(1, self.key_name()?);
         let path = match self.operation {
-            Operation::Put => {
+            Operation::Put | Operation::StrongPut => {
                 message.extend(client::field(2, self.value()));
                 "/etcdserverpb.KV/Put"
             }
-            Operation::Get => "/etcdserverpb.KV/Range",
+            Operation::Get | Operation::StrongGet => "/etcdserverpb.KV/Range",
             other => bail!("{other:?} is not measured on etcd"),
         };
         out.extend(grpc::request(call, path, &message)?);
@@ -194,7 +225,8 @@ impl Requests {
         key % self.keys
     }
 
-    fn value(&mut self) -> &'static [u8] {
+    /// Draws the value of the next put.
+    pub(super) fn value(&mut self) -> &'static [u8] {
         let start = self.draw() as usize % (TEXT.len() - VALUE_LEN);
         &TEXT[start..start + VALUE_LEN]
     }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::generator::{self, Pace};
-use super::requests::{GROUPED_KEYS, GROUPED_NAMESPACE, Operation, Requests};
+use super::requests::{GROUPED_KEYS, GROUPED_NAMESPACE, Operation, Requests, STRONG_NAMESPACE};
 use crate::cluster::{Cluster, Program};
 use crate::http::Http;
 use crate::load::PATIENCE;
@@ -66,13 +66,15 @@ impl System {
 
     /// Creates and fills the namespace of routing groups.
     pub(super) fn fill_groups(&self) -> Result<()> {
-        let namespace = json!({"name": GROUPED_NAMESPACE, "policy": {"routing": "before:/"}});
-        self.call(0, "POST", "/v1/namespaces", &namespace.to_string())?;
-        let path = format!("/v1/namespaces/{GROUPED_NAMESPACE}");
-        for node in 0..self.nodes {
-            retry(PATIENCE, || self.call(node, "GET", &path, "").map(drop))?;
-        }
+        self.create_namespace(GROUPED_NAMESPACE, &json!({"routing": "before:/"}))?;
         self.store(Operation::GroupPut, FILL_CONNECTIONS, GROUPED_KEYS)
+    }
+
+    /// Creates and fills the strong namespace.
+    pub(super) fn fill_strong(&self, shards: u32, keys: u64) -> Result<()> {
+        let policy = json!({"mode": "strong", "shards": shards});
+        self.create_namespace(STRONG_NAMESPACE, &policy)?;
+        self.store(Operation::StrongPut, FILL_CONNECTIONS, keys)
     }
 
     /// Waits for background work to end, and returns the servers' CPU time at that moment.
@@ -91,6 +93,17 @@ impl System {
                 "{self} stays busy without a load"
             );
         }
+    }
+
+    /// Creates a namespace, and waits until every node knows it.
+    fn create_namespace(&self, name: &str, policy: &Value) -> Result<()> {
+        let namespace = json!({"name": name, "policy": policy});
+        self.call(0, "POST", "/v1/namespaces", &namespace.to_string())?;
+        let path = format!("/v1/namespaces/{name}");
+        for node in 0..self.nodes {
+            retry(PATIENCE, || self.call(node, "GET", &path, "").map(drop))?;
+        }
+        Ok(())
     }
 
     /// Stores the first `keys`. Starts again if a request fails, which can happen while the
