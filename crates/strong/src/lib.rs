@@ -2,3 +2,5 @@
 
 #[doc(hidden)]
 pub mod injected_bugs;
+
+pub mod model;

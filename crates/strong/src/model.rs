@@ -1,0 +1,42 @@
+//! The vocabulary of strong namespaces: plain data that every layer shares.
+//!
+//! Every write is a [`Transaction`]: conditions, then operations. A put is a transaction with one
+//! operation, and a compare-and-set adds one condition. The result is a [`Verdict`], or an
+//! [`Error`] that tells whether the transaction may still have been applied.
+//!
+//! The types that travel between nodes or are stored implement [`ringwood_wire::Encoded`]. A tag
+//! in these encodings never changes its meaning.
+
+mod error;
+mod event;
+mod id;
+pub mod limits;
+mod range;
+mod read;
+mod record;
+mod transaction;
+mod verdict;
+
+pub use error::{Error, Limit};
+pub use event::{Change, DeleteCause, Event};
+pub use id::{LeaseId, Revision, ShardId, Sharding};
+pub use range::{KeyRange, RangeState};
+pub use read::{Page, ReadMode, Scan};
+pub use record::{Item, Lease, Record, Usage};
+pub use transaction::{
+    Check, Comparison, Condition, Expiry, Idempotency, NewLease, Operation, Put, Transaction,
+};
+pub use verdict::{OpResult, Verdict};
+
+use std::time::Duration;
+
+use ringwood_env::UnixMillis;
+
+/// The time of one step, on the clocks of the node that takes it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Now {
+    /// Decides when keys and idempotency records expire.
+    pub wall: UnixMillis,
+    /// Drives timeouts and the timers of leases.
+    pub monotonic: Duration,
+}

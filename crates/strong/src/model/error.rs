@@ -1,0 +1,210 @@
+//! The errors of strong namespaces, and the limits that a request can exceed.
+
+use std::fmt;
+
+use ringwood_wire::encoded_variants;
+
+use super::id::{LeaseId, Revision};
+use super::limits;
+
+/// The reason why a request failed. Except for [`Error::OutcomeUnknown`], a write that fails was
+/// not applied and never will be.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The request contradicts itself or the namespace.
+    #[error("{why}")]
+    Invalid {
+        /// The mistake and its correction.
+        why: String,
+    },
+    /// The request exceeds a fixed limit.
+    #[error("{limit}")]
+    OverLimit {
+        /// The limit.
+        limit: Limit,
+    },
+    /// The request names a revision that the shard has not reached.
+    #[error(
+        "revision {revision} is ahead of the shard, which is at revision {current}; use a revision that this key or shard returned"
+    )]
+    FutureRevision {
+        /// The revision in the request.
+        revision: Revision,
+        /// The shard's revision.
+        current: Revision,
+    },
+    /// An increment found a value that is not a number.
+    #[error("the value is not a decimal 64-bit integer, so it cannot be incremented")]
+    NotAnInteger,
+    /// An increment would leave the range of a counter.
+    #[error("counter overflow: the total does not fit in a signed 64-bit integer")]
+    Overflow,
+    /// The lease does not exist.
+    #[error("lease {lease} has expired, was revoked or never existed; grant a new lease")]
+    LeaseNotFound {
+        /// The lease.
+        lease: LeaseId,
+    },
+    /// The id that the client chose for a new lease is taken.
+    #[error("lease {lease} already exists; choose another id, or omit the id")]
+    LeaseExists {
+        /// The lease.
+        lease: LeaseId,
+    },
+    /// A key and its lease belong to different shards.
+    #[error("lease {lease} belongs to another shard than the key; grant a lease for this key")]
+    LeaseOfOtherShard {
+        /// The lease.
+        lease: LeaseId,
+    },
+    /// The idempotency key belongs to a different request.
+    #[error("the idempotency key was already used for a different request; use a new key")]
+    IdempotencyKeyReused,
+    /// The events after a watch's cursor have been dropped.
+    #[error(
+        "the history up to revision {floor} has been compacted; read the keys again and watch from there"
+    )]
+    HistoryCompacted {
+        /// The oldest revision after which a watch can start.
+        floor: Revision,
+    },
+    /// The write would enlarge a namespace that has reached its quota.
+    #[error("the namespace has reached its storage quota; delete keys or raise bytes_max")]
+    QuotaExceeded,
+    /// The write would enlarge a shard whose leader has no disk space.
+    #[error("the disk of the shard's leader is full; delete keys or add space")]
+    DiskFull,
+    /// The shard has no leader that this node can reach.
+    #[error("the shard has no reachable leader; retry, and check that most of its replicas are up")]
+    NoLeader,
+    /// Other transactions held locks on the keys until the request's deadline.
+    #[error("other transactions kept the keys locked for too long; retry")]
+    Contended,
+    /// Too many requests are waiting.
+    #[error("too many requests are waiting for the shard; retry later")]
+    Overloaded,
+    /// The request's deadline passed before the request had any effect.
+    #[error("the request timed out before it had any effect; retry")]
+    TimedOut,
+    /// The write may have been applied, or may be applied later.
+    #[error(
+        "the shard did not confirm the write, which may still be applied; read the keys, or retry with the same idempotency key"
+    )]
+    OutcomeUnknown,
+    /// A replica cannot read its stored data.
+    #[error("a replica cannot read the shard: {why}")]
+    Storage {
+        /// The engine's error, or the description of the malformed row.
+        why: String,
+    },
+}
+
+encoded_variants!(Error {
+    1 => Invalid { why },
+    2 => OverLimit { limit },
+    3 => FutureRevision { revision, current },
+    4 => NotAnInteger {},
+    5 => Overflow {},
+    6 => LeaseNotFound { lease },
+    7 => LeaseExists { lease },
+    8 => LeaseOfOtherShard { lease },
+    9 => IdempotencyKeyReused {},
+    10 => HistoryCompacted { floor },
+    11 => QuotaExceeded {},
+    12 => DiskFull {},
+    13 => NoLeader {},
+    14 => Contended {},
+    15 => Overloaded {},
+    16 => TimedOut {},
+    17 => OutcomeUnknown {},
+    18 => Storage { why },
+});
+
+impl Error {
+    /// Returns an [`Error::Invalid`].
+    #[must_use]
+    pub fn invalid(why: impl Into<String>) -> Self {
+        Self::Invalid { why: why.into() }
+    }
+
+    /// Returns whether a write that failed with this error may still take effect.
+    #[must_use]
+    pub const fn is_outcome_unknown(&self) -> bool {
+        matches!(self, Self::OutcomeUnknown)
+    }
+}
+
+impl From<Limit> for Error {
+    fn from(limit: Limit) -> Self {
+        Self::OverLimit { limit }
+    }
+}
+
+/// One of the fixed [limits].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Limit {
+    /// [`limits::KEY_LEN_MAX`].
+    KeyLen,
+    /// [`limits::OPERATIONS_MAX`].
+    Operations,
+    /// [`limits::TRANSACTION_LEN_MAX`].
+    TransactionLen,
+    /// [`limits::RESULTS_LEN_MAX`].
+    ResultsLen,
+    /// [`limits::RANGE_KEYS_MAX`].
+    RangeKeys,
+    /// [`limits::LEASE_KEYS_MAX`] or [`limits::LEASE_KEYS_LEN_MAX`].
+    LeaseKeys,
+    /// [`limits::LEASES_MAX`].
+    Leases,
+}
+
+encoded_variants!(Limit {
+    1 => KeyLen {},
+    2 => Operations {},
+    3 => TransactionLen {},
+    4 => ResultsLen {},
+    5 => RangeKeys {},
+    6 => LeaseKeys {},
+    7 => Leases {},
+});
+
+/// Describes a request that exceeds the limit.
+impl fmt::Display for Limit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::KeyLen => write!(f, "a key is larger than {} bytes", limits::KEY_LEN_MAX),
+            Self::Operations => write!(
+                f,
+                "the transaction has more than {} conditions or operations; split it",
+                limits::OPERATIONS_MAX
+            ),
+            Self::TransactionLen => write!(
+                f,
+                "the transaction or its changes are larger than {} MiB; split it",
+                limits::TRANSACTION_LEN_MAX >> 20
+            ),
+            Self::ResultsLen => write!(
+                f,
+                "the values to return are larger than {} MiB; read fewer keys at once",
+                limits::RESULTS_LEN_MAX >> 20
+            ),
+            Self::RangeKeys => write!(
+                f,
+                "the ranges contain more than {} keys of one shard; use smaller ranges",
+                limits::RANGE_KEYS_MAX
+            ),
+            Self::LeaseKeys => write!(
+                f,
+                "the lease would have more than {} keys, or more than {} MiB of keys; use another lease",
+                limits::LEASE_KEYS_MAX,
+                limits::LEASE_KEYS_LEN_MAX >> 20
+            ),
+            Self::Leases => write!(
+                f,
+                "the shard has reached its limit of {} leases; revoke some, or share one lease among several keys",
+                limits::LEASES_MAX
+            ),
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! Revisions, the ids of shards and leases, and the mapping from keys and leases to shards.
+
+use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
+
+use ringwood_types::{PartitionCount, Ring, Routing};
+use ringwood_wire::{Encoded, Reader, Writer};
+
+/// The index of an entry in the Raft log of a shard.
+///
+/// A revision serves as ETag, fencing token and watch position. The revisions of one shard never
+/// repeat or decrease, and they have gaps. Those of different shards are unrelated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Revision(u64);
+
+impl Revision {
+    /// Precedes every entry. In a result it means that the revision is not known, as for the writes
+    /// of a transaction across shards.
+    pub const NONE: Self = Self(0);
+
+    /// The number of low bits that count the entries of one generation.
+    const GENERATION_SHIFT: u32 = 48;
+
+    /// Wraps a log index.
+    #[must_use]
+    pub const fn new(index: u64) -> Self {
+        Self(index)
+    }
+
+    /// Returns the log index.
+    #[must_use]
+    pub const fn get(self) -> u64 {
+        self.0
+    }
+
+    /// Returns the revision that precedes all entries of `generation`.
+    #[must_use]
+    pub const fn start_of(generation: u16) -> Self {
+        Self((generation as u64) << Self::GENERATION_SHIFT)
+    }
+
+    /// Returns the generation of the group that issued this revision.
+    #[must_use]
+    pub const fn generation(self) -> u16 {
+        (self.0 >> Self::GENERATION_SHIFT) as u16
+    }
+
+    /// Returns the following revision.
+    #[must_use]
+    pub const fn next(self) -> Self {
+        Self(self.0.saturating_add(1))
+    }
+
+    /// Returns this revision, or `other` if this is [`NONE`](Self::NONE).
+    #[must_use]
+    pub const fn or(self, other: Self) -> Self {
+        if self.0 == 0 { other } else { self }
+    }
+}
+
+/// The number of a shard within its namespace, from 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ShardId(u16);
+
+impl ShardId {
+    /// Wraps a number.
+    #[must_use]
+    pub const fn new(n: u16) -> Self {
+        Self(n)
+    }
+
+    /// Returns the number.
+    #[must_use]
+    pub const fn get(self) -> u16 {
+        self.0
+    }
+
+    /// Returns the id as an index into a table of all shards of the namespace.
+    #[must_use]
+    pub const fn index(self) -> usize {
+        self.0 as usize
+    }
+}
+
+/// The id of a lease, unique within its namespace.
+///
+/// The top 16 bits are the lease's position on the hash ring, so the id alone determines the shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LeaseId(u64);
+
+impl LeaseId {
+    const POSITION_SHIFT: u32 = 48;
+
+    /// Wraps a number.
+    #[must_use]
+    pub const fn new(n: u64) -> Self {
+        Self(n)
+    }
+
+    /// Returns the number.
+    #[must_use]
+    pub const fn get(self) -> u64 {
+        self.0
+    }
+
+    /// Returns the id at `position` whose other bits are taken from `bits`.
+    #[must_use]
+    pub const fn at(position: u16, bits: u64) -> Self {
+        let low = bits & ((1 << Self::POSITION_SHIFT) - 1);
+        Self((position as u64) << Self::POSITION_SHIFT | low)
+    }
+
+    /// Returns the lease's position on the hash ring.
+    #[must_use]
+    pub const fn position(self) -> u16 {
+        (self.0 >> Self::POSITION_SHIFT) as u16
+    }
+}
+
+/// Maps the keys and leases of one namespace to its shards.
+///
+/// The shard is the top bits of a 16-bit position on the hash ring. Doubling the number of shards
+/// would therefore split each shard in two, and keep every lease with the key it was granted for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sharding {
+    shards: PartitionCount,
+    positions: Ring,
+    routing: Routing,
+}
+
+impl Sharding {
+    /// Creates the mapping for `shards` shards, with the hash seed of the cluster's ring.
+    #[must_use]
+    pub fn new(shards: PartitionCount, seed: u64, routing: Routing) -> Self {
+        let positions = PartitionCount::new(1 << u16::BITS).expect("a ring may have 2^16 slices");
+        Self {
+            shards,
+            positions: Ring::new(positions, seed),
+            routing,
+        }
+    }
+
+    /// Returns the number of shards.
+    #[must_use]
+    pub const fn count(&self) -> u32 {
+        self.shards.get()
+    }
+
+    /// Returns all shards in order.
+    pub fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
+        self.shards.iter().map(|slice| ShardId(slice.get()))
+    }
+
+    /// Returns the position of `key` on the hash ring.
+    #[must_use]
+    pub fn position(&self, key: &[u8]) -> u16 {
+        self.positions.partition(key, self.routing).get()
+    }
+
+    /// Returns the shard that contains `position`.
+    #[must_use]
+    pub fn at(&self, position: u16) -> ShardId {
+        let shift = u16::BITS - self.count().ilog2();
+        ShardId(position.checked_shr(shift).unwrap_or(0))
+    }
+
+    /// Returns the shard of `key`.
+    #[must_use]
+    pub fn of_key(&self, key: &[u8]) -> ShardId {
+        match self.count() {
+            1 => ShardId(0),
+            _ => self.at(self.position(key)),
+        }
+    }
+
+    /// Returns the shard of `lease`.
+    #[must_use]
+    pub fn of_lease(&self, lease: LeaseId) -> ShardId {
+        self.at(lease.position())
+    }
+
+    /// Returns the shard of all keys that start with `prefix`, if they share one.
+    #[must_use]
+    pub fn of_prefix(&self, prefix: &[u8]) -> Option<ShardId> {
+        if self.count() == 1 {
+            return Some(ShardId(0));
+        }
+        let group = self.routing.group_of_prefix(prefix)?;
+        Some(self.at(self.positions.partition_of_group(group).get()))
+    }
+}
+
+/// Implements the decimal text form and the binary encoding of types that wrap one number.
+macro_rules! numbers {
+    ($($name:ident: $width:ident;)*) => {$(
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                self.0.fmt(f)
+            }
+        }
+
+        impl FromStr for $name {
+            type Err = ParseIntError;
+
+            fn from_str(text: &str) -> Result<Self, Self::Err> {
+                text.parse().map(Self)
+            }
+        }
+
+        impl Encoded for $name {
+            fn write(&self, to: &mut Writer) {
+                to.$width(self.0);
+            }
+
+            fn read(from: &mut Reader<'_>) -> Option<Self> {
+                from.$width().map(Self)
+            }
+        }
+    )*};
+}
+
+numbers! {
+    Revision: varint;
+    ShardId: u16;
+    LeaseId: u64;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shard_is_the_top_bits_of_the_routing_hash() {
+        for count in [1, 2, 16, 1 << 16] {
+            let shards = PartitionCount::new(count).unwrap();
+            let sharding = Sharding::new(shards, 7, Routing::Before(b'/'));
+            for n in 0..50 {
+                let key = format!("user{n}/name").into_bytes();
+                let shard = sharding.of_key(&key);
+                let slice = Ring::new(shards, 7).partition(&key, Routing::Before(b'/'));
+                assert_eq!(shard.get(), slice.get());
+                assert_eq!(sharding.of_prefix(&key[..key.len() - 4]), Some(shard));
+                let lease = LeaseId::at(sharding.position(&key), u64::MAX - n);
+                assert_eq!(sharding.of_lease(lease), shard);
+            }
+        }
+    }
+
+    #[test]
+    fn later_generation_has_greater_revisions() {
+        let last = Revision::new(Revision::start_of(3).get() - 1);
+        assert_eq!((last.generation(), last.next().generation()), (2, 3));
+    }
+}

@@ -1,0 +1,42 @@
+//! The fixed limits of strong namespaces. Sizes are in bytes.
+//!
+//! The node checks the configurable limits, such as the size of a value, before a request gets here.
+
+use std::time::Duration;
+
+/// The maximum size of a key.
+pub const KEY_LEN_MAX: usize = 64 << 10;
+
+/// The maximum number of conditions in a transaction, and of operations in each of its branches.
+pub const OPERATIONS_MAX: usize = 10_000;
+
+/// The maximum size of a transaction, and of the effects that it logs in one shard. A log entry is
+/// one value of the engine, and this leaves room for the entry's header.
+pub const TRANSACTION_LEN_MAX: usize = 15 << 20;
+
+const _: () = assert!(TRANSACTION_LEN_MAX < ringwood_lsm::MAX_VALUE_LEN);
+
+/// The maximum size of the keys and values that a transaction returns from one shard. The first
+/// value may exceed it, so that every stored value can be read.
+pub const RESULTS_LEN_MAX: usize = 8 << 20;
+
+/// The maximum number of keys in one shard that the ranges of a transaction may cover in total.
+pub const RANGE_KEYS_MAX: usize = 10_000;
+
+/// The maximum number of keys attached to one lease. One log entry deletes them all.
+pub const LEASE_KEYS_MAX: usize = 10_000;
+
+/// The maximum total size of the keys attached to one lease, without their values.
+pub const LEASE_KEYS_LEN_MAX: usize = 2 << 20;
+
+/// The maximum number of leases in one shard. Every replica keeps them in memory.
+pub const LEASES_MAX: usize = 100_000;
+
+/// The maximum time to live of a lease, in seconds: one year.
+pub const LEASE_SECONDS_MAX: u32 = 365 * 24 * 60 * 60;
+
+/// The maximum size of an idempotency key.
+pub const IDEMPOTENCY_KEY_LEN_MAX: usize = 255;
+
+/// How long a shard replays the result of a transaction that has an idempotency key.
+pub const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(600);

@@ -1,0 +1,91 @@
+//! The data that a shard holds: the records of keys, leases, and their total size.
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_wire::encoded_fields;
+
+use super::id::{LeaseId, Revision};
+
+/// The value of a key, with its metadata.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Record {
+    /// The revision of the latest write. This is the key's ETag.
+    pub revision: Revision,
+    /// The revision that created the key. For a lock, this is the fencing token.
+    pub created: Revision,
+    /// The number of revisions that wrote the key since it was created, from 1.
+    pub version: u64,
+    /// The lease whose end deletes the key.
+    pub lease: Option<LeaseId>,
+    /// The time at which the leader deletes the key.
+    pub expires_at: Option<UnixMillis>,
+    /// The media type of the value.
+    pub content_type: Option<String>,
+    /// The value.
+    pub value: Bytes,
+}
+
+encoded_fields!(Record {
+    revision,
+    created,
+    version,
+    lease,
+    expires_at,
+    content_type,
+    value
+});
+
+impl Record {
+    /// Returns whether the key's time to live has passed. The key exists until the leader has
+    /// logged its deletion.
+    #[must_use]
+    pub fn is_overdue(&self, now: UnixMillis) -> bool {
+        self.expires_at.is_some_and(|at| at <= now)
+    }
+}
+
+/// A key with its record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Item {
+    /// The key.
+    pub key: Bytes,
+    /// The record.
+    pub record: Record,
+}
+
+encoded_fields!(Item { key, record });
+
+/// A lease that has not ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lease {
+    /// The id.
+    pub id: LeaseId,
+    /// The time to live in seconds. Every keep-alive restarts it in full.
+    pub ttl_seconds: u32,
+    /// The number of attached keys.
+    pub keys: u64,
+}
+
+encoded_fields!(Lease {
+    id,
+    ttl_seconds,
+    keys
+});
+
+/// The amount of data in a shard, or a change of that amount.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// The number of keys.
+    pub keys: i64,
+    /// The size of the keys and values in bytes, before compression and replication.
+    pub bytes: i64,
+}
+
+encoded_fields!(Usage { keys, bytes });
+
+impl std::ops::AddAssign for Usage {
+    fn add_assign(&mut self, change: Self) {
+        self.keys = self.keys.saturating_add(change.keys);
+        self.bytes = self.bytes.saturating_add(change.bytes);
+    }
+}

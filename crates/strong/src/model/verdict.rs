@@ -1,0 +1,100 @@
+//! The results of transactions and of their operations.
+
+use ringwood_env::UnixMillis;
+use ringwood_wire::{encoded_fields, encoded_variants};
+
+use super::error::Error;
+use super::id::Revision;
+use super::record::{Lease, Record};
+
+/// The result of a transaction that was evaluated to its end.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Verdict {
+    /// The index of the first condition that did not hold. `None` if all held.
+    pub failed: Option<u32>,
+    /// One result for each operation of the branch that ran.
+    pub results: Vec<OpResult>,
+    /// The revision of the shard after the transaction. [`Revision::NONE`] across shards.
+    pub revision: Revision,
+    /// Whether this is the recorded result of an earlier request with the same idempotency key.
+    pub replayed: bool,
+}
+
+encoded_fields!(Verdict {
+    failed,
+    results,
+    revision,
+    replayed
+});
+
+impl Verdict {
+    /// Returns whether all conditions held.
+    #[must_use]
+    pub const fn succeeded(&self) -> bool {
+        self.failed.is_none()
+    }
+}
+
+/// The result of one [`Operation`](super::Operation).
+///
+/// A revision that the transaction itself assigns is [`Revision::NONE`] across shards.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OpResult {
+    /// The result of a get.
+    Got {
+        /// The record, if the key exists.
+        record: Option<Record>,
+    },
+    /// The result of a put.
+    Stored {
+        /// The key's new revision.
+        revision: Revision,
+        /// The time at which the key expires.
+        expires_at: Option<UnixMillis>,
+    },
+    /// The result of a delete, of a range delete, or of revoking a lease.
+    Deleted {
+        /// The number of keys that existed and were deleted.
+        keys: u64,
+    },
+    /// The result of an increment.
+    Counted {
+        /// The new total.
+        value: i64,
+        /// The key's new revision.
+        revision: Revision,
+    },
+    /// The result of granting a lease.
+    Granted {
+        /// The new lease.
+        lease: Lease,
+    },
+    /// The lease holds the lock.
+    Locked {
+        /// The fencing token: the revision that created the lock's key.
+        token: Revision,
+    },
+    /// Another lease holds the lock, or the key is an ordinary key. To wait for the lock, watch the
+    /// key from [`Verdict::revision`].
+    Busy {
+        /// The fencing token of the holder.
+        token: Revision,
+    },
+    /// An operation of an [independent](super::Transaction::independent) transaction failed and had
+    /// no effect.
+    Failed {
+        /// The reason.
+        error: Error,
+    },
+}
+
+encoded_variants!(OpResult {
+    1 => Got { record },
+    2 => Stored { revision, expires_at },
+    3 => Deleted { keys },
+    4 => Counted { value, revision },
+    5 => Granted { lease },
+    6 => Locked { token },
+    7 => Busy { token },
+    8 => Failed { error },
+});
