@@ -352,9 +352,9 @@ impl Operation {
     #[must_use]
     pub fn shard(&self, sharding: &Sharding) -> Option<ShardId> {
         match self {
-            Self::DeleteRange { range } => sharding
-                .of_prefix(&range.start)
-                .filter(|_| sharding.count() == 1 || *range == KeyRange::prefix(range.start.clone())),
+            Self::DeleteRange { range } => sharding.of_prefix(&range.start).filter(|_| {
+                sharding.count() == 1 || *range == KeyRange::prefix(range.start.clone())
+            }),
             Self::Grant { lease, .. } => Some(sharding.at(lease.position())),
             Self::Revoke { lease } => Some(sharding.of_lease(*lease)),
             _ => self.key().map(|key| sharding.of_key(key)),

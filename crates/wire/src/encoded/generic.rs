@@ -5,6 +5,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use bytes::Bytes;
 use ringwood_types::bytes::{Reader, Writer};
 
 use super::Encoded;
@@ -50,6 +51,47 @@ impl Encoded for Box<[u8]> {
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         from.bytes().map(Self::from)
+    }
+}
+
+/// Opaque bytes, encoded like `Box<[u8]>`.
+impl Encoded for Bytes {
+    fn write(&self, to: &mut Writer) {
+        to.bytes(self);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        from.bytes().map(Self::copy_from_slice)
+    }
+}
+
+/// A zigzag varint, so that numbers near zero are short.
+impl Encoded for i64 {
+    fn write(&self, to: &mut Writer) {
+        to.varint(((self << 1) ^ (self >> 63)).cast_unsigned());
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let zigzag = from.varint()?;
+        Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
+    }
+}
+
+/// A byte that is 1 for `Ok` and 0 for `Err`, followed by the value.
+impl<T: Encoded, E: Encoded> Encoded for Result<T, E> {
+    fn write(&self, to: &mut Writer) {
+        to.bool(self.is_ok());
+        match self {
+            Ok(value) => value.write(to),
+            Err(error) => error.write(to),
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        match from.bool()? {
+            true => T::read(from).map(Ok),
+            false => E::read(from).map(Err),
+        }
     }
 }
 
@@ -203,6 +245,11 @@ mod tests {
             for cut in 0..bytes.len() {
                 prop_assert!(All::decode(&bytes[..cut]).is_err());
             }
+        }
+
+        #[test]
+        fn signed_numbers_and_results_are_read_back(result: Result<i64, bool>) {
+            prop_assert_eq!(Encoded::decode(&result.to_vec()), Ok(result));
         }
 
         #[test]
