@@ -5,9 +5,8 @@
 //! node's boots, and `watermark` tracks how far each disk has been synced.
 //!
 //! # Format
-//! Keyspace `system`, key `identity`: JSON, with its own format version. Format 2 has the fields of
-//! format 1. It marks a store that releases before 0.5.0 cannot read, because of its cluster
-//! metadata, its intents or a policy with default consistency levels.
+//! Keyspace `system`, key `identity`: JSON, with its own format version. All formats have the same
+//! fields. A later one marks a store that earlier releases cannot read: see [`NodeFormat`].
 
 pub(crate) mod boot_ids;
 pub(crate) mod watermark;
@@ -24,8 +23,22 @@ use crate::cursor::Secret;
 use crate::error::OpenError;
 
 const KEY: &[u8] = b"identity";
-const FIRST_FORMAT: u32 = 1;
-const FORMAT: u32 = 2;
+
+/// The format version of a node's store. A store has the lowest one that describes its contents.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum NodeFormat {
+    /// Every release reads the store.
+    #[default]
+    Baseline = 1,
+    /// The store has a recorded protocol version, intents, or a policy with default consistency
+    /// levels. It needs release 0.5.0.
+    RecordedProtocol = 2,
+    /// The store has a strong namespace, or metadata that can describe one. It needs release 0.6.0.
+    StrongNamespaces = 3,
+}
+
+const FIRST_FORMAT: u32 = NodeFormat::Baseline as u32;
+const FORMAT: u32 = NodeFormat::StrongNamespaces as u32;
 
 /// A node's identity, and the parameters that were fixed when its cluster was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,13 +142,20 @@ impl Identity {
         batch.put(system.id(), KEY, &self.to_json(FIRST_FORMAT))
     }
 
-    /// Durably rewrites the identity in the newest format, so that earlier releases refuse the
-    /// store.
-    pub(crate) fn upgrade_format(&self, db: &Db, system: &Keyspace) -> ringwood_lsm::Result<()> {
-        let json = self.to_json(FORMAT);
-        if system.get(KEY)?.is_some_and(|stored| *stored == *json) {
+    /// Durably raises the format of the store to at least `format`, so that earlier releases refuse
+    /// the store.
+    pub(crate) fn upgrade_format(
+        &self,
+        db: &Db,
+        system: &Keyspace,
+        format: NodeFormat,
+    ) -> ringwood_lsm::Result<()> {
+        let stored = system.get(KEY)?;
+        let stored = stored.and_then(|json| serde_json::from_slice::<StoredFormat>(&json).ok());
+        if stored.map_or(FIRST_FORMAT, |stored| stored.format) >= format as u32 {
             return Ok(());
         }
+        let json = self.to_json(format as u32);
         let mut batch = Batch::new().allow_on_full_disk();
         batch.put(system.id(), KEY, &json)?;
         db.write(&batch, Durability::Synced).map(drop)

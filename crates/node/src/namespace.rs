@@ -10,6 +10,7 @@ mod quota;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
+use ringwood_protocol::topology::Generation;
 use ringwood_types::NamespaceId;
 
 use crate::error::NodeError;
@@ -23,6 +24,8 @@ pub struct Namespace {
     pub(crate) id: NamespaceId,
     pub(crate) name: String,
     pub(crate) policy: Policy,
+    /// The generation of the shards of a strong namespace, as long as the node is standalone.
+    pub(crate) generation: Generation,
     /// Shared by all handles of the namespace.
     pub(crate) status: Arc<AtomicState>,
     /// Shared by all handles whose policy has the same rate limit.
@@ -67,6 +70,7 @@ impl Namespace {
             id,
             name,
             policy,
+            generation: Generation::FIRST,
             status: Arc::default(),
             requests: Arc::default(),
             share: Arc::default(),

@@ -3,6 +3,7 @@
 //! [`Topology`] is the replicated state machine of the metadata group. Each entry of its
 //! [Raft](crate::raft) log is a [`Command`]. [`placement`] assigns partitions to nodes, [`Plan`]
 //! describes the moves of a rebalance, and [`View`] is the read-only form used to route requests.
+//! Each shard of a strong namespace is a [`Group`], which follows the replicas of one partition.
 //! A [`Feature`] that earlier releases cannot handle waits until every member supports it.
 //!
 //! This module only validates and applies commands. The caller decides when to propose them, and
@@ -31,6 +32,7 @@ mod encode;
 mod feature;
 #[cfg(feature = "testing")]
 mod fixtures;
+mod group;
 #[cfg(feature = "plant")]
 pub mod injected_bugs;
 #[cfg(not(feature = "plant"))]
@@ -50,6 +52,9 @@ pub use encode::Unreadable;
 pub use feature::{BASELINE_PROTOCOL, Feature};
 #[cfg(feature = "testing")]
 pub use fixtures::settled;
+pub use group::{
+    GROUPS_MAX, Generation, Group, GroupId, GroupMember, GroupView, Groups, StandaloneShards,
+};
 pub use model::{
     AutoRebalance, Namespace, Node, NodeRole, NodeState, Partition, REPLICAS_MAX, Register,
     Replica, RetiredIncarnation, RetirementStage, Settings, Stage, Transition, majority,

@@ -181,12 +181,14 @@ pub(crate) const fn code_of_refused(refused: &Refused) -> Code {
         Refused::TooFewNodes { .. } | Refused::LastNode => Code::TooFewNodes,
         Refused::LastCopy { .. } => Code::LastCopy,
         Refused::RingChanged { .. } => Code::RingChanged,
-        Refused::InvalidNamespaceName => Code::NamespaceInvalid,
+        Refused::InvalidNamespaceName | Refused::InvalidShards { .. } => Code::NamespaceInvalid,
         Refused::NamespaceExists { .. } => Code::NamespaceExists,
         Refused::UnknownNamespace { .. } => Code::NamespaceNotFound,
         Refused::DefaultNamespace => Code::NamespaceProtected,
-        Refused::NamespacesExhausted => Code::NamespacesExhausted,
-        Refused::NamespaceChanged { .. } | Refused::SettingsChanged => Code::ChangedMeanwhile,
+        Refused::NamespacesExhausted | Refused::TooManyGroups { .. } => Code::NamespacesExhausted,
+        Refused::NamespaceChanged { .. }
+        | Refused::AnotherGeneration { .. }
+        | Refused::SettingsChanged => Code::ChangedMeanwhile,
         Refused::NotUpgraded { .. } => Code::UpgradeRequired,
         Refused::InvalidSettings => Code::SettingsInvalid,
         _ => Code::ClusterRefused,

@@ -60,8 +60,15 @@ pub struct DropReply {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
 pub struct Policy {
-    /// The consistency mode. Only `eventual` is supported; `strong` is reserved. Fixed at creation.
+    /// The consistency mode: `eventual` or `strong`. Fixed at creation.
     pub mode: String,
+    /// The number of shards of a strong namespace: a power of two, up to the number of partitions.
+    /// The default is 1. Fixed at creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shards: Option<u32>,
+    /// How long a strong namespace keeps its changes for watches, in seconds. The default is 300.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history_seconds: Option<u64>,
     /// The replication factor. It always equals the replication factor of the cluster.
     pub replicas: u8,
     /// How concurrent writes are resolved: `lww`, `siblings`, `pn-counter`, `g-counter`, `or-set`,
@@ -95,6 +102,9 @@ pub struct Policy {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PolicyChange {
+    /// How long a strong namespace keeps its changes for watches, in seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history_seconds: Option<u64>,
     /// The default time to live in seconds, or `null` for no expiry.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(default, deserialize_with = "present")]

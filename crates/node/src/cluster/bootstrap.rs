@@ -12,7 +12,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::raft::{Index, Term, Tuning};
 use ringwood_protocol::swim::Detector;
 use ringwood_protocol::topology::{
-    Command, CommandId, NewNode, NodeRole, Origin, Request, Settings, Topology,
+    Command, CommandId, NewNode, NodeRole, Request, Settings, Topology,
 };
 use ringwood_types::ClusterId;
 use ringwood_wire::Versions;
@@ -56,7 +56,7 @@ impl Cluster {
     #[must_use]
     pub fn standalone_topology(node: &Node, info: &NodeInfo) -> Topology {
         let me = info.to_new_node(node.identity().node, 0);
-        let mut topology = Topology::bootstrap(origin(node, me, ClusterId::new(0)));
+        let mut topology = node.shared.first_topology(me, ClusterId::new(0));
         let before = *topology.settings();
         let after = Settings {
             replicas: 1,
@@ -119,7 +119,7 @@ impl Cluster {
         }
         let state = BootstrapState::load(system)?.filter(|state| state.node == founder.id);
         let state = state.ok_or_else(|| invalid("requires an empty data directory"))?;
-        let first = Topology::found(origin(node, founder, state.cluster), voters)
+        let first = Topology::found(node.shared.origin(founder, state.cluster), voters)
             .map_err(|_| invalid("requires a valid name, zone and weight on every node"))?;
         Metadata::bootstrap(db, system.clone(), state.node, &first.limited_to(protocol))
     }
@@ -139,7 +139,7 @@ impl Cluster {
         BootIds::put_first(db, system, &mut batch, boot_id, 0)?;
         db.write(&batch, Durability::Synced)?;
         let me = info.to_new_node(node.identity().node, boot_id);
-        let first = Topology::bootstrap(origin(node, me, new_cluster_id(random)));
+        let first = node.shared.first_topology(me, new_cluster_id(random));
         let first = first.limited_to(protocol);
         Metadata::bootstrap(db, system.clone(), node.identity().node, &first)
     }
@@ -220,19 +220,5 @@ fn check_founding_weight(weight: u32) -> Result<(), OpenError> {
             option: "role",
             why: "a coordinator stores no data, so it cannot found a cluster; join an existing one",
         }),
-    }
-}
-
-fn origin(node: &Node, me: NewNode, cluster: ClusterId) -> Origin {
-    let identity = node.identity();
-    let (namespaces, next_namespace) = node.shared.catalog.committed();
-    Origin {
-        cluster,
-        node: me,
-        incarnation: identity.incarnation,
-        ring: identity.ring,
-        cursor_secret: *identity.cursor_secret(),
-        namespaces,
-        next_namespace,
     }
 }

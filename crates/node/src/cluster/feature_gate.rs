@@ -1,5 +1,5 @@
 //! Raises the recorded version of the peer protocol once every member supports a later one. The
-//! recorded version decides which [`Feature`](ringwood_protocol::topology::Feature)s are available.
+//! recorded version decides which [`Feature`]s are available.
 //!
 //! While the recorded version is below its own, the leader asks the members for theirs. A member of
 //! an earlier release does not understand the request, so it holds the version back. So does a
@@ -18,13 +18,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::{BASELINE_PROTOCOL, Command, Node, NodeState, Topology};
+use ringwood_protocol::topology::{BASELINE_PROTOCOL, Command, Feature, Node, NodeState, Topology};
 use ringwood_types::NodeId;
 
 use super::context::Context;
 use super::interface::Effect;
 use super::message::VersionReport;
 use super::outbox::PendingRpc;
+use crate::identity::NodeFormat;
 
 /// The time between two rounds of requests.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -37,8 +38,8 @@ pub(super) struct FeatureGate {
     /// Each report with the time of its request.
     reports: BTreeMap<NodeId, (Time, VersionReport)>,
     next_poll: Time,
-    /// Whether the data directory is known to have the format that earlier releases refuse.
-    is_format_upgraded: bool,
+    /// The format that the data directory is known to have reached.
+    format: NodeFormat,
 }
 
 impl FeatureGate {
@@ -104,13 +105,17 @@ impl FeatureGate {
     /// INVARIANT gate-2: upgrades the node format once the topology records a version. An earlier
     /// release then reports a newer directory, instead of damaged cluster metadata.
     pub(super) fn on_topology(&mut self, cx: &Context) {
-        let is_recorded = |topology: &Topology| topology.protocol() > BASELINE_PROTOCOL;
-        if self.is_format_upgraded || !cx.metadata.topology().is_some_and(is_recorded) {
+        let format = match cx.metadata.topology() {
+            Some(one) if one.supports(Feature::StrongNamespaces) => NodeFormat::StrongNamespaces,
+            Some(one) if one.protocol() > BASELINE_PROTOCOL => NodeFormat::RecordedProtocol,
+            _ => NodeFormat::Baseline,
+        };
+        if format <= self.format {
             return;
         }
         let store = &cx.node.shared.store;
-        match (cx.node.identity()).upgrade_format(store.db(), store.system()) {
-            Ok(()) => self.is_format_upgraded = true,
+        match (cx.node.identity()).upgrade_format(store.db(), store.system(), format) {
+            Ok(()) => self.format = format,
             Err(error) => tracing::warn!(
                 %error,
                 "cannot upgrade the format of the data directory; retrying at the next topology change"

@@ -2,7 +2,7 @@
 //!
 //! Once a command is committed, every node applies it to its own catalog.
 
-use ringwood_protocol::topology::{self, Command};
+use ringwood_protocol::topology::{self, Command, Generation};
 
 use super::Cluster;
 use crate::error::NodeError;
@@ -16,14 +16,35 @@ impl Cluster {
     /// The validation errors of
     /// [`NamespaceAdmin::create`](crate::NamespaceAdmin::create).
     pub fn create_namespace(&self, name: &str, policy: &Policy) -> Result<Command, NodeError> {
+        self.create_namespace_at(name, policy, Generation::FIRST)
+    }
+
+    /// Returns the command that creates a namespace whose shards, if it is strong, have at least the
+    /// generation `generation`.
+    ///
+    /// # Errors
+    /// As [`create_namespace`](Self::create_namespace).
+    pub fn create_namespace_at(
+        &self,
+        name: &str,
+        policy: &Policy,
+        generation: Generation,
+    ) -> Result<Command, NodeError> {
         let shared = &self.cx.node.shared;
         let policy = policy.clone().normalized();
         shared
             .catalog
             .check_new(name, &policy, shared.limits.namespaces_max)?;
-        Ok(Command::CreateNamespace {
-            name: name.to_owned(),
-            policy: catalog::encode(&policy),
+        let (is_strong, shards) = (policy.is_strong(), policy.shard_count());
+        let (name, policy) = (name.to_owned(), catalog::encode(&policy));
+        Ok(match is_strong {
+            true => Command::CreateStrongNamespace {
+                name,
+                policy,
+                shards,
+                generation,
+            },
+            false => Command::CreateNamespace { name, policy },
         })
     }
 

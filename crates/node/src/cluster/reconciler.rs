@@ -157,6 +157,7 @@ fn abort_stuck_moves(topology: &Topology) -> impl Iterator<Item = Command> + '_ 
 ///
 /// - The node is a replica of no partition. Its moves have passed the barrier that allows the
 ///   deletion of its copies (invariants 5 and 21), and the new replicas fence its epochs (3 and 11).
+///   Every group of a strong namespace has also reported a configuration without it.
 /// - Its demotion from voter is committed, so the metadata group does not need its vote.
 /// - All staying data nodes are healthy and no replica is rebuilding, so anti-entropy repair can
 ///   replace the hints that it holds.
@@ -172,7 +173,9 @@ fn remove_dead_leavers(
     }
     let is_needed = |node: &Node| {
         let mut replicas = topology.partitions().iter().flat_map(Partition::members);
+        let mut groups = topology.groups().iter();
         status.members.has_voter(node.id)
+            || groups.any(|group| group.hosts.contains(&node.id))
             || replicas.any(|one| one.node == node.id || one.rebuilding)
     };
     in_state(NodeState::Leaving)

@@ -1,11 +1,14 @@
 //! Namespace policies: consistency mode, conflict resolution, routing, TTL, durability and quotas.
 //!
 //! The JSON form of these types is both the HTTP representation and the stored format. Releases
-//! before 0.5.0 reject a policy with the fields for default consistency levels, so these fields are
-//! omitted while they are unset.
+//! before 0.5.0 reject a policy with the fields for default consistency levels, and releases before
+//! 0.6.0 reject those for strong namespaces. These fields are therefore omitted while they are unset.
+
+use std::time::Duration;
 
 use ringwood_lsm::Durability;
 use ringwood_protocol::quorum::Level;
+use ringwood_protocol::topology::GROUPS_MAX;
 use ringwood_types::Routing;
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +18,11 @@ use super::quota::REQUESTS_PER_SECOND_MAX;
 
 /// The maximum time to live in seconds: 100 years of 365.25 days.
 pub const TTL_SECONDS_MAX: i64 = 3_155_760_000;
+
+/// The default of [`Policy::history_seconds`].
+const HISTORY_SECONDS_DEFAULT: u64 = 300;
+/// The maximum of [`Policy::history_seconds`]: 30 days.
+const HISTORY_SECONDS_MAX: u64 = 2_592_000;
 
 /// The key of a set element is the set's key, a zero byte and the element. Hashing only the first
 /// part keeps a set in one partition.
@@ -28,7 +36,7 @@ pub enum Mode {
     /// Any replica accepts writes, and the replicas converge afterwards.
     #[default]
     Eventual,
-    /// A leader orders the writes. This version rejects the mode.
+    /// Each shard has a leader that orders its writes, and operations are strictly serializable.
     Strong,
 }
 
@@ -109,6 +117,14 @@ impl From<DefaultLevel> for Level {
 pub struct Policy {
     /// The consistency mode. Fixed when the namespace is created.
     pub mode: Mode,
+    /// The number of shards of a strong namespace: a power of two, up to the number of partitions.
+    /// Fixed when the namespace is created. Default: 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shards: Option<u32>,
+    /// How long a strong namespace keeps its changes for watches, in seconds. Default: 300.
+    /// Maximum: 30 days.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub history_seconds: Option<u64>,
     /// The replication factor. It is a cluster-wide setting, so a stored policy always has 1, and
     /// the API substitutes the cluster's value in responses (decision 63).
     pub replicas: u8,
@@ -143,6 +159,8 @@ impl Default for Policy {
     fn default() -> Self {
         Self {
             mode: Mode::Eventual,
+            shards: None,
+            history_seconds: None,
             replicas: 1,
             conflicts: ConflictPolicy::Lww,
             routing: Routing::WholeKey,
@@ -162,6 +180,8 @@ impl Default for Policy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PolicyChange {
+    /// See [`Policy::history_seconds`].
+    pub history_seconds: Option<u64>,
     /// See [`Policy::default_ttl`]. `Some(None)` (JSON `null`) removes the default.
     #[serde(deserialize_with = "some")]
     pub default_ttl: Option<Option<u64>>,
@@ -188,14 +208,30 @@ pub struct PolicyChange {
 }
 
 impl Policy {
+    /// Returns whether the namespace is strong.
+    #[inline]
+    #[must_use]
+    pub const fn is_strong(&self) -> bool {
+        matches!(self.mode, Mode::Strong)
+    }
+
+    /// Returns the number of shards of a strong namespace.
+    #[must_use]
+    pub fn shard_count(&self) -> u16 {
+        u16::try_from(self.shards.unwrap_or(1)).unwrap_or(u16::MAX)
+    }
+
+    /// Returns how long a strong namespace keeps its changes for watches.
+    #[must_use]
+    pub fn history(&self) -> Duration {
+        Duration::from_secs(self.history_seconds.unwrap_or(HISTORY_SECONDS_DEFAULT))
+    }
+
     /// Rejects a policy that is invalid or that this version cannot honour.
     pub(crate) fn check(&self) -> Result<(), NodeError> {
         let refuse = |field, why| Err(NodeError::UnsupportedPolicy { field, why });
-        if self.mode == Mode::Strong {
-            return refuse(
-                "mode",
-                "this version does not support strong namespaces; use eventual",
-            );
+        if let Some((field, why)) = self.conflict_with_mode() {
+            return refuse(field, why);
         }
         if self.replicas != 1 {
             return refuse(
@@ -248,10 +284,56 @@ impl Policy {
         Ok(())
     }
 
+    /// Returns the first field that is invalid in this mode, with the reason.
+    fn conflict_with_mode(&self) -> Option<(&'static str, &'static str)> {
+        const ONLY_STRONG: &str = "applies only to strong namespaces; omit this field";
+        const MAJORITY: &str = "a strong namespace always writes to a majority; omit this field";
+        let shards = self.shard_count();
+        let checks: &[_] = match self.mode {
+            Mode::Eventual => &[
+                (self.shards.is_some(), "shards", ONLY_STRONG),
+                (
+                    self.history_seconds.is_some(),
+                    "history_seconds",
+                    ONLY_STRONG,
+                ),
+            ],
+            Mode::Strong => &[
+                (
+                    !shards.is_power_of_two() || usize::from(shards) > GROUPS_MAX,
+                    "shards",
+                    "must be a power of two from 1 to 4096",
+                ),
+                (
+                    self.history().as_secs() > HISTORY_SECONDS_MAX,
+                    "history_seconds",
+                    "must be from 0 to 2592000 seconds (30 days)",
+                ),
+                (
+                    self.conflicts != ConflictPolicy::Lww,
+                    "conflicts",
+                    "a strong namespace orders its writes, so they never conflict; omit this field",
+                ),
+                (self.sloppy, "sloppy", MAJORITY),
+                (
+                    self.write_consistency.is_some(),
+                    "write_consistency",
+                    MAJORITY,
+                ),
+            ],
+        };
+        let failed = checks.iter().find(|(is_invalid, ..)| *is_invalid);
+        failed.map(|&(_, field, why)| (field, why))
+    }
+
     /// Fills in the fields that follow from others: a namespace of sets gets the routing that sets
-    /// need.
+    /// need, and a strong namespace gets the defaults of its own fields.
     #[must_use]
     pub fn normalized(mut self) -> Self {
+        if self.is_strong() {
+            self.shards.get_or_insert(1);
+            self.history_seconds.get_or_insert(HISTORY_SECONDS_DEFAULT);
+        }
         if self.conflicts.has_sets() && self.routing == Routing::default() {
             self.routing = SET_ROUTING;
         }
@@ -260,6 +342,7 @@ impl Policy {
 
     pub(crate) fn changed(&self, change: &PolicyChange) -> Self {
         let mut policy = self.clone();
+        policy.history_seconds = change.history_seconds.or(self.history_seconds);
         if let Some(default_ttl) = change.default_ttl {
             policy.default_ttl = default_ttl;
         }
@@ -371,11 +454,26 @@ mod tests {
         };
         let policy = Policy::default;
         policy().check().unwrap();
-        let strong = Policy {
-            mode: Mode::Strong,
-            ..policy()
-        };
-        assert_eq!(refused(strong), "mode");
+        for (json, field) in [
+            (r#"{"shards":2}"#, "shards"),
+            (r#"{"history_seconds":2}"#, "history_seconds"),
+            (r#"{"mode":"strong","shards":0}"#, "shards"),
+            (r#"{"mode":"strong","shards":3}"#, "shards"),
+            (r#"{"mode":"strong","shards":8192}"#, "shards"),
+            (r#"{"mode":"strong","shards":65536}"#, "shards"),
+            (
+                r#"{"mode":"strong","history_seconds":2592001}"#,
+                "history_seconds",
+            ),
+            (r#"{"mode":"strong","conflicts":"siblings"}"#, "conflicts"),
+            (r#"{"mode":"strong","sloppy":true}"#, "sloppy"),
+            (
+                r#"{"mode":"strong","write_consistency":"one"}"#,
+                "write_consistency",
+            ),
+        ] {
+            assert_eq!(refused(serde_json::from_str(json).unwrap()), field);
+        }
         for replicas in [0, 2, 3] {
             let replicated = Policy {
                 replicas,

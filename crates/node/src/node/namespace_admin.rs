@@ -1,16 +1,18 @@
 //! Lists, creates, updates and drops the namespaces of a node.
 //!
 //! A standalone node changes its catalog directly. In a cluster, the metadata group commits each
-//! change, and every node then adopts the committed list.
+//! change, and every node then adopts the committed list. A standalone node derives the groups of
+//! its strong namespaces from the catalog, in the form that they would have in a new cluster.
 
 use std::sync::Arc;
 
-use ringwood_protocol::topology;
-use ringwood_types::NamespaceId;
+use ringwood_protocol::topology::{self, Generation, GroupView, NewNode, Origin, Topology, View};
+use ringwood_types::{ClusterId, NamespaceId};
 
 use super::{Node, NodeInner};
 use crate::cursor::Position;
 use crate::error::NodeError;
+use crate::identity::NodeFormat;
 use crate::namespace::{Namespace, Policy, PolicyChange};
 use crate::request::NamespacePage;
 
@@ -32,6 +34,51 @@ impl Node {
         NamespaceAdmin {
             shared: &self.shared,
         }
+    }
+
+    /// Returns the groups of all strong namespaces, or `None` if this node is a cluster member
+    /// without a view. A standalone node computes them, so do not call this for each request.
+    #[must_use]
+    pub fn groups(&self) -> Option<GroupView> {
+        let me = self.identity().node;
+        if let Some(view) = self.view() {
+            return view.groups(me);
+        }
+        let node = NewNode {
+            id: me,
+            name: String::new(),
+            peer_address: String::new(),
+            client_address: String::new(),
+            zone: String::new(),
+            weight: 1,
+            start: 0,
+        };
+        let topology = (self.shared.is_standalone())
+            .then(|| self.shared.first_topology(node, ClusterId::new(0)))?;
+        View::new(&topology).groups(me)
+    }
+}
+
+impl NodeInner {
+    /// Describes this standalone node, as `me`, for the creation of a cluster.
+    pub(crate) fn origin(&self, me: NewNode, cluster: ClusterId) -> Origin {
+        let (namespaces, next_namespace) = self.catalog.committed();
+        Origin {
+            cluster,
+            node: me,
+            incarnation: self.identity.incarnation,
+            ring: self.identity.ring,
+            cursor_secret: *self.identity.cursor_secret(),
+            namespaces,
+            next_namespace,
+        }
+    }
+
+    /// Returns the topology of a cluster whose only member is this standalone node, as `me`.
+    pub(crate) fn first_topology(&self, me: NewNode, cluster: ClusterId) -> Topology {
+        let shards = self.catalog.standalone_shards();
+        Topology::bootstrap(self.origin(me, cluster))
+            .with_groups(&shards, self.catalog.highest_generation())
     }
 }
 
@@ -81,9 +128,16 @@ impl NamespaceAdmin<'_> {
     /// [`NodeError::InvalidNamespaceName`] or [`NodeError::UnsupportedPolicy`].
     pub fn check(self, name: &str, policy: &Policy) -> Result<(), NodeError> {
         match self.shared.catalog.check_new(name, policy, usize::MAX) {
-            Err(NodeError::NamespaceExists { .. }) => Ok(()),
-            checked => checked,
+            Ok(()) | Err(NodeError::NamespaceExists { .. }) => {}
+            Err(error) => return Err(error),
         }
+        if u32::from(policy.shard_count()) > self.shared.identity.ring.partitions().get() {
+            return Err(NodeError::UnsupportedPolicy {
+                field: "shards",
+                why: "must not exceed the number of partitions, which `ringwood status` shows",
+            });
+        }
+        Ok(())
     }
 
     /// Creates a namespace.
@@ -92,6 +146,20 @@ impl NamespaceAdmin<'_> {
     /// [`NodeError::InvalidNamespaceName`], [`NodeError::NamespaceExists`],
     /// [`NodeError::UnsupportedPolicy`], [`NodeError::TooManyNamespaces`], or a write's errors.
     pub fn create(self, name: &str, policy: Policy) -> Result<Arc<Namespace>, NodeError> {
+        self.create_at(name, policy, Generation::FIRST)
+    }
+
+    /// Creates a namespace whose shards, if it is strong, have at least the generation
+    /// `generation`. See [`Generation::for_new_namespace`].
+    ///
+    /// # Errors
+    /// As [`create`](Self::create).
+    pub fn create_at(
+        self,
+        name: &str,
+        policy: Policy,
+        generation: Generation,
+    ) -> Result<Arc<Namespace>, NodeError> {
         let NodeInner {
             catalog,
             store,
@@ -100,8 +168,9 @@ impl NamespaceAdmin<'_> {
         } = self.shared;
         let policy = policy.normalized();
         catalog.check_new(name, &policy, limits.namespaces_max)?;
+        self.check(name, &policy)?;
         self.upgrade_format_for(&policy)?;
-        catalog.create(store, name, policy, limits.namespaces_max)
+        catalog.create(store, name, policy, generation, limits.namespaces_max)
     }
 
     /// Changes a namespace's policy.
@@ -116,14 +185,16 @@ impl NamespaceAdmin<'_> {
         catalog.update(store, name, change)
     }
 
-    /// Upgrades the node format before a policy with default levels is stored. An earlier release
-    /// then reports a newer directory, instead of a damaged catalog.
+    /// Upgrades the node format before a policy with newer fields is stored. An earlier release then
+    /// reports a newer directory, instead of a damaged catalog.
     fn upgrade_format_for(self, policy: &Policy) -> Result<(), NodeError> {
-        if policy.read_consistency.is_some() || policy.write_consistency.is_some() {
-            let store = &self.shared.store;
-            (self.shared.identity).upgrade_format(store.db(), store.system())?;
-        }
-        Ok(())
+        let format = match (policy.read_consistency, policy.write_consistency) {
+            _ if policy.is_strong() => NodeFormat::StrongNamespaces,
+            (None, None) => return Ok(()),
+            _ => NodeFormat::RecordedProtocol,
+        };
+        let store = &self.shared.store;
+        Ok((self.shared.identity).upgrade_format(store.db(), store.system(), format)?)
     }
 
     /// Drops a namespace with all its keys.

@@ -15,7 +15,9 @@
 //! Keyspace `system`, key `lost entries`: an empty value, present if the disk must not rejoin.
 
 use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, Options};
-use ringwood_protocol::topology::{NodeRole, NodeState, Partition, Topology};
+use ringwood_protocol::topology::{
+    Generation, Group, NodeRole, NodeState, Partition, Refused, Topology,
+};
 use ringwood_types::{ClusterId, NodeId};
 
 use crate::bootstrap_state::BootstrapState;
@@ -40,6 +42,7 @@ pub struct OfflineMember {
     watermarks: Option<Watermarks>,
     topology: Topology,
     cluster: ClusterId,
+    generation_margin: u16,
 }
 
 impl OfflineMember {
@@ -83,7 +86,24 @@ impl OfflineMember {
             watermarks,
             topology,
             cluster: new_cluster_id(&*engine.random),
+            generation_margin: Generation::DEFAULT_MARGIN,
         })
+    }
+
+    /// Sets the number of generations that the shards of strong namespaces skip in a new cluster.
+    #[must_use]
+    pub const fn with_generation_margin(mut self, margin: u16) -> Self {
+        self.generation_margin = margin;
+        self
+    }
+
+    /// Returns the number of shards of strong namespaces, and the number of them in which this node
+    /// was last reported as a voter.
+    #[must_use]
+    pub fn shards(&self) -> (usize, usize) {
+        let groups = self.topology.groups();
+        let votes = |group: &&Group| group.voters.iter().any(|voter| voter.node == self.me);
+        (groups.len(), groups.iter().filter(votes).count())
     }
 
     /// Returns the name of the node.
@@ -128,8 +148,8 @@ impl OfflineMember {
     /// that only other nodes held is lost.
     ///
     /// # Errors
-    /// [`OpenError::InvalidOption`] for a coordinator, or a failed synced write. The new cluster is
-    /// created atomically.
+    /// [`OpenError::InvalidOption`] for a coordinator or an excessive generation margin, or a failed
+    /// synced write. The new cluster is created atomically.
     pub fn force_new_cluster(self) -> Result<ClusterId, OpenError> {
         let Self {
             db,
@@ -140,11 +160,22 @@ impl OfflineMember {
             cluster,
             ..
         } = self;
-        let first = topology.survived_by(me, cluster, boot_ids.last_registered());
-        // `open` has checked that the node is a member, so only its role can be refused.
-        let first = first.map_err(|_| OpenError::InvalidOption {
-            option: "role",
-            why: "must be data for the first node of a cluster",
+        let first = topology.survived_by(
+            me,
+            cluster,
+            boot_ids.last_registered(),
+            self.generation_margin,
+        );
+        let first = first.map_err(|refused| match refused {
+            Refused::GenerationsExhausted => OpenError::InvalidOption {
+                option: "generation-margin",
+                why: "would take a shard beyond generation 65535; choose a smaller margin",
+            },
+            // `open` has checked that the node is a member, so only its role remains.
+            _ => OpenError::InvalidOption {
+                option: "role",
+                why: "must be data for the first node of a cluster",
+            },
         })?;
         Metadata::bootstrap(&db, system.clone(), me, &first)?;
         let mut batch = Batch::new();

@@ -15,17 +15,21 @@
 //! # Format
 //! Keyspace `system`:
 //! ```text
-//! "namespace/" id u32 big-endian → JSON {"name", "policy"}
+//! "namespace/" id u32 big-endian → JSON {"name", "policy", optional "generation"}
 //! "next-namespace"               → id u32 little-endian
+//! "highest-generation"           → u16 little-endian, or absent for the first generation
 //! ```
+//! The generations describe the strong namespaces of a standalone node. In a cluster, the topology
+//! describes their groups.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use ringwood_lsm::{Batch, Db, Durability, Keyspace, ReadOptions};
-use ringwood_protocol::topology;
+use ringwood_protocol::topology::{self, GROUPS_MAX, Generation, StandaloneShards};
 use ringwood_types::NamespaceId;
 use serde::{Deserialize, Serialize};
 
@@ -40,11 +44,14 @@ const DEFAULT_ID: NamespaceId = NamespaceId::new(1);
 const PREFIX: &[u8] = b"namespace/";
 const PREFIX_END: &[u8] = b"namespace0";
 const NEXT_ID: &[u8] = b"next-namespace";
+const HIGHEST_GENERATION: &[u8] = b"highest-generation";
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
     name: String,
     policy: Policy,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    generation: Option<u16>,
 }
 
 type Names = BTreeMap<String, Arc<Namespace>>;
@@ -55,6 +62,8 @@ pub(crate) struct Catalog {
     names: ArcSwap<Names>,
     /// The next id to issue. Its lock serializes changes to the catalog.
     next: Mutex<NamespaceId>,
+    /// The highest generation that this node has used while standalone. Changed under that lock.
+    highest_generation: AtomicU16,
 }
 
 impl Catalog {
@@ -62,13 +71,8 @@ impl Catalog {
     pub(crate) fn initialize(system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
         let next = DEFAULT_ID.next().expect("the first has a next");
         put_next(system, batch, next)?;
-        put_namespace(
-            system,
-            batch,
-            DEFAULT_ID,
-            DEFAULT_NAMESPACE,
-            &Policy::default(),
-        )
+        let default = Namespace::new(DEFAULT_ID, DEFAULT_NAMESPACE.into(), Policy::default());
+        put_namespace(system, batch, &default)
     }
 
     pub(crate) fn load(system: &Keyspace) -> Result<Self, OpenError> {
@@ -76,6 +80,10 @@ impl Catalog {
         let next = stored
             .and_then(|bytes| Some(u32::from_le_bytes(bytes[..].try_into().ok()?)))
             .ok_or_else(|| damaged(NEXT_ID))?;
+        let highest = match system.get(HIGHEST_GENERATION)? {
+            Some(bytes) => (bytes[..].try_into()).map_err(|_| damaged(HIGHEST_GENERATION))?,
+            None => [0; 2],
+        };
         let mut names = Names::new();
         let range = (Bound::Included(PREFIX), Bound::Excluded(PREFIX_END));
         let mut iter = system.range(range, &ReadOptions::default())?;
@@ -89,6 +97,7 @@ impl Catalog {
         Ok(Self {
             names: ArcSwap::from_pointee(names),
             next: Mutex::new(NamespaceId::new(next)),
+            highest_generation: AtomicU16::new(u16::from_le_bytes(highest)),
         })
     }
 
@@ -160,23 +169,46 @@ impl Catalog {
         Ok(())
     }
 
+    /// Creates a namespace. A strong one gets at least the generation `generation`.
     pub(crate) fn create(
         &self,
         store: &PartitionStore,
         name: &str,
         policy: Policy,
+        generation: Generation,
         count_max: usize,
     ) -> Result<Arc<Namespace>, NodeError> {
         let mut next = self.lock();
         self.check_new(name, &policy, count_max)?;
+        let groups = self.standalone_shards().into_iter().map(|one| one.shards);
+        let groups: usize = groups.chain([policy.shard_count()]).map(usize::from).sum();
+        if policy.is_strong() && groups > GROUPS_MAX {
+            return Err(NodeError::UnsupportedPolicy {
+                field: "shards",
+                why: "strong namespaces may have 4096 shards in total; choose fewer, or drop a strong namespace",
+            });
+        }
         let id = *next;
         let following = id.next().ok_or(NodeError::NamespacesExhausted)?;
         let mut batch = Batch::new();
         put_next(store.system(), &mut batch, following)?;
-        put_namespace(store.system(), &mut batch, id, name, &policy)?;
+        let generation = (generation.for_new_namespace(self.highest_generation()))
+            .ok_or(NodeError::UnsupportedPolicy {
+                field: "mode",
+                why: "all generations are used up; export the data and import it into a new namespace",
+            })?;
+        if generation != Generation::FIRST {
+            let bytes = generation.get().to_le_bytes();
+            batch.put(store.system().id(), HIGHEST_GENERATION, &bytes)?;
+        }
+        let namespace = Arc::new(Namespace {
+            generation,
+            ..Namespace::new(id, name.into(), policy)
+        });
+        put_namespace(store.system(), &mut batch, &namespace)?;
         write(store.db(), &batch)?;
         *next = following;
-        let namespace = Arc::new(Namespace::new(id, name.into(), policy));
+        self.highest_generation.fetch_max(generation.get(), Relaxed);
         self.replace(|names| {
             names.insert(name.into(), Arc::clone(&namespace));
         });
@@ -196,9 +228,9 @@ impl Catalog {
         let policy = old.policy.changed(change);
         policy.check()?;
         let mut batch = Batch::new();
-        put_namespace(store.system(), &mut batch, old.id, name, &policy)?;
-        write(store.db(), &batch)?;
         let new = Arc::new(old.with_policy(policy));
+        put_namespace(store.system(), &mut batch, &new)?;
+        write(store.db(), &batch)?;
         self.replace(|names| {
             names.insert(name.into(), Arc::clone(&new));
         });
@@ -241,6 +273,23 @@ impl Catalog {
         (names.values().map(committed).collect(), *next)
     }
 
+    /// Returns the strong namespaces of a standalone node in id order, which is the order of their
+    /// creation.
+    pub(crate) fn standalone_shards(&self) -> Vec<StandaloneShards> {
+        let strong = (self.by_id().into_iter()).filter(|one| one.policy.is_strong());
+        let shards = strong.map(|one| StandaloneShards {
+            namespace: one.id,
+            shards: one.policy.shard_count(),
+            generation: one.generation,
+        });
+        shards.collect()
+    }
+
+    /// Returns the highest generation that this node has used while standalone.
+    pub(crate) fn highest_generation(&self) -> Generation {
+        Generation::new(self.highest_generation.load(Relaxed))
+    }
+
     /// Creates, updates and drops namespaces until the catalog matches the committed topology.
     pub(crate) fn adopt(
         &self,
@@ -270,13 +319,13 @@ impl Catalog {
             let following = one.id.next().unwrap_or(one.id).max(*next);
             let mut batch = Batch::new().allow_on_full_disk();
             put_next(store.system(), &mut batch, following)?;
-            put_namespace(store.system(), &mut batch, one.id, &one.name, &policy)?;
-            write(store.db(), &batch)?;
-            *next = following;
             let namespace = match known {
                 Some(known) => known.with_policy(policy),
                 None => Namespace::new(one.id, one.name.clone(), policy),
             };
+            put_namespace(store.system(), &mut batch, &namespace)?;
+            write(store.db(), &batch)?;
+            *next = following;
             self.replace(|names| {
                 names.insert(one.name.clone(), Arc::new(namespace));
             });
@@ -318,16 +367,15 @@ fn put_next(system: &Keyspace, batch: &mut Batch, next: NamespaceId) -> ringwood
 fn put_namespace(
     system: &Keyspace,
     batch: &mut Batch,
-    id: NamespaceId,
-    name: &str,
-    policy: &Policy,
+    namespace: &Namespace,
 ) -> ringwood_lsm::Result<()> {
     let stored = Stored {
-        name: name.into(),
-        policy: policy.clone(),
+        name: namespace.name.clone(),
+        policy: namespace.policy.clone(),
+        generation: Some(namespace.generation.get()).filter(|&number| number > 0),
     };
     let json = serde_json::to_vec(&stored).expect("a policy is JSON");
-    batch.put(system.id(), &key_of(id), &json)
+    batch.put(system.id(), &key_of(namespace.id), &json)
 }
 
 fn key_of(id: NamespaceId) -> [u8; PREFIX.len() + 4] {
@@ -339,9 +387,12 @@ fn key_of(id: NamespaceId) -> [u8; PREFIX.len() + 4] {
 
 fn read_namespace(key: &[u8], value: &[u8]) -> Option<Namespace> {
     let id = key.strip_prefix(PREFIX)?.try_into().ok()?;
-    let Stored { name, policy } = serde_json::from_slice(value).ok()?;
+    let stored: Stored = serde_json::from_slice(value).ok()?;
     let id = NamespaceId::new(u32::from_be_bytes(id));
-    Some(Namespace::new(id, name, policy))
+    Some(Namespace {
+        generation: stored.generation.map_or(Generation::FIRST, Generation::new),
+        ..Namespace::new(id, stored.name, stored.policy)
+    })
 }
 
 fn check_name(name: &str) -> Result<(), NodeError> {

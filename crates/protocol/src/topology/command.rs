@@ -8,6 +8,7 @@ use core::fmt;
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
 
 use super::feature::Feature;
+use super::group::{GROUPS_MAX, Generation, GroupId, GroupMember};
 use super::model::{REPLICAS_MAX, Settings};
 
 /// Uniquely identifies a command, so that a duplicate is applied only once.
@@ -350,6 +351,40 @@ pub enum Command {
         /// The new target placements.
         wanted: Vec<TargetPlacement>,
     },
+    /// Creates a strong namespace, with one group for each shard.
+    CreateStrongNamespace {
+        /// The name of the namespace.
+        name: String,
+        /// The encoded policy, which is opaque to the topology.
+        policy: Box<[u8]>,
+        /// The number of shards: a power of two, up to the number of partitions.
+        shards: u16,
+        /// The requested generation. See [`Generation::for_new_namespace`].
+        generation: Generation,
+    },
+    /// Reports the voters of a group. See [`Group::report`](super::Group::report).
+    GroupMembers {
+        /// The group.
+        group: GroupId,
+        /// The generation that reports.
+        generation: Generation,
+        /// The log index of the configuration.
+        index: u64,
+        /// The target epoch that the configuration carries.
+        epoch: Epoch,
+        /// The voters.
+        voters: Vec<GroupMember>,
+    },
+    /// Starts the next generation of a group that has lost its majority. Committed entries that the
+    /// survivor lacks are lost.
+    ForceGroup {
+        /// The group.
+        group: GroupId,
+        /// The generation to abandon.
+        generation: Generation,
+        /// The node that becomes the only voter.
+        survivor: NodeId,
+    },
 }
 
 /// The result of a successful command.
@@ -551,6 +586,28 @@ pub enum Refused {
         /// Whether the member is a coordinator.
         is_coordinator: bool,
     },
+    /// The number of shards is not a power of two, or exceeds the number of partitions.
+    InvalidShards {
+        /// The number of partitions.
+        partitions: u32,
+    },
+    /// The cluster would have more than [`GROUPS_MAX`] groups.
+    TooManyGroups {
+        /// The number of groups that exist.
+        existing: u32,
+    },
+    /// The group has started another generation.
+    AnotherGeneration {
+        /// The group.
+        group: GroupId,
+    },
+    /// A report lists no voter, a voter twice, or a node that is not a host of the group.
+    InvalidVoters {
+        /// The group.
+        group: GroupId,
+    },
+    /// All generations are used up.
+    GenerationsExhausted,
 }
 
 impl fmt::Display for Refused {
@@ -670,6 +727,24 @@ impl fmt::Display for Refused {
                 f,
                 "node {node} has that name and the role `{0}`, which cannot be changed; use `--role {0}` to rebuild that node, or choose another name",
                 if *is_coordinator { "coordinator" } else { "data" }
+            ),
+            Self::InvalidShards { partitions } => write!(
+                f,
+                "the number of shards must be a power of two, at most the number of partitions ({partitions})"
+            ),
+            Self::TooManyGroups { existing } => write!(
+                f,
+                "strong namespaces may have {GROUPS_MAX} shards in total, and {existing} exist; choose fewer shards, or drop a strong namespace"
+            ),
+            Self::AnotherGeneration { group } => write!(
+                f,
+                "shard {group} has started another generation; check its current state"
+            ),
+            Self::InvalidVoters { group } => {
+                write!(f, "the reported voters of shard {group} are not distinct hosts of that shard")
+            }
+            Self::GenerationsExhausted => f.write_str(
+                "a shard would exceed generation 65535; choose a smaller margin, or export the data and import it into a new namespace",
             ),
             Self::SettingsChanged => {
                 f.write_str("the settings were modified concurrently; read them again and retry")

@@ -9,8 +9,11 @@
 //! ```
 //! Format 2 adds registers: the command that sets one, and a list of them at the end of a snapshot.
 //! Format 3 adds the commands that record a protocol version and control automatic rebalancing.
-//! Its snapshots end with `registers | protocol u16 | auto-rebalance u8`. Each command and snapshot
-//! is written in the lowest format that can hold it, so that earlier releases can read it.
+//! Its snapshots end with `registers | protocol u16 | auto-rebalance u8`. Format 4 adds the commands
+//! for groups, and appends `groups | highest generation u16` to a snapshot. It begins with the command
+//! that records protocol 5, which a release with an earlier protocol must not be able to apply. Each
+//! command and snapshot is written in the lowest format that can hold it, so that earlier releases
+//! can read it.
 //!
 //! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
 //! count (u32), an optional value with a byte 0 or 1, and text or opaque bytes with their length
@@ -20,6 +23,7 @@
 //! it stops applying the log until it is upgraded.
 
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -33,6 +37,7 @@ use super::command::{
 };
 use super::dedup::DedupTable;
 use super::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL, Feature};
+use super::group::{Generation, Group, GroupId, GroupMember, Groups};
 use super::injected_bugs::Planted;
 use super::model::{
     AutoRebalance, Namespace, Node, NodeState, Partition, Register, Replica, RetiredIncarnation,
@@ -43,6 +48,7 @@ use super::state::Topology;
 const FORMAT: u8 = 1;
 const FORMAT_WITH_REGISTERS: u8 = 2;
 const FORMAT_WITH_PROTOCOL: u8 = 3;
+const FORMAT_WITH_GROUPS: u8 = 4;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,7 +66,7 @@ impl fmt::Display for Unreadable {
             Self::Format(found) => {
                 write!(
                     f,
-                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_PROTOCOL}"
+                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_GROUPS}"
                 )
             }
             Self::Malformed => f.write_str("the cluster metadata is corrupt"),
@@ -98,6 +104,12 @@ impl Command {
     fn format(&self) -> u8 {
         match self {
             Self::SetRegister { .. } => FORMAT_WITH_REGISTERS,
+            Self::RaiseProtocol { version } if *version >= Feature::StrongNamespaces.protocol() => {
+                FORMAT_WITH_GROUPS
+            }
+            Self::CreateStrongNamespace { .. }
+            | Self::GroupMembers { .. }
+            | Self::ForceGroup { .. } => FORMAT_WITH_GROUPS,
             Self::RaiseProtocol { .. }
             | Self::SetAutoRebalance { .. }
             | Self::AutoRebalance { .. } => FORMAT_WITH_PROTOCOL,
@@ -147,6 +159,10 @@ impl Topology {
             to.u16(self.protocol);
             self.auto_rebalance.write(&mut to);
         }
+        if format >= FORMAT_WITH_GROUPS {
+            write_values(&self.groups.by_id, &mut to);
+            self.groups.highest_generation.write(&mut to);
+        }
         to.into_vec()
     }
 
@@ -165,7 +181,9 @@ impl Topology {
     }
 
     fn format(&self) -> u8 {
-        if self.protocol >= FIRST_RECORDED_PROTOCOL {
+        if self.supports(Feature::StrongNamespaces) {
+            FORMAT_WITH_GROUPS
+        } else if self.protocol >= FIRST_RECORDED_PROTOCOL {
             FORMAT_WITH_PROTOCOL
         } else if self.registers.is_empty() {
             FORMAT
@@ -204,13 +222,20 @@ impl Topology {
                 _ => read_by_id(from, |register: &Register| register.name.clone())?,
             },
             protocol: match format {
-                FORMAT_WITH_PROTOCOL => from.u16()?,
+                FORMAT_WITH_PROTOCOL.. => from.u16()?,
                 _ => BASELINE_PROTOCOL,
             },
             auto_rebalance: match format {
-                FORMAT_WITH_PROTOCOL => Encoded::read(from)?,
+                FORMAT_WITH_PROTOCOL.. => Encoded::read(from)?,
                 _ => AutoRebalance::Off,
             },
+            groups: Arc::new(match format {
+                FORMAT_WITH_GROUPS => Groups {
+                    by_id: read_by_id(from, |group: &Group| group.id)?,
+                    highest_generation: Encoded::read(from)?,
+                },
+                _ => Groups::default(),
+            }),
             planted: Planted::default(),
         })
     }
@@ -219,7 +244,7 @@ impl Topology {
 /// Checks the format byte, and returns it with the bytes after it.
 fn checked(bytes: &[u8]) -> Result<(u8, &[u8]), Unreadable> {
     match bytes.split_first() {
-        Some((&format @ (FORMAT..=FORMAT_WITH_PROTOCOL), rest)) => Ok((format, rest)),
+        Some((&format @ (FORMAT..=FORMAT_WITH_GROUPS), rest)) => Ok((format, rest)),
         Some((&other, _)) => Err(Unreadable::Format(other)),
         None => Err(Unreadable::Malformed),
     }
@@ -294,6 +319,9 @@ encoded_variants!(Command {
     41 => RaiseProtocol { version },
     42 => SetAutoRebalance { enabled },
     43 => AutoRebalance { based_on, wanted },
+    50 => CreateStrongNamespace { name, policy, shards, generation },
+    51 => GroupMembers { group, generation, index, epoch, voters },
+    52 => ForceGroup { group, generation, survivor },
 });
 
 encoded_variants!(Refused {
@@ -336,6 +364,11 @@ encoded_variants!(Refused {
     41 => NotUpgraded { feature },
     42 => CoordinatorOnly { node },
     43 => AnotherRole { node, is_coordinator },
+    50 => InvalidShards { partitions },
+    51 => TooManyGroups { existing },
+    52 => AnotherGeneration { group },
+    53 => InvalidVoters { group },
+    54 => GenerationsExhausted {},
 });
 
 encoded_variants!(Feature {
@@ -343,6 +376,7 @@ encoded_variants!(Feature {
     2 => OwnerlessWrites {},
     3 => CoordinatorRole {},
     4 => AutoRebalance {},
+    5 => StrongNamespaces {},
 });
 
 encoded_variants!(AutoRebalance {
@@ -461,6 +495,34 @@ encoded_fields!(Namespace {
     revision
 });
 
+impl Encoded for Generation {
+    fn write(&self, to: &mut Writer) {
+        to.u16(self.get());
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        from.u16().map(Self::new)
+    }
+}
+
+encoded_fields!(GroupId { namespace, shard });
+
+encoded_fields!(GroupMember { node, disk });
+
+encoded_fields!(Group {
+    id,
+    home,
+    generation,
+    founders,
+    former_founders,
+    target,
+    target_since,
+    voters,
+    reported_index,
+    reported_epoch,
+    hosts
+});
+
 encoded_fields!(Settings {
     replicas,
     gossip_interval_ms,
@@ -500,7 +562,7 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[4, 0]), Err(Unreadable::Format(4)));
+        assert_eq!(Request::from_bytes(&[5, 0]), Err(Unreadable::Format(5)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
             Topology::from_snapshot(&[9]).err(),

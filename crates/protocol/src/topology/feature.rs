@@ -26,6 +26,8 @@ pub enum Feature {
     CoordinatorRole,
     /// The leader gives a joining node its share of the partitions.
     AutoRebalance,
+    /// A namespace is replicated by Raft groups and is strictly serializable.
+    StrongNamespaces,
 }
 
 impl Feature {
@@ -37,6 +39,7 @@ impl Feature {
             | Self::OwnerlessWrites
             | Self::CoordinatorRole
             | Self::AutoRebalance => 4,
+            Self::StrongNamespaces => 5,
         }
     }
 
@@ -48,6 +51,7 @@ impl Feature {
             | Self::OwnerlessWrites
             | Self::CoordinatorRole
             | Self::AutoRebalance => "0.5.0",
+            Self::StrongNamespaces => "0.6.0",
         }
     }
 }
@@ -59,6 +63,7 @@ impl fmt::Display for Feature {
             Self::OwnerlessWrites => "a write without a live replica",
             Self::CoordinatorRole => "the coordinator role",
             Self::AutoRebalance => "automatic rebalancing",
+            Self::StrongNamespaces => "a strong namespace",
         })
     }
 }

@@ -39,7 +39,8 @@ pub struct Node {
     /// id must stop.
     pub start: u64,
     /// The incarnation under which the node mints versions for partitions that it does not
-    /// replicate.
+    /// replicate. It changes only when the node loses its data, so it also identifies the node's
+    /// disk in [groups](super::GroupMember).
     pub guest: Incarnation,
 }
 

@@ -5,6 +5,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use ringwood_types::{ClusterId, Epoch, Incarnation, NamespaceId, NodeId, PartitionId, Ring};
@@ -12,6 +13,7 @@ use ringwood_wire::Versions;
 
 use super::command::{Applied, Attestation, Command, NewNode, Outcome, Refused, Request};
 use super::dedup::DedupTable;
+use super::group::Groups;
 use super::injected_bugs::{Plant, Planted};
 use super::model::{
     AutoRebalance, Namespace, Node, NodeState, Partition, Register, Replica, Settings, majority,
@@ -21,6 +23,7 @@ mod auto_rebalance;
 mod check;
 mod force_new_cluster;
 mod founding;
+mod groups;
 mod incarnation_gc;
 mod moves;
 mod namespaces;
@@ -74,6 +77,8 @@ pub struct Topology {
     /// The version of the peer protocol that every member supports.
     pub(super) protocol: u16,
     pub(super) auto_rebalance: AutoRebalance,
+    /// Shared with the views until a group changes.
+    pub(super) groups: Arc<Groups>,
     pub(super) dedup: DedupTable,
     pub(super) planted: Planted,
 }
@@ -133,6 +138,7 @@ impl Topology {
             registers: BTreeMap::new(),
             protocol: Versions::OURS.newest(),
             auto_rebalance: AutoRebalance::Idle,
+            groups: Arc::default(),
             dedup: DedupTable::default(),
             planted: Planted::default(),
         };
@@ -162,6 +168,7 @@ impl Topology {
         let outcome = self.change(&request.command).map(|changed| {
             if changed != Changed::Nothing {
                 self.epoch = self.next_epoch();
+                self.retarget_groups();
             }
             if changed == Changed::Layout {
                 self.layout = self.epoch;
@@ -280,6 +287,24 @@ impl Topology {
             Command::AutoRebalance { based_on, wanted } => {
                 self.start_auto_rebalance(*based_on, wanted)
             }
+            Command::CreateStrongNamespace {
+                name,
+                policy,
+                shards,
+                generation,
+            } => self.create_strong_namespace(name, policy, *shards, *generation),
+            Command::GroupMembers {
+                group,
+                generation,
+                index,
+                epoch,
+                voters,
+            } => self.record_voters(*group, *generation, *index, *epoch, voters),
+            Command::ForceGroup {
+                group,
+                generation,
+                survivor,
+            } => self.force_group(*group, *generation, *survivor),
         }
     }
 

@@ -5,12 +5,14 @@
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem::size_of;
 
 use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId, Ring, Routing};
 
 use super::feature::Feature;
+use super::group::{GroupMember, GroupView, Groups};
 use super::model::{self, NodeRole, NodeState, Partition, RetiredIncarnation};
 use super::state::Topology;
 use crate::replicas::{Part, REPLICAS_MAX, Replica, ReplicaSet, Stage};
@@ -32,6 +34,8 @@ pub struct ViewNode {
     pub state: NodeState,
     /// Whether the node stores data.
     pub role: NodeRole,
+    /// The node's [disk identity](GroupMember::disk).
+    pub disk: Incarnation,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +58,7 @@ pub struct View {
     partitions: Vec<ViewPartition>,
     /// A sparse map, because few partitions have retired incarnations at any time.
     gone: BTreeMap<PartitionId, Vec<RetiredIncarnation>>,
+    groups: Arc<Groups>,
 }
 
 impl View {
@@ -71,6 +76,7 @@ impl View {
             zone: node.zone.clone(),
             state: node.state,
             role: node.role(),
+            disk: node.guest,
         });
         Self {
             epoch: topology.epoch(),
@@ -87,6 +93,7 @@ impl View {
                 .filter(|(_, partition)| !partition.gone.is_empty())
                 .map(|(id, partition)| (id, partition.gone.clone()))
                 .collect(),
+            groups: Arc::clone(&topology.groups),
         }
     }
 
@@ -161,6 +168,18 @@ impl View {
     #[must_use]
     pub fn members_since(&self, partition: PartitionId) -> Epoch {
         self.partitions[partition.index()].members_since
+    }
+
+    /// Returns the groups of the strong namespaces as the node `me` sees them, or `None` if that
+    /// node is unknown or removed.
+    #[must_use]
+    pub fn groups(&self, me: NodeId) -> Option<GroupView> {
+        let disk = self.node(me)?.disk;
+        Some(GroupView {
+            me: GroupMember { node: me, disk },
+            epoch: self.epoch,
+            groups: Arc::clone(&self.groups),
+        })
     }
 
     /// Returns the node `id`, unless it is unknown or removed.

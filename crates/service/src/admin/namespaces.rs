@@ -14,7 +14,7 @@ use ringwood_node::{
     Cluster, ConflictPolicy, DEFAULT_NAMESPACE, DefaultLevel, Namespace, NodeError, Policy,
     PolicyChange,
 };
-use ringwood_protocol::topology::{Command, Feature, Refused, Settings};
+use ringwood_protocol::topology::{Command, Feature, Generation, Refused, Settings};
 use tokio::time::{Instant, sleep};
 
 use super::commit::{commit, wait_for_namespace, wait_for_peers};
@@ -110,7 +110,7 @@ impl<'a> Namespaces<'a> {
             // The replication factor is a cluster setting and is not stored in the policy.
             policy.replicas = Policy::default().replicas;
         }
-        let created = self.add(context, name.clone(), policy).await;
+        let created = (self.add(context, name.clone(), policy, Generation::FIRST)).await;
         // A client that loses a race to create the namespace uses it next, possibly on another node.
         if self.backend.member().is_some()
             && matches!(&created, Err(error) if error.code() == Code::NamespaceExists)
@@ -241,7 +241,8 @@ impl<'a> Namespaces<'a> {
             conflicts: data_type.conflicts,
             ..Policy::default()
         };
-        match self.add(context, data_type.name.to_owned(), policy).await {
+        let name = data_type.name.to_owned();
+        match self.add(context, name, policy, Generation::FIRST).await {
             Err(error) if error.code() == Code::NamespaceExists => {}
             created => return created,
         }
@@ -255,22 +256,25 @@ impl<'a> Namespaces<'a> {
         Err(NodeError::NoView.into())
     }
 
-    async fn add(
+    /// Creates a namespace whose shards, if it is strong, have at least the generation `generation`.
+    pub(crate) async fn add(
         self,
         context: &RequestContext<'_>,
         name: String,
         policy: Policy,
+        generation: Generation,
     ) -> Result<Arc<Namespace>> {
         let node = self.backend.node.clone();
         let Some(member) = self.backend.member() else {
             return self
                 .change_locally(context, move || {
-                    node.namespace_admin().create(&name, policy)
+                    node.namespace_admin().create_at(&name, policy, generation)
                 })
                 .await;
         };
         let new_name = name.clone();
-        let command = move |cluster: &Cluster| cluster.create_namespace(&new_name, &policy);
+        let command =
+            move |cluster: &Cluster| cluster.create_namespace_at(&new_name, &policy, generation);
         self.change_in_cluster(context, member, command).await?;
         self.find_committed(&name)
     }

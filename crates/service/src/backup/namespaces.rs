@@ -215,6 +215,7 @@ impl<'a> RestoredNamespaces<'a> {
             return Ok(());
         }
         let change = PolicyChange {
+            history_seconds: policy.history_seconds,
             default_ttl: Some(policy.default_ttl),
             durability: Some(policy.durability),
             read_consistency: Some(policy.read_consistency),

@@ -67,7 +67,7 @@ fn delete_on_a_recovered_node_wins_over_its_own_intent() {
     outage.put(3, "kept", "value").unwrap();
     let (topology, survivor) = (outage.cluster.topology.clone(), outage.cluster.id(3));
     let alone = topology
-        .survived_by(survivor, ClusterId::new(2), 1)
+        .survived_by(survivor, ClusterId::new(2), 1, 0)
         .unwrap();
     outage.cluster.nodes[3].restart();
     let view = Arc::new(View::new(&alone));

@@ -91,7 +91,7 @@ impl Topology {
                     partition: Some(id),
                 })?;
         }
-        Ok(())
+        self.check_groups().map_err(whole)
     }
 
     fn check_partition(&self, partition: &Partition) -> Result<(), (u8, &'static str)> {

@@ -8,7 +8,8 @@
 //!
 //! INVARIANT topology-26: the new cluster skips incarnations and namespace ids ahead, and the
 //! survivor assigns its dots under new incarnations. Epochs and namespace revisions may repeat,
-//! because only peers of the same cluster compare them.
+//! because only peers of the same cluster compare them. Clients also hold revisions of strong
+//! namespaces as fencing tokens, so every group skips generations ahead (`groups-3`).
 
 use alloc::vec::Vec;
 
@@ -29,13 +30,17 @@ impl Topology {
     /// It keeps its data in the partitions that it replicated or was joining. The other partitions
     /// are empty. `start` is the last boot id stored on its disk.
     ///
+    /// Every group starts a new generation with `survivor` as its only voter. `margin` is an upper
+    /// bound on the generations that the lost cluster has used without the survivor's knowledge.
+    ///
     /// # Errors
-    /// [`Refused`] if `survivor` is not a member, or is a coordinator.
+    /// [`Refused`] if `survivor` is not a member or is a coordinator, or if no generation is left.
     pub fn survived_by(
         mut self,
         survivor: NodeId,
         cluster: ClusterId,
         start: u64,
+        margin: u16,
     ) -> Result<Self, Refused> {
         if self.member(survivor)?.role() == NodeRole::Coordinator {
             return Err(Refused::CoordinatorOnly { node: survivor });
@@ -58,8 +63,21 @@ impl Topology {
                 (node.start, node.guest) = (start, guest);
             }
         }
+        self.assign_groups_to(survivor, margin)?;
         (self.epoch, self.layout) = (since, since);
         Ok(self)
+    }
+
+    fn assign_groups_to(&mut self, survivor: NodeId, margin: u16) -> Result<(), Refused> {
+        let groups: Vec<_> = self.groups.iter().map(|one| (one.id, one.home)).collect();
+        let generation = self.groups.highest_generation.after(margin);
+        for (id, home) in groups {
+            let generation = generation.ok_or(Refused::GenerationsExhausted)?;
+            let founders = alloc::vec![self.group_member(survivor)];
+            let group = self.new_generation(id, home, generation, founders, self.next_epoch());
+            self.store_group(group);
+        }
+        Ok(())
     }
 
     /// Skips a number of gaps that depends on the random cluster id, so that two recoveries from

@@ -55,6 +55,7 @@ impl Topology {
         }
         let dropped = self.namespaces.remove(&id);
         dropped.ok_or(Refused::UnknownNamespace { id })?;
+        self.drop_groups(id);
         if self.planted.has(Plant::NamespaceIdReused) {
             self.next_namespace = Some(id);
         }

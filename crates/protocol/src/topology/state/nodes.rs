@@ -7,7 +7,8 @@ use ringwood_types::{Epoch, NodeId};
 
 use super::super::command::{NewNode, NodeChange, Refused};
 use super::super::feature::Feature;
-use super::super::model::{Node, NodeRole, NodeState, Partition, Replica, Settings};
+use super::super::group::Group;
+use super::super::model::{Node, NodeRole, NodeState, Partition, Replica, Settings, majority};
 use super::{Change, Changed, Topology, meets_quorum, stays};
 
 /// Highest weight of a node.
@@ -307,12 +308,19 @@ impl Topology {
     fn is_rebuildable_without(&self, id: NodeId) -> bool {
         let is_source = |one: &&Replica| one.node != id && !one.rebuilding && self.lives(one.node);
         let mut held = self.partitions.iter().filter(|at| at.replica(id).is_some());
+        let keeps_majority =
+            |group: &Group| self.usable_voters(group, Some(id)) >= majority(group.voters.len());
         held.all(|at| {
             at.replicas.iter().filter(is_source).count() >= meets_quorum(at.replicas.len())
-        })
+        }) && self.groups_on(id).all(keeps_majority)
     }
 
-    /// INVARIANT topology-21: a node with the only in-sync replica of a partition is not removed.
+    fn groups_on(&self, id: NodeId) -> impl Iterator<Item = &Group> {
+        (self.groups.iter()).filter(move |group| group.hosts.contains(&id))
+    }
+
+    /// INVARIANT topology-21: a node with the only in-sync replica of a partition, or the only
+    /// voter of a group, is not removed.
     fn check_copies(&self, id: NodeId) -> Result<(), Refused> {
         for (partition, at) in self.partition_ids().zip(&self.partitions) {
             let elsewhere = at.members().any(|one| one.node != id && !one.rebuilding);
@@ -320,18 +328,24 @@ impl Topology {
                 return Err(Refused::LastCopy { partition });
             }
         }
-        Ok(())
+        let is_last = |group: &&Group| group.voters.iter().all(|voter| voter.node == id);
+        match self.groups.iter().find(is_last) {
+            Some(group) => Err(Refused::LastCopy {
+                partition: group.home,
+            }),
+            None => Ok(()),
+        }
     }
 
     /// Returns whether the node hosts any replica, including one that is joining or awaiting
-    /// cleanup.
+    /// cleanup, or is a host of any group.
     #[must_use]
     pub fn holds(&self, id: NodeId) -> bool {
         self.partitions.iter().any(|partition| {
             let left = partition.transition.as_ref().and_then(|moves| moves.left);
             let mut all = partition.members().chain(&left);
             all.any(|replica| replica.node == id)
-        })
+        }) || self.groups_on(id).next().is_some()
     }
 
     /// Marks a node in the state `Removing` as removed once it hosts no replicas.

@@ -5,6 +5,7 @@
 
 use super::super::command::{Command, Refused};
 use super::super::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL, Feature};
+use super::super::group::Groups;
 use super::super::model::{AutoRebalance, NodeRole};
 use super::{Changed, Topology};
 
@@ -22,9 +23,12 @@ impl Topology {
     }
 
     /// Limits a topology that has just been created to the protocol `version`, because one of its
-    /// first members supports no later one.
+    /// first members supports no later one. A topology with groups cannot be limited.
     #[must_use]
     pub fn limited_to(mut self, version: u16) -> Self {
+        if *self.groups != Groups::default() {
+            return self;
+        }
         self.protocol = match version >= FIRST_RECORDED_PROTOCOL {
             true => self.protocol.min(version),
             false => BASELINE_PROTOCOL,
@@ -67,6 +71,9 @@ impl Command {
             Self::SetAutoRebalance { .. } | Self::AutoRebalance { .. } => {
                 Some(Feature::AutoRebalance)
             }
+            Self::CreateStrongNamespace { .. }
+            | Self::GroupMembers { .. }
+            | Self::ForceGroup { .. } => Some(Feature::StrongNamespaces),
             _ => None,
         }
     }

@@ -291,7 +291,7 @@ fn a_forced_new_cluster_keeps_its_data_and_admits_nodes() {
         let before = &cluster.topology;
         let known = before.clone();
         let mut after = Cluster {
-            topology: known.survived_by(node(survivor), other, 5).unwrap(),
+            topology: known.survived_by(node(survivor), other, 5, 0).unwrap(),
             number: cluster.number,
         };
         after.topology.check().unwrap();
@@ -321,7 +321,7 @@ fn a_forced_new_cluster_keeps_its_data_and_admits_nodes() {
         after.finish();
         assert_eq!(after.nodes_of_p0(), [survivor, 9]);
     }
-    let stranger = cluster.topology.clone().survived_by(node(99), other, 5);
+    let stranger = cluster.topology.clone().survived_by(node(99), other, 5, 0);
     assert_eq!(
         stranger.unwrap_err(),
         Refused::UnknownNode { node: node(99) }
@@ -351,7 +351,7 @@ fn topology_26_a_forced_new_cluster_reissues_no_incarnation_or_namespace_id() {
     let mut namespaces = vec![grow(&mut lost, &[1, 2, 4])];
     let mut issued = incarnations(&lost);
     for id in [77, 78] {
-        let topology = stale.clone().survived_by(node(1), ClusterId::new(id), 5);
+        let topology = stale.clone().survived_by(node(1), ClusterId::new(id), 5, 0);
         let topology = topology.unwrap();
         let mut recovered = Cluster { topology, number };
         let namespace = grow(&mut recovered, &[1, 4]);

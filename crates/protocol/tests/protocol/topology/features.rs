@@ -159,7 +159,7 @@ fn coordinator_gets_no_replicas_and_does_not_count_as_a_data_node() {
     let (old, new) = (node(3), node(9));
     let no_data = Refused::CoordinatorOnly { node: new };
     assert_eq!(cluster.refuses(Command::Replace { old, new }), no_data);
-    let recovered = (cluster.topology.clone()).survived_by(new, ClusterId::new(2), 1);
+    let recovered = (cluster.topology.clone()).survived_by(new, ClusterId::new(2), 1, 0);
     assert_eq!(recovered.err(), Some(no_data));
     for (node, weight) in [(old, 0), (new, 100)] {
         let change = NodeChange {

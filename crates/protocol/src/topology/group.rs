@@ -1,0 +1,260 @@
+//! The Raft groups of strong namespaces, as the topology describes them.
+//!
+//! Each shard of a strong namespace is one group. The replicas of its *home partition* are the
+//! target of the group, but the group's own Raft configuration decides who votes. The leader steers
+//! the configuration towards the target and reports the result, after which the nodes that have
+//! left the group delete their copies.
+//!
+//! # Invariants
+//! - `groups-1`: a node stays a [host](Group::hosts) until the group has reported a configuration
+//!   without it, made for a target without it. No later leader can then add it for an older target.
+//! - `groups-2`: a founder that has stopped being a host never founds the same generation again. It
+//!   may have deleted its votes.
+//! - `groups-3`: the generation of a group never decreases, so its revisions never repeat.
+
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt;
+
+use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
+
+use super::command::Command;
+
+/// The maximum number of groups in a cluster.
+pub const GROUPS_MAX: usize = 4096;
+
+/// Identifies the group of one shard. Like a namespace id, it is never reused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct GroupId {
+    /// The strong namespace.
+    pub namespace: NamespaceId,
+    /// The number of the shard, from 0.
+    pub shard: u16,
+}
+
+impl fmt::Display for GroupId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.namespace, self.shard)
+    }
+}
+
+/// One unbroken history of a group. A group starts a later generation when it may have lost
+/// committed entries: after a restore, a recovery or an accepted loss.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Generation(u16);
+
+impl Generation {
+    /// The generation of a new namespace.
+    pub const FIRST: Self = Self(0);
+    /// The number of generations that a restore or a recovery skips by default, because the lost
+    /// cluster may have used them.
+    pub const DEFAULT_MARGIN: u16 = 16;
+
+    /// Wraps a number.
+    #[must_use]
+    pub const fn new(n: u16) -> Self {
+        Self(n)
+    }
+
+    /// Returns the generation to which a log index or a revision belongs.
+    #[must_use]
+    pub const fn of_index(index: u64) -> Self {
+        Self((index >> 48) as u16)
+    }
+
+    /// Returns the number.
+    #[must_use]
+    pub const fn get(self) -> u16 {
+        self.0
+    }
+
+    /// Returns the log index at which the generation starts.
+    #[must_use]
+    pub const fn first_index(self) -> u64 {
+        (self.0 as u64) << 48
+    }
+
+    /// Returns the next generation after skipping `margin` others, or `None` if there is none.
+    #[must_use]
+    pub fn after(self, margin: u16) -> Option<Self> {
+        self.0.checked_add(margin)?.checked_add(1).map(Self)
+    }
+
+    /// Returns the generation of a new namespace that asks for this one, or `None` if there is none.
+    ///
+    /// A restore asks for a later generation than the first. It also gets one above `highest`, the
+    /// highest used so far, so that a second restore of one backup does not repeat revisions.
+    #[must_use]
+    pub fn for_new_namespace(self, highest: Self) -> Option<Self> {
+        match self {
+            Self::FIRST => Some(self),
+            _ => Some(self.max(highest.after(0)?)),
+        }
+    }
+}
+
+impl fmt::Display for Generation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// A member of a group: a node with the disk that it has had since it last lost data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct GroupMember {
+    /// The node.
+    pub node: NodeId,
+    /// The disk identity. It is the node's [guest incarnation](super::Node::guest), which the
+    /// cluster replaces when it readmits the node with an empty or stale disk.
+    pub disk: Incarnation,
+}
+
+/// The committed description of one group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Group {
+    /// The namespace and the shard.
+    pub id: GroupId,
+    /// The partition whose replicas are the target.
+    pub home: PartitionId,
+    /// The current generation. Members of earlier generations are ignored.
+    pub generation: Generation,
+    /// The voters of the generation's first configuration.
+    pub founders: Vec<GroupMember>,
+    /// The founders that have stopped being hosts at some time.
+    pub(super) former_founders: Vec<NodeId>,
+    /// The voters that the leader steers towards, in the order of preference for leadership.
+    pub target: Vec<GroupMember>,
+    /// The epoch in which the members of the target last changed. A configuration entry carries
+    /// this epoch, and a leader that knows only an earlier one does not steer.
+    pub target_since: Epoch,
+    /// The voters of the last reported configuration, sorted.
+    pub voters: Vec<GroupMember>,
+    /// The log index of that configuration, or 0 if the generation has reported none.
+    pub reported_index: u64,
+    /// The target epoch of that configuration.
+    pub(super) reported_epoch: Epoch,
+    /// Every node that may have a copy that the group needs, sorted. Any other node deletes its
+    /// copy.
+    pub hosts: Vec<NodeId>,
+}
+
+impl Group {
+    /// Returns whether `member` starts this generation with [`founders`](Self::founders) as its
+    /// configuration, if it has no copy of this generation yet. It starts from its copy of an
+    /// earlier generation if it has one, and empty otherwise.
+    #[must_use]
+    pub fn may_found(&self, member: GroupMember) -> bool {
+        self.founders.contains(&member) && !self.former_founders.contains(&member.node)
+    }
+
+    /// Returns whether the group has reported that its voters are its target.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.reported_epoch >= self.target_since && same_members(&self.voters, &self.target)
+    }
+
+    /// Returns the command that reports a configuration, or `None` if the topology has nothing to
+    /// learn from it. The configuration must be committed and not joint. `index` is its position in
+    /// the log, and `epoch` is the [target epoch](Self::target_since) that it carries.
+    #[must_use]
+    pub fn report(
+        &self,
+        generation: Generation,
+        index: u64,
+        epoch: Epoch,
+        voters: &[GroupMember],
+    ) -> Option<Command> {
+        (self.learns_from(generation, index, epoch, voters)).then(|| Command::GroupMembers {
+            group: self.id,
+            generation,
+            index,
+            epoch,
+            voters: voters.to_vec(),
+        })
+    }
+
+    pub(super) fn learns_from(
+        &self,
+        generation: Generation,
+        index: u64,
+        epoch: Epoch,
+        voters: &[GroupMember],
+    ) -> bool {
+        let reaches_target = self.reported_epoch < self.target_since && self.target_since <= epoch;
+        generation == self.generation
+            && index > self.reported_index
+            && (reaches_target || !same_members(&self.voters, voters))
+    }
+}
+
+/// Returns whether two lists of distinct members are equal apart from their order.
+pub(super) fn same_members(one: &[GroupMember], other: &[GroupMember]) -> bool {
+    one.len() == other.len() && one.iter().all(|member| other.contains(member))
+}
+
+/// All groups of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Groups {
+    pub(super) by_id: BTreeMap<GroupId, Group>,
+    pub(super) highest_generation: Generation,
+}
+
+impl Groups {
+    /// Returns a group, or `None` if its namespace does not exist.
+    #[must_use]
+    pub fn get(&self, id: GroupId) -> Option<&Group> {
+        self.by_id.get(&id)
+    }
+
+    /// Returns all groups in id order.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Group> {
+        self.by_id.values()
+    }
+
+    /// Returns the groups of a namespace in shard order. An eventual namespace has none.
+    pub fn of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Group> {
+        let id = |shard| GroupId { namespace, shard };
+        (self.by_id.range(id(0)..=id(u16::MAX))).map(|(_, group)| group)
+    }
+
+    /// Returns the number of groups.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// Returns whether no strong namespace exists.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.by_id.is_empty()
+    }
+
+    /// Returns the highest generation that any group has had, including dropped ones.
+    #[must_use]
+    pub const fn highest_generation(&self) -> Generation {
+        self.highest_generation
+    }
+}
+
+/// The groups of one epoch, as one node sees them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupView {
+    /// This node, with its current disk identity.
+    pub me: GroupMember,
+    /// The epoch of the topology.
+    pub epoch: Epoch,
+    /// The groups. Views of a cluster share this value while no group changes.
+    pub groups: Arc<Groups>,
+}
+
+/// A strong namespace of a standalone node, which has no topology to store its groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StandaloneShards {
+    /// The namespace.
+    pub namespace: NamespaceId,
+    /// The number of shards.
+    pub shards: u16,
+    /// The generation of all its shards.
+    pub generation: Generation,
+}

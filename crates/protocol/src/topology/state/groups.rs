@@ -1,0 +1,311 @@
+//! The commands that create the groups of a strong namespace, record their voters and force a new
+//! generation, and the rule that keeps their targets equal to the replica table.
+
+use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use ringwood_types::{Epoch, NamespaceId, NodeId, PartitionId};
+
+use super::super::command::Refused;
+use super::super::feature::Feature;
+use super::super::group::{
+    GROUPS_MAX, Generation, Group, GroupId, GroupMember, Groups, StandaloneShards, same_members,
+};
+use super::super::model::{NodeRole, Replica, majority};
+use super::{Change, Changed, Topology, distinct};
+
+/// 2^16 divided by the golden ratio. Its multiples spread evenly over a range of any size.
+const GOLDEN_STEP: usize = 40_503;
+
+impl Topology {
+    /// Returns the groups of all strong namespaces.
+    #[must_use]
+    pub fn groups(&self) -> &Groups {
+        &self.groups
+    }
+
+    /// Adds the groups of a standalone node to the topology that was just
+    /// [bootstrapped](Self::bootstrap) from it. `highest` is the highest generation that the node
+    /// has used.
+    #[must_use]
+    pub fn with_groups(mut self, namespaces: &[StandaloneShards], highest: Generation) -> Self {
+        for one in namespaces {
+            self.insert_groups(one.namespace, one.shards, one.generation, self.epoch);
+        }
+        let groups = Arc::make_mut(&mut self.groups);
+        groups.highest_generation = groups.highest_generation.max(highest);
+        self
+    }
+
+    /// Returns whether `member` is an active node that still has this disk.
+    #[must_use]
+    pub fn is_usable(&self, member: GroupMember) -> bool {
+        self.lives(member.node) && self.group_member(member.node) == member
+    }
+
+    /// Returns whether too few of a group's reported voters are [usable](Self::is_usable) to elect
+    /// a leader. The group stays in this state until nodes return with their disks or an operator
+    /// accepts the loss.
+    #[must_use]
+    pub fn is_group_stuck(&self, group: &Group) -> bool {
+        self.usable_voters(group, None) < majority(group.voters.len())
+    }
+
+    /// Counts the usable voters of a group, other than those on the node `except`.
+    pub(super) fn usable_voters(&self, group: &Group, except: Option<NodeId>) -> usize {
+        let counts = |voter: &&GroupMember| Some(voter.node) != except && self.is_usable(**voter);
+        group.voters.iter().filter(counts).count()
+    }
+
+    pub(super) fn create_strong_namespace(
+        &mut self,
+        name: &str,
+        policy: &[u8],
+        shards: u16,
+        generation: Generation,
+    ) -> Change {
+        let feature = Feature::StrongNamespaces;
+        if !self.supports(feature) {
+            return Err(Refused::NotUpgraded { feature });
+        }
+        let partitions = self.ring.partitions().get();
+        if !shards.is_power_of_two() || u32::from(shards) > partitions {
+            return Err(Refused::InvalidShards { partitions });
+        }
+        if self.groups.len() + usize::from(shards) > GROUPS_MAX {
+            let existing = u32::try_from(self.groups.len()).unwrap_or(u32::MAX);
+            return Err(Refused::TooManyGroups { existing });
+        }
+        let generation = generation.for_new_namespace(self.groups.highest_generation);
+        let generation = generation.ok_or(Refused::GenerationsExhausted)?;
+        let changed = self.create_namespace(name, policy)?;
+        if let Changed::Namespace(id) = changed {
+            self.insert_groups(id, shards, generation, self.next_epoch());
+        }
+        Ok(changed)
+    }
+
+    fn insert_groups(
+        &mut self,
+        namespace: NamespaceId,
+        shards: u16,
+        generation: Generation,
+        since: Epoch,
+    ) {
+        for (shard, home) in (0..).zip(self.choose_homes(shards)) {
+            let id = GroupId { namespace, shard };
+            let replicas = &self.partitions[home.index()].replicas;
+            let mut founders = self.group_members(replicas.iter());
+            if founders.iter().any(|one| self.lives(one.node)) {
+                founders.retain(|one| self.lives(one.node));
+            }
+            let group = self.new_generation(id, home, generation, founders, since);
+            self.store_group(group);
+        }
+    }
+
+    /// Chooses home partitions so that each node is the preferred leader of its share of the groups.
+    fn choose_homes(&self, shards: u16) -> Vec<PartitionId> {
+        let primary = |id: PartitionId| self.partitions[id.index()].intended()[0];
+        // For each node, the partitions that list it first, and the number of groups in them.
+        let mut loads: BTreeMap<NodeId, (Vec<PartitionId>, usize)> = BTreeMap::new();
+        for id in self.partition_ids() {
+            loads.entry(primary(id)).or_default().0.push(id);
+        }
+        for group in self.groups.iter() {
+            loads.entry(primary(group.home)).or_default().1 += 1;
+        }
+        let mut choose = || {
+            let lightest = (loads.values_mut())
+                .min_by_key(|(partitions, groups)| ((2 * *groups + 1) << 16) / partitions.len());
+            let (partitions, groups) = lightest.expect("a ring has a partition");
+            let fraction = (*groups * GOLDEN_STEP) & 0xffff;
+            *groups += 1;
+            partitions[(fraction * partitions.len()) >> 16]
+        };
+        (0..shards).map(|_| choose()).collect()
+    }
+
+    /// Describes a group whose generation starts in the epoch `since`.
+    pub(super) fn new_generation(
+        &self,
+        id: GroupId,
+        home: PartitionId,
+        generation: Generation,
+        founders: Vec<GroupMember>,
+        since: Epoch,
+    ) -> Group {
+        let mut group = Group {
+            id,
+            home,
+            generation,
+            voters: founders.clone(),
+            founders,
+            former_founders: Vec::new(),
+            target: self.target_of(home),
+            target_since: since,
+            reported_index: 0,
+            reported_epoch: since,
+            hosts: Vec::new(),
+        };
+        group.voters.sort_unstable();
+        group.add_hosts();
+        group
+    }
+
+    pub(super) fn store_group(&mut self, group: Group) {
+        let groups = Arc::make_mut(&mut self.groups);
+        groups.highest_generation = groups.highest_generation.max(group.generation);
+        groups.by_id.insert(group.id, group);
+    }
+
+    pub(super) fn drop_groups(&mut self, namespace: NamespaceId) {
+        let groups = self.groups.of(namespace);
+        let hosts: Vec<NodeId> = groups.flat_map(|one| one.hosts.clone()).collect();
+        if !hosts.is_empty() {
+            let groups = Arc::make_mut(&mut self.groups);
+            groups.by_id.retain(|id, _| id.namespace != namespace);
+            hosts.into_iter().for_each(|id| self.finish_removal(id));
+        }
+    }
+
+    pub(super) fn record_voters(
+        &mut self,
+        id: GroupId,
+        generation: Generation,
+        index: u64,
+        epoch: Epoch,
+        voters: &[GroupMember],
+    ) -> Change {
+        let mut group = self.find_group(id, generation)?.clone();
+        if !group.learns_from(generation, index, epoch, voters) {
+            return Ok(Changed::Nothing);
+        }
+        let is_host = |voter: &GroupMember| group.hosts.contains(&voter.node);
+        if voters.is_empty() || !distinct(voters) || !voters.iter().all(is_host) {
+            return Err(Refused::InvalidVoters { group: id });
+        }
+        group.voters = voters.to_vec();
+        group.voters.sort_unstable();
+        (group.reported_index, group.reported_epoch) = (index, epoch);
+        let mut released = Vec::new();
+        // INVARIANT groups-1: a leader with an older target could still add any earlier host.
+        if epoch >= group.target_since {
+            released = core::mem::take(&mut group.hosts);
+            group.add_hosts();
+            released.retain(|node| !group.hosts.contains(node));
+        }
+        // INVARIANT groups-2
+        for founder in &group.founders {
+            if released.contains(&founder.node) && !group.former_founders.contains(&founder.node) {
+                group.former_founders.push(founder.node);
+            }
+        }
+        self.store_group(group);
+        released.into_iter().for_each(|id| self.finish_removal(id));
+        Ok(Changed::Something)
+    }
+
+    pub(super) fn force_group(
+        &mut self,
+        id: GroupId,
+        generation: Generation,
+        survivor: NodeId,
+    ) -> Change {
+        let old = self.find_group(id, generation)?;
+        let node = self.member(survivor)?;
+        if !node.state.is_active() {
+            return Err(Refused::NodeFailed { node: survivor });
+        }
+        if node.role() == NodeRole::Coordinator {
+            return Err(Refused::CoordinatorOnly { node: survivor });
+        }
+        // INVARIANT groups-3
+        let next = generation.after(0).ok_or(Refused::GenerationsExhausted)?;
+        let founders = alloc::vec![self.group_member(survivor)];
+        let mut group = self.new_generation(id, old.home, next, founders, self.next_epoch());
+        // The other copies stay until the new generation has reported, in case the survivor fails.
+        let (kept, released): (Vec<NodeId>, _) = old.hosts.iter().partition(|&&id| self.lives(id));
+        group.hosts.extend(kept);
+        group.add_hosts();
+        group.reported_epoch = Epoch::default();
+        self.store_group(group);
+        released.into_iter().for_each(|id| self.finish_removal(id));
+        Ok(Changed::Something)
+    }
+
+    /// Updates the targets of the groups whose home partition changed in the current epoch.
+    pub(super) fn retarget_groups(&mut self) {
+        let changed = |group: &Group| {
+            let is_touched = self.partitions[group.home.index()].epoch == self.epoch;
+            let target = is_touched.then(|| self.target_of(group.home))?;
+            (target != group.target).then(|| (group.clone(), target))
+        };
+        let changes: Vec<_> = self.groups.iter().filter_map(changed).collect();
+        for (mut group, target) in changes {
+            if !same_members(&group.target, &target) {
+                group.target_since = self.epoch;
+            }
+            group.target = target;
+            group.add_hosts();
+            self.store_group(group);
+        }
+    }
+
+    /// Returns the first violation of the invariants of groups.
+    pub(super) fn check_groups(&self) -> Result<(), &'static str> {
+        for group in self.groups.iter() {
+            if !self.namespaces.contains_key(&group.id.namespace) {
+                return Err("a group of an unknown namespace");
+            }
+            if self.partition(group.home).is_none() || group.target != self.target_of(group.home) {
+                return Err("a group's target differs from its home partition");
+            }
+            let mut members = group.voters.iter().chain(&group.target);
+            if group.voters.is_empty() || !members.all(|one| group.hosts.contains(&one.node)) {
+                return Err("a group has no voter, or a member that is not one of its hosts");
+            }
+            if !group.hosts.iter().all(|id| self.nodes.contains_key(id)) {
+                return Err("a group on an unknown node");
+            }
+            if group.generation > self.groups.highest_generation {
+                return Err("a generation above the highest one");
+            }
+        }
+        Ok(())
+    }
+
+    fn find_group(&self, id: GroupId, generation: Generation) -> Result<&Group, Refused> {
+        let unknown = Refused::UnknownNamespace { id: id.namespace };
+        let group = self.groups.get(id).ok_or(unknown)?;
+        match group.generation == generation {
+            true => Ok(group),
+            false => Err(Refused::AnotherGeneration { group: id }),
+        }
+    }
+
+    fn target_of(&self, home: PartitionId) -> Vec<GroupMember> {
+        self.group_members(self.partitions[home.index()].new_set())
+    }
+
+    fn group_members<'a>(&self, replicas: impl Iterator<Item = &'a Replica>) -> Vec<GroupMember> {
+        replicas.map(|one| self.group_member(one.node)).collect()
+    }
+
+    /// Returns a known node with its current disk.
+    pub(super) fn group_member(&self, node: NodeId) -> GroupMember {
+        let disk = self.nodes[&node].guest;
+        GroupMember { node, disk }
+    }
+}
+
+impl Group {
+    /// Makes the voters and the target hosts.
+    fn add_hosts(&mut self) {
+        let members = self.voters.iter().chain(&self.target);
+        self.hosts.extend(members.map(|one| one.node));
+        self.hosts.sort_unstable();
+        self.hosts.dedup();
+    }
+}
