@@ -3,4 +3,6 @@
 #[doc(hidden)]
 pub mod injected_bugs;
 
+pub mod format;
 pub mod model;
+pub mod shard;

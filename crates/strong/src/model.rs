@@ -28,9 +28,8 @@ pub use transaction::{
 };
 pub use verdict::{OpResult, Verdict};
 
-use std::time::Duration;
-
 use ringwood_env::UnixMillis;
+use ringwood_protocol::Time;
 
 /// The time of one step, on the clocks of the node that takes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,5 +37,5 @@ pub struct Now {
     /// Decides when keys and idempotency records expire.
     pub wall: UnixMillis,
     /// Drives timeouts and the timers of leases.
-    pub monotonic: Duration,
+    pub monotonic: Time,
 }

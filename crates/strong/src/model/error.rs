@@ -97,6 +97,13 @@ pub enum Error {
         /// The engine's error, or the description of the malformed row.
         why: String,
     },
+    /// The replica cannot serve the request, and has appended nothing. The driver sends the request
+    /// to the leader, so clients do not see this error.
+    #[error("this replica is not the shard's leader; retry")]
+    NotLeader,
+    /// The snapshot that a scan names has been released.
+    #[error("the shard's snapshot was lost to a leader change or a timeout; take a new one")]
+    PinLost,
 }
 
 encoded_variants!(Error {
@@ -118,6 +125,8 @@ encoded_variants!(Error {
     16 => TimedOut {},
     17 => OutcomeUnknown {},
     18 => Storage { why },
+    19 => NotLeader {},
+    20 => PinLost {},
 });
 
 impl Error {

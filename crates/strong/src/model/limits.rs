@@ -29,7 +29,7 @@ pub const LEASE_KEYS_MAX: usize = 10_000;
 /// The maximum total size of the keys attached to one lease, without their values.
 pub const LEASE_KEYS_LEN_MAX: usize = 2 << 20;
 
-/// The maximum number of leases in one shard. Every replica keeps them in memory.
+/// The maximum number of leases in one shard. The leader keeps a timer for each.
 pub const LEASES_MAX: usize = 100_000;
 
 /// The maximum time to live of a lease, in seconds: one year.
@@ -40,3 +40,10 @@ pub const IDEMPOTENCY_KEY_LEN_MAX: usize = 255;
 
 /// How long a shard replays the result of a transaction that has an idempotency key.
 pub const IDEMPOTENCY_WINDOW: Duration = Duration::from_secs(600);
+
+/// How long a leader keeps a [pinned](super::Operation::Pin) snapshot that no scan uses.
+pub const PIN_IDLE_MAX: Duration = Duration::from_secs(60);
+
+/// The maximum number of pinned snapshots of one shard. A further pin releases the least recently
+/// used one.
+pub const PINS_MAX: usize = 8;

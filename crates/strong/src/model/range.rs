@@ -102,6 +102,12 @@ impl KeyRange {
         )
     }
 
+    /// Returns the size of the bounds in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        self.start.len() + self.end.as_ref().map_or(0, Bytes::len)
+    }
+
     fn ends_after(&self, key: &[u8]) -> bool {
         self.end.as_deref().is_none_or(|end| key < end)
     }

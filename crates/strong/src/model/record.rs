@@ -42,6 +42,14 @@ impl Record {
     pub fn is_overdue(&self, now: UnixMillis) -> bool {
         self.expires_at.is_some_and(|at| at <= now)
     }
+
+    /// Replaces [`Revision::NONE`] with the revision of the entry that writes the record.
+    #[must_use]
+    pub(crate) fn written_at(mut self, revision: Revision) -> Self {
+        self.revision = self.revision.or(revision);
+        self.created = self.created.or(revision);
+        self
+    }
 }
 
 /// A key with its record.

@@ -80,7 +80,7 @@ impl Transaction {
     #[must_use]
     pub fn is_read_only(&self) -> bool {
         self.operations()
-            .all(|operation| matches!(operation, Operation::Get { .. }))
+            .all(|operation| matches!(operation, Operation::Get { .. } | Operation::Pin))
     }
 
     /// Returns an estimate of the transaction's size in bytes, in memory or encoded.
@@ -173,7 +173,7 @@ impl Condition {
                 check: Check::Value { value, .. },
             } => key.len() + value.len(),
             Self::Key { key, .. } => key.len(),
-            Self::Range { range, .. } => range_size(range),
+            Self::Range { range, .. } => range.size(),
         }
     }
 
@@ -298,6 +298,9 @@ pub enum Operation {
         lease: LeaseId,
         value: Bytes,
     },
+    /// Takes a shared lock on all keys of every shard, and makes each leader keep a snapshot for
+    /// later scans. The snapshots form one cut, which contains no part of a transaction.
+    Pin,
 }
 
 encoded_variants!(Operation {
@@ -309,6 +312,7 @@ encoded_variants!(Operation {
     6 => Grant { lease, ttl_seconds },
     7 => Revoke { lease },
     8 => Lock { key, lease, value },
+    9 => Pin {},
 });
 
 impl Operation {
@@ -334,7 +338,7 @@ impl Operation {
             | Self::Delete { key }
             | Self::Increment { key, .. }
             | Self::Lock { key, .. } => Some(key),
-            Self::DeleteRange { .. } | Self::Grant { .. } | Self::Revoke { .. } => None,
+            Self::DeleteRange { .. } | Self::Grant { .. } | Self::Revoke { .. } | Self::Pin => None,
         }
     }
 
@@ -365,7 +369,7 @@ impl Operation {
         let rest = match self {
             Self::Put { put } => put.value.len() + put.content_type.as_ref().map_or(0, String::len),
             Self::Lock { value, .. } => value.len(),
-            Self::DeleteRange { range } => range_size(range),
+            Self::DeleteRange { range } => range.size(),
             _ => 0,
         };
         self.key().map_or(0, Bytes::len) + rest
@@ -474,10 +478,6 @@ impl NewLease {
             Self::At { position } => position,
         }
     }
-}
-
-fn range_size(range: &KeyRange) -> usize {
-    range.start.len() + range.end.as_ref().map_or(0, Bytes::len)
 }
 
 fn validate_key(key: &[u8]) -> Result<(), Error> {

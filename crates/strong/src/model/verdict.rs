@@ -86,6 +86,11 @@ pub enum OpResult {
         /// The reason.
         error: Error,
     },
+    /// The leader of each shard keeps a snapshot.
+    Pinned {
+        /// The revisions of the snapshots, in the order of the shards.
+        revisions: Vec<Revision>,
+    },
 }
 
 encoded_variants!(OpResult {
@@ -97,4 +102,5 @@ encoded_variants!(OpResult {
     6 => Locked { token },
     7 => Busy { token },
     8 => Failed { error },
+    9 => Pinned { revisions },
 });

@@ -1,0 +1,23 @@
+//! The stored formats of a shard: the rows of its state, and the entries of its log.
+//!
+//! The state of all shards on a node shares the keyspace [`STATE_KEYSPACE`]. Each copy of a shard
+//! has a [`Slot`], and its rows are grouped into [`Table`]s:
+//!
+//! ```text
+//! slot (8 bytes, big-endian) | table (1 byte) | row key  ->  row value
+//! ```
+//!
+//! The slot occurs nowhere else in a row, so a snapshot can copy the rows of a slot without
+//! understanding them. A log entry is an encoded [`Effects`]: the rows to put and to delete.
+//! `docs/internals/strong-shards.md` lists every format.
+
+mod effects;
+mod rows;
+mod table;
+
+pub use effects::{Effect, Effects};
+pub(crate) use rows::{
+    Deadline, Expiring, LeaseRow, RequestRow, decode_record, lease_key, lease_member_key,
+    record_header,
+};
+pub use table::{STATE_KEYSPACE, Slot, Table};

@@ -1,0 +1,131 @@
+//! [`Effects`]: the content of a log entry, and the events that it yields.
+//!
+//! The leader evaluates a request and logs the resulting changes. A follower applies them without
+//! reading its state and without knowing the request, so replicas of different releases cannot
+//! diverge over the meaning of an operation.
+
+use bytes::Bytes;
+use ringwood_wire::{Encoded, Reader, Writer, encoded_variants};
+
+use super::table::Table;
+use crate::model::{Change, DeleteCause, Event, KeyRange, Record, Revision, Usage};
+
+/// The format of a log entry.
+const FORMAT: u8 = 1;
+
+/// The changes that one log entry makes.
+///
+/// Effects do not contain their own revision. A prepared transaction can therefore store them, and
+/// log them when it commits.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Effects {
+    /// The changes of rows, in order. There is at most one for each key of [`Table::Keys`].
+    pub changes: Vec<Effect>,
+    /// The change of the shard's usage.
+    pub usage: Usage,
+}
+
+/// The change of one row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs)] // Each variant describes its fields.
+pub enum Effect {
+    /// Sets `key` to `record`, in which [`Revision::NONE`] stands for the entry's revision.
+    Put { key: Bytes, record: Record },
+    /// Deletes `key`, which exists.
+    Delete { key: Bytes, cause: DeleteCause },
+    /// Sets the row `key` of a `table` other than [`Table::Keys`] to `value`, or deletes the row.
+    Row {
+        table: Table,
+        key: Bytes,
+        value: Option<Bytes>,
+    },
+}
+
+encoded_variants!(Effect {
+    1 => Put { key, record },
+    2 => Delete { key, cause },
+    3 => Row { table, key, value },
+});
+
+impl Effects {
+    /// Returns whether the effects change nothing.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.changes.is_empty()
+    }
+
+    /// Adds the change that sets a row of a table other than [`Table::Keys`].
+    pub fn put_row(&mut self, table: Table, key: Bytes, value: Bytes) {
+        let value = Some(value);
+        self.changes.push(Effect::Row { table, key, value });
+    }
+
+    /// Adds the change that deletes a row of a table other than [`Table::Keys`].
+    pub fn delete_row(&mut self, table: Table, key: Bytes) {
+        let value = None;
+        self.changes.push(Effect::Row { table, key, value });
+    }
+
+    /// Adds `later` after the present changes.
+    pub fn extend(&mut self, later: Self) {
+        self.changes.extend(later.changes);
+        self.usage += later.usage;
+    }
+
+    /// Returns an upper bound on the size of the encoding, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        let sizes = self.changes.iter().map(|change| match change {
+            Effect::Put { key, record } => {
+                let content_type = record.content_type.as_ref().map_or(0, String::len);
+                key.len() + record.value.len() + content_type + 64
+            }
+            Effect::Delete { key, .. } => key.len() + 6,
+            Effect::Row { key, value, .. } => key.len() + value.as_ref().map_or(0, Bytes::len) + 11,
+        });
+        sizes.sum::<usize>() + 25
+    }
+
+    /// Returns whether the effects store a value, which a full disk cannot accept.
+    #[must_use]
+    pub fn stores_values(&self) -> bool {
+        let is_put = |change: &Effect| matches!(change, Effect::Put { .. });
+        self.changes.iter().any(is_put)
+    }
+
+    /// Returns the events in `range` of the entry with these effects at `revision`.
+    pub fn into_events(self, revision: Revision, range: &KeyRange) -> impl Iterator<Item = Event> {
+        self.changes.into_iter().filter_map(move |effect| {
+            let (key, change) = match effect {
+                Effect::Put { key, record } => {
+                    let record = record.written_at(revision);
+                    (key, Change::Put { record })
+                }
+                Effect::Delete { key, cause } => (key, Change::Delete { cause }),
+                Effect::Row { .. } => return None,
+            };
+            range.contains(&key).then_some(Event {
+                revision,
+                key,
+                change,
+            })
+        })
+    }
+}
+
+impl Encoded for Effects {
+    fn write(&self, to: &mut Writer) {
+        to.reserve(self.size());
+        to.u8(FORMAT);
+        self.changes.write(to);
+        self.usage.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        from.u8().filter(|&format| format == FORMAT)?;
+        Some(Self {
+            changes: Encoded::read(from)?,
+            usage: Encoded::read(from)?,
+        })
+    }
+}

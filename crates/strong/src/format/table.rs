@@ -1,0 +1,125 @@
+//! Slots and tables: the prefixes of the keys in the state keyspace.
+
+use std::fmt;
+
+use ringwood_wire::{Encoded, Reader, Writer};
+
+/// The name of the keyspace that holds the state of all shards.
+pub const STATE_KEYSPACE: &str = "strong";
+
+/// The number of one copy of a shard on this node. Other nodes never see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Slot(u64);
+
+impl Slot {
+    /// The size of [`prefix`](Self::prefix), in bytes.
+    pub const LEN: usize = 8;
+
+    /// Wraps a number.
+    #[must_use]
+    pub const fn new(n: u64) -> Self {
+        Self(n)
+    }
+
+    /// Returns the number.
+    #[must_use]
+    pub const fn get(self) -> u64 {
+        self.0
+    }
+
+    /// Returns the following slot. Its prefix is the exclusive end of this slot's keys.
+    #[must_use]
+    pub const fn next(self) -> Self {
+        Self(self.0 + 1)
+    }
+
+    /// Returns the bytes with which all keys of the slot start.
+    #[must_use]
+    pub const fn prefix(self) -> [u8; Self::LEN] {
+        self.0.to_be_bytes()
+    }
+
+    /// Returns the engine key of the row `key` in `table`.
+    #[must_use]
+    pub fn key(self, table: Table, key: &[u8]) -> Vec<u8> {
+        [&self.prefix()[..], &[table as u8], key].concat()
+    }
+
+    /// Returns the engine key that follows all rows of `table`.
+    pub(crate) fn end_of(self, table: Table) -> Vec<u8> {
+        [&self.prefix()[..], &[table as u8 + 1]].concat()
+    }
+}
+
+impl fmt::Display for Slot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl Encoded for Slot {
+    fn write(&self, to: &mut Writer) {
+        to.varint(self.0);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        from.varint().map(Self)
+    }
+}
+
+/// A kind of row in the state of a shard. The numbers are stored.
+///
+/// The numbers 9 and 10 are reserved for the elements of collections and for past records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+pub enum Table {
+    /// The record of each key.
+    Keys = 1,
+    /// The keys and idempotency records that expire, ordered by time.
+    Deadlines = 2,
+    /// The leases.
+    Leases = 3,
+    /// The keys that are attached to each lease.
+    LeaseKeys = 4,
+    /// The prepared parts of transactions across shards, with their locks.
+    Prepared = 5,
+    /// The decisions to commit that some participant may not know yet.
+    Decisions = 6,
+    /// The results of requests with an idempotency key.
+    Requests = 7,
+    /// One row with the shard's [`Usage`](crate::model::Usage).
+    Usage = 8,
+}
+
+impl Table {
+    /// All tables, in the order of their keys.
+    pub const ALL: [Self; 8] = [
+        Self::Keys,
+        Self::Deadlines,
+        Self::Leases,
+        Self::LeaseKeys,
+        Self::Prepared,
+        Self::Decisions,
+        Self::Requests,
+        Self::Usage,
+    ];
+
+    /// The number of bytes that precede the row key in an engine key.
+    pub const PREFIX_LEN: usize = Slot::LEN + 1;
+
+    /// Returns the table's position in [`ALL`](Self::ALL).
+    pub(crate) const fn index(self) -> usize {
+        self as usize - 1
+    }
+}
+
+impl Encoded for Table {
+    fn write(&self, to: &mut Writer) {
+        to.u8(*self as u8);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let number = from.u8()?;
+        Self::ALL.into_iter().find(|&table| table as u8 == number)
+    }
+}

@@ -1,0 +1,90 @@
+//! The inputs and outputs of a [`Shard`](super::Shard).
+
+use ringwood_lsm::{Db, Keyspace};
+
+use super::job::Job;
+use super::request::ShardResponse;
+use crate::format::Effects;
+use crate::model::{Error, Now, Revision};
+
+/// The engine, and its keyspace [`STATE_KEYSPACE`](crate::format::STATE_KEYSPACE).
+#[derive(Clone, Debug)]
+pub struct StateStore {
+    /// The engine.
+    pub db: Db,
+    /// The keyspace.
+    pub keyspace: Keyspace,
+}
+
+/// The number that the caller gave a request. It is unique among the shard's unanswered requests.
+pub type RequestId = u64;
+
+/// The circumstances of one call.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Context {
+    /// The time.
+    pub now: Now,
+    /// On a leader, the index of the last entry in the Raft log. The entries that the call appends
+    /// follow it without a gap. Otherwise unused.
+    pub last_index: Revision,
+    /// Whether the disk is full. The leader then refuses to store values and leases.
+    pub is_disk_full: bool,
+    /// Whether the namespace has reached its quota. The leader then refuses to let the shard grow.
+    pub is_quota_reached: bool,
+}
+
+/// Work for the group that hosts the shard. The group performs the outputs of a call in order, and
+/// before the next call.
+#[derive(Debug)]
+pub enum Output {
+    /// Append an entry to the Raft log. The group must not refuse it.
+    Append {
+        /// The index that the entry must get.
+        revision: Revision,
+        /// The encoded [`Effects`].
+        entry: Vec<u8>,
+        /// Whether the entry stores new data, so that a follower with a full disk may reject it.
+        grows: bool,
+    },
+    /// Respond to a request.
+    Respond {
+        /// The request.
+        id: RequestId,
+        /// The response.
+        result: Result<ShardResponse, Error>,
+        /// When the response may leave.
+        barrier: Barrier,
+    },
+    /// Run a job on a thread that may wait for the disk, and pass its result to
+    /// [`Shard::job_done`](super::Shard::job_done).
+    Run(Job),
+}
+
+/// The condition under which a response or a message may leave the leader.
+///
+/// The leader evaluates requests against entries that are not committed yet, and it may have been
+/// deposed without knowing it. A barrier keeps either from becoming visible.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Barrier {
+    /// At once.
+    None,
+    /// When the entry that the request appended at this revision is committed. If the leader is
+    /// deposed first, the response is [`Error::OutcomeUnknown`].
+    Appended(Revision),
+    /// When this revision is committed. If the leader is deposed first, the response is
+    /// [`Error::NotLeader`].
+    Observed(Revision),
+    /// Like [`Barrier::Observed`], and also after a read-index round that begins after this call.
+    Confirmed(Revision),
+}
+
+impl Effects {
+    /// Returns the output that appends these effects at `revision`.
+    pub(super) fn to_output(&self, revision: Revision, grows: bool) -> Output {
+        Output::Append {
+            revision,
+            entry: ringwood_wire::Encoded::to_vec(self),
+            grows,
+        }
+    }
+}
