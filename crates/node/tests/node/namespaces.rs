@@ -7,10 +7,13 @@ use std::thread;
 use ringwood_env::faulty::{Class, Failure, Fault, FaultPlan};
 use ringwood_lsm::ReadOptions;
 use ringwood_node::{
-    ConflictPolicy, DEFAULT_NAMESPACE as NS, DefaultLevel, Mode, Node, NodeError, Outcome, Policy,
-    PolicyChange, Request, Scan,
+    Cluster, ConflictPolicy, DEFAULT_NAMESPACE as NS, DefaultLevel, Mode, Node, NodeError, Outcome,
+    Policy, PolicyChange, Request, Scan,
 };
+use ringwood_protocol::Time;
+use ringwood_protocol::topology::{Generation, View};
 
+use crate::cluster_world::site;
 use crate::world::{World, bytes, put};
 
 fn names(world: &World) -> Vec<String> {
@@ -88,16 +91,13 @@ fn namespaces_and_their_policies_survive_a_restart() {
 fn invalid_namespace_operations_are_rejected_without_effect() {
     let world = World::new();
     let node = world.node();
-    let strong = Policy {
-        mode: Mode::Strong,
-        ..Policy::default()
-    };
+    let more_shards_than_partitions = strong(2 * node.identity().ring.partitions().get());
     let fading_counters = Policy {
         conflicts: ConflictPolicy::PnCounter,
         default_ttl: Some(60),
         ..Policy::default()
     };
-    for policy in [strong, fading_counters] {
+    for policy in [more_shards_than_partitions, fading_counters] {
         assert!(matches!(
             node.namespace_admin().create("new", policy),
             Err(NodeError::UnsupportedPolicy { .. })
@@ -396,4 +396,52 @@ fn first_default_level_upgrades_the_node_format() {
     };
     world.node().namespace_admin().update(NS, &change).unwrap();
     assert!(has_new_format(&world.after_power_cut(0)));
+}
+
+fn strong(shards: u32) -> Policy {
+    Policy {
+        mode: Mode::Strong,
+        shards: Some(shards),
+        ..Policy::default()
+    }
+}
+
+#[test]
+fn standalone_groups_survive_a_restart_and_become_those_of_a_new_cluster() {
+    let mut world = World::new();
+    let id = world.create("locks", strong(4)).id();
+    let restore = |world: &World| {
+        let admin = world.node().namespace_admin();
+        let restored = admin.create_at("restored", strong(1), Generation::new(17));
+        let (id, view) = (restored.unwrap().id(), world.node().groups().unwrap());
+        view.groups.of(id).next().unwrap().generation.get()
+    };
+    assert_eq!(restore(&world), 17);
+    world.node().namespace_admin().remove("restored").unwrap();
+    world.restart();
+    assert_eq!(restore(&world), 18);
+
+    let before = world.node().groups().unwrap();
+    assert_eq!(before.groups.of(id).count(), 4);
+    assert!(before.groups.iter().all(|one| one.founders == [before.me]));
+    world.restart();
+    assert_eq!(world.node().groups().unwrap(), before);
+    let cluster = Cluster::open(world.node(), site(0), Time::ZERO).unwrap();
+    let view = View::new(cluster.topology().unwrap());
+    assert_eq!(view.groups(before.me.node).unwrap(), before);
+}
+
+#[test]
+fn strong_namespace_raises_the_node_format_for_good() {
+    let world = World::new();
+    world.create("locks", strong(1));
+    let with_level = Policy {
+        read_consistency: Some(DefaultLevel::One),
+        ..Policy::default()
+    };
+    world.create("cache", with_level);
+    let world = world.after_power_cut(0);
+    let system = world.node().engine().keyspace("system").unwrap();
+    let identity = system.get(b"identity").unwrap().unwrap();
+    assert!(identity.starts_with(br#"{"format":3,"#));
 }

@@ -1,11 +1,12 @@
-//! Topology tests: single commands, partition moves, rebalancing plans, gated features and random
-//! histories.
+//! Topology tests: single commands, partition moves, rebalancing plans, gated features, groups and
+//! random histories.
 //!
 //! `cluster` is the harness.
 
 pub mod cluster;
 mod commands;
 mod features;
+mod groups;
 mod histories;
 #[cfg(feature = "plant")]
 mod injected_bugs;
