@@ -3,6 +3,8 @@
 #[doc(hidden)]
 pub mod injected_bugs;
 
+pub mod client;
+pub mod commit;
 pub mod format;
 pub mod model;
 pub mod shard;

@@ -104,6 +104,12 @@ pub enum Error {
     /// The snapshot that a scan names has been released.
     #[error("the shard's snapshot was lost to a leader change or a timeout; take a new one")]
     PinLost,
+    /// A cursor or a range token is malformed, or was issued for another request.
+    #[error("{why}")]
+    BadCursor {
+        /// The mistake and its correction.
+        why: String,
+    },
 }
 
 encoded_variants!(Error {
@@ -127,6 +133,7 @@ encoded_variants!(Error {
     18 => Storage { why },
     19 => NotLeader {},
     20 => PinLost {},
+    21 => BadCursor { why },
 });
 
 impl Error {
@@ -134,6 +141,17 @@ impl Error {
     #[must_use]
     pub fn invalid(why: impl Into<String>) -> Self {
         Self::Invalid { why: why.into() }
+    }
+
+    pub(crate) fn bad_cursor(why: impl Into<String>) -> Self {
+        Self::BadCursor { why: why.into() }
+    }
+
+    /// Returns the error for a response of another kind than the request calls for.
+    pub(crate) fn mismatched_response() -> Self {
+        Self::Storage {
+            why: "its response does not match the request".into(),
+        }
     }
 
     /// Returns whether a write that failed with this error may still take effect.

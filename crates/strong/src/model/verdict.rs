@@ -104,3 +104,15 @@ encoded_variants!(OpResult {
     8 => Failed { error },
     9 => Pinned { revisions },
 });
+
+impl OpResult {
+    /// Returns the size in bytes of the stored value that the result contains.
+    pub(crate) fn value_len(&self) -> usize {
+        match self {
+            Self::Got {
+                record: Some(record),
+            } => record.value.len(),
+            _ => 0,
+        }
+    }
+}

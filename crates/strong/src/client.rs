@@ -1,0 +1,200 @@
+//! The client side of strong namespaces: turns one request into calls to shards, on any node.
+//!
+//! A [`Client`] is a sans-I/O state machine for one [`Request`]. It chooses the shards, and combines
+//! their responses. The driver delivers each [`Call`] to a suitable replica, repeats it where that
+//! is safe, and returns exactly one result by the request's deadline. When the client has finished,
+//! the driver cancels its remaining calls.
+//!
+//! Nothing outlives a request. The position of a scan or a watch travels in a cursor, so any node
+//! can continue it, and a watcher that stops reading holds no memory.
+
+mod batch;
+mod cursor;
+mod lock;
+mod request;
+mod scan;
+#[cfg(test)]
+mod tests;
+mod watch;
+
+use ringwood_protocol::Time;
+
+use crate::commit::home_shard;
+use crate::model::{Error, OpResult, Operation, Revision, ShardId, Transaction};
+use crate::shard::{ShardRequest, ShardResponse};
+
+use batch::Batch;
+use lock::LockWait;
+use scan::MergedScan;
+use watch::Watch;
+
+pub use cursor::{RangeToken, ScanCursor, WatchCursor};
+pub use request::{
+    Layout, LockRequest, Request, Response, ScanPage, ScanRequest, WatchPage, WatchRequest,
+};
+
+/// A request to one shard. A client has at most one unanswered call to each shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Call {
+    /// The shard.
+    pub shard: ShardId,
+    /// The request.
+    pub request: ShardRequest,
+}
+
+/// The end of a request.
+pub type Outcome = Result<Response, Error>;
+
+/// The execution of one [`Request`].
+#[derive(Debug)]
+pub struct Client(State);
+
+#[derive(Debug)]
+enum State {
+    /// The response of one shard is the outcome.
+    Forward,
+    Cut,
+    Batch(Box<Batch>),
+    Lock(Box<LockWait>),
+    Scan(Box<MergedScan>),
+    Watch(Box<Watch>),
+}
+
+impl Client {
+    /// Validates `request` and adds its first calls, at least one, to `calls`. A watch or a lock
+    /// stops waiting shortly before `deadline`.
+    ///
+    /// # Errors
+    /// The reason why the request is invalid. No call is added.
+    pub fn start(
+        now: Time,
+        layout: &Layout,
+        request: Request,
+        deadline: Time,
+        calls: &mut Vec<Call>,
+    ) -> Result<Self, Error> {
+        let sharding = &layout.sharding;
+        let mut forward = |shard, request| {
+            calls.push(Call { shard, request });
+            State::Forward
+        };
+        let state = match request {
+            Request::Get { key, mode } => {
+                forward(sharding.of_key(&key), ShardRequest::Get { key, mode })
+            }
+            Request::Lease { lease, keep_alive } => {
+                let request = ShardRequest::Lease { lease, keep_alive };
+                forward(sharding.of_lease(lease), request)
+            }
+            Request::Transact(transaction) => {
+                transaction.validate(sharding)?;
+                if Batch::applies_to(&transaction, sharding) {
+                    State::Batch(Box::new(Batch::start(transaction, sharding, calls)?))
+                } else {
+                    let home = home_shard(&transaction, sharding);
+                    forward(home, ShardRequest::Transact { transaction })
+                }
+            }
+            Request::ScanPinned {
+                shard,
+                revision,
+                scan,
+            } => {
+                layout.check_shard(shard)?;
+                forward(shard, ShardRequest::ScanPinned { scan, revision })
+            }
+            Request::Cut => {
+                calls.push(cut_call(layout));
+                State::Cut
+            }
+            Request::Scan(scan) => State::Scan(Box::new(MergedScan::start(layout, scan, calls)?)),
+            Request::Watch(watch) => {
+                State::Watch(Box::new(Watch::start(now, layout, watch, deadline, calls)?))
+            }
+            Request::Lock(lock) => State::Lock(Box::new(LockWait::start(
+                now, layout, lock, deadline, calls,
+            )?)),
+        };
+        Ok(Self(state))
+    }
+
+    /// Handles the result of the call to `shard`. Returns the outcome once the client has finished.
+    pub fn on_response(
+        &mut self,
+        now: Time,
+        shard: ShardId,
+        result: Result<ShardResponse, Error>,
+        calls: &mut Vec<Call>,
+    ) -> Option<Outcome> {
+        match &mut self.0 {
+            State::Forward => Some(result.and_then(forwarded)),
+            State::Cut => Some(result.and_then(cut_revisions).map(Response::Cut)),
+            State::Batch(batch) => batch.on_response(shard, result),
+            State::Lock(lock) => lock.on_response(now, result, calls),
+            State::Scan(scan) => result
+                .and_then(|response| scan.on_response(shard, response, calls))
+                .map(|page| page.map(Response::Page))
+                .transpose(),
+            State::Watch(watch) => watch.on_response(now, shard, result, calls),
+        }
+    }
+
+    /// Handles the time of [`next_deadline`](Self::next_deadline). Returns the outcome if the client
+    /// has finished.
+    pub fn wake(&mut self, now: Time, calls: &mut Vec<Call>) -> Option<Outcome> {
+        if self.next_deadline().is_none_or(|due| due > now) {
+            return None;
+        }
+        match &mut self.0 {
+            State::Lock(lock) => lock.wake(calls),
+            State::Watch(watch) => return Some(watch.finish()),
+            _ => {}
+        }
+        None
+    }
+
+    /// Returns when to call [`wake`](Self::wake), or `None` if the client waits only for its calls.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Time> {
+        match &self.0 {
+            State::Lock(lock) => lock.next_deadline(),
+            State::Watch(watch) => watch.next_deadline(),
+            _ => None,
+        }
+    }
+}
+
+fn forwarded(response: ShardResponse) -> Outcome {
+    match response {
+        ShardResponse::Verdict { verdict } => Ok(Response::Verdict(verdict)),
+        ShardResponse::Record { record, revision } => Ok(Response::Record { record, revision }),
+        ShardResponse::Page { page } => Ok(Response::ShardPage(page)),
+        ShardResponse::Lease {
+            lease,
+            remaining_ms,
+        } => Ok(Response::Lease {
+            lease,
+            remaining_ms,
+        }),
+        ShardResponse::Events { .. } => Err(Error::mismatched_response()),
+    }
+}
+
+/// Returns the call that pins a snapshot of every shard at one cut.
+fn cut_call(layout: &Layout) -> Call {
+    let transaction = Transaction::of(Operation::Pin);
+    Call {
+        shard: home_shard(&transaction, &layout.sharding),
+        request: ShardRequest::Transact { transaction },
+    }
+}
+
+/// Returns the revision of each shard from the response to [`cut_call`].
+fn cut_revisions(response: ShardResponse) -> Result<Vec<Revision>, Error> {
+    if let ShardResponse::Verdict { mut verdict } = response
+        && let Some(OpResult::Pinned { revisions }) = verdict.results.pop()
+    {
+        return Ok(revisions);
+    }
+    Err(Error::mismatched_response())
+}

@@ -1,0 +1,241 @@
+//! The opaque texts that clients carry between requests: cursors of watches and scans, and range
+//! tokens.
+//!
+//! # Format
+//! base64url without padding of
+//! ```text
+//! kind u8 | namespace u32 | shard count u32 | body | checksum u32      (little-endian)
+//! ```
+//! The kind also serves as the format version. The shard count lets a later release translate a
+//! cursor after the shards have been doubled, and each revision includes its shard's generation.
+//!
+//! The checksum detects a truncated or mistyped text. There is no signature, because a forged text
+//! only selects data that its sender may read anyway.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use ringwood_types::NamespaceId;
+use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::model::{Condition, Error, KeyRange, RangeState, Revision, Scan, ShardId};
+
+use super::request::Layout;
+
+/// The namespace that a text was issued for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Origin {
+    namespace: NamespaceId,
+    shards: u32,
+}
+
+encoded_fields!(Origin { namespace, shards });
+
+impl Origin {
+    const fn of(layout: &Layout) -> Self {
+        Self {
+            namespace: layout.namespace,
+            shards: layout.sharding.count(),
+        }
+    }
+
+    fn check(self, layout: &Layout, noun: &str) -> Result<(), Error> {
+        match self == Self::of(layout) {
+            true => Ok(()),
+            false => Err(Error::bad_cursor(format!(
+                "the {noun} belongs to another namespace, or to a deleted one of the same name; start again without it"
+            ))),
+        }
+    }
+}
+
+/// The position of a watch: one revision for each shard that it reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WatchCursor {
+    origin: Origin,
+    revisions: Vec<(ShardId, Revision)>,
+}
+
+encoded_fields!(WatchCursor { origin, revisions });
+
+impl WatchCursor {
+    /// Returns the position after the given revision of each shard.
+    #[must_use]
+    pub fn new(layout: &Layout, revisions: impl IntoIterator<Item = (ShardId, Revision)>) -> Self {
+        Self {
+            origin: Origin::of(layout),
+            revisions: revisions.into_iter().collect(),
+        }
+    }
+
+    /// Returns the shards with their revisions.
+    #[must_use]
+    pub fn revisions(&self) -> &[(ShardId, Revision)] {
+        &self.revisions
+    }
+
+    /// Returns the revision of each of `shards`.
+    pub(super) fn select(
+        &self,
+        layout: &Layout,
+        shards: &[ShardId],
+    ) -> Result<BTreeMap<ShardId, Revision>, Error> {
+        self.origin.check(layout, "cursor")?;
+        let known: BTreeMap<_, _> = self.revisions.iter().copied().collect();
+        let selected = shards
+            .iter()
+            .map(|&shard| Some((shard, *known.get(&shard)?)));
+        selected.collect::<Option<_>>().ok_or_else(|| {
+            Error::bad_cursor(
+                "the cursor was issued for other keys; use the key or prefix of the first request",
+            )
+        })
+    }
+}
+
+/// The position at which a page of a scan ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScanCursor {
+    /// The revisions of the first page.
+    pub(super) start: WatchCursor,
+    /// Whether the shards have pinned snapshots at those revisions.
+    pub(super) is_pinned: bool,
+    /// The hash of the scan's range and direction.
+    scan: u64,
+    /// The last key that the page covers.
+    pub(super) last: Bytes,
+}
+
+encoded_fields!(ScanCursor {
+    start,
+    is_pinned,
+    scan,
+    last
+});
+
+impl ScanCursor {
+    pub(super) fn new(scan: &Scan, start: WatchCursor, is_pinned: bool, last: Bytes) -> Self {
+        Self {
+            start,
+            is_pinned,
+            scan: hash(scan),
+            last,
+        }
+    }
+
+    pub(super) fn check(&self, layout: &Layout, scan: &Scan) -> Result<(), Error> {
+        self.start.origin.check(layout, "cursor")?;
+        match self.scan == hash(scan) {
+            true => Ok(()),
+            false => Err(Error::bad_cursor(
+                "the cursor belongs to another range or direction; use the same parameters as in the first request of the scan",
+            )),
+        }
+    }
+}
+
+fn hash(scan: &Scan) -> u64 {
+    xxh3_64(&(scan.range.clone(), scan.reverse).to_vec())
+}
+
+/// A summary of the keys that one page of a scan returned. A transaction uses it to require that
+/// none of them has changed and that no key has appeared between them.
+///
+/// A token never covers several pages: a later page could hide the change of an earlier one behind
+/// a newer revision.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RangeToken {
+    origin: Origin,
+    range: KeyRange,
+    states: Vec<(ShardId, RangeState)>,
+}
+
+encoded_fields!(RangeToken {
+    origin,
+    range,
+    states
+});
+
+impl RangeToken {
+    pub(super) fn new(
+        layout: &Layout,
+        range: KeyRange,
+        states: Vec<(ShardId, RangeState)>,
+    ) -> Self {
+        Self {
+            origin: Origin::of(layout),
+            range,
+            states,
+        }
+    }
+
+    /// Returns the token's conditions, one for each shard that the scan read.
+    ///
+    /// # Errors
+    /// [`Error::BadCursor`] if the token belongs to another namespace.
+    pub fn conditions(&self, layout: &Layout) -> Result<Vec<Condition>, Error> {
+        self.origin.check(layout, "range token")?;
+        let conditions = self.states.iter().map(|&(shard, state)| Condition::Range {
+            shard,
+            range: self.range.clone(),
+            state,
+        });
+        Ok(conditions.collect())
+    }
+}
+
+/// Implements the text form of each type, with its kind byte and its name in messages.
+macro_rules! texts {
+    ($($name:ident: $kind:literal, $noun:literal;)*) => {$(
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(&encode($kind, self))
+            }
+        }
+
+        impl FromStr for $name {
+            type Err = Error;
+
+            fn from_str(text: &str) -> Result<Self, Error> {
+                decode($kind, text).ok_or_else(|| Error::bad_cursor(concat!(
+                    "the text is not a ", $noun, "; pass it exactly as a response returned it"
+                )))
+            }
+        }
+    )*};
+}
+
+texts! {
+    WatchCursor: 0x10, "watch cursor";
+    ScanCursor: 0x20, "scan cursor of a strong namespace";
+    RangeToken: 0x30, "range token";
+}
+
+fn encode(kind: u8, value: &impl Encoded) -> String {
+    let mut writer = Writer::new();
+    writer.u8(kind);
+    value.write(&mut writer);
+    let mut bytes = writer.into_vec();
+    bytes.extend(checksum(&bytes));
+    URL_SAFE_NO_PAD.encode(bytes)
+}
+
+fn decode<T: Encoded>(kind: u8, text: &str) -> Option<T> {
+    let bytes = URL_SAFE_NO_PAD.decode(text).ok()?;
+    let (content, found) = bytes.split_last_chunk()?;
+    let mut reader = Reader(content);
+    if *found != checksum(content) || reader.u8()? != kind {
+        return None;
+    }
+    T::decode(reader.0).ok()
+}
+
+fn checksum(content: &[u8]) -> [u8; 4] {
+    let [a, b, c, d, ..] = xxh3_64(content).to_le_bytes();
+    [a, b, c, d]
+}

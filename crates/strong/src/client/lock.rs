@@ -1,0 +1,120 @@
+//! Waiting for a lock: tries to create its key, watches the key until it changes, and tries again.
+//!
+//! Only the attempt decides, and the shard checks the lease in the same step. A waiter whose lease
+//! has ended can therefore never acquire the lock. Waiters are not served in order of arrival.
+
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+
+use crate::model::{Error, KeyRange, OpResult, Operation, ShardId, Transaction, Verdict};
+use crate::shard::{ShardRequest, ShardResponse};
+
+use super::request::{Layout, LockRequest, Response, end_of_wait, millis_until};
+use super::{Call, Outcome};
+
+/// The longest time between two attempts. It bounds how late a waiter learns that its own lease has
+/// ended, or that the replica which it watches is cut off.
+const WATCH_MAX: Duration = Duration::from_secs(1);
+
+/// The time between two attempts if the key cannot be watched, as in a namespace without history.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Debug)]
+pub(super) struct LockWait {
+    shard: ShardId,
+    attempt: Transaction,
+    key: KeyRange,
+    wait_until: Time,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Trying,
+    /// The watch of the key is running. The verdict is that of the latest attempt.
+    Watching(Verdict),
+    Sleeping(Time),
+}
+
+impl LockWait {
+    pub(super) fn start(
+        now: Time,
+        layout: &Layout,
+        request: LockRequest,
+        deadline: Time,
+        calls: &mut Vec<Call>,
+    ) -> Result<Self, Error> {
+        let LockRequest {
+            key,
+            lease,
+            value,
+            wait,
+        } = request;
+        let mut lock = Self {
+            shard: layout.sharding.of_key(&key),
+            key: KeyRange::key(key.clone()),
+            attempt: Transaction::of(Operation::Lock { key, lease, value }),
+            wait_until: end_of_wait(now, wait, deadline),
+            stage: Stage::Trying,
+        };
+        lock.attempt.validate(&layout.sharding)?;
+        lock.wake(calls);
+        Ok(lock)
+    }
+
+    pub(super) fn on_response(
+        &mut self,
+        now: Time,
+        result: Result<ShardResponse, Error>,
+        calls: &mut Vec<Call>,
+    ) -> Option<Outcome> {
+        let may_wait = now < self.wait_until;
+        match (&self.stage, result) {
+            (Stage::Watching(busy), _) if !may_wait => {
+                return Some(Ok(Response::Verdict(busy.clone())));
+            }
+            (Stage::Watching(_), Ok(_)) => self.wake(calls),
+            (Stage::Watching(_), Err(_)) => {
+                self.stage = Stage::Sleeping(now.after(POLL_INTERVAL).min(self.wait_until));
+            }
+            (_, Ok(ShardResponse::Verdict { verdict })) => match verdict.results[..] {
+                [OpResult::Busy { .. }] if may_wait => self.watch(now, verdict, calls),
+                _ => return Some(Ok(Response::Verdict(verdict))),
+            },
+            (_, Ok(_)) => return Some(Err(Error::OutcomeUnknown)),
+            (_, Err(error)) => return Some(Err(error)),
+        }
+        None
+    }
+
+    /// Tries to acquire the lock.
+    pub(super) fn wake(&mut self, calls: &mut Vec<Call>) {
+        let transaction = self.attempt.clone();
+        self.call(ShardRequest::Transact { transaction }, calls);
+        self.stage = Stage::Trying;
+    }
+
+    pub(super) const fn next_deadline(&self) -> Option<Time> {
+        match self.stage {
+            Stage::Sleeping(until) => Some(until),
+            _ => None,
+        }
+    }
+
+    fn watch(&mut self, now: Time, busy: Verdict, calls: &mut Vec<Call>) {
+        let request = ShardRequest::Events {
+            range: self.key.clone(),
+            after: Some(busy.revision),
+            len_max: 1,
+            wait_ms: millis_until(now, now.after(WATCH_MAX).min(self.wait_until)),
+        };
+        self.call(request, calls);
+        self.stage = Stage::Watching(busy);
+    }
+
+    fn call(&self, request: ShardRequest, calls: &mut Vec<Call>) {
+        let shard = self.shard;
+        calls.push(Call { shard, request });
+    }
+}

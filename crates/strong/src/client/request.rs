@@ -1,0 +1,205 @@
+//! The requests that a node accepts for a strong namespace, and their responses.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_protocol::Time;
+use ringwood_types::NamespaceId;
+
+use crate::model::{
+    Error, Event, Item, KeyRange, Lease, LeaseId, Page, ReadMode, Record, Revision, Scan, ShardId,
+    Sharding, Transaction, Verdict,
+};
+
+use super::cursor::{RangeToken, ScanCursor, WatchCursor};
+
+/// The time that a waiting request reserves before its deadline, for its last call.
+const WAIT_MARGIN: Duration = Duration::from_millis(250);
+
+/// A strong namespace and its division into shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Layout {
+    /// The namespace.
+    pub namespace: NamespaceId,
+    /// The mapping from keys to shards.
+    pub sharding: Sharding,
+}
+
+impl Layout {
+    /// Returns the shards that can have keys in `range`, in order.
+    pub(super) fn shards_of(&self, range: &KeyRange) -> Vec<ShardId> {
+        let KeyRange { start, end } = range;
+        let only = if *range == KeyRange::key(start.clone()) {
+            Some(self.sharding.of_key(start))
+        } else if *range == KeyRange::prefix(start.clone()) {
+            self.sharding.of_prefix(start)
+        } else {
+            let pairs = start.iter().zip(end.iter().flatten());
+            let common = pairs.take_while(|(a, b)| a == b).count();
+            self.sharding.of_prefix(&start[..common])
+        };
+        only.map_or_else(|| self.sharding.shards().collect(), |shard| vec![shard])
+    }
+
+    pub(super) fn check_shard(&self, shard: ShardId) -> Result<(), Error> {
+        match u32::from(shard.get()) < self.sharding.count() {
+            true => Ok(()),
+            false => Err(Error::invalid(format!(
+                "the namespace has no shard {shard}"
+            ))),
+        }
+    }
+}
+
+/// A request to a strong namespace.
+#[derive(Clone, Debug)]
+pub enum Request {
+    /// Reads a key. The response is [`Response::Record`].
+    Get {
+        /// The key.
+        key: Bytes,
+        /// The replica and the freshness.
+        mode: ReadMode,
+    },
+    /// Runs a transaction on any shards. The response is [`Response::Verdict`].
+    ///
+    /// An [independent](Transaction::independent) transaction without conditions is a batch. It is
+    /// atomic only within each shard, and the error of one shard becomes the result of that shard's
+    /// operations.
+    Transact(Transaction),
+    /// Reads one page of a range. The response is [`Response::Page`].
+    Scan(ScanRequest),
+    /// Waits for changes. The response is [`Response::Events`].
+    Watch(WatchRequest),
+    /// Describes a lease. The response is [`Response::Lease`].
+    Lease {
+        /// The lease.
+        lease: LeaseId,
+        /// Whether to restart the lease's timer.
+        keep_alive: bool,
+    },
+    /// Acquires a lock. The response is a [`Response::Verdict`] with one result:
+    /// [`Locked`](crate::model::OpResult::Locked), or [`Busy`](crate::model::OpResult::Busy) if the
+    /// wait has ended.
+    Lock(LockRequest),
+    /// Pins a snapshot of every shard, at one cut that contains no part of a transaction. The
+    /// response is [`Response::Cut`].
+    Cut,
+    /// Reads one page of one shard's snapshot in a cut, and keeps the snapshot for longer. The
+    /// response is [`Response::ShardPage`]. After [`Error::PinLost`], start again with a new cut.
+    ScanPinned {
+        /// The shard.
+        shard: ShardId,
+        /// The shard's revision in the cut.
+        revision: Revision,
+        /// The range and the size of the page.
+        scan: Scan,
+    },
+}
+
+/// A request for one page of keys, merged from all shards.
+///
+/// A page is a snapshot of each shard, but the snapshots are from different moments unless
+/// `snapshot` is set. A page may have fewer items than the limit although more follow.
+#[derive(Clone, Debug)]
+pub struct ScanRequest {
+    /// The range and the size of the page. The range and the direction are the same for all pages.
+    pub scan: Scan,
+    /// The replica and the freshness. A snapshot is always read from the leaders.
+    pub mode: ReadMode,
+    /// The cursor of the previous page.
+    pub cursor: Option<ScanCursor>,
+    /// Whether all pages read one [cut](Request::Cut), which the first page takes. The cursor
+    /// carries this choice to later pages.
+    pub snapshot: bool,
+}
+
+/// A request for the next events in a range.
+#[derive(Clone, Debug)]
+pub struct WatchRequest {
+    /// The keys to watch.
+    pub range: KeyRange,
+    /// The position after which events are wanted. Without a cursor, the response comes at once and
+    /// has the present position and no events.
+    pub cursor: Option<WatchCursor>,
+    /// The approximate maximum size of the events, in bytes. The events of a revision stay together.
+    pub len_max: u32,
+    /// How long to wait for the first event.
+    pub wait: Duration,
+}
+
+/// A request to acquire a lock.
+#[derive(Clone, Debug)]
+pub struct LockRequest {
+    /// The key of the lock.
+    pub key: Bytes,
+    /// The lease that holds the lock.
+    pub lease: LeaseId,
+    /// The value of the key while the lock is held.
+    pub value: Bytes,
+    /// How long to wait while another lease holds the lock.
+    pub wait: Duration,
+}
+
+/// The successful result of a [`Request`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Response {
+    /// The state of a key.
+    Record {
+        /// The record, if the key exists.
+        record: Option<Record>,
+        /// The revision of the key's shard at the time of the read.
+        revision: Revision,
+    },
+    /// The result of a transaction, a batch or a lock request.
+    Verdict(Verdict),
+    /// One page of a scan.
+    Page(ScanPage),
+    /// The next events of a watch.
+    Events(WatchPage),
+    /// A lease.
+    Lease {
+        /// The lease.
+        lease: Lease,
+        /// The time until the lease ends, unless it is kept alive.
+        remaining_ms: u64,
+    },
+    /// The revision of each shard in a cut, in the order of the shards.
+    Cut(Vec<Revision>),
+    /// One page of one shard in a cut.
+    ShardPage(Page),
+}
+
+/// One page of a scan.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScanPage {
+    /// The keys, in the order of the scan.
+    pub items: Vec<Item>,
+    /// The cursor for the next page, or `None` on the last page.
+    pub cursor: Option<ScanCursor>,
+    /// The condition that the part of the range which this page covers is unchanged.
+    pub token: RangeToken,
+    /// The position of the scan's first page. A watch from here misses no change that any page of
+    /// the scan lacks.
+    pub watch: WatchCursor,
+}
+
+/// The events that follow a watch's cursor.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WatchPage {
+    /// The events. Those of one shard are adjacent and in order. Empty if the wait has ended.
+    pub events: Vec<Event>,
+    /// The position after the events. It also advances when there are none.
+    pub cursor: WatchCursor,
+}
+
+/// Returns the end of a `wait` that starts `now`, for a request that must end by `deadline`.
+pub(super) fn end_of_wait(now: Time, wait: Duration, deadline: Time) -> Time {
+    now.after(wait.min(deadline.since(now).saturating_sub(WAIT_MARGIN)))
+}
+
+/// Returns the milliseconds from `now` until `end`, rounded up.
+pub(super) fn millis_until(now: Time, end: Time) -> u32 {
+    let millis = end.since(now).as_micros().div_ceil(1000);
+    millis.try_into().unwrap_or(u32::MAX)
+}

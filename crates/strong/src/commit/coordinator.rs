@@ -1,0 +1,286 @@
+//! The coordinator's role: runs attempts of a transaction until one is decided or time runs out.
+//!
+//! A running transaction exists only in this leader's memory. An attempt that meets an older
+//! transaction, or misses a vote, is aborted, and the next attempt evaluates every part afresh.
+
+mod decisions;
+mod run;
+
+use std::collections::BTreeMap;
+
+use ringwood_protocol::Time;
+
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::{Error, Now, Operation, Revision, ShardId, Sharding, Transaction, Verdict};
+
+use super::host::{Host, Release};
+use super::lock_table::{Admission, LockTable};
+use super::message::{AttemptId, Decision, Message, Vote};
+use super::plan::Plan;
+
+use decisions::Decisions;
+use run::Run;
+
+/// The maximum number of transactions that one leader coordinates at a time.
+const RUNS_MAX: usize = 4096;
+
+#[derive(Debug)]
+pub(super) struct Coordinator<C> {
+    shard: ShardId,
+    sharding: Sharding,
+    tenure: Revision,
+    next_sequence: u64,
+    /// The undecided transactions, by the id of their latest attempt.
+    runs: BTreeMap<AttemptId, Run<C>>,
+    decisions: Decisions,
+}
+
+impl<C> Coordinator<C> {
+    pub(super) fn new(shard: ShardId, sharding: Sharding, tenure: Revision) -> Self {
+        Self {
+            shard,
+            sharding,
+            tenure,
+            next_sequence: 0,
+            runs: BTreeMap::new(),
+            decisions: Decisions::default(),
+        }
+    }
+
+    pub(super) fn restore(&mut self, now: Now, decision: Decision) {
+        self.decisions.restore(now, decision);
+    }
+
+    pub(super) fn is_home_of(&self, attempt: AttemptId) -> bool {
+        attempt.home == self.shard
+    }
+
+    pub(super) fn begin(
+        &mut self,
+        now: Now,
+        host: &mut impl Host<Caller = C>,
+        caller: C,
+        mut transaction: Transaction,
+        deadline: Time,
+    ) {
+        let idempotency = transaction.idempotency.take();
+        if let Some(idempotency) = &idempotency
+            && let Some(run) = self.runs.values_mut().find(|run| run.has_key(idempotency))
+        {
+            return run.join(host, caller, idempotency, deadline);
+        }
+        // A cut locks whole shards. As the oldest transaction it never dies, and writers queue
+        // behind it.
+        let is_cut = transaction.then.contains(&Operation::Pin);
+        let plan = match self.plan(transaction) {
+            Ok(plan) => plan,
+            Err(error) => return host.answer(caller, Err(error), Release::Now),
+        };
+        let attempt = AttemptId {
+            started: if is_cut { 0 } else { now.wall },
+            home: self.shard,
+            tenure: self.tenure,
+            sequence: self.next_sequence,
+            retry: 0,
+        };
+        self.next_sequence += 1;
+        let mut run = Run::new(caller, plan, idempotency, deadline);
+        run.start(now, host, attempt);
+        self.runs.insert(attempt, run);
+    }
+
+    fn plan(&self, transaction: Transaction) -> Result<Plan, Error> {
+        if self.runs.len() >= RUNS_MAX {
+            return Err(Error::Overloaded);
+        }
+        let plan = Plan::new(transaction, &self.sharding)?;
+        match plan.part(self.shard).is_some() && plan.parts().len() > 1 {
+            true => Ok(plan),
+            false => Err(Error::invalid(
+                "the transaction was sent to the wrong shard",
+            )),
+        }
+    }
+
+    pub(super) fn on_vote(
+        &mut self,
+        now: Now,
+        host: &mut impl Host<Caller = C>,
+        locks: &mut LockTable,
+        attempt: AttemptId,
+        from: ShardId,
+        vote: Vote,
+    ) {
+        let Some(run) = self.runs.get_mut(&attempt) else {
+            // The prepare overtook its abort, or was delivered twice. Its locks should not stay
+            // until the participant inquires.
+            if let Vote::Prepared { index, .. } = vote {
+                self.on_inquiry(host, attempt, from, index);
+            }
+            return;
+        };
+        if !run.awaits_vote(from) {
+            return;
+        }
+        match vote {
+            Vote::Prepared {
+                index,
+                writes,
+                result,
+            } => {
+                if attempt.started == 0 && is_planted(Plant::CutAtDifferentPoints) {
+                    let index = None;
+                    host.send(from, Message::Abort { attempt, index }, Release::Now);
+                }
+                match run.count_vote(from, writes.then_some(index), result) {
+                    Ok(()) => self.decide(now, host, locks, attempt),
+                    Err(error) => self.fail(host, locks, attempt, error),
+                }
+            }
+            Vote::Conflict => self.back_off(now, host, locks, attempt),
+            Vote::Refused { error } => self.fail(host, locks, attempt, error),
+        }
+    }
+
+    /// Evaluates the home part and decides the attempt, if all votes are in and the locks are free.
+    pub(super) fn decide(
+        &mut self,
+        now: Now,
+        host: &mut impl Host<Caller = C>,
+        locks: &mut LockTable,
+        attempt: AttemptId,
+    ) {
+        let run = self.runs.get(&attempt).filter(|run| run.has_all_votes());
+        let part = run.and_then(|run| run.plan.part(self.shard));
+        let Some(own) = part.and_then(|part| host.evaluate(attempt, part)) else {
+            return;
+        };
+        match locks.admit_attempt(attempt, &own.locks) {
+            Admission::Granted => {}
+            Admission::Wait => return,
+            Admission::Die => return self.back_off(now, host, locks, attempt),
+        }
+        let mut run = self.runs.remove(&attempt).expect("the run was found above");
+        let (result, prepares) = run.tally(self.shard, own.result);
+        let commits = result.as_ref().is_ok_and(Verdict::succeeded);
+        let decision = (commits && !prepares.is_empty()).then_some(Decision { attempt, prepares });
+        let record = run.idempotency.as_ref().map(|key| (key, &result));
+        let record = record.filter(|_| commits || !is_planted(Plant::FailureNotRecorded));
+        let release = match host.decide(commits.then_some(own.effects), decision.as_ref(), record) {
+            Ok(true) => Release::Committed,
+            Ok(false) => Release::Confirmed,
+            Err(error) => {
+                run.abort(host, attempt, None, Release::Now);
+                return run.answer(host, Err(error), Release::Now);
+            }
+        };
+        // The participants that apply nothing also keep their locks until the commit point
+        // (`commit-1`), because the home part may have read entries that are not committed yet.
+        run.abort(host, attempt, decision.as_ref(), release);
+        if let Some(decision) = decision {
+            self.decisions.announce(now, host, decision);
+        }
+        run.answer(host, result, release);
+    }
+
+    /// Ends a transaction that has no decision.
+    pub(super) fn fail(
+        &mut self,
+        host: &mut impl Host<Caller = C>,
+        locks: &mut LockTable,
+        attempt: AttemptId,
+        error: Error,
+    ) {
+        if let Some(run) = self.abandon(host, locks, attempt) {
+            run.answer(host, Err(error), Release::Now);
+        }
+    }
+
+    /// Aborts an attempt, and schedules the next one.
+    fn back_off(
+        &mut self,
+        now: Now,
+        host: &mut impl Host<Caller = C>,
+        locks: &mut LockTable,
+        attempt: AttemptId,
+    ) {
+        if let Some(mut run) = self.abandon(host, locks, attempt) {
+            let next = AttemptId {
+                retry: attempt.retry + 1,
+                ..attempt
+            };
+            run.pause(now, next);
+            self.runs.insert(next, run);
+        }
+    }
+
+    fn abandon(
+        &mut self,
+        host: &mut impl Host<Caller = C>,
+        locks: &mut LockTable,
+        attempt: AttemptId,
+    ) -> Option<Run<C>> {
+        let run = self.runs.remove(&attempt)?;
+        locks.withdraw_attempt(attempt);
+        run.abort(host, attempt, None, Release::Now);
+        Some(run)
+    }
+
+    pub(super) fn on_inquiry(
+        &self,
+        host: &mut impl Host,
+        attempt: AttemptId,
+        from: ShardId,
+        index: Revision,
+    ) {
+        if !self.is_home_of(attempt) || self.runs.contains_key(&attempt) {
+            return;
+        }
+        if self.decisions.commits(attempt, from, index) {
+            return host.send(from, Message::Commit { attempt, index }, Release::Committed);
+        }
+        // A deposed leader lacks the attempts and decisions of its successors (`commit-3`).
+        let release = match is_planted(Plant::DeposedLeaderAnswersInquiry) {
+            true => Release::Now,
+            false => Release::Confirmed,
+        };
+        let index = Some(index);
+        host.send(from, Message::Abort { attempt, index }, release);
+    }
+
+    pub(super) fn on_resolved(&mut self, now: Now, attempt: AttemptId, from: ShardId) {
+        self.decisions.acknowledge(now, attempt, from);
+    }
+
+    pub(super) fn wake(
+        &mut self,
+        now: Now,
+        host: &mut impl Host<Caller = C>,
+        locks: &mut LockTable,
+    ) {
+        let due = self
+            .runs
+            .iter()
+            .filter(|(_, run)| run.due() <= now.monotonic);
+        for attempt in due.map(|(&attempt, _)| attempt).collect::<Vec<_>>() {
+            let run = self.runs.get_mut(&attempt).expect("the run is due");
+            if let Some(error) = run.expired(now) {
+                self.fail(host, locks, attempt, error);
+            } else if run.is_paused() {
+                run.start(now, host, attempt);
+            } else {
+                self.back_off(now, host, locks, attempt);
+            }
+        }
+        self.decisions.wake(now, host);
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        let runs = self.runs.values().map(Run::due);
+        runs.chain(self.decisions.next_deadline()).min()
+    }
+
+    pub(super) fn into_callers(self) -> impl Iterator<Item = C> {
+        self.runs.into_values().flat_map(Run::into_callers)
+    }
+}
