@@ -10,6 +10,7 @@
 
 mod batch;
 mod cursor;
+mod cut;
 mod lock;
 mod request;
 mod scan;
@@ -20,10 +21,11 @@ mod watch;
 use ringwood_protocol::Time;
 
 use crate::commit::home_shard;
-use crate::model::{Error, OpResult, Operation, Revision, ShardId, Transaction};
+use crate::model::{Error, ShardId};
 use crate::shard::{ShardRequest, ShardResponse};
 
 use batch::Batch;
+use cut::Cut;
 use lock::LockWait;
 use scan::MergedScan;
 use watch::Watch;
@@ -53,7 +55,7 @@ pub struct Client(State);
 enum State {
     /// The response of one shard is the outcome.
     Forward,
-    Cut,
+    Cut(Cut),
     Batch(Box<Batch>),
     Lock(Box<LockWait>),
     Scan(Box<MergedScan>),
@@ -103,10 +105,7 @@ impl Client {
                 layout.check_shard(shard)?;
                 forward(shard, ShardRequest::ScanPinned { scan, revision })
             }
-            Request::Cut => {
-                calls.push(cut_call(layout));
-                State::Cut
-            }
+            Request::Cut => State::Cut(Cut::start(sharding, calls)),
             Request::Scan(scan) => State::Scan(Box::new(MergedScan::start(layout, scan, calls)?)),
             Request::Watch(watch) => {
                 State::Watch(Box::new(Watch::start(now, layout, watch, deadline, calls)?))
@@ -128,7 +127,10 @@ impl Client {
     ) -> Option<Outcome> {
         match &mut self.0 {
             State::Forward => Some(result.and_then(forwarded)),
-            State::Cut => Some(result.and_then(cut_revisions).map(Response::Cut)),
+            State::Cut(cut) => result
+                .and_then(|response| cut.on_response(response, calls))
+                .map(|revisions| revisions.map(Response::Cut))
+                .transpose(),
             State::Batch(batch) => batch.on_response(shard, result),
             State::Lock(lock) => lock.on_response(now, result, calls),
             State::Scan(scan) => result
@@ -178,23 +180,4 @@ fn forwarded(response: ShardResponse) -> Outcome {
         }),
         ShardResponse::Events { .. } => Err(Error::mismatched_response()),
     }
-}
-
-/// Returns the call that pins a snapshot of every shard at one cut.
-fn cut_call(layout: &Layout) -> Call {
-    let transaction = Transaction::of(Operation::Pin);
-    Call {
-        shard: home_shard(&transaction, &layout.sharding),
-        request: ShardRequest::Transact { transaction },
-    }
-}
-
-/// Returns the revision of each shard from the response to [`cut_call`].
-fn cut_revisions(response: ShardResponse) -> Result<Vec<Revision>, Error> {
-    if let ShardResponse::Verdict { mut verdict } = response
-        && let Some(OpResult::Pinned { revisions }) = verdict.results.pop()
-    {
-        return Ok(revisions);
-    }
-    Err(Error::mismatched_response())
 }

@@ -12,9 +12,10 @@ use bytes::Bytes;
 use crate::model::{Error, Item, KeyRange, Page, RangeState, ReadMode, Scan, ShardId};
 use crate::shard::{ShardRequest, ShardResponse};
 
+use super::Call;
 use super::cursor::{RangeToken, ScanCursor, WatchCursor};
+use super::cut::Cut;
 use super::request::{Layout, ScanPage, ScanRequest};
-use super::{Call, cut_call, cut_revisions};
 
 /// Each shard is asked for twice its even share of the page, plus this many items. With hashed keys
 /// the merged page is then nearly always full.
@@ -30,6 +31,8 @@ pub(super) struct MergedScan {
     mode: ReadMode,
     shards: Vec<ShardId>,
     is_pinned: bool,
+    /// The cut of a snapshot, while the first page takes it.
+    cut: Option<Cut>,
     /// The revisions of the first page, once they are known.
     start: Option<WatchCursor>,
     pages: BTreeMap<ShardId, Page>,
@@ -57,6 +60,7 @@ impl MergedScan {
             scan,
             mode,
             is_pinned: snapshot,
+            cut: None,
             start: None,
             pages: BTreeMap::new(),
         };
@@ -66,8 +70,8 @@ impl MergedScan {
             merged.is_pinned = cursor.is_pinned;
             merged.start = Some(cursor.start);
         }
-        match merged.awaits_cut() {
-            true => calls.push(cut_call(layout)),
+        match merged.is_pinned && merged.start.is_none() {
+            true => merged.cut = Some(Cut::start(&layout.sharding, calls)),
             false => merged.request_pages(calls)?,
         }
         Ok(merged)
@@ -79,20 +83,19 @@ impl MergedScan {
         response: ShardResponse,
         calls: &mut Vec<Call>,
     ) -> Result<Option<ScanPage>, Error> {
-        if self.awaits_cut() {
-            let cut = self.layout.sharding.shards().zip(cut_revisions(response)?);
-            self.start = Some(WatchCursor::new(&self.layout, cut));
-            return self.request_pages(calls).map(|()| None);
+        if let Some(cut) = &mut self.cut {
+            if let Some(revisions) = cut.on_response(response, calls)? {
+                let pins = self.layout.sharding.shards().zip(revisions);
+                (self.cut, self.start) = (None, Some(WatchCursor::new(&self.layout, pins)));
+                self.request_pages(calls)?;
+            }
+            return Ok(None);
         }
         let ShardResponse::Page { page } = response else {
             return Err(Error::mismatched_response());
         };
         self.pages.insert(shard, page);
         Ok((self.pages.len() == self.shards.len()).then(|| self.merge()))
-    }
-
-    const fn awaits_cut(&self) -> bool {
-        self.is_pinned && self.start.is_none()
     }
 
     fn request_pages(&self, calls: &mut Vec<Call>) -> Result<(), Error> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use crate::model::{Condition, Item, Page, RangeState, ReadMode, Scan};
+use crate::model::{Condition, Item, RangeState, ReadMode, Scan};
 
 fn item(key: u8) -> Item {
     Item {
@@ -70,7 +70,9 @@ fn read_page(
             Ok(ShardResponse::Page { page })
         };
         let response = match call {
-            ShardRequest::Scan { scan, .. } if !request.snapshot => page(scan, revision),
+            ShardRequest::Scan { scan, .. } if !request.snapshot || scan.range.is_empty() => {
+                page(scan, revision)
+            }
             ShardRequest::ScanPinned { scan, revision } => {
                 assert_eq!(revision, Revision::new(1));
                 page(scan, revision)
