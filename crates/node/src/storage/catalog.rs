@@ -24,7 +24,8 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicU16, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
@@ -64,6 +65,7 @@ pub(crate) struct Catalog {
     next: Mutex<NamespaceId>,
     /// The highest generation that this node has used while standalone. Changed under that lock.
     highest_generation: AtomicU16,
+    changes: AtomicU64,
 }
 
 impl Catalog {
@@ -98,6 +100,7 @@ impl Catalog {
             names: ArcSwap::from_pointee(names),
             next: Mutex::new(NamespaceId::new(next)),
             highest_generation: AtomicU16::new(u16::from_le_bytes(highest)),
+            changes: AtomicU64::new(0),
         })
     }
 
@@ -122,6 +125,11 @@ impl Catalog {
 
     pub(crate) fn list(&self) -> Vec<Arc<Namespace>> {
         self.names.load().values().cloned().collect()
+    }
+
+    /// Returns a number that grows with every change of the catalog.
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes.load(Acquire)
     }
 
     /// Returns all namespaces, sorted by id.
@@ -341,6 +349,7 @@ impl Catalog {
         let mut names = Names::clone(&self.names.load());
         change(&mut names);
         self.names.store(Arc::new(names));
+        self.changes.fetch_add(1, Release);
     }
 }
 
