@@ -14,6 +14,7 @@ const NAMESPACE: NamespaceId = NamespaceId::new(1);
 /// # Panics
 /// If an unsigned cursor is accepted, or an accepted cursor does not encode to the same text.
 pub fn cursor(bytes: &[u8]) {
+    ringwood_strong::client::fuzz_cursors(bytes);
     if let Ok(text) = std::str::from_utf8(bytes) {
         let read = Position::decode(text, &SECRET, NAMESPACE, 2);
         assert_eq!(

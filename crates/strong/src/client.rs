@@ -30,7 +30,7 @@ use lock::LockWait;
 use scan::MergedScan;
 use watch::Watch;
 
-pub use cursor::{RangeToken, ScanCursor, WatchCursor};
+pub use cursor::{RangeToken, ScanCursor, WatchCursor, fuzz_cursors};
 pub use request::{
     Layout, LockRequest, Request, Response, ScanPage, ScanRequest, WatchPage, WatchRequest,
 };

@@ -216,11 +216,31 @@ texts! {
     RangeToken: 0x30, "range token";
 }
 
+/// Parses arbitrary bytes, completed with a valid checksum, as each kind of text.
+///
+/// # Panics
+/// If an accepted text does not encode to the same text.
+#[doc(hidden)]
+pub fn fuzz_cursors(bytes: &[u8]) {
+    fn round_trip<T: FromStr + fmt::Display>(text: &str) {
+        if let Ok(value) = text.parse::<T>() {
+            assert_eq!(value.to_string(), text);
+        }
+    }
+    let text = seal(bytes.to_vec());
+    round_trip::<WatchCursor>(&text);
+    round_trip::<ScanCursor>(&text);
+    round_trip::<RangeToken>(&text);
+}
+
 fn encode(kind: u8, value: &impl Encoded) -> String {
     let mut writer = Writer::new();
     writer.u8(kind);
     value.write(&mut writer);
-    let mut bytes = writer.into_vec();
+    seal(writer.into_vec())
+}
+
+fn seal(mut bytes: Vec<u8>) -> String {
     bytes.extend(checksum(&bytes));
     URL_SAFE_NO_PAD.encode(bytes)
 }
