@@ -16,8 +16,9 @@ mod rows;
 mod table;
 
 pub use effects::{Effect, Effects};
+pub use rows::is_valid_row;
 pub(crate) use rows::{
-    Deadline, Expiring, LeaseRow, RequestRow, decode_record, lease_key, lease_member_key,
-    record_header,
+    Deadline, DecisionRow, Expiring, LeaseRow, PreparedRow, RequestRow, decode_record, lease_key,
+    lease_member_key, lease_of_key, record_header,
 };
 pub use table::{STATE_KEYSPACE, Slot, Table};

@@ -1,23 +1,78 @@
 //! One replica's copy of a shard: the state machine that a Raft group replicates.
-#![allow(unused_variables, dead_code)]
+//!
+//! The leader evaluates each request and logs its *effects*, the rows to put and to delete. Followers
+//! only apply effects. The leader evaluates against its own uncommitted entries, so requests are
+//! pipelined: a hot counter does not wait for one sync per increment. Each response carries a
+//! [`Barrier`], and the group holds the response back until the barrier is passed.
+//!
+//! A [`Shard`] is driven by calls and returns [`Output`]s. It reads the engine, but only from memory
+//! unless a method says otherwise. A read that needs the disk becomes a [`Job`].
+//!
+//! | Modules | Responsibility |
+//! |---|---|
+//! | `state`, `overlay`, `view` | The rows, in the engine and on their way there |
+//! | `draft`, `evaluate`, `expiry`, `idempotency` | From a request to its result and effects |
+//! | `serve`, `tasks`, `job` | Running requests, and waiting for locks and for the disk |
+//! | `turn`, `timers`, `pins` | The leader's log and memory; the host of [`commit`](crate::commit) |
+//!
+//! # Invariants
+//! - `shard-1`: no response leaves before every entry that it depends on is committed. A response
+//!   that appends nothing also waits for a read-index round, unless it may be stale.
+//! - `shard-2`: a leader evaluates only after it has applied an entry of its own term, and it forgets
+//!   its uncommitted entries when it is deposed.
+//! - `shard-3`: every write, expiry and fresh read respects the locks of prepared transactions.
+//! - `shard-4`: a key or a lease exists until an entry deletes it. No replica hides one by its own
+//!   clock, so an expiry that a client has seen is never undone.
+//! - `shard-5`: replicas with the same applied revision have the same state.
 
+mod draft;
+mod evaluate;
+mod expiry;
+mod idempotency;
 mod interface;
 mod job;
+mod overlay;
+mod pins;
 mod request;
+mod serve;
+mod state;
+mod tasks;
+#[cfg(test)]
+mod tests;
+mod timers;
+mod turn;
+mod view;
 
 pub use interface::{Barrier, Context, Output, RequestId, StateStore};
 pub use job::{Job, JobResult};
 pub use request::{ShardRequest, ShardResponse};
 
-use ringwood_lsm::Batch;
+use bytes::Bytes;
+use ringwood_lsm::{Batch, ReadTier};
 use ringwood_protocol::Time;
 
-use crate::format::Slot;
-use crate::model::{Error, Revision, ShardId, Sharding, Usage};
+use crate::commit::{Committer, Message};
+use crate::format::{DecisionRow, LeaseRow, PreparedRow, Slot, Table, lease_of_key};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::{Error, Now, Revision, ShardId, Sharding, Usage};
+
+use serve::Server;
+use state::{State, Through};
+use tasks::Tasks;
+use turn::{Tenure, Turn};
+use view::{Halt, malformed};
 
 /// One replica's copy of a shard.
 #[derive(Debug)]
-pub struct Shard {}
+pub struct Shard {
+    id: ShardId,
+    sharding: Sharding,
+    state: State,
+    tasks: Tasks,
+    tenure: Tenure,
+    /// `None` unless this replica leads.
+    committer: Option<Committer<RequestId>>,
+}
 
 impl Shard {
     /// Opens the copy of shard `id` in `slot`, whose stored state includes the entries up to
@@ -32,7 +87,14 @@ impl Shard {
         sharding: Sharding,
         applied: Revision,
     ) -> Result<Self, Error> {
-        unimplemented!()
+        Ok(Self {
+            id,
+            sharding,
+            state: State::open(store, slot, applied).map_err(Halt::into_error)?,
+            tasks: Tasks::default(),
+            tenure: Tenure::default(),
+            committer: None,
+        })
     }
 
     /// Applies the committed entry at `revision`. `entry` is `None` for Raft's own entries, and for
@@ -41,19 +103,19 @@ impl Shard {
     /// # Errors
     /// [`Error::Storage`] if the entry is malformed. The shard is unchanged.
     pub fn apply(&mut self, revision: Revision, entry: Option<&[u8]>) -> Result<(), Error> {
-        unimplemented!()
+        self.state.apply(revision, entry)
     }
 
     /// Returns the revision of the last applied entry.
     #[must_use]
     pub fn applied(&self) -> Revision {
-        unimplemented!()
+        self.state.applied()
     }
 
     /// Returns the memory, in bytes, that applied changes occupy until they are written.
     #[must_use]
     pub fn unwritten_len(&self) -> usize {
-        unimplemented!()
+        self.state.unwritten_len()
     }
 
     /// Adds the state at revision `up_to` to `batch`. The group stores `up_to` as the applied index
@@ -65,31 +127,57 @@ impl Shard {
     /// # Errors
     /// The error of [`Batch::put`].
     pub fn write(&mut self, batch: &mut Batch, up_to: Revision) -> ringwood_lsm::Result<()> {
-        unimplemented!()
+        self.state.write(batch, up_to)
     }
 
     /// Reports that the engine has stored the batch of the latest [`write`](Self::write).
     pub fn written(&mut self) {
-        unimplemented!()
+        self.state.mark_written();
     }
 
-    /// Starts to evaluate requests as the leader of `term`. The group calls this once it has applied
-    /// an entry of that term. This reads the leases and the unfinished transactions from the disk.
+    /// Starts to evaluate requests as the leader. The group calls this once it has applied an entry
+    /// of its own term. This reads the leases and the unfinished transactions from the disk.
     ///
     /// # Errors
     /// [`Error::Storage`]. The shard does not lead.
-    pub fn lead(
-        &mut self,
-        context: Context,
-        term: u64,
-        out: &mut Vec<Output>,
-    ) -> Result<(), Error> {
-        unimplemented!()
+    pub fn lead(&mut self, context: Context, out: &mut Vec<Output>) -> Result<(), Error> {
+        self.step_down(out);
+        match self.restore(context.now) {
+            Ok(committer) => {
+                self.committer = Some(committer);
+                Ok(())
+            }
+            Err(halt) => {
+                self.tenure = Tenure::default();
+                Err(halt.into_error())
+            }
+        }
     }
 
     /// Stops leading, forgets the uncommitted entries, and responds to the requests that wait here.
+    /// The group also calls this before it replaces or drops a shard that does not lead.
     pub fn step_down(&mut self, out: &mut Vec<Output>) {
-        unimplemented!()
+        let coordinated = self
+            .committer
+            .take()
+            .into_iter()
+            .flat_map(Committer::into_callers);
+        out.extend(
+            self.tasks
+                .clear()
+                .chain(coordinated)
+                .map(|id| Output::Respond {
+                    id,
+                    result: Err(Error::NotLeader),
+                    barrier: Barrier::None,
+                }),
+        );
+        self.state.drop_proposals();
+        let ended = std::mem::take(&mut self.tenure);
+        if is_planted(Plant::DeposedLeaderRevokesLease) {
+            self.tenure.timers = ended.timers;
+            self.tenure.timers.stop_sweeping();
+        }
     }
 
     /// Serves a request other than [`ShardRequest::Events`]. Exactly one [`Output::Respond`] follows,
@@ -107,35 +195,60 @@ impl Shard {
         deadline: Time,
         out: &mut Vec<Output>,
     ) {
-        unimplemented!()
+        self.serve(context, out, |server| server.request(id, request, deadline));
+    }
+
+    /// Drops a request that waits for a lock or a job, and sends no response to it. Any other request
+    /// runs to its end.
+    pub fn cancel(&mut self, id: RequestId) {
+        if let (Some(ticket), Some(committer)) = (self.tasks.cancel(id), &mut self.committer) {
+            committer.withdraw(ticket);
+        }
+    }
+
+    /// Handles the message of an [`Output::Send`] of another shard. Only a leader acts on it.
+    pub fn deliver(&mut self, context: Context, message: Message, out: &mut Vec<Output>) {
+        self.serve(context, out, |server| {
+            if let Some(committer) = &mut server.committer {
+                committer.receive(context.now, &mut server.turn, message);
+            }
+        });
     }
 
     /// Continues the work that waited for a job. It ignores the job of a shard that was replaced.
     pub fn job_done(&mut self, context: Context, result: JobResult, out: &mut Vec<Output>) {
-        unimplemented!()
+        self.serve(context, out, |server| server.job_done(result));
     }
 
     /// Returns the time at which to call [`wake`](Self::wake), if any timer runs.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        unimplemented!()
+        let leader = self.committer.iter().flat_map(|committer| {
+            let Tenure { timers, pins, .. } = &self.tenure;
+            [
+                committer.next_deadline(),
+                timers.next_deadline(),
+                pins.next_deadline(),
+            ]
+        });
+        leader.chain([self.tasks.next_deadline()]).flatten().min()
     }
 
     /// Runs the timers that are due.
     pub fn wake(&mut self, context: Context, out: &mut Vec<Output>) {
-        unimplemented!()
+        self.serve(context, out, |server| server.wake());
     }
 
     /// Returns the amount of data at the applied revision.
     #[must_use]
     pub fn usage(&self) -> Usage {
-        unimplemented!()
+        self.state.usage()
     }
 
     /// Returns the number of prepared transactions, which hold locks, at the applied revision.
     #[must_use]
     pub fn prepared(&self) -> usize {
-        unimplemented!()
+        self.state.locks().len()
     }
 
     /// Reads the whole state at the applied revision, and returns its hash. Replicas with the same
@@ -144,6 +257,51 @@ impl Shard {
     /// # Errors
     /// [`Error::Storage`].
     pub fn digest(&self) -> Result<u64, Error> {
-        unimplemented!()
+        self.state.digest().map_err(Halt::into_error)
+    }
+
+    /// Rebuilds the memory of a leader from the applied state.
+    fn restore(&mut self, now: Now) -> Result<Committer<RequestId>, Halt> {
+        // The applied entry is of this leader's term, so no other leader starts at this revision.
+        let mut committer = Committer::new(self.id, self.sharding, self.state.applied());
+        let view = self.state.view(Through::Applied, ReadTier::Disk);
+        for (key, row) in view.rows::<PreparedRow>(Table::Prepared)? {
+            let index =
+                PreparedRow::index_of_key(&key).ok_or_else(|| malformed(Table::Prepared))?;
+            committer.restore_prepared(now, row.attempt, index, row.locks);
+            self.tenure.prepared.insert(index, row.effects);
+        }
+        for (_, DecisionRow(decision)) in view.rows(Table::Decisions)? {
+            committer.restore_decision(now, decision);
+        }
+        for (key, row) in view.rows::<LeaseRow>(Table::Leases)? {
+            let lease = lease_of_key(&key).ok_or_else(|| malformed(Table::Leases))?;
+            self.tenure.timers.start_lease(now, lease, row.ttl_seconds);
+        }
+        self.tenure.timers.sweep_by(now, &Bytes::new());
+        Ok(committer)
+    }
+
+    fn serve(
+        &mut self,
+        context: Context,
+        out: &mut Vec<Output>,
+        call: impl FnOnce(&mut Server<'_>),
+    ) {
+        let mut server = Server {
+            turn: Turn {
+                state: &mut self.state,
+                tenure: &mut self.tenure,
+                context,
+                out,
+                deferred: Vec::new(),
+                loaded: None,
+            },
+            tasks: &mut self.tasks,
+            committer: self.committer.as_mut(),
+            sharding: &self.sharding,
+        };
+        call(&mut server);
+        server.settle();
     }
 }

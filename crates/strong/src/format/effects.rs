@@ -47,6 +47,17 @@ encoded_variants!(Effect {
     3 => Row { table, key, value },
 });
 
+impl Effect {
+    /// Returns the table and the key of the row that changes.
+    #[must_use]
+    pub const fn row(&self) -> (Table, &Bytes) {
+        match self {
+            Self::Put { key, .. } | Self::Delete { key, .. } => (Table::Keys, key),
+            Self::Row { table, key, .. } => (*table, key),
+        }
+    }
+}
+
 impl Effects {
     /// Returns whether the effects change nothing.
     #[must_use]
@@ -66,12 +77,6 @@ impl Effects {
         self.changes.push(Effect::Row { table, key, value });
     }
 
-    /// Adds `later` after the present changes.
-    pub fn extend(&mut self, later: Self) {
-        self.changes.extend(later.changes);
-        self.usage += later.usage;
-    }
-
     /// Returns an upper bound on the size of the encoding, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
@@ -84,13 +89,6 @@ impl Effects {
             Effect::Row { key, value, .. } => key.len() + value.as_ref().map_or(0, Bytes::len) + 11,
         });
         sizes.sum::<usize>() + 25
-    }
-
-    /// Returns whether the effects store a value, which a full disk cannot accept.
-    #[must_use]
-    pub fn stores_values(&self) -> bool {
-        let is_put = |change: &Effect| matches!(change, Effect::Put { .. });
-        self.changes.iter().any(is_put)
     }
 
     /// Returns the events in `range` of the entry with these effects at `revision`.

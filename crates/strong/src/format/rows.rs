@@ -1,19 +1,46 @@
-//! The keys and values of the rows that the evaluator reads and writes.
+//! The keys and values of the rows of a shard.
 //!
 //! Numbers in row keys are big-endian, so that they sort. Every value starts with a type or format
-//! byte, except the empty values of the two index tables.
+//! byte, except the empty values of the two index tables and the usage.
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_wire::{Encoded, Reader, Writer};
 
-use crate::model::{Error, LeaseId, Record, Verdict};
+use super::effects::Effects;
+use super::table::{Slot, Table};
+use crate::commit::{AttemptId, Decision, LockSet};
+use crate::model::{Error, LeaseId, Record, Revision, Usage, Verdict};
 
 /// The type of a key that holds one value. Other numbers are reserved for collections.
 const PLAIN_VALUE: u8 = 1;
 
-/// The format of the rows of leases and of idempotency records.
+/// The format of the rows of leases, idempotency records, prepared transactions and decisions.
 const FORMAT: u8 = 1;
+
+/// Returns whether `key` and `value` form a valid row of the state keyspace.
+#[must_use]
+pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
+    let mut from = Reader(key);
+    let Some(table) = from.take(Slot::LEN).and_then(|_| Table::read(&mut from)) else {
+        return false;
+    };
+    let key = from.0;
+    match table {
+        Table::Keys => !key.is_empty() && decode_record(value, |_| Bytes::new()).is_some(),
+        Table::Deadlines => Deadline::of_row_key(key).is_some() && value.is_empty(),
+        Table::Leases => lease_of_key(key).is_some() && LeaseRow::decode(value).is_ok(),
+        Table::LeaseKeys => key.len() > size_of::<LeaseId>() && value.is_empty(),
+        Table::Prepared => {
+            PreparedRow::index_of_key(key).is_some() && PreparedRow::decode(value).is_ok()
+        }
+        Table::Decisions => {
+            DecisionRow::decode(value).is_ok_and(|row| DecisionRow::key(row.0.attempt) == key)
+        }
+        Table::Requests => RequestRow::decode(value).is_ok(),
+        Table::Usage => key.is_empty() && Usage::decode(value).is_ok(),
+    }
+}
 
 /// Encodes everything in a record but its value, which follows the header to the end of the row.
 pub(crate) fn record_header(record: &Record) -> Vec<u8> {
@@ -84,6 +111,11 @@ pub(crate) fn lease_key(lease: LeaseId) -> Bytes {
     Bytes::copy_from_slice(&lease.get().to_be_bytes())
 }
 
+/// The inverse of [`lease_key`].
+pub(crate) fn lease_of_key(row_key: &[u8]) -> Option<LeaseId> {
+    Some(LeaseId::new(u64::from_be_bytes(row_key.try_into().ok()?)))
+}
+
 /// Returns the key of the row that attaches `key` to `lease`.
 pub(crate) fn lease_member_key(lease: LeaseId, key: &[u8]) -> Bytes {
     [&lease.get().to_be_bytes()[..], key].concat().into()
@@ -137,5 +169,74 @@ impl Encoded for RequestRow {
             fingerprint: from.u128()?,
             result: Encoded::read(from)?,
         })
+    }
+}
+
+/// A row of the prepared table. Its key is the revision of the entry that stored it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PreparedRow {
+    pub(crate) attempt: AttemptId,
+    pub(crate) locks: LockSet,
+    /// The effects to log if the attempt commits.
+    pub(crate) effects: Effects,
+}
+
+impl PreparedRow {
+    pub(crate) fn key(index: Revision) -> Bytes {
+        Bytes::copy_from_slice(&index.get().to_be_bytes())
+    }
+
+    pub(crate) fn index_of_key(row_key: &[u8]) -> Option<Revision> {
+        Some(Revision::new(u64::from_be_bytes(row_key.try_into().ok()?)))
+    }
+
+    /// Decodes only the locks of a row.
+    pub(crate) fn locks_of(row: &[u8]) -> Option<LockSet> {
+        Self::read_head(&mut Reader(row)).map(|(_, locks)| locks)
+    }
+
+    fn read_head(from: &mut Reader<'_>) -> Option<(AttemptId, LockSet)> {
+        from.u8().filter(|&format| format == FORMAT)?;
+        Encoded::read(from)
+    }
+}
+
+impl Encoded for PreparedRow {
+    fn write(&self, to: &mut Writer) {
+        to.u8(FORMAT);
+        self.attempt.write(to);
+        self.locks.write(to);
+        self.effects.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let (attempt, locks) = Self::read_head(from)?;
+        Some(Self {
+            attempt,
+            locks,
+            effects: Encoded::read(from)?,
+        })
+    }
+}
+
+/// A row of the decisions table. Its key is the id of the attempt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct DecisionRow(pub(crate) Decision);
+
+impl DecisionRow {
+    pub(crate) fn key(attempt: AttemptId) -> Bytes {
+        attempt.to_vec().into()
+    }
+}
+
+impl Encoded for DecisionRow {
+    fn write(&self, to: &mut Writer) {
+        to.u8(FORMAT);
+        self.0.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        from.u8().filter(|&format| format == FORMAT)?;
+        Decision::read(from).map(Self)
     }
 }

@@ -4,8 +4,8 @@ use ringwood_lsm::{Db, Keyspace};
 
 use super::job::Job;
 use super::request::ShardResponse;
-use crate::format::Effects;
-use crate::model::{Error, Now, Revision};
+use crate::commit::Message;
+use crate::model::{Error, Now, Revision, ShardId};
 
 /// The engine, and its keyspace [`STATE_KEYSPACE`](crate::format::STATE_KEYSPACE).
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ pub enum Output {
     Append {
         /// The index that the entry must get.
         revision: Revision,
-        /// The encoded [`Effects`].
+        /// The encoded [`Effects`](crate::format::Effects).
         entry: Vec<u8>,
         /// Whether the entry stores new data, so that a follower with a full disk may reject it.
         grows: bool,
@@ -53,6 +53,16 @@ pub enum Output {
         /// The response.
         result: Result<ShardResponse, Error>,
         /// When the response may leave.
+        barrier: Barrier,
+    },
+    /// Send a message to the leader of another shard of the namespace, which passes it to
+    /// [`Shard::deliver`](super::Shard::deliver). Delivery may fail without notice.
+    Send {
+        /// The shard.
+        to: ShardId,
+        /// The message.
+        message: Message,
+        /// When the message may leave. If the leader is deposed first, the message is dropped.
         barrier: Barrier,
     },
     /// Run a job on a thread that may wait for the disk, and pass its result to
@@ -68,23 +78,12 @@ pub enum Output {
 pub enum Barrier {
     /// At once.
     None,
-    /// When the entry that the request appended at this revision is committed. If the leader is
-    /// deposed first, the response is [`Error::OutcomeUnknown`].
+    /// When this revision is committed. An entry up to it carries the request's effects, so if the
+    /// leader is deposed first, the response is [`Error::OutcomeUnknown`].
     Appended(Revision),
     /// When this revision is committed. If the leader is deposed first, the response is
     /// [`Error::NotLeader`].
     Observed(Revision),
     /// Like [`Barrier::Observed`], and also after a read-index round that begins after this call.
     Confirmed(Revision),
-}
-
-impl Effects {
-    /// Returns the output that appends these effects at `revision`.
-    pub(super) fn to_output(&self, revision: Revision, grows: bool) -> Output {
-        Output::Append {
-            revision,
-            entry: ringwood_wire::Encoded::to_vec(self),
-            grows,
-        }
-    }
 }

@@ -1,17 +1,133 @@
-//! Reads that may wait for the disk.
+//! [`Job`]: a read that may wait for the disk, and so runs on another thread.
+//!
+//! A scan always runs as a job, on a frozen state. An evaluation runs on the shard's own thread and
+//! may use only memory. If that fails, a job repeats the evaluation on the engine's rows and discards
+//! the result. This loads the rows into the cache, and the shard evaluates again. Nothing that such a
+//! job reads reaches a client, so the shard is free to change in the meantime.
+
+use std::fmt;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::view::{Frozen, Halt, View};
+use crate::format::{Slot, Table};
+use crate::model::{Error, Item, Page, Scan, limits};
+
+/// The maximum number of deleted keys that one page skips.
+const SKIPS_MAX: usize = 10_000;
 
 /// A read that the group runs on a thread that may wait for the disk.
-#[derive(Debug)]
-pub struct Job {}
+pub struct Job {
+    ticket: u64,
+    state: Arc<Frozen>,
+    read: Read,
+}
+
+enum Read {
+    Load(Box<dyn FnOnce(&View<'_>) + Send>),
+    Scan(Scan),
+}
 
 /// The result of a [`Job`].
 #[derive(Debug)]
-pub struct JobResult {}
+pub struct JobResult {
+    pub(super) slot: Slot,
+    pub(super) ticket: u64,
+    /// The result of a scan.
+    pub(super) page: Option<Result<Page, Error>>,
+}
 
 impl Job {
+    pub(super) fn load(
+        ticket: u64,
+        state: Frozen,
+        evaluate: impl FnOnce(&View<'_>) + Send + 'static,
+    ) -> Self {
+        Self {
+            ticket,
+            state: Arc::new(state),
+            read: Read::Load(Box::new(evaluate)),
+        }
+    }
+
+    pub(super) const fn scan(ticket: u64, state: Arc<Frozen>, scan: Scan) -> Self {
+        Self {
+            ticket,
+            state,
+            read: Read::Scan(scan),
+        }
+    }
+
     /// Performs the read.
     #[must_use]
     pub fn run(self) -> JobResult {
-        unimplemented!()
+        let view = self.state.view();
+        let page = match self.read {
+            Read::Load(evaluate) => {
+                evaluate(&view);
+                None
+            }
+            Read::Scan(scan) => Some(read_page(&view, &scan).map_err(Halt::into_error)),
+        };
+        JobResult {
+            slot: self.state.slot(),
+            ticket: self.ticket,
+            page,
+        }
     }
+}
+
+impl fmt::Debug for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut job = f.debug_struct("Job");
+        job.field("slot", &self.state.slot())
+            .field("ticket", &self.ticket)
+            .finish_non_exhaustive()
+    }
+}
+
+fn read_page(view: &View<'_>, scan: &Scan) -> Result<Page, Halt> {
+    let mut page = Page {
+        revision: view.revision(),
+        ..Page::default()
+    };
+    let limit = (scan.limit as usize).min(limits::RANGE_KEYS_MAX);
+    if limit == 0 {
+        return Ok(page);
+    }
+    let len_max = (scan.len_max as usize).clamp(1, limits::RESULTS_LEN_MAX);
+    let (mut len, mut skips) = (0, 0);
+    let mut last = Vec::new();
+    view.visit(Table::Keys, &scan.range, scan.reverse, |key, found| {
+        let record = found.record(|value| match scan.keys_only {
+            true => Bytes::new(),
+            false => Bytes::copy_from_slice(value),
+        })?;
+        let is_full = page.items.len() == limit || len >= len_max;
+        let size = record
+            .as_ref()
+            .map_or(0, |record| key.len() + record.value.len());
+        // A large value starts the next page, so that a page fits into a frame.
+        let overflows = len > 0 && len + size > limits::TRANSACTION_LEN_MAX;
+        if skips == SKIPS_MAX || record.is_some() && (is_full || overflows) {
+            page.resume_after = Some(Bytes::copy_from_slice(&last));
+            return Ok(ControlFlow::Break(()));
+        }
+        key.clone_into(&mut last);
+        match record {
+            Some(mut record) => {
+                if scan.keys_only {
+                    record.value = Bytes::new();
+                }
+                len += key.len() + record.value.len();
+                let key = Bytes::copy_from_slice(key);
+                page.items.push(Item { key, record });
+            }
+            None => skips += 1,
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(page)
 }

@@ -1,0 +1,278 @@
+//! The meaning of conditions and operations. Only the leader runs this code.
+
+use bytes::Bytes;
+use ringwood_wire::Encoded;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::draft::Draft;
+use super::view::Halt;
+use crate::format::LeaseRow;
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::{
+    Check, Comparison, Condition, DeleteCause, Error, Expiry, KeyRange, Lease, LeaseId, Limit,
+    NewLease, OpResult, Operation, Put, RangeState, Record, Revision, Transaction, Verdict, limits,
+};
+
+/// Checks the conditions of `transaction`, and runs one of its branches.
+pub(super) fn transact(draft: &mut Draft<'_>, transaction: &Transaction) -> Result<Verdict, Halt> {
+    let mut failed = None;
+    for (position, condition) in (0..).zip(&transaction.conditions) {
+        if !holds(draft, condition)? {
+            failed = Some(position);
+            break;
+        }
+    }
+    let branch = match failed {
+        None => &transaction.then,
+        Some(_) => &transaction.otherwise,
+    };
+    let mut results = Vec::with_capacity(branch.len());
+    let mut results_len = 0;
+    for operation in branch {
+        results.push(match run(draft, operation, &mut results_len) {
+            // An operation checks everything before it writes. Only a failed read can interrupt it.
+            Err(Halt::Failed(error))
+                if transaction.independent && !matches!(error, Error::Storage { .. }) =>
+            {
+                OpResult::Failed { error }
+            }
+            result => result?,
+        });
+    }
+    let revision = draft.environment.revision;
+    Ok(Verdict {
+        failed,
+        results,
+        revision: match draft.changes.is_write || revision == Revision::NONE {
+            true => revision,
+            false => draft.view.revision(),
+        },
+        replayed: false,
+    })
+}
+
+/// Fails if the log has not reached `revision`, and otherwise changes nothing.
+pub(super) fn check_reached(draft: &Draft<'_>, revision: Revision) -> Result<(), Error> {
+    let current = draft.environment.last;
+    if revision <= current {
+        return Ok(());
+    }
+    draft.view.observe(current);
+    Err(Error::FutureRevision { revision, current })
+}
+
+/// Reads a lease that must exist.
+pub(super) fn live_lease(draft: &mut Draft<'_>, lease: LeaseId) -> Result<Lease, Halt> {
+    let row = draft.lease(lease)?.ok_or(Error::LeaseNotFound { lease })?;
+    Ok(Lease {
+        id: lease,
+        ttl_seconds: row.ttl_seconds,
+        keys: row.keys,
+    })
+}
+
+/// Ends a lease, and returns the number of keys that this deletes.
+pub(super) fn revoke(draft: &mut Draft<'_>, lease: LeaseId) -> Result<u64, Halt> {
+    live_lease(draft, lease)?;
+    let mut keys = 0;
+    for key in draft.keys_of(lease)? {
+        if let Some(record) = draft.get(&key)?
+            && record.lease == Some(lease)
+        {
+            draft.delete(&key, (&record).into(), DeleteCause::LeaseEnded)?;
+            keys += 1;
+        }
+    }
+    draft.set_lease(lease, None);
+    Ok(keys)
+}
+
+fn holds(draft: &mut Draft<'_>, condition: &Condition) -> Result<bool, Halt> {
+    match condition {
+        Condition::Key { key, check } => {
+            if let Check::Revision { is, revision } | Check::Created { is, revision } = *check
+                && is == Comparison::Equal
+            {
+                check_reached(draft, revision)?;
+            }
+            Ok(passes(draft.get(key)?.as_ref(), check))
+        }
+        Condition::Range { range, state, .. } => {
+            let mut found = RangeState::default();
+            for (_, revision, _) in draft.list(range)? {
+                found.add(revision);
+            }
+            Ok(found == *state)
+        }
+    }
+}
+
+fn passes(record: Option<&Record>, check: &Check) -> bool {
+    let missing = Record::default();
+    let stored = record.unwrap_or(&missing);
+    match check {
+        Check::Exists { exists } => record.is_some() == *exists,
+        Check::Revision { is, revision } => is.holds(&stored.revision, revision),
+        Check::Created { is, revision } => is.holds(&stored.created, revision),
+        Check::Version { is, version } => is.holds(&stored.version, version),
+        Check::Value { is, value } => record.is_some() && is.holds(&stored.value, value),
+        Check::Lease { lease } => stored.lease == Some(*lease),
+    }
+}
+
+fn run(
+    draft: &mut Draft<'_>,
+    operation: &Operation,
+    results_len: &mut usize,
+) -> Result<OpResult, Halt> {
+    match operation {
+        Operation::Get { key } => get(draft, key, results_len),
+        Operation::Put { put: new } => put(draft, new),
+        Operation::Delete { key } => {
+            let record = draft.get(key)?;
+            if let Some(record) = &record {
+                draft.delete(key, record.into(), DeleteCause::Requested)?;
+            }
+            let keys = record.is_some().into();
+            Ok(OpResult::Deleted { keys })
+        }
+        Operation::DeleteRange { range } => {
+            let listed = draft.list(range)?;
+            for (key, _, footprint) in &listed {
+                draft.delete(key, *footprint, DeleteCause::Requested)?;
+            }
+            let keys = listed.len() as u64;
+            Ok(OpResult::Deleted { keys })
+        }
+        Operation::Increment { key, by, expiry } => increment(draft, key, *by, *expiry),
+        Operation::Grant { lease, ttl_seconds } => grant(draft, *lease, *ttl_seconds),
+        Operation::Revoke { lease } => revoke(draft, *lease).map(|keys| OpResult::Deleted { keys }),
+        Operation::Lock { key, lease, value } => lock(draft, key, *lease, value),
+        Operation::Pin => {
+            let last = draft.environment.last;
+            draft.lock_range(&KeyRange::ALL);
+            draft.view.observe(last);
+            draft.changes.pins = true;
+            let revisions = vec![last];
+            Ok(OpResult::Pinned { revisions })
+        }
+    }
+}
+
+fn get(draft: &mut Draft<'_>, key: &Bytes, results_len: &mut usize) -> Result<OpResult, Halt> {
+    let record = draft.get(key)?;
+    let len = record.as_ref().map_or(0, |record| record.value.len());
+    if len > 0 && *results_len > 0 && *results_len + len > limits::RESULTS_LEN_MAX {
+        return Err(Limit::ResultsLen.into());
+    }
+    *results_len += len;
+    let record = record.map(|record| record.written_at(draft.environment.revision));
+    Ok(OpResult::Got { record })
+}
+
+fn put(draft: &mut Draft<'_>, put: &Put) -> Result<OpResult, Halt> {
+    if let Some(lease) = put.lease {
+        live_lease(draft, lease)?;
+    }
+    let expires_at = put.expiry.time(draft.environment.now);
+    let record = Record {
+        lease: put.lease,
+        expires_at,
+        content_type: put.content_type.clone(),
+        value: put.value.clone(),
+        ..Record::default()
+    };
+    let current = draft.get(&put.key)?;
+    draft.put(&put.key, current.as_ref(), record)?;
+    Ok(OpResult::Stored {
+        revision: draft.environment.revision,
+        expires_at,
+    })
+}
+
+fn increment(
+    draft: &mut Draft<'_>,
+    key: &Bytes,
+    by: i64,
+    expiry: Expiry,
+) -> Result<OpResult, Halt> {
+    let current = draft.get(key)?;
+    let mut record = current.clone().unwrap_or_else(|| Record {
+        expires_at: expiry.time(draft.environment.now),
+        value: Bytes::from_static(b"0"),
+        ..Record::default()
+    });
+    let text = str::from_utf8(&record.value).map_err(|_| Error::NotAnInteger)?;
+    let total: i64 = text.parse().map_err(|_| Error::NotAnInteger)?;
+    let value = total.checked_add(by).ok_or(Error::Overflow)?;
+    record.value = value.to_string().into();
+    draft.put(key, current.as_ref(), record)?;
+    let revision = draft.environment.revision;
+    Ok(OpResult::Counted { value, revision })
+}
+
+fn grant(draft: &mut Draft<'_>, new: NewLease, ttl_seconds: u32) -> Result<OpResult, Halt> {
+    draft.check_space(0)?;
+    if draft.environment.leases >= limits::LEASES_MAX {
+        return Err(Limit::Leases.into());
+    }
+    let id = match new {
+        NewLease::Chosen { id } if is_unused(draft, id)? => id,
+        NewLease::Chosen { id } => return Err(Error::LeaseExists { lease: id }.into()),
+        NewLease::At { position } => unused_lease_id(draft, position)?,
+    };
+    let row = LeaseRow {
+        ttl_seconds,
+        keys: 0,
+        keys_len: 0,
+    };
+    draft.set_lease(id, Some(row));
+    draft.environment.leases += 1;
+    draft.changes.grows = true;
+    live_lease(draft, id).map(|lease| OpResult::Granted { lease })
+}
+
+/// Hashes the revision, which never repeats. The holder of an ended lease is therefore most unlikely
+/// to meet a new lease with the same id, even after a restore.
+fn unused_lease_id(draft: &mut Draft<'_>, position: u16) -> Result<LeaseId, Halt> {
+    let mut salt = draft.environment.leases as u64;
+    loop {
+        let bits = xxh3_64(&(draft.environment.last, salt).to_vec());
+        let id = LeaseId::at(position, bits);
+        if is_unused(draft, id)? {
+            return Ok(id);
+        }
+        salt += 1;
+    }
+}
+
+/// A lease that this transaction has revoked counts as used, because its timer still runs.
+fn is_unused(draft: &mut Draft<'_>, id: LeaseId) -> Result<bool, Halt> {
+    Ok(!draft.has_written_lease(id) && draft.lease(id)?.is_none())
+}
+
+fn lock(
+    draft: &mut Draft<'_>,
+    key: &Bytes,
+    lease: LeaseId,
+    value: &Bytes,
+) -> Result<OpResult, Halt> {
+    if !is_planted(Plant::DeadLeaseAcquires) {
+        live_lease(draft, lease)?;
+    }
+    let revision = draft.environment.revision;
+    if let Some(holder) = draft.get(key)? {
+        let token = holder.created.or(revision);
+        return Ok(match holder.lease == Some(lease) {
+            true => OpResult::Locked { token },
+            false => OpResult::Busy { token },
+        });
+    }
+    let record = Record {
+        lease: Some(lease),
+        value: value.clone(),
+        ..Record::default()
+    };
+    draft.put(key, None, record)?;
+    Ok(OpResult::Locked { token: revision })
+}

@@ -1,0 +1,77 @@
+//! The deletion of overdue keys and idempotency records.
+//!
+//! The leader sweeps the deadline index when its first row is due. It also deletes an overdue key as
+//! soon as a request reads it. The engine's own expiry is never used, because it would hide a key by
+//! each node's clock.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::draft::Draft;
+use super::view::{Halt, malformed};
+use crate::format::{Deadline, Expiring, Table};
+use crate::model::{DeleteCause, KeyRange};
+
+/// The maximum number of index rows that one sweep visits, including deleted ones.
+const SWEEP_ROWS_MAX: usize = 1000;
+
+/// An entry takes no further key once its keys have this total size, in bytes. The entry has up to
+/// three rows for each.
+const KEYS_LEN_MAX: usize = 1 << 20;
+
+/// Deletes those of `keys` that are overdue, or as many as fit into an entry.
+pub(super) fn expire(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<(), Halt> {
+    let mut keys_len = 0;
+    for key in keys {
+        if let Some(record) = draft.get(key)?
+            && record.is_overdue(draft.environment.now)
+        {
+            draft.delete(key, (&record).into(), DeleteCause::Expired)?;
+            keys_len += key.len();
+        }
+        if keys_len >= KEYS_LEN_MAX {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the first overdue rows at or after the index row `from`. Returns the index row at which
+/// the next sweep starts, or `None` if the index is exhausted.
+pub(super) fn sweep(draft: &mut Draft<'_>, from: &Bytes) -> Result<Option<Bytes>, Halt> {
+    let range = KeyRange {
+        start: from.clone(),
+        end: None,
+    };
+    let (mut due, mut next) = (Vec::new(), None);
+    let (mut rows, mut keys_len) = (0, 0);
+    draft
+        .view
+        .visit(Table::Deadlines, &range, false, |row_key, found| {
+            let deadline =
+                Deadline::of_row_key(row_key).ok_or_else(|| malformed(Table::Deadlines))?;
+            let is_full = rows == SWEEP_ROWS_MAX || keys_len >= KEYS_LEN_MAX;
+            if is_full || deadline.time > draft.environment.now {
+                next = Some(Bytes::copy_from_slice(row_key));
+                return Ok(ControlFlow::Break(()));
+            }
+            rows += 1;
+            if !found.is_deleted() {
+                keys_len += deadline.key.len();
+                due.push(deadline);
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+    for deadline in due {
+        match deadline.kind {
+            Expiring::Key => expire(draft, &[deadline.key])?,
+            Expiring::Request => {
+                let effects = &mut draft.changes.effects;
+                effects.delete_row(Table::Deadlines, deadline.row_key());
+                effects.delete_row(Table::Requests, deadline.key);
+            }
+        }
+    }
+    Ok(next)
+}

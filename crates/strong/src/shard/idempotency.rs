@@ -1,0 +1,64 @@
+//! Idempotency records: the result of a transaction, logged in the same entry as its effects.
+//!
+//! A failure is recorded too. Otherwise a delayed first attempt could succeed after its retry had
+//! been refused.
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_wire::Encoded;
+
+use super::view::{Halt, View};
+use crate::format::{Deadline, Effects, Expiring, RequestRow, Table};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::{Error, Idempotency, Limit, Verdict, limits};
+
+/// Returns the recorded result of an earlier attempt of the request.
+pub(super) fn replay(
+    view: &View<'_>,
+    request: &Idempotency,
+) -> Result<Option<Result<Verdict, Error>>, Halt> {
+    let row = view.row::<RequestRow>(Table::Requests, &request.key)?;
+    match row.filter(|_| !is_planted(Plant::NoDeduplication)) {
+        None => Ok(None),
+        Some(row) if row.fingerprint != request.fingerprint => {
+            Err(Error::IdempotencyKeyReused.into())
+        }
+        Some(row) => Ok(Some(row.result.map(|verdict| Verdict {
+            replayed: true,
+            ..verdict
+        }))),
+    }
+}
+
+/// Adds the record of `result` to `effects`, unless a retry should run again.
+pub(super) fn record(
+    effects: &mut Effects,
+    request: &Idempotency,
+    result: &Result<Verdict, Error>,
+    now: UnixMillis,
+) -> Result<(), Error> {
+    let is_transient = matches!(
+        result,
+        Err(Error::DiskFull | Error::QuotaExceeded | Error::Storage { .. })
+    );
+    let has_failed = !result.as_ref().is_ok_and(Verdict::succeeded);
+    if is_transient || has_failed && is_planted(Plant::FailureNotRecorded) {
+        return Ok(());
+    }
+    let row = RequestRow {
+        fingerprint: request.fingerprint,
+        result: result.clone(),
+    };
+    let row = row.to_vec();
+    if effects.size() + row.len() > limits::TRANSACTION_LEN_MAX {
+        return Err(Limit::TransactionLen.into());
+    }
+    let deadline = Deadline {
+        time: now.saturating_add(limits::IDEMPOTENCY_WINDOW.as_secs() * 1000),
+        kind: Expiring::Request,
+        key: request.key.clone(),
+    };
+    effects.put_row(Table::Requests, request.key.clone(), row.into());
+    effects.put_row(Table::Deadlines, deadline.row_key(), Bytes::new());
+    Ok(())
+}

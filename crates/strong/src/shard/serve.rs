@@ -1,0 +1,271 @@
+//! [`Server`]: runs the tasks of a shard until each is done or has to wait.
+//!
+//! A task is evaluated without side effects. If it needs the disk or meets a lock, the evaluation is
+//! discarded, and the task runs again from the start when the obstacle is gone. Otherwise its changes
+//! are appended in the same step, so a task holds no locks.
+
+mod reads;
+mod upkeep;
+
+use bytes::Bytes;
+use ringwood_lsm::ReadTier;
+use ringwood_protocol::Time;
+
+use super::draft::{Changes, Draft, Evaluated};
+use super::interface::{Barrier, Output, RequestId};
+use super::job::{Job, JobResult};
+use super::request::{ShardRequest, ShardResponse};
+use super::state::Through;
+use super::tasks::{ScanWork, Task, Tasks, Wait, Work};
+use super::turn::Turn;
+use super::view::Halt;
+use super::{evaluate, expiry, idempotency};
+use crate::commit::{self, Committer, LockSet};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::{Error, Revision, Sharding, Transaction};
+
+/// The maximum number of entries that one request appends to delete overdue keys. Beyond them the
+/// request sees the keys, which exist until a sweep reaches them.
+const EXPIRY_ROUNDS_MAX: usize = 16;
+
+#[derive(Debug)]
+pub(super) struct Server<'a> {
+    pub(super) turn: Turn<'a>,
+    pub(super) tasks: &'a mut Tasks,
+    /// `None` unless this replica leads.
+    pub(super) committer: Option<&'a mut Committer<RequestId>>,
+    pub(super) sharding: &'a Sharding,
+}
+
+/// One run of a task.
+#[derive(Clone, Copy, Debug)]
+struct Run {
+    ticket: u64,
+    caller: Option<(RequestId, Time)>,
+    tier: ReadTier,
+}
+
+impl Server<'_> {
+    pub(super) fn request(&mut self, id: RequestId, request: ShardRequest, deadline: Time) {
+        if self.committer.is_none() && request.needs_leader() {
+            return self.turn.respond(id, Err(Error::NotLeader), Barrier::None);
+        }
+        if self.tasks.is_full() {
+            return self.turn.respond(id, Err(Error::Overloaded), Barrier::None);
+        }
+        let work = match request {
+            ShardRequest::Transact { transaction } => Work::Transact(transaction),
+            ShardRequest::Get { key, mode } => Work::Get { key, mode },
+            ShardRequest::Scan { scan, mode } => Work::Scan(ScanWork {
+                scan,
+                mode,
+                began: self.turn.context.now.wall,
+                overdue: Vec::new(),
+                resume_after: None,
+            }),
+            ShardRequest::ScanPinned { scan, revision } => {
+                return self.scan_pinned(id, deadline, scan, revision);
+            }
+            ShardRequest::Lease { lease, keep_alive } => Work::Lease { lease, keep_alive },
+            ShardRequest::Events { .. } => {
+                let error = Error::invalid("events are read from the log, not from the shard");
+                return self.turn.respond(id, Err(error), Barrier::None);
+            }
+        };
+        self.start(Some((id, deadline)), work);
+    }
+
+    pub(super) fn job_done(&mut self, result: JobResult) {
+        if result.slot != self.turn.state.slot() {
+            return;
+        }
+        match (self.tasks.take(result.ticket), result.page) {
+            (Some((task, _)), Some(page)) => self.page_read(task, page),
+            (Some((task, _)), None) => self.run(task, ReadTier::Disk),
+            (None, _) => {}
+        }
+    }
+
+    /// Runs the work that the call has put off or unblocked. Every call ends with this.
+    pub(super) fn settle(&mut self) {
+        while let Some(committer) = &mut self.committer {
+            if let Some(ticket) = committer.poll_woken(self.turn.context.now, &mut self.turn) {
+                if let Some((task, _)) = self.tasks.take(ticket) {
+                    self.run(task, ReadTier::Memory);
+                }
+            } else if let Some(work) = self.turn.deferred.pop() {
+                self.start(None, work);
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn start(&mut self, caller: Option<(RequestId, Time)>, work: Work) {
+        let task = self.tasks.create(caller, work);
+        self.run(task, ReadTier::Memory);
+    }
+
+    fn run(&mut self, mut task: Task, tier: ReadTier) {
+        let run = Run {
+            ticket: task.ticket,
+            caller: task.caller,
+            tier,
+        };
+        let outcome = match &mut task.work {
+            Work::Transact(transaction) => self.transact(run, transaction),
+            Work::Get { key, mode } => self.get(run, key, *mode),
+            Work::Scan(work) => self.scan(run, work),
+            Work::PinnedScan => Err(Wait::Page),
+            Work::Lease { lease, keep_alive } => self.lease(run, *lease, *keep_alive),
+            Work::Part { attempt, part } => self.load_part(run, *attempt, part),
+            Work::EndLease(lease) => self.end_lease(run, *lease),
+            Work::Sweep => self.sweep(run),
+        };
+        let Err(wait) = outcome else { return };
+        if wait == Wait::Load {
+            self.load(&task);
+        }
+        self.tasks.park(task, wait);
+    }
+
+    fn load(&mut self, task: &Task) {
+        let work = task.work.clone();
+        let environment = self.turn.environment(false);
+        let sweep_from = self.turn.tenure.timers.sweep_from();
+        let state = self
+            .turn
+            .state
+            .freeze(Through::Applied, None, Revision::NONE);
+        let job = Job::load(task.ticket, state, move |view| {
+            // An error occurs again when the shard repeats the evaluation.
+            let _ = Draft::evaluate(view, environment, |draft| work.load(draft, &sweep_from));
+        });
+        self.turn.out.push(Output::Run(job));
+    }
+
+    fn transact(&mut self, run: Run, transaction: &mut Transaction) -> Result<(), Wait> {
+        if self.replay(run, transaction)? {
+            return Ok(());
+        }
+        let now = self.turn.context.now;
+        if commit::spans_shards(transaction, self.sharding)
+            && let (Some(committer), Some((id, deadline))) = (&mut self.committer, run.caller)
+        {
+            let transaction = std::mem::take(transaction);
+            committer.begin(now, &mut self.turn, id, transaction, deadline);
+            return Ok(());
+        }
+        let Evaluated {
+            mut result,
+            mut changes,
+            observed,
+            ..
+        } = self.admit(run, |draft| evaluate::transact(draft, transaction))?;
+        if let Some(request) = &transaction.idempotency
+            && !transaction.is_read_only()
+            && let Err(error) =
+                idempotency::record(&mut changes.effects, request, &result, now.wall)
+        {
+            (result, changes) = (Err(error), Changes::default());
+        }
+        let has_failed = result.as_ref().is_ok_and(|verdict| !verdict.succeeded());
+        let barrier = match self.turn.accept(changes) {
+            Some(revision) => Barrier::Appended(revision),
+            None if has_failed && is_planted(Plant::FailureWithoutReadIndex) => {
+                Barrier::Observed(observed)
+            }
+            None => Barrier::Confirmed(observed),
+        };
+        let result = result.map(|verdict| ShardResponse::Verdict { verdict });
+        self.respond(run, result, barrier);
+        Ok(())
+    }
+
+    /// Responds with the recorded result of `transaction`, and returns whether there was one.
+    fn replay(&mut self, run: Run, transaction: &Transaction) -> Result<bool, Wait> {
+        let Some(request) = &transaction.idempotency else {
+            return Ok(false);
+        };
+        let record = self.evaluate(run, |draft| idempotency::replay(draft.view, request))?;
+        let (result, barrier) = match record.result {
+            Ok(None) => return Ok(false),
+            // The entry of the first attempt may be uncommitted, and then its outcome is this one's.
+            Ok(Some(result)) => (result, Barrier::Appended(record.observed)),
+            Err(error) => (Err(error), Barrier::Confirmed(record.observed)),
+        };
+        let result = result.map(|verdict| ShardResponse::Verdict { verdict });
+        self.respond(run, result, barrier);
+        Ok(true)
+    }
+
+    /// Evaluates `body` on the leader until it reads no overdue key, and checks its locks.
+    fn admit<T>(
+        &mut self,
+        run: Run,
+        body: impl Fn(&mut Draft<'_>) -> Result<T, Halt>,
+    ) -> Result<Evaluated<T>, Wait> {
+        let mut evaluated = self.evaluate(run, &body)?;
+        for _ in 0..EXPIRY_ROUNDS_MAX {
+            if evaluated.overdue.is_empty() {
+                break;
+            }
+            if let Err(error) = self.expire(run, &evaluated.overdue)? {
+                (evaluated.result, evaluated.changes) = (Err(error), Changes::default());
+                break;
+            }
+            evaluated = self.evaluate(run, &body)?;
+        }
+        self.check_locks(run, &evaluated.locks)?;
+        Ok(evaluated)
+    }
+
+    /// Logs the deletion of overdue `keys`.
+    fn expire(&mut self, run: Run, keys: &[Bytes]) -> Result<Result<(), Error>, Wait> {
+        let expired = self.evaluate(run, |draft| expiry::expire(draft, keys))?;
+        self.check_locks(run, &expired.locks)?;
+        self.turn.accept(expired.changes);
+        Ok(expired.result)
+    }
+
+    /// Evaluates `body` once, ignoring locks.
+    fn evaluate<T>(
+        &self,
+        run: Run,
+        body: impl FnOnce(&mut Draft<'_>) -> Result<T, Halt>,
+    ) -> Result<Evaluated<T>, Wait> {
+        let view = self.turn.state.view(self.through(), run.tier);
+        let environment = self.turn.environment(!self.is_unlocked());
+        Draft::evaluate(&view, environment, body).map_err(|_| Wait::Load)
+    }
+
+    /// Queues the task in the leader's lock table unless `locks` are free (`shard-3`).
+    fn check_locks(&mut self, run: Run, locks: &LockSet) -> Result<(), Wait> {
+        let now = self.turn.context.now;
+        let committer = self.committer.as_mut();
+        match committer.is_none_or(|committer| committer.admit(now, run.ticket, locks)) {
+            true => Ok(()),
+            false => Err(Wait::Locks),
+        }
+    }
+
+    fn is_unlocked(&self) -> bool {
+        match &self.committer {
+            Some(committer) => committer.is_unlocked(),
+            None => self.turn.state.locks().len() == 0,
+        }
+    }
+
+    const fn through(&self) -> Through {
+        match self.committer {
+            Some(_) => Through::Proposed,
+            None => Through::Applied,
+        }
+    }
+
+    fn respond(&mut self, run: Run, result: Result<ShardResponse, Error>, barrier: Barrier) {
+        if let Some((id, _)) = run.caller {
+            self.turn.respond(id, result, barrier);
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! Gets, scans and reads of leases.
+//!
+//! A read that promises any freshness must respect locks, because a prepared transaction may already
+//! be acknowledged. It must not return an overdue key either. The leader waits for the lock or deletes
+//! the key, and any other replica refers the read to the leader. A stale read without a bound does
+//! neither, so it works without a leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_lsm::ReadTier;
+use ringwood_protocol::Time;
+
+use super::{Run, Server};
+use crate::commit::LockSet;
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::{Error, KeyRange, LeaseId, Page, ReadMode, Revision, Scan};
+use crate::shard::draft::{Draft, Evaluated};
+use crate::shard::evaluate;
+use crate::shard::interface::{Barrier, Output, RequestId};
+use crate::shard::job::Job;
+use crate::shard::request::ShardResponse;
+use crate::shard::tasks::{ScanWork, Task, Wait, Work};
+use crate::shard::view::Halt;
+
+impl Server<'_> {
+    pub(super) fn get(&mut self, run: Run, key: &Bytes, mode: ReadMode) -> Result<(), Wait> {
+        let hides_overdue = self.committer.is_none() && is_planted(Plant::FollowerExpiresKey);
+        let read = self.read(run, mode, |draft| draft.get(key))?;
+        let (revision, now) = (read.observed, self.turn.context.now.wall);
+        let result = read.result.map(|record| ShardResponse::Record {
+            record: record.filter(|record| !(hides_overdue && record.is_overdue(now))),
+            revision,
+        });
+        let barrier = self.read_barrier(mode, &result, revision);
+        self.respond(run, result, barrier);
+        Ok(())
+    }
+
+    pub(super) fn scan(&mut self, run: Run, work: &mut ScanWork) -> Result<(), Wait> {
+        let expired = match work.overdue.is_empty() {
+            true => Ok(()),
+            false => self.expire(run, &work.overdue)?,
+        };
+        work.overdue.clear();
+        let range = &work.scan.range;
+        let read = self.read(run, work.mode, |draft| {
+            draft.lock_range(range);
+            Ok(())
+        })?;
+        if let Err(error) = expired.and(read.result) {
+            let result = Err(error);
+            let barrier = self.read_barrier(work.mode, &result, read.observed);
+            self.respond(run, result, barrier);
+            return Ok(());
+        }
+        let state = self
+            .turn
+            .state
+            .freeze(self.through(), Some(range), read.observed);
+        let job = Job::scan(run.ticket, Arc::new(state), work.scan.clone());
+        self.turn.out.push(Output::Run(job));
+        Err(Wait::Page)
+    }
+
+    pub(super) fn scan_pinned(
+        &mut self,
+        id: RequestId,
+        deadline: Time,
+        scan: Scan,
+        revision: Revision,
+    ) {
+        let now = self.turn.context.now.monotonic;
+        let Some(state) = self.turn.tenure.pins.renew(now, revision) else {
+            // Only the real leader can tell that the pin is lost.
+            let barrier = Barrier::Confirmed(Revision::NONE);
+            return self.turn.respond(id, Err(Error::PinLost), barrier);
+        };
+        let task = self.tasks.create(Some((id, deadline)), Work::PinnedScan);
+        let job = Job::scan(task.ticket, state, scan);
+        self.turn.out.push(Output::Run(job));
+        self.tasks.park(task, Wait::Page);
+    }
+
+    /// Responds with the page that a job has read, unless the page has overdue keys.
+    pub(super) fn page_read(&mut self, mut task: Task, page: Result<Page, Error>) {
+        let Some((id, _)) = task.caller else { return };
+        let (mut page, work) = match (page, &mut task.work) {
+            (Err(error), _) => return self.turn.respond(id, Err(error), Barrier::None),
+            (Ok(page), Work::Scan(work)) => (page, work),
+            (Ok(page), _) => {
+                let barrier = Barrier::Observed(page.revision);
+                return self
+                    .turn
+                    .respond(id, Ok(ShardResponse::Page { page }), barrier);
+            }
+        };
+        page.resume_after = page.resume_after.or(work.resume_after.take());
+        if is_fresh(work.mode) {
+            let overdue = page
+                .items
+                .iter()
+                .filter(|item| item.record.is_overdue(work.began));
+            work.overdue = overdue.map(|item| item.key.clone()).collect();
+        }
+        if work.overdue.is_empty() {
+            let revision = page.revision;
+            let result = Ok(ShardResponse::Page { page });
+            let barrier = self.read_barrier(work.mode, &result, revision);
+            return self.turn.respond(id, result, barrier);
+        }
+        if self.committer.is_none() {
+            return self.turn.respond(id, Err(Error::NotLeader), Barrier::None);
+        }
+        if let Some(last) = &page.resume_after {
+            work.scan.range = covered(&work.scan, last);
+        }
+        work.resume_after = page.resume_after;
+        // If the clock has been set back, the keys are not overdue any more.
+        work.began = work.began.min(self.turn.context.now.wall);
+        self.run(task, ReadTier::Memory);
+    }
+
+    pub(super) fn lease(&mut self, run: Run, id: LeaseId, keep_alive: bool) -> Result<(), Wait> {
+        let read = self.admit(run, |draft| evaluate::live_lease(draft, id))?;
+        let (now, timers) = (self.turn.context.now, &mut self.turn.tenure.timers);
+        let result = read.result.map(|lease| {
+            if keep_alive {
+                timers.end_lease_in(now, id, Duration::from_secs(lease.ttl_seconds.into()));
+            }
+            let remaining = timers.remaining(now, id).unwrap_or_default();
+            let remaining_ms = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX);
+            ShardResponse::Lease {
+                lease,
+                remaining_ms,
+            }
+        });
+        let barrier = match is_planted(Plant::DeposedLeaderRenewsLease) {
+            true => Barrier::Observed(read.observed),
+            false => Barrier::Confirmed(read.observed),
+        };
+        self.respond(run, result, barrier);
+        Ok(())
+    }
+
+    /// Evaluates a read as its `mode` and this replica's role require.
+    fn read<T>(
+        &mut self,
+        run: Run,
+        mode: ReadMode,
+        body: impl Fn(&mut Draft<'_>) -> Result<T, Halt>,
+    ) -> Result<Evaluated<T>, Wait> {
+        let is_leader = self.committer.is_some();
+        let body = |draft: &mut Draft<'_>| {
+            if let (true, ReadMode::Stale { min_revision, .. }) = (is_leader, mode) {
+                evaluate::check_reached(draft, min_revision)?;
+                draft.view.observe(min_revision);
+            }
+            body(draft)
+        };
+        if !is_fresh(mode) || is_planted(Plant::ReadIgnoresLock) && !self.is_unlocked() {
+            return self.evaluate(run, body);
+        }
+        if is_leader {
+            return self.admit(run, body);
+        }
+        let mut read = self.evaluate(run, body)?;
+        let conflicts = |held: &LockSet| held.conflicts_with(&read.locks);
+        let meets_overdue = !read.overdue.is_empty() && !is_planted(Plant::FollowerExpiresKey);
+        if meets_overdue || self.turn.state.locks().any(conflicts) {
+            read.result = Err(Error::NotLeader);
+        }
+        Ok(read)
+    }
+
+    fn read_barrier(
+        &self,
+        mode: ReadMode,
+        result: &Result<ShardResponse, Error>,
+        observed: Revision,
+    ) -> Barrier {
+        match &self.committer {
+            None => Barrier::None,
+            // A deposed leader would report a future revision that its successor has reached.
+            Some(_) if is_fresh(mode) || result.is_err() => Barrier::Confirmed(observed),
+            Some(_) => Barrier::Observed(observed),
+        }
+    }
+}
+
+/// Returns whether a read in `mode` must include writes that were acknowledged some time ago.
+const fn is_fresh(mode: ReadMode) -> bool {
+    !matches!(
+        mode,
+        ReadMode::Stale {
+            max_stale_ms: None,
+            ..
+        }
+    )
+}
+
+/// Returns the part of a scan's range up to and including the key `last`.
+fn covered(scan: &Scan, last: &Bytes) -> KeyRange {
+    scan.range.intersection(&match scan.reverse {
+        true => KeyRange {
+            start: last.clone(),
+            end: None,
+        },
+        false => KeyRange::before(KeyRange::after(last).start),
+    })
+}

@@ -1,0 +1,119 @@
+//! The work that no client waits for directly: timers, and loading the parts of transactions across
+//! shards.
+
+use super::{EXPIRY_ROUNDS_MAX, Run, Server};
+use crate::commit::AttemptId;
+use crate::model::{Error, LeaseId, Transaction};
+use crate::shard::interface::Barrier;
+use crate::shard::tasks::{Wait, Work};
+use crate::shard::timers::RETRY_INTERVAL;
+use crate::shard::{evaluate, expiry};
+
+/// The maximum number of leases that one call ends, so that other work runs in between.
+const LEASES_PER_CALL_MAX: usize = 128;
+
+impl Server<'_> {
+    pub(in crate::shard) fn wake(&mut self) {
+        let now = self.turn.context.now;
+        while let Some((task, wait)) = self.tasks.take_late(now.monotonic) {
+            if let Some(committer) = &mut self.committer {
+                committer.withdraw(task.ticket);
+            }
+            let error = match wait {
+                Wait::Locks => Error::Contended,
+                Wait::Load | Wait::Page => Error::TimedOut,
+            };
+            if let Some((id, _)) = task.caller {
+                self.turn.respond(id, Err(error), Barrier::None);
+            }
+        }
+        let Some(committer) = &mut self.committer else {
+            return;
+        };
+        committer.wake(now, &mut self.turn);
+        self.turn.tenure.pins.release_idle(now.monotonic);
+        for _ in 0..LEASES_PER_CALL_MAX {
+            let Some(lease) = self.turn.tenure.timers.pop_due_lease(now) else {
+                break;
+            };
+            self.start(None, Work::EndLease(lease));
+        }
+        if self.turn.tenure.timers.begin_sweep(now) {
+            self.start(None, Work::Sweep);
+        }
+    }
+
+    pub(super) fn end_lease(&mut self, run: Run, lease: LeaseId) -> Result<(), Wait> {
+        let now = self.turn.context.now;
+        let remaining = self.turn.tenure.timers.remaining(now, lease);
+        // A keep-alive or a revoke may have arrived while this task waited.
+        if remaining.is_none_or(|remaining| !remaining.is_zero()) {
+            return Ok(());
+        }
+        let ended = self.admit(run, |draft| evaluate::revoke(draft, lease))?;
+        self.turn.accept(ended.changes);
+        let timers = &mut self.turn.tenure.timers;
+        match ended.result {
+            Ok(_) | Err(Error::LeaseNotFound { .. }) => timers.stop_lease(lease),
+            Err(error) => {
+                tracing::warn!(%lease, %error, "cannot end an expired lease; trying again");
+                timers.end_lease_in(now, lease, RETRY_INTERVAL);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn sweep(&mut self, run: Run) -> Result<(), Wait> {
+        let from = self.turn.tenure.timers.sweep_from();
+        let swept = self.evaluate(run, |draft| expiry::sweep(draft, &from))?;
+        self.check_locks(run, &swept.locks)?;
+        self.turn.accept(swept.changes);
+        let (now, timers) = (self.turn.context.now, &mut self.turn.tenure.timers);
+        match swept.result {
+            Ok(next) => timers.finish_sweep(now, next),
+            Err(error) => {
+                tracing::warn!(%error, "cannot delete expired keys; trying again");
+                timers.retry_sweep(now);
+            }
+        }
+        Ok(())
+    }
+
+    /// Loads the rows of `part` and deletes its overdue keys. The commit protocol then evaluates it.
+    pub(super) fn load_part(
+        &mut self,
+        run: Run,
+        attempt: AttemptId,
+        part: &Transaction,
+    ) -> Result<(), Wait> {
+        let mut outcome = Ok(());
+        for _ in 0..EXPIRY_ROUNDS_MAX {
+            let evaluated = self.evaluate(run, |draft| evaluate::transact(draft, part))?;
+            outcome = match evaluated.result {
+                Err(error @ Error::Storage { .. }) => Err(error),
+                _ if evaluated.overdue.is_empty() => break,
+                _ => match self.expire(run, &evaluated.overdue) {
+                    // An attempt must not wait outside of wait-die. The locked keys still exist.
+                    Err(Wait::Locks) => break,
+                    expired => expired?,
+                },
+            };
+            if outcome.is_err() {
+                break;
+            }
+        }
+        let Some(committer) = &mut self.committer else {
+            return Ok(());
+        };
+        committer.withdraw(run.ticket);
+        match outcome {
+            Ok(()) => {
+                self.turn.loaded = Some(attempt);
+                committer.resume(self.turn.context.now, &mut self.turn, attempt);
+                self.turn.loaded = None;
+            }
+            Err(error) => committer.fail(&mut self.turn, attempt, error),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,275 @@
+//! [`State`]: the rows of a shard on their way from the log into the engine.
+//!
+//! ```text
+//! proposed    the leader's uncommitted entries      dropped when the leader is deposed
+//! unwritten   committed entries                     coalesced by row, and written lazily
+//! engine      the state at the stored applied index
+//! ```
+//!
+//! The leader evaluates against all three layers, so a request never waits for the commit of the one
+//! before it. Other replicas read the lower two.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use ringwood_lsm::{Batch, ReadTier};
+use ringwood_wire::Encoded;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::interface::StateStore;
+use super::overlay::{Overlay, Row, Version};
+use super::view::{Frozen, Halt, View, malformed};
+use crate::commit::LockSet;
+use crate::format::{Effect, Effects, PreparedRow, Slot, Table, record_header};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::{Error, KeyRange, Revision, Usage};
+
+#[derive(Debug)]
+pub(super) struct State {
+    store: StateStore,
+    slot: Slot,
+    /// The uncommitted entries of this leader, oldest first.
+    proposals: VecDeque<(Revision, Effects)>,
+    proposed: Overlay,
+    unwritten: Overlay,
+    applied: Revision,
+    /// The revision of the state in the latest batch.
+    writing: Revision,
+    /// The revision of the state in the engine.
+    written: Revision,
+    /// The usage at `applied`.
+    usage: Usage,
+    /// The usage at `writing`.
+    stored_usage: Usage,
+    /// The locks of the transactions that are prepared at `applied`, by the key of their row.
+    locks: BTreeMap<Bytes, LockSet>,
+}
+
+/// Which entries a view includes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Through {
+    Applied,
+    Proposed,
+}
+
+impl State {
+    pub(super) fn open(store: StateStore, slot: Slot, applied: Revision) -> Result<Self, Halt> {
+        let view = View::new(&store.keyspace, slot, ReadTier::Disk, [None; 2], applied);
+        let usage = view.row(Table::Usage, &[])?.unwrap_or_default();
+        let prepared = view.rows::<PreparedRow>(Table::Prepared)?.into_iter();
+        Ok(Self {
+            locks: prepared.map(|(key, row)| (key, row.locks)).collect(),
+            store,
+            slot,
+            proposals: VecDeque::new(),
+            proposed: Overlay::default(),
+            unwritten: Overlay::default(),
+            applied,
+            writing: applied,
+            written: applied,
+            usage,
+            stored_usage: usage,
+        })
+    }
+
+    pub(super) const fn slot(&self) -> Slot {
+        self.slot
+    }
+
+    pub(super) const fn applied(&self) -> Revision {
+        self.applied
+    }
+
+    pub(super) const fn usage(&self) -> Usage {
+        self.usage
+    }
+
+    pub(super) const fn unwritten_len(&self) -> usize {
+        self.unwritten.size()
+    }
+
+    /// Returns the locks of the transactions that are prepared at the applied revision.
+    pub(super) fn locks(&self) -> impl ExactSizeIterator<Item = &LockSet> {
+        self.locks.values()
+    }
+
+    pub(super) fn view(&self, through: Through, tier: ReadTier) -> View<'_> {
+        let proposed = (through == Through::Proposed).then_some(&self.proposed);
+        let overlays = [proposed, Some(&self.unwritten)];
+        View::new(
+            &self.store.keyspace,
+            self.slot,
+            tier,
+            overlays,
+            self.applied,
+        )
+    }
+
+    /// Freezes the keys in `range`, at `revision` or later. Without a range, the result has only the
+    /// engine's rows.
+    pub(super) fn freeze(
+        &self,
+        through: Through,
+        range: Option<&KeyRange>,
+        revision: Revision,
+    ) -> Frozen {
+        let view = self.view(through, ReadTier::Disk);
+        view.observe(revision);
+        view.freeze(self.store.db.snapshot(), range)
+    }
+
+    /// Makes the entry that the leader has appended visible to its later evaluations.
+    pub(super) fn propose(&mut self, revision: Revision, effects: Effects) {
+        for effect in &effects.changes {
+            let (table, key) = effect.row();
+            let version = Version::of(effect, revision);
+            self.proposed.insert(table, key.clone(), version);
+        }
+        self.proposals.push_back((revision, effects));
+    }
+
+    /// Forgets the uncommitted entries, which another leader may replace (`shard-2`).
+    pub(super) fn drop_proposals(&mut self) {
+        self.proposals.clear();
+        if !is_planted(Plant::OverlayKept) {
+            self.proposed = Overlay::default();
+        }
+    }
+
+    pub(super) fn apply(&mut self, revision: Revision, entry: Option<&[u8]>) -> Result<(), Error> {
+        let own = self.proposals.pop_front_if(|(next, _)| *next == revision);
+        let effects = match (own, entry) {
+            (Some((_, effects)), _) => effects,
+            (None, Some(entry)) => Effects::decode(entry).map_err(|error| Error::Storage {
+                why: format!("its log entry {revision} has {error}"),
+            })?,
+            (None, None) => Effects::default(),
+        };
+        self.apply_locks(&effects)?;
+        for effect in &effects.changes {
+            let (table, key) = effect.row();
+            self.proposed.remove_through(table, key, revision);
+            if revision > self.written {
+                let version = Version::of(effect, revision);
+                self.unwritten.insert(table, key.clone(), version);
+            }
+        }
+        self.usage += effects.usage;
+        self.applied = revision;
+        Ok(())
+    }
+
+    fn apply_locks(&mut self, effects: &Effects) -> Result<(), Error> {
+        for effect in &effects.changes {
+            let Effect::Row {
+                table: Table::Prepared,
+                key,
+                value,
+            } = effect
+            else {
+                continue;
+            };
+            match value.as_deref().map(PreparedRow::locks_of) {
+                Some(Some(locks)) => self.locks.insert(key.clone(), locks),
+                Some(None) => return Err(malformed(Table::Prepared)),
+                None => self.locks.remove(key),
+            };
+        }
+        Ok(())
+    }
+
+    pub(super) fn write(&mut self, batch: &mut Batch, up_to: Revision) -> ringwood_lsm::Result<()> {
+        debug_assert!(up_to >= self.applied, "older states are not kept");
+        for table in Table::ALL {
+            for (key, version) in self.unwritten.range(table, &KeyRange::ALL) {
+                self.write_row(batch, table, key, &version.row)?;
+            }
+        }
+        let mut usage = self.usage;
+        let proposals = self.proposals.iter();
+        for (revision, effects) in proposals.take_while(|(revision, _)| *revision <= up_to) {
+            usage += effects.usage;
+            if *revision > self.written {
+                self.write_proposal(batch, *revision, effects, up_to)?;
+            }
+        }
+        if usage != self.stored_usage {
+            let row = Row::Encoded(usage.to_vec().into());
+            self.write_row(batch, Table::Usage, &[], &row)?;
+        }
+        (self.writing, self.stored_usage) = (up_to, usage);
+        Ok(())
+    }
+
+    /// Writes the rows of an uncommitted entry, except those whose newest version is in this batch.
+    fn write_proposal(
+        &self,
+        batch: &mut Batch,
+        revision: Revision,
+        effects: &Effects,
+        up_to: Revision,
+    ) -> ringwood_lsm::Result<()> {
+        for effect in &effects.changes {
+            let (table, key) = effect.row();
+            match self.proposed.get(table, key) {
+                Some(newest) if newest.revision == revision => {
+                    self.write_row(batch, table, key, &newest.row)?;
+                }
+                Some(newest) if newest.revision <= up_to => {}
+                _ => self.write_row(batch, table, key, &Version::of(effect, revision).row)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn write_row(
+        &self,
+        batch: &mut Batch,
+        table: Table,
+        key: &[u8],
+        row: &Row,
+    ) -> ringwood_lsm::Result<()> {
+        let (keyspace, key) = (self.store.keyspace.id(), self.slot.key(table, key));
+        match row {
+            Row::Deleted => batch.delete(keyspace, &key),
+            Row::Record(record) => {
+                let parts = [&record_header(record)[..], &record.value];
+                batch.put_parts(keyspace, &key, &parts, None)
+            }
+            Row::Encoded(value) => batch.put(keyspace, &key, value),
+        }
+    }
+
+    pub(super) fn mark_written(&mut self) {
+        self.written = self.writing;
+        self.unwritten.clear_through(self.written);
+    }
+
+    pub(super) fn digest(&self) -> Result<u64, Halt> {
+        let view = self.view(Through::Applied, ReadTier::Disk);
+        let mut hash = Xxh3::new();
+        hash.update(&self.usage.to_vec());
+        // The usage row lags behind `self.usage` until the state is written.
+        for table in Table::ALL
+            .into_iter()
+            .filter(|&table| table != Table::Usage)
+        {
+            view.visit(table, &KeyRange::ALL, false, |key, found| {
+                let row = match table {
+                    Table::Keys => found
+                        .record(Bytes::copy_from_slice)?
+                        .map(|row| row.to_vec()),
+                    _ => found.encoded().map(<[u8]>::to_vec),
+                };
+                if let Some(row) = row {
+                    hash.update(&(table, (key.len() as u64, row.len() as u64)).to_vec());
+                    hash.update(key);
+                    hash.update(&row);
+                }
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        Ok(hash.digest())
+    }
+}

@@ -1,0 +1,157 @@
+//! [`Task`]: a request or an internal piece of work, and the set of tasks that wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_protocol::Time;
+
+use super::draft::Draft;
+use super::interface::RequestId;
+use super::view::Halt;
+use super::{evaluate, expiry, idempotency};
+use crate::commit::AttemptId;
+use crate::model::{LeaseId, ReadMode, Scan, Transaction};
+
+/// The maximum number of tasks that wait in one shard before it refuses requests.
+const WAITING_MAX: usize = 16_384;
+
+#[derive(Debug)]
+pub(super) struct Task {
+    /// Names the task in the lock table and in jobs. A shard never reuses a ticket.
+    pub(super) ticket: u64,
+    /// The request to respond to, and its deadline.
+    pub(super) caller: Option<(RequestId, Time)>,
+    pub(super) work: Work,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Work {
+    Transact(Transaction),
+    Get {
+        key: Bytes,
+        mode: ReadMode,
+    },
+    Scan(ScanWork),
+    /// A scan of a pinned snapshot, which its job completes.
+    PinnedScan,
+    Lease {
+        lease: LeaseId,
+        keep_alive: bool,
+    },
+    /// Loads the rows and deletes the overdue keys of one part of a transaction across shards.
+    Part {
+        attempt: AttemptId,
+        part: Transaction,
+    },
+    EndLease(LeaseId),
+    Sweep,
+}
+
+/// A scan. If its page contains overdue keys, the leader deletes them and reads the page again.
+#[derive(Clone, Debug)]
+pub(super) struct ScanWork {
+    pub(super) scan: Scan,
+    pub(super) mode: ReadMode,
+    /// The time of the request. Keys that expire later cause no further round.
+    pub(super) began: UnixMillis,
+    /// The overdue keys to delete before the next round.
+    pub(super) overdue: Vec<Bytes>,
+    /// The end of the first round's page. Later rounds stay within that page.
+    pub(super) resume_after: Option<Bytes>,
+}
+
+impl Work {
+    /// Reads the rows that the work needs.
+    pub(super) fn load(&self, draft: &mut Draft<'_>, sweep_from: &Bytes) -> Result<(), Halt> {
+        match self {
+            Self::Transact(transaction)
+            | Self::Part {
+                part: transaction, ..
+            } => {
+                if let Some(request) = &transaction.idempotency {
+                    idempotency::replay(draft.view, request)?;
+                }
+                evaluate::transact(draft, transaction).map(drop)
+            }
+            Self::Get { key, .. } => draft.get(key).map(drop),
+            Self::Scan(work) => expiry::expire(draft, &work.overdue),
+            Self::PinnedScan => Ok(()),
+            Self::Lease { lease, .. } => draft.lease(*lease).map(drop),
+            Self::EndLease(lease) => evaluate::revoke(draft, *lease).map(drop),
+            Self::Sweep => expiry::sweep(draft, sweep_from).map(drop),
+        }
+    }
+}
+
+/// The reason why a task waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wait {
+    /// For a job that loads its rows.
+    Load,
+    /// For a job that reads its page.
+    Page,
+    /// For the locks of prepared transactions.
+    Locks,
+}
+
+/// The tasks that wait, by ticket.
+#[derive(Debug, Default)]
+pub(super) struct Tasks {
+    next_ticket: u64,
+    waiting: BTreeMap<u64, (Task, Wait)>,
+    deadlines: BTreeSet<(Time, u64)>,
+}
+
+impl Tasks {
+    pub(super) const fn create(&mut self, caller: Option<(RequestId, Time)>, work: Work) -> Task {
+        self.next_ticket += 1;
+        Task {
+            ticket: self.next_ticket,
+            caller,
+            work,
+        }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.waiting.len() >= WAITING_MAX
+    }
+
+    pub(super) fn park(&mut self, task: Task, wait: Wait) {
+        if let Some((_, deadline)) = task.caller {
+            self.deadlines.insert((deadline, task.ticket));
+        }
+        self.waiting.insert(task.ticket, (task, wait));
+    }
+
+    pub(super) fn take(&mut self, ticket: u64) -> Option<(Task, Wait)> {
+        let (task, wait) = self.waiting.remove(&ticket)?;
+        if let Some((_, deadline)) = task.caller {
+            self.deadlines.remove(&(deadline, ticket));
+        }
+        Some((task, wait))
+    }
+
+    /// Removes the task of a request, and returns its ticket.
+    pub(super) fn cancel(&mut self, id: RequestId) -> Option<u64> {
+        let mut tasks = self.waiting.values().map(|(task, _)| task);
+        let task = tasks.find(|task| task.caller.is_some_and(|(caller, _)| caller == id))?;
+        self.take(task.ticket).map(|(task, _)| task.ticket)
+    }
+
+    pub(super) fn take_late(&mut self, now: Time) -> Option<(Task, Wait)> {
+        let &(_, ticket) = self.deadlines.first().filter(|(at, _)| *at <= now)?;
+        self.take(ticket)
+    }
+
+    /// Removes all tasks, and returns the requests among them.
+    pub(super) fn clear(&mut self) -> impl Iterator<Item = RequestId> + use<> {
+        self.deadlines.clear();
+        let tasks = std::mem::take(&mut self.waiting).into_values();
+        tasks.filter_map(|(task, _)| Some(task.caller?.0))
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        self.deadlines.first().map(|&(deadline, _)| deadline)
+    }
+}

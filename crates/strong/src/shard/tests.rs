@@ -1,0 +1,1 @@
+//! Tests of a shard, on a real engine and without Raft.

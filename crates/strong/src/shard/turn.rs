@@ -1,0 +1,223 @@
+//! [`Turn`]: the shard during one call. It appends entries, and hosts the commit protocol.
+
+use std::collections::BTreeMap;
+
+use ringwood_lsm::ReadTier;
+use ringwood_wire::Encoded;
+
+use super::draft::{Changes, Draft, Environment, Evaluated};
+use super::interface::{Barrier, Context, Output, RequestId};
+use super::pins::Pins;
+use super::request::ShardResponse;
+use super::state::{State, Through};
+use super::tasks::Work;
+use super::timers::Timers;
+use super::{evaluate, idempotency};
+use crate::commit::{AttemptId, Decision, Evaluation, Host, LockSet, Message, Release};
+use crate::format::{DecisionRow, Effects, PreparedRow, Table};
+use crate::model::{
+    Error, Idempotency, KeyRange, Limit, Revision, ShardId, Transaction, Verdict, limits,
+};
+
+/// The memory of a leader, apart from its lock table. It is empty on other replicas.
+#[derive(Debug, Default)]
+pub(super) struct Tenure {
+    pub(super) timers: Timers,
+    pub(super) pins: Pins,
+    /// The effects of the prepared transactions, by the revision of their prepare entry.
+    pub(super) prepared: BTreeMap<Revision, Effects>,
+}
+
+#[derive(Debug)]
+pub(super) struct Turn<'a> {
+    pub(super) state: &'a mut State,
+    pub(super) tenure: &'a mut Tenure,
+    /// Its `last_index` advances with every appended entry.
+    pub(super) context: Context,
+    pub(super) out: &'a mut Vec<Output>,
+    /// The parts that [`Host::evaluate`] has put off.
+    pub(super) deferred: Vec<Work>,
+    /// The attempt whose part is loaded, and must not be put off again.
+    pub(super) loaded: Option<AttemptId>,
+}
+
+impl Turn<'_> {
+    /// Returns the environment for an evaluation whose effects become the next entry.
+    pub(super) fn environment(&self, needs_locks: bool) -> Environment {
+        Environment {
+            now: self.context.now.wall,
+            last: self.context.last_index,
+            revision: self.context.last_index.next(),
+            leases: self.tenure.timers.leases(),
+            is_disk_full: self.context.is_disk_full,
+            is_quota_reached: self.context.is_quota_reached,
+            needs_locks,
+        }
+    }
+
+    /// Carries out the changes of an evaluation. Returns the revision of their entry, if they need
+    /// one.
+    pub(super) fn accept(&mut self, changes: Changes) -> Option<Revision> {
+        if changes.pins {
+            self.pin();
+        }
+        let needs_entry = changes.is_write || !changes.effects.is_empty();
+        needs_entry.then(|| self.append(changes.effects, changes.grows))
+    }
+
+    pub(super) fn respond(
+        &mut self,
+        id: RequestId,
+        result: Result<ShardResponse, Error>,
+        barrier: Barrier,
+    ) {
+        self.out.push(Output::Respond {
+            id,
+            result,
+            barrier,
+        });
+    }
+
+    fn append(&mut self, effects: Effects, grows: bool) -> Revision {
+        let revision = self.context.last_index.next();
+        self.context.last_index = revision;
+        self.out.push(Output::Append {
+            revision,
+            entry: effects.to_vec(),
+            grows,
+        });
+        self.tenure.timers.observe(self.context.now, &effects);
+        self.state.propose(revision, effects);
+        revision
+    }
+
+    fn pin(&mut self) {
+        let Context {
+            now, last_index, ..
+        } = self.context;
+        let all = Some(&KeyRange::ALL);
+        let state = self.state.freeze(Through::Proposed, all, last_index);
+        self.tenure.pins.insert(now.monotonic, last_index, state);
+    }
+
+    const fn barrier(&self, release: Release) -> Barrier {
+        match release {
+            Release::Now => Barrier::None,
+            Release::Committed => Barrier::Appended(self.context.last_index),
+            Release::Confirmed => Barrier::Confirmed(self.context.last_index),
+        }
+    }
+}
+
+impl Host for Turn<'_> {
+    type Caller = RequestId;
+    type Effects = Changes;
+
+    fn evaluate(&mut self, attempt: AttemptId, part: &Transaction) -> Option<Evaluation<Changes>> {
+        let is_loaded = self.loaded == Some(attempt);
+        let tier = match is_loaded {
+            true => ReadTier::Disk,
+            false => ReadTier::Memory,
+        };
+        let environment = Environment {
+            revision: Revision::NONE,
+            ..self.environment(true)
+        };
+        let view = self.state.view(Through::Proposed, tier);
+        let evaluated =
+            Draft::evaluate(&view, environment, |draft| evaluate::transact(draft, part));
+        let is_clean = |evaluated: &Evaluated<Verdict>| {
+            evaluated.overdue.is_empty() && !matches!(evaluated.result, Err(Error::Storage { .. }))
+        };
+        match evaluated {
+            Ok(evaluated) if is_loaded || is_clean(&evaluated) => Some(Evaluation {
+                result: evaluated.result,
+                effects: evaluated.changes,
+                locks: evaluated.locks,
+            }),
+            _ => {
+                let part = part.clone();
+                self.deferred.push(Work::Part { attempt, part });
+                None
+            }
+        }
+    }
+
+    fn prepare(
+        &mut self,
+        attempt: AttemptId,
+        locks: &LockSet,
+        changes: Changes,
+    ) -> Result<Revision, Error> {
+        let row = PreparedRow {
+            attempt,
+            locks: locks.clone(),
+            effects: changes.effects,
+        };
+        let encoded = row.to_vec();
+        if encoded.len() > limits::TRANSACTION_LEN_MAX {
+            return Err(Limit::TransactionLen.into());
+        }
+        if changes.pins {
+            self.pin();
+        }
+        let mut effects = Effects::default();
+        let key = PreparedRow::key(self.context.last_index.next());
+        effects.put_row(Table::Prepared, key, encoded.into());
+        let index = self.append(effects, changes.grows);
+        self.tenure.prepared.insert(index, row.effects);
+        Ok(index)
+    }
+
+    fn resolve(&mut self, index: Revision, commit: bool) {
+        let prepared = self.tenure.prepared.remove(&index);
+        let mut effects = prepared.filter(|_| commit).unwrap_or_default();
+        effects.delete_row(Table::Prepared, PreparedRow::key(index));
+        // A full disk must not keep the locks in place.
+        self.append(effects, false);
+    }
+
+    fn decide(
+        &mut self,
+        changes: Option<Changes>,
+        decision: Option<&Decision>,
+        record: Option<(&Idempotency, &Result<Verdict, Error>)>,
+    ) -> Result<bool, Error> {
+        let mut changes = changes.unwrap_or_default();
+        let effects = &mut changes.effects;
+        if let Some((request, result)) = record {
+            idempotency::record(effects, request, result, self.context.now.wall)?;
+        }
+        if let Some(decision) = decision {
+            let row = DecisionRow(decision.clone()).to_vec();
+            effects.put_row(
+                Table::Decisions,
+                DecisionRow::key(decision.attempt),
+                row.into(),
+            );
+        }
+        Ok(self.accept(changes).is_some())
+    }
+
+    fn forget(&mut self, attempts: Vec<AttemptId>) {
+        let mut effects = Effects::default();
+        for attempt in attempts {
+            effects.delete_row(Table::Decisions, DecisionRow::key(attempt));
+        }
+        self.append(effects, false);
+    }
+
+    fn answer(&mut self, caller: RequestId, result: Result<Verdict, Error>, release: Release) {
+        let result = result.map(|verdict| ShardResponse::Verdict { verdict });
+        self.respond(caller, result, self.barrier(release));
+    }
+
+    fn send(&mut self, to: ShardId, message: Message, release: Release) {
+        let barrier = self.barrier(release);
+        self.out.push(Output::Send {
+            to,
+            message,
+            barrier,
+        });
+    }
+}

@@ -1,0 +1,317 @@
+//! Reads of a shard's rows: the engine's rows, with overlays on top.
+//!
+//! A [`View`] borrows the live state for one evaluation. A [`Frozen`] state owns an engine snapshot
+//! and a copy of the overlays, so another thread can read it while the shard moves on.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
+
+use bytes::Bytes;
+use ringwood_lsm::{Iter, Keyspace, ReadOptions, ReadTier, Snapshot};
+use ringwood_wire::Encoded;
+
+use super::overlay::{Overlay, Row, Version};
+use crate::format::{Slot, Table, decode_record};
+use crate::model::{Error, KeyRange, Limit, Record, Revision};
+
+/// The reason why an evaluation stopped early.
+#[derive(Debug)]
+pub(super) enum Halt {
+    /// The data is not in memory, and the view may not wait for the disk.
+    WouldBlock,
+    Failed(Error),
+}
+
+impl Halt {
+    /// Returns the error of a view that may wait for the disk.
+    pub(super) fn into_error(self) -> Error {
+        match self {
+            Self::WouldBlock => storage_error(&ringwood_lsm::Error::WouldBlock),
+            Self::Failed(error) => error,
+        }
+    }
+}
+
+impl From<Error> for Halt {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<Limit> for Halt {
+    fn from(limit: Limit) -> Self {
+        Self::Failed(limit.into())
+    }
+}
+
+impl From<ringwood_lsm::Error> for Halt {
+    fn from(error: ringwood_lsm::Error) -> Self {
+        match error {
+            ringwood_lsm::Error::WouldBlock => Self::WouldBlock,
+            error => Self::Failed(storage_error(&error)),
+        }
+    }
+}
+
+fn storage_error(error: &ringwood_lsm::Error) -> Error {
+    let why = error.to_string();
+    Error::Storage { why }
+}
+
+/// Returns the error for a row of `table` that cannot be decoded.
+pub(super) fn malformed(table: Table) -> Error {
+    let why = format!("a row of its table {table:?} is malformed");
+    Error::Storage { why }
+}
+
+/// The rows of a shard at one revision.
+#[derive(Debug)]
+pub(super) struct View<'a> {
+    keyspace: &'a Keyspace,
+    slot: Slot,
+    options: ReadOptions<'a>,
+    /// The newer overlay comes first.
+    overlays: [Option<&'a Overlay>; 2],
+    /// See [`View::revision`].
+    revision: Cell<Revision>,
+}
+
+/// A row that a range read has reached.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Found<'a> {
+    Changed(&'a Row),
+    Stored(&'a Iter),
+}
+
+impl<'a> View<'a> {
+    /// Creates a view of a state whose entries up to `committed` are known to be committed.
+    pub(super) fn new(
+        keyspace: &'a Keyspace,
+        slot: Slot,
+        tier: ReadTier,
+        overlays: [Option<&'a Overlay>; 2],
+        committed: Revision,
+    ) -> Self {
+        Self {
+            keyspace,
+            slot,
+            options: ReadOptions {
+                tier,
+                ..ReadOptions::default()
+            },
+            overlays,
+            revision: Cell::new(committed),
+        }
+    }
+
+    /// Returns a revision at which all reads so far would have had the same results. It is
+    /// uncommitted only if one of them has met an uncommitted change.
+    pub(super) fn revision(&self) -> Revision {
+        self.revision.get()
+    }
+
+    /// Records that a result depends on the entry at `revision`.
+    pub(super) fn observe(&self, revision: Revision) {
+        self.revision.set(self.revision.get().max(revision));
+    }
+
+    /// Reads the record of `key`. Its value shares the engine's memory.
+    pub(super) fn record(&self, key: &[u8]) -> Result<Option<Record>, Halt> {
+        if let Some(row) = self.changed(Table::Keys, key) {
+            return Ok(Found::Changed(row).record(Bytes::copy_from_slice)?);
+        }
+        let Some(row) = self.stored(Table::Keys, key)? else {
+            return Ok(None);
+        };
+        let record = decode_record(&row, |value| row.slice_ref(value));
+        Ok(Some(record.ok_or_else(|| malformed(Table::Keys))?))
+    }
+
+    /// Reads a row of a table other than [`Table::Keys`].
+    pub(super) fn row<T: Encoded>(&self, table: Table, key: &[u8]) -> Result<Option<T>, Halt> {
+        match self.changed(table, key) {
+            Some(row) => Ok(Found::Changed(row).decode(table)?),
+            None => {
+                let row = self.stored(table, key)?.map(|row| T::decode(&row));
+                Ok(row.transpose().map_err(|_| malformed(table))?)
+            }
+        }
+    }
+
+    /// Reads all rows of a small `table`, with their keys.
+    pub(super) fn rows<T: Encoded>(&self, table: Table) -> Result<Vec<(Bytes, T)>, Halt> {
+        let mut rows = Vec::new();
+        self.visit(table, &KeyRange::ALL, false, |key, found| {
+            let row = found.decode(table)?;
+            rows.extend(row.map(|row| (Bytes::copy_from_slice(key), row)));
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(rows)
+    }
+
+    /// Calls `visit` for the rows in `range`, in order, until it breaks.
+    ///
+    /// Deleted rows are visited too, so that the caller can bound its work after a mass delete.
+    pub(super) fn visit(
+        &self,
+        table: Table,
+        range: &KeyRange,
+        reverse: bool,
+        mut visit: impl FnMut(&[u8], Found<'_>) -> Result<ControlFlow<()>, Halt>,
+    ) -> Result<(), Halt> {
+        if range.is_empty() {
+            return Ok(());
+        }
+        let mut changed = Vec::from_iter(self.changed_in(table, range));
+        if reverse {
+            changed.reverse();
+        }
+        let mut changed = changed.into_iter().peekable();
+        let mut stored = self.seek(table, range, reverse)?;
+        loop {
+            let stored_key = stored.valid().then(|| &stored.key()[Table::PREFIX_LEN..]);
+            let next_changed = changed.next_if(|&(key, _)| {
+                stored_key.is_none_or(|stored| key[..] == *stored || (key[..] < *stored) != reverse)
+            });
+            let (key, found) = match (next_changed, stored_key) {
+                (Some((key, version)), _) => (&key[..], Found::Changed(&version.row)),
+                (None, Some(key)) => (key, Found::Stored(&stored)),
+                (None, None) => return Ok(()),
+            };
+            if visit(key, found)?.is_break() {
+                return Ok(());
+            }
+            match (stored_key == Some(key), reverse) {
+                (false, _) => {}
+                (true, false) => stored.next()?,
+                (true, true) => stored.prev()?,
+            }
+        }
+    }
+
+    /// Copies the overlays' part of the keys in `range`, and combines it with `snapshot`.
+    pub(super) fn freeze(&self, snapshot: Snapshot, range: Option<&KeyRange>) -> Frozen {
+        let mut overlay = Overlay::default();
+        let changed = range.map(|range| self.changed_in(Table::Keys, range));
+        for (key, version) in changed.into_iter().flatten() {
+            overlay.insert(Table::Keys, key.clone(), version.clone());
+        }
+        Frozen {
+            keyspace: self.keyspace.clone(),
+            slot: self.slot,
+            snapshot,
+            overlay,
+            revision: self.revision(),
+        }
+    }
+
+    fn changed(&self, table: Table, key: &[u8]) -> Option<&'a Row> {
+        let mut overlays = self.overlays.into_iter().flatten();
+        let version = overlays.find_map(|overlay| overlay.get(table, key))?;
+        self.observe(version.revision);
+        Some(&version.row)
+    }
+
+    fn changed_in(&self, table: Table, range: &KeyRange) -> BTreeMap<&'a Bytes, &'a Version> {
+        let mut changed = BTreeMap::new();
+        for overlay in self.overlays.into_iter().flatten() {
+            for (key, version) in overlay.range(table, range) {
+                self.observe(version.revision);
+                changed.entry(key).or_insert(version);
+            }
+        }
+        changed
+    }
+
+    fn stored(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Halt> {
+        let key = self.slot.key(table, key);
+        let entry = self.keyspace.get_with(&key, &self.options)?;
+        Ok(entry.map(|entry| Bytes::from_owner(entry.value)))
+    }
+
+    fn seek(&self, table: Table, range: &KeyRange, reverse: bool) -> Result<Iter, Halt> {
+        let start = self.slot.key(table, &range.start);
+        let end = match &range.end {
+            Some(end) => self.slot.key(table, end),
+            None => self.slot.end_of(table),
+        };
+        let bounds = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
+        let mut iter = self
+            .keyspace
+            .range(bounds, &self.options)?
+            .with_hidden_keys();
+        match reverse {
+            true => iter.seek_to_last()?,
+            false => iter.seek_to_first()?,
+        }
+        Ok(iter)
+    }
+}
+
+impl<'a> Found<'a> {
+    pub(super) fn is_deleted(self) -> bool {
+        match self {
+            Self::Changed(row) => matches!(row, Row::Deleted),
+            Self::Stored(iter) => iter.is_hidden(),
+        }
+    }
+
+    /// Returns the record in a row of [`Table::Keys`], unless the row is deleted. `value` converts a
+    /// value that is borrowed from the engine.
+    pub(super) fn record(
+        self,
+        value: impl FnOnce(&[u8]) -> Bytes,
+    ) -> Result<Option<Record>, Error> {
+        let record = match (self, self.encoded()) {
+            (Self::Changed(Row::Record(record)), _) => Some(record.clone()),
+            (_, Some(row)) => decode_record(row, value),
+            (_, None) => return Ok(None),
+        };
+        record.map(Some).ok_or_else(|| malformed(Table::Keys))
+    }
+
+    /// Returns the bytes of a row that is neither deleted nor a decoded record.
+    pub(super) fn encoded(self) -> Option<&'a [u8]> {
+        match self {
+            Self::Changed(Row::Encoded(row)) => Some(row),
+            Self::Changed(_) => None,
+            Self::Stored(iter) => (!iter.is_hidden()).then(|| iter.value()),
+        }
+    }
+
+    fn decode<T: Encoded>(self, table: Table) -> Result<Option<T>, Error> {
+        let row = self.encoded().map(T::decode);
+        row.transpose().map_err(|_| malformed(table))
+    }
+}
+
+/// Some keys of a shard at one revision, independent of later changes.
+#[derive(Debug)]
+pub(super) struct Frozen {
+    keyspace: Keyspace,
+    slot: Slot,
+    snapshot: Snapshot,
+    overlay: Overlay,
+    revision: Revision,
+}
+
+impl Frozen {
+    pub(super) const fn slot(&self) -> Slot {
+        self.slot
+    }
+
+    /// Returns a view that may wait for the disk.
+    pub(super) fn view(&self) -> View<'_> {
+        let overlays = [Some(&self.overlay), None];
+        let mut view = View::new(
+            &self.keyspace,
+            self.slot,
+            ReadTier::Disk,
+            overlays,
+            self.revision,
+        );
+        view.options.snapshot = Some(&self.snapshot);
+        view
+    }
+}
