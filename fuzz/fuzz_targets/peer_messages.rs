@@ -18,7 +18,7 @@ libfuzzer_sys::fuzz_target!(|messages: Vec<(u8, u16, Vec<u8>)>| {
     detector.handle(Time::ZERO, Input::Members((1..=4).map(standing).collect()));
     let mut now = Time::ZERO;
     for (from, later, bytes) in messages {
-        if let Ok(message) = consensus::Message::decode(&bytes) {
+        if let Ok(message) = <consensus::Message>::decode(&bytes) {
             assert_eq!(message.to_vec(), bytes);
         }
         if let Ok(status) = bootstrap::Status::decode(&bytes) {

@@ -7,7 +7,12 @@
 //!
 //! The caller provides networking and log storage, and retries proposals. A rejected proposal was
 //! never appended. To retry a proposal whose outcome is unknown, the caller must include an id in
-//! the command and deduplicate by it. Idle groups are not quiesced.
+//! the command and deduplicate by it.
+//!
+//! By default the log and the snapshot are held in memory, which suits the small metadata group. A
+//! group with much data or traffic uses [`RaftNode::stage`], [`Tuning::commit_delay`] and
+//! [`Tuning::log_on_disk`]. A caller lets an idle group rest by stopping the clock that it passes
+//! to the node.
 //!
 //! # Order
 //! 1. A [`Persist`] is one atomic batch. Batches become durable in the order they are emitted, and
@@ -44,12 +49,12 @@ mod log;
 mod message;
 mod node;
 
-pub use config::{Change, Members};
+pub use config::{Change, MemberId, Members};
 pub use entry::{Entry, Payload, Snapshot};
 pub use index::{Index, Term};
 pub use interface::{
-    DamagedLog, Effect, HardState, Input, Outcome, Persist, ProposalId, Role, Status, Stored,
-    Tuning,
+    DamagedLog, Effect, Follower, HardState, Input, Outcome, Persist, ProposalId, Role, Status,
+    Stored, Tuning,
 };
 pub use message::{Body, Message, ReadId, Round};
 pub use node::RaftNode;

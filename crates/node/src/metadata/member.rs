@@ -330,6 +330,7 @@ impl Metadata {
                 // No linearizable reads are requested: a node that needs the latest topology
                 // proposes.
                 raft::Effect::ReadAt { .. } | raft::Effect::ReadRefused { .. } => {}
+                raft::Effect::Fetch { .. } => unreachable!("the metadata log is in memory"),
             }
         }
         if self.write_at <= now {

@@ -4,49 +4,66 @@
 //! reverted if that entry is truncated. A snapshot carries its own configuration.
 
 use alloc::vec::Vec;
+use core::fmt::Debug;
 
 use ringwood_types::NodeId;
 
 use super::index::Index;
 
+/// Identifies a member of a group. All Raft types are generic over it, with [`NodeId`] as the
+/// default.
+pub trait MemberId: Copy + Ord + Debug {}
+
+impl MemberId for NodeId {}
+
 /// A Raft configuration: the members of a group. Each list is sorted.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Members {
-    voters: Vec<NodeId>,
-    learners: Vec<NodeId>,
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Members<M = NodeId> {
+    voters: Vec<M>,
+    learners: Vec<M>,
     /// The old voters during joint consensus. Empty otherwise.
-    outgoing: Vec<NodeId>,
+    outgoing: Vec<M>,
+}
+
+impl<M> Default for Members<M> {
+    fn default() -> Self {
+        Self {
+            voters: Vec::new(),
+            learners: Vec::new(),
+            outgoing: Vec::new(),
+        }
+    }
 }
 
 /// A configuration change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Change {
+pub enum Change<M = NodeId> {
     /// Adds a learner, which receives the log but does not vote.
-    AddLearner(NodeId),
+    AddLearner(M),
     /// Promotes a learner that has caught up to a voter.
-    Promote(NodeId),
+    Promote(M),
     /// Demotes a voter to a learner.
-    Demote(NodeId),
+    Demote(M),
     /// Promotes two learners at once. A group can thus grow from one voter to three without passing
     /// through two, where either failure would stop it.
-    PromoteTwo([NodeId; 2]),
+    PromoteTwo([M; 2]),
     /// Demotes two voters at once.
-    DemoteTwo([NodeId; 2]),
+    DemoteTwo([M; 2]),
     /// Removes a voter or a learner.
-    Remove(NodeId),
+    Remove(M),
     /// Promotes a learner that has caught up and demotes a voter, in one change.
     Replace {
         /// The learner to promote.
-        joins: NodeId,
+        joins: M,
         /// The voter to demote.
-        leaves: NodeId,
+        leaves: M,
     },
 }
 
-impl Members {
+impl<M: MemberId> Members<M> {
     /// Creates a configuration without learners.
     #[must_use]
-    pub fn of_voters(voters: impl IntoIterator<Item = NodeId>) -> Self {
+    pub fn of_voters(voters: impl IntoIterator<Item = M>) -> Self {
         Self {
             voters: sorted(voters),
             ..Self::default()
@@ -57,9 +74,9 @@ impl Members {
     /// [`outgoing`](Self::outgoing) voters.
     #[must_use]
     pub fn from_parts(
-        voters: impl IntoIterator<Item = NodeId>,
-        learners: impl IntoIterator<Item = NodeId>,
-        outgoing: impl IntoIterator<Item = NodeId>,
+        voters: impl IntoIterator<Item = M>,
+        learners: impl IntoIterator<Item = M>,
+        outgoing: impl IntoIterator<Item = M>,
     ) -> Self {
         Self {
             voters: sorted(voters),
@@ -70,19 +87,19 @@ impl Members {
 
     /// Returns the voters. During joint consensus, these are the new voters.
     #[must_use]
-    pub fn voters(&self) -> &[NodeId] {
+    pub fn voters(&self) -> &[M] {
         &self.voters
     }
 
     /// Returns the learners.
     #[must_use]
-    pub fn learners(&self) -> &[NodeId] {
+    pub fn learners(&self) -> &[M] {
         &self.learners
     }
 
     /// Returns the old voters during joint consensus, and an empty slice otherwise.
     #[must_use]
-    pub fn outgoing(&self) -> &[NodeId] {
+    pub fn outgoing(&self) -> &[M] {
         &self.outgoing
     }
 
@@ -94,19 +111,19 @@ impl Members {
 
     /// Returns whether `node` is an old or a new voter.
     #[must_use]
-    pub fn has_voter(&self, node: NodeId) -> bool {
+    pub fn has_voter(&self, node: M) -> bool {
         self.voters.contains(&node) || self.outgoing.contains(&node)
     }
 
     /// Whether `node` is a member.
     #[must_use]
-    pub fn contains(&self, node: NodeId) -> bool {
+    pub fn contains(&self, node: M) -> bool {
         self.has_voter(node) || self.learners.contains(&node)
     }
 
     /// Returns all members in ascending order.
     #[must_use]
-    pub fn all(&self) -> Vec<NodeId> {
+    pub fn all(&self) -> Vec<M> {
         let mut all = sorted(
             [&self.voters, &self.learners, &self.outgoing]
                 .into_iter()
@@ -119,22 +136,18 @@ impl Members {
 
     /// Returns whether the nodes that satisfy `yes` form a quorum: a majority of the voters and, in
     /// a joint configuration, of the old voters too. A group without voters has no quorum.
-    pub(super) fn is_quorum(&self, yes: impl Fn(NodeId) -> bool) -> bool {
+    pub(super) fn is_quorum(&self, yes: impl Fn(M) -> bool) -> bool {
         !self.voters.is_empty() && majority(&self.voters, &yes) && majority(&self.outgoing, &yes)
     }
 
     /// Returns whether the nodes that satisfy `no` make a quorum impossible.
-    pub(super) fn blocks_quorum(&self, no: impl Fn(NodeId) -> bool) -> bool {
+    pub(super) fn blocks_quorum(&self, no: impl Fn(M) -> bool) -> bool {
         !self.is_quorum(|node| !no(node))
     }
 
     /// Returns the configuration after `change`, or `None` if the change is invalid. Only learners
     /// that satisfy `caught_up` may be promoted.
-    pub(super) fn changed(
-        &self,
-        change: Change,
-        caught_up: impl Fn(NodeId) -> bool,
-    ) -> Option<Self> {
+    pub(super) fn changed(&self, change: Change<M>, caught_up: impl Fn(M) -> bool) -> Option<Self> {
         let mut next = self.clone();
         match change {
             Change::AddLearner(node) => {
@@ -161,9 +174,9 @@ impl Members {
     /// consensus.
     fn shift(
         &mut self,
-        promoted: &[NodeId],
-        demoted: &[NodeId],
-        caught_up: impl Fn(NodeId) -> bool,
+        promoted: &[M],
+        demoted: &[M],
+        caught_up: impl Fn(M) -> bool,
     ) -> Option<()> {
         if promoted.len() + demoted.len() > 1 {
             self.outgoing.clone_from(&self.voters);
@@ -188,38 +201,38 @@ impl Members {
     }
 }
 
-fn sorted(nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
+fn sorted<M: MemberId>(nodes: impl IntoIterator<Item = M>) -> Vec<M> {
     let mut nodes: Vec<_> = nodes.into_iter().collect();
     nodes.sort_unstable();
     nodes
 }
 
-fn take(from: &mut Vec<NodeId>, node: NodeId) -> Option<NodeId> {
+fn take<M: MemberId>(from: &mut Vec<M>, node: M) -> Option<M> {
     let at = from.iter().position(|&one| one == node)?;
     Some(from.remove(at))
 }
 
 /// Returns whether more than half of `set` satisfies `yes`. True for an empty set.
-fn majority(set: &[NodeId], yes: impl Fn(NodeId) -> bool) -> bool {
+fn majority<M: MemberId>(set: &[M], yes: impl Fn(M) -> bool) -> bool {
     set.is_empty() || set.iter().filter(|&&node| yes(node)).count() * 2 > set.len()
 }
 
 /// All configurations in the log, starting with that of the snapshot. The last one is in effect.
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Configurations(Vec<(Index, Members)>);
+pub(super) struct Configurations<M>(Vec<(Index, Members<M>)>);
 
-impl Configurations {
-    pub(super) fn new(base: Index, members: Members) -> Self {
+impl<M: MemberId> Configurations<M> {
+    pub(super) fn new(base: Index, members: Members<M>) -> Self {
         Self(alloc::vec![(base, members)])
     }
 
     /// Returns the configuration in effect and its log index.
-    pub(super) fn newest(&self) -> (Index, &Members) {
+    pub(super) fn newest(&self) -> (Index, &Members<M>) {
         let (index, members) = self.0.last().expect("the snapshot has a configuration");
         (*index, members)
     }
 
-    pub(super) fn push(&mut self, index: Index, members: Members) {
+    pub(super) fn push(&mut self, index: Index, members: Members<M>) {
         self.0.push((index, members));
     }
 
@@ -230,7 +243,7 @@ impl Configurations {
 
     /// Drops the configurations superseded at `index`, the new base of the log. Returns the
     /// configuration in effect at that index.
-    pub(super) fn compact(&mut self, index: Index) -> Members {
+    pub(super) fn compact(&mut self, index: Index) -> Members<M> {
         let position = self.position_at(index);
         self.0.drain(..position);
         self.0[0].1.clone()
@@ -240,7 +253,7 @@ impl Configurations {
     ///
     /// A demoted voter may campaign until its demotion is committed, because the group may still
     /// need its vote and its log.
-    pub(super) fn may_campaign(&self, node: NodeId, commit: Index) -> bool {
+    pub(super) fn may_campaign(&self, node: M, commit: Index) -> bool {
         let since = self.0[self.position_at(commit)..].iter();
         since
             .into_iter()
@@ -351,7 +364,7 @@ mod tests {
 
     #[test]
     fn an_empty_configuration_has_no_quorum() {
-        assert!(!Members::default().is_quorum(|_| true));
-        assert!(Members::default().blocks_quorum(|_| false));
+        assert!(!<Members>::default().is_quorum(|_| true));
+        assert!(<Members>::default().blocks_quorum(|_| false));
     }
 }

@@ -17,10 +17,9 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use ringwood_types::NodeId;
 use ringwood_wire::{Encoded, Kind, Reader, Writer};
 
-use super::config::Members;
+use super::config::{MemberId, Members};
 use super::entry::{Entry, Payload, Snapshot};
 use super::index::{Index, Term};
 use super::interface::HardState;
@@ -29,7 +28,8 @@ use super::message::{Body, Message, ReadId, Round};
 const NUMBERS_END: u64 = 1 << 63;
 /// Minimum encoded size of an entry: one byte each for the index, the term and the payload tag.
 const ENTRY_LEN_MIN: usize = 3;
-const NODE_LEN: usize = 8;
+/// Minimum encoded size of a member id.
+const MEMBER_LEN_MIN: usize = 8;
 
 /// Implements the encoding of counters that must stay below `NUMBERS_END`.
 macro_rules! counted {
@@ -59,7 +59,7 @@ impl Message {
     }
 }
 
-impl Encoded for Message {
+impl<M: MemberId + Encoded> Encoded for Message<M> {
     fn write(&self, to: &mut Writer) {
         self.term.write(to);
         match &self.body {
@@ -164,7 +164,7 @@ impl Encoded for Message {
 }
 
 /// Reads an append. Rejects entries whose indexes have gaps or whose terms decrease.
-fn read_append(from: &mut Reader<'_>) -> Option<Body> {
+fn read_append<M: MemberId + Encoded>(from: &mut Reader<'_>) -> Option<Body<M>> {
     let (prev, prev_term) = (Index::read(from)?, Term::read(from)?);
     let count = from.count(ENTRY_LEN_MIN)?;
     let mut entries = Vec::new();
@@ -200,7 +200,7 @@ impl Encoded for ReadId {
     }
 }
 
-impl Encoded for Entry {
+impl<M: MemberId + Encoded> Encoded for Entry<M> {
     fn write(&self, to: &mut Writer) {
         self.index.write(to);
         self.term.write(to);
@@ -231,7 +231,7 @@ impl Encoded for Entry {
     }
 }
 
-impl Encoded for Snapshot {
+impl<M: MemberId + Encoded> Encoded for Snapshot<M> {
     fn write(&self, to: &mut Writer) {
         self.index.write(to);
         self.term.write(to);
@@ -249,7 +249,7 @@ impl Encoded for Snapshot {
     }
 }
 
-impl Encoded for Members {
+impl<M: MemberId + Encoded> Encoded for Members<M> {
     fn write(&self, to: &mut Writer) {
         for nodes in [self.voters(), self.learners(), self.outgoing()] {
             to.count(nodes.len());
@@ -259,9 +259,9 @@ impl Encoded for Members {
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         let mut nodes = || {
-            let count = from.count(NODE_LEN)?;
-            let nodes = (0..count).map(|_| NodeId::read(from));
-            let nodes: Vec<NodeId> = nodes.collect::<Option<_>>()?;
+            let count = from.count(MEMBER_LEN_MIN)?;
+            let nodes = (0..count).map(|_| M::read(from));
+            let nodes: Vec<M> = nodes.collect::<Option<_>>()?;
             nodes
                 .is_sorted_by(|one, other| one < other)
                 .then_some(nodes)
@@ -270,7 +270,7 @@ impl Encoded for Members {
     }
 }
 
-impl Encoded for HardState {
+impl<M: MemberId + Encoded> Encoded for HardState<M> {
     fn write(&self, to: &mut Writer) {
         self.term.write(to);
         to.bool(self.vote.is_some());
@@ -283,7 +283,7 @@ impl Encoded for HardState {
         Some(Self {
             term: Term::read(from)?,
             vote: match from.bool()? {
-                true => Some(NodeId::read(from)?),
+                true => Some(M::read(from)?),
                 false => None,
             },
             commit: Index::read(from)?,
@@ -297,6 +297,10 @@ mod tests {
     use super::*;
     use core::fmt;
     use proptest::prelude::*;
+    use ringwood_types::NodeId;
+
+    type Message = super::Message<NodeId>;
+    type Members = super::Members<NodeId>;
 
     fn index() -> impl Strategy<Value = Index> {
         (0..NUMBERS_END, 0..63u32).prop_map(|(number, shift)| Index::new(number >> shift))

@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use ringwood_types::NodeId;
 
-use super::config::{Change, Members};
+use super::config::{Change, MemberId, Members};
 use super::entry::{Entry, Snapshot};
 use super::index::{Index, Term};
 use super::message::{Message, ReadId};
@@ -17,12 +17,12 @@ use super::message::{Message, ReadId};
 pub struct ProposalId(pub u64);
 
 /// The election state that a node must persist.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct HardState {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct HardState<M = NodeId> {
     /// The latest term seen.
     pub term: Term,
     /// The candidate that this node voted for in that term.
-    pub vote: Option<NodeId>,
+    pub vote: Option<M>,
     /// The highest index known to be committed. It is only a hint and needs no sync of its own.
     pub commit: Index,
     /// The node does not campaign until its log reaches this index.
@@ -32,19 +32,40 @@ pub struct HardState {
     pub stands_from: Index,
 }
 
-/// The persistent state from which a node is restored.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Stored {
-    /// The last persisted hard state.
-    pub hard: HardState,
-    /// The snapshot that precedes the log. The caller must have applied exactly this much, or must
-    /// skip the entries that it has already applied beyond it.
-    pub snapshot: Snapshot,
-    /// The consecutive entries that follow the snapshot.
-    pub entries: Vec<Entry>,
+impl<M> Default for HardState<M> {
+    fn default() -> Self {
+        Self {
+            term: Term::ZERO,
+            vote: None,
+            commit: Index::ZERO,
+            stands_from: Index::ZERO,
+        }
+    }
 }
 
-impl Stored {
+/// The persistent state from which a node is restored.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Stored<M = NodeId> {
+    /// The last persisted hard state.
+    pub hard: HardState<M>,
+    /// The snapshot that precedes the log. The caller must have applied exactly this much, or must
+    /// skip the entries that it has already applied beyond it.
+    pub snapshot: Snapshot<M>,
+    /// The consecutive entries that follow the snapshot.
+    pub entries: Vec<Entry<M>>,
+}
+
+impl<M> Default for Stored<M> {
+    fn default() -> Self {
+        Self {
+            hard: HardState::default(),
+            snapshot: Snapshot::default(),
+            entries: Vec::new(),
+        }
+    }
+}
+
+impl<M: MemberId> Stored<M> {
     /// Checks that the log has no gaps, and that its terms never decrease or exceed the current
     /// term.
     ///
@@ -67,7 +88,7 @@ impl Stored {
     /// Returns the state of a new group in which `node` is the only voter and `state` is the
     /// snapshot.
     #[must_use]
-    pub fn bootstrapped(node: NodeId, state: Arc<[u8]>) -> Self {
+    pub fn bootstrapped(node: M, state: Arc<[u8]>) -> Self {
         let (index, term) = (Index::new(1), Term::new(1));
         Self {
             hard: HardState {
@@ -92,7 +113,7 @@ impl Stored {
     /// INVARIANT raft-1: the node may be a former member that voted in this term and then lost its
     /// disk. It is recorded as having voted for itself, so that it cannot vote a second time.
     #[must_use]
-    pub fn newcomer(node: NodeId, term: Term, last: Index) -> Self {
+    pub fn newcomer(node: M, term: Term, last: Index) -> Self {
         Self {
             hard: HardState {
                 term,
@@ -124,35 +145,35 @@ impl core::error::Error for DamagedLog {}
 
 /// One atomic write batch for the log storage.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Persist {
+pub struct Persist<M = NodeId> {
     /// The sequence number of the batch. See [`Input::Persisted`].
     pub number: u64,
     /// If set, replaces the stored hard state.
-    pub hard: Option<HardState>,
+    pub hard: Option<HardState<M>>,
     /// These entries replace the stored log from the index of the first one to its end.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<Entry<M>>,
     /// If set, replaces the stored snapshot and the log up to its index. Later entries are kept
     /// only if the log has a matching entry at that index. A snapshot beyond the applied index also
     /// replaces the applied state.
-    pub snapshot: Option<Snapshot>,
+    pub snapshot: Option<Snapshot<M>>,
     /// Whether the batch needs a sync. If not, it may be written together with a later batch.
     pub sync: bool,
     /// ORDER: send these messages only after this batch and all earlier ones are durable.
-    pub then_send: Vec<(NodeId, Message)>,
+    pub then_send: Vec<(M, Message<M>)>,
 }
 
 /// An input to a Raft node.
 #[derive(Clone, Debug)]
-pub enum Input {
+pub enum Input<M = NodeId> {
     /// The time returned by [`RaftNode::next_deadline`](super::RaftNode::next_deadline) has been
     /// reached.
     Wake,
     /// A message arrived. The caller has authenticated the sender.
     Received {
         /// The sender.
-        from: NodeId,
+        from: M,
         /// The message.
-        message: Message,
+        message: Message<M>,
     },
     /// A batch and all earlier ones are durable.
     Persisted {
@@ -171,7 +192,7 @@ pub enum Input {
         /// Identifies the proposal in the outcome.
         id: ProposalId,
         /// The change.
-        change: Change,
+        change: Change<M>,
     },
     /// Requests a linearizable read. The response is [`Effect::ReadAt`] or [`Effect::ReadRefused`].
     /// If neither arrives, retry with a new id.
@@ -182,7 +203,7 @@ pub enum Input {
     /// Starts a leadership transfer. The result is visible in [`Status`].
     Transfer {
         /// The voter that should become leader.
-        to: NodeId,
+        to: M,
     },
     /// The caller has taken a snapshot, so the log up to its index can be discarded.
     Compact {
@@ -194,8 +215,26 @@ pub enum Input {
     /// A message with a snapshot could not be delivered.
     SnapshotLost {
         /// The intended receiver.
-        to: NodeId,
+        to: M,
     },
+    /// Writes and replicates the entries of [`RaftNode::stage`](super::RaftNode::stage).
+    Flush,
+    /// Drops entries from memory and leaves them on disk. Requires [`Tuning::log_on_disk`].
+    Evict {
+        /// The last entry to drop, at most the applied index.
+        index: Index,
+    },
+    /// The answer to [`Effect::Fetch`].
+    Fetched {
+        /// The follower that needs the entries.
+        to: M,
+        /// The term of the entry before the first one.
+        prev_term: Term,
+        /// Consecutive committed entries.
+        entries: Vec<Entry<M>>,
+    },
+    /// Makes a leader a follower, for example because its disk has stalled.
+    StepDown,
 }
 
 /// The outcome of a proposal.
@@ -211,19 +250,19 @@ pub enum Outcome {
 
 /// An action that a Raft node asks the caller to perform, in the order emitted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Effect {
+pub enum Effect<M = NodeId> {
     /// Send a message. It need not wait for any write.
     Send {
         /// The receiver.
-        to: NodeId,
+        to: M,
         /// The message.
-        message: Message,
+        message: Message<M>,
     },
     /// Write a batch to the log storage.
-    Persist(Persist),
+    Persist(Persist<M>),
     /// Apply these committed entries in order. The list is never empty, and a running node emits
     /// each entry once.
-    Apply(Vec<Entry>),
+    Apply(Vec<Entry<M>>),
     /// The read may be served once the index `at` is applied.
     ReadAt {
         /// The id of the read.
@@ -244,6 +283,14 @@ pub enum Effect {
         /// The outcome.
         outcome: Outcome,
     },
+    /// A follower needs evicted entries. Read some of them and answer with [`Input::Fetched`], or
+    /// transfer a snapshot if they are gone. The request is repeated after an election timeout.
+    Fetch {
+        /// The follower.
+        to: M,
+        /// The first entry that it needs.
+        from: Index,
+    },
 }
 
 /// The Raft role of a node.
@@ -259,24 +306,35 @@ pub enum Role {
 
 /// A summary of a node's current state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Status {
+pub struct Status<M = NodeId> {
     /// The current role.
     pub role: Role,
     /// The current term.
     pub term: Term,
     /// The leader, if known.
-    pub leader: Option<NodeId>,
+    pub leader: Option<M>,
     /// The highest index known to be committed.
     pub commit: Index,
     /// The index of the last log entry.
     pub last: Index,
     /// The latest configuration in the log, committed or not.
-    pub members: Members,
+    pub members: Members<M>,
     /// Whether that configuration is committed and not joint, so that no later leader can revert
     /// it.
     pub members_are_settled: bool,
     /// On the leader: the learners that are ready for promotion.
-    pub caught_up: Vec<NodeId>,
+    pub caught_up: Vec<M>,
+}
+
+/// A leader's view of another member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Follower<M = NodeId> {
+    /// The member.
+    pub id: M,
+    /// The highest index known to be durable on the member.
+    pub matched: Index,
+    /// Whether the member has responded within the election timeout.
+    pub is_active: bool,
 }
 
 /// Timing and flow control options. All members of a group use the same values.
@@ -293,6 +351,13 @@ pub struct Tuning {
     pub in_flight_max: u64,
     /// Maximum number of entries by which a learner may lag when it is promoted. Default: 64.
     pub promotion_lag_max: u64,
+    /// How long a new commit index waits for an append that carries it to the followers. After
+    /// that, a heartbeat carries it. Default: zero, which costs an extra round of messages per
+    /// commit.
+    pub commit_delay: Duration,
+    /// Whether the caller serves old entries and snapshots from its disk. The leader then emits
+    /// [`Effect::Fetch`] where it would send a snapshot. Default: `false`.
+    pub log_on_disk: bool,
 }
 
 impl Default for Tuning {
@@ -303,6 +368,8 @@ impl Default for Tuning {
             append_len_max: 1 << 20,
             in_flight_max: 1024,
             promotion_lag_max: 64,
+            commit_delay: Duration::ZERO,
+            log_on_disk: false,
         }
     }
 }

@@ -3,6 +3,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
+use super::config::MemberId;
 use super::entry::{Entry, Payload, Snapshot};
 use super::index::{Index, Term};
 
@@ -10,15 +11,15 @@ use super::index::{Index, Term};
 const ENTRY_OVERHEAD: usize = 32;
 
 #[derive(Clone, Debug, Hash)]
-pub(super) struct Log {
-    snapshot: Snapshot,
-    entries: VecDeque<Entry>,
+pub(super) struct Log<M> {
+    snapshot: Snapshot<M>,
+    entries: VecDeque<Entry<M>>,
     /// The first entry that has not been emitted in a `Persist` batch.
     unwritten: Option<Index>,
 }
 
-impl Log {
-    pub(super) fn new(snapshot: Snapshot, entries: Vec<Entry>) -> Self {
+impl<M: MemberId> Log<M> {
+    pub(super) fn new(snapshot: Snapshot<M>, entries: Vec<Entry<M>>) -> Self {
         Self {
             snapshot,
             entries: entries.into(),
@@ -26,7 +27,7 @@ impl Log {
         }
     }
 
-    pub(super) fn snapshot(&self) -> &Snapshot {
+    pub(super) fn snapshot(&self) -> &Snapshot<M> {
         &self.snapshot
     }
 
@@ -59,7 +60,7 @@ impl Log {
     ///
     /// # Panics
     /// If its index does not follow the last one.
-    pub(super) fn push(&mut self, entry: Entry) {
+    pub(super) fn push(&mut self, entry: Entry<M>) {
         assert_eq!(entry.index, self.last().next(), "the log has no gaps");
         self.unwritten.get_or_insert(entry.index);
         self.entries.push_back(entry);
@@ -72,8 +73,12 @@ impl Log {
         self.unwritten = self.unwritten.map(|unwritten| unwritten.min(index));
     }
 
+    pub(super) fn has_unwritten(&self) -> bool {
+        self.unwritten.is_some()
+    }
+
     /// Returns the entries that have not been emitted for persistence, and marks them as emitted.
-    pub(super) fn take_unwritten(&mut self) -> Vec<Entry> {
+    pub(super) fn take_unwritten(&mut self) -> Vec<Entry<M>> {
         match self.unwritten.take() {
             Some(from) => self.iter_from(from).cloned().collect(),
             None => Vec::new(),
@@ -82,7 +87,7 @@ impl Log {
 
     /// Returns up to `count_max` entries from `from` on, of about `len_max` bytes in total. The
     /// size limit never excludes the first entry.
-    pub(super) fn chunk(&self, from: Index, count_max: u64, len_max: usize) -> Vec<Entry> {
+    pub(super) fn chunk(&self, from: Index, count_max: u64, len_max: usize) -> Vec<Entry<M>> {
         let mut len = 0;
         let count_max = usize::try_from(count_max).unwrap_or(usize::MAX);
         let fitting = self.iter_from(from).take(count_max).take_while(|entry| {
@@ -94,7 +99,7 @@ impl Log {
     }
 
     /// Returns the entries after `after`, up to and including `last`.
-    pub(super) fn between(&self, after: Index, last: Index) -> Vec<Entry> {
+    pub(super) fn between(&self, after: Index, last: Index) -> Vec<Entry<M>> {
         let wanted = self.iter_from(after.next());
         wanted
             .take_while(|entry| entry.index <= last)
@@ -104,7 +109,7 @@ impl Log {
 
     /// Installs `snapshot` and drops the entries that it covers. Later entries are dropped too if
     /// the log conflicts with the snapshot.
-    pub(super) fn replace_by(&mut self, snapshot: Snapshot) {
+    pub(super) fn replace_by(&mut self, snapshot: Snapshot<M>) {
         let same = self.term_at(snapshot.index) == Some(snapshot.term);
         let covered = snapshot.index.beyond(self.base());
         if same {
@@ -119,7 +124,7 @@ impl Log {
         self.snapshot = snapshot;
     }
 
-    fn iter_from(&self, from: Index) -> impl Iterator<Item = &Entry> {
+    fn iter_from(&self, from: Index) -> impl Iterator<Item = &Entry<M>> {
         let skipped = from.beyond(self.base().next());
         self.entries
             .iter()
@@ -132,11 +137,11 @@ impl Log {
     }
 }
 
-fn payload_len(payload: &Payload) -> usize {
+fn payload_len<M: MemberId>(payload: &Payload<M>) -> usize {
     match payload {
         Payload::Empty => 0,
         Payload::Data(data) => data.len(),
-        Payload::Change(members) => members.all().len() * size_of::<u64>(),
+        Payload::Change(members) => members.all().len() * size_of::<M>(),
     }
 }
 
@@ -144,6 +149,8 @@ fn payload_len(payload: &Payload) -> usize {
 mod tests {
     use alloc::sync::Arc;
     use alloc::vec;
+
+    use ringwood_types::NodeId;
 
     use super::*;
     use crate::raft::config::Members;
@@ -169,7 +176,7 @@ mod tests {
         entries.iter().map(|entry| entry.index.get()).collect()
     }
 
-    fn log() -> Log {
+    fn log() -> Log<NodeId> {
         let mut log = Log::new(snapshot(4, 1), vec![entry(5, 1), entry(6, 2)]);
         log.push(entry(7, 2));
         log

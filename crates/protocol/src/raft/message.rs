@@ -2,6 +2,9 @@
 
 use alloc::vec::Vec;
 
+use ringwood_types::NodeId;
+
+use super::config::MemberId;
 use super::entry::{Entry, Snapshot};
 use super::index::{Index, Term};
 
@@ -42,14 +45,14 @@ pub struct ReadId {
 
 /// One message between two members of a group.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Message {
+pub struct Message<M = NodeId> {
     /// The sender's term. A pre-vote request and its grant carry the proposed next term instead.
     pub term: Term,
     /// The content.
-    pub body: Body,
+    pub body: Body<M>,
 }
 
-impl Message {
+impl<M: MemberId> Message<M> {
     /// Returns whether only a leader sends this kind of message.
     #[must_use]
     pub const fn is_of_leader(&self) -> bool {
@@ -59,7 +62,7 @@ impl Message {
 
 /// The content of a Raft message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Body {
+pub enum Body<M = NodeId> {
     /// Requests a vote (`RequestVote` in the Raft paper).
     Vote {
         /// Whether this is a pre-vote, which does not change the receiver's state.
@@ -86,7 +89,7 @@ pub enum Body {
         /// The term of the entry there.
         prev_term: Term,
         /// Consecutive entries.
-        entries: Vec<Entry>,
+        entries: Vec<Entry<M>>,
         /// The leader's commit index.
         commit: Index,
         /// The leader's present round.
@@ -106,7 +109,7 @@ pub enum Body {
     /// Replaces entries that the leader has compacted (`InstallSnapshot`).
     Snapshot {
         /// The leader's snapshot.
-        snapshot: Snapshot,
+        snapshot: Snapshot<M>,
         /// The leader's present round.
         round: Round,
     },

@@ -2,27 +2,29 @@
 //!
 //! Each input is handled as one step. Handlers record their changes and outgoing messages in
 //! `Step`, and `emit_effects` turns them into effects in a safe order. The child modules implement
-//! elections, log replication, snapshots, reads and configuration changes.
+//! elections, log replication, snapshots, entries on disk, reads and configuration changes.
 
 mod change;
 mod election;
+mod fetch;
+mod inspect;
 mod reads;
 mod replication;
 mod snapshot;
 
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
 use ringwood_types::NodeId;
 
-use super::config::{Configurations, Members};
+use super::config::{Configurations, MemberId};
 use super::entry::{Entry, Payload};
 use super::index::{Index, Term};
 use super::injected_bugs::{Plant, Planted};
 use super::interface::{
-    DamagedLog, Effect, HardState, Input, Outcome, Persist, ProposalId, Role, Status, Stored,
-    Tuning,
+    DamagedLog, Effect, HardState, Input, Outcome, Persist, ProposalId, Stored, Tuning,
 };
 use super::log::Log;
 use super::message::{Body, Message, Round};
@@ -35,17 +37,17 @@ use replication::Progress;
 ///
 /// `Clone` and `Hash` exist for exhaustive tests. Two clones must never act for the same node.
 #[derive(Clone, Hash)]
-pub struct RaftNode {
-    id: NodeId,
+pub struct RaftNode<M = NodeId> {
+    id: M,
     tuning: Tuning,
     random: Random,
     planted: Planted,
     /// The time of the current step.
     now: Time,
 
-    hard: HardState,
-    log: Log,
-    configurations: Configurations,
+    hard: HardState<M>,
+    log: Log<M>,
+    configurations: Configurations<M>,
     /// The last index emitted in `Effect::Apply` or covered by an installed snapshot.
     applying: Index,
     /// The last locally durable index.
@@ -53,24 +55,26 @@ pub struct RaftNode {
     durable_term: Term,
 
     role: RoleState,
-    leader: Option<NodeId>,
+    leader: Option<M>,
     leader_heard: Option<Time>,
-    votes: BTreeMap<NodeId, bool>,
+    votes: BTreeMap<M, bool>,
     election_at: Time,
     heartbeat_at: Time,
     quorum_check_at: Time,
-    peers: BTreeMap<NodeId, Progress>,
+    /// When to send a commit index that no append has carried to the followers yet.
+    commit_due: Option<Time>,
+    peers: BTreeMap<M, Progress>,
     /// The target and deadline of a leadership transfer in progress.
-    transfer: Option<(NodeId, Time)>,
+    transfer: Option<(M, Time)>,
     round: Round,
-    reads: Reads,
+    reads: Reads<M>,
     /// Unresolved local proposals, by log index.
     proposals: BTreeMap<Index, (Term, ProposalId)>,
 
-    step: Step,
+    step: Step<M>,
     in_flight: VecDeque<Batch>,
     next_batch: u64,
-    effects: VecDeque<Effect>,
+    effects: VecDeque<Effect<M>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -82,13 +86,25 @@ enum RoleState {
 }
 
 /// The changes and messages of the current step that have not been emitted yet.
-#[derive(Clone, Debug, Default, Hash)]
-struct Step {
+#[derive(Clone, Debug, Hash)]
+struct Step<M> {
     hard: bool,
     snapshot: bool,
     sync: bool,
-    send_now: Vec<(NodeId, Message)>,
-    send_when_durable: Vec<(NodeId, Message)>,
+    send_now: Vec<(M, Message<M>)>,
+    send_when_durable: Vec<(M, Message<M>)>,
+}
+
+impl<M> Default for Step<M> {
+    fn default() -> Self {
+        Self {
+            hard: false,
+            snapshot: false,
+            sync: false,
+            send_now: Vec::new(),
+            send_when_durable: Vec::new(),
+        }
+    }
 }
 
 /// A `Persist` batch that is not yet durable.
@@ -100,7 +116,7 @@ struct Batch {
     term: Term,
 }
 
-impl RaftNode {
+impl<M: MemberId> RaftNode<M> {
     /// Restores a node from its persistent state.
     ///
     /// `seed` is the only source of randomness. It should differ between nodes and between
@@ -109,10 +125,10 @@ impl RaftNode {
     /// # Errors
     /// [`DamagedLog`] if `stored` is not a valid log.
     pub fn restore(
-        id: NodeId,
+        id: M,
         seed: u64,
         now: Time,
-        stored: Stored,
+        stored: Stored<M>,
         tuning: Tuning,
     ) -> Result<Self, DamagedLog> {
         stored.check()?;
@@ -150,6 +166,7 @@ impl RaftNode {
             election_at: now,
             heartbeat_at: now,
             quorum_check_at: now,
+            commit_due: None,
             peers: BTreeMap::new(),
             transfer: None,
             round: Round::default(),
@@ -169,7 +186,7 @@ impl RaftNode {
     }
 
     /// Handles one input. Poll all effects afterwards.
-    pub fn handle(&mut self, now: Time, input: Input) {
+    pub fn handle(&mut self, now: Time, input: Input<M>) {
         self.now = now;
         match input {
             Input::Wake => self.wake(),
@@ -187,12 +204,41 @@ impl RaftNode {
             Input::Transfer { to } => self.begin_transfer(to),
             Input::Compact { index, state } => self.compact(index, state),
             Input::SnapshotLost { to } => self.snapshot_lost(to),
+            Input::Flush => self.flush(),
+            Input::Evict { index } => self.evict(index),
+            Input::Fetched {
+                to,
+                prev_term,
+                entries,
+            } => self.fetched(to, prev_term, entries),
+            Input::StepDown => self.step_down(),
         }
         self.emit_effects();
     }
 
+    /// Appends a command to the leader's log and returns its index, or `None` if this node is not
+    /// the leader. A command that is staged while the leader does not
+    /// [accept proposals](Self::accepts_proposals) is safe, but can make a leadership transfer fail.
+    ///
+    /// Unlike [`Input::Propose`], this neither sends nor writes anything. Follow a series of calls
+    /// with [`Input::Flush`], so that the entries share one write and one append per follower. No
+    /// [`Effect::Resolved`] follows: the command took effect if the entry that is applied at this
+    /// index has the present term.
+    pub fn stage(&mut self, data: Arc<[u8]>) -> Option<Index> {
+        if self.role != RoleState::Leader {
+            return None;
+        }
+        let index = self.log.last().next();
+        self.log.push(Entry {
+            index,
+            term: self.hard.term,
+            payload: Payload::Data(data),
+        });
+        Some(index)
+    }
+
     /// Returns the next effect to perform, in order.
-    pub fn poll_effect(&mut self) -> Option<Effect> {
+    pub fn poll_effect(&mut self) -> Option<Effect<M>> {
         self.effects.pop_front()
     }
 
@@ -200,29 +246,8 @@ impl RaftNode {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         match self.role {
-            RoleState::Leader => Some(self.heartbeat_at.min(self.quorum_check_at)),
+            RoleState::Leader => Some(self.next_heartbeat().min(self.quorum_check_at)),
             _ => self.may_campaign().then_some(self.election_at),
-        }
-    }
-
-    /// Returns a summary of the current state.
-    #[must_use]
-    pub fn status(&self) -> Status {
-        Status {
-            role: match self.role {
-                RoleState::Follower => Role::Follower,
-                RoleState::PreCandidate | RoleState::Candidate => Role::Candidate,
-                RoleState::Leader => Role::Leader,
-            },
-            term: self.hard.term,
-            leader: self.leader,
-            commit: self.hard.commit,
-            last: self.log.last(),
-            members: self.members().clone(),
-            members_are_settled: self.members_are_settled(),
-            caught_up: (self.members().learners().iter().copied())
-                .filter(|&node| self.has_caught_up(node))
-                .collect(),
         }
     }
 
@@ -232,19 +257,14 @@ impl RaftNode {
         self.planted = Planted::new(defect);
     }
 
-    /// Returns the configuration in effect, which is the latest one in the log.
-    fn members(&self) -> &Members {
-        self.configurations.newest().1
-    }
-
-    fn has_quorum(&self, yes: impl Fn(NodeId) -> bool) -> bool {
+    fn has_quorum(&self, yes: impl Fn(M) -> bool) -> bool {
         if self.planted.has(Plant::OldQuorumIgnored) {
             return self.members().leave_joint().is_quorum(yes);
         }
         self.members().is_quorum(yes)
     }
 
-    fn others(&self) -> Vec<NodeId> {
+    fn others(&self) -> Vec<M> {
         let mut others = self.members().all();
         others.retain(|&node| node != self.id);
         others
@@ -268,12 +288,12 @@ impl RaftNode {
         if self.transfer.is_some_and(|(_, until)| until <= self.now) {
             self.transfer = None;
         }
-        if self.now >= self.heartbeat_at {
+        if self.now >= self.next_heartbeat() {
             self.heartbeat();
         }
     }
 
-    fn received(&mut self, from: NodeId, message: Message) {
+    fn received(&mut self, from: M, message: Message<M>) {
         let Message { term, body } = message;
         let unasked = matches!(body, Body::Vote { force: false, .. });
         // Ignore vote requests while the current leader is known to be alive.
@@ -336,7 +356,7 @@ impl RaftNode {
     }
 
     /// Rejects a message from an earlier term, so that its sender learns the current term.
-    fn reject_stale_term(&mut self, from: NodeId, body: &Body) {
+    fn reject_stale_term(&mut self, from: M, body: &Body<M>) {
         let reply = match body {
             Body::Append { prev, .. } => refusal(*prev),
             Body::Snapshot { snapshot, .. } => refusal(snapshot.index),
@@ -351,7 +371,7 @@ impl RaftNode {
 
     /// Sends a message that does not depend on this step's writes. ORDER: it still waits until its
     /// term is durable.
-    fn send(&mut self, to: NodeId, body: Body) {
+    fn send(&mut self, to: M, body: Body<M>) {
         let message = Message {
             term: self.hard.term,
             body,
@@ -364,7 +384,7 @@ impl RaftNode {
     }
 
     /// ORDER: sends a message once all writes up to and including this step are durable.
-    fn send_after_persist(&mut self, to: NodeId, term: Term, body: Body) {
+    fn send_after_persist(&mut self, to: M, term: Term, body: Body<M>) {
         self.step
             .send_when_durable
             .push((to, Message { term, body }));
@@ -399,7 +419,7 @@ impl RaftNode {
     }
 
     /// Appends a proposal to the log, or rejects it if `payload` is `None`.
-    fn propose(&mut self, id: ProposalId, payload: Option<Payload>) {
+    fn propose(&mut self, id: ProposalId, payload: Option<Payload<M>>) {
         let Some(payload) = payload else {
             return self.resolved(id, Outcome::NotApplied);
         };
@@ -432,7 +452,7 @@ impl RaftNode {
         self.emit_committed();
     }
 
-    fn persist(&mut self, entries: Vec<Entry>) {
+    fn persist(&mut self, entries: Vec<Entry<M>>) {
         let number = self.next_batch;
         self.next_batch += 1;
         let snapshot = self.step.snapshot.then(|| self.log.snapshot().clone());
@@ -491,7 +511,7 @@ impl RaftNode {
     }
 }
 
-fn refusal(prev: Index) -> Body {
+fn refusal<M>(prev: Index) -> Body<M> {
     Body::AppendReply {
         ok: false,
         index: Index::ZERO,
@@ -500,7 +520,7 @@ fn refusal(prev: Index) -> Body {
     }
 }
 
-impl fmt::Debug for RaftNode {
+impl<M: MemberId> fmt::Debug for RaftNode<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RaftNode")
             .field("id", &self.id)

@@ -1,23 +1,23 @@
 //! Configuration changes (`raft-4`) and leadership transfer.
 
-use ringwood_types::NodeId;
-
-use super::super::config::{Change, Members};
+use super::super::config::{Change, MemberId, Members};
 use super::super::entry::Payload;
 use super::super::index::Index;
 use super::super::injected_bugs::Plant;
 use super::super::message::Body;
 use super::{RaftNode, RoleState};
 
-impl RaftNode {
-    pub(super) fn accepts_proposals(&self) -> bool {
+impl<M: MemberId> RaftNode<M> {
+    /// Returns whether this node is a leader that is neither handing over nor being demoted.
+    #[must_use]
+    pub fn accepts_proposals(&self) -> bool {
         self.role == RoleState::Leader
             && self.transfer.is_none()
             && self.members().has_voter(self.id)
     }
 
     /// Returns the configuration after `change`, or `None` if the change is not allowed at present.
-    pub(super) fn change(&self, change: Change) -> Option<Members> {
+    pub(super) fn change(&self, change: Change<M>) -> Option<Members<M>> {
         let members = self.members();
         let may_change = self.accepts_proposals()
             && (self.has_committed_in_term() || self.planted.has(Plant::ChangeBeforeCommit))
@@ -40,13 +40,13 @@ impl RaftNode {
 
     /// Returns whether `node` responded recently and stores all committed entries. The second
     /// condition shows that it was alive after the commit that prompted this change.
-    fn is_up_to_date(&self, node: NodeId) -> bool {
+    fn is_up_to_date(&self, node: M) -> bool {
         let peer = self.peers.get(&node);
         let has_all = node == self.id || peer.is_some_and(|peer| peer.matched >= self.hard.commit);
         has_all && self.is_recently_active(node)
     }
 
-    pub(super) fn has_caught_up(&self, node: NodeId) -> bool {
+    pub(super) fn has_caught_up(&self, node: M) -> bool {
         if self.planted.has(Plant::PromotedUnseen) {
             return true;
         }
@@ -77,7 +77,7 @@ impl RaftNode {
         }
     }
 
-    pub(super) fn begin_transfer(&mut self, to: NodeId) {
+    pub(super) fn begin_transfer(&mut self, to: M) {
         let wanted = self.role == RoleState::Leader
             && to != self.id
             && self.members().voters().contains(&to);
@@ -87,10 +87,16 @@ impl RaftNode {
         }
     }
 
+    pub(super) fn step_down(&mut self) {
+        if self.role == RoleState::Leader {
+            self.become_follower(self.hard.term, None);
+        }
+    }
+
     /// Sends `TimeoutNow` to the transfer target once its log is up to date.
     pub(super) fn advance_transfer(&mut self) {
         let last = self.log.last();
-        let ready = |to: &NodeId| self.peers.get(to).is_some_and(|peer| peer.matched == last);
+        let ready = |to: &M| self.peers.get(to).is_some_and(|peer| peer.matched == last);
         if let Some(to) = self.transfer.map(|(to, _)| to).filter(ready) {
             self.send(to, Body::TimeoutNow);
         }

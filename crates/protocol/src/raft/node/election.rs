@@ -1,14 +1,13 @@
 //! Leader election, with PreVote and CheckQuorum.
 
-use ringwood_types::NodeId;
-
+use super::super::config::MemberId;
 use super::super::entry::Payload;
 use super::super::index::{Index, Term};
 use super::super::injected_bugs::Plant;
 use super::super::message::Body;
 use super::{RaftNode, RoleState};
 
-impl RaftNode {
+impl<M: MemberId> RaftNode<M> {
     pub(super) fn reset_election_timer(&mut self) {
         let timeout = self.tuning.election + self.random.shorter_than(self.tuning.election);
         self.election_at = self.now.after(timeout);
@@ -36,13 +35,13 @@ impl RaftNode {
     }
 
     /// On the leader, returns whether `node` responded within the election timeout.
-    pub(super) fn is_recently_active(&self, node: NodeId) -> bool {
+    pub(super) fn is_recently_active(&self, node: M) -> bool {
         let lately = |heard| self.now.since(heard) <= self.tuning.election;
         node == self.id || self.peers.get(&node).is_some_and(|peer| lately(peer.heard))
     }
 
     /// Becomes a follower, in a later term or in this one.
-    pub(super) fn become_follower(&mut self, term: Term, leader: Option<NodeId>) {
+    pub(super) fn become_follower(&mut self, term: Term, leader: Option<M>) {
         if term > self.hard.term {
             self.hard.term = term;
             self.hard.vote = None;
@@ -57,11 +56,11 @@ impl RaftNode {
         self.reset_election_timer();
     }
 
-    pub(super) fn on_leader_contact(&mut self, from: NodeId) {
+    pub(super) fn on_leader_contact(&mut self, from: M) {
         assert_ne!(
             self.role,
             RoleState::Leader,
-            "raft-1: {from} leads the same term"
+            "raft-1: {from:?} leads the same term"
         );
         if self.role != RoleState::Follower || self.leader != Some(from) {
             self.become_follower(self.hard.term, Some(from));
@@ -104,13 +103,7 @@ impl RaftNode {
         self.count_votes();
     }
 
-    pub(super) fn on_vote_request(
-        &mut self,
-        from: NodeId,
-        term: Term,
-        pre: bool,
-        last: (Term, Index),
-    ) {
+    pub(super) fn on_vote_request(&mut self, from: M, term: Term, pre: bool, last: (Term, Index)) {
         let free = if pre {
             term > self.hard.term
         } else {
@@ -130,7 +123,7 @@ impl RaftNode {
         self.send_after_persist(from, term, Body::VoteReply { pre, granted });
     }
 
-    pub(super) fn on_vote_response(&mut self, from: NodeId, pre: bool, granted: bool) {
+    pub(super) fn on_vote_response(&mut self, from: M, pre: bool, granted: bool) {
         let asked = match self.role {
             RoleState::PreCandidate => pre,
             RoleState::Candidate => !pre,

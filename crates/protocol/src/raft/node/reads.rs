@@ -6,8 +6,7 @@
 
 use alloc::collections::VecDeque;
 
-use ringwood_types::NodeId;
-
+use super::super::config::MemberId;
 use super::super::index::Index;
 use super::super::injected_bugs::Plant;
 use super::super::interface::Effect;
@@ -15,19 +14,25 @@ use super::super::message::{Body, ReadId, Round};
 use super::{RaftNode, RoleState};
 
 /// Reads that wait for the leader to be confirmed, by round.
-#[derive(Clone, Debug, Default, Hash)]
-pub(super) struct Reads(VecDeque<Waiting>);
+#[derive(Clone, Debug, Hash)]
+pub(super) struct Reads<M>(VecDeque<Waiting<M>>);
+
+impl<M> Default for Reads<M> {
+    fn default() -> Self {
+        Self(VecDeque::new())
+    }
+}
 
 #[derive(Clone, Debug, Hash)]
-struct Waiting {
+struct Waiting<M> {
     id: ReadId,
-    asker: NodeId,
+    asker: M,
     /// The commit index when the read arrived.
     at: Index,
     round: Round,
 }
 
-impl RaftNode {
+impl<M: MemberId> RaftNode<M> {
     /// Handles a read from the local caller.
     pub(super) fn read(&mut self, id: ReadId) {
         match (self.role, self.leader) {
@@ -39,13 +44,13 @@ impl RaftNode {
 
     /// Handles a follower's request for a read index. A request that cannot be served is dropped,
     /// and the caller retries.
-    pub(super) fn on_read_request(&mut self, asker: NodeId, id: ReadId) {
+    pub(super) fn on_read_request(&mut self, asker: M, id: ReadId) {
         if self.role == RoleState::Leader && self.has_committed_in_term() {
             self.queue_read(id, asker);
         }
     }
 
-    fn queue_read(&mut self, id: ReadId, asker: NodeId) {
+    fn queue_read(&mut self, id: ReadId, asker: M) {
         let at = self.hard.commit;
         if self.planted.has(Plant::ReadWithoutRound) {
             return self.answer_read(asker, id, at);
@@ -100,7 +105,7 @@ impl RaftNode {
         }
     }
 
-    fn answer_read(&mut self, asker: NodeId, id: ReadId, at: Index) {
+    fn answer_read(&mut self, asker: M, id: ReadId, at: Index) {
         if asker == self.id {
             self.effects.push_back(Effect::ReadAt { id, at });
         } else {

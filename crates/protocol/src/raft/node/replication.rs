@@ -3,8 +3,7 @@
 
 use alloc::vec::Vec;
 
-use ringwood_types::NodeId;
-
+use super::super::config::MemberId;
 use super::super::entry::{Entry, Payload};
 use super::super::index::{Index, Term};
 use super::super::injected_bugs::Plant;
@@ -26,6 +25,8 @@ pub(super) struct Progress {
     pub(super) heard: Time,
     /// The timeout of the snapshot in flight, if any.
     pub(super) snapshot_until: Option<Time>,
+    /// The first index and the timeout of the last chunk that was requested from the disk.
+    pub(super) fetching: Option<(Index, Time)>,
     /// The latest round that the follower has confirmed.
     pub(super) round: Round,
     /// The round in which this record was created. Responses to earlier rounds are ignored, because
@@ -33,9 +34,9 @@ pub(super) struct Progress {
     since: Round,
 }
 
-impl RaftNode {
+impl<M: MemberId> RaftNode<M> {
     /// Appends an entry on the leader, replicates it and returns its index.
-    pub(super) fn append(&mut self, payload: Payload) -> Index {
+    pub(super) fn append(&mut self, payload: Payload<M>) -> Index {
         let index = self.log.last().next();
         if let Payload::Change(members) = &payload {
             self.configurations.push(index, members.clone());
@@ -53,7 +54,25 @@ impl RaftNode {
         index
     }
 
+    /// Replicates the staged entries.
+    pub(super) fn flush(&mut self) {
+        if self.role == RoleState::Leader {
+            // Followers that keep up receive the commit index with these entries.
+            if self.log.has_unwritten() {
+                self.commit_due = None;
+            }
+            for to in self.others() {
+                self.replicate(to, false);
+            }
+        }
+    }
+
+    pub(super) fn next_heartbeat(&self) -> Time {
+        (self.commit_due).map_or(self.heartbeat_at, |due| due.min(self.heartbeat_at))
+    }
+
     pub(super) fn heartbeat(&mut self) {
+        self.commit_due = None;
         self.heartbeat_at = self.now.after(self.tuning.heartbeat);
         for to in self.others() {
             self.replicate(to, true);
@@ -62,7 +81,7 @@ impl RaftNode {
 
     /// Sends a follower its missing entries. With `beat`, sends a heartbeat even if none are
     /// missing.
-    pub(super) fn replicate(&mut self, to: NodeId, beat: bool) {
+    pub(super) fn replicate(&mut self, to: M, beat: bool) {
         let last = self.log.last();
         let peer = self.peers.entry(to).or_insert_with(|| {
             self.round = self.round.next();
@@ -73,6 +92,7 @@ impl RaftNode {
                 waiting: false,
                 heard: self.now,
                 snapshot_until: None,
+                fetching: None,
                 round: Round::default(),
                 since: self.round,
             }
@@ -81,11 +101,16 @@ impl RaftNode {
         if (peer.waiting || !peer.probing && full) && !beat {
             return;
         }
+        // A heartbeat must not repeat a large probe to a follower that may be down.
+        let repeats_probe = peer.waiting && self.tuning.log_on_disk;
         peer.waiting = peer.probing;
         if peer.next <= self.log.base() {
-            return self.send_snapshot(to, beat);
+            return match self.tuning.log_on_disk {
+                true => self.fetch(to, beat),
+                false => self.send_snapshot(to, beat),
+            };
         }
-        let room = if full && !peer.probing {
+        let room = if repeats_probe || (full && !peer.probing) {
             0
         } else {
             self.tuning.in_flight_max
@@ -127,10 +152,20 @@ impl RaftNode {
         let own = self.log.term_at(reached) == Some(self.hard.term);
         if own || self.planted.has(Plant::OlderTermCounted) {
             self.learn_commit(reached);
+            self.announce_commit();
+            self.members_committed();
+        }
+    }
+
+    /// Sends the commit index to the followers, or leaves it to the next append.
+    fn announce_commit(&mut self) {
+        if self.tuning.commit_delay.is_zero() {
             for to in self.others() {
                 self.replicate(to, true);
             }
-            self.members_committed();
+        } else if !self.peers.is_empty() {
+            let due = self.now.after(self.tuning.commit_delay);
+            self.commit_due.get_or_insert(due);
         }
     }
 
@@ -139,7 +174,7 @@ impl RaftNode {
     }
 
     /// Returns the highest index known to be durable on `node`.
-    fn match_index(&self, node: NodeId) -> Index {
+    fn match_index(&self, node: M) -> Index {
         if node == self.id {
             // ORDER: the leader's own copy counts when it is durable.
             return match self.planted.has(Plant::OwnCopyAtOnce) {
@@ -154,9 +189,9 @@ impl RaftNode {
     /// Handles an append on a follower. Accepts the entries if the logs match at `prev`.
     pub(super) fn on_append(
         &mut self,
-        from: NodeId,
+        from: M,
         (prev, prev_term): (Index, Term),
-        entries: Vec<Entry>,
+        entries: Vec<Entry<M>>,
         commit: Index,
         round: Round,
     ) {
@@ -195,7 +230,7 @@ impl RaftNode {
         hint
     }
 
-    fn accept_entry(&mut self, entry: Entry) {
+    fn accept_entry(&mut self, entry: Entry<M>) {
         let index = entry.index;
         if index <= self.log.base() || self.log.term_at(index) == Some(entry.term) {
             return;
@@ -217,7 +252,7 @@ impl RaftNode {
     /// Handles a follower's response to an append or a snapshot.
     pub(super) fn on_append_response(
         &mut self,
-        from: NodeId,
+        from: M,
         ok: bool,
         index: Index,
         prev: Index,

@@ -3,9 +3,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use ringwood_types::NodeId;
-
-use super::super::config::Configurations;
+use super::super::config::{Configurations, MemberId};
 use super::super::entry::Snapshot;
 use super::super::index::Index;
 use super::super::interface::Outcome;
@@ -15,11 +13,17 @@ use super::RaftNode;
 /// An unacknowledged snapshot is sent again after this many election timeouts.
 const SNAPSHOT_RETRY_TIMEOUTS: u32 = 4;
 
-impl RaftNode {
+impl<M: MemberId> RaftNode<M> {
     /// Replaces the log up to `index` with the caller's snapshot.
     pub(super) fn compact(&mut self, index: Index, state: Arc<[u8]>) {
+        self.step.snapshot |= self.cut_prefix(index, state);
+    }
+
+    /// Makes `index` the base of the log in memory. Returns `false` if the index is not applied, or
+    /// is not beyond the present base.
+    pub(super) fn cut_prefix(&mut self, index: Index, state: Arc<[u8]>) -> bool {
         if index <= self.log.base() || index > self.applying {
-            return;
+            return false;
         }
         let term = self
             .log
@@ -32,10 +36,10 @@ impl RaftNode {
             members,
             state,
         });
-        self.step.snapshot = true;
+        true
     }
 
-    pub(super) fn send_snapshot(&mut self, to: NodeId, beat: bool) {
+    pub(super) fn send_snapshot(&mut self, to: M, beat: bool) {
         let round = self.round;
         let Some(peer) = self.peers.get_mut(&to) else {
             return;
@@ -60,14 +64,14 @@ impl RaftNode {
         }
     }
 
-    pub(super) fn snapshot_lost(&mut self, to: NodeId) {
+    pub(super) fn snapshot_lost(&mut self, to: M) {
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.snapshot_until = None;
         }
     }
 
     /// Installs the leader's snapshot on a follower.
-    pub(super) fn install(&mut self, from: NodeId, snapshot: Snapshot, round: Round) {
+    pub(super) fn install(&mut self, from: M, snapshot: Snapshot<M>, round: Round) {
         let prev = snapshot.index;
         let reply = |index| Body::AppendReply {
             ok: true,

@@ -341,6 +341,7 @@ impl Small {
                     self.reads.insert(read, at);
                 }
                 Effect::ReadRefused { .. } => {}
+                Effect::Fetch { .. } => panic!("the log is in memory"),
                 Effect::Resolved {
                     id: proposal,
                     outcome,

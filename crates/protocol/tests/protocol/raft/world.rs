@@ -328,6 +328,7 @@ impl World {
                     id: proposal,
                     outcome,
                 } => self.resolved(proposal, outcome),
+                Effect::Fetch { .. } => panic!("the log is in memory"),
             }
         }
         self.observe(id);
