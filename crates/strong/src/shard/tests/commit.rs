@@ -1,0 +1,143 @@
+//! Transactions across two shards, and the requests that meet their locks.
+
+use super::*;
+
+/// Two shards, and a key of each.
+struct Pair {
+    home: Replicas,
+    other: Replicas,
+    home_key: String,
+    other_key: String,
+}
+
+impl Pair {
+    fn new() -> Self {
+        let (home, other) = (Replicas::of(0, 2), Replicas::of(1, 2));
+        let key_of = |shard: &Replicas| {
+            let mut keys = (0..).map(|n: u32| n.to_string());
+            keys.find(|key| shard.sharding.of_key(key.as_bytes()) == shard.id)
+                .unwrap()
+        };
+        Self {
+            home_key: key_of(&home),
+            other_key: key_of(&other),
+            home,
+            other,
+        }
+    }
+
+    fn transfer(&self) -> ShardRequest {
+        let transaction = all([increment(&self.home_key, -5), increment(&self.other_key, 5)]);
+        let transaction = transaction.with_idempotency_key(bytes("transfer"));
+        ShardRequest::Transact { transaction }
+    }
+
+    /// Starts the transfer, and lets the other shard prepare it.
+    fn prepare(&mut self) -> RequestId {
+        let id = self.home.submit(true, self.transfer());
+        deliver(&mut self.home, &mut self.other);
+        self.other.commit();
+        assert_eq!(self.other.follower.prepared(), 1);
+        id
+    }
+
+    fn exchange(&mut self) {
+        while !self.home.messages.is_empty() || !self.other.messages.is_empty() {
+            deliver(&mut self.home, &mut self.other);
+            deliver(&mut self.other, &mut self.home);
+        }
+    }
+}
+
+fn deliver(from: &mut Replicas, to: &mut Replicas) {
+    from.commit();
+    for (shard, message) in std::mem::take(&mut from.messages) {
+        assert_eq!(shard, to.id);
+        to.call(true, |shard, context, out| {
+            shard.deliver(context, message, out)
+        });
+    }
+}
+
+#[test]
+fn shard_3_requests_wait_for_a_prepared_transaction() {
+    let mut pair = Pair::new();
+    let transfer = pair.prepare();
+    let (other, key) = (&mut pair.other, &pair.other_key);
+    assert_eq!(
+        other.ask(false, get(key, ReadMode::Follower)).0,
+        Err(Error::NotLeader)
+    );
+    assert_eq!(other.scan(false, first(5)), Err(Error::NotLeader));
+    assert_eq!(record(other.ask(false, get(key, ANY_AGE)).0), Ok(None));
+    let transaction = Transaction::of(increment(key, 1));
+    let write = other.submit(true, ShardRequest::Transact { transaction });
+    let read = other.submit(true, get(key, ReadMode::Leader));
+    let cancelled = other.submit(true, get(key, ReadMode::Leader));
+    other.leader.cancel(cancelled);
+    assert!(other.responses.is_empty());
+
+    pair.exchange();
+    assert!(
+        verdict(pair.home.response(transfer).unwrap().0)
+            .unwrap()
+            .succeeded()
+    );
+    assert!(pair.other.response(write).is_some());
+    let read = record(pair.other.response(read).unwrap().0);
+    assert_eq!(read.unwrap().unwrap().value, "6");
+    assert!(pair.other.responses.is_empty());
+    let retry = pair.transfer();
+    assert!(verdict(pair.home.ask(true, retry).0).unwrap().replayed);
+}
+
+#[test]
+fn waiting_request_ends_with_its_deadline_or_with_the_leader() {
+    let mut pair = Pair::new();
+    pair.prepare();
+    let (other, key) = (&mut pair.other, &pair.other_key);
+    let late = other.submit(true, get(key, ReadMode::Leader));
+    other.wait(5000);
+    assert_eq!(other.response(late).unwrap().0, Err(Error::Contended));
+    let deposed = other.submit(true, get(key, ReadMode::Leader));
+    other.elect();
+    assert_eq!(other.response(deposed).unwrap().0, Err(Error::NotLeader));
+}
+
+#[test]
+fn new_leaders_finish_a_decided_transaction() {
+    let mut pair = Pair::new();
+    pair.prepare();
+    deliver(&mut pair.other, &mut pair.home);
+    pair.home.messages.clear();
+    assert!(pair.home.stored_tables().contains(&Table::Decisions));
+    for shard in [&mut pair.home, &mut pair.other] {
+        shard.restart();
+        shard.restart();
+    }
+    assert_eq!(pair.other.follower.prepared(), 1);
+    for _ in 0..3 {
+        pair.home.wait(1000);
+        pair.other.wait(1000);
+        pair.exchange();
+    }
+    assert_eq!(pair.other.get(&pair.other_key).unwrap().value, "5");
+    assert_eq!(pair.other.stored_tables(), [Table::Keys, Table::Usage]);
+    assert!(!pair.home.stored_tables().contains(&Table::Decisions));
+}
+
+#[test]
+fn part_deletes_its_overdue_keys_in_an_entry_of_their_own() {
+    let mut pair = Pair::new();
+    let expiring = put_with(&pair.other_key, Expiry::After { millis: 1 }, None);
+    let before = pair
+        .other
+        .transact(Transaction::of(expiring))
+        .unwrap()
+        .revision;
+    pair.other.pass(1);
+    pair.prepare();
+    assert_eq!(pair.other.events(before).len(), 1);
+    pair.exchange();
+    assert_eq!(pair.other.get(&pair.other_key).unwrap().value, "5");
+}

@@ -1,0 +1,229 @@
+//! Times to live, leases and locks.
+
+use super::*;
+
+fn expiring(key: &str, millis: u64) -> Operation {
+    put_with(key, Expiry::After { millis }, None)
+}
+
+fn deletes(shard: &Replicas) -> Vec<(Bytes, DeleteCause)> {
+    let events = shard.events(Revision::NONE).into_iter();
+    let deletes = events.filter_map(|event| match event.change {
+        Change::Delete { cause } => Some((event.key, cause)),
+        Change::Put { .. } => None,
+    });
+    deletes.collect()
+}
+
+#[test]
+fn sweep_deletes_each_key_at_its_latest_deadline() {
+    let mut shard = Replicas::new();
+    shard
+        .transact(all([
+            expiring("a", 3000),
+            expiring("b", 1000),
+            expiring("c", 1000),
+        ]))
+        .unwrap();
+    shard.wait(500);
+    shard
+        .transact(all([put("c", ""), expiring("d", 100)]))
+        .unwrap();
+    shard.wait(1000);
+    let expired = |key| (bytes(key), DeleteCause::Expired);
+    assert_eq!(deletes(&shard), [expired("d"), expired("b")]);
+    shard.restart();
+    shard.wait(1500);
+    assert_eq!(deletes(&shard)[2..], [expired("a")]);
+    assert_eq!(shard.stored_tables(), [Table::Keys, Table::Usage]);
+    assert_eq!(shard.leader.next_deadline(), None);
+}
+
+#[test]
+fn sweep_works_off_a_backlog() {
+    let mut shard = Replicas::new();
+    shard
+        .transact(all((0..2500).map(|n| expiring(&n.to_string(), 10))))
+        .unwrap();
+    shard.wait(20);
+    shard.commit();
+    assert_eq!(shard.follower.usage(), Usage::default());
+}
+
+#[test]
+fn shard_4_only_an_entry_hides_an_overdue_key() {
+    let mut shard = Replicas::new();
+    shard.run(expiring("k", 10)).unwrap();
+    shard.commit();
+    shard.pass(10);
+    assert_eq!(
+        shard.ask(false, get("k", ReadMode::Follower)).0,
+        Err(Error::NotLeader)
+    );
+    assert_eq!(shard.scan(false, first(5)), Err(Error::NotLeader));
+    assert!(
+        record(shard.ask(false, get("k", ANY_AGE)).0)
+            .unwrap()
+            .is_some()
+    );
+
+    let (response, barrier) = shard.ask(true, get("k", ReadMode::Leader));
+    assert_eq!(
+        (record(response), barrier),
+        (Ok(None), Barrier::Confirmed(shard.last()))
+    );
+    assert_eq!(deletes(&shard), [(bytes("k"), DeleteCause::Expired)]);
+}
+
+#[test]
+fn scan_deletes_the_overdue_keys_of_its_page() {
+    for (reverse, key, last, deleted) in [(false, "b", "b", "a"), (true, "c", "c", "d")] {
+        let mut shard = Replicas::new();
+        shard
+            .transact(all([
+                expiring("a", 1),
+                put("b", ""),
+                put("c", ""),
+                expiring("d", 1),
+            ]))
+            .unwrap();
+        shard.pass(1);
+        let page = shard
+            .scan(
+                true,
+                Scan {
+                    reverse,
+                    ..first(2)
+                },
+            )
+            .unwrap();
+        assert_eq!(
+            (keys(&page), page.resume_after.clone()),
+            (vec![key], Some(bytes(last)))
+        );
+        assert_eq!(deletes(&shard), [(bytes(deleted), DeleteCause::Expired)]);
+    }
+}
+
+#[test]
+fn increment_keeps_the_deadline_and_restarts_after_it() {
+    let mut shard = Replicas::new();
+    let count = Operation::Increment {
+        key: bytes("n"),
+        by: 1,
+        expiry: Expiry::After { millis: 100 },
+    };
+    for expected in [1, 2, 1] {
+        let result = shard.run(count.clone()).unwrap();
+        assert!(matches!(result, OpResult::Counted { value, .. } if value == expected));
+        shard.pass(60);
+    }
+}
+
+#[test]
+fn lease_ends_with_the_keys_that_are_still_attached() {
+    let mut shard = Replicas::new();
+    let (lease, other) = (shard.grant(10), shard.grant(1000));
+    let attach = |key, lease| put_with(key, Expiry::Never, Some(lease));
+    shard
+        .transact(all(["a", "b", "c"].map(|key| attach(key, lease))))
+        .unwrap();
+    shard
+        .transact(all([put("b", ""), attach("c", other)]))
+        .unwrap();
+    shard.wait(9_000);
+    let renew = || ShardRequest::Lease {
+        lease,
+        keep_alive: true,
+    };
+    let (response, barrier) = shard.ask(true, renew());
+    assert!(matches!(barrier, Barrier::Confirmed(_)));
+    assert!(
+        matches!(response, Ok(ShardResponse::Lease { lease, remaining_ms: 10_000 }) if lease.keys == 1)
+    );
+
+    // A new leader restarts the timer in full.
+    shard.wait(9_000);
+    shard.restart();
+    shard.wait(9_999);
+    assert_eq!(deletes(&shard), []);
+    shard.wait(1);
+    assert_eq!(deletes(&shard), [(bytes("a"), DeleteCause::LeaseEnded)]);
+    assert_eq!(
+        shard.ask(true, renew()).0,
+        Err(Error::LeaseNotFound { lease })
+    );
+    assert_eq!(
+        shard.run(attach("a", lease)),
+        Err(Error::LeaseNotFound { lease })
+    );
+
+    let revoked = shard.transact(all([
+        attach("d", other),
+        Operation::Revoke { lease: other },
+    ]));
+    assert_eq!(revoked.unwrap().results[1], OpResult::Deleted { keys: 2 });
+    assert_eq!(shard.stored_tables(), [Table::Keys, Table::Usage]);
+}
+
+#[test]
+fn chosen_lease_id_must_be_unused() {
+    let mut shard = Replicas::new();
+    let id = LeaseId::new(7);
+    let grant = Operation::Grant {
+        lease: NewLease::Chosen { id },
+        ttl_seconds: 1,
+    };
+    shard.run(grant.clone()).unwrap();
+    assert_eq!(
+        shard.run(grant.clone()),
+        Err(Error::LeaseExists { lease: id })
+    );
+    shard.wait(1000);
+    shard.run(grant).unwrap();
+}
+
+#[test]
+fn lease_refuses_more_keys_than_one_entry_can_delete() {
+    let mut shard = Replicas::new();
+    let lease = shard.grant(10);
+    let attach = |n: usize| {
+        let key = n.to_string() + &"k".repeat(limits::KEY_LEN_MAX - n.to_string().len());
+        put_with(&key, Expiry::After { millis: 1 << 30 }, Some(lease))
+    };
+    let count = limits::LEASE_KEYS_LEN_MAX / limits::KEY_LEN_MAX;
+    shard.transact(all((0..count).map(attach))).unwrap();
+    assert_eq!(shard.run(attach(count)), Err(Limit::LeaseKeys.into()));
+    let keys = count as u64;
+    assert_eq!(
+        shard.run(Operation::Revoke { lease }),
+        Ok(OpResult::Deleted { keys })
+    );
+}
+
+#[test]
+fn lock_passes_to_a_live_lease_with_a_greater_token() {
+    let mut shard = Replicas::new();
+    let (holder, waiter) = (shard.grant(1), shard.grant(10));
+    let lock = |lease| Operation::Lock {
+        key: bytes("lock"),
+        lease,
+        value: Bytes::new(),
+    };
+    let Ok(OpResult::Locked { token }) = shard.run(lock(holder)) else {
+        panic!("the lock is free")
+    };
+    assert_eq!(shard.run(lock(holder)), Ok(OpResult::Locked { token }));
+    assert_eq!(shard.run(lock(waiter)), Ok(OpResult::Busy { token }));
+    let fenced = Transaction::of(put("data", "")).when(bytes("lock"), Check::token(token));
+    assert!(shard.transact(fenced.clone()).unwrap().succeeded());
+
+    shard.wait(1000);
+    assert_eq!(
+        shard.run(lock(holder)),
+        Err(Error::LeaseNotFound { lease: holder })
+    );
+    let next = shard.run(lock(waiter));
+    assert!(matches!(next, Ok(OpResult::Locked { token: next }) if next > token));
+    assert!(!shard.transact(fenced).unwrap().succeeded());
+}

@@ -1,0 +1,140 @@
+//! Barriers, leader changes, reads that need the disk, and pinned snapshots.
+
+use proptest::prelude::*;
+
+use super::*;
+
+#[test]
+fn shard_1_response_waits_for_the_entries_that_it_has_seen() {
+    let mut shard = Replicas::new();
+    let committed = shard.last();
+    let transaction =
+        Transaction::of(put("k", "")).when(bytes("k"), Check::Exists { exists: false });
+    let create = ShardRequest::Transact { transaction };
+    assert_eq!(
+        shard.ask(true, create.clone()).1,
+        Barrier::Appended(committed.next())
+    );
+    assert_eq!(
+        shard.ask(true, create).1,
+        Barrier::Confirmed(committed.next())
+    );
+    assert_eq!(
+        shard.ask(true, get("k", ANY_AGE)).1,
+        Barrier::Observed(committed.next())
+    );
+    assert_eq!(
+        shard.ask(true, get("other", ReadMode::Leader)).1,
+        Barrier::Confirmed(committed)
+    );
+}
+
+#[test]
+fn shard_2_deposed_leader_forgets_its_uncommitted_entries() {
+    let mut shard = Replicas::new();
+    shard.run(put("k", "lost")).unwrap();
+    shard.elect();
+    let transaction = Transaction::of(put("k", ""));
+    assert_eq!(
+        shard.ask(false, ShardRequest::Transact { transaction }).0,
+        Err(Error::NotLeader)
+    );
+    shard.elect();
+    assert_eq!(shard.get("k"), None);
+}
+
+#[test]
+fn evaluation_that_needs_the_disk_runs_again_after_a_job() {
+    let mut shard = Replicas::new();
+    shard.transact(all([put("a", ""), put("b", "")])).unwrap();
+    shard.stored_tables();
+    shard.store.db.flush().unwrap();
+    let range = KeyRange::ALL;
+    assert_eq!(
+        shard.run(Operation::DeleteRange { range }),
+        Ok(OpResult::Deleted { keys: 2 })
+    );
+    assert_eq!(shard.jobs_run, 1);
+}
+
+#[test]
+fn pinned_snapshot_stays_until_it_is_idle_or_the_leader_changes() {
+    let mut shard = Replicas::new();
+    shard.run(put("a", "")).unwrap();
+    shard.stored_tables();
+    shard.run(put("b", "")).unwrap();
+    let pin = |shard: &mut Replicas| {
+        let revisions = vec![shard.last()];
+        assert_eq!(
+            shard.run(Operation::Pin),
+            Ok(OpResult::Pinned { revisions })
+        );
+        let (scan, revision) = (first(5), shard.last());
+        ShardRequest::ScanPinned { scan, revision }
+    };
+    let scan = pin(&mut shard);
+    let range = KeyRange::ALL;
+    shard
+        .transact(all([Operation::DeleteRange { range }, put("c", "")]))
+        .unwrap();
+    shard.stored_tables();
+    for _ in 0..2 {
+        shard.wait(59_000);
+        assert_eq!(
+            keys(&page(shard.ask(true, scan.clone()).0).unwrap()),
+            ["a", "b"]
+        );
+    }
+    shard.wait(60_000);
+    assert_eq!(shard.ask(true, scan).0, Err(Error::PinLost));
+
+    let scan = pin(&mut shard);
+    shard.elect();
+    assert_eq!(shard.ask(true, scan).0, Err(Error::PinLost));
+}
+
+#[test]
+fn malformed_entry_changes_nothing() {
+    let mut shard = Replicas::new();
+    let applied = shard.follower.applied();
+    let result = shard
+        .follower
+        .apply(applied.next(), Some(&[2, 0, 0, 0, 0, 0, 0]));
+    assert!(matches!(result, Err(Error::Storage { .. })));
+    assert_eq!(shard.follower.applied(), applied);
+}
+
+/// Stored bytes must stay readable, so a change to these needs a new format number.
+#[test]
+fn entry_and_record_keep_their_bytes() {
+    let mut shard = Replicas::new();
+    shard
+        .run(put_with("k", Expiry::At { time: 5 }, None))
+        .unwrap();
+    let entry: [&[u8]; 4] = [
+        &[1, 2, 0, 0, 0],
+        &[
+            3, 2, 10, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 5, 1, b'k', 1, 0, 0, 0, 0,
+        ],
+        &[1, 1, 0, 0, 0, b'k', 0, 0, 1, 0, 1, 5, 0, 0, 0, 0, 0],
+        &[2, 2],
+    ];
+    assert_eq!(shard.log[1], Some(entry.concat()));
+    shard.stored_tables();
+    let row = shard.store.keyspace.get(&[0, 0, 0, 0, 0, 0, 0, 2, 1, b'k']);
+    assert_eq!(row.unwrap().unwrap(), [1, 2, 2, 1, 0, 1, 5, 0]);
+}
+
+proptest! {
+    #[test]
+    fn any_bytes_are_decoded_or_refused(table in 0..10_u8, bytes in prop::collection::vec(0..4_u8, 0..40)) {
+        let key = [&[0; Slot::LEN][..], &[table], &bytes[..bytes.len().min(8)]].concat();
+        let _ = crate::format::is_valid_row(&key, &bytes);
+        if let Ok(effects) = Effects::decode(&bytes) {
+            prop_assert_eq!(&effects.to_vec(), &bytes);
+        }
+        if let Ok(request) = ShardRequest::decode(&bytes) {
+            prop_assert_eq!(&request.to_vec(), &bytes);
+        }
+    }
+}
