@@ -104,10 +104,14 @@ impl Replicas {
         }
         for job in jobs {
             self.jobs_run += 1;
-            self.call(on_leader, |shard, context, out| {
-                shard.job_done(context, job.run(), out)
-            });
+            self.finish(on_leader, job.run());
         }
+    }
+
+    fn finish(&mut self, on_leader: bool, result: JobResult) {
+        self.call(on_leader, |shard, context, out| {
+            shard.job_done(context, result, out)
+        });
     }
 
     fn submit(&mut self, on_leader: bool, request: ShardRequest) -> RequestId {
