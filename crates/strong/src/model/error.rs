@@ -17,7 +17,7 @@ pub enum Error {
         /// The mistake and its correction.
         why: String,
     },
-    /// The request exceeds a fixed limit.
+    /// The request exceeds a limit.
     #[error("{limit}")]
     OverLimit {
         /// The limit.
@@ -167,7 +167,7 @@ impl From<Limit> for Error {
     }
 }
 
-/// One of the fixed [limits].
+/// One of the [limits].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
     /// [`limits::KEY_LEN_MAX`].
@@ -180,10 +180,16 @@ pub enum Limit {
     ResultsLen,
     /// [`limits::RANGE_KEYS_MAX`].
     RangeKeys,
-    /// [`limits::LEASE_KEYS_MAX`] or [`limits::LEASE_KEYS_LEN_MAX`].
+    /// [`limits::LEASE_KEYS_MAX`], or the size of the entry that ends the lease.
     LeaseKeys,
     /// [`limits::LEASES_MAX`].
     Leases,
+    /// The size of a log entry, which the engine's settings can make smaller than
+    /// [`limits::TRANSACTION_LEN_MAX`].
+    EntryLen {
+        /// The limit in bytes.
+        max: u64,
+    },
 }
 
 encoded_variants!(Limit {
@@ -194,6 +200,7 @@ encoded_variants!(Limit {
     5 => RangeKeys {},
     6 => LeaseKeys {},
     7 => Leases {},
+    8 => EntryLen { max },
 });
 
 /// Describes a request that exceeds the limit.
@@ -208,7 +215,7 @@ impl fmt::Display for Limit {
             ),
             Self::TransactionLen => write!(
                 f,
-                "the transaction or its changes are larger than {} MiB; split it",
+                "the transaction is larger than {} MiB; split it",
                 limits::TRANSACTION_LEN_MAX >> 20
             ),
             Self::ResultsLen => write!(
@@ -223,9 +230,12 @@ impl fmt::Display for Limit {
             ),
             Self::LeaseKeys => write!(
                 f,
-                "the lease would have more than {} keys, or more than {} MiB of keys; use another lease",
-                limits::LEASE_KEYS_MAX,
-                limits::LEASE_KEYS_LEN_MAX >> 20
+                "the lease would have more than {} keys, or more than one log entry can delete; use another lease",
+                limits::LEASE_KEYS_MAX
+            ),
+            Self::EntryLen { max } => write!(
+                f,
+                "the changes do not fit into one log entry of {max} bytes; write fewer or smaller keys and values at once"
             ),
             Self::Leases => write!(
                 f,

@@ -26,9 +26,6 @@ pub const RANGE_KEYS_MAX: usize = 10_000;
 /// The maximum number of keys attached to one lease. One log entry deletes them all.
 pub const LEASE_KEYS_MAX: usize = 10_000;
 
-/// The maximum total size of the keys attached to one lease, without their values.
-pub const LEASE_KEYS_LEN_MAX: usize = 2 << 20;
-
 /// The maximum number of leases in one shard. The leader keeps a timer for each.
 pub const LEASES_MAX: usize = 100_000;
 

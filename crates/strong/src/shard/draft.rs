@@ -33,8 +33,28 @@ pub(super) struct Environment {
     pub(super) leases: usize,
     pub(super) is_disk_full: bool,
     pub(super) is_quota_reached: bool,
+    /// The maximum size of a log entry, in bytes.
+    pub(super) entry_len_max: usize,
     /// Whether to collect locks. They are not needed while no transaction is prepared.
     pub(super) needs_locks: bool,
+}
+
+impl Environment {
+    /// Refuses an entry of `len` bytes if the log cannot store it.
+    pub(super) const fn check_entry(&self, len: usize) -> Result<(), Limit> {
+        match len > self.entry_len_max {
+            true => Err(Limit::EntryLen {
+                max: self.entry_len_max as u64,
+            }),
+            false => Ok(()),
+        }
+    }
+}
+
+/// Returns an upper bound on the size of an entry that deletes `keys` keys of `keys_len` bytes in
+/// total. Each key has up to two index rows, and changes the row of its lease.
+pub(super) const fn deletion_size(keys: usize, keys_len: usize) -> usize {
+    3 * keys_len + 100 * (keys + 1)
 }
 
 /// The outcome of an evaluation.
@@ -183,8 +203,8 @@ impl<'a> Draft<'a> {
             if self.range_keys + listed.len() > limits::RANGE_KEYS_MAX {
                 return Err(Limit::RangeKeys.into());
             }
-            match keys_len > limits::TRANSACTION_LEN_MAX {
-                true => Err(Limit::TransactionLen.into()),
+            match keys_len > limits::RESULTS_LEN_MAX {
+                true => Err(Limit::ResultsLen.into()),
                 false => Ok(ControlFlow::Continue(())),
             }
         })?;
@@ -318,9 +338,9 @@ impl<'a> Draft<'a> {
         {
             row.keys += 1;
             row.keys_len += key.len() as u64;
-            if row.keys > limits::LEASE_KEYS_MAX as u64
-                || row.keys_len > limits::LEASE_KEYS_LEN_MAX as u64
-            {
+            let size = |n: u64| usize::try_from(n).unwrap_or(usize::MAX >> 8);
+            let end = deletion_size(size(row.keys), size(row.keys_len));
+            if size(row.keys) > limits::LEASE_KEYS_MAX || end > self.environment.entry_len_max {
                 return Err(Limit::LeaseKeys.into());
             }
             self.set_lease(lease, Some(row));
@@ -358,10 +378,8 @@ impl<'a> Draft<'a> {
                 None => effects.delete_row(Table::Leases, lease_key(lease)),
             }
         }
-        match effects.size() > limits::TRANSACTION_LEN_MAX {
-            true => Err(Limit::TransactionLen),
-            false => Ok(changes),
-        }
+        self.environment.check_entry(effects.size())?;
+        Ok(changes)
     }
 }
 

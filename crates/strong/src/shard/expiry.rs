@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::draft::Draft;
+use super::draft::{Draft, deletion_size};
 use super::view::{Halt, malformed};
 use crate::format::{Deadline, Expiring, Table};
 use crate::model::{DeleteCause, KeyRange};
@@ -16,22 +16,18 @@ use crate::model::{DeleteCause, KeyRange};
 /// The maximum number of index rows that one sweep visits, including deleted ones.
 const SWEEP_ROWS_MAX: usize = 1000;
 
-/// An entry takes no further key once its keys have this total size, in bytes. The entry has up to
-/// three rows for each.
-const KEYS_LEN_MAX: usize = 1 << 20;
-
 /// Deletes those of `keys` that are overdue, or as many as fit into an entry.
 pub(super) fn expire(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<(), Halt> {
     let mut keys_len = 0;
-    for key in keys {
+    for (earlier, key) in keys.iter().enumerate() {
+        keys_len += key.len();
+        if !has_room(draft, earlier, keys_len) {
+            break;
+        }
         if let Some(record) = draft.get(key)?
             && record.is_overdue(draft.environment.now)
         {
             draft.delete(key, (&record).into(), DeleteCause::Expired)?;
-            keys_len += key.len();
-        }
-        if keys_len >= KEYS_LEN_MAX {
-            break;
         }
     }
     Ok(())
@@ -51,14 +47,14 @@ pub(super) fn sweep(draft: &mut Draft<'_>, from: &Bytes) -> Result<Option<Bytes>
         .visit(Table::Deadlines, &range, false, |row_key, found| {
             let deadline =
                 Deadline::of_row_key(row_key).ok_or_else(|| malformed(Table::Deadlines))?;
-            let is_full = rows == SWEEP_ROWS_MAX || keys_len >= KEYS_LEN_MAX;
+            keys_len += deadline.key.len();
+            let is_full = rows == SWEEP_ROWS_MAX || !has_room(draft, rows, keys_len);
             if is_full || deadline.time > draft.environment.now {
                 next = Some(Bytes::copy_from_slice(row_key));
                 return Ok(ControlFlow::Break(()));
             }
             rows += 1;
             if !found.is_deleted() {
-                keys_len += deadline.key.len();
                 due.push(deadline);
             }
             Ok(ControlFlow::Continue(()))
@@ -74,4 +70,9 @@ pub(super) fn sweep(draft: &mut Draft<'_>, from: &Bytes) -> Result<Option<Bytes>
         }
     }
     Ok(next)
+}
+
+/// Returns whether an entry can delete one more key after `earlier` keys. `keys_len` includes it.
+const fn has_room(draft: &Draft<'_>, earlier: usize, keys_len: usize) -> bool {
+    earlier == 0 || deletion_size(earlier + 1, keys_len) <= draft.environment.entry_len_max
 }

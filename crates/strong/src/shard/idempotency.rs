@@ -4,13 +4,13 @@
 //! been refused.
 
 use bytes::Bytes;
-use ringwood_env::UnixMillis;
 use ringwood_wire::Encoded;
 
+use super::draft::Environment;
 use super::view::{Halt, View};
 use crate::format::{Deadline, Effects, Expiring, RequestRow, Table};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{Error, Idempotency, Limit, Verdict, limits};
+use crate::model::{Error, Idempotency, Verdict, limits};
 
 /// Returns the recorded result of an earlier attempt of the request.
 pub(super) fn replay(
@@ -30,12 +30,13 @@ pub(super) fn replay(
     }
 }
 
-/// Adds the record of `result` to `effects`, unless a retry should run again.
+/// Adds the record of `result` to `effects`, unless a retry should run again. After an error
+/// the caller discards `effects`.
 pub(super) fn record(
     effects: &mut Effects,
     request: &Idempotency,
     result: &Result<Verdict, Error>,
-    now: UnixMillis,
+    environment: &Environment,
 ) -> Result<(), Error> {
     let is_transient = matches!(
         result,
@@ -49,16 +50,14 @@ pub(super) fn record(
         fingerprint: request.fingerprint,
         result: result.clone(),
     };
-    let row = row.to_vec();
-    if effects.size() + row.len() > limits::TRANSACTION_LEN_MAX {
-        return Err(Limit::TransactionLen.into());
-    }
     let deadline = Deadline {
-        time: now.saturating_add(limits::IDEMPOTENCY_WINDOW.as_secs() * 1000),
+        time: environment
+            .now
+            .saturating_add(limits::IDEMPOTENCY_WINDOW.as_secs() * 1000),
         kind: Expiring::Request,
         key: request.key.clone(),
     };
-    effects.put_row(Table::Requests, request.key.clone(), row.into());
+    effects.put_row(Table::Requests, request.key.clone(), row.to_vec().into());
     effects.put_row(Table::Deadlines, deadline.row_key(), Bytes::new());
-    Ok(())
+    Ok(environment.check_entry(effects.size())?)
 }

@@ -5,7 +5,7 @@ use ringwood_lsm::{Db, Keyspace};
 use super::job::Job;
 use super::request::ShardResponse;
 use crate::commit::Message;
-use crate::model::{Error, Now, Revision, ShardId};
+use crate::model::{Error, Now, Revision, ShardId, limits};
 
 /// The engine, and its keyspace [`STATE_KEYSPACE`](crate::format::STATE_KEYSPACE).
 #[derive(Clone, Debug)]
@@ -20,7 +20,7 @@ pub struct StateStore {
 pub type RequestId = u64;
 
 /// The circumstances of one call.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub struct Context {
     /// The time.
     pub now: Now,
@@ -31,6 +31,21 @@ pub struct Context {
     pub is_disk_full: bool,
     /// Whether the namespace has reached its quota. The leader then refuses to let the shard grow.
     pub is_quota_reached: bool,
+    /// The size of the largest entry that the log can store, in bytes. The leader appends no larger
+    /// one. A value above [`limits::TRANSACTION_LEN_MAX`] has no effect.
+    pub entry_len_max: usize,
+}
+
+impl Default for Context {
+    fn default() -> Self {
+        Self {
+            now: Now::default(),
+            last_index: Revision::NONE,
+            is_disk_full: false,
+            is_quota_reached: false,
+            entry_len_max: limits::TRANSACTION_LEN_MAX,
+        }
+    }
 }
 
 /// Work for the group that hosts the shard. The group performs the outputs of a call in order, and

@@ -162,10 +162,11 @@ impl Server<'_> {
             observed,
             ..
         } = self.admit(run, |draft| evaluate::transact(draft, transaction))?;
+        let environment = self.turn.environment(false);
         if let Some(request) = &transaction.idempotency
             && !transaction.is_read_only()
             && let Err(error) =
-                idempotency::record(&mut changes.effects, request, &result, now.wall)
+                idempotency::record(&mut changes.effects, request, &result, &environment)
         {
             (result, changes) = (Err(error), Changes::default());
         }

@@ -15,9 +15,10 @@ use super::timers::Timers;
 use super::{evaluate, idempotency};
 use crate::commit::{AttemptId, Decision, Evaluation, Host, LockSet, Message, Release};
 use crate::format::{DecisionRow, Effects, PreparedRow, Table};
-use crate::model::{
-    Error, Idempotency, KeyRange, Limit, Revision, ShardId, Transaction, Verdict, limits,
-};
+use crate::model::{Error, Idempotency, KeyRange, Revision, ShardId, Transaction, Verdict, limits};
+
+/// The maximum number of decisions that one entry deletes.
+const FORGET_MAX: usize = 1000;
 
 /// The memory of a leader, apart from its lock table. It is empty on other replicas.
 #[derive(Debug, Default)]
@@ -51,6 +52,7 @@ impl Turn<'_> {
             leases: self.tenure.timers.leases(),
             is_disk_full: self.context.is_disk_full,
             is_quota_reached: self.context.is_quota_reached,
+            entry_len_max: self.context.entry_len_max.min(limits::TRANSACTION_LEN_MAX),
             needs_locks,
         }
     }
@@ -154,16 +156,14 @@ impl Host for Turn<'_> {
             locks: locks.clone(),
             effects: changes.effects,
         };
-        let encoded = row.to_vec();
-        if encoded.len() > limits::TRANSACTION_LEN_MAX {
-            return Err(Limit::TransactionLen.into());
-        }
+        let mut effects = Effects::default();
+        let key = PreparedRow::key(self.context.last_index.next());
+        effects.put_row(Table::Prepared, key, row.to_vec().into());
+        // The resolve entry is smaller, because it has no locks.
+        self.environment(false).check_entry(effects.size())?;
         if changes.pins {
             self.pin();
         }
-        let mut effects = Effects::default();
-        let key = PreparedRow::key(self.context.last_index.next());
-        effects.put_row(Table::Prepared, key, encoded.into());
         let index = self.append(effects, changes.grows);
         self.tenure.prepared.insert(index, row.effects);
         Ok(index)
@@ -184,9 +184,9 @@ impl Host for Turn<'_> {
         record: Option<(&Idempotency, &Result<Verdict, Error>)>,
     ) -> Result<bool, Error> {
         let mut changes = changes.unwrap_or_default();
-        let effects = &mut changes.effects;
+        let (effects, environment) = (&mut changes.effects, self.environment(false));
         if let Some((request, result)) = record {
-            idempotency::record(effects, request, result, self.context.now.wall)?;
+            idempotency::record(effects, request, result, &environment)?;
         }
         if let Some(decision) = decision {
             let row = DecisionRow(decision.clone()).to_vec();
@@ -196,15 +196,18 @@ impl Host for Turn<'_> {
                 row.into(),
             );
         }
+        environment.check_entry(effects.size())?;
         Ok(self.accept(changes).is_some())
     }
 
     fn forget(&mut self, attempts: Vec<AttemptId>) {
-        let mut effects = Effects::default();
-        for attempt in attempts {
-            effects.delete_row(Table::Decisions, DecisionRow::key(attempt));
+        for attempts in attempts.chunks(FORGET_MAX) {
+            let mut effects = Effects::default();
+            for &attempt in attempts {
+                effects.delete_row(Table::Decisions, DecisionRow::key(attempt));
+            }
+            self.append(effects, false);
         }
-        self.append(effects, false);
     }
 
     fn answer(&mut self, caller: RequestId, result: Result<Verdict, Error>, release: Release) {

@@ -184,21 +184,29 @@ fn chosen_lease_id_must_be_unused() {
 }
 
 #[test]
-fn lease_refuses_more_keys_than_one_entry_can_delete() {
+fn expiry_stays_within_the_size_of_an_entry() {
     let mut shard = Replicas::new();
+    shard.context.entry_len_max = 4096;
     let lease = shard.grant(10);
-    let attach = |n: usize| {
-        let key = n.to_string() + &"k".repeat(limits::KEY_LEN_MAX - n.to_string().len());
-        put_with(&key, Expiry::After { millis: 1 << 30 }, Some(lease))
-    };
-    let count = limits::LEASE_KEYS_LEN_MAX / limits::KEY_LEN_MAX;
-    shard.transact(all((0..count).map(attach))).unwrap();
-    assert_eq!(shard.run(attach(count)), Err(Limit::LeaseKeys.into()));
-    let keys = count as u64;
+    let key = |n: u32| format!("{n:0400}");
+    let attach = |n| put_with(&key(n), Expiry::After { millis: 1 << 30 }, Some(lease));
+    for n in 0..3 {
+        shard.run(attach(n)).unwrap();
+    }
+    assert_eq!(shard.run(attach(3)), Err(Limit::LeaseKeys.into()));
+    let too_many = all((10..20).map(|n| expiring(&key(n), 1)));
     assert_eq!(
-        shard.run(Operation::Revoke { lease }),
-        Ok(OpResult::Deleted { keys })
+        shard.transact(too_many),
+        Err(Limit::EntryLen { max: 4096 }.into())
     );
+    for n in 10..30 {
+        shard.run(expiring(&key(n), 1)).unwrap();
+    }
+    shard.pass(1);
+    assert_eq!(shard.scan(true, first(13)).unwrap().items.len(), 3);
+    shard.wait(10_000);
+    assert_eq!(shard.stored_tables(), [Table::Usage]);
+    assert!(shard.log.iter().flatten().all(|entry| entry.len() <= 4096));
 }
 
 #[test]
