@@ -76,6 +76,10 @@ enum Chore {
     KillTest(system::kill_test::Arguments),
     /// Kill, pause, partition and wipe the nodes of a real cluster while clients check every response.
     RingTest(system::ring_test::Arguments),
+    /// Inject the faults of the ring test while clients transfer, compare-and-set and watch.
+    StrongTest(system::ring_test::strong::Arguments),
+    /// Move a shard ten times the memory budget, time failovers, and measure 1,024 idle shards.
+    ShardTest(system::shard_test::Arguments),
     /// Upgrade a cluster of the latest release to this build, one node at a time, under load.
     UpgradeTest(system::ring_test::upgrade::Arguments),
     /// Import a real directory tree into a cluster while nodes fail, join and are replaced.
@@ -131,6 +135,8 @@ fn run(chore: Chore) -> Result<()> {
         Chore::Scale(arguments) => scale::run(&root(), &arguments),
         Chore::KillTest(arguments) => system::kill_test::run(&root(), &arguments),
         Chore::RingTest(arguments) => system::ring_test::run(&root(), &arguments),
+        Chore::StrongTest(arguments) => system::ring_test::strong::run(&root(), &arguments),
+        Chore::ShardTest(arguments) => system::shard_test::run(&root(), &arguments),
         Chore::TreeTest(arguments) => system::tree_test::run(&root(), &arguments),
         Chore::HealTest(arguments) => system::heal_test::run(&root(), &arguments),
         Chore::PartitionTest(arguments) => system::partition_test::run(&root(), &arguments),

@@ -62,9 +62,16 @@ pub(crate) fn rss_kib(pid: u32) -> Result<u64> {
 
 /// Measures the CPU use of a process over `time`, in percent of one core.
 pub(crate) fn cpu_percent(pid: u32, time: Duration) -> Result<f64> {
-    let before = ticks(pid)?;
+    Ok(cpu_percent_of_each(&[pid], time)?[0])
+}
+
+/// Like [`cpu_percent`], for several processes during the same period.
+pub(crate) fn cpu_percent_of_each(pids: &[u32], time: Duration) -> Result<Vec<f64>> {
+    let before = pids.iter().map(|&pid| ticks(pid));
+    let before = before.collect::<Result<Vec<_>>>()?;
     thread::sleep(time);
-    Ok((ticks(pid)? - before) / TICKS / time.as_secs_f64() * 100.0)
+    let percent = |(&pid, before)| Ok((ticks(pid)? - before) / TICKS / time.as_secs_f64() * 100.0);
+    pids.iter().zip(before).map(percent).collect()
 }
 
 /// Returns the total CPU time of a process.

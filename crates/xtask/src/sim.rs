@@ -13,15 +13,18 @@ pub(crate) struct Arguments {
     /// Number of consecutive seeds to run. Each run injects faults and then checks recovery.
     #[arg(long, default_value_t = 1)]
     count: u64,
-    /// Simulated seconds of fault injection in each run.
-    #[arg(long, default_value_t = 60)]
-    seconds: u64,
+    /// Simulated seconds of fault injection in each run, instead of the default for its kind.
+    #[arg(long)]
+    seconds: Option<u64>,
     /// Initial number of nodes, instead of the number drawn from the seed.
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..))]
     nodes: Option<u8>,
     /// Also take, prune and restore backups, on five nodes.
     #[arg(long)]
     backups: bool,
+    /// Run the clients of a strong namespace instead.
+    #[arg(long, conflicts_with = "backups")]
+    strong: bool,
     /// Print the configuration, the events and the report of each run.
     #[arg(long)]
     explain: bool,
@@ -43,12 +46,17 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         ])
         .args(["--seed", &arguments.seed.to_string()])
         .args(["--count", &arguments.count.to_string()]);
-    command.args(["--seconds", &arguments.seconds.to_string()]);
+    if let Some(seconds) = arguments.seconds {
+        command.args(["--seconds", &seconds.to_string()]);
+    }
     if let Some(nodes) = arguments.nodes {
         command.args(["--nodes", &nodes.to_string()]);
     }
     if arguments.backups {
         command.arg("--backups");
+    }
+    if arguments.strong {
+        command.arg("--strong");
     }
     if arguments.explain {
         command.arg("--explain");

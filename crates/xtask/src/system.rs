@@ -9,5 +9,6 @@ pub(crate) mod idle_test;
 pub(crate) mod kill_test;
 pub(crate) mod partition_test;
 pub(crate) mod ring_test;
+pub(crate) mod shard_test;
 pub(crate) mod start_test;
 pub(crate) mod tree_test;

@@ -139,16 +139,8 @@ impl Trial<'_> {
 
 /// Measures the CPU use of all nodes during the same period without requests.
 fn idle(nodes: &[Server], rest: Duration) -> Result<()> {
-    let times = || -> Result<Vec<Duration>> {
-        let pids = nodes.iter().map(Server::pid);
-        pids.map(process::processor_time).collect()
-    };
-    let before = times()?;
-    thread::sleep(rest);
-    let percent = |(after, before): (Duration, Duration)| {
-        100.0 * after.saturating_sub(before).div_duration_f64(rest)
-    };
-    let cpu: Vec<f64> = times()?.into_iter().zip(before).map(percent).collect();
+    let pids: Vec<_> = nodes.iter().map(Server::pid).collect();
+    let cpu = process::cpu_percent_of_each(&pids, rest)?;
     let rss = nodes.iter().map(|node| process::rss_kib(node.pid()));
     let rss = rss.collect::<Result<Vec<_>>>()?;
     let figures = json!({ "step": "idle", "cpu_percent": cpu, "rss_kib": rss });

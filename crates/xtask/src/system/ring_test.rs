@@ -9,6 +9,8 @@
 //! - `own` covers keys with a single writer, at every consistency level and with TTLs, batches and
 //!   scans. Its models are `history` and `walk`.
 //! - `shared` covers keys that all clients write. Its models are `elements` and `sum`.
+//!
+//! `upgrade` and `strong` are separate tests that use the same clients or the same faults.
 
 mod client;
 mod clock;
@@ -20,6 +22,7 @@ mod nodes;
 mod own;
 mod requests;
 mod shared;
+pub(crate) mod strong;
 mod sum;
 pub(crate) mod upgrade;
 mod walk;

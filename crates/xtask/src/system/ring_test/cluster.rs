@@ -31,7 +31,11 @@ impl Urls {
     }
 
     pub(super) fn create_siblings_namespace(&self) -> Result<()> {
-        let namespace = json!({ "name": SIBLINGS, "policy": { "conflicts": "siblings" } });
+        self.create_namespace(SIBLINGS, &json!({ "conflicts": "siblings" }))
+    }
+
+    pub(super) fn create_namespace(&self, name: &str, policy: &Value) -> Result<()> {
+        let namespace = json!({ "name": name, "policy": policy });
         let url = format!("{}/v1/namespaces", self.get()[0]);
         let made = http::agent().post(url).send(namespace.to_string())?;
         ensure!(

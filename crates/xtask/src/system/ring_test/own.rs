@@ -120,7 +120,7 @@ impl Own {
         let path = format!("/v1/kv/{}?encoding=utf8", self.name(key));
         let (reply, asked) = timed(level, || requests.at(level, "get", "GET", &path, ()));
         let read = match reply {
-            Reply::Failed(_) => return Ok(false),
+            Reply::ConditionFailed | Reply::Failed(_) => return Ok(false),
             Reply::Missing(_) => None,
             Reply::Done(told) => Some(found(&serde_json::from_str(&told.body)?)?),
         };
@@ -262,7 +262,7 @@ impl Own {
             return Ok(false);
         }
         let read = match requests.at(Level::All, "get", "GET", &path, ()) {
-            Reply::Failed(_) => return Ok(false),
+            Reply::ConditionFailed | Reply::Failed(_) => return Ok(false),
             Reply::Missing(_) => None,
             Reply::Done(told) => Some(told.body),
         };

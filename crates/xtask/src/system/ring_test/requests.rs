@@ -20,9 +20,11 @@ const CONTEXT: &str = "ringwood-context";
 const CONSISTENCY: &str = "ringwood-consistency";
 /// Error codes that these clients must never receive, whatever the fault. In particular, a cursor
 /// is valid on every node.
-const MISUNDERSTOOD: [&str; 4] = [
+const MISUNDERSTOOD: [&str; 6] = [
     "CURSOR_INVALID",
+    "FUTURE_REVISION",
     "HEADER_INVALID",
+    "IDEMPOTENCY_KEY_REUSED",
     "JSON_INVALID",
     "PARAMETER_INVALID",
 ];
@@ -41,6 +43,8 @@ pub(super) enum Reply {
     Done(Told),
     /// The key has no value.
     Missing(Told),
+    /// A precondition did not hold.
+    ConditionFailed,
     Failed(Outcome),
 }
 
@@ -49,6 +53,7 @@ pub(super) struct Told {
     pub(super) body: String,
     /// The causal context that the response returned.
     pub(super) context: Option<String>,
+    pub(super) etag: Option<String>,
 }
 
 /// The outcome of a write.
@@ -68,6 +73,7 @@ impl Reply {
     pub(super) fn outcome(&self) -> Outcome {
         match self {
             Self::Failed(outcome) => *outcome,
+            Self::ConditionFailed => Outcome::NotApplied,
             Self::Done(_) | Self::Missing(_) => Outcome::Applied,
         }
     }
@@ -145,7 +151,7 @@ impl Requests {
             Level::Quorum => "quorum",
             Level::All => "all",
         };
-        let reply = self.send(method, path, Some((CONSISTENCY, level)), body);
+        let reply = self.send(method, path, &[(CONSISTENCY, level)], body);
         if !matches!(reply, Reply::Failed(_)) {
             *self
                 .counts
@@ -157,26 +163,36 @@ impl Requests {
     }
 
     pub(super) fn get(&mut self, path: &str) -> Reply {
-        self.send("GET", path, None, ())
+        self.send("GET", path, &[], ())
     }
 
     pub(super) fn delete(&mut self, path: &str, context: Option<&str>) -> Reply {
-        self.send("DELETE", path, context.map(|read| (CONTEXT, read)), ())
+        self.send(
+            "DELETE",
+            path,
+            context.map(|read| (CONTEXT, read)).as_slice(),
+            (),
+        )
     }
 
     pub(super) fn put(&mut self, path: &str, context: Option<&str>, value: String) -> Reply {
-        self.send("PUT", path, context.map(|read| (CONTEXT, read)), value)
+        self.send(
+            "PUT",
+            path,
+            context.map(|read| (CONTEXT, read)).as_slice(),
+            value,
+        )
     }
 
     pub(super) fn post(&mut self, path: &str, body: &Value) -> Reply {
-        self.send("POST", path, None, body.to_string())
+        self.send("POST", path, &[], body.to_string())
     }
 
-    fn send(
+    pub(super) fn send(
         &mut self,
         method: &str,
         path: &str,
-        header: Option<(&str, &str)>,
+        headers: &[(&str, &str)],
         body: impl AsSendBody,
     ) -> Reply {
         let urls = self.urls.get();
@@ -184,18 +200,24 @@ impl Requests {
         let request = Request::builder()
             .method(method)
             .uri(format!("{url}{path}"));
-        let request = match header {
-            Some((name, value)) => request.header(name, value),
-            None => request,
-        };
+        let request = (headers.iter()).fold(request, |request, &(name, value)| {
+            request.header(name, value)
+        });
         let request = request.body(body).expect("paths and contexts are in order");
         let began = Instant::now();
         let answered = self.agent.run(request).and_then(|answer| {
             let status = answer.status().as_u16();
-            let context = answer.headers().get(CONTEXT);
-            let context = context.and_then(|context| Some(context.to_str().ok()?.to_owned()));
+            let header = |name| Some(answer.headers().get(name)?.to_str().ok()?.to_owned());
+            let (context, etag) = (header(CONTEXT), header("etag"));
             let body = answer.into_body().read_to_string()?;
-            Ok((status, Told { body, context }))
+            Ok((
+                status,
+                Told {
+                    body,
+                    context,
+                    etag,
+                },
+            ))
         });
         let (status, told) = match answered {
             Ok(answered) => answered,
@@ -221,6 +243,10 @@ impl Requests {
         if code == "KEY_NOT_FOUND" {
             self.counts.done(began);
             return Reply::Missing(told);
+        }
+        if code == "PRECONDITION_FAILED" {
+            self.counts.done(began);
+            return Reply::ConditionFailed;
         }
         self.counts.failed(&format!("{status} {code}"));
         if MISUNDERSTOOD.contains(&code) {

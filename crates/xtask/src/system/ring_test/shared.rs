@@ -133,7 +133,7 @@ impl<'a> Party<'a> {
         let sent = lock(model).now();
         let path = format!("/v1/namespaces/{SIBLINGS}/kv/key{key}?encoding=utf8");
         let (elements, context) = match requests.get(&path) {
-            Reply::Failed(_) => return Ok(false),
+            Reply::ConditionFailed | Reply::Failed(_) => return Ok(false),
             Reply::Missing(told) => (BTreeSet::new(), told.context),
             Reply::Done(told) => {
                 let body: Value = serde_json::from_str(&told.body)?;
@@ -188,7 +188,7 @@ impl<'a> Party<'a> {
     fn read_set(&self, key: usize, requests: &mut Requests) -> Result<bool> {
         let sent = lock(&self.shared.sets[key]).now();
         match requests.get(&format!("/v1/sets/key{key}")) {
-            Reply::Failed(_) => return Ok(false),
+            Reply::ConditionFailed | Reply::Failed(_) => return Ok(false),
             Reply::Missing(_) => self.check_elements(key, sent, &BTreeSet::new())?,
             Reply::Done(told) => self.check_set(key, sent, &told)?,
         }
@@ -220,7 +220,7 @@ impl<'a> Party<'a> {
         let model = &self.shared.sums[key];
         let least = lock(model).least();
         let said = match requests.get(&format!("/v1/counters/key{key}")) {
-            Reply::Failed(_) => return Ok(false),
+            Reply::ConditionFailed | Reply::Failed(_) => return Ok(false),
             Reply::Missing(_) => 0,
             Reply::Done(told) => {
                 let body: Value = serde_json::from_str(&told.body)?;

@@ -1,0 +1,36 @@
+//! A counter that all its clients increment with a get and a put with `If-Match`.
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::super::requests::{Reply, Requests};
+use super::NAMESPACE;
+use super::account::{self, Account, Accounts};
+use crate::draw::Draw;
+
+pub(super) const KEY: &str = "counter";
+
+/// Tries to increment the counter, and returns whether that succeeded.
+pub(super) fn increment(requests: &mut Requests, draw: &mut Draw) -> Result<bool> {
+    let path = format!("{NAMESPACE}/raw/{KEY}");
+    let replica = ["leader", "follower"][draw.index(2)];
+    let told = match requests.get(&format!("{path}?read={replica}")) {
+        Reply::Done(told) => told,
+        Reply::Missing(_) => bail!("the counter is gone"),
+        Reply::ConditionFailed | Reply::Failed(_) => return Ok(false),
+    };
+    let revision = told.etag.context("a value has an ETag")?;
+    let next = Account::parse(&told.body)?.plus(0).to_string();
+    let send =
+        |key: (&str, &str)| requests.send("PUT", &path, &[key, ("if-match", &revision)], &next);
+    Ok(account::until_known(draw, send)?.is_some())
+}
+
+/// Checks that the final value equals the number of successful increments.
+pub(super) fn check(accounts: &Accounts, increments: u64) -> Result<()> {
+    let value = accounts.get(KEY).context("the counter is gone")?.writes;
+    ensure!(
+        value == increments,
+        "the counter is {value} after {increments} increments"
+    );
+    Ok(())
+}
