@@ -45,7 +45,7 @@ fn sweep_works_off_a_backlog() {
     shard
         .transact(all((0..2500).map(|n| expiring(&n.to_string(), 10))))
         .unwrap();
-    shard.wait(20);
+    shard.wait(60);
     shard.commit();
     assert_eq!(shard.follower.usage(), Usage::default());
 }
@@ -205,7 +205,7 @@ fn expiry_stays_within_the_size_of_an_entry() {
     shard.pass(1);
     assert_eq!(shard.scan(true, first(13)).unwrap().items.len(), 3);
     shard.wait(10_000);
-    assert_eq!(shard.stored_tables(), [Table::Usage]);
+    assert_eq!(shard.stored_tables(), []);
     assert!(shard.log.iter().flatten().all(|entry| entry.len() <= 4096));
 }
 

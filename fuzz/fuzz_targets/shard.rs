@@ -1,0 +1,17 @@
+//! Arbitrary bytes as a log entry and as a stored row of a shard.
+#![no_main]
+
+use ringwood_strong::format::{Effects, is_valid_row};
+use ringwood_wire::Encoded;
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    if let Ok(effects) = Effects::decode(bytes) {
+        assert_eq!(effects.to_vec(), bytes);
+        assert!(effects.size() >= bytes.len());
+    }
+    if let Some((&key_len, row)) = bytes.split_first()
+        && let Some((key, value)) = row.split_at_checked(key_len.into())
+    {
+        let _ = is_valid_row(key, value);
+    }
+});
