@@ -251,6 +251,12 @@ impl Shard {
         self.state.locks().len()
     }
 
+    /// Returns whether the leader holds a pinned snapshot.
+    #[must_use]
+    pub fn has_pins(&self) -> bool {
+        self.tenure.pins.next_deadline().is_some()
+    }
+
     /// Reads the whole state at the applied revision, and returns its hash. Replicas with the same
     /// applied revision have the same hash.
     ///

@@ -1,0 +1,224 @@
+//! Writes the record with which a copy starts: after its founding, a snapshot, or a jump of its
+//! revisions.
+//!
+//! A jump continues an existing copy at a far higher index, in a forced generation or after buffered
+//! entries may have been lost (`group-5`). The copy first applies its whole log, which can take
+//! several batches. It then drops the log, so every watch has to resynchronize.
+
+use std::collections::VecDeque;
+
+use ringwood_lsm::{Batch, ReadOptions};
+use ringwood_protocol::raft::{Index, Members, Term};
+use ringwood_protocol::topology::{self, GroupMember};
+use ringwood_types::Epoch;
+
+use super::interface::Config;
+use crate::format::Slot;
+use crate::log::{self, Applied, Command, CopyRecord, Entry, Member, Position, Store};
+use crate::model::{Error, ShardId};
+use crate::shard::Shard;
+
+/// The number of revisions that a copy skips if it may have lost buffered entries.
+const SKIPPED_REVISIONS: u64 = 1 << 32;
+
+/// A copy whose first record is not stored yet.
+#[derive(Debug)]
+pub(super) struct Start {
+    record: CopyRecord,
+    /// The slot of the copy that this one replaces.
+    replaces: Option<Slot>,
+    jump: Option<Jump>,
+    is_written: bool,
+}
+
+/// The copy that is being continued, and the entries that it has yet to apply.
+#[derive(Debug)]
+struct Jump {
+    old: CopyRecord,
+    shard: Shard,
+    entries: VecDeque<Entry>,
+}
+
+impl Start {
+    /// Starts the generation of `group` with an empty shard.
+    pub(super) fn found(
+        store: &Store,
+        group: &topology::Group,
+        me: GroupMember,
+        replaces: Option<Slot>,
+    ) -> Self {
+        Self::activate(first_record(store.allocate(), group, me), replaces)
+    }
+
+    /// Activates a filled slot.
+    pub(super) const fn activate(record: CopyRecord, replaces: Option<Slot>) -> Self {
+        Self {
+            record,
+            replaces,
+            jump: None,
+            is_written: false,
+        }
+    }
+
+    /// Starts the generation of `config` with the copy of an earlier generation in `slot`.
+    pub(super) fn force(store: &Store, config: &Config, slot: Slot) -> Result<Self, Error> {
+        let record = first_record(slot, &config.group, config.me);
+        let old = store.record(slot, &ReadOptions::default())?;
+        Self::jump(store, config, old, record)
+    }
+
+    /// Continues a sole member beyond any revision that it may have issued and lost.
+    pub(super) fn skip(store: &Store, config: &Config, old: CopyRecord) -> Result<Self, Error> {
+        let position = Position {
+            index: old.last.index.plus(SKIPPED_REVISIONS),
+            term: old.last.term,
+        };
+        let mut record = CopyRecord {
+            may_lose_entries: false,
+            floor: position,
+            last: position,
+            ..old.clone()
+        };
+        for entry in &store.unapplied(&old)? {
+            record.applied.advance(entry);
+        }
+        record.applied.position = position;
+        Self::jump(store, config, old, record)
+    }
+
+    fn jump(
+        store: &Store,
+        config: &Config,
+        old: CopyRecord,
+        record: CopyRecord,
+    ) -> Result<Self, Error> {
+        let jump = Jump {
+            shard: open_shard(store, config, &old)?,
+            entries: store.unapplied(&old)?.into(),
+            old,
+        };
+        Ok(Self {
+            jump: Some(jump),
+            ..Self::activate(record, None)
+        })
+    }
+
+    /// Returns the record that the copy will have.
+    pub(super) const fn record(&self) -> &CopyRecord {
+        &self.record
+    }
+
+    /// Returns the record of the copy that is being continued, if any.
+    pub(super) fn old_record(&self) -> Option<&CopyRecord> {
+        self.jump.as_ref().map(|jump| &jump.old)
+    }
+
+    pub(super) const fn replaces(&self) -> Option<Slot> {
+        self.replaces
+    }
+
+    pub(super) const fn has_writes(&self) -> bool {
+        !self.is_written
+    }
+
+    pub(super) fn write(
+        &mut self,
+        store: &Store,
+        batch: &mut Batch,
+        len_max: usize,
+    ) -> Result<(), Error> {
+        if !log::fits(batch, len_max / 2, len_max) {
+            return Ok(());
+        }
+        if let Some(jump) = &mut self.jump {
+            if !jump.entries.is_empty() {
+                return jump.apply_some(store, batch, len_max / 2);
+            }
+            let old = &jump.old;
+            store.delete_entries(batch, old.slot, old.floor.index, old.last.index);
+        }
+        // INVARIANT group-4: the old copy and the new one trade places atomically.
+        if let Some(slot) = self.replaces {
+            store.delete_slot(batch, slot);
+        }
+        store.put_record(batch, &self.record);
+        self.is_written = true;
+        Ok(())
+    }
+
+    /// Reports that a batch is stored. Returns whether the copy can be opened.
+    pub(super) fn written(&mut self) -> bool {
+        if let Some(jump) = self.jump.as_mut().filter(|_| !self.is_written) {
+            jump.shard.written();
+        }
+        self.is_written
+    }
+}
+
+impl Jump {
+    /// Applies at least one entry, and writes about `len_max` bytes of state.
+    fn apply_some(
+        &mut self,
+        store: &Store,
+        batch: &mut Batch,
+        len_max: usize,
+    ) -> Result<(), Error> {
+        while let Some(entry) = self.entries.pop_front() {
+            let effects = Command::effects_of(&entry)?;
+            self.shard.apply(log::revision(entry.index), effects)?;
+            self.old.applied.advance(&entry);
+            let next_len = self.entries.front().map_or(0, log::entry_len);
+            if self.shard.unwritten_len() + 2 * next_len > len_max {
+                break;
+            }
+        }
+        let applied = self.shard.applied();
+        (self.shard.write(batch, applied)).map_err(log::unreadable)?;
+        store.put_record(batch, &self.old);
+        Ok(())
+    }
+}
+
+pub(super) fn open_shard(
+    store: &Store,
+    config: &Config,
+    record: &CopyRecord,
+) -> Result<Shard, Error> {
+    let id = ShardId::new(record.group.shard);
+    let applied = log::revision(record.applied.position.index);
+    Shard::open(
+        store.state_store(),
+        record.slot,
+        id,
+        config.sharding,
+        applied,
+    )
+}
+
+/// Returns the record with which a founder starts a generation. All founders start alike, even if
+/// their views differ, so the epoch is left to the first leader.
+fn first_record(slot: Slot, group: &topology::Group, me: GroupMember) -> CopyRecord {
+    let position = Position {
+        index: Index::new(group.generation.first_index()),
+        term: Term::ZERO,
+    };
+    let founder = |host: &GroupMember| Member::new(*host, Index::ZERO);
+    CopyRecord {
+        slot,
+        group: group.id,
+        generation: group.generation,
+        member: founder(&me),
+        is_complete: true,
+        may_lose_entries: false,
+        term: Term::ZERO,
+        vote: None,
+        floor: position,
+        applied: Applied {
+            position,
+            members: Members::of_voters(group.founders.iter().map(founder)),
+            epoch: Epoch::default(),
+            changed: position.index,
+        },
+        last: position,
+    }
+}

@@ -1,0 +1,224 @@
+//! The settings, inputs, outputs and status of a [`Group`](super::Group).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringwood_lsm::Durability;
+use ringwood_protocol::Time;
+use ringwood_protocol::raft::{Role, Tuning};
+use ringwood_protocol::topology::{self, Command, Generation, GroupMember};
+use ringwood_types::NodeId;
+
+use super::job::Job;
+use super::message::GroupMessage;
+use crate::commit;
+use crate::log::Store;
+use crate::model::{Error, Revision, ShardId, Sharding, Usage, limits};
+use crate::shard::{RequestId, ShardRequest, ShardResponse};
+use crate::snapshot::Permits;
+
+/// The resources that all groups of a node share.
+#[derive(Debug)]
+pub struct Host {
+    pub(super) store: Store,
+    pub(super) settings: Settings,
+    pub(super) sending: Permits,
+    pub(super) receiving: Permits,
+}
+
+impl Host {
+    /// Creates the resources for the groups in `store`.
+    #[must_use]
+    pub fn new(store: Store, settings: Settings) -> Arc<Self> {
+        Arc::new(Self {
+            store,
+            sending: Permits::new(settings.snapshots_max),
+            receiving: Permits::new(settings.snapshots_max),
+            settings,
+        })
+    }
+}
+
+/// The timing and the memory limits of a group. Sizes are in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// The minimum election timeout. The actual timeout is up to twice as long. Default: 600 ms.
+    pub election: Duration,
+    /// The heartbeat interval of a group that is awake. Default: 100 ms.
+    pub heartbeat: Duration,
+    /// The size up to which groups fill an engine batch. A single entry may exceed it. It must be at
+    /// most half of the largest batch that the engine accepts. Default: 8 MiB.
+    pub batch_len_max: usize,
+    /// The size of the largest effects that a leader logs. The engine must accept a batch with the
+    /// entry, and a batch with its rows. Default: 15 MiB.
+    pub entry_len_max: usize,
+    /// The size of an append, and of a chunk of a snapshot. Default: 1 MiB.
+    pub message_len_max: usize,
+    /// The size of the unapplied entries at which a leader delays writes and a follower drops
+    /// appends. Default: 8 MiB.
+    pub backlog_len_max: usize,
+    /// How long applied changes may stay in memory, where later changes of a key replace them.
+    /// Default: 250 ms.
+    pub write_delay: Duration,
+    /// The shortest time for which a logged entry is kept, so that a follower that falls behind
+    /// briefly needs no snapshot. Default: 2 s.
+    pub history_min: Duration,
+    /// The size of one shard's history above which entries are dropped early. Default: 256 MiB.
+    pub history_len_max: u64,
+    /// The number of snapshots that a node sends at once, and that it receives at once. Default: 4.
+    pub snapshots_max: usize,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            election: Duration::from_millis(600),
+            heartbeat: Duration::from_millis(100),
+            batch_len_max: 8 << 20,
+            entry_len_max: limits::TRANSACTION_LEN_MAX,
+            message_len_max: 1 << 20,
+            backlog_len_max: 8 << 20,
+            write_delay: Duration::from_millis(250),
+            history_min: Duration::from_secs(2),
+            history_len_max: 256 << 20,
+            snapshots_max: 4,
+        }
+    }
+}
+
+impl Settings {
+    pub(super) fn tuning(&self) -> Tuning {
+        Tuning {
+            election: self.election,
+            heartbeat: self.heartbeat,
+            append_len_max: self.message_len_max,
+            in_flight_max: 8192,
+            promotion_lag_max: 8192,
+            commit_delay: Duration::from_millis(5),
+            log_on_disk: true,
+        }
+    }
+}
+
+/// The description of a group in this node's view of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Config {
+    /// This node, with its current disk identity.
+    pub me: GroupMember,
+    /// The generation, the founders and the target of the group.
+    pub group: topology::Group,
+    /// The mapping from the namespace's keys to its shards.
+    pub sharding: Sharding,
+    /// How long the log keeps applied entries for watches.
+    pub history: Duration,
+}
+
+/// A request to the group's shard.
+#[derive(Debug)]
+pub struct Request {
+    /// Identifies the request in [`Output::responses`]. It is unique among unanswered requests.
+    pub id: RequestId,
+    /// The request.
+    pub body: ShardRequest,
+    /// When the caller stops waiting.
+    pub deadline: Time,
+    /// The durability of a write. Only a group with a single member honours
+    /// [`Durability::Buffered`].
+    pub durability: Durability,
+}
+
+/// The work that calls of a group leave for the driver, which drains the lists after each call.
+#[derive(Debug, Default)]
+pub struct Output {
+    /// Messages for the same group on the node [`GroupMessage::to`]. They may be lost, repeated or
+    /// reordered.
+    pub messages: Vec<GroupMessage>,
+    /// Responses. After [`Error::NotLeader`], the request can be sent to another replica.
+    pub responses: Vec<(RequestId, Result<ShardResponse, Error>)>,
+    /// Messages for the leaders of other shards of the namespace. They may be lost.
+    pub commit_messages: Vec<(ShardId, commit::Message)>,
+    /// Reads that may wait for the disk. Each result goes to [`Group::job_done`](super::Group::job_done).
+    pub jobs: Vec<Job>,
+    /// Commands to propose to the metadata group. The group repeats a command every second until
+    /// its [`Config`] shows the result.
+    pub reports: Vec<Command>,
+}
+
+/// The state of a node's copy of a shard.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum CopyState {
+    /// The node has no copy.
+    #[default]
+    Missing,
+    /// The copy is being founded, or is being activated after a snapshot.
+    Starting,
+    /// The copy takes part in the group.
+    Running,
+    /// The copy belongs to an earlier generation or disk identity. It is kept until it is replaced,
+    /// because it may be the best one left.
+    Frozen,
+    /// The copy cannot be read. The leader replaces it.
+    Damaged {
+        /// The error.
+        why: String,
+    },
+}
+
+/// A summary of a group on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// The state of the copy.
+    pub state: CopyState,
+    /// The generation of the copy.
+    pub generation: Generation,
+    /// The Raft role of a running copy.
+    pub role: Option<Role>,
+    /// The Raft term.
+    pub term: u64,
+    /// The leader, if known.
+    pub leader: Option<NodeId>,
+    /// The voters of the latest configuration, including the old ones during a change.
+    pub voters: Vec<GroupMember>,
+    /// The sets of voters of which a quorum needs a majority: one, or two during a change.
+    pub voter_sets: Vec<Vec<GroupMember>>,
+    /// The learners of the latest configuration.
+    pub learners: Vec<GroupMember>,
+    /// The term of the last log entry. The best copy of a shard is the one with the greatest
+    /// `(generation, last_term, last)`.
+    pub last_term: u64,
+    /// The last log entry.
+    pub last: Revision,
+    /// The last entry known to be committed.
+    pub commit: Revision,
+    /// The last applied entry.
+    pub applied: Revision,
+    /// The last entry that the history has dropped.
+    pub floor: Revision,
+    /// The approximate size of the history, in bytes.
+    pub history_len: u64,
+    /// The amount of data in a running copy.
+    pub usage: Usage,
+    /// The number of prepared transactions in a running copy.
+    pub prepared: usize,
+    /// Whether the group runs no Raft timers.
+    pub is_resting: bool,
+    /// Whether this node is receiving a snapshot.
+    pub is_receiving_snapshot: bool,
+    /// The number of elections that this copy has won since it was opened.
+    pub elections_won: u64,
+    /// On the leader, the other members.
+    pub followers: Vec<FollowerStatus>,
+}
+
+/// A leader's view of another member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FollowerStatus {
+    /// The member.
+    pub member: GroupMember,
+    /// The number of entries of the leader's log that the member has not confirmed.
+    pub lag: u64,
+    /// Whether the member responded within the election timeout, not counting time at rest.
+    pub is_active: bool,
+    /// Whether the leader is sending it a snapshot.
+    pub is_receiving_snapshot: bool,
+}

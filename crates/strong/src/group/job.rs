@@ -1,0 +1,66 @@
+//! The reads of a group that may wait for the disk.
+
+use std::fmt;
+
+use ringwood_protocol::raft::Term;
+
+use super::watchers::Backlog;
+use crate::log::{Entry, Member};
+use crate::model::Error;
+use crate::shard::{self, RequestId};
+use crate::snapshot;
+
+/// A read that the driver runs on a thread that may wait for the disk.
+pub struct Job {
+    replica: u64,
+    read: Box<dyn FnOnce() -> Done + Send>,
+}
+
+/// The result of a [`Job`].
+#[derive(Debug)]
+pub struct JobResult {
+    /// Identifies the opening of the copy that started the job.
+    pub(super) replica: u64,
+    pub(super) done: Done,
+}
+
+#[derive(Debug)]
+pub(super) enum Done {
+    Shard(shard::JobResult),
+    /// The entries for a follower and the term of the entry before them, or `None` if the history
+    /// has dropped them.
+    Entries {
+        to: Member,
+        result: Result<Option<(Term, Vec<Entry>)>, Error>,
+    },
+    Backlog {
+        id: RequestId,
+        result: Result<Backlog, Error>,
+    },
+    Chunk {
+        to: Member,
+        read: snapshot::ChunkRead,
+    },
+}
+
+impl Job {
+    pub(super) fn new(replica: u64, read: impl FnOnce() -> Done + Send + 'static) -> Self {
+        let read = Box::new(read);
+        Self { replica, read }
+    }
+
+    /// Performs the read.
+    #[must_use]
+    pub fn run(self) -> JobResult {
+        JobResult {
+            replica: self.replica,
+            done: (self.read)(),
+        }
+    }
+}
+
+impl fmt::Debug for Job {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Job").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,131 @@
+//! The messages that the members of a group exchange.
+
+use ringwood_protocol::raft::{self, Index, Term};
+use ringwood_protocol::topology::Generation;
+use ringwood_types::NodeId;
+use ringwood_wire::{encoded_fields, encoded_variants};
+
+use crate::log::{Member, entry_len};
+use crate::snapshot;
+
+/// An upper bound on the size of a message without its entries or rows, in bytes.
+const OVERHEAD: usize = 128;
+
+/// A message from one member of a group to another. The driver adds the id of the group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupMessage {
+    pub(super) generation: Generation,
+    pub(super) from: Member,
+    pub(super) to: Member,
+    pub(super) body: Body,
+}
+
+encoded_fields!(GroupMessage {
+    generation,
+    from,
+    to,
+    body
+});
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Body {
+    Raft {
+        message: raft::Message<Member>,
+    },
+    /// The leader of `term` stops its heartbeats, with everything up to `commit` replicated.
+    Rest {
+        term: Term,
+        commit: Index,
+    },
+    /// A follower has stopped resting, and needs heartbeats again.
+    Wake,
+    /// The addressed member has no copy. If the copy `is_damaged`, the member must be replaced,
+    /// because it has lost its votes. Otherwise it waits for a snapshot.
+    Missing {
+        is_damaged: bool,
+    },
+    /// The follower's disk is full.
+    Full,
+    /// The follower has dropped an append that it cannot store at present.
+    Busy,
+    /// A part of a snapshot.
+    Chunk {
+        chunk: snapshot::Chunk,
+    },
+    /// The response to a chunk.
+    Receipt {
+        receipt: snapshot::Receipt,
+    },
+}
+
+encoded_variants!(Body {
+    1 => Raft { message },
+    2 => Rest { term, commit },
+    3 => Wake {},
+    4 => Missing { is_damaged },
+    5 => Full {},
+    6 => Busy {},
+    7 => Chunk { chunk },
+    8 => Receipt { receipt },
+});
+
+impl GroupMessage {
+    /// Returns the node to which the message goes.
+    #[must_use]
+    pub const fn to(&self) -> NodeId {
+        self.to.node
+    }
+
+    /// Returns whether the message belongs to a snapshot, and should not delay other traffic.
+    #[must_use]
+    pub const fn is_bulk(&self) -> bool {
+        matches!(self.body, Body::Chunk { .. })
+    }
+
+    /// Returns an estimate of the size of the encoding, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        OVERHEAD
+            + match &self.body {
+                Body::Raft { message } => entries_of(message).iter().map(entry_len).sum(),
+                Body::Chunk { chunk } => chunk.size(),
+                _ => 0,
+            }
+    }
+}
+
+/// The two ends of a conversation within one generation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Route {
+    pub(super) generation: Generation,
+    pub(super) from: Member,
+    pub(super) to: Member,
+}
+
+impl Route {
+    /// Returns the route of the responses to `message`.
+    pub(super) const fn back(message: &GroupMessage) -> Self {
+        Self {
+            generation: message.generation,
+            from: message.to,
+            to: message.from,
+        }
+    }
+
+    pub(super) const fn carry(self, body: Body) -> GroupMessage {
+        GroupMessage {
+            generation: self.generation,
+            from: self.from,
+            to: self.to,
+            body,
+        }
+    }
+}
+
+/// Returns the entries that a message carries.
+pub(super) fn entries_of(message: &raft::Message<Member>) -> &[raft::Entry<Member>] {
+    match &message.body {
+        raft::Body::Append { entries, .. } => entries,
+        _ => &[],
+    }
+}

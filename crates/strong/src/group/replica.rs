@@ -1,0 +1,478 @@
+//! An open copy of a shard: performs the effects of Raft, and applies committed entries.
+//!
+//! `storage` holds the log and the shard, and decides what each batch contains. `serve` routes
+//! requests, `peers` handles the messages of other members, and `leadership` has the duties of a
+//! leader.
+
+mod leadership;
+mod peers;
+mod serve;
+mod storage;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringwood_lsm::{Batch, Durability};
+use ringwood_protocol::Time;
+use ringwood_protocol::raft::{
+    Effect, HardState, Index, Input, Outcome, RaftNode, Role, Snapshot, Stored,
+};
+use ringwood_types::NodeId;
+
+use super::barriers::Barriers;
+use super::founding::open_shard;
+use super::interface::{Config, CopyState, FollowerStatus, Host, Output, Status};
+use super::job::{Done, Job, JobResult};
+use super::reads::Reads;
+use super::rest::RaftClock;
+use super::watchers::Watchers;
+use super::{earliest, mix};
+use crate::log::{self, CopyRecord, Durable, Member, Position, Retention};
+use crate::model::{Error, Now};
+use crate::shard;
+
+use leadership::Leadership;
+use storage::{Logging, Storage};
+
+/// The preferred leader of a new group campaigns after this time, which lets the other founders
+/// store their copies.
+const FIRST_ELECTION_DELAY: Duration = Duration::from_millis(30);
+/// A sole member without history keeps logging for this long after a watch has polled it.
+const WATCH_LINGER: Duration = Duration::from_secs(10);
+
+/// The circumstances of one call, and the place for its results.
+#[derive(Debug)]
+pub(super) struct Turn<'a> {
+    pub(super) now: Now,
+    pub(super) config: &'a Config,
+    pub(super) lost: &'a BTreeSet<NodeId>,
+    pub(super) is_quota_reached: bool,
+    pub(super) out: &'a mut Output,
+}
+
+impl Turn<'_> {
+    const fn time(&self) -> Time {
+        self.now.monotonic
+    }
+}
+
+/// A copy that takes part in its group.
+#[derive(Debug)]
+pub(super) struct Replica {
+    host: Arc<Host>,
+    /// Distinguishes this opening of the copy from all others.
+    token: u64,
+    raft: RaftNode<Member>,
+    clock: RaftClock,
+    storage: Storage,
+    /// Raft's log in memory starts after this index.
+    evicted: Index,
+
+    leadership: Option<Leadership>,
+    /// Raft's time at the last message of the leader, or `None` if the leader's node is lost.
+    leader_heard: Option<Time>,
+    /// The bytes of new data that this follower has accepted although its disk is full.
+    accepted_when_full: usize,
+
+    barriers: Barriers,
+    reads: Reads,
+    watchers: Watchers,
+    watched_at: Option<Time>,
+    /// A buffer for the outputs of the shard.
+    outputs: Vec<shard::Output>,
+
+    elections_won: u64,
+    snapshots_started: u64,
+    /// The error that ends this opening of the copy.
+    failure: Option<Error>,
+}
+
+impl Replica {
+    pub(super) fn open(
+        host: &Arc<Host>,
+        config: &Config,
+        record: CopyRecord,
+        seed: u64,
+        now: Now,
+    ) -> Result<Self, Error> {
+        let applied = record.applied.position;
+        let stored = Stored {
+            hard: HardState {
+                term: record.term,
+                vote: record.vote,
+                commit: applied.index,
+                stands_from: Index::ZERO,
+            },
+            snapshot: Snapshot {
+                index: applied.index,
+                term: applied.term,
+                members: record.applied.members.clone(),
+                state: Arc::default(),
+            },
+            entries: host.store.unapplied(&record)?,
+        };
+        let mut clock = RaftClock::new(now.monotonic);
+        let (time, tuning) = (clock.read(now.monotonic), host.settings.tuning());
+        let raft = RaftNode::restore(record.member, seed, time, stored, tuning);
+        let raft = raft.map_err(log::unreadable)?;
+        if record.term.get() == 0
+            && config.group.target.first() == Some(&config.me)
+            && let Some(election) = raft.next_deadline()
+        {
+            clock.advance(election.since(time).saturating_sub(FIRST_ELECTION_DELAY));
+        }
+        let shard = open_shard(&host.store, config, &record)?;
+        Ok(Self {
+            storage: Storage::open(host, record, shard, now)?,
+            host: Arc::clone(host),
+            token: mix(seed, 1),
+            raft,
+            clock,
+            evicted: applied.index,
+            leadership: None,
+            leader_heard: None,
+            accepted_when_full: 0,
+            barriers: Barriers::default(),
+            reads: Reads::new(mix(seed, 2)),
+            watchers: Watchers::default(),
+            watched_at: None,
+            outputs: Vec::new(),
+            elections_won: 0,
+            snapshots_started: 0,
+            failure: None,
+        })
+    }
+
+    /// Responds to all requests that wait here, and returns the record. Unwritten changes are lost,
+    /// as in a crash.
+    pub(super) fn close(mut self, now: Now, out: &mut Output) -> CopyRecord {
+        let end = Time::from_micros(u64::MAX);
+        self.resign(now.monotonic, out);
+        self.barriers.expire(end, out);
+        self.redirect_reads(end, out);
+        self.watchers.redirect(true, out);
+        self.record().clone()
+    }
+
+    pub(super) const fn record(&self) -> &CopyRecord {
+        self.storage.log.record()
+    }
+
+    pub(super) fn hard_state(&self) -> HardState<Member> {
+        self.raft.hard_state()
+    }
+
+    pub(super) const fn take_failure(&mut self) -> Option<Error> {
+        self.failure.take()
+    }
+
+    /// Returns whether this member is so far behind that it should take the snapshot `new`. A log
+    /// that reaches the snapshot must stay, because its later entries may have been acknowledged.
+    pub(super) fn needs(&self, new: &CopyRecord) -> bool {
+        self.raft.hard_state().commit < new.floor.index
+            && self.raft.term_at(new.last.index) != Some(new.last.term)
+    }
+
+    pub(super) fn flush(&mut self, turn: &mut Turn<'_>) {
+        let now = turn.time();
+        if self.raft_deadline().is_some_and(|due| due <= now) {
+            self.handle(Input::Wake, turn);
+        }
+        if (self.storage.shard.next_deadline()).is_some_and(|due| due <= now) {
+            self.call_shard(turn, false, |shard, context, out| shard.wake(context, out));
+        }
+        self.lead(turn);
+        self.serve_waiting(turn);
+        self.barriers.expire(now, turn.out);
+        self.evict(turn);
+        self.storage.on_time(now);
+        if self.storage.is_trim_due(now) {
+            let retention = self.retention(turn.config);
+            self.storage.trim(turn.now, retention);
+        }
+        self.rest_if_idle(turn);
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        earliest([
+            self.raft_deadline(),
+            self.storage.next_deadline(),
+            self.leadership.as_ref().and_then(Leadership::next_deadline),
+            self.barriers.next_deadline(),
+            self.reads.next_deadline(),
+            self.watchers.next_deadline(),
+        ])
+    }
+
+    pub(super) fn has_writes(&self) -> bool {
+        self.storage.has_writes() || self.leadership.as_ref().is_some_and(|one| one.has_staged)
+    }
+
+    pub(super) fn write(&mut self, batch: &mut Batch, turn: &mut Turn<'_>) -> Durability {
+        if (self.leadership.as_mut()).is_some_and(|one| std::mem::take(&mut one.has_staged)) {
+            self.handle(Input::Flush, turn);
+        }
+        let is_watched = self.watchers.len() > 0
+            || (self.watched_at).is_some_and(|at| turn.time().since(at) < WATCH_LINGER);
+        let logging = match self.is_alone() && self.is_serving() {
+            false => Logging::Replicated,
+            true if turn.config.history.is_zero() && !is_watched => Logging::Omitted,
+            true => Logging::Local,
+        };
+        let written = self.storage.write(turn.time(), batch, logging);
+        self.check(written).unwrap_or(Durability::Synced)
+    }
+
+    pub(super) fn written(&mut self, turn: &mut Turn<'_>) {
+        if let Some(durable) = self.storage.log.written() {
+            self.on_durable(durable, turn);
+            self.perform_effects(turn);
+        }
+        self.storage.state_written();
+        self.apply(turn);
+    }
+
+    pub(super) fn job_done(&mut self, result: JobResult, turn: &mut Turn<'_>) {
+        if result.replica != self.token {
+            return;
+        }
+        match result.done {
+            Done::Shard(result) => self.call_shard(turn, false, |shard, context, out| {
+                shard.job_done(context, result, out);
+            }),
+            Done::Entries { to, result } => match self.check(result) {
+                Some(Some((prev_term, entries))) => {
+                    let fetched = Input::Fetched {
+                        to,
+                        prev_term,
+                        entries,
+                    };
+                    self.handle(fetched, turn);
+                }
+                Some(None) => self.start_snapshot(to, turn),
+                None => {}
+            },
+            Done::Backlog { id, result } => {
+                self.watchers.on_backlog(turn.time(), id, result, turn.out);
+            }
+            Done::Chunk { to, read } => self.on_chunk_read(to, read, turn),
+        }
+    }
+
+    /// Returns the leader's node, unless it has been silent for too long.
+    pub(super) fn leader(&self) -> Option<NodeId> {
+        let is_present = self.leadership.is_some() || self.leader_heard.is_some();
+        let leader = self.raft.leader().filter(|_| is_present);
+        leader.map(|leader| leader.node)
+    }
+
+    pub(super) fn peers(&self) -> Vec<NodeId> {
+        let members = self.raft.members().all();
+        let mut nodes: Vec<_> = members.into_iter().map(|member| member.node).collect();
+        nodes.dedup();
+        nodes.retain(|&node| node != self.record().member.node);
+        nodes
+    }
+
+    pub(super) fn status(&self) -> Status {
+        let (hard, members, last) = (self.hard_state(), self.raft.members(), self.raft.last());
+        let (voters, learners): (Vec<_>, Vec<_>) =
+            (members.all().into_iter()).partition(|&member| members.has_voter(member));
+        let followers = self.raft.followers().map(|follower| FollowerStatus {
+            member: follower.id.host(),
+            lag: last.beyond(follower.matched.max(self.record().floor.index)),
+            is_active: follower.is_active,
+            is_receiving_snapshot: (self.leadership.as_ref())
+                .is_some_and(|one| one.snapshots.contains_key(&follower.id)),
+        });
+        Status {
+            state: CopyState::Running,
+            generation: self.record().generation,
+            role: Some(self.raft.role()),
+            term: hard.term.get(),
+            leader: self.leader(),
+            voters: voters.into_iter().map(Member::host).collect(),
+            voter_sets: ([members.voters(), members.outgoing()].into_iter())
+                .filter(|set| !set.is_empty())
+                .map(|set| set.iter().map(|voter| voter.host()).collect())
+                .collect(),
+            learners: learners.into_iter().map(Member::host).collect(),
+            last_term: self.raft.term_at(last).unwrap_or_default().get(),
+            last: log::revision(last),
+            commit: log::revision(hard.commit),
+            applied: self.storage.shard.applied(),
+            floor: log::revision(self.record().floor.index),
+            history_len: self.storage.history_len(),
+            usage: self.storage.shard.usage(),
+            prepared: self.storage.shard.prepared(),
+            is_resting: self.raft_deadline().is_none(),
+            is_receiving_snapshot: false,
+            elections_won: self.elections_won,
+            followers: followers.collect(),
+        }
+    }
+
+    pub(super) fn has_pins(&self) -> bool {
+        self.storage.shard.has_pins()
+    }
+
+    pub(super) fn digest(&self) -> Result<u64, Error> {
+        self.storage.shard.digest()
+    }
+
+    /// Returns whether this copy is the only member of the latest configuration.
+    fn is_alone(&self) -> bool {
+        let members = self.raft.members();
+        members.voters() == [self.record().member]
+            && members.learners().is_empty()
+            && !members.is_joint()
+    }
+
+    /// Returns whether the shard evaluates requests as the leader.
+    fn is_serving(&self) -> bool {
+        self.leadership.as_ref().is_some_and(|one| one.is_serving)
+    }
+
+    fn raft_deadline(&self) -> Option<Time> {
+        let needs_timer = self.leadership.is_none() || !self.is_alone();
+        (self.clock).when(self.raft.next_deadline().filter(|_| needs_timer)?)
+    }
+
+    fn handle(&mut self, input: Input<Member>, turn: &mut Turn<'_>) {
+        self.raft.handle(self.clock.read(turn.time()), input);
+        self.perform_effects(turn);
+    }
+
+    fn perform_effects(&mut self, turn: &mut Turn<'_>) {
+        loop {
+            // ORDER: a deposed leader forgets its proposals before it applies its successor's entries.
+            self.follow_role(turn);
+            let Some(effect) = self.raft.poll_effect() else {
+                return self.apply(turn);
+            };
+            match effect {
+                Effect::Send { to, message } => self.send_raft(to, message, turn),
+                Effect::Persist(persist) => {
+                    if let Some(durable) = self.storage.log.push(persist) {
+                        self.on_durable(durable, turn);
+                    }
+                }
+                Effect::Apply(entries) => {
+                    for entry in entries {
+                        self.barriers.on_committed(Position::of(&entry), turn.out);
+                        self.storage.push_committed(entry);
+                    }
+                }
+                Effect::ReadAt { id, at } => {
+                    if let Some(round) = self.reads.on_answer(turn.time(), id, at) {
+                        self.barriers.on_confirmed(round, turn.out);
+                    }
+                }
+                Effect::ReadRefused { .. } => {
+                    self.redirect_reads(Time::from_micros(u64::MAX), turn.out);
+                }
+                Effect::Resolved { outcome, .. } => {
+                    if let (Outcome::NotApplied, Some(leadership)) = (outcome, &mut self.leadership)
+                    {
+                        leadership.on_change_refused(turn.time());
+                    }
+                }
+                Effect::Fetch { to, from } => self.fetch(to, from, turn),
+            }
+        }
+    }
+
+    /// Releases the messages that waited for the disk. The caller performs the resulting effects.
+    fn on_durable(&mut self, durable: Durable, turn: &mut Turn<'_>) {
+        for (to, message) in durable.messages {
+            self.send_raft(to, message, turn);
+        }
+        let number = durable.number;
+        (self.raft).handle(self.clock.read(turn.time()), Input::Persisted { number });
+    }
+
+    fn follow_role(&mut self, turn: &mut Turn<'_>) {
+        let term = (self.raft.role() == Role::Leader).then(|| self.hard_state().term);
+        if term == self.leadership.as_ref().map(|one| one.term) {
+            return;
+        }
+        if self.leadership.is_some() {
+            self.resign(turn.time(), turn.out);
+        }
+        self.clock.wake(turn.time());
+        self.leadership = term.map(Leadership::new);
+        self.elections_won += u64::from(term.is_some());
+    }
+
+    /// Applies committed entries, as far as the memory for unwritten changes allows.
+    fn apply(&mut self, turn: &mut Turn<'_>) {
+        while self.failure.is_none() {
+            let applied = self.storage.apply_next(turn.now);
+            let Some(entry) = self.check(applied).flatten() else {
+                break;
+            };
+            let watched = self.watchers.on_applied(turn.time(), &entry);
+            self.check(watched);
+            if let Some(leadership) = &mut self.leadership {
+                leadership.on_applied(&entry);
+            }
+        }
+    }
+
+    /// Drops applied entries from memory. A leader keeps those that a follower is about to need.
+    fn evict(&mut self, turn: &mut Turn<'_>) {
+        let applied = self.storage.applied().position.index;
+        let needed_after = self.slowest_follower().unwrap_or(applied);
+        let index = match &mut self.leadership {
+            Some(leadership) => leadership.release(needed_after, &self.host.settings),
+            None => Some(applied),
+        };
+        if let Some(index) = index.filter(|&index| index > self.evicted) {
+            self.evicted = index;
+            self.handle(Input::Evict { index }, turn);
+        }
+    }
+
+    /// Returns the lowest index that a responsive follower has confirmed.
+    fn slowest_follower(&self) -> Option<Index> {
+        let active = self.raft.followers().filter(|follower| follower.is_active);
+        active.map(|follower| follower.matched).min()
+    }
+
+    fn retention(&self, config: &Config) -> Retention {
+        let settings = &self.host.settings;
+        if self.host.store.db.is_disk_full() {
+            return Retention {
+                time: Duration::ZERO,
+                len_max: 0,
+                held_after: None,
+            };
+        }
+        let snapshots = self
+            .leadership
+            .iter()
+            .flat_map(|one| one.snapshots.values());
+        let followers = self.raft.followers().filter(|one| one.is_active);
+        let floor = self.record().floor.index;
+        let held = (followers.map(|one| one.matched).filter(|&at| at >= floor))
+            .chain(snapshots.map(|snapshot| snapshot.held_after()));
+        Retention {
+            time: config.history.max(settings.history_min),
+            len_max: settings.history_len_max,
+            held_after: held.min(),
+        }
+    }
+
+    fn start_job(&self, out: &mut Output, read: impl FnOnce() -> Done + Send + 'static) {
+        out.jobs.push(Job::new(self.token, read));
+    }
+
+    /// Returns the value of `result`. An error ends this opening of the copy.
+    fn check<T>(&mut self, result: Result<T, Error>) -> Option<T> {
+        let note = |error| {
+            self.failure.get_or_insert(error);
+        };
+        result.map_err(note).ok()
+    }
+}

@@ -1,0 +1,309 @@
+//! The state and the duties of a leader: admitting writes, steering the configuration towards the
+//! target, reporting it, and handing over.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+use ringwood_protocol::raft::{Index, Input, ProposalId, Term};
+use ringwood_types::NodeId;
+
+use super::super::earliest;
+use super::super::interface::{Output, Request, Settings};
+use super::super::steering::{Situation, Step};
+use super::{Replica, Turn};
+use crate::log::{self, Command, Entry, Member};
+use crate::model::Error;
+use crate::shard;
+use crate::snapshot::Outgoing;
+
+/// A report is repeated at this interval until the view shows it.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// Raft refuses a change unless the new voters have every committed entry, which under load may
+/// never be so. The leader then delays writes for this long, at most once per `DRAIN_INTERVAL`.
+const DRAIN: Duration = Duration::from_millis(50);
+const DRAIN_INTERVAL: Duration = Duration::from_secs(1);
+/// A leader delays writes while it hands over, so it starts a handover at most this often.
+const TRANSFER_INTERVAL: Duration = Duration::from_secs(2);
+/// A leader keeps this many appends' worth of applied entries in memory for slow followers.
+const KEPT_APPENDS: usize = 4;
+
+/// The memory of the leader of one term.
+#[derive(Debug, Default)]
+pub(super) struct Leadership {
+    pub(super) term: Term,
+    /// Whether the shard evaluates requests.
+    pub(super) is_serving: bool,
+    /// The requests that wait until the leader accepts writes.
+    pub(super) delayed: VecDeque<Request>,
+    /// Whether entries wait for [`Input::Flush`].
+    pub(super) has_staged: bool,
+    /// The size of the commands that this leader has appended and not applied.
+    unapplied_len: usize,
+    /// The applied entries that are still in memory with their sizes, and the sum of those.
+    kept: VecDeque<(Index, usize)>,
+    kept_len: usize,
+
+    pub(super) snapshots: BTreeMap<Member, Outgoing>,
+    pub(super) paused: BTreeMap<Member, Pause>,
+    /// The followers whose disk is full, with Raft's time at which that knowledge expires.
+    pub(super) full: BTreeMap<Member, Time>,
+    pub(super) damaged: BTreeSet<Member>,
+
+    /// Whether the configuration equalled the target at the last check.
+    pub(super) is_on_target: bool,
+    /// The index of the latest `Retarget` entry that this leader has appended.
+    retargeted: Index,
+    /// The index of the latest report, and when to repeat it.
+    report: Option<(Index, Time)>,
+    drained_at: Option<Time>,
+    transferred_at: Option<Time>,
+}
+
+/// The time during which a follower gets no entries.
+#[derive(Debug)]
+pub(super) struct Pause {
+    pub(super) until: Time,
+    pub(super) beat_at: Time,
+}
+
+impl Leadership {
+    pub(super) fn new(term: Term) -> Self {
+        Self {
+            term,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn on_applied(&mut self, entry: &Entry) {
+        let len = log::entry_len(entry);
+        self.unapplied_len = self.unapplied_len.saturating_sub(len);
+        self.kept.push_back((entry.index, len));
+        self.kept_len += len;
+    }
+
+    pub(super) fn on_change_refused(&mut self, now: Time) {
+        if (self.drained_at).is_none_or(|at| now.since(at) >= DRAIN_INTERVAL) {
+            self.drained_at = Some(now);
+        }
+    }
+
+    /// Returns the last entry that can leave the memory, if that has changed. Followers need the
+    /// entries after `needed_after`.
+    pub(super) fn release(&mut self, needed_after: Index, settings: &Settings) -> Option<Index> {
+        let mut released = None;
+        while let Some(&(index, len)) = self.kept.front()
+            && (index <= needed_after || self.kept_len > KEPT_APPENDS * settings.message_len_max)
+        {
+            self.kept.pop_front();
+            (self.kept_len, released) = (self.kept_len - len, Some(index));
+        }
+        released
+    }
+
+    /// Returns whether the leader has no work that needs heartbeats.
+    pub(super) fn is_settled(&self) -> bool {
+        self.is_on_target && self.delayed.is_empty() && self.snapshots.is_empty()
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        let snapshots = self.snapshots.values().map(Outgoing::next_deadline);
+        earliest(snapshots.chain([self.report.map(|(_, at)| at)]))
+    }
+}
+
+impl Replica {
+    /// Performs the duties of a leader that are due.
+    pub(super) fn lead(&mut self, turn: &mut Turn<'_>) {
+        let (now, raft_now) = (turn.time(), self.clock.read(turn.time()));
+        let Some(leadership) = &mut self.leadership else {
+            return;
+        };
+        let members = self.raft.members();
+        leadership.paused.retain(|_, pause| now < pause.until);
+        leadership.full.retain(|_, until| raft_now < *until);
+        (leadership.snapshots).retain(|&to, one| members.contains(to) && !one.is_over(now));
+        let snapshots = leadership.snapshots.iter_mut();
+        let steps: Vec<_> = snapshots.map(|(&to, one)| (to, one.on_time(now))).collect();
+        if leadership.report.take_if(|(_, at)| *at <= now).is_some() {
+            leadership.is_on_target = false;
+        }
+        // INVARIANT group-1
+        let starts =
+            !leadership.is_serving && self.storage.applied().position.term == leadership.term;
+        leadership.is_serving |= starts;
+        let steers = leadership.is_serving && !leadership.is_on_target;
+        for (to, step) in steps {
+            self.continue_snapshot(to, step, turn);
+        }
+        if starts {
+            let led = self.call_shard(turn, false, |shard, context, out| shard.lead(context, out));
+            if self.check(led).is_none() {
+                return self.resign(now, turn.out);
+            }
+        }
+        if steers {
+            self.steer(turn);
+        }
+    }
+
+    /// Ends the leadership, if any, and responds to the requests that wait for it or for the shard.
+    pub(super) fn resign(&mut self, now: Time, out: &mut Output) {
+        if let Some(leadership) = self.leadership.take() {
+            self.barriers.on_deposed(now, leadership.term, out);
+            let delayed = leadership.delayed.into_iter();
+            (out.responses).extend(delayed.map(|request| (request.id, Err(Error::NotLeader))));
+        }
+        self.storage.shard.step_down(&mut self.outputs);
+        for output in self.outputs.drain(..) {
+            if let shard::Output::Respond { id, result, .. } = output {
+                out.responses.push((id, result));
+            }
+        }
+    }
+
+    pub(super) fn accepts_writes(&self, now: Time) -> bool {
+        self.leadership.as_ref().is_some_and(|leadership| {
+            leadership.is_serving
+                && self.raft.accepts_proposals()
+                && leadership.unapplied_len < self.host.settings.backlog_len_max
+                && leadership
+                    .drained_at
+                    .is_none_or(|at| now.since(at) >= DRAIN)
+        })
+    }
+
+    /// Returns whether every quorum includes a follower whose disk is full.
+    pub(super) fn is_quorum_full(&self) -> bool {
+        let (Some(leadership), voters) = (&self.leadership, self.raft.members().voters()) else {
+            return false;
+        };
+        if leadership.full.is_empty() {
+            return false;
+        }
+        let has_space = self.raft.followers().filter(|follower| {
+            follower.is_active
+                && voters.contains(&follower.id)
+                && !leadership.full.contains_key(&follower.id)
+        });
+        2 * (1 + has_space.count()) <= voters.len()
+    }
+
+    /// Appends a command to the log.
+    pub(super) fn stage(&mut self, command: Command<'_>, is_buffered: bool, turn: &mut Turn<'_>) {
+        let Some(leadership) = &mut self.leadership else {
+            return;
+        };
+        let data = command.encode();
+        leadership.unapplied_len += data.len();
+        leadership.has_staged = true;
+        if let Some(index) = self.raft.stage(data) {
+            self.storage.on_staged(index, is_buffered);
+        }
+        self.clock.wake(turn.time());
+    }
+
+    /// Takes one step towards the target, and reports a configuration that will last.
+    fn steer(&mut self, turn: &mut Turn<'_>) {
+        let (applied, group) = (self.storage.applied(), &turn.config.group);
+        let (epoch, last) = (group.target_since, self.raft.last());
+        let healthy = self.healthy_followers();
+        let Some(leadership) = &mut self.leadership else {
+            return;
+        };
+        let members = self.raft.members();
+        let is_changing = members.is_joint()
+            || *members != applied.members
+            || leadership.retargeted > applied.position.index;
+        // A leader whose view is older than the log's waits for a newer one.
+        if is_changing || epoch < applied.epoch || !self.raft.accepts_proposals() {
+            return;
+        }
+        if epoch > applied.epoch {
+            leadership.retargeted = last.next();
+            return self.stage(Command::Retarget { epoch }, false, turn);
+        }
+        leadership.damaged.retain(|&one| members.contains(one));
+        let situation = Situation {
+            leader: self.storage.log.record().member,
+            members,
+            target: &group.target,
+            next_index: last.next(),
+            healthy: &healthy,
+            damaged: &leadership.damaged,
+            lost: turn.lost,
+        };
+        match situation.next_step() {
+            Step::Change(change) => {
+                let id = ProposalId(last.get());
+                self.clock.wake(turn.time());
+                self.handle(Input::Change { id, change }, turn);
+            }
+            Step::Transfer(to) => drop(self.transfer(to.node, turn)),
+            step @ (Step::Wait | Step::Done) => {
+                leadership.is_on_target = step == Step::Done;
+                self.report(turn);
+            }
+        }
+    }
+
+    /// INVARIANT group-4: the configuration has no learner outside the target. A node that the report
+    /// releases is therefore no member, and can return only as a new one.
+    fn report(&mut self, turn: &mut Turn<'_>) {
+        let (applied, generation) = (self.storage.applied(), self.record().generation);
+        let Some(leadership) = &mut self.leadership else {
+            return;
+        };
+        if (leadership.report).is_some_and(|(index, _)| index == applied.changed) {
+            return;
+        }
+        let voters: Vec<_> = applied
+            .members
+            .voters()
+            .iter()
+            .map(|one| one.host())
+            .collect();
+        let group = &turn.config.group;
+        if let Some(command) =
+            group.report(generation, applied.changed.get(), applied.epoch, &voters)
+        {
+            leadership.report = Some((applied.changed, turn.time().after(REPORT_INTERVAL)));
+            turn.out.reports.push(command);
+        }
+    }
+
+    /// Returns the followers that respond and have at least the entries of the stored state.
+    fn healthy_followers(&self) -> Vec<Member> {
+        let stored = self.storage.stored();
+        let is_paused =
+            |member| (self.leadership.as_ref()).is_some_and(|one| one.paused.contains_key(&member));
+        let followers = self.raft.followers().filter(|one| one.is_active);
+        let keeping_up = followers.filter(|one| one.matched >= stored && one.matched > Index::ZERO);
+        (keeping_up.map(|one| one.id).filter(|&id| !is_paused(id))).collect()
+    }
+
+    pub(in super::super) fn transfer(&mut self, to: NodeId, turn: &mut Turn<'_>) -> bool {
+        let (now, voters) = (turn.time(), self.raft.members().voters());
+        let is_target = |member: &Member| member.node == to && voters.contains(member);
+        let target = self.healthy_followers().into_iter().find(is_target);
+        let (Some(to), Some(leadership)) = (target, &mut self.leadership) else {
+            return false;
+        };
+        if (leadership.transferred_at).is_some_and(|at| now.since(at) < TRANSFER_INTERVAL) {
+            return false;
+        }
+        leadership.transferred_at = Some(now);
+        self.clock.wake(now);
+        self.handle(Input::Transfer { to }, turn);
+        true
+    }
+
+    pub(in super::super) fn step_down(&mut self, turn: &mut Turn<'_>) {
+        let members = self.raft.members();
+        if self.leadership.is_none() || (members.voters().len() == 1 && !members.is_joint()) {
+            return;
+        }
+        self.clock.wake(turn.time());
+        self.handle(Input::StepDown, turn);
+    }
+}

@@ -1,0 +1,270 @@
+//! The messages between the members of a group: flow control around Raft's, entries from the disk,
+//! snapshots, and resting.
+
+use std::time::Duration;
+
+use ringwood_protocol::raft::{self, Index, Input, Role};
+use ringwood_types::NodeId;
+
+use super::super::job::Done;
+use super::super::message::{Body, Route, entries_of};
+use super::super::mix;
+use super::leadership::Pause;
+use super::{Replica, Turn};
+use crate::log::{self, Command, Member};
+use crate::snapshot::{ChunkRead, Outgoing, Step};
+
+/// How long a leader sends no entries to a follower that has dropped some.
+const PAUSE: Duration = Duration::from_millis(200);
+/// The bytes of new data that a follower accepts while its disk is full. If the leader needs this
+/// follower for a quorum, it refuses further data, and the deletes behind these entries can commit.
+const FULL_DISK_ALLOWANCE: usize = 1 << 20;
+
+impl Replica {
+    pub(in super::super) fn receive(&mut self, from: Member, body: Body, turn: &mut Turn<'_>) {
+        let (now, raft_now) = (turn.time(), self.clock.read(turn.time()));
+        let is_known = self.raft.members().contains(from);
+        match (body, &mut self.leadership) {
+            (Body::Raft { message }, _) => self.receive_raft(from, message, turn),
+            (Body::Rest { term, commit }, None) => {
+                let hard = self.hard_state();
+                let is_current = self.raft.leader() == Some(from) && hard.term == term;
+                if is_current && hard.commit >= commit && self.leader_heard.is_some() {
+                    self.clock.rest(now);
+                }
+            }
+            (Body::Wake, Some(_)) => drop(self.clock.wake(now)),
+            (Body::Missing { is_damaged: true }, Some(leadership)) if is_known => {
+                leadership.damaged.insert(from);
+                self.wake(turn);
+            }
+            (Body::Missing { is_damaged: false }, Some(_)) => self.start_snapshot(from, turn),
+            (Body::Full, Some(leadership)) if is_known => {
+                let until = raft_now.after(self.host.settings.election);
+                leadership.full.insert(from, until);
+            }
+            (Body::Busy, Some(leadership)) if is_known => {
+                let (until, beat_at) = (now.after(PAUSE), now);
+                (leadership.paused.entry(from)).or_insert(Pause { until, beat_at });
+            }
+            (Body::Receipt { receipt }, Some(leadership)) => {
+                let snapshot = leadership.snapshots.get_mut(&from);
+                let step = snapshot.and_then(|one| one.on_receipt(now, receipt));
+                self.continue_snapshot(from, step, turn);
+            }
+            _ => {}
+        }
+    }
+
+    fn receive_raft(&mut self, from: Member, message: raft::Message<Member>, turn: &mut Turn<'_>) {
+        let is_of_leader = message.is_of_leader();
+        match message.body {
+            // A group never sends a snapshot through Raft.
+            raft::Body::Snapshot { .. } => return,
+            // The response to the last heartbeat must not end the rest that follows it.
+            raft::Body::AppendReply { ok: true, .. } => {}
+            _ if is_of_leader => drop(self.clock.wake(turn.time())),
+            _ => self.stay_awake(turn),
+        }
+        if is_of_leader && !self.admits(from, &message, turn) {
+            return self.send(from, Body::Busy, turn);
+        }
+        self.handle(Input::Received { from, message }, turn);
+        if is_of_leader && self.raft.leader() == Some(from) {
+            self.leader_heard = Some(self.clock.read(turn.time()));
+        }
+    }
+
+    /// Returns whether the memory and the disk of this follower can take the entries of an append.
+    fn admits(
+        &mut self,
+        from: Member,
+        append: &raft::Message<Member>,
+        turn: &mut Turn<'_>,
+    ) -> bool {
+        let entries = entries_of(append);
+        let is_full = self.host.store.db.is_disk_full();
+        if is_full {
+            self.send(from, Body::Full, turn);
+        } else {
+            self.accepted_when_full = 0;
+        }
+        if entries.is_empty() {
+            return true;
+        }
+        if self.storage.backlog_len() >= self.host.settings.backlog_len_max {
+            return false;
+        }
+        if is_full {
+            let grows = |entry: &&log::Entry| {
+                matches!(
+                    Command::of(entry),
+                    Ok(Some(Command::Effects { grows: true, .. }))
+                )
+            };
+            let growth: usize = entries.iter().filter(grows).map(log::entry_len).sum();
+            if growth > 0 && self.accepted_when_full >= FULL_DISK_ALLOWANCE {
+                return false;
+            }
+            self.accepted_when_full += growth;
+        }
+        true
+    }
+
+    /// Sends a message of Raft. A paused follower gets no entries, and only enough heartbeats to keep
+    /// it from starting an election.
+    pub(super) fn send_raft(
+        &mut self,
+        to: Member,
+        mut message: raft::Message<Member>,
+        turn: &mut Turn<'_>,
+    ) {
+        if let Some(pause) = (self.leadership.as_mut()).and_then(|one| one.paused.get_mut(&to))
+            && let raft::Body::Append { entries, .. } = &mut message.body
+            && !entries.is_empty()
+        {
+            if turn.time() < pause.beat_at {
+                return;
+            }
+            pause.beat_at = turn.time().after(self.host.settings.heartbeat);
+            entries.clear();
+        }
+        self.send(to, Body::Raft { message }, turn);
+    }
+
+    fn send(&self, to: Member, body: Body, turn: &mut Turn<'_>) {
+        let route = Route {
+            generation: self.record().generation,
+            from: self.record().member,
+            to,
+        };
+        turn.out.messages.push(route.carry(body));
+    }
+
+    /// Reads the entries that a follower needs from the history.
+    pub(super) fn fetch(&mut self, to: Member, from: Index, turn: &mut Turn<'_>) {
+        if (self.leadership.as_ref()).is_none_or(|one| one.snapshots.contains_key(&to)) {
+            return;
+        }
+        if from <= self.record().floor.index {
+            return self.start_snapshot(to, turn);
+        }
+        let (store, slot) = (self.host.store.clone(), self.record().slot);
+        let range = (from.previous(), self.storage.applied().position.index);
+        let len_max = self.host.settings.message_len_max;
+        self.start_job(turn.out, move || Done::Entries {
+            to,
+            result: store.suffix(slot, range, len_max),
+        });
+    }
+
+    /// Starts to send a snapshot if possible. The follower's next response causes another attempt.
+    pub(super) fn start_snapshot(&mut self, to: Member, turn: &mut Turn<'_>) {
+        let (record, settings) = (self.storage.log.record(), &self.host.settings);
+        let Some(leadership) = &mut self.leadership else {
+            return;
+        };
+        let is_member = self.raft.members().contains(to) && record.applied.members.contains(to);
+        if !is_member || leadership.snapshots.contains_key(&to) {
+            return;
+        }
+        let Some(permit) = self.host.sending.acquire() else {
+            return;
+        };
+        self.snapshots_started += 1;
+        let (snapshot, step) = Outgoing::start(
+            &self.host.store,
+            record.slot,
+            mix(self.token, self.snapshots_started),
+            self.storage.stored(),
+            settings.message_len_max.min(settings.batch_len_max / 2),
+            permit,
+        );
+        leadership.snapshots.insert(to, snapshot);
+        self.clock.wake(turn.time());
+        self.continue_snapshot(to, Some(step), turn);
+    }
+
+    pub(super) fn on_chunk_read(&mut self, to: Member, read: ChunkRead, turn: &mut Turn<'_>) {
+        if let Some(snapshot) =
+            (self.leadership.as_mut()).and_then(|one| one.snapshots.get_mut(&to))
+        {
+            let step = snapshot.on_read(turn.time(), read);
+            let step = self.check(step).flatten();
+            self.continue_snapshot(to, step, turn);
+        }
+    }
+
+    pub(super) fn continue_snapshot(&self, to: Member, step: Option<Step>, turn: &mut Turn<'_>) {
+        match step {
+            Some(Step::Read(cursor)) => self.start_job(turn.out, move || Done::Chunk {
+                to,
+                read: cursor.read(),
+            }),
+            Some(Step::Send(chunk)) => self.send(to, Body::Chunk { chunk }, turn),
+            None => {}
+        }
+    }
+
+    /// Wakes the group because its configuration or one of its nodes has changed.
+    pub(in super::super) fn wake(&mut self, turn: &mut Turn<'_>) {
+        self.stay_awake(turn);
+        if let Some(leadership) = &mut self.leadership {
+            leadership.is_on_target = false;
+        }
+    }
+
+    /// Ends or postpones the rest. A follower that wakes needs heartbeats, so it wakes its leader.
+    pub(super) fn stay_awake(&mut self, turn: &mut Turn<'_>) {
+        if self.clock.wake(turn.time())
+            && self.raft.role() == Role::Follower
+            && let Some(leader) = self.raft.leader()
+        {
+            self.send(leader, Body::Wake, turn);
+        }
+    }
+
+    pub(in super::super) fn peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>) {
+        if self.leadership.is_some() {
+            self.wake(turn);
+        } else if self.raft.leader().is_some_and(|leader| leader.node == node) {
+            // The leader's silence has already lasted longer than the minimum election timeout.
+            self.clock.wake(turn.time());
+            self.clock.advance(self.host.settings.election);
+            self.leader_heard = None;
+        }
+    }
+
+    /// Lets the group rest if it is idle, and every member either has the whole log or is lost.
+    pub(super) fn rest_if_idle(&mut self, turn: &mut Turn<'_>) {
+        let settings = &self.host.settings;
+        let raft_now = self.clock.read(turn.time());
+        // A learner starts no election, so nothing else makes it forget a silent leader.
+        (self.leader_heard).take_if(|heard| raft_now.since(*heard) > 2 * settings.election);
+        // Stay awake for long enough to learn which followers respond.
+        let is_idle = self.clock.idle_time(turn.time()) >= settings.election + settings.heartbeat;
+        if !is_idle || self.clock.is_resting() || self.is_alone() {
+            return;
+        }
+        let (hard, last) = (self.hard_state(), self.raft.last());
+        let is_settled = self.leadership.as_ref().is_some_and(|one| one.is_settled());
+        let is_at_ease = |follower: raft::Follower<Member>| match follower.is_active {
+            true => follower.matched == last,
+            false => turn.lost.contains(&follower.id.node),
+        };
+        let active = || self.raft.followers().filter(|follower| follower.is_active);
+        let may_rest = is_settled
+            && hard.commit == last
+            && self.barriers.is_empty()
+            && self.raft.accepts_proposals()
+            && self.raft.followers().all(is_at_ease)
+            && 2 * (1 + active().count()) > self.raft.members().voters().len();
+        if may_rest {
+            let (term, commit) = (hard.term, hard.commit);
+            for follower in active() {
+                self.send(follower.id, Body::Rest { term, commit }, turn);
+            }
+            self.clock.rest(turn.time());
+        }
+    }
+}

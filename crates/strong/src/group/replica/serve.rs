@@ -1,0 +1,242 @@
+//! Routes a request to the shard or to the watchers once this replica may serve it, and performs the
+//! outputs of the shard.
+
+use std::mem;
+use std::time::Duration;
+
+use ringwood_lsm::Durability;
+use ringwood_protocol::Time;
+use ringwood_protocol::raft::Input;
+
+use super::super::barriers::Held;
+use super::super::interface::{Output, Request};
+use super::super::job::Done;
+use super::super::watchers::Collector;
+use super::{Replica, Turn};
+use crate::commit;
+use crate::injected_bugs::{Plant, is_planted};
+use crate::log::{self, Command};
+use crate::model::{Error, ReadMode, Revision};
+use crate::shard::{self, Barrier, Context, RequestId, Shard, ShardRequest, ShardResponse};
+
+/// The number of requests that may wait in each of a replica's queues.
+const WAITING_MAX: usize = 16_384;
+
+impl Replica {
+    pub(in super::super) fn request(&mut self, request: Request, turn: &mut Turn<'_>) {
+        let needs_leader = request.body.needs_leader();
+        let may_serve = match &self.leadership {
+            _ if !needs_leader => self.is_fresh_enough(&request.body, turn.time()),
+            None => false,
+            Some(leadership) if request.body.is_write() => {
+                leadership.delayed.is_empty() && self.accepts_writes(turn.time())
+            }
+            Some(leadership) => leadership.is_serving,
+        };
+        if may_serve {
+            return self.serve(request, turn);
+        }
+        self.stay_awake(turn);
+        let error = match &mut self.leadership {
+            _ if !needs_leader && self.reads.len() < WAITING_MAX => {
+                let until = turn.time().after(2 * self.host.settings.election);
+                return self.reads.wait(request, until);
+            }
+            Some(leadership) if needs_leader && leadership.delayed.len() < WAITING_MAX => {
+                return leadership.delayed.push_back(request);
+            }
+            None if needs_leader => Error::NotLeader,
+            _ => Error::Overloaded,
+        };
+        turn.out.responses.push((request.id, Err(error)));
+    }
+
+    pub(in super::super) fn cancel(&mut self, id: RequestId) {
+        self.watchers.cancel(id);
+        self.storage.shard.cancel(id);
+        if let Some(leadership) = &mut self.leadership {
+            leadership.delayed.retain(|request| request.id != id);
+        }
+    }
+
+    pub(in super::super) fn deliver(&mut self, message: commit::Message, turn: &mut Turn<'_>) {
+        self.stay_awake(turn);
+        if self.is_serving() {
+            self.call_shard(turn, false, |shard, context, out| {
+                shard.deliver(context, message, out);
+            });
+        }
+    }
+
+    /// Serves the requests that have waited, and starts a read-index round for all that need one.
+    pub(super) fn serve_waiting(&mut self, turn: &mut Turn<'_>) {
+        while self.accepts_writes(turn.time())
+            && let Some(request) =
+                (self.leadership.as_mut()).and_then(|one| one.delayed.pop_front())
+        {
+            match request.deadline <= turn.time() {
+                true => turn.out.responses.push((request.id, Err(Error::TimedOut))),
+                false => self.serve(request, turn),
+            }
+        }
+        loop {
+            while let Some(request) = self.reads.pop_ready(self.storage.applied().position.index) {
+                self.serve(request, turn);
+            }
+            let Some(id) = self.reads.start_round(turn.time()) else {
+                break;
+            };
+            self.stay_awake(turn);
+            self.handle(Input::Read { id }, turn);
+        }
+        self.redirect_reads(turn.time(), turn.out);
+        self.watchers.answer(turn.time(), turn.out);
+        if self.leader().is_none() {
+            self.watchers.redirect(false, turn.out);
+        }
+    }
+
+    /// Sends the reads that have waited until `now` to other replicas.
+    pub(super) fn redirect_reads(&mut self, now: Time, out: &mut Output) {
+        while let Some(id) = self.reads.pop_expired(now) {
+            out.responses.push((id, Err(Error::NotLeader)));
+        }
+    }
+
+    /// Returns whether a request that any replica may serve can do without a read-index round.
+    fn is_fresh_enough(&self, request: &ShardRequest, now: Time) -> bool {
+        let applied = self.storage.shard.applied();
+        if self.is_serving() && self.is_alone() {
+            return true;
+        }
+        if let ShardRequest::Events { after, .. } = request {
+            return after
+                .is_some_and(|after| after <= applied || is_planted(Plant::ResumeGoesBackwards));
+        }
+        match request.read_mode() {
+            Some(ReadMode::Stale {
+                max_stale_ms,
+                min_revision,
+            }) => {
+                let is_recent = |ms| self.reads.is_fresher_than(now, Duration::from_millis(ms));
+                min_revision <= applied && max_stale_ms.is_none_or(is_recent)
+            }
+            // The barrier of the leader's response confirms the read.
+            _ => self.is_serving(),
+        }
+    }
+
+    fn serve(&mut self, request: Request, turn: &mut Turn<'_>) {
+        let Request { id, deadline, .. } = request;
+        // A sole member can have acknowledged entries that it has not applied.
+        let current = log::revision(self.hard_state().commit);
+        let named = match (&request.body, request.body.read_mode()) {
+            (ShardRequest::Events { after, .. }, _) => after.unwrap_or_default(),
+            (_, Some(ReadMode::Stale { min_revision, .. })) => min_revision,
+            _ => Revision::NONE,
+        };
+        if named > current && !is_planted(Plant::ResumeGoesBackwards) {
+            let revision = named;
+            let error = Error::FutureRevision { revision, current };
+            return turn.out.responses.push((id, Err(error)));
+        }
+        let response = match request.body {
+            ShardRequest::Events { after: None, .. } => {
+                self.watched_at = Some(turn.time());
+                let (events, through) = (Vec::new(), self.storage.shard.applied());
+                Ok(ShardResponse::Events { events, through })
+            }
+            ShardRequest::Events { .. } if self.watchers.len() >= WAITING_MAX => {
+                Err(Error::Overloaded)
+            }
+            ShardRequest::Events {
+                range,
+                after: Some(after),
+                len_max,
+                wait_ms,
+            } => {
+                let until = turn.time().after(Duration::from_millis(wait_ms.into()));
+                let events = Collector::new(range, after, len_max as usize);
+                return self.watch(id, events, until.min(deadline), turn);
+            }
+            body => {
+                let is_buffered = request.durability == Durability::Buffered && self.is_alone();
+                return self.call_shard(turn, is_buffered, |shard, context, out| {
+                    shard.request(context, id, body, deadline, out);
+                });
+            }
+        };
+        turn.out.responses.push((id, response));
+    }
+
+    fn watch(&mut self, id: RequestId, events: Collector, until: Time, turn: &mut Turn<'_>) {
+        self.watched_at = Some(turn.time());
+        let applied = self.storage.shard.applied();
+        if let Some(backlog) = self.watchers.start(id, events, applied, until) {
+            let (store, slot) = (self.host.store.clone(), self.record().slot);
+            self.start_job(turn.out, move || Done::Backlog {
+                id,
+                result: backlog.read(&store, slot, applied),
+            });
+        }
+    }
+
+    /// Calls the shard and performs its outputs. With `is_buffered`, its entries need no sync.
+    pub(super) fn call_shard<T>(
+        &mut self,
+        turn: &mut Turn<'_>,
+        is_buffered: bool,
+        call: impl FnOnce(&mut Shard, Context, &mut Vec<shard::Output>) -> T,
+    ) -> T {
+        let context = Context {
+            now: turn.now,
+            last_index: log::revision(self.raft.last()),
+            is_disk_full: self.host.store.db.is_disk_full() || self.is_quorum_full(),
+            is_quota_reached: turn.is_quota_reached,
+            entry_len_max: self.host.settings.entry_len_max,
+        };
+        let mut outputs = mem::take(&mut self.outputs);
+        let result = call(&mut self.storage.shard, context, &mut outputs);
+        for output in outputs.drain(..) {
+            match output {
+                shard::Output::Append { entry, grows, .. } => {
+                    let effects = &entry;
+                    self.stage(Command::Effects { effects, grows }, is_buffered, turn);
+                }
+                shard::Output::Respond {
+                    id,
+                    result,
+                    barrier,
+                } => self.hold(Held::Response(id, result), barrier, turn.out),
+                shard::Output::Send {
+                    to,
+                    message,
+                    barrier,
+                } => self.hold(Held::Message(to, message), barrier, turn.out),
+                shard::Output::Run(job) => self.start_job(turn.out, || Done::Shard(job.run())),
+            }
+        }
+        self.outputs = outputs;
+        result
+    }
+
+    /// INVARIANT group-2
+    fn hold(&mut self, held: Held, barrier: Barrier, out: &mut Output) {
+        let (revision, has_appended) = match barrier {
+            Barrier::None => return held.release(out),
+            _ if !self.is_serving() => return held.fail(Error::NotLeader, out),
+            _ if self.is_alone() && is_planted(Plant::SoleVoterAnswersEarly) => {
+                return held.release(out);
+            }
+            Barrier::Appended(revision) => (revision, true),
+            Barrier::Observed(revision) => (revision, false),
+            // A sole member cannot have been deposed.
+            Barrier::Confirmed(revision) if self.is_alone() => (revision, false),
+            Barrier::Confirmed(revision) => {
+                let round = self.reads.next_round();
+                return self.barriers.after_round(round, log::index(revision), held);
+            }
+        };
+        (self.barriers).after_commit(log::index(revision), has_appended, held, out);
+    }
+}

@@ -1,0 +1,283 @@
+//! The log and the shard of an open copy, and the content of its batches.
+//!
+//! An entry is written to the log at once. Its changes of the state follow in a later batch, merged
+//! with those of other entries. A sole member writes both together, because storing an entry commits
+//! it.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ringwood_lsm::{Batch, Durability};
+use ringwood_protocol::Time;
+use ringwood_protocol::raft::Index;
+
+use super::super::earliest;
+use super::super::interface::Host;
+use crate::injected_bugs::{Plant, is_planted};
+use crate::log::{
+    self, Applied, Command, CopyRecord, Entry, History, LogWriter, Position, Retention,
+};
+use crate::model::{Error, Now};
+use crate::shard::Shard;
+
+/// A sole member syncs its buffered entries once it has written none for this long.
+const SYNC_DELAY: Duration = Duration::from_secs(1);
+/// The bounds of the interval at which a history is trimmed.
+const TRIM_INTERVAL_MIN: Duration = Duration::from_millis(250);
+const TRIM_INTERVAL_MAX: Duration = Duration::from_secs(10);
+
+/// What the log of a copy is needed for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Logging {
+    /// An entry is committed by a quorum.
+    Replicated,
+    /// The copy leads a group without other members. Entries serve only as history.
+    Local,
+    /// Like `Local`, and no history is wanted.
+    Omitted,
+}
+
+#[derive(Debug)]
+pub(super) struct Storage {
+    host: Arc<Host>,
+    pub(super) log: LogWriter,
+    pub(super) shard: Shard,
+    history: History,
+    trim_at: Option<Time>,
+
+    /// The committed entries that the shard has not applied, and their size.
+    committed: VecDeque<Entry>,
+    committed_len: usize,
+    /// The entries that the shard has applied.
+    applied: Applied,
+    state: StateWrite,
+    /// The applied index of the state on disk.
+    stored: Index,
+    /// The position of the state in the batch in flight, if that batch has any.
+    writing: Option<Applied>,
+
+    /// All entries after this index may be acknowledged without a sync.
+    buffered_after: Option<Index>,
+    sync_at: Option<Time>,
+}
+
+/// When the applied changes have to be written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum StateWrite {
+    Unneeded,
+    At(Time),
+    Due,
+}
+
+impl Storage {
+    pub(super) fn open(
+        host: &Arc<Host>,
+        record: CopyRecord,
+        shard: Shard,
+        now: Now,
+    ) -> Result<Self, Error> {
+        let history = History::open(&host.store, &record, now.wall)?;
+        Ok(Self {
+            host: Arc::clone(host),
+            applied: record.applied.clone(),
+            stored: record.applied.position.index,
+            log: LogWriter::new(record),
+            shard,
+            trim_at: (!history.is_empty()).then(|| now.monotonic.after(TRIM_INTERVAL_MIN)),
+            history,
+            committed: VecDeque::new(),
+            committed_len: 0,
+            state: StateWrite::Unneeded,
+            writing: None,
+            buffered_after: None,
+            sync_at: None,
+        })
+    }
+
+    pub(super) const fn applied(&self) -> &Applied {
+        &self.applied
+    }
+
+    /// Returns the applied index of the state on disk.
+    pub(super) const fn stored(&self) -> Index {
+        self.stored
+    }
+
+    /// Returns the size of the entries that wait to be written or applied, in bytes.
+    pub(super) const fn backlog_len(&self) -> usize {
+        self.log.queued_len() + self.committed_len
+    }
+
+    pub(super) fn history_len(&self) -> u64 {
+        self.history.len()
+    }
+
+    /// Records whether the entry that the leader has appended at `index` needs a sync.
+    pub(super) fn on_staged(&mut self, index: Index, is_buffered: bool) {
+        let earlier = self.buffered_after.unwrap_or(index.previous());
+        self.buffered_after = is_buffered.then_some(earlier);
+    }
+
+    pub(super) fn push_committed(&mut self, entry: Entry) {
+        self.committed_len += log::entry_len(&entry);
+        self.committed.push_back(entry);
+    }
+
+    /// Applies and returns the next committed entry, unless the unwritten changes would then exceed
+    /// one batch.
+    pub(super) fn apply_next(&mut self, now: Now) -> Result<Option<Entry>, Error> {
+        let (settings, record) = (&self.host.settings, self.log.record());
+        let stored = record.applied.position.index;
+        let has_unwritten = self.state != StateWrite::Unneeded || self.writing.is_some();
+        let room = (settings.batch_len_max).saturating_sub(self.shard.unwritten_len());
+        let fits = |entry: &mut Entry| {
+            entry.index <= stored || !has_unwritten || 2 * log::entry_len(entry) <= room
+        };
+        let Some(entry) = self.committed.pop_front_if(fits) else {
+            if !self.committed.is_empty() && self.state != StateWrite::Unneeded {
+                self.state = StateWrite::Due;
+            }
+            return Ok(None);
+        };
+        let len = log::entry_len(&entry);
+        self.committed_len -= len;
+        let effects = Command::effects_of(&entry)?;
+        self.shard.apply(log::revision(entry.index), effects)?;
+        self.applied.advance(&entry);
+        if entry.index > record.floor.index {
+            self.history.push(Position::of(&entry), len, now.wall);
+            (self.trim_at).get_or_insert(now.monotonic.after(TRIM_INTERVAL_MIN));
+        }
+        if entry.index > stored {
+            // A snapshot for a new member can start only once the stored state includes the member.
+            let is_urgent = self.applied.changed == entry.index
+                || self.shard.unwritten_len() >= settings.batch_len_max / 4;
+            self.state = match self.state {
+                _ if is_urgent => StateWrite::Due,
+                StateWrite::Unneeded => StateWrite::At(now.monotonic.after(settings.write_delay)),
+                scheduled => scheduled,
+            };
+        }
+        Ok(Some(entry))
+    }
+
+    pub(super) fn on_time(&mut self, now: Time) {
+        if matches!(self.state, StateWrite::At(due) if due <= now) {
+            self.state = StateWrite::Due;
+        }
+        if self.sync_at.take_if(|due| *due <= now).is_some() {
+            self.log.set_may_lose_entries(false);
+        }
+    }
+
+    pub(super) fn is_trim_due(&self, now: Time) -> bool {
+        self.trim_at.is_some_and(|due| due <= now)
+            || (self.history).has_full_segment(self.host.settings.history_len_max)
+    }
+
+    pub(super) fn trim(&mut self, now: Now, retention: Retention) {
+        let stored = self.log.record().applied.position.index;
+        if let Some(floor) = self.history.trim(now.wall, retention, stored) {
+            self.log.set_floor(floor);
+        }
+        let interval = (retention.time / 16).clamp(TRIM_INTERVAL_MIN, TRIM_INTERVAL_MAX);
+        self.trim_at = (!self.history.is_empty()).then(|| now.monotonic.after(interval));
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        let write_at = match self.state {
+            StateWrite::At(due) => Some(due),
+            StateWrite::Unneeded | StateWrite::Due => None,
+        };
+        let shard = self.shard.next_deadline();
+        earliest([write_at, self.trim_at, self.sync_at, shard])
+    }
+
+    pub(super) fn has_writes(&self) -> bool {
+        self.state == StateWrite::Due || self.log.has_writes()
+    }
+
+    /// Adds the pending changes to `batch`, and returns the durability that they need.
+    pub(super) fn write(
+        &mut self,
+        now: Time,
+        batch: &mut Batch,
+        logging: Logging,
+    ) -> Result<Durability, Error> {
+        let host = Arc::clone(&self.host);
+        let (store, len_max) = (&host.store, host.settings.batch_len_max);
+        let durability = self.choose_durability(now, logging);
+        let unwritten_len = self.shard.unwritten_len();
+        // The rows of an entry can be larger than the entry.
+        let joint_len = batch.encoded_len() + unwritten_len + 3 * self.log.queued_len();
+        let is_joint = logging != Logging::Replicated
+            && self.log.queued_len() > 0
+            && self.applied.position == self.log.record().last
+            && joint_len <= len_max;
+        if is_joint {
+            let mut applied = self.applied.clone();
+            self.log.queued().for_each(|entry| applied.advance(entry));
+            self.write_state(batch, applied)?;
+        } else if self.state == StateWrite::Due && log::fits(batch, unwritten_len, len_max) {
+            self.write_state(batch, self.applied.clone())?;
+        }
+        if is_joint && logging == Logging::Omitted && !is_planted(Plant::AppliedIndexSeparate) {
+            self.log.omit_entries(store, batch);
+            self.history.clear();
+        } else {
+            // With the state in the batch, the entries must follow whatever their size.
+            let len_max = if is_joint { usize::MAX } else { len_max };
+            self.log.write_entries(store, batch, len_max)?;
+        }
+        if self.log.finish(store, batch) {
+            self.history.write(store, self.log.record().slot, batch);
+        }
+        Ok(durability)
+    }
+
+    /// INVARIANT group-5: entries are buffered only after a synced record says that they may be lost.
+    fn choose_durability(&mut self, now: Time, logging: Logging) -> Durability {
+        if logging == Logging::Replicated {
+            self.buffered_after = None;
+            self.log.set_may_lose_entries(false);
+        }
+        let record = self.log.record();
+        let are_buffered = (self.buffered_after).is_some_and(|after| after <= record.last.index);
+        if !are_buffered || self.log.queued_len() == 0 {
+            return Durability::Synced;
+        }
+        let is_announced = record.may_lose_entries && self.sync_at.is_some();
+        self.log.set_may_lose_entries(true);
+        self.sync_at = Some(now.after(SYNC_DELAY));
+        match is_announced {
+            true => Durability::Buffered,
+            false => Durability::Synced,
+        }
+    }
+
+    fn write_state(&mut self, batch: &mut Batch, applied: Applied) -> Result<(), Error> {
+        let up_to = log::revision(applied.position.index);
+        self.shard.write(batch, up_to).map_err(log::unreadable)?;
+        self.state = StateWrite::Unneeded;
+        // INVARIANT log-2
+        let stored = match is_planted(Plant::AppliedIndexSeparate) {
+            true => self.log.record().applied.clone(),
+            false => applied.clone(),
+        };
+        self.log.set_applied(stored);
+        self.writing = Some(applied);
+        Ok(())
+    }
+
+    /// Reports that the batch in flight is stored.
+    pub(super) fn state_written(&mut self) {
+        if let Some(applied) = self.writing.take() {
+            self.stored = applied.position.index;
+            self.shard.written();
+            if is_planted(Plant::AppliedIndexSeparate) {
+                self.log.set_applied(applied);
+            }
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Serves the long polls of watches from the committed log (`group-6`).
+//!
+//! A poll collects the events of the entries that are applied while it waits. If it starts behind
+//! the applied revision, a job reads the entries in between from the history.
+
+use std::collections::BTreeMap;
+
+use ringwood_protocol::Time;
+
+use super::interface::Output;
+use crate::format::{Effects, Slot};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::log::{self, Command, Entry, Store};
+use crate::model::{Change, Error, Event, KeyRange, Revision};
+use crate::shard::{RequestId, ShardResponse};
+
+/// The bytes of history that one job reads at most, whether or not they contain events.
+const SCAN_LEN_MAX: usize = 4 << 20;
+/// The bytes that an event counts in addition to its key and value.
+const EVENT_OVERHEAD: usize = 32;
+
+/// The polls that wait on one replica.
+#[derive(Debug, Default)]
+pub(super) struct Watchers {
+    polls: BTreeMap<RequestId, Poll>,
+    /// No poll has to be answered before this time.
+    due: Option<Time>,
+}
+
+#[derive(Debug)]
+struct Poll {
+    events: Collector,
+    until: Time,
+    /// While a job reads the backlog, the revision at which the backlog ends.
+    backlog_end: Option<Revision>,
+}
+
+/// The events of consecutive entries that match a range.
+#[derive(Clone, Debug)]
+pub(super) struct Collector {
+    range: KeyRange,
+    len_max: usize,
+    events: Vec<Event>,
+    len: usize,
+    /// The last revision that has been examined.
+    through: Revision,
+}
+
+/// The result of the job that reads a poll's backlog.
+#[derive(Debug)]
+pub(super) struct Backlog(Collector);
+
+impl Collector {
+    pub(super) const fn new(range: KeyRange, after: Revision, len_max: usize) -> Self {
+        Self {
+            range,
+            len_max,
+            events: Vec::new(),
+            len: 0,
+            through: after,
+        }
+    }
+
+    /// Reads the history up to `last`, or less if there is too much of it.
+    pub(super) fn read(
+        mut self,
+        store: &Store,
+        slot: Slot,
+        last: Revision,
+    ) -> Result<Backlog, Error> {
+        let options = ringwood_lsm::ReadOptions::default();
+        let range = (log::index(self.through), log::index(last));
+        let Some(entries) = store.entries(slot, range, SCAN_LEN_MAX, &options)? else {
+            let floor = log::revision(store.record(slot, &options)?.floor.index);
+            if floor <= self.through {
+                return Err(log::unreadable("the log has a gap"));
+            }
+            if is_planted(Plant::EventLostAtFloor) {
+                self.through = floor.min(last);
+                return Ok(Backlog(self));
+            }
+            return Err(Error::HistoryCompacted { floor });
+        };
+        for entry in &entries {
+            if !self.is_full() {
+                self.add(log::revision(entry.index), &events_of(entry)?);
+            }
+        }
+        if is_planted(Plant::ProgressBeforeEvents) {
+            self.through = last;
+        }
+        Ok(Backlog(self))
+    }
+
+    const fn is_full(&self) -> bool {
+        !self.events.is_empty() && self.len >= self.len_max
+    }
+
+    /// Examines the next entry, unless the events are already large enough.
+    fn add(&mut self, revision: Revision, events: &[Event]) {
+        if self.is_full() || revision <= self.through {
+            return;
+        }
+        self.through = revision;
+        for event in events.iter().filter(|one| self.range.contains(&one.key)) {
+            self.len += EVENT_OVERHEAD + event.key.len();
+            if let Change::Put { record } = &event.change {
+                self.len += record.value.len();
+            }
+            self.events.push(event.clone());
+        }
+    }
+
+    fn into_response(self) -> ShardResponse {
+        ShardResponse::Events {
+            events: self.events,
+            through: self.through,
+        }
+    }
+}
+
+impl Watchers {
+    /// Starts a poll on a replica at the revision `applied`. Returns the collector of the backlog,
+    /// if there is one. A job must [read](Collector::read) it up to `applied`.
+    pub(super) fn start(
+        &mut self,
+        id: RequestId,
+        mut events: Collector,
+        applied: Revision,
+        until: Time,
+    ) -> Option<Collector> {
+        let backlog = (events.through < applied).then(|| events.clone());
+        events.through = applied;
+        let poll = Poll {
+            events,
+            until,
+            backlog_end: backlog.as_ref().map(|_| applied),
+        };
+        self.polls.insert(id, poll);
+        self.make_due(until);
+        backlog
+    }
+
+    pub(super) fn on_backlog(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        result: Result<Backlog, Error>,
+        out: &mut Output,
+    ) {
+        let Some(mut poll) = self.polls.remove(&id) else {
+            return;
+        };
+        let mut backlog = match result {
+            Ok(Backlog(backlog)) => backlog,
+            Err(error) => return out.responses.push((id, Err(error))),
+        };
+        let reaches_live_events = poll.backlog_end.take() == Some(backlog.through);
+        if !reaches_live_events || backlog.is_full() {
+            return out.responses.push((id, Ok(backlog.into_response())));
+        }
+        backlog.events.append(&mut poll.events.events);
+        poll.events.events = backlog.events;
+        if poll.is_ready(now) {
+            out.responses.push((id, Ok(poll.events.into_response())));
+        } else {
+            self.make_due(poll.until);
+            self.polls.insert(id, poll);
+        }
+    }
+
+    /// Passes the next applied entry to all polls.
+    pub(super) fn on_applied(&mut self, now: Time, entry: &Entry) -> Result<(), Error> {
+        if self.polls.is_empty() {
+            return Ok(());
+        }
+        let events = events_of(entry)?;
+        for poll in self.polls.values_mut() {
+            poll.events.add(log::revision(entry.index), &events);
+            if poll.is_ready(now) {
+                self.due = Some(now);
+            }
+        }
+        Ok(())
+    }
+
+    /// Answers the polls that have events or have waited long enough.
+    pub(super) fn answer(&mut self, now: Time, out: &mut Output) {
+        if self.due.is_none_or(|due| now < due) {
+            return;
+        }
+        for (id, poll) in self.polls.extract_if(.., |_, poll| poll.is_ready(now)) {
+            out.responses.push((id, Ok(poll.events.into_response())));
+        }
+        let waiting = self.polls.values().filter(|one| one.backlog_end.is_none());
+        self.due = waiting.map(|poll| poll.until).min();
+    }
+
+    /// Sends the polls to other replicas, because this one receives no entries. With `all` unset, a
+    /// poll that has events or is reading its backlog stays.
+    pub(super) fn redirect(&mut self, all: bool, out: &mut Output) {
+        let is_idle = |poll: &Poll| poll.backlog_end.is_none() && poll.events.events.is_empty();
+        for (id, _) in self.polls.extract_if(.., |_, poll| all || is_idle(poll)) {
+            out.responses.push((id, Err(Error::NotLeader)));
+        }
+    }
+
+    pub(super) fn cancel(&mut self, id: RequestId) {
+        self.polls.remove(&id);
+    }
+
+    pub(super) const fn next_deadline(&self) -> Option<Time> {
+        self.due
+    }
+
+    /// Returns the number of waiting polls.
+    pub(super) fn len(&self) -> usize {
+        self.polls.len()
+    }
+
+    fn make_due(&mut self, time: Time) {
+        self.due = Some(self.due.map_or(time, |due| due.min(time)));
+    }
+}
+
+impl Poll {
+    fn is_ready(&self, now: Time) -> bool {
+        self.backlog_end.is_none() && (self.until <= now || !self.events.events.is_empty())
+    }
+}
+
+fn events_of(entry: &Entry) -> Result<Vec<Event>, Error> {
+    let Some(effects) = Command::effects_of(entry)? else {
+        return Ok(Vec::new());
+    };
+    let effects: Effects = log::decode("log entry", effects)?;
+    let revision = log::revision(entry.index);
+    Ok(effects.into_events(revision, &KeyRange::ALL).collect())
+}

@@ -1,0 +1,261 @@
+//! The Raft logs of all groups on a node, stored in the engine.
+//!
+//! A log shares the engine's write-ahead log and its syncs with all other data. After an entry has
+//! been applied it stays as *history*, from which watches and lagging followers read.
+//!
+//! # Format
+//! The keyspace [`LOG_KEYSPACE`] has three kinds of rows. Slots and indexes are big-endian.
+//!
+//! ```text
+//! slot 0 | slot            ->  CopyRecord: the owner of the slot, its votes and its positions
+//! slot   | 0               ->  the segments of the history
+//! slot   | 1 | index       ->  the Raft entry
+//! ```
+//!
+//! # Invariants
+//! - `log-1`: a slot stores exactly the entries after its floor and up to its last position, and
+//!   `floor <= applied <= last`.
+//! - `log-2`: a batch that changes the entries or the state of a slot also writes its record. The
+//!   state and the applied position therefore always agree.
+
+mod command;
+mod history;
+mod record;
+mod writer;
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ringwood_lsm::{Batch, Db, Iter, Keyspace, ReadOptions};
+use ringwood_protocol::raft::{self, Index};
+use ringwood_wire::Encoded;
+
+use crate::format::Slot;
+use crate::model::{Error, Revision};
+use crate::shard::StateStore;
+
+pub(crate) use command::{Command, entry_len};
+pub(crate) use history::{History, Retention};
+pub use record::{Applied, CopyRecord, Member, Position};
+pub(crate) use writer::{Durable, LogWriter};
+
+/// The name of the keyspace that holds the logs of all shards.
+pub const LOG_KEYSPACE: &str = "strong-log";
+
+/// No copy has this slot. Its keys are the records of the other slots.
+const RECORDS: Slot = Slot::new(0);
+const SEGMENTS_TAG: u8 = 0;
+const ENTRY_TAG: u8 = 1;
+
+/// An entry in the log of a group.
+pub(crate) type Entry = raft::Entry<Member>;
+
+/// The engine and the two keyspaces of strong namespaces. Clones are cheap.
+#[derive(Clone, Debug)]
+pub struct Store {
+    pub(crate) db: Db,
+    pub(crate) state: Keyspace,
+    pub(crate) log: Keyspace,
+    last_slot: Arc<AtomicU64>,
+}
+
+impl Store {
+    /// Opens the store in the keyspaces [`STATE_KEYSPACE`](crate::format::STATE_KEYSPACE) and
+    /// [`LOG_KEYSPACE`].
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn open(db: Db, state: Keyspace, log: Keyspace) -> Result<Self, Error> {
+        let store = Self {
+            db,
+            state,
+            log,
+            last_slot: Arc::default(),
+        };
+        if let Some(last) = store.copies()?.last() {
+            store.last_slot.store(last.slot.get(), Ordering::Relaxed);
+        }
+        Ok(store)
+    }
+
+    /// Returns the records of all slots in use, in the order in which they were allocated.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn copies(&self) -> Result<Vec<CopyRecord>, Error> {
+        let (start, end) = (RECORDS.prefix(), RECORDS.next().prefix());
+        let mut rows = seek(&self.log, &start, &end, &ReadOptions::default())?;
+        let mut records = Vec::new();
+        while rows.valid() {
+            records.push(decode("record of a copy", rows.value())?);
+            rows.next().map_err(unreadable)?;
+        }
+        Ok(records)
+    }
+
+    pub(crate) fn state_store(&self) -> StateStore {
+        StateStore {
+            db: self.db.clone(),
+            keyspace: self.state.clone(),
+        }
+    }
+
+    /// Returns an empty slot.
+    pub(crate) fn allocate(&self) -> Slot {
+        Slot::new(self.last_slot.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+
+    pub(crate) fn record(
+        &self,
+        slot: Slot,
+        options: &ReadOptions<'_>,
+    ) -> Result<CopyRecord, Error> {
+        let row = self.log.get_with(&record_key(slot), options);
+        let row = row.map_err(unreadable)?;
+        let row = row.ok_or_else(|| unreadable("the record of the copy is missing"))?;
+        decode("record of a copy", &row.value)
+    }
+
+    /// Returns the entries that follow `after`, up to and including `last`. The result ends with the
+    /// entry that brings it to `len_max` bytes. It is `None` if any of these entries is not stored.
+    pub(crate) fn entries(
+        &self,
+        slot: Slot,
+        (after, last): (Index, Index),
+        len_max: usize,
+        options: &ReadOptions<'_>,
+    ) -> Result<Option<Vec<Entry>>, Error> {
+        let (mut entries, mut len, mut index) = (Vec::new(), 0, after);
+        if after >= last {
+            return Ok(Some(entries));
+        }
+        let (start, end) = (entry_key(slot, after.next()), entry_key(slot, last.next()));
+        let mut rows = seek(&self.log, &start, &end, options)?;
+        while rows.valid() {
+            let entry: Entry = decode("log entry", rows.value())?;
+            if entry.index != index.next() {
+                break;
+            }
+            (index, len) = (entry.index, len + entry_len(&entry));
+            entries.push(entry);
+            if index == last || len >= len_max {
+                return Ok(Some(entries));
+            }
+            rows.next().map_err(unreadable)?;
+        }
+        Ok(None)
+    }
+
+    /// Returns the entries of a copy that its stored state does not include.
+    pub(crate) fn unapplied(&self, record: &CopyRecord) -> Result<Vec<Entry>, Error> {
+        let range = (record.applied.position.index, record.last.index);
+        let entries = self.entries(record.slot, range, usize::MAX, &ReadOptions::default())?;
+        entries.ok_or_else(|| unreadable("the log has a gap"))
+    }
+
+    /// Returns the term at `prev` and about `len_max` bytes of the entries after it, up to `last`.
+    /// The result is `None` if the history has dropped them.
+    pub(crate) fn suffix(
+        &self,
+        slot: Slot,
+        (prev, last): (Index, Index),
+        len_max: usize,
+    ) -> Result<Option<(raft::Term, Vec<Entry>)>, Error> {
+        let snapshot = self.db.snapshot();
+        let options = ReadOptions {
+            snapshot: Some(&snapshot),
+            fill_cache: false,
+            ..ReadOptions::default()
+        };
+        let floor = self.record(slot, &options)?.floor;
+        if prev < floor.index {
+            return Ok(None);
+        }
+        let read = |range, len_max| {
+            let entries = self.entries(slot, range, len_max, &options)?;
+            entries.ok_or_else(|| unreadable("the log has a gap"))
+        };
+        let prev_term = match prev == floor.index {
+            true => floor.term,
+            false => read((prev.previous(), prev), 0)?[0].term,
+        };
+        Ok(Some((prev_term, read((prev, last), len_max)?)))
+    }
+
+    pub(crate) fn put_record(&self, batch: &mut Batch, record: &CopyRecord) {
+        let put = batch.put(self.log.id(), &record_key(record.slot), &record.to_vec());
+        put.expect("a record is small");
+    }
+
+    /// Deletes the entries that follow `after`, up to and including `last`.
+    pub(crate) fn delete_entries(&self, batch: &mut Batch, slot: Slot, after: Index, last: Index) {
+        if after < last {
+            let (start, end) = (entry_key(slot, after.next()), entry_key(slot, last.next()));
+            let deleted = batch.delete_range(self.log.id(), &start, &end);
+            deleted.expect("the keys are short and in order");
+        }
+    }
+
+    /// Deletes the state, the log and the record of a slot.
+    pub(crate) fn delete_slot(&self, batch: &mut Batch, slot: Slot) {
+        let (start, end) = (slot.prefix(), slot.next().prefix());
+        let deleted = (batch.delete_range(self.state.id(), &start, &end))
+            .and_then(|()| batch.delete_range(self.log.id(), &start, &end))
+            .and_then(|()| batch.delete(self.log.id(), &record_key(slot)));
+        deleted.expect("the keys are short and in order");
+    }
+}
+
+/// Returns the revision of the entry at `index`.
+pub(crate) const fn revision(index: Index) -> Revision {
+    Revision::new(index.get())
+}
+
+/// Returns the index of the entry that has `revision`.
+pub(crate) const fn index(revision: Revision) -> Index {
+    Index::new(revision.get())
+}
+
+/// Returns whether `len` more bytes may be added to a batch. An empty batch takes any amount.
+pub(crate) fn fits(batch: &Batch, len: usize, len_max: usize) -> bool {
+    batch.is_empty() || batch.encoded_len() + len <= len_max
+}
+
+/// Returns an iterator that stands at the first row of `start..end`.
+pub(crate) fn seek(
+    keyspace: &Keyspace,
+    start: &[u8],
+    end: &[u8],
+    options: &ReadOptions<'_>,
+) -> Result<Iter, Error> {
+    let range = (Bound::Included(start), Bound::Excluded(end));
+    let mut rows = keyspace.range(range, options).map_err(unreadable)?;
+    rows.seek_to_first().map_err(unreadable)?;
+    Ok(rows)
+}
+
+/// Returns the error for stored data that cannot be read.
+pub(crate) fn unreadable(why: impl ToString) -> Error {
+    let why = why.to_string();
+    Error::Storage { why }
+}
+
+pub(crate) fn decode<T: Encoded>(what: &str, bytes: &[u8]) -> Result<T, Error> {
+    T::decode(bytes).map_err(|error| unreadable(format_args!("a {what} has {error}")))
+}
+
+pub(crate) fn entry_key(slot: Slot, index: Index) -> [u8; Slot::LEN + 9] {
+    let mut key = [ENTRY_TAG; Slot::LEN + 9];
+    key[..Slot::LEN].copy_from_slice(&slot.prefix());
+    key[Slot::LEN + 1..].copy_from_slice(&index.get().to_be_bytes());
+    key
+}
+
+fn segments_key(slot: Slot) -> Vec<u8> {
+    [&slot.prefix()[..], &[SEGMENTS_TAG]].concat()
+}
+
+fn record_key(slot: Slot) -> Vec<u8> {
+    [RECORDS.prefix(), slot.prefix()].concat()
+}

@@ -1,0 +1,196 @@
+//! Decides when applied entries leave the log.
+//!
+//! The history is divided into segments, each with its size and the time at which it was closed.
+//! Whole segments are dropped, so the history needs a few dozen numbers however long it is.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use ringwood_env::UnixMillis;
+use ringwood_lsm::Batch;
+use ringwood_protocol::raft::Index;
+use ringwood_wire::{Encoded, encoded_fields};
+
+use super::record::{CopyRecord, Position};
+use super::{Store, decode, segments_key, unreadable};
+use crate::format::Slot;
+use crate::model::Error;
+
+/// A segment is closed at this fraction of the retention time or of the size limit.
+const SEGMENTS: u32 = 16;
+/// The history may exceed its size limit by this factor for the sake of a follower.
+const HOLD_FACTOR: u64 = 16;
+
+/// The applied entries that the log of one copy retains.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    closed: VecDeque<Segment>,
+    open: Option<Segment>,
+    /// Whether `closed` differs from the stored list.
+    is_changed: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Segment {
+    last: Position,
+    len: u64,
+    /// When the segment was closed or, if it is open, started.
+    time: UnixMillis,
+}
+
+encoded_fields!(Segment { last, len, time });
+
+/// The limits of a history.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Retention {
+    pub(crate) time: Duration,
+    pub(crate) len_max: u64,
+    /// The entries after this index are still needed by a follower.
+    pub(crate) held_after: Option<Index>,
+}
+
+impl History {
+    /// Reads the segments of a copy.
+    pub(crate) fn open(store: &Store, record: &CopyRecord, now: UnixMillis) -> Result<Self, Error> {
+        let row = store.log.get(&segments_key(record.slot));
+        let mut closed: Vec<Segment> = match row.map_err(unreadable)? {
+            Some(row) => decode("list of history segments", &row)?,
+            None => Vec::new(),
+        };
+        let (floor, applied) = (record.floor, record.applied.position);
+        closed.retain(|one| floor.index < one.last.index && one.last.index <= applied.index);
+        let end = closed.last().map_or(floor, |segment| segment.last);
+        let mut history = Self {
+            closed: closed.into(),
+            ..Self::default()
+        };
+        if end.index < applied.index {
+            history.push(applied, 0, now);
+        }
+        Ok(history)
+    }
+
+    /// Adds an applied entry of `len` bytes.
+    pub(crate) fn push(&mut self, last: Position, len: usize, now: UnixMillis) {
+        let (time, before) = self.open.map_or((now, 0), |open| (open.time, open.len));
+        let len = before + len as u64;
+        self.open = Some(Segment { last, len, time });
+    }
+
+    /// Forgets all entries, because the log has dropped them.
+    pub(crate) fn clear(&mut self) {
+        self.is_changed |= !self.closed.is_empty();
+        self.closed.clear();
+        self.open = None;
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.closed.is_empty() && self.open.is_none()
+    }
+
+    /// Returns the size of the entries, in bytes.
+    pub(crate) fn len(&self) -> u64 {
+        let segments = self.closed.iter().chain(&self.open);
+        segments.map(|segment| segment.len).sum()
+    }
+
+    /// Returns whether the open segment has reached its share of the size limit.
+    pub(crate) fn has_full_segment(&self, len_max: u64) -> bool {
+        (self.open).is_some_and(|open| open.len >= len_max / u64::from(SEGMENTS))
+    }
+
+    /// Drops the segments that exceed `retention` and end at or before `stored`, the index of the
+    /// stored state. Returns the new floor if it has moved.
+    pub(crate) fn trim(
+        &mut self,
+        now: UnixMillis,
+        retention: Retention,
+        stored: Index,
+    ) -> Option<Position> {
+        // A time in the future counts as an age too, so that a clock that was set back cannot keep
+        // entries for ever.
+        let age = |segment: &Segment| Duration::from_millis(now.abs_diff(segment.time));
+        let is_full = self.has_full_segment(retention.len_max);
+        let is_due = |open: &mut Segment| is_full || age(open) >= retention.time / SEGMENTS;
+        if let Some(open) = self.open.take_if(is_due) {
+            self.closed.push_back(Segment { time: now, ..open });
+            self.is_changed = true;
+        }
+        let (mut len, mut floor) = (self.len(), None);
+        while let Some(&oldest) = self.closed.front() {
+            let is_held = (retention.held_after).is_some_and(|held| held < oldest.last.index);
+            let is_surplus = match is_held {
+                true => len > retention.len_max.saturating_mul(HOLD_FACTOR),
+                false => len > retention.len_max || age(&oldest) >= retention.time,
+            };
+            if !is_surplus || oldest.last.index > stored {
+                break;
+            }
+            self.closed.pop_front();
+            (len, floor, self.is_changed) = (len - oldest.len, Some(oldest.last), true);
+        }
+        floor
+    }
+
+    /// Adds the list of segments to `batch` if it has changed. The list is only a guide, so a change
+    /// waits for a batch that has another purpose.
+    pub(crate) fn write(&mut self, store: &Store, slot: Slot, batch: &mut Batch) {
+        if std::mem::take(&mut self.is_changed) {
+            let segments: Vec<Segment> = self.closed.iter().copied().collect();
+            let row = Encoded::to_vec(&segments);
+            let put = batch.put(store.log.id(), &segments_key(slot), &row);
+            put.expect("the list is short");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ringwood_protocol::raft::Term;
+
+    use super::*;
+
+    const RETENTION: Retention = Retention {
+        time: Duration::from_secs(160),
+        len_max: 1600,
+        held_after: None,
+    };
+
+    /// Adds one entry per second, and returns the floor after the last one.
+    fn floor_after(entries: u64, len: usize, retention: Retention, stored: u64) -> u64 {
+        let (mut history, mut floor) = (History::default(), 0);
+        for second in 1..=entries {
+            let (index, term) = (Index::new(second), Term::new(1));
+            history.push(Position { index, term }, len, second * 1000);
+            let trimmed = history.trim(second * 1000, retention, Index::new(stored));
+            floor = trimmed.map_or(floor, |position| position.index.get());
+        }
+        floor
+    }
+
+    #[test]
+    fn entries_stay_for_the_retention_time_and_little_longer() {
+        assert_eq!(floor_after(160, 1, RETENTION, 1000), 0);
+        assert!((329..=340).contains(&floor_after(500, 1, RETENTION, 1000)));
+    }
+
+    #[test]
+    fn the_size_limit_drops_entries_early() {
+        assert_eq!(floor_after(50, 100, RETENTION, 1000), 34);
+    }
+
+    #[test]
+    fn log_1_the_floor_never_passes_the_stored_state() {
+        assert_eq!(floor_after(50, 100, RETENTION, 7), 7);
+    }
+
+    #[test]
+    fn a_follower_holds_entries_up_to_a_limit() {
+        let held = Retention {
+            held_after: Some(Index::new(5)),
+            ..RETENTION
+        };
+        assert_eq!(floor_after(200, 100, held, 1000), 5);
+        assert_eq!(floor_after(300, 100, held, 1000), 44);
+    }
+}
