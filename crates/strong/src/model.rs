@@ -7,25 +7,28 @@
 //! The types that travel between nodes or are stored implement [`ringwood_wire::Encoded`]. A tag
 //! in these encodings never changes its meaning.
 
+mod condition;
 mod error;
 mod event;
 mod id;
 pub mod limits;
+mod operation;
 mod range;
 mod read;
 mod record;
 mod transaction;
+mod validate;
 mod verdict;
 
+pub use condition::{Check, Comparison, Condition};
 pub use error::{Error, Limit};
 pub use event::{Change, DeleteCause, Event};
 pub use id::{LeaseId, Revision, ShardId, Sharding};
+pub use operation::{Expiry, NewLease, Operation, Put};
 pub use range::{KeyRange, RangeState};
 pub use read::{Page, ReadMode, Scan};
 pub use record::{Item, Lease, Record, Usage};
-pub use transaction::{
-    Check, Comparison, Condition, Expiry, Idempotency, NewLease, Operation, Put, Transaction,
-};
+pub use transaction::{Idempotency, Transaction};
 pub use verdict::{OpResult, Verdict};
 
 use ringwood_env::UnixMillis;

@@ -1,16 +1,14 @@
-//! Transactions: conditions, operations, and the checks that need no stored state.
-
-use std::cmp::Ordering;
+//! [`Transaction`]: conditions and operations that take effect atomically.
 
 use bytes::Bytes;
-use ringwood_env::UnixMillis;
-use ringwood_wire::{Encoded, Writer, encoded_fields, encoded_variants};
+use ringwood_wire::{Encoded, Writer, encoded_fields};
 use sha2::{Digest, Sha256};
 
+use super::condition::{Check, Condition};
 use super::error::{Error, Limit};
-use super::id::{LeaseId, Revision, ShardId, Sharding};
+use super::id::Sharding;
 use super::limits;
-use super::range::{KeyRange, RangeState};
+use super::operation::Operation;
 
 /// One atomic request: if all conditions hold, run `then`, and otherwise run `otherwise`.
 ///
@@ -130,372 +128,61 @@ pub struct Idempotency {
 
 encoded_fields!(Idempotency { key, fingerprint });
 
-/// A requirement on the state before a transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Condition {
-    /// One key passes a check.
-    Key {
-        /// The key.
-        key: Bytes,
-        /// The check.
-        check: Check,
-    },
-    /// The keys of one shard in a range are the same as when a scan read them.
-    Range {
-        /// The shard.
-        shard: ShardId,
-        /// The range.
-        range: KeyRange,
-        /// The summary of the keys that the scan returned from this shard.
-        state: RangeState,
-    },
-}
+#[cfg(test)]
+mod tests {
+    use ringwood_types::{PartitionCount, Routing};
 
-encoded_variants!(Condition {
-    1 => Key { key, check },
-    2 => Range { shard, range, state },
-});
+    use super::*;
+    use crate::model::{KeyRange, LeaseId, NewLease};
 
-impl Condition {
-    /// Returns the shard that evaluates the condition.
-    #[must_use]
-    pub fn shard(&self, sharding: &Sharding) -> ShardId {
-        match self {
-            Self::Key { key, .. } => sharding.of_key(key),
-            Self::Range { shard, .. } => *shard,
-        }
-    }
-
-    fn size(&self) -> usize {
-        match self {
-            Self::Key {
-                key,
-                check: Check::Value { value, .. },
-            } => key.len() + value.len(),
-            Self::Key { key, .. } => key.len(),
-            Self::Range { range, .. } => range.size(),
-        }
-    }
-
-    fn validate(&self, sharding: &Sharding) -> Result<(), Error> {
-        match self {
-            Self::Key { key, .. } => validate_key(key),
-            Self::Range { shard, .. } if u32::from(shard.get()) >= sharding.count() => {
-                Err(Error::invalid(format!(
-                    "the namespace has no shard {shard}; use the token of a scan of this namespace"
-                )))
+    #[test]
+    fn validation_refuses_each_mistake() {
+        let sharding = Sharding::new(PartitionCount::new(2).unwrap(), 0, Routing::WholeKey);
+        let validate = |then| {
+            Transaction {
+                then,
+                ..Transaction::default()
             }
-            Self::Range { range, .. } => validate_range(range),
-        }
-    }
-}
-
-/// A check of one key. A missing key has revision 0 and version 0, and fails every check of its
-/// value or its lease.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // Each variant describes its fields.
-pub enum Check {
-    /// The key exists, or does not exist.
-    Exists { exists: bool },
-    /// The revision of the key's latest write compares to `revision` as `is` says.
-    Revision { is: Comparison, revision: Revision },
-    /// The revision that created the key compares to `revision`. This checks a fencing token.
-    Created { is: Comparison, revision: Revision },
-    /// The key's version count compares to `version`.
-    Version { is: Comparison, version: u64 },
-    /// The key's value compares bytewise to `value`.
-    Value { is: Comparison, value: Bytes },
-    /// The key is attached to `lease`.
-    Lease { lease: LeaseId },
-}
-
-encoded_variants!(Check {
-    1 => Exists { exists },
-    2 => Revision { is, revision },
-    3 => Created { is, revision },
-    4 => Version { is, version },
-    5 => Value { is, value },
-    6 => Lease { lease },
-});
-
-impl Check {
-    /// Returns the check of a compare-and-set: the key's latest write is `revision`.
-    #[must_use]
-    pub const fn revision(revision: Revision) -> Self {
-        Self::Revision {
-            is: Comparison::Equal,
-            revision,
-        }
-    }
-
-    /// Returns the check of a fenced write: the lock is still held with `token`.
-    #[must_use]
-    pub const fn token(token: Revision) -> Self {
-        Self::Created {
-            is: Comparison::Equal,
-            revision: token,
-        }
-    }
-}
-
-/// How a stored quantity must relate to the one in a [`Check`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Comparison {
-    /// The two are equal.
-    Equal,
-    /// The two differ.
-    NotEqual,
-    /// The stored quantity is less.
-    Less,
-    /// The stored quantity is greater.
-    Greater,
-}
-
-encoded_variants!(Comparison {
-    1 => Equal {},
-    2 => NotEqual {},
-    3 => Less {},
-    4 => Greater {},
-});
-
-impl Comparison {
-    /// Returns whether `stored` relates to `given` in this way.
-    #[must_use]
-    pub fn holds<T: Ord>(self, stored: &T, given: &T) -> bool {
-        let order = stored.cmp(given);
-        match self {
-            Self::Equal => order == Ordering::Equal,
-            Self::NotEqual => order != Ordering::Equal,
-            Self::Less => order == Ordering::Less,
-            Self::Greater => order == Ordering::Greater,
-        }
-    }
-}
-
-/// One step of a transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // Each variant describes its fields.
-pub enum Operation {
-    /// Reads `key`.
-    Get { key: Bytes },
-    /// Sets a key, replacing its value, its expiry and its lease.
-    Put { put: Put },
-    /// Deletes `key`, whether or not it exists.
-    Delete { key: Bytes },
-    /// Deletes the keys in `range`, in every shard that the operation is sent to.
-    DeleteRange { range: KeyRange },
-    /// Adds `by` to the decimal integer in `key`. A missing key counts as 0 and is created with
-    /// `expiry`. An existing key keeps its expiry, its lease and its media type.
-    Increment { key: Bytes, by: i64, expiry: Expiry },
-    /// Creates a lease that ends `ttl_seconds` after its latest keep-alive.
-    Grant { lease: NewLease, ttl_seconds: u32 },
-    /// Ends `lease` and deletes its keys.
-    Revoke { lease: LeaseId },
-    /// Creates `key` with `value` under `lease`, unless the key exists. Repeating the operation with
-    /// the holder's lease returns the same token. Deleting the key releases the lock.
-    Lock {
-        key: Bytes,
-        lease: LeaseId,
-        value: Bytes,
-    },
-    /// Takes a shared lock on all keys of every shard, and makes each leader keep a snapshot for
-    /// later scans. The snapshots form one cut, which contains no part of a transaction.
-    Pin,
-}
-
-encoded_variants!(Operation {
-    1 => Get { key },
-    2 => Put { put },
-    3 => Delete { key },
-    4 => DeleteRange { range },
-    5 => Increment { key, by, expiry },
-    6 => Grant { lease, ttl_seconds },
-    7 => Revoke { lease },
-    8 => Lock { key, lease, value },
-    9 => Pin {},
-});
-
-impl Operation {
-    /// Returns a put with no media type, expiry or lease.
-    #[must_use]
-    pub fn put(key: Bytes, value: Bytes) -> Self {
-        let put = Put {
-            key,
-            value,
-            ..Put::default()
+            .validate(&sharding)
         };
-        Self::Put { put }
-    }
-
-    /// Returns the key of an operation on one key.
-    #[must_use]
-    pub const fn key(&self) -> Option<&Bytes> {
-        match self {
-            Self::Get { key }
-            | Self::Put {
-                put: Put { key, .. },
-            }
-            | Self::Delete { key }
-            | Self::Increment { key, .. }
-            | Self::Lock { key, .. } => Some(key),
-            Self::DeleteRange { .. } | Self::Grant { .. } | Self::Revoke { .. } | Self::Pin => None,
-        }
-    }
-
-    /// Returns the existing lease that the operation names.
-    #[must_use]
-    pub const fn lease(&self) -> Option<LeaseId> {
-        match self {
-            Self::Put { put } => put.lease,
-            Self::Revoke { lease } | Self::Lock { lease, .. } => Some(*lease),
-            _ => None,
-        }
-    }
-
-    /// Returns the shard that runs the operation, or `None` if every shard runs it.
-    #[must_use]
-    pub fn shard(&self, sharding: &Sharding) -> Option<ShardId> {
-        match self {
-            Self::DeleteRange { range } => sharding.of_prefix(&range.start).filter(|_| {
-                sharding.count() == 1 || *range == KeyRange::prefix(range.start.clone())
-            }),
-            Self::Grant { lease, .. } => Some(sharding.at(lease.position())),
-            Self::Revoke { lease } => Some(sharding.of_lease(*lease)),
-            _ => self.key().map(|key| sharding.of_key(key)),
-        }
-    }
-
-    fn size(&self) -> usize {
-        let rest = match self {
-            Self::Put { put } => put.value.len() + put.content_type.as_ref().map_or(0, String::len),
-            Self::Lock { value, .. } => value.len(),
-            Self::DeleteRange { range } => range.size(),
-            _ => 0,
+        let get = |len| Operation::Get {
+            key: vec![0; len].into(),
         };
-        self.key().map_or(0, Bytes::len) + rest
-    }
+        assert_eq!(validate(vec![get(limits::KEY_LEN_MAX)]), Ok(()));
+        assert_eq!(
+            validate(vec![get(limits::KEY_LEN_MAX + 1)]),
+            Err(Limit::KeyLen.into())
+        );
+        assert_eq!(validate(vec![get(1); limits::OPERATIONS_MAX]), Ok(()));
+        assert_eq!(
+            validate(vec![get(1); limits::OPERATIONS_MAX + 1]),
+            Err(Limit::Operations.into())
+        );
+        assert_eq!(
+            validate(vec![get(limits::KEY_LEN_MAX); 240]),
+            Err(Limit::TransactionLen.into())
+        );
 
-    fn validate(&self, sharding: &Sharding) -> Result<(), Error> {
-        if let Some(key) = self.key() {
-            validate_key(key)?;
-            if let Some(lease) = self.lease()
-                && sharding.of_lease(lease) != sharding.of_key(key)
-            {
-                return Err(Error::LeaseOfOtherShard { lease });
-            }
+        let lease = LeaseId::at(!sharding.position(b"k"), 0);
+        let (key, value) = ("k".into(), Bytes::new());
+        assert_eq!(
+            validate(vec![Operation::Lock { key, lease, value }]),
+            Err(Error::LeaseOfOtherShard { lease })
+        );
+
+        let range = KeyRange {
+            start: "b".into(),
+            end: Some("a".into()),
+        };
+        let grant = Operation::Grant {
+            lease: NewLease::Chosen { id: lease },
+            ttl_seconds: 0,
+        };
+        for operation in [get(0), Operation::DeleteRange { range }, grant] {
+            assert!(matches!(
+                validate(vec![operation]),
+                Err(Error::Invalid { .. })
+            ));
         }
-        match self {
-            Self::DeleteRange { range } => validate_range(range),
-            Self::Grant { ttl_seconds, .. }
-                if !(1..=limits::LEASE_SECONDS_MAX).contains(ttl_seconds) =>
-            {
-                Err(Error::invalid(format!(
-                    "the time to live of a lease must be 1 to {} seconds",
-                    limits::LEASE_SECONDS_MAX
-                )))
-            }
-            _ => Ok(()),
-        }
-    }
-}
-
-/// A value to store under a key.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Put {
-    /// The key.
-    pub key: Bytes,
-    /// The value.
-    pub value: Bytes,
-    /// The media type of the value.
-    pub content_type: Option<String>,
-    /// When the key expires. The caller has already applied the namespace's default.
-    pub expiry: Expiry,
-    /// The lease whose end deletes the key.
-    pub lease: Option<LeaseId>,
-}
-
-encoded_fields!(Put {
-    key,
-    value,
-    content_type,
-    expiry,
-    lease
-});
-
-/// When a key expires.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[allow(missing_docs)] // Each variant describes its fields.
-pub enum Expiry {
-    /// The key does not expire.
-    #[default]
-    Never,
-    /// The key expires `millis` after the leader evaluates the write.
-    After { millis: u64 },
-    /// The key expires at `time`. A restore uses this to keep the original expiry time.
-    At { time: UnixMillis },
-}
-
-encoded_variants!(Expiry {
-    1 => Never {},
-    2 => After { millis },
-    3 => At { time },
-});
-
-impl Expiry {
-    /// Returns the expiry time of a key that is written at `now`.
-    #[must_use]
-    pub const fn time(self, now: UnixMillis) -> Option<UnixMillis> {
-        match self {
-            Self::Never => None,
-            Self::After { millis } => Some(now.saturating_add(millis)),
-            Self::At { time } => Some(time),
-        }
-    }
-}
-
-/// How a new lease gets its id.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // Each variant describes its fields.
-pub enum NewLease {
-    /// The client chose `id`.
-    Chosen { id: LeaseId },
-    /// The shard chooses an id at `position`, which is the [`Sharding::position`] of a key that the
-    /// lease is meant for.
-    At { position: u16 },
-}
-
-encoded_variants!(NewLease {
-    1 => Chosen { id },
-    2 => At { position },
-});
-
-impl NewLease {
-    /// Returns the lease's position on the hash ring.
-    #[must_use]
-    pub const fn position(self) -> u16 {
-        match self {
-            Self::Chosen { id } => id.position(),
-            Self::At { position } => position,
-        }
-    }
-}
-
-fn validate_key(key: &[u8]) -> Result<(), Error> {
-    match key.len() {
-        0 => Err(Error::invalid("a key must not be empty")),
-        1..=limits::KEY_LEN_MAX => Ok(()),
-        _ => Err(Limit::KeyLen.into()),
-    }
-}
-
-fn validate_range(range: &KeyRange) -> Result<(), Error> {
-    // The bound that follows a key is one byte longer than the key.
-    let mut bounds = range.end.iter().chain([&range.start]);
-    if bounds.any(|bound| bound.len() > limits::KEY_LEN_MAX + 1) {
-        return Err(Limit::KeyLen.into());
-    }
-    match range.end.as_ref().is_some_and(|end| *end < range.start) {
-        true => Err(Error::invalid("the start of a range is after its end")),
-        false => Ok(()),
     }
 }

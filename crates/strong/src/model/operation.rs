@@ -1,0 +1,219 @@
+//! The operations of a transaction.
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_wire::{encoded_fields, encoded_variants};
+
+use super::error::Error;
+use super::id::{LeaseId, ShardId, Sharding};
+use super::limits;
+use super::range::KeyRange;
+use super::validate::{validate_key, validate_range};
+
+/// One step of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs)] // Each variant describes its fields.
+pub enum Operation {
+    /// Reads `key`.
+    Get { key: Bytes },
+    /// Sets a key, replacing its value, its expiry and its lease.
+    Put { put: Put },
+    /// Deletes `key`, whether or not it exists.
+    Delete { key: Bytes },
+    /// Deletes the keys in `range`, in every shard that the operation is sent to.
+    DeleteRange { range: KeyRange },
+    /// Adds `by` to the decimal integer in `key`. A missing key counts as 0 and is created with
+    /// `expiry`. An existing key keeps its expiry, its lease and its media type.
+    Increment { key: Bytes, by: i64, expiry: Expiry },
+    /// Creates a lease that ends `ttl_seconds` after its latest keep-alive.
+    Grant { lease: NewLease, ttl_seconds: u32 },
+    /// Ends `lease` and deletes its keys.
+    Revoke { lease: LeaseId },
+    /// Creates `key` with `value` under `lease`, unless the key exists. Repeating the operation with
+    /// the holder's lease returns the same token. Deleting the key releases the lock.
+    Lock {
+        key: Bytes,
+        lease: LeaseId,
+        value: Bytes,
+    },
+    /// Takes a shared lock on all keys of every shard, and makes each leader keep a snapshot for
+    /// later scans. The snapshots form one cut, which contains no part of a transaction.
+    Pin,
+}
+
+encoded_variants!(Operation {
+    1 => Get { key },
+    2 => Put { put },
+    3 => Delete { key },
+    4 => DeleteRange { range },
+    5 => Increment { key, by, expiry },
+    6 => Grant { lease, ttl_seconds },
+    7 => Revoke { lease },
+    8 => Lock { key, lease, value },
+    9 => Pin {},
+});
+
+impl Operation {
+    /// Returns a put with no media type, expiry or lease.
+    #[must_use]
+    pub fn put(key: Bytes, value: Bytes) -> Self {
+        let put = Put {
+            key,
+            value,
+            ..Put::default()
+        };
+        Self::Put { put }
+    }
+
+    /// Returns the key of an operation on one key.
+    #[must_use]
+    pub const fn key(&self) -> Option<&Bytes> {
+        match self {
+            Self::Get { key }
+            | Self::Put {
+                put: Put { key, .. },
+            }
+            | Self::Delete { key }
+            | Self::Increment { key, .. }
+            | Self::Lock { key, .. } => Some(key),
+            Self::DeleteRange { .. } | Self::Grant { .. } | Self::Revoke { .. } | Self::Pin => None,
+        }
+    }
+
+    /// Returns the existing lease that the operation names.
+    #[must_use]
+    pub const fn lease(&self) -> Option<LeaseId> {
+        match self {
+            Self::Put { put } => put.lease,
+            Self::Revoke { lease } | Self::Lock { lease, .. } => Some(*lease),
+            _ => None,
+        }
+    }
+
+    /// Returns the shard that runs the operation, or `None` if every shard runs it.
+    #[must_use]
+    pub fn shard(&self, sharding: &Sharding) -> Option<ShardId> {
+        match self {
+            Self::DeleteRange { range } => sharding.of_prefix(&range.start).filter(|_| {
+                sharding.count() == 1 || *range == KeyRange::prefix(range.start.clone())
+            }),
+            Self::Grant { lease, .. } => Some(sharding.at(lease.position())),
+            Self::Revoke { lease } => Some(sharding.of_lease(*lease)),
+            _ => self.key().map(|key| sharding.of_key(key)),
+        }
+    }
+
+    pub(super) fn size(&self) -> usize {
+        let rest = match self {
+            Self::Put { put } => put.value.len() + put.content_type.as_ref().map_or(0, String::len),
+            Self::Lock { value, .. } => value.len(),
+            Self::DeleteRange { range } => range.size(),
+            _ => 0,
+        };
+        self.key().map_or(0, Bytes::len) + rest
+    }
+
+    pub(super) fn validate(&self, sharding: &Sharding) -> Result<(), Error> {
+        if let Some(key) = self.key() {
+            validate_key(key)?;
+            if let Some(lease) = self.lease()
+                && sharding.of_lease(lease) != sharding.of_key(key)
+            {
+                return Err(Error::LeaseOfOtherShard { lease });
+            }
+        }
+        match self {
+            Self::DeleteRange { range } => validate_range(range),
+            Self::Grant { ttl_seconds, .. }
+                if !(1..=limits::LEASE_SECONDS_MAX).contains(ttl_seconds) =>
+            {
+                Err(Error::invalid(format!(
+                    "the time to live of a lease must be 1 to {} seconds",
+                    limits::LEASE_SECONDS_MAX
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A value to store under a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Put {
+    /// The key.
+    pub key: Bytes,
+    /// The value.
+    pub value: Bytes,
+    /// The media type of the value.
+    pub content_type: Option<String>,
+    /// When the key expires. The caller has already applied the namespace's default.
+    pub expiry: Expiry,
+    /// The lease whose end deletes the key.
+    pub lease: Option<LeaseId>,
+}
+
+encoded_fields!(Put {
+    key,
+    value,
+    content_type,
+    expiry,
+    lease
+});
+
+/// When a key expires.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(missing_docs)] // Each variant describes its fields.
+pub enum Expiry {
+    /// The key does not expire.
+    #[default]
+    Never,
+    /// The key expires `millis` after the leader evaluates the write.
+    After { millis: u64 },
+    /// The key expires at `time`. A restore uses this to keep the original expiry time.
+    At { time: UnixMillis },
+}
+
+encoded_variants!(Expiry {
+    1 => Never {},
+    2 => After { millis },
+    3 => At { time },
+});
+
+impl Expiry {
+    /// Returns the expiry time of a key that is written at `now`.
+    #[must_use]
+    pub const fn time(self, now: UnixMillis) -> Option<UnixMillis> {
+        match self {
+            Self::Never => None,
+            Self::After { millis } => Some(now.saturating_add(millis)),
+            Self::At { time } => Some(time),
+        }
+    }
+}
+
+/// How a new lease gets its id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs)] // Each variant describes its fields.
+pub enum NewLease {
+    /// The client chose `id`.
+    Chosen { id: LeaseId },
+    /// The shard chooses an id at `position`, which is the [`Sharding::position`] of a key that the
+    /// lease is meant for.
+    At { position: u16 },
+}
+
+encoded_variants!(NewLease {
+    1 => Chosen { id },
+    2 => At { position },
+});
+
+impl NewLease {
+    /// Returns the lease's position on the hash ring.
+    #[must_use]
+    pub const fn position(self) -> u16 {
+        match self {
+            Self::Chosen { id } => id.position(),
+            Self::At { position } => position,
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! The checks of the keys and ranges in conditions and operations.
+
+use super::error::{Error, Limit};
+use super::limits;
+use super::range::KeyRange;
+
+pub(super) fn validate_key(key: &[u8]) -> Result<(), Error> {
+    match key.len() {
+        0 => Err(Error::invalid("a key must not be empty")),
+        1..=limits::KEY_LEN_MAX => Ok(()),
+        _ => Err(Limit::KeyLen.into()),
+    }
+}
+
+pub(super) fn validate_range(range: &KeyRange) -> Result<(), Error> {
+    // The bound that follows a key is one byte longer than the key.
+    let mut bounds = range.end.iter().chain([&range.start]);
+    if bounds.any(|bound| bound.len() > limits::KEY_LEN_MAX + 1) {
+        return Err(Limit::KeyLen.into());
+    }
+    match range.end.as_ref().is_some_and(|end| *end < range.start) {
+        true => Err(Error::invalid("the start of a range is after its end")),
+        false => Ok(()),
+    }
+}
