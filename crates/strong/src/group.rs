@@ -32,6 +32,8 @@ mod reads;
 mod replica;
 mod rest;
 mod steering;
+#[cfg(test)]
+mod tests;
 mod watchers;
 
 use std::collections::{BTreeMap, BTreeSet};

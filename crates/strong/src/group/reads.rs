@@ -1,6 +1,6 @@
 //! Read-index rounds, and the reads that wait until the applied state is fresh enough.
 //!
-//! All requests of one turn share one round. A round that has been answered also serves the
+//! All requests that arrive during a round share the next one. A round that has been answered also serves the
 //! requests of earlier rounds, because it began after they arrived.
 
 use std::collections::VecDeque;
@@ -9,12 +9,15 @@ use std::time::Duration;
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::{Index, ReadId};
 
+use super::earliest;
 use super::interface::Request;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::shard::RequestId;
 
 /// The number of rounds that a replica remembers. The reads of a forgotten round time out.
 const ROUNDS_MAX: usize = 1024;
+/// A round starts this long after the previous one at the latest, even if that one is unanswered.
+const ROUND_WAIT: Duration = Duration::from_millis(2);
 
 /// The read-index rounds of one replica.
 #[derive(Debug)]
@@ -54,11 +57,12 @@ impl Reads {
         self.started + 1
     }
 
-    /// Starts the next round if anything waits for it.
+    /// Starts the next round if anything waits for it and it is due.
     pub(super) fn start_round(&mut self, now: Time) -> Option<ReadId> {
-        if !std::mem::take(&mut self.is_wanted) {
+        if !self.is_wanted || self.next_start().is_some_and(|due| now < due) {
             return None;
         }
+        self.is_wanted = false;
         self.started += 1;
         if self.unanswered.len() == ROUNDS_MAX {
             self.unanswered.pop_front();
@@ -115,11 +119,17 @@ impl Reads {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
-        self.waiting.front().map(|waiting| waiting.1)
+        let expiry = self.waiting.front().map(|waiting| waiting.1);
+        earliest([expiry, self.next_start().filter(|_| self.is_wanted)])
     }
 
     /// Returns the number of waiting requests.
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
+    }
+
+    /// Returns the time until which the next round waits for an answer to the latest one.
+    fn next_start(&self) -> Option<Time> {
+        (self.unanswered.back()).map(|(_, started)| started.after(ROUND_WAIT))
     }
 }

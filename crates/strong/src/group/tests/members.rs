@@ -1,0 +1,133 @@
+//! Changes of the members: growth, moves, lost disks, damaged copies and forced generations.
+
+use ringwood_lsm::Durability;
+use ringwood_protocol::topology::Generation;
+
+use super::super::CopyState;
+use super::*;
+use crate::log;
+
+/// Returns a cluster whose group has 20 keys, which take several chunks.
+fn filled(seed: u64, nodes: usize, founders: usize) -> Cluster {
+    let mut cluster = Cluster::new(seed, nodes, founders);
+    cluster.converge();
+    let send = |n| cluster.send(0, put(&format!("{n}"), vec![7; 500]));
+    for id in Vec::from_iter((0..20).map(send)) {
+        revision_of(cluster.wait_for(id));
+    }
+    cluster.converge();
+    cluster
+}
+
+#[test]
+fn a_sole_member_without_history_grows_to_three_under_load() {
+    let mut cluster = Cluster::new(1, 3, 1);
+    (cluster.history, cluster.durability) = (Duration::ZERO, Durability::Buffered);
+    cluster.converge();
+    let mut count = 0;
+    for step in 0..150 {
+        if step == 10 {
+            cluster.retarget(&[0, 1, 2]);
+        }
+        cluster.send(0, increment("n"));
+        cluster.step();
+        assert_ne!(cluster.status(0).voters.len(), 2);
+        count += 1;
+    }
+    assert_eq!(cluster.status(0).voters.len(), 3);
+    cluster.converge();
+    cluster.crash(0);
+    let value = value_of(cluster.call_leader(get("n", ReadMode::Leader)));
+    assert_eq!(value.unwrap(), count.to_string());
+}
+
+#[test]
+fn a_group_moves_to_other_nodes_with_its_history_and_back() {
+    let mut cluster = filled(2, 6, 3);
+    cluster.retarget(&[3, 4, 5]);
+    cluster.converge();
+    assert!(cluster.process(0).store.copies().unwrap().is_empty());
+    let (events, _) = events_of(cluster.call(4, events_after(Revision::NONE, 0)));
+    assert_eq!(events.len(), 20);
+    for target in [0, 1] {
+        cluster.retarget(&[target]);
+        cluster.converge();
+        assert_eq!(cluster.status(target).usage.keys, 20);
+    }
+}
+
+#[test]
+fn snapshot_1_a_restart_discards_a_half_filled_slot() {
+    let mut cluster = filled(3, 4, 3);
+    cluster.retarget(&[0, 1, 3]);
+    cluster.run_until(|cluster| cluster.process(3).batches >= 3);
+    assert!(cluster.status(3).is_receiving_snapshot);
+    cluster.crash(3);
+    cluster.start(3);
+    assert_eq!(cluster.status(3).state, CopyState::Missing);
+    cluster.converge();
+    assert_eq!(cluster.process(3).store.copies().unwrap().len(), 1);
+}
+
+#[test]
+fn group_3_a_wiped_node_does_not_vote_for_a_copy_that_lacks_a_write() {
+    let mut cluster = filled(4, 3, 3);
+    cluster.isolated.insert(2);
+    revision_of(cluster.call(0, put("a", "1")));
+    cluster.crash(0);
+    cluster.wipe(1);
+    cluster.isolated.clear();
+    cluster.run_for(4 * SECOND);
+    assert_eq!(cluster.present_leader(), None);
+    cluster.start(0);
+    cluster.converge();
+    assert_eq!(
+        value_of(cluster.call(1, get("a", ReadMode::Follower))).unwrap(),
+        "1"
+    );
+}
+
+#[test]
+fn group_5_a_forced_generation_continues_a_frozen_copy() {
+    let mut cluster = filled(5, 3, 3);
+    let write = cluster.send(0, put("a", "1"));
+    let old = revision_of(cluster.wait_for(write));
+    for node in 0..3 {
+        cluster.crash(node);
+    }
+    cluster.readmit(0);
+    cluster.start(0);
+    cluster.step();
+    assert_eq!(cluster.status(0).state, CopyState::Frozen);
+    assert!(cluster.status(0).applied < old && old <= cluster.status(0).last);
+
+    cluster.found(Generation::new(1), &[0]);
+    let new = revision_of(cluster.call_leader(put("b", "2")));
+    assert_eq!((new.generation(), cluster.status(0).usage.keys), (1, 22));
+    let watched = cluster.call(0, events_after(old, 0));
+    assert!(matches!(watched, Err(Error::HistoryCompacted { .. })));
+    cluster.retarget(&[0, 1, 2]);
+    cluster.start(1);
+    cluster.start(2);
+    cluster.converge();
+}
+
+#[test]
+fn a_copy_with_a_gap_in_its_log_is_replaced() {
+    let mut cluster = filled(6, 3, 3);
+    revision_of(cluster.call(0, put("a", "1")));
+    cluster.run_for(SECOND / 20);
+    cluster.crash(2);
+    cluster.start(2);
+    let store = &cluster.process(2).store;
+    let record = store.copies().unwrap().remove(0);
+    let key = log::entry_key(record.slot, record.last.index);
+    store.log.delete(&key, Durability::Synced).unwrap();
+    cluster.step();
+    assert!(matches!(cluster.status(2).state, CopyState::Damaged { .. }));
+    cluster.run_until(|cluster| cluster.status(2).state == CopyState::Running);
+    cluster.run_until(|cluster| cluster.status(2).learners.is_empty());
+    cluster.converge();
+    cluster.crash(0);
+    revision_of(cluster.call_leader(put("a", "2")));
+}

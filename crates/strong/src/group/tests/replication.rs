@@ -1,0 +1,197 @@
+//! A group of three with fixed members: failover, reads, watches, resting and catching up.
+
+use super::*;
+
+fn started(seed: u64) -> Cluster {
+    let mut cluster = Cluster::new(seed, 3, 3);
+    cluster.converge();
+    assert_eq!(cluster.leader(), 0, "the preferred leader campaigns first");
+    cluster
+}
+
+fn is_resting(cluster: &Cluster) -> bool {
+    let running = cluster
+        .nodes
+        .iter()
+        .filter_map(|node| node.process.as_ref());
+    running.into_iter().all(|one| one.group.status().is_resting)
+}
+
+fn stale(max_stale_ms: Option<u64>, min_revision: Revision) -> ReadMode {
+    ReadMode::Stale {
+        max_stale_ms,
+        min_revision,
+    }
+}
+
+#[test]
+fn concurrent_writes_share_their_messages() {
+    let mut cluster = started(1);
+    cluster.run_until(is_resting);
+    revision_of(cluster.call(0, put("wake", "")));
+    cluster.run_for(SECOND / 20);
+    let before = cluster.messages_sent;
+    for id in Vec::from_iter((0..10).map(|_| cluster.send(0, increment("n")))) {
+        revision_of(cluster.wait_for(id));
+    }
+    assert!(cluster.messages_sent - before <= 8);
+    assert_eq!(cluster.call(1, increment("n")), Err(Error::NotLeader));
+}
+
+#[test]
+fn a_resting_group_is_silent_and_survives_its_leader() {
+    let mut cluster = started(2);
+    revision_of(cluster.call(0, put("a", "1")));
+    cluster.run_until(is_resting);
+    cluster.run_for(SECOND / 10);
+    let before = cluster.messages_sent;
+    cluster.run_for(5 * SECOND);
+    assert_eq!(cluster.messages_sent, before);
+
+    cluster.crash(0);
+    let crashed = cluster.now;
+    let value = value_of(cluster.call_leader(get("a", ReadMode::Leader)));
+    assert_eq!(value.unwrap(), "1");
+    assert!(cluster.now.since(crashed) < 2 * SECOND, "in simulated time");
+    cluster.run_until(is_resting);
+    cluster.start(0);
+    cluster.converge();
+    cluster.run_until(is_resting);
+}
+
+#[test]
+fn group_2_a_deposed_leader_confirms_no_read_and_reports_a_lost_write() {
+    let mut cluster = started(3);
+    revision_of(cluster.call(0, put("a", "old")));
+    cluster.run_for(SECOND / 10);
+    cluster.isolated.insert(0);
+    let read = cluster.send(0, get("a", ReadMode::Leader));
+    let write = cluster.send(0, put("b", "lost"));
+    revision_of(cluster.call_leader(put("a", "new")));
+    cluster.isolated.clear();
+    assert_eq!(cluster.wait_for(read), Err(Error::NotLeader));
+    assert_eq!(cluster.wait_for(write), Err(Error::NotLeader));
+    cluster.converge();
+    assert_eq!(
+        value_of(cluster.call(0, get("b", ReadMode::Follower))),
+        None
+    );
+}
+
+#[test]
+fn a_write_whose_fate_stays_hidden_has_an_unknown_outcome() {
+    let mut cluster = started(4);
+    cluster.isolated.insert(0);
+    assert_eq!(cluster.call(0, put("a", "1")), Err(Error::OutcomeUnknown));
+}
+
+#[test]
+fn a_handover_answers_the_writes_in_flight() {
+    let mut cluster = started(5);
+    let write = cluster.send(0, put("a", "1"));
+    let to = cluster.nodes[2].member.node;
+    cluster.with(0, |group, now, out| assert!(group.transfer(now, to, out)));
+    let delayed = cluster.send(0, put("a", "2"));
+    revision_of(cluster.wait_for(write));
+    assert_eq!(cluster.wait_for(delayed), Err(Error::NotLeader));
+    assert_eq!(cluster.leader(), 2);
+}
+
+#[test]
+fn a_follower_serves_reads_only_as_stale_as_they_allow() {
+    let mut cluster = started(6);
+    let first = revision_of(cluster.call(0, put("a", "1")));
+    let read = |cluster: &mut Cluster, mode| cluster.call(1, get("a", mode));
+    assert_eq!(
+        value_of(read(&mut cluster, ReadMode::Follower)).unwrap(),
+        "1"
+    );
+    let future = read(&mut cluster, stale(None, Revision::new(first.get() + 100)));
+    assert!(matches!(future, Err(Error::FutureRevision { .. })));
+
+    cluster.isolated.insert(1);
+    let second = revision_of(cluster.call(0, put("a", "2")));
+    let recent = stale(Some(500), first);
+    assert_eq!(value_of(read(&mut cluster, recent)).unwrap(), "1");
+    assert_eq!(
+        read(&mut cluster, stale(None, second)),
+        Err(Error::NotLeader)
+    );
+    assert_eq!(read(&mut cluster, recent), Err(Error::NotLeader));
+    assert_eq!(
+        read(&mut cluster, ReadMode::Follower),
+        Err(Error::NotLeader)
+    );
+    assert_eq!(
+        value_of(read(&mut cluster, stale(None, first))).unwrap(),
+        "1"
+    );
+}
+
+#[test]
+fn group_6_a_poll_waits_for_events_and_pages_through_a_backlog() {
+    let mut cluster = started(7);
+    let start = cluster.status(1).applied;
+    let poll = cluster.send(1, events_after(start, 5000));
+    let write = |n| revision_of(cluster.call(0, put("a", format!("{n}"))));
+    let written = Vec::from_iter((0..4).map(write));
+    assert_eq!(events_of(cluster.wait_for(poll)).0[0].revision, written[0]);
+    cluster.converge();
+
+    let mut cursor = start;
+    for revision in written {
+        let page = ShardRequest::Events {
+            range: KeyRange::ALL,
+            after: Some(cursor),
+            len_max: 1,
+            wait_ms: 0,
+        };
+        let (events, through) = events_of(cluster.call(2, page));
+        assert_eq!(
+            (events.len(), events[0].revision, through),
+            (1, revision, revision)
+        );
+        cursor = through;
+    }
+    assert_eq!(
+        events_of(cluster.call(2, events_after(cursor, 50))),
+        (Vec::new(), cursor)
+    );
+
+    let poll = cluster.send(2, events_after(cursor, 9000));
+    cluster.isolated.insert(2);
+    assert_eq!(cluster.wait_for(poll), Err(Error::NotLeader));
+}
+
+#[test]
+fn a_returning_follower_catches_up_from_the_log_or_from_a_snapshot() {
+    for (history, takes_snapshot) in [(300 * SECOND, false), (Duration::ZERO, true)] {
+        let mut cluster = Cluster::new(8, 3, 3);
+        cluster.history = history;
+        cluster.converge();
+        let slot = |cluster: &Cluster| cluster.process(2).store.copies().unwrap()[0].slot;
+        let before = slot(&cluster);
+        cluster.crash(2);
+        for n in 0..20 {
+            revision_of(cluster.call(0, put(&format!("{n}"), vec![7; 500])));
+        }
+        cluster.run_for(4 * SECOND);
+        cluster.start(2);
+        cluster.converge();
+        assert_eq!(slot(&cluster) != before, takes_snapshot);
+        assert_eq!(cluster.process(2).store.copies().unwrap().len(), 1);
+    }
+}
+
+#[test]
+fn a_follower_with_a_stalled_disk_bounds_its_backlog_and_delays_nobody() {
+    let mut cluster = started(9);
+    cluster.nodes[2].is_stalled = true;
+    let before = cluster.status(2).last;
+    for _ in 0..40 {
+        revision_of(cluster.call(0, put("a", vec![7; 8000])));
+    }
+    assert!(cluster.status(2).last.get() - before.get() < 12);
+    cluster.nodes[2].is_stalled = false;
+    cluster.converge();
+}

@@ -1,0 +1,104 @@
+//! A group with a single member.
+
+use ringwood_lsm::Durability;
+
+use super::*;
+
+#[test]
+fn a_write_takes_one_batch_and_no_message() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    cluster.converge();
+    cluster.run_for(SECOND);
+    let batches = cluster.process(0).batches;
+    let revision = revision_of(cluster.call(0, put("a", "1")));
+    cluster.run_for(SECOND);
+    assert_eq!(cluster.process(0).batches, batches + 1);
+    assert_eq!(cluster.messages_sent, 0);
+    let [record] = &cluster.process(0).store.copies().unwrap()[..] else {
+        panic!("not one copy");
+    };
+    assert_eq!(record.applied.position.index.get(), revision.get());
+}
+
+#[test]
+fn an_idle_group_ends_up_without_history_or_timers() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    cluster.history = 3 * SECOND;
+    let revision = revision_of(cluster.call_leader(put("a", "1")));
+    cluster.run_for(2 * SECOND);
+    let (events, _) = events_of(cluster.call(0, events_after(Revision::NONE, 0)));
+    assert_eq!(events.len(), 1);
+    cluster.run_for(3 * SECOND);
+    let compacted = Err(Error::HistoryCompacted { floor: revision });
+    assert_eq!(cluster.call(0, events_after(Revision::NONE, 0)), compacted);
+    assert_eq!(cluster.process(0).group.next_deadline(), None);
+}
+
+#[test]
+fn without_history_only_a_watch_makes_the_group_log() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    cluster.history = Duration::ZERO;
+    let first = revision_of(cluster.call_leader(put("a", "1")));
+    assert_eq!(cluster.status(0).floor, first);
+    cluster.crash(0);
+    cluster.start(0);
+    let value = value_of(cluster.call_leader(get("a", ReadMode::Leader)));
+    assert_eq!(value.unwrap(), "1");
+
+    let (_, cursor) = events_of(cluster.call(0, events_after(first, 0)));
+    let second = revision_of(cluster.call(0, put("a", "2")));
+    let (events, through) = events_of(cluster.call(0, events_after(cursor, 0)));
+    assert_eq!((events.len(), through), (1, second));
+}
+
+#[test]
+fn group_5_revisions_do_not_repeat_after_buffered_writes_are_lost() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    cluster.converge();
+    cluster.durability = Durability::Buffered;
+    revision_of(cluster.call(0, put("a", "synced")));
+    let lost = revision_of(cluster.call(0, put("a", "buffered")));
+    cluster.crash(0);
+    cluster.start(0);
+    let value = value_of(cluster.call_leader(get("a", ReadMode::Leader)));
+    assert_eq!(value.unwrap(), "synced");
+    let next = revision_of(cluster.call(0, put("a", "next")));
+    assert!(next.get() > lost.get() + (1 << 31));
+    let watched = cluster.call(0, events_after(lost, 0));
+    assert!(matches!(watched, Err(Error::HistoryCompacted { .. })));
+
+    // An idle group syncs, so the next crash skips nothing.
+    cluster.run_for(2 * SECOND);
+    cluster.crash(0);
+    cluster.start(0);
+    assert!(revision_of(cluster.call_leader(put("a", "last"))).get() < next.get() + 10);
+}
+
+#[test]
+fn a_burst_is_spread_over_batches_that_the_engine_accepts() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    cluster.converge();
+    let send = |n| cluster.send(0, put(&format!("{n}"), vec![7; 5000]));
+    for id in Vec::from_iter((0..40).map(send)) {
+        revision_of(cluster.wait_for(id));
+    }
+    cluster.crash(0);
+    cluster.start(0);
+    cluster.converge();
+    assert_eq!(cluster.status(0).usage.keys, 40);
+}
+
+#[test]
+fn a_destroyed_group_leaves_no_rows() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    let revision = revision_of(cluster.call_leader(put("a", "1")));
+    let poll = cluster.send(0, events_after(revision, 5000));
+    cluster.with(0, super::super::Group::destroy);
+    assert_eq!(cluster.wait_for(poll), Err(Error::NotLeader));
+    cluster.run_until(|cluster| cluster.process(0).group.can_be_deleted());
+    let store = &cluster.process(0).store;
+    for keyspace in [&store.state, &store.log] {
+        let rows = crate::log::seek(keyspace, &[], &[0xff], &Default::default());
+        assert!(!rows.unwrap().valid());
+    }
+}
