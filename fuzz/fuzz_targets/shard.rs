@@ -1,13 +1,21 @@
-//! Arbitrary bytes as a log entry and as a stored row of a shard.
+//! Arbitrary bytes as a log entry, a stored row, the record of a copy and a message of a group.
 #![no_main]
 
 use ringwood_strong::format::{Effects, is_valid_row};
+use ringwood_strong::group::GroupMessage;
+use ringwood_strong::log::CopyRecord;
 use ringwood_wire::Encoded;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     if let Ok(effects) = Effects::decode(bytes) {
         assert_eq!(effects.to_vec(), bytes);
         assert!(effects.size() >= bytes.len());
+    }
+    if let Ok(record) = CopyRecord::decode(bytes) {
+        assert_eq!(record.to_vec(), bytes);
+    }
+    if let Ok(message) = GroupMessage::decode(bytes) {
+        assert_eq!(message.to_vec(), bytes);
     }
     if let Some((&key_len, row)) = bytes.split_first()
         && let Some((key, value)) = row.split_at_checked(key_len.into())

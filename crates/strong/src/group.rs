@@ -134,7 +134,7 @@ impl Group {
     /// unapplied entries and a few rows from the disk.
     pub fn configure(&mut self, now: Now, config: Config, out: &mut Output) {
         if self.config.as_ref() != Some(&config) {
-            self.config = Some(config);
+            (self.config, self.is_destroyed) = (Some(config), false);
             self.reconcile(now, out);
             self.with_replica(now, out, Replica::wake);
         }
