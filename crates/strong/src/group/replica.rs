@@ -176,13 +176,13 @@ impl Replica {
 
     pub(super) fn flush(&mut self, turn: &mut Turn<'_>) {
         let now = turn.time();
-        if self.raft_deadline().is_some_and(|due| due <= now) {
-            self.handle(Input::Wake, turn);
-        }
         if (self.storage.shard.next_deadline()).is_some_and(|due| due <= now) {
             self.call_shard(turn, false, |shard, context, out| shard.wake(context, out));
         }
         self.lead(turn);
+        if self.raft_deadline().is_some_and(|due| due <= now) {
+            self.handle(Input::Wake, turn);
+        }
         self.serve_waiting(turn);
         self.barriers.expire(now, turn.out);
         self.evict(turn);

@@ -342,7 +342,10 @@ impl Cluster {
                 .present_leader()
                 .map(|leader| cluster.status(leader).last);
             let is_done = |node: &Node| match (&node.process, is_wanted(cluster, node)) {
-                (Some(process), true) => Some(process.group.status().applied) == last,
+                (Some(process), true) => {
+                    let status = process.group.status();
+                    status.role.is_some() && Some(status.applied) == last
+                }
                 (Some(process), false) => process.group.can_be_deleted(),
                 (None, _) => true,
             };

@@ -91,7 +91,8 @@ fn a_burst_is_spread_over_batches_that_the_engine_accepts() {
 #[test]
 fn a_destroyed_group_leaves_no_rows() {
     let mut cluster = Cluster::new(1, 1, 1);
-    let revision = revision_of(cluster.call_leader(put("a", "1")));
+    cluster.converge();
+    let revision = revision_of(cluster.call(0, put("a", "1")));
     let poll = cluster.send(0, events_after(revision, 5000));
     cluster.with(0, super::super::Group::destroy);
     assert_eq!(cluster.wait_for(poll), Err(Error::NotLeader));
