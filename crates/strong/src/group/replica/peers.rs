@@ -143,9 +143,6 @@ impl Replica {
 
     /// Reads the entries that a follower needs from the history.
     pub(super) fn fetch(&mut self, to: Member, from: Index, turn: &mut Turn<'_>) {
-        if (self.leadership.as_ref()).is_none_or(|one| one.snapshots.contains_key(&to)) {
-            return;
-        }
         if from <= self.record().floor.index {
             return self.start_snapshot(to, turn);
         }

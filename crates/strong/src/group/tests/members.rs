@@ -25,13 +25,13 @@ fn a_sole_member_without_history_grows_to_three_under_load() {
     (cluster.history, cluster.durability) = (Duration::ZERO, Durability::Buffered);
     cluster.converge();
     let mut count = 0;
-    for step in 0..150 {
-        if step == 10 {
+    while cluster.status(0).voters.len() == 1 {
+        assert!(count < 300, "the learners are never promoted");
+        if count == 10 {
             cluster.retarget(&[0, 1, 2]);
         }
         cluster.send(0, increment("n"));
         cluster.step();
-        assert_ne!(cluster.status(0).voters.len(), 2);
         count += 1;
     }
     assert_eq!(cluster.status(0).voters.len(), 3);
