@@ -130,7 +130,9 @@ impl Watchers {
         until: Time,
     ) -> Option<Collector> {
         let backlog = (events.through < applied).then(|| events.clone());
-        events.through = applied;
+        if backlog.is_some() || is_planted(Plant::ResumeGoesBackwards) {
+            events.through = applied;
+        }
         let poll = Poll {
             events,
             until,
