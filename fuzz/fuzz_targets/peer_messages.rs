@@ -33,6 +33,7 @@ libfuzzer_sys::fuzz_target!(|messages: Vec<(u8, u16, Vec<u8>)>| {
         if let Ok(report) = HotKeysReport::decode(&bytes) {
             assert!(HotKeysReport::decode(&report.to_vec()).is_ok());
         }
+        ringwood_node::fuzz::strong_frame(&bytes);
         let Ok(message) = Message::decode(&bytes) else {
             continue;
         };

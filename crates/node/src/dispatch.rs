@@ -1,7 +1,8 @@
 //! The entry point for client requests: chooses an execution path once per request.
 //!
 //! After the rate limit, [`Path::choose`] sends the request to `local` (this node is the only
-//! replica) or to `eventual` (a quorum of replicas). Each path handles every operation.
+//! replica) or to `eventual` (a quorum of replicas). Each path handles every operation. A
+//! strong namespace has requests of its own, which enter through `strong`.
 //!
 //! Dispatch never waits. It does the work that memory allows on the caller's thread and returns an
 //! [`Execution`] that tells the caller how to complete the request: await a durable write, move to
@@ -41,7 +42,7 @@ impl Node {
             return self.get(consistency, namespace, key);
         }
         let namespace = request.namespace();
-        if let Err(error) = Validator::new(&self.shared, namespace).admit(request.cost()) {
+        if let Err(error) = admit(&self.shared, namespace, request.cost()) {
             return Execution::Reply(Err(error));
         }
         self.observe(&request);
@@ -61,7 +62,7 @@ impl Node {
         key: &[u8],
     ) -> Execution {
         let shared = &*self.shared;
-        if let Err(error) = Validator::new(shared, namespace).admit(1) {
+        if let Err(error) = admit(shared, namespace, 1) {
             return Execution::Reply(Err(error));
         }
         self.observe_key(namespace, key, Access::Read);
@@ -136,6 +137,23 @@ impl Node {
         items
             .iter()
             .try_for_each(|item| validator.multi_value_item(item, now).map(drop))
+    }
+}
+
+/// Charges a request to the rate limit of its namespace, which must not be strong.
+#[inline]
+fn admit(shared: &NodeInner, namespace: &Namespace, cost: u64) -> Result<(), NodeError> {
+    match namespace.policy().is_strong() {
+        true => Err(not_eventual(namespace)),
+        false => Validator::new(shared, namespace).admit(cost),
+    }
+}
+
+#[cold]
+fn not_eventual(namespace: &Namespace) -> NodeError {
+    NodeError::WrongNamespaceType {
+        name: namespace.name().into(),
+        reason: "is strong, and this request applies only to eventual namespaces",
     }
 }
 

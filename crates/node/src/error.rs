@@ -10,6 +10,7 @@ use std::time::Duration;
 use ringwood_lsm as lsm;
 use ringwood_protocol::intents::OwnerlessFailure;
 use ringwood_protocol::quorum::{Failure, read, write};
+use ringwood_strong::model as strong;
 use ringwood_types::{ContextError, PartitionCount, PartitionId, RecordError};
 
 use crate::cursor::CursorError;
@@ -247,6 +248,10 @@ pub enum NodeError {
         cause: RecordError,
     },
 
+    /// A request to a strong namespace failed. The outcome depends on the error.
+    #[error(transparent)]
+    Strong(#[from] strong::Error),
+
     /// The storage engine failed. The outcome depends on the engine's error.
     #[error(transparent)]
     Engine(#[from] lsm::Error),
@@ -263,7 +268,7 @@ impl NodeError {
                 Outcome::Unknown
             }
             Self::Replicas(error) => error.outcome,
-            Self::ActorGone => Outcome::Unknown,
+            Self::ActorGone | Self::Strong(strong::Error::OutcomeUnknown) => Outcome::Unknown,
             _ => Outcome::NotApplied,
         }
     }
@@ -289,6 +294,13 @@ impl NodeError {
             Self::Unprocessed | Self::RateLimited { .. } | Self::NoView | Self::Replicas(_) => true,
             Self::Engine(lsm::Error::Stalled | lsm::Error::Blocked { .. }) => true,
             Self::Engine(error) => error.is_disk_full(),
+            Self::Strong(error) => {
+                use strong::Error::{Contended, DiskFull, NoLeader, Overloaded, TimedOut};
+                matches!(
+                    error,
+                    Contended | DiskFull | NoLeader | Overloaded | TimedOut
+                )
+            }
             _ => false,
         }
     }

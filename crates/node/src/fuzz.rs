@@ -1,8 +1,9 @@
-//! Entry points that give fuzz targets access to the private cursor parser.
+//! Entry points that give fuzz targets access to the private parsers of cursors and frames.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ringwood_types::NamespaceId;
+use ringwood_wire::Kind;
 
 use crate::cursor::{CursorError, Position, Secret, sign};
 
@@ -28,5 +29,12 @@ pub fn cursor(bytes: &[u8]) {
     let signed = URL_SAFE_NO_PAD.encode(sign(&SECRET, bytes.to_vec()));
     if let Ok(position) = Position::decode(&signed, &SECRET, NAMESPACE, range) {
         assert_eq!(position.encode(&SECRET), signed);
+    }
+}
+
+/// Parses arbitrary bytes as a frame of strong namespaces, of either kind.
+pub fn strong_frame(bytes: &[u8]) {
+    for kind in [Kind::Strong, Kind::StrongBulk] {
+        let _ = ringwood_strong::message::is_well_formed(kind, bytes);
     }
 }

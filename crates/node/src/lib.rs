@@ -6,7 +6,7 @@
 //! [`Node::open`] opens a data directory. [`Node::execute`] starts a [`Request`] and returns an
 //! [`Execution`] that tells the caller how to complete it. Requests take their time as an argument:
 //! read [`Node::now`] once per request or per group of requests. [`Cluster`] is the control plane
-//! that makes the node a member of a cluster.
+//! that makes the node a member of a cluster, and [`Strong`] runs the requests to strong namespaces.
 //!
 //! # Modules
 //!
@@ -17,6 +17,7 @@
 //! | `dispatch` | Chooses the standalone or the eventually consistent path for a request |
 //! | `local` | The standalone path, for a node that is the only replica |
 //! | `eventual` | Quorum coordinators, read repair, replica handlers, hinted handoff |
+//! | `strong` | Strong namespaces: binds the driver of their Raft groups to the node |
 //! | `anti_entropy` | Partition streaming, repair, Merkle tree scrub, tombstone GC |
 //! | `cluster` | The control plane: bootstrap, admission, voters, partition moves, health |
 //! | `metadata` | The Raft group that commits the topology |
@@ -50,6 +51,7 @@ mod replica_acks;
 mod request;
 mod scan;
 mod storage;
+mod strong;
 mod validate;
 
 /// Bugs that tests inject on purpose, to check that the simulator detects them.
@@ -127,3 +129,4 @@ pub use ringwood_types::{PartitionCount, Routing};
 pub use storage::catalog::DEFAULT_NAMESPACE;
 pub use storage::hint_store::HintBacklog;
 pub use storage::{Draft, Entry, PartitionKey, PurgeProgress, StableClocks};
+pub use strong::Strong;

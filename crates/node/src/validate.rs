@@ -94,22 +94,7 @@ impl<'a> Validator<'a> {
         let Self { shared, namespace } = self;
         check_key(&put.key)?;
         let policy = namespace.policy();
-        let namespace_limit = policy
-            .value_len_max
-            .map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
-        let limit = namespace_limit
-            .unwrap_or(usize::MAX)
-            .min(shared.limits.value_len_max);
-        let limit = match policy.conflicts.keeps_siblings() {
-            true => limit.min(storage::SIBLINGS_LEN_MAX),
-            false => limit,
-        };
-        if put.value.len() > limit {
-            return Err(NodeError::ValueTooLarge {
-                len: put.value.len(),
-                limit,
-            });
-        }
+        self.check_value(&put.value)?;
         let content_type = put.content_type.as_deref().unwrap_or_default();
         check_content_type(content_type)?;
         // INVARIANT clocks-2.
@@ -131,6 +116,26 @@ impl<'a> Validator<'a> {
             },
             context,
         })
+    }
+
+    /// Checks the size of a value against the limits of the namespace and the node.
+    #[inline]
+    pub(crate) fn check_value(self, value: &[u8]) -> Result<(), NodeError> {
+        let policy = self.namespace.policy();
+        let namespace_limit = policy
+            .value_len_max
+            .map(|limit| usize::try_from(limit).unwrap_or(usize::MAX));
+        let limit = namespace_limit
+            .unwrap_or(usize::MAX)
+            .min(self.shared.limits.value_len_max);
+        let limit = match policy.conflicts.keeps_siblings() {
+            true => limit.min(storage::SIBLINGS_LEN_MAX),
+            false => limit,
+        };
+        match value.len() {
+            len if len > limit => Err(NodeError::ValueTooLarge { len, limit }),
+            _ => Ok(()),
+        }
     }
 
     /// Validates a last-write-wins delete.

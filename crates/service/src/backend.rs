@@ -12,9 +12,11 @@ use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::NodeState;
 use ringwood_env::UnixMillis;
 use ringwood_node::{
-    Coordinator, Execution, Node, NodeError, PreparedKeyOp, Reply, Turn, WaitingRead,
+    Coordinator, Durability, Execution, Namespace, Node, NodeError, PreparedKeyOp, Reply, Turn,
+    WaitingRead,
 };
 use ringwood_protocol::Time;
+use ringwood_strong::client;
 use ringwood_types::Epoch;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -130,6 +132,18 @@ impl Backend {
             Execution::Blocking(_) => unreachable!("a request blocks on the disk at most once"),
         };
         Ok(reply?)
+    }
+
+    /// Runs a request on a strong namespace. Without `durability`, the policy's applies.
+    pub(crate) async fn strong(
+        &self,
+        namespace: &Namespace,
+        request: client::Request,
+        durability: Option<Durability>,
+        deadline: &Deadline,
+    ) -> Result<client::Response, NodeError> {
+        let strong = &self.replication.strong;
+        (strong.execute(namespace, request, durability, deadline)).await
     }
 
     /// Runs an operation on the replicas of one key. A read may share another read's result.

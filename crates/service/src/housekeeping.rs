@@ -35,6 +35,8 @@ async fn sweep(backend: &Backend) {
         ticks.tick().await;
         // Sampling the state records when it changed, even if no client asks for it.
         backend.state();
+        // An idle driver learns here of a dropped namespace and of a changed quota.
+        backend.replication.strong.refresh();
         let node = backend.node.clone();
         let sweep = move || {
             node.engine().check_directory();

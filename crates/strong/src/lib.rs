@@ -1,13 +1,31 @@
 //! Strong namespaces: shards that Raft groups replicate, and transactions across them.
+//!
+//! This crate opens no socket, starts no thread and reads no clock, so the simulator runs the same
+//! code as a server. A request passes through the modules in this order:
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | [`driver`] | Hosts all groups and requests of a node, routes calls, and batches writes and frames |
+//! | [`client`] | Turns a request into calls to shards: batches, merged scans, watches, lock waits |
+//! | [`message`] | The frames between the drivers of two nodes |
+//! | [`group`] | One Raft group on one node: elections, reads, resting, changes of members |
+//! | [`shard`] | Evaluates requests and applies log entries |
+//! | [`commit`] | Two-phase commit across shards, and its locks |
+//! | [`log`], `snapshot` | The Raft logs in the engine, and the transfer of whole copies |
+//!
+//! [`model`] is the vocabulary that all of them share, and [`mod@format`] defines the stored rows and
+//! the log entries.
 
 #[doc(hidden)]
 pub mod injected_bugs;
 
 pub mod client;
 pub mod commit;
+pub mod driver;
 pub mod format;
 pub mod group;
 pub mod log;
+pub mod message;
 pub mod model;
 pub mod shard;
 mod snapshot;

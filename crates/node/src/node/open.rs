@@ -1,7 +1,8 @@
 //! Opens a node's data directory, or initialises an empty one.
 //!
 //! A node uses three keyspaces of the engine: `system` for its identity, catalog and clocks, `data`
-//! for user keys, and `hints` for hinted handoff.
+//! for user keys, and `hints` for hinted handoff. The driver of strong namespaces adds two more
+//! when the node first hosts a shard.
 
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
@@ -9,6 +10,8 @@ use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, KeyspaceOptions, OpenReport};
+use ringwood_strong::format::STATE_KEYSPACE;
+use ringwood_strong::log::LOG_KEYSPACE;
 
 use super::idle::IdleTracker;
 use super::intent_state::IntentState;
@@ -126,7 +129,8 @@ fn log_open_report(report: &OpenReport) {
 
 /// Rejects another application's store before any keyspace is created in it.
 fn check_keyspaces(db: &Db, path: &Path) -> Result<(), OpenError> {
-    let ours = |name: &String| [SYSTEM, DATA, HINTS].contains(&&**name);
+    let ours =
+        |name: &String| [SYSTEM, DATA, HINTS, STATE_KEYSPACE, LOG_KEYSPACE].contains(&&**name);
     if db.keyspaces().iter().all(ours) {
         return Ok(());
     }

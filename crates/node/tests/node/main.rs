@@ -28,5 +28,6 @@ mod scans;
 mod scrub;
 mod siblings;
 mod streaming;
+mod strong;
 mod world;
 mod write_groups;

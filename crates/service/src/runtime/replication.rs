@@ -33,6 +33,7 @@ use crate::admission::Budget;
 use crate::admission::Limits;
 use crate::peer::Peers;
 use crate::runtime::disk_threads::{DiskJobError, DiskThreads};
+use crate::runtime::strong::StrongRuntime;
 use crate::telemetry::Page;
 use streams::Streams;
 
@@ -45,6 +46,8 @@ pub struct ReplicationDriver {
     /// Unset until the node has joined a cluster.
     peers: OnceLock<Arc<Peers>>,
     streams: Streams,
+    /// The driver of strong namespaces.
+    pub strong: StrongRuntime,
     /// The threads for requests that block on disk I/O.
     pub disk: DiskThreads,
     /// The memory budget of coordinators that continue after their response.
@@ -57,6 +60,7 @@ impl ReplicationDriver {
     /// Creates a driver that has no peers yet.
     pub fn new(node: Node, limits: &Limits) -> Self {
         Self {
+            strong: StrongRuntime::new(node.clone()),
             node,
             peers: OnceLock::new(),
             streams: Streams::default(),

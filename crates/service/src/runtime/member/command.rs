@@ -8,7 +8,10 @@ use ringwood_node::{
 };
 use ringwood_protocol::topology::{Command, Outcome};
 use ringwood_types::NodeId;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
+
+/// How long a proposal without a waiting caller is retried. Its sender repeats it if necessary.
+const UNATTENDED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A message to the cluster task.
 pub(super) enum ClusterCommand {
@@ -23,6 +26,20 @@ pub(super) enum ClusterCommand {
     ReportRequest(oneshot::Sender<NodeReport>),
     VersionRequest(oneshot::Sender<VersionReport>),
     Inspect(Box<dyn FnOnce(&Cluster) + Send>),
+}
+
+impl ClusterCommand {
+    /// Returns a function that proposes a command without waiting for its outcome.
+    pub(super) fn proposer(commands: mpsc::UnboundedSender<Self>) -> impl Fn(Command) {
+        move |command| {
+            // If the cluster task has ended, the program is shutting down.
+            let _ = commands.send(Self::Propose {
+                command,
+                within: UNATTENDED_TIMEOUT,
+                answer: oneshot::channel().0,
+            });
+        }
+    }
 }
 
 /// A backup request of another node, with the channel for its response.

@@ -42,6 +42,7 @@ use super::topology_applier::TopologyApplier;
 use crate::auth::ExposedPort;
 use crate::peer::{PeerConfig, PeerListener, Peers, VersionFloor, node_at, version_at};
 use crate::runtime::replication::ReplicationDriver;
+use crate::runtime::strong::ClusterLink;
 
 pub use config::MemberConfig;
 pub use error::JoinError;
@@ -225,8 +226,12 @@ impl Joining {
         }
         driver.connect(Arc::clone(&peers));
         let (sender, commands) = mpsc::unbounded_channel();
+        driver.strong.connect(ClusterLink {
+            peers: Arc::clone(&peers),
+            propose: Box::new(ClusterCommand::proposer(sender.clone())),
+        });
         let (stopping, stopped) = watch::channel(None);
-        let applier = Arc::new(TopologyApplier::new(node.clone()));
+        let applier = Arc::new(TopologyApplier::new(node.clone(), Arc::clone(driver)));
         let (backup_sender, backup_requests) = mpsc::unbounded_channel();
         let handler = MemberRpcHandler {
             backup_requests: backup_sender,

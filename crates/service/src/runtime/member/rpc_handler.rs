@@ -1,4 +1,5 @@
-//! Dispatches incoming peer RPCs to the replica, the cluster task or a blocking thread.
+//! Dispatches incoming peer RPCs to the replica, the cluster task, the driver of strong namespaces
+//! or a blocking thread.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -142,6 +143,9 @@ impl RpcHandler for MemberRpcHandler {
                 Encoded::decode(&payload).map(ClusterMessage::Raft)
             }
             Kind::Membership => Encoded::decode(&payload).map(ClusterMessage::Swim),
+            Kind::Strong | Kind::StrongBulk => {
+                return self.driver.strong.receive(from, kind, payload);
+            }
             _ => return,
         };
         match message {

@@ -12,12 +12,15 @@ use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
+use crate::runtime::replication::ReplicationDriver;
+
 /// The pause before a failed attempt to apply a topology is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The mailbox and state of the task that applies topologies.
 pub(super) struct TopologyApplier {
     pub(super) node: Node,
+    driver: Arc<ReplicationDriver>,
     /// The update that has not been applied yet. A newer view replaces an older one.
     pending: Mutex<Update>,
     updated: Notify,
@@ -31,9 +34,10 @@ struct Update {
 }
 
 impl TopologyApplier {
-    pub(super) fn new(node: Node) -> Self {
+    pub(super) fn new(node: Node, driver: Arc<ReplicationDriver>) -> Self {
         Self {
             node,
+            driver,
             pending: Mutex::default(),
             updated: Notify::new(),
             has_topology: watch::Sender::new(false),
@@ -62,6 +66,7 @@ impl TopologyApplier {
                     Ok(false) => sleep(RETRY_PAUSE).await,
                 }
             }
+            self.driver.strong.refresh();
         }
     }
 

@@ -1,0 +1,145 @@
+//! Validates requests to strong namespaces against the namespace's policy and the node's limits.
+//!
+//! These checks run on the caller's thread, so the driver spends no time on them. The driver checks
+//! the fixed limits, and the leader of a shard enforces the storage quota.
+
+use ringwood_lsm::Durability;
+use ringwood_protocol::Time;
+use ringwood_strong::client::{Layout, Request};
+use ringwood_strong::driver::{ClientId, ClientRequest};
+use ringwood_strong::model::{Error, Operation, Sharding, Transaction};
+use ringwood_types::PartitionCount;
+
+use crate::error::NodeError;
+use crate::namespace::Namespace;
+use crate::node::Node;
+use crate::node::traffic::Access;
+use crate::request::limits::check_key;
+use crate::validate::{Validator, check_content_type};
+
+impl Node {
+    /// Returns the division of a strong namespace into shards.
+    #[must_use]
+    pub fn strong_layout(&self, namespace: &Namespace) -> Layout {
+        let policy = namespace.policy();
+        let shards = PartitionCount::new(policy.shard_count().into());
+        let shards = shards.expect("a policy has a power of two as its number of shards");
+        Layout {
+            namespace: namespace.id(),
+            sharding: Sharding::new(shards, self.identity().ring.seed(), policy.routing),
+        }
+    }
+
+    /// Validates a request and charges it to the namespace's rate limit. The result is an input for
+    /// [`Strong`](crate::Strong), whose reply carries `id` and comes by about `deadline`.
+    ///
+    /// Without `durability`, a write has that of the namespace's policy.
+    ///
+    /// # Errors
+    /// Fails if the namespace is not strong or was dropped, the node has no view, the rate limit is
+    /// reached, or a key or a value is invalid.
+    pub fn prepare_strong(
+        &self,
+        id: ClientId,
+        namespace: &Namespace,
+        request: Request,
+        durability: Option<Durability>,
+        deadline: Time,
+    ) -> Result<ClientRequest, NodeError> {
+        namespace.check_alive()?;
+        if !namespace.policy().is_strong() {
+            return Err(NodeError::WrongNamespaceType {
+                name: namespace.name().into(),
+                reason: "is not strong; create a namespace with the mode strong for this request",
+            });
+        }
+        if !self.placement().is_known() {
+            return Err(NodeError::NoView);
+        }
+        let cost = match &request {
+            Request::Transact(transaction) => transaction.then.len().max(1) as u64,
+            // Backups are exempt, and so are the many polls of one watch.
+            Request::Cut | Request::ScanPinned { .. } | Request::Watch(_) => 0,
+            _ => 1,
+        };
+        if cost > 0 {
+            Validator::new(&self.shared, namespace).admit(cost)?;
+        }
+        match &request {
+            Request::Get { key, .. } => {
+                check_key(key)?;
+                self.observe_key(namespace, key, Access::Read);
+            }
+            Request::Transact(transaction) => self.check_transaction(namespace, transaction)?,
+            Request::Lock(lock) => {
+                check_key(&lock.key)?;
+                self.check_value(namespace, &lock.value)?;
+            }
+            _ => {}
+        }
+        Ok(ClientRequest {
+            id,
+            layout: self.strong_layout(namespace),
+            request,
+            durability: durability.unwrap_or(namespace.policy().durability),
+            deadline,
+        })
+    }
+
+    /// Checks the key, the value and the content type of one operation.
+    ///
+    /// # Errors
+    /// [`NodeError::EmptyKey`], [`NodeError::KeyTooLarge`], [`NodeError::ValueTooLarge`] or
+    /// [`NodeError::InvalidContentType`].
+    pub fn check_strong_operation(
+        &self,
+        namespace: &Namespace,
+        operation: &Operation,
+    ) -> Result<(), NodeError> {
+        if let Some(key) = operation.key() {
+            check_key(key)?;
+        }
+        match operation {
+            Operation::Put { put } => {
+                self.check_value(namespace, &put.value)?;
+                check_content_type(put.content_type.as_deref().unwrap_or_default())
+            }
+            Operation::Lock { value, .. } => self.check_value(namespace, value),
+            _ => Ok(()),
+        }
+    }
+
+    /// Converts the error of a request to a strong namespace. A request that failed because its
+    /// namespace was dropped gets that as the reason.
+    #[must_use]
+    pub fn explain_strong(&self, namespace: &Namespace, error: Error) -> NodeError {
+        match (namespace.check_alive(), &error) {
+            (Err(dropped), Error::NoLeader | Error::TimedOut) => dropped,
+            _ => NodeError::Strong(error),
+        }
+    }
+
+    fn check_transaction(
+        &self,
+        namespace: &Namespace,
+        transaction: &Transaction,
+    ) -> Result<(), NodeError> {
+        for operation in transaction.operations() {
+            self.check_strong_operation(namespace, operation)?;
+        }
+        for operation in &transaction.then {
+            let access = match operation {
+                Operation::Get { .. } => Access::Read,
+                _ => Access::Write,
+            };
+            if let Some(key) = operation.key() {
+                self.observe_key(namespace, key, access);
+            }
+        }
+        Ok(())
+    }
+
+    fn check_value(&self, namespace: &Namespace, value: &[u8]) -> Result<(), NodeError> {
+        Validator::new(&self.shared, namespace).check_value(value)
+    }
+}

@@ -1,0 +1,191 @@
+//! Tests of the driver of strong namespaces: batching, routing, resting, failover and leader balance.
+//! All times are simulated.
+
+mod world;
+
+use std::time::Duration;
+
+use ringwood_env::faulty::{Class, Failure, Fault, FaultPlan};
+use ringwood_node::{Consistency, NodeError};
+use ringwood_protocol::topology::Command;
+use ringwood_strong::client::Request;
+use ringwood_strong::driver::Input;
+use ringwood_strong::model::{Error, Expiry, Operation, Transaction};
+
+use world::{Host, NAMESPACE, StrongWorld, get, put, value};
+
+fn all_rest(world: &StrongWorld) -> bool {
+    let mut statuses = world.hosts.iter().flat_map(Host::statuses);
+    statuses.all(|status| status.is_resting)
+}
+
+/// Returns three nodes with one shard that rests at its preferred leader, and that leader.
+fn resting_shard() -> (StrongWorld, usize) {
+    let mut world = StrongWorld::new(3, 1);
+    world.call(0, put("a", "1")).unwrap();
+    world.run_until(|world| has_preferred_leaders(world) && all_rest(world));
+    let leader = world.leader();
+    (world, leader)
+}
+
+fn has_preferred_leaders(world: &StrongWorld) -> bool {
+    let groups = world.node(0).groups().unwrap().groups;
+    let mut copies = world
+        .hosts
+        .iter()
+        .flat_map(|one| one.strong.driver().groups());
+    copies.all(|copy| copy.leader() == Some(groups.get(copy.id()).unwrap().target[0].node))
+}
+
+#[test]
+fn writes_to_many_shards_share_batches_and_frames() {
+    let mut world = StrongWorld::new(3, 8);
+    world.run_until(|world| has_preferred_leaders(world) && all_rest(world));
+    let before = (world.hosts.iter()).map(|host| (host.batches, host.frames));
+    let before: Vec<_> = before.collect();
+    let ids: Vec<_> = (0..300)
+        .map(|n| world.start(n % 3, put(&format!("key{n}"), "v")))
+        .collect();
+    for id in ids {
+        world.finish(id).unwrap();
+    }
+    for (host, (batches, frames)) in world.hosts.iter().zip(before) {
+        let (batches, frames) = (host.batches - batches, host.frames - frames);
+        assert!(batches <= 6 && frames <= 16, "{batches}, {frames}");
+    }
+}
+
+#[test]
+fn resting_groups_cost_only_the_heartbeats_between_nodes() {
+    let mut world = StrongWorld::new(3, 8);
+    world.run_until(|world| has_preferred_leaders(world) && all_rest(world));
+    world.run_for(1000);
+    for host in &mut world.hosts {
+        (host.batches, host.frames, host.frame_bytes) = (0, 0, 0);
+    }
+    world.run_for(2000);
+    for host in &world.hosts {
+        assert_eq!((host.batches, host.frames), (0, 40));
+        assert!(host.frame_bytes <= 40 * 52, "{}", host.frame_bytes);
+    }
+}
+
+#[test]
+fn link_1_node_without_a_copy_forwards_each_write_once_although_frames_repeat() {
+    let mut world = StrongWorld::new(4, 1);
+    let is_outside = |host: &Host| host.statuses().is_empty();
+    let outside = world.hosts.iter().position(is_outside).unwrap();
+    world.copies = 3;
+    for _ in 0..5 {
+        let increment = Operation::Increment {
+            key: "n".into(),
+            by: 1,
+            expiry: Expiry::Never,
+        };
+        let request = Request::Transact(Transaction::of(increment));
+        world.call(outside, request).unwrap();
+    }
+    assert_eq!(value(world.call(outside, get("n"))).unwrap(), "5");
+    let keyspaces = world.node(outside).engine().keyspaces();
+    assert_eq!(keyspaces, ["data", "hints", "system"]);
+}
+
+#[test]
+fn writes_resume_within_two_seconds_when_a_resting_leader_falls_silent() {
+    let (mut world, leader) = resting_shard();
+    let (other, start) = ((leader + 1) % 3, world.cluster.now);
+    world.isolated.insert(leader);
+    let early = world.start(other, put("a", "2"));
+    world.run_for(500);
+    // The leader has missed heartbeats, so this write waits for its successor.
+    world.call(other, put("b", "3")).unwrap();
+    assert!(world.cluster.now.since(start) < Duration::from_secs(2));
+    assert_eq!(world.finish(early), Err(Error::OutcomeUnknown));
+
+    world.run_for(2000);
+    assert_eq!(world.call(leader, put("a", "4")), Err(Error::NoLeader));
+    world.isolated.clear();
+    assert_eq!(value(world.call(leader, get("a"))).unwrap(), "1");
+    world.run_until(has_preferred_leaders);
+}
+
+#[test]
+fn restart_of_a_resting_leader_keeps_its_data_and_its_group_available() {
+    let (mut world, leader) = resting_shard();
+    world.restart(leader);
+    assert_eq!(value(world.call((leader + 1) % 3, get("a"))).unwrap(), "1");
+    world.run_until(|world| world.hosts[leader].leads() == 1);
+    assert_eq!(value(world.call(leader, get("a"))).unwrap(), "1");
+}
+
+#[test]
+fn leader_whose_disk_stalls_is_replaced() {
+    let (mut world, leader) = resting_shard();
+    world.hosts[leader].is_stalled = true;
+    world.start(leader, put("a", "2"));
+    let other = (leader + 1) % 3;
+    world.run_until(|world| world.hosts[leader].leads() == 0);
+    world.call(other, put("b", "3")).unwrap();
+    world.hosts[leader].is_stalled = false;
+    world.run_until(has_preferred_leaders);
+}
+
+#[test]
+fn leader_whose_engine_fails_is_replaced_and_keeps_forwarding() {
+    let (mut world, leader) = resting_shard();
+    let plan = FaultPlan::fail(Failure::for_good(Class::Any, 0, Fault::Io));
+    world.cluster.machines[leader].disk.set_plan(plan);
+    assert_eq!(
+        world.call(leader, put("a", "2")),
+        Err(Error::OutcomeUnknown)
+    );
+    assert!(world.hosts[leader].statuses().is_empty());
+    world.run_for(100);
+    world.call(leader, put("b", "3")).unwrap();
+}
+
+#[test]
+fn draining_node_hands_over_all_its_groups_at_once() {
+    let mut world = StrongWorld::new(3, 8);
+    world.run_until(|world| has_preferred_leaders(world) && all_rest(world));
+    let leader = world.leader();
+    world.input(leader, Input::Drain);
+    let took = world.run_until(|world| world.hosts[leader].leads() == 0);
+    assert!(took < Duration::from_millis(500), "{took:?}");
+    assert!(!world.hosts[leader].strong.driver().can_hand_over());
+    world.run_for(6000);
+    assert_eq!(world.hosts[leader].leads(), 0);
+    assert_eq!(world.hosts.iter().map(Host::leads).sum::<usize>(), 8);
+}
+
+#[test]
+fn dropped_namespace_loses_its_groups_and_all_timers() {
+    let (mut world, _) = resting_shard();
+    let id = world.node(0).namespace(NAMESPACE).unwrap().id();
+    let drop = Command::DropNamespace { id };
+    world.cluster.propose(0, drop).unwrap().unwrap();
+    let is_idle = |host: &Host| host.statuses().is_empty() && host.strong.next_deadline().is_none();
+    world.run_until(|world| world.hosts.iter().all(is_idle));
+    for keyspace in ["strong", "strong-log"] {
+        let keyspace = world.node(0).engine().keyspace(keyspace).unwrap();
+        let all = (std::ops::Bound::Unbounded, std::ops::Bound::Unbounded);
+        let mut rows = keyspace.range(all, &Default::default()).unwrap();
+        rows.seek_to_first().unwrap();
+        assert!(!rows.valid());
+    }
+}
+
+#[test]
+fn requests_for_the_other_mode_are_refused() {
+    let world = StrongWorld::new(3, 1);
+    let node = world.node(0);
+    let strong = node.namespace(NAMESPACE).unwrap();
+    let read = node.get(Consistency::default(), &strong, b"a").wait();
+    assert!(matches!(read, Err(NodeError::WrongNamespaceType { .. })));
+    let eventual = node.namespace("default").unwrap();
+    let prepared = node.prepare_strong(1, &eventual, get("a"), None, world.cluster.now);
+    assert!(matches!(
+        prepared,
+        Err(NodeError::WrongNamespaceType { .. })
+    ));
+}

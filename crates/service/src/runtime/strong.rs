@@ -1,0 +1,170 @@
+//! Runs the driver of strong namespaces on one Tokio task.
+//!
+//! The task owns the [`Strong`] state machine, so groups and requests need no locks. Other tasks
+//! send it commands through one queue, and it handles all queued commands in one turn. A request
+//! thus costs one queue entry and one reply channel. Its engine batch, its frames and its timer are
+//! shared with the other requests of the turn.
+
+mod task;
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use ringwood_node::{Durability, Namespace, Node, NodeError, Strong};
+use ringwood_protocol::Time;
+use ringwood_protocol::topology::Command;
+use ringwood_strong::client::{Request, Response};
+use ringwood_strong::driver::{ClientId, Input, Settings};
+use ringwood_strong::model::Error;
+use ringwood_types::NodeId;
+use ringwood_wire::Kind;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep};
+
+use crate::admission::Deadline;
+use crate::peer::Peers;
+use task::{Message, Task};
+
+/// The driver gives up this long before the caller does, because it knows the true outcome.
+const DEADLINE_MARGIN: Duration = Duration::from_millis(25);
+/// How long a stopping node waits for other nodes to take over its groups.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
+const HANDOVER_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The handle to the driver's task. The task starts on first use, and ends with the handle.
+pub struct StrongRuntime {
+    node: Node,
+    messages: OnceLock<mpsc::UnboundedSender<Message>>,
+    cluster: Arc<OnceLock<ClusterLink>>,
+    last_id: AtomicU64,
+    /// The origin of the [`Time`] values that the driver uses.
+    started: Instant,
+}
+
+/// The driver's connection to the rest of the cluster.
+pub(super) struct ClusterLink {
+    pub(super) peers: Arc<Peers>,
+    /// Proposes a command to the metadata group, without waiting for the outcome.
+    pub(super) propose: Box<dyn Fn(Command) + Send + Sync>,
+}
+
+impl StrongRuntime {
+    pub(super) fn new(node: Node) -> Self {
+        Self {
+            node,
+            messages: OnceLock::new(),
+            cluster: Arc::default(),
+            last_id: AtomicU64::new(0),
+            started: Instant::now(),
+        }
+    }
+
+    /// Runs a request on a strong namespace. Dropping the future cancels a wait, but a write may
+    /// still be applied.
+    ///
+    /// # Errors
+    /// The errors of [`Node::prepare_strong`], or [`NodeError::Strong`].
+    pub(crate) async fn execute(
+        &self,
+        namespace: &Namespace,
+        request: Request,
+        durability: Option<Durability>,
+        deadline: &Deadline,
+    ) -> Result<Response, NodeError> {
+        let id = self.last_id.fetch_add(1, Relaxed);
+        let until = deadline.expires_at() - DEADLINE_MARGIN.min(deadline.timeout() / 8);
+        let until = Time::ZERO.after(until.saturating_duration_since(self.started));
+        let request = (self.node).prepare_strong(id, namespace, request, durability, until)?;
+        let unanswered = match request.is_write() {
+            true => Error::OutcomeUnknown,
+            false => Error::TimedOut,
+        };
+        let (reply, replied) = oneshot::channel();
+        if !self.send(Message::Request(request, reply)) {
+            let why = "the driver of strong namespaces has stopped after an internal error; see \
+                       the server log, and restart the node";
+            return Err(Error::Storage { why: why.into() }.into());
+        }
+        let mut guard = CancelOnDrop(self, Some(id));
+        let outcome = match deadline.wait_for(replied).await {
+            Some(Ok(outcome)) => {
+                guard.1 = None;
+                outcome
+            }
+            Some(Err(_)) | None => Err(unanswered),
+        };
+        outcome.map_err(|error| self.node.explain_strong(namespace, error))
+    }
+
+    /// Runs a function on the driver's task, with read access to its state. Returns `None` if the
+    /// task has stopped.
+    pub async fn inspect<T: Send + 'static>(
+        &self,
+        look: impl FnOnce(&Strong) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        self.send(Message::Inspect(Box::new(move |strong| {
+            // The caller may have stopped waiting.
+            let _ = answer.send(look(strong));
+        })));
+        answered.await.ok()
+    }
+
+    /// Asks other nodes to take over the groups that this node leads, and waits briefly for that.
+    /// A node that stops afterwards causes no election.
+    pub async fn hand_over(&self) {
+        self.send(Message::Input(Input::Drain));
+        let until = Instant::now() + HANDOVER_TIMEOUT;
+        let is_busy = || self.inspect(|strong| strong.driver().can_hand_over());
+        let wait = async {
+            while is_busy().await == Some(true) {
+                sleep(HANDOVER_POLL_INTERVAL).await;
+            }
+        };
+        // After the timeout, the remaining groups elect new leaders.
+        let _ = tokio::time::timeout_at(until, wait).await;
+    }
+
+    /// Makes the driver notice a change of the topology or of the namespaces.
+    pub(crate) fn refresh(&self) {
+        self.send(Message::Refresh);
+    }
+
+    /// Connects the driver to a cluster. Later calls have no effect.
+    pub(super) fn connect(&self, cluster: ClusterLink) {
+        let _ = self.cluster.set(cluster);
+    }
+
+    /// Passes a peer's frame to the driver.
+    pub(super) fn receive(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
+        self.send(Message::Input(Input::Frame {
+            from,
+            kind,
+            payload,
+        }));
+    }
+
+    /// Queues a message. Returns `false` if the task has ended.
+    fn send(&self, message: Message) -> bool {
+        let messages = self.messages.get_or_init(|| {
+            let (sender, receiver) = mpsc::unbounded_channel();
+            let strong = Strong::new(&self.node, Settings::default());
+            let cluster = Arc::clone(&self.cluster);
+            tokio::spawn(Task::new(receiver, cluster, self.started).run(strong));
+            sender
+        });
+        messages.send(message).is_ok()
+    }
+}
+
+/// Cancels a request whose caller has stopped waiting.
+struct CancelOnDrop<'a>(&'a StrongRuntime, Option<ClientId>);
+
+impl Drop for CancelOnDrop<'_> {
+    fn drop(&mut self) {
+        if let Some(id) = self.1 {
+            self.0.send(Message::Input(Input::Cancel(id)));
+        }
+    }
+}

@@ -1,0 +1,293 @@
+//! The driver: one sans-I/O state machine that hosts all groups and all requests of a node.
+//!
+//! A node may have thousands of groups, and a sync or a network write for each would dominate the
+//! cost of a request. The driver therefore works in *turns*. Its owner passes in all inputs that are
+//! ready and then calls [`Driver::turn`], which yields at most one engine batch, and usually one
+//! frame for each peer. The driver has a single owner, so nothing below it needs a lock.
+//!
+//! A request becomes a [`Client`](crate::client::Client), whose calls the driver routes to a replica
+//! of each shard, on this node or on another.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | `clients`, `calls` | This node's requests, and their calls to shards |
+//! | `routes`, `dispatch` | The choice of a replica, and the sending of calls and commit messages |
+//! | `receive`, `served` | Incoming frames, and the requests that other nodes have forwarded |
+//! | `hosted` | The groups that have a copy on this node |
+//! | `writer` | The shared engine batch |
+//! | `peers`, `window` | Outgoing frames, heartbeats and the detection of repeated frames |
+//! | `balance` | The spreading of leaders over the nodes |
+
+mod balance;
+mod calls;
+mod clients;
+mod dispatch;
+mod hosted;
+mod interface;
+mod peers;
+mod receive;
+mod routes;
+mod served;
+mod window;
+mod writer;
+
+use std::collections::{BTreeSet, VecDeque};
+
+use ringwood_lsm::Db;
+use ringwood_protocol::Time;
+use ringwood_types::NodeId;
+
+use crate::group::Group;
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::{Error, Now};
+use crate::shard::RequestId;
+
+use balance::Balancer;
+use calls::{CallKey, Calls};
+use clients::Clients;
+use hosted::Hosted;
+use peers::Peers;
+use routes::Routes;
+use served::Served;
+use writer::{BatchWriter, Progress};
+
+pub use interface::{
+    ClientId, ClientRequest, Configuration, Effect, Input, Job, JobResult, NamespaceOptions,
+    Settings,
+};
+
+/// Hosts the groups and the requests of one node.
+#[derive(Debug)]
+pub struct Driver {
+    me: NodeId,
+    db: Db,
+    settings: Settings,
+    /// The time of the current input or turn.
+    now: Time,
+    clients: Clients,
+    calls: Calls,
+    routes: Routes,
+    served: Served,
+    hosted: Hosted,
+    writer: BatchWriter,
+    peers: Peers,
+    balancer: Balancer,
+    /// The id of the latest attempt or forwarded request.
+    last_request: RequestId,
+    next_tick: Time,
+    is_draining: bool,
+    /// The calls being dispatched. The list is kept to reuse its memory.
+    dispatching: Vec<CallKey>,
+    effects: VecDeque<Effect>,
+}
+
+impl Driver {
+    /// Creates the driver of the node `me`. It hosts nothing and ignores all frames until it is
+    /// [configured](Self::configure). `boot` is a random number.
+    #[must_use]
+    pub fn new(db: Db, me: NodeId, boot: u64, settings: Settings) -> Self {
+        Self {
+            me,
+            hosted: Hosted::new(db.clone(), me, boot, settings),
+            db,
+            settings,
+            now: Time::ZERO,
+            clients: Clients::default(),
+            calls: Calls::default(),
+            routes: Routes::default(),
+            served: Served::default(),
+            writer: BatchWriter::new(),
+            peers: Peers::new(boot, settings.ticks(settings.silence)),
+            balancer: Balancer::default(),
+            last_request: 0,
+            next_tick: Time::ZERO,
+            is_draining: false,
+            dispatching: Vec::new(),
+            effects: VecDeque::new(),
+        }
+    }
+
+    /// Opens, configures and deletes groups to match `configuration`. This may wait for the disk.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] if the stored groups cannot be listed. The driver then only forwards
+    /// requests, until a later call succeeds.
+    pub fn configure(&mut self, now: Now, configuration: &Configuration) -> Result<(), Error> {
+        self.begin(now);
+        let groups = &configuration.view.groups;
+        let before = self.routes.groups().into_iter().flat_map(|all| all.iter());
+        let dropped = before.filter(|group| groups.get(group.id).is_none());
+        let dropped: BTreeSet<_> = dropped.map(|group| group.id.namespace).collect();
+        for namespace in dropped {
+            self.calls.fail_namespace(namespace);
+        }
+        self.routes.set_groups(groups.clone());
+
+        let shared = groups.iter().filter(|one| one.hosts.contains(&self.me));
+        let mut sharing: BTreeSet<_> = shared.flat_map(|one| &one.hosts).copied().collect();
+        sharing.remove(&self.me);
+        self.peers.set_sharing(&sharing);
+
+        self.calls.retry_parked();
+        (self.hosted).configure(configuration, |node| self.peers.is_lost(node))
+    }
+
+    /// Handles one input. Call [`turn`](Self::turn) after the last input that is ready.
+    pub fn handle(&mut self, now: Now, input: Input) {
+        self.begin(now);
+        match input {
+            Input::Request(request) => self.clients.start(self.now, request, &mut self.calls),
+            Input::Cancel(id) => self.clients.cancel(id, &mut self.calls),
+            Input::Frame {
+                from,
+                kind,
+                payload,
+            } => self.receive(from, kind, &payload),
+            Input::Written(result) => {
+                let progress = self.writer.finish(self.now, &self.db, result);
+                self.on_write_progress(progress);
+            }
+            Input::JobDone(result) => self.hosted.job_done(result),
+            Input::Drain => {
+                self.is_draining = true;
+                self.next_tick = self.now;
+            }
+        }
+    }
+
+    /// Runs the timers that are due, and turns the inputs since the last turn into effects.
+    pub fn turn(&mut self, now: Now) {
+        self.begin(now);
+        self.run_timers();
+        loop {
+            self.settle();
+            if !self.write() {
+                break;
+            }
+        }
+        // Other nodes start on their part before this node's callers are woken.
+        let frames = self.peers.take_frames().map(Effect::Send);
+        self.effects.extend(frames);
+        self.effects
+            .extend(self.hosted.take_jobs().map(Effect::Run));
+        let replies = self.clients.outcomes.drain(..);
+        (self.effects).extend(replies.map(|(id, outcome)| Effect::Reply { id, outcome }));
+    }
+
+    /// Returns the next effect to perform.
+    pub fn poll_effect(&mut self) -> Option<Effect> {
+        self.effects.pop_front()
+    }
+
+    /// Returns the time of the next turn if no input arrives, or `None` if no timer runs.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Time> {
+        let deadlines = [
+            self.peers.is_active().then_some(self.next_tick),
+            self.hosted.next_deadline(),
+            self.writer.next_deadline(),
+            self.calls.next_deadline(),
+            self.clients.next_deadline(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Returns the groups that have a copy on this node, in id order.
+    pub fn groups(&self) -> impl Iterator<Item = &Group> {
+        self.hosted.iter()
+    }
+
+    /// Returns whether this node leads a group that another node could take over.
+    #[must_use]
+    pub fn can_hand_over(&self) -> bool {
+        let mut led = self.hosted.led();
+        led.any(|group| self.successors(group.id(), 1).next().is_some())
+    }
+
+    fn begin(&mut self, now: Now) {
+        self.now = now.monotonic;
+        self.hosted.set_time(now);
+    }
+
+    fn run_timers(&mut self) {
+        if self.peers.is_active() && self.next_tick <= self.now {
+            self.next_tick = self.now.after(self.settings.tick);
+            self.tick();
+        }
+        self.hosted.wake();
+        self.clients.wake(self.now, &mut self.calls);
+        for key in self.calls.wake(self.now) {
+            self.resend(key);
+        }
+    }
+
+    /// Checks the health of this node and of its peers.
+    fn tick(&mut self) {
+        let waiting = self.writer.pending_since();
+        let is_stalled = waiting.is_some_and(|since| self.now.since(since) >= self.settings.stall)
+            && !is_planted(Plant::StalledLeaderStays);
+        let is_unfit = self.db.is_disk_full() || self.hosted.problem().is_some();
+        self.peers.can_lead = !(is_stalled || is_unfit || self.is_draining);
+        for node in self.peers.tick() {
+            self.interrupt(node);
+            self.hosted.with_each_on(node, Group::peer_lost);
+        }
+        if !is_stalled {
+            return self.balance();
+        }
+        // A stalled leader would keep its followers quiet and never apply anything.
+        for group in self.hosted.led().map(Group::id).collect::<Vec<_>>() {
+            self.hosted.with(group, Group::step_down);
+        }
+    }
+
+    /// Passes calls, results and messages between the clients and the groups until none is left.
+    fn settle(&mut self) {
+        loop {
+            while self.calls.has_work() || self.hosted.has_output() {
+                self.route_output();
+                self.clients.take_results(self.now, &mut self.calls);
+                self.dispatch_calls();
+            }
+            if !self.hosted.flush() {
+                return;
+            }
+        }
+    }
+
+    /// Starts the next engine batch, or submits a refused one again. Returns whether it did.
+    fn write(&mut self) -> bool {
+        let mut has_written = false;
+        if self.hosted.has_writes()
+            && let Some(batch) = self.writer.open_batch()
+        {
+            has_written = true;
+            if let Some(durability) = self.hosted.write(batch) {
+                self.writer.close_batch(self.now, durability);
+            }
+        }
+        let progress = self.writer.poll(self.now, &self.db);
+        progress.map(|one| self.on_write_progress(one)).is_some() || has_written
+    }
+
+    fn on_write_progress(&mut self, progress: Progress) {
+        match progress {
+            Progress::Submitted(ticket) => self.effects.push_back(Effect::Write(ticket)),
+            Progress::Stored => self.hosted.written(),
+            Progress::Refused => {}
+            Progress::Failed(error) => {
+                if !matches!(error, ringwood_lsm::Error::Closed) {
+                    tracing::error!(
+                        %error,
+                        "cannot write the shards of strong namespaces; this node hosts none until \
+                         it is restarted"
+                    );
+                }
+                let closed = self.hosted.fail(&error);
+                self.abandon_groups(&closed);
+                self.peers.can_lead = false;
+                self.peers.announce_restart();
+            }
+        }
+    }
+}

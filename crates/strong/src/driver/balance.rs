@@ -1,0 +1,74 @@
+//! Spreads the leaders of groups over the nodes.
+//!
+//! The target of a group lists its voters in the order of the home partition's replicas, which
+//! placement has already balanced. A leader hands over to the first of them that has been healthy
+//! for a while. A node starts one such transfer per tick, because a transfer pauses the group's
+//! writes. A node that cannot lead, because its disk is full or it is stopping, hands over all its
+//! groups at once.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringwood_protocol::Time;
+use ringwood_protocol::topology::GroupId;
+use ringwood_types::NodeId;
+
+use super::Driver;
+use crate::group::Group;
+
+/// The pause after a transfer, in case it fails, before the group tries another one.
+const COOLDOWN: Duration = Duration::from_secs(5);
+
+/// The progress of the transfers.
+#[derive(Debug, Default)]
+pub(super) struct Balancer {
+    /// The groups that have recently started a transfer, with the end of their pause.
+    cooling: BTreeMap<GroupId, Time>,
+}
+
+impl Driver {
+    /// Starts the leadership transfers of one tick.
+    pub(super) fn balance(&mut self) {
+        let (now, is_urgent) = (self.now, !self.peers.can_lead);
+        self.balancer.cooling.retain(|_, until| *until > now);
+        let healthy_ticks = match is_urgent {
+            true => 1,
+            false => self.settings.ticks(self.settings.balance_delay).max(1),
+        };
+        let mut transfers = Vec::new();
+        // A transfer releases the pinned snapshots, so a running backup would have to start again.
+        let movable = self.hosted.led().filter(|one| is_urgent || !one.has_pins());
+        for group in movable.map(Group::id) {
+            if !self.balancer.cooling.contains_key(&group) {
+                let successors = self.successors(group, healthy_ticks);
+                transfers.extend(successors.map(|to| (group, to)));
+            }
+        }
+        for (group, to) in transfers {
+            if self.balancer.cooling.contains_key(&group) {
+                continue;
+            }
+            let has_started = (self.hosted).with(group, |one, now, out| one.transfer(now, to, out));
+            if has_started == Some(true) {
+                self.balancer.cooling.insert(group, now.after(COOLDOWN));
+                if !is_urgent {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Returns the nodes that should lead `group` rather than this one, the best first.
+    pub(super) fn successors(
+        &self,
+        group: GroupId,
+        healthy_ticks: u32,
+    ) -> impl Iterator<Item = NodeId> {
+        let described = self.routes.groups().and_then(|groups| groups.get(group));
+        let target = described.into_iter().flat_map(|group| &group.target);
+        let can_lead = self.peers.can_lead && !self.is_draining;
+        (target.map(|member| member.node))
+            .take_while(move |&node| node != self.me || !can_lead)
+            .filter(move |&node| self.peers.healthy_ticks(node) >= healthy_ticks)
+    }
+}

@@ -1,0 +1,175 @@
+//! Delivers calls, responses and commit messages, to a group on this node or into a peer's frame.
+
+use std::collections::BTreeSet;
+use std::mem;
+
+use ringwood_protocol::topology::GroupId;
+use ringwood_types::NodeId;
+use ringwood_wire::{Encoded, Kind};
+
+use super::calls::{Attempt, CallKey};
+use super::hosted::Output;
+use super::{Driver, Effect};
+use crate::message::{Frame, Item};
+use crate::model::Error;
+use crate::shard::{RequestId, ShardResponse};
+use crate::{commit, group};
+
+impl Driver {
+    /// Sends each call that is ready to a replica, and cancels the abandoned attempts.
+    pub(super) fn dispatch_calls(&mut self) {
+        while let Some((group, Attempt { id, to, .. })) = self.calls.abandoned.pop() {
+            match to == self.me {
+                true => self.hosted.cancel(group, id),
+                false => self.send(to, &Item::Cancel { id }),
+            }
+        }
+        let mut keys = mem::take(&mut self.dispatching);
+        self.calls.swap_ready(&mut keys);
+        for key in keys.drain(..) {
+            self.dispatch(key);
+        }
+        self.dispatching = keys;
+    }
+
+    /// Repeats the current attempt of a call, whose request or response may have been lost.
+    pub(super) fn resend(&mut self, key: CallKey) {
+        if let Some(call) = self.calls.get(key)
+            && let Some(Attempt { id, to, .. }) = call.attempt
+            && self.peers.want(to)
+        {
+            call.write(id, self.now, self.peers.frame_to(to));
+        }
+    }
+
+    /// Delivers everything that the groups have produced.
+    pub(super) fn route_output(&mut self) {
+        while let Some(output) = self.hosted.poll_output() {
+            match output {
+                Output::Send(group, message) => {
+                    let (to, is_bulk) = (message.to(), message.is_bulk());
+                    let item = Item::Group { group, message };
+                    if is_bulk {
+                        let (kind, payload) = (Kind::StrongBulk, item.to_vec());
+                        (self.effects).push_back(Effect::Send(Frame { to, kind, payload }));
+                    } else {
+                        self.send(to, &item);
+                    }
+                }
+                Output::Respond(id, result) => self.respond(id, result),
+                Output::Commit(to, message) => self.send_commit(to, message),
+                Output::Report(command) => self.effects.push_back(Effect::Propose(command)),
+            }
+        }
+    }
+
+    /// Passes a request to the local copy of `group`. Exactly one response follows.
+    pub(super) fn serve(&mut self, group: GroupId, request: group::Request) {
+        let id = request.id;
+        let served = (self.hosted).with(group, |group, now, out| group.request(now, request, out));
+        if served.is_none() {
+            // A host without usable storage gives the reason only if no other host can serve.
+            let is_only_host = self.routes.hosts(group) == [self.me];
+            let problem = self.hosted.problem().filter(|_| is_only_host);
+            self.respond(id, Err(problem.cloned().unwrap_or(Error::NotLeader)));
+        }
+    }
+
+    /// Passes the result of a local group to the call or the peer that waits for it.
+    pub(super) fn respond(&mut self, id: RequestId, result: Result<ShardResponse, Error>) {
+        let Some(((node, id), group)) = self.served.remove(id) else {
+            self.calls.on_response(self.now, (id, self.me), result);
+            return;
+        };
+        if matches!(result, Err(Error::NotLeader)) {
+            self.send_leader(node, group);
+        }
+        self.send(node, &Item::Response { id, result });
+    }
+
+    /// Ends the requests between this node and `node`, whose responses may never arrive.
+    pub(super) fn interrupt(&mut self, node: NodeId) {
+        self.calls.interrupt(self.now, |_, to| to == node);
+        for id in self.served.ids_where(|_, from| from == node) {
+            if let Some((_, group)) = self.served.remove(id) {
+                self.hosted.cancel(group, id);
+            }
+        }
+    }
+
+    /// Ends the requests that wait for local copies which have been closed.
+    pub(super) fn abandon_groups(&mut self, closed: &BTreeSet<GroupId>) {
+        self.route_output();
+        let me = self.me;
+        (self.calls).interrupt(self.now, |group, to| to == me && closed.contains(&group));
+        for id in self.served.ids_where(|group, _| closed.contains(&group)) {
+            self.respond(id, Err(Error::OutcomeUnknown));
+        }
+    }
+
+    pub(super) fn send(&mut self, to: NodeId, item: &Item) {
+        item.write(self.peers.frame_to(to));
+    }
+
+    /// Tells `node` which leader the local copy of `group` follows.
+    pub(super) fn send_leader(&mut self, node: NodeId, group: GroupId) {
+        let leader = self.hosted.leader(group);
+        self.send(node, &Item::Leader { group, leader });
+    }
+
+    pub(super) const fn next_request_id(&mut self) -> RequestId {
+        self.last_request += 1;
+        self.last_request
+    }
+
+    fn dispatch(&mut self, key: CallKey) {
+        let id = self.next_request_id();
+        let Some(call) = self.calls.get(key).filter(|call| call.attempt.is_none()) else {
+            return;
+        };
+        let (me, group) = (self.me, call.group);
+        let is_local = call.failures == 0 && !call.request.needs_leader();
+        let to = match is_local && self.hosted.contains(group) {
+            true => Some(me),
+            false => {
+                let is_usable = |node| node == me || self.peers.want(node);
+                let followed = self.hosted.leader(group);
+                (self.routes).choose(group, followed, call.failed_at, is_usable)
+            }
+        };
+        let Some(to) = to else {
+            return self.calls.park(self.now, key);
+        };
+        if to == me {
+            let request = call.to_local(id, self.now);
+            self.calls.begin(self.now, key, (id, me), false);
+            self.serve(group, request);
+        } else {
+            call.write(id, self.now, self.peers.frame_to(to));
+            self.calls.begin(self.now, key, (id, to), true);
+        }
+    }
+
+    /// Sends a commit message towards the leader of `group`. The sender repeats a lost message.
+    fn send_commit(&mut self, group: GroupId, message: commit::Message) {
+        let (me, followed) = (self.me, self.hosted.leader(group));
+        if followed == Some(me) {
+            return self.hosted.deliver(group, message);
+        }
+        // Repetition is harmless, so a host that has not answered yet is worth a try.
+        let to = (self.routes)
+            .choose(group, followed, None, |node| {
+                node != me && self.peers.want(node)
+            })
+            .or_else(|| self.routes.choose(group, None, None, |node| node != me));
+        if let Some(to) = to {
+            let may_relay = true;
+            let item = Item::Commit {
+                group,
+                may_relay,
+                message,
+            };
+            self.send(to, &item);
+        }
+    }
+}

@@ -1,0 +1,300 @@
+//! The groups that have a part on this node, with their timers, jobs and pending writes.
+//!
+//! A turn costs nothing for a group that has no input and no timer due. Each call to a group marks
+//! it as *touched*, and only touched groups are flushed and asked for their writes.
+
+mod lifecycle;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
+use std::sync::Arc;
+
+use ringwood_lsm::{Batch, Db, Durability};
+use ringwood_protocol::Time;
+use ringwood_protocol::topology::{Command, GroupId};
+use ringwood_types::NodeId;
+
+use super::interface::{Configuration, Job, JobResult, Settings};
+use crate::commit;
+use crate::group::{self, Group, GroupMessage, Host};
+use crate::model::{Error, Now};
+use crate::shard::{RequestId, ShardResponse};
+
+/// The local groups.
+#[derive(Debug)]
+pub(super) struct Hosted {
+    me: NodeId,
+    db: Db,
+    settings: Settings,
+    /// `None` until this node has a group, because only then does it create the keyspaces.
+    host: Option<Arc<Host>>,
+    /// Why this node cannot host any group.
+    problem: Option<Error>,
+    /// Whether the engine has failed, so that the problem lasts until a restart.
+    has_failed: bool,
+    /// The seed of the latest group.
+    last_seed: u64,
+    /// The configuration that the groups have.
+    configuration: Option<Configuration>,
+    now: Now,
+
+    groups: BTreeMap<GroupId, Entry>,
+    touched: Vec<GroupId>,
+    timers: BTreeSet<(Time, GroupId)>,
+    /// The groups that have writes, in the order in which they get space in a batch.
+    waiting: VecDeque<GroupId>,
+    /// The groups with changes in the pending batch.
+    in_batch: Vec<GroupId>,
+
+    /// The output of the current call. Its lists are kept to reuse their memory.
+    scratch: group::Output,
+    output: VecDeque<Output>,
+    jobs: VecDeque<Job>,
+    jobs_running: usize,
+}
+
+#[derive(Debug)]
+struct Entry {
+    group: Group,
+    /// The nodes whose loss or return concerns the group.
+    hosts: Vec<NodeId>,
+    is_touched: bool,
+    is_waiting: bool,
+    /// The group's key in `timers`. It may be earlier than the group's deadline.
+    timer: Option<Time>,
+}
+
+/// Work that a group leaves for the driver.
+#[derive(Debug)]
+pub(super) enum Output {
+    Send(GroupId, GroupMessage),
+    Respond(RequestId, Result<ShardResponse, Error>),
+    /// A message for the leader of this group.
+    Commit(GroupId, commit::Message),
+    Report(Command),
+}
+
+impl Hosted {
+    pub(super) fn new(db: Db, me: NodeId, seed: u64, settings: Settings) -> Self {
+        Self {
+            me,
+            db,
+            settings,
+            host: None,
+            problem: None,
+            has_failed: false,
+            last_seed: seed,
+            configuration: None,
+            now: Now::default(),
+            groups: BTreeMap::new(),
+            touched: Vec::new(),
+            timers: BTreeSet::new(),
+            waiting: VecDeque::new(),
+            in_batch: Vec::new(),
+            scratch: group::Output::default(),
+            output: VecDeque::new(),
+            jobs: VecDeque::new(),
+            jobs_running: 0,
+        }
+    }
+
+    /// Sets the time for the following calls.
+    pub(super) const fn set_time(&mut self, now: Now) {
+        self.now = now;
+    }
+
+    pub(super) fn contains(&self, id: GroupId) -> bool {
+        self.groups.contains_key(&id)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Group> {
+        self.groups.values().map(|entry| &entry.group)
+    }
+
+    /// Returns the groups that this node leads.
+    pub(super) fn led(&self) -> impl Iterator<Item = &Group> {
+        self.iter().filter(|group| group.leader() == Some(self.me))
+    }
+
+    /// Returns the leader that the local copy of a group follows.
+    pub(super) fn leader(&self, id: GroupId) -> Option<NodeId> {
+        self.groups.get(&id)?.group.leader()
+    }
+
+    /// Returns why this node cannot host any group.
+    pub(super) const fn problem(&self) -> Option<&Error> {
+        self.problem.as_ref()
+    }
+
+    /// Gives a group an input. Returns `None` if the group has no part on this node.
+    pub(super) fn with<T>(
+        &mut self,
+        id: GroupId,
+        call: impl FnOnce(&mut Group, Now, &mut group::Output) -> T,
+    ) -> Option<T> {
+        let entry = self.groups.get_mut(&id)?;
+        if !mem::replace(&mut entry.is_touched, true) {
+            self.touched.push(id);
+        }
+        let result = call(&mut entry.group, self.now, &mut self.scratch);
+        self.collect_output(id);
+        Some(result)
+    }
+
+    /// Gives an input to each group of which `node` is a host.
+    pub(super) fn with_each_on(
+        &mut self,
+        node: NodeId,
+        call: impl Fn(&mut Group, Now, NodeId, &mut group::Output),
+    ) {
+        let shared = (self.groups.iter()).filter(|(_, entry)| entry.hosts.contains(&node));
+        for id in shared.map(|(&id, _)| id).collect::<Vec<_>>() {
+            self.with(id, |group, now, out| call(group, now, node, out));
+        }
+    }
+
+    pub(super) fn cancel(&mut self, id: GroupId, request: RequestId) {
+        self.with(id, |group, _, _| group.cancel(request));
+    }
+
+    pub(super) fn deliver(&mut self, id: GroupId, message: commit::Message) {
+        self.with(id, |group, now, out| group.deliver(now, message, out));
+    }
+
+    /// Marks the groups whose timers are due, so that the next flush runs them.
+    pub(super) fn wake(&mut self) {
+        while let Some(&(at, id)) = self.timers.first()
+            && at <= self.now.monotonic
+        {
+            self.timers.pop_first();
+            if let Some(entry) = self.groups.get_mut(&id) {
+                entry.timer = None;
+                self.with(id, |_, _, _| {});
+            }
+        }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        self.timers.first().map(|&(at, _)| at)
+    }
+
+    /// Ends the turn of each touched group. Returns whether there was one.
+    pub(super) fn flush(&mut self) -> bool {
+        let mut touched = mem::take(&mut self.touched);
+        let has_flushed = !touched.is_empty();
+        for id in touched.drain(..) {
+            self.flush_group(id);
+        }
+        self.touched = touched;
+        has_flushed
+    }
+
+    pub(super) fn has_writes(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Lets the waiting groups fill `batch`. Returns its durability, unless it stays empty.
+    pub(super) fn write(&mut self, batch: &mut Batch) -> Option<Durability> {
+        let mut strongest = None;
+        while batch.encoded_len() < self.settings.group.batch_len_max
+            && let Some(id) = self.waiting.pop_front()
+        {
+            if let Some(entry) = self.groups.get_mut(&id) {
+                entry.is_waiting = false;
+            }
+            match self.with(id, |group, now, out| group.write(now, batch, out)) {
+                Some(Some(durability)) => {
+                    self.in_batch.push(id);
+                    if strongest != Some(Durability::Synced) {
+                        strongest = Some(durability);
+                    }
+                }
+                // The group's next entry needs a batch of its own. The group stays first in line,
+                // so that the small writes of other groups cannot starve it.
+                Some(None) if self.keep_first(id, batch) => break,
+                _ => {}
+            }
+        }
+        strongest
+    }
+
+    /// Reports that the batch of the latest [`write`](Self::write) is stored.
+    pub(super) fn written(&mut self) {
+        let mut in_batch = mem::take(&mut self.in_batch);
+        for id in in_batch.drain(..) {
+            self.with(id, Group::written);
+        }
+        self.in_batch = in_batch;
+    }
+
+    pub(super) fn has_output(&self) -> bool {
+        !self.output.is_empty()
+    }
+
+    pub(super) fn poll_output(&mut self) -> Option<Output> {
+        self.output.pop_front()
+    }
+
+    /// Returns the jobs that may start.
+    pub(super) fn take_jobs(&mut self) -> impl Iterator<Item = Job> {
+        let free = self.settings.jobs_max.saturating_sub(self.jobs_running);
+        let count = free.min(self.jobs.len());
+        self.jobs_running += count;
+        self.jobs.drain(..count)
+    }
+
+    pub(super) fn job_done(&mut self, JobResult { group, result }: JobResult) {
+        self.jobs_running = self.jobs_running.saturating_sub(1);
+        self.with(group, |group, now, out| group.job_done(now, result, out));
+    }
+
+    /// Puts a group that found no space in `batch` back at the front. Returns whether it did.
+    fn keep_first(&mut self, id: GroupId, batch: &Batch) -> bool {
+        let entry = self.groups.get_mut(&id);
+        let Some(entry) = entry.filter(|entry| entry.group.has_writes() && !batch.is_empty())
+        else {
+            return false;
+        };
+        entry.is_waiting = true;
+        self.waiting.push_front(id);
+        true
+    }
+
+    fn flush_group(&mut self, id: GroupId) {
+        let Some(entry) = self.groups.get_mut(&id) else {
+            return;
+        };
+        entry.is_touched = false;
+        entry.group.flush(self.now, &mut self.scratch);
+        if entry.group.has_writes() && !mem::replace(&mut entry.is_waiting, true) {
+            self.waiting.push_back(id);
+        }
+        // Every message moves a group's deadline back. A timer that fires early costs less than that.
+        let deadline = entry.group.next_deadline();
+        if let Some(due) = deadline.filter(|&due| entry.timer.is_none_or(|at| due < at)) {
+            if let Some(at) = entry.timer.replace(due) {
+                self.timers.remove(&(at, id));
+            }
+            self.timers.insert((due, id));
+        }
+        if entry.group.can_be_deleted() {
+            if let Some(at) = entry.timer {
+                self.timers.remove(&(at, id));
+            }
+            self.groups.remove(&id);
+        }
+        self.collect_output(id);
+    }
+
+    fn collect_output(&mut self, id: GroupId) {
+        let (from, to) = (&mut self.scratch, &mut self.output);
+        to.extend((from.messages.drain(..)).map(|message| Output::Send(id, message)));
+        to.extend((from.responses.drain(..)).map(|(id, result)| Output::Respond(id, result)));
+        to.extend(from.commit_messages.drain(..).map(|(shard, message)| {
+            let shard = shard.get();
+            Output::Commit(GroupId { shard, ..id }, message)
+        }));
+        to.extend(from.reports.drain(..).map(Output::Report));
+        (self.jobs).extend(from.jobs.drain(..).map(|job| Job { group: id, job }));
+    }
+}

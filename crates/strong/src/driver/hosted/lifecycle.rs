@@ -1,0 +1,159 @@
+//! Opens, configures and destroys the local groups as the view of the cluster changes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ringwood_lsm::{Batch, Db, Durability, Keyspace, KeyspaceOptions};
+use ringwood_protocol::topology::{self, GroupId};
+use ringwood_types::NodeId;
+
+use super::{Entry, Hosted};
+use crate::driver::interface::{Configuration, NamespaceOptions};
+use crate::format::STATE_KEYSPACE;
+use crate::group::{Config, Group, Host};
+use crate::log::{CopyRecord, LOG_KEYSPACE, Store, unreadable};
+use crate::model::Error;
+
+impl Hosted {
+    /// Makes the local groups match `configuration`. `is_lost` tells which peers are silent.
+    pub(in crate::driver) fn configure(
+        &mut self,
+        configuration: &Configuration,
+        is_lost: impl Fn(NodeId) -> bool,
+    ) -> Result<(), Error> {
+        // Most topology changes concern no group.
+        let is_same = |known: &Configuration| {
+            (known.view.me, &known.view.groups, &known.namespaces)
+                == (
+                    configuration.view.me,
+                    &configuration.view.groups,
+                    &configuration.namespaces,
+                )
+        };
+        if self.configuration.as_ref().is_some_and(is_same) {
+            return Ok(());
+        }
+        let groups = &configuration.view.groups;
+        let is_host = groups.iter().any(|one| one.hosts.contains(&self.me));
+        let is_needed = || is_host || self.db.keyspace(LOG_KEYSPACE).is_ok();
+        let host = match &self.host {
+            _ if self.has_failed => return Ok(()),
+            Some(host) => Arc::clone(host),
+            None if !is_needed() => return Ok(()),
+            None => {
+                let opened = self.open(configuration.is_rolled_back);
+                self.problem = opened.as_ref().err().cloned();
+                opened?
+            }
+        };
+        let dropped = self.groups.keys().filter(|&&id| groups.get(id).is_none());
+        for id in dropped.copied().collect::<Vec<_>>() {
+            self.with(id, Group::destroy);
+        }
+        for described in groups.iter() {
+            let Some(options) = configuration.namespaces.get(&described.id.namespace) else {
+                continue;
+            };
+            if described.hosts.contains(&self.me) && !self.contains(described.id) {
+                let seed = self.next_seed();
+                self.insert(Group::new(&host, described.id, seed));
+            }
+            self.configure_group(configuration, described, options, &is_lost);
+        }
+        self.configuration = Some(configuration.clone());
+        Ok(())
+    }
+
+    /// Drops all groups, because the engine accepts no more writes. Returns their ids.
+    pub(in crate::driver) fn fail(&mut self, cause: &ringwood_lsm::Error) -> BTreeSet<GroupId> {
+        (self.problem, self.has_failed) = (Some(unreadable(cause)), true);
+        self.timers.clear();
+        self.waiting.clear();
+        self.in_batch.clear();
+        std::mem::take(&mut self.groups).into_keys().collect()
+    }
+
+    /// Opens the keyspaces, and the groups that have data in them.
+    fn open(&mut self, is_rolled_back: bool) -> Result<Arc<Host>, Error> {
+        let state = keyspace(&self.db, STATE_KEYSPACE)?;
+        let store = Store::open(self.db.clone(), state, keyspace(&self.db, LOG_KEYSPACE)?)?;
+        if is_rolled_back {
+            mark_rolled_back(&store)?;
+        }
+        let host = Host::new(store, self.settings.group);
+        for group in Group::stored(&host, self.next_seed())? {
+            self.insert(group);
+        }
+        self.host = Some(Arc::clone(&host));
+        Ok(host)
+    }
+
+    fn configure_group(
+        &mut self,
+        configuration: &Configuration,
+        described: &topology::Group,
+        options: &NamespaceOptions,
+        is_lost: impl Fn(NodeId) -> bool,
+    ) {
+        let Some(entry) = self.groups.get_mut(&described.id) else {
+            return;
+        };
+        let before = std::mem::replace(&mut entry.hosts, described.hosts.clone());
+        let config = Config {
+            me: configuration.view.me,
+            group: described.clone(),
+            sharding: options.sharding,
+            history: options.history,
+        };
+        self.with(described.id, |group, now, out| {
+            group.set_quota_reached(options.is_quota_reached);
+            group.configure(now, config, out);
+            // The group has heard nothing about a node while that node was not one of its hosts.
+            for &node in described.hosts.iter().filter(|node| !before.contains(node)) {
+                match is_lost(node) {
+                    true => group.peer_lost(now, node, out),
+                    false => group.peer_back(now, node, out),
+                }
+            }
+        });
+    }
+
+    fn insert(&mut self, group: Group) {
+        let entry = Entry {
+            group,
+            hosts: Vec::new(),
+            is_touched: false,
+            is_waiting: false,
+            timer: None,
+        };
+        self.groups.insert(entry.group.id(), entry);
+    }
+
+    const fn next_seed(&mut self) -> u64 {
+        self.last_seed = self.last_seed.wrapping_add(1);
+        self.last_seed
+    }
+}
+
+/// Makes each sole member skip the revisions that it may have issued after this copy of the data
+/// directory was taken.
+fn mark_rolled_back(store: &Store) -> Result<(), Error> {
+    let mut batch = Batch::new().allow_on_full_disk();
+    for mut record in store.copies()?.into_iter().filter(CopyRecord::is_alone) {
+        record.may_lose_entries = true;
+        store.put_record(&mut batch, &record);
+    }
+    let written = store.db.write(&batch, Durability::Synced);
+    written.map(drop).map_err(unreadable)
+}
+
+/// Opens a keyspace, or creates it. Earlier releases refuse a store that has it.
+fn keyspace(db: &Db, name: &str) -> Result<Keyspace, Error> {
+    let opened = match db.keyspace(name) {
+        Err(ringwood_lsm::Error::NoSuchKeyspace { .. }) => {
+            db.create_keyspace(name, KeyspaceOptions::default())
+        }
+        opened => opened,
+    };
+    opened.map_err(unreadable)
+}

@@ -1,0 +1,177 @@
+//! The inputs, effects and settings of the driver.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ringwood_lsm::{Durability, Ticket};
+use ringwood_protocol::Time;
+use ringwood_protocol::topology::{Command, GroupId, GroupView};
+use ringwood_types::{NamespaceId, NodeId};
+use ringwood_wire::Kind;
+
+use crate::client::{Layout, Outcome, Request};
+use crate::group;
+use crate::message::Frame;
+use crate::model::Sharding;
+
+/// The number that the caller gave a request. The caller never reuses one.
+pub type ClientId = u64;
+
+/// A validated request of a client of this node.
+#[derive(Debug)]
+pub struct ClientRequest {
+    /// Identifies the request in its reply.
+    pub id: ClientId,
+    /// The namespace.
+    pub layout: Layout,
+    /// The request.
+    pub request: Request,
+    /// The durability of a write. Only a group with a single member honours a buffered one.
+    pub durability: Durability,
+    /// The reply comes by this time, or a few milliseconds later.
+    pub deadline: Time,
+}
+
+impl ClientRequest {
+    /// Returns whether the request can change keys or leases.
+    #[must_use]
+    pub fn is_write(&self) -> bool {
+        match &self.request {
+            Request::Transact(transaction) => !transaction.is_read_only(),
+            Request::Lock(_) => true,
+            _ => false,
+        }
+    }
+}
+
+/// An event for the driver.
+#[derive(Debug)]
+pub enum Input {
+    /// Run a request. Answered by one [`Effect::Reply`], unless it is cancelled first.
+    Request(ClientRequest),
+    /// The caller has stopped waiting for a request. A write may still be applied.
+    Cancel(ClientId),
+    /// A frame has arrived. It may be late or repeated.
+    Frame {
+        /// The sender, which the caller must have authenticated.
+        from: NodeId,
+        /// The kind of the peer message.
+        kind: Kind,
+        /// Its body.
+        payload: Vec<u8>,
+    },
+    /// The ticket of the latest [`Effect::Write`] has completed.
+    Written(Result<(), ringwood_lsm::Error>),
+    /// The job of an [`Effect::Run`] has ended.
+    JobDone(JobResult),
+    /// The node is about to stop, so other nodes should lead its groups.
+    Drain,
+}
+
+/// Work for the driver's owner.
+#[derive(Debug)]
+pub enum Effect {
+    /// A request has ended.
+    Reply {
+        /// The id of the request.
+        id: ClientId,
+        /// Its result.
+        outcome: Outcome,
+    },
+    /// Send a one-way peer message. It may be lost.
+    Send(Frame),
+    /// Wait for a batch that the driver has submitted, and report it with [`Input::Written`]. There
+    /// is at most one at a time.
+    Write(Ticket),
+    /// Run a job on a thread that may wait for the disk, and report it with [`Input::JobDone`].
+    Run(Job),
+    /// Propose a command to the metadata group. It is proposed again until the view reflects it.
+    Propose(Command),
+}
+
+/// A read that may wait for the disk.
+#[derive(Debug)]
+pub struct Job {
+    pub(super) group: GroupId,
+    pub(super) job: group::Job,
+}
+
+/// The result of a [`Job`].
+#[derive(Debug)]
+pub struct JobResult {
+    pub(super) group: GroupId,
+    pub(super) result: group::JobResult,
+}
+
+impl Job {
+    /// Performs the read.
+    #[must_use]
+    pub fn run(self) -> JobResult {
+        JobResult {
+            group: self.group,
+            result: self.job.run(),
+        }
+    }
+}
+
+/// The groups and the strong namespaces of the cluster.
+#[derive(Clone, Debug)]
+pub struct Configuration {
+    /// The groups.
+    pub view: GroupView,
+    /// The options of their namespaces. A group whose namespace is missing here is left as it is.
+    pub namespaces: BTreeMap<NamespaceId, NamespaceOptions>,
+    /// Whether this node has no peers and its data directory may be an older copy. Its groups then
+    /// skip the revisions that the original may have issued.
+    pub is_rolled_back: bool,
+}
+
+/// The options that the groups of one namespace share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NamespaceOptions {
+    /// The mapping from keys to shards.
+    pub sharding: Sharding,
+    /// How long the log is kept for watches.
+    pub history: Duration,
+    /// Whether the namespace has reached its storage quota.
+    pub is_quota_reached: bool,
+}
+
+/// The intervals and limits of the driver. All nodes of a cluster use the same intervals.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// The interval between heartbeats of nodes that share groups. Default: 100 ms.
+    pub tick: Duration,
+    /// A peer that is silent for this long is lost, and its groups elect other leaders. Default:
+    /// 1 s.
+    pub silence: Duration,
+    /// A node whose engine batch takes this long stops leading. Default: 2 s.
+    pub stall: Duration,
+    /// How long a preferred leader must be healthy before it gets its groups back. Default: 3 s.
+    pub balance_delay: Duration,
+    /// The maximum number of running jobs. Default: 32.
+    pub jobs_max: usize,
+    /// The settings of each group.
+    pub group: group::Settings,
+}
+
+impl Settings {
+    /// Returns the number of whole ticks in `duration`.
+    pub(super) fn ticks(&self, duration: Duration) -> u32 {
+        let ticks = duration.as_micros() / self.tick.as_micros().max(1);
+        ticks.try_into().unwrap_or(u32::MAX)
+    }
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self {
+            tick: Duration::from_millis(100),
+            silence: Duration::from_secs(1),
+            stall: Duration::from_secs(2),
+            balance_delay: Duration::from_secs(3),
+            jobs_max: 32,
+            group: group::Settings::default(),
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The requests that other nodes have forwarded to this node's groups.
+//!
+//! Each node numbers its requests independently, so a forwarded request gets a local id as well.
+
+use std::collections::BTreeMap;
+
+use ringwood_protocol::topology::GroupId;
+use ringwood_types::NodeId;
+
+use crate::shard::RequestId;
+
+/// The maximum number of unanswered requests from other nodes.
+const REQUESTS_MAX: usize = 1 << 16;
+
+/// A node, and the id that it gave a request.
+pub(super) type Origin = (NodeId, RequestId);
+
+/// The unanswered requests.
+#[derive(Debug, Default)]
+pub(super) struct Served {
+    by_local_id: BTreeMap<RequestId, (Origin, GroupId)>,
+    by_origin: BTreeMap<Origin, RequestId>,
+}
+
+impl Served {
+    pub(super) fn is_full(&self) -> bool {
+        self.by_origin.len() >= REQUESTS_MAX
+    }
+
+    pub(super) fn local_id(&self, origin: Origin) -> Option<RequestId> {
+        self.by_origin.get(&origin).copied()
+    }
+
+    pub(super) fn add(&mut self, id: RequestId, origin: Origin, group: GroupId) {
+        self.by_local_id.insert(id, (origin, group));
+        self.by_origin.insert(origin, id);
+    }
+
+    pub(super) fn remove(&mut self, id: RequestId) -> Option<(Origin, GroupId)> {
+        let (origin, group) = self.by_local_id.remove(&id)?;
+        self.by_origin.remove(&origin);
+        Some((origin, group))
+    }
+
+    /// Returns the local ids of the requests for which `is_wanted` accepts the group and the sender.
+    pub(super) fn ids_where(&self, is_wanted: impl Fn(GroupId, NodeId) -> bool) -> Vec<RequestId> {
+        let all = self.by_local_id.iter();
+        let wanted = all.filter(|&(_, &((node, _), group))| is_wanted(group, node));
+        wanted.map(|(&id, _)| id).collect()
+    }
+}
