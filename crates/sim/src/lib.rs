@@ -17,6 +17,9 @@
 //! [`Mix::with_backups`] adds backups, prunes and restores to a run. Their checks use a standalone
 //! node, which is outside the simulation and has its own threads.
 //!
+//! [`Mix::with_strong`] replaces the clients by those of a strong namespace. `strong` contains these
+//! clients and their checks.
+//!
 //! [`bootstrap`] is a separate, smaller simulation of the election that founds a cluster.
 
 #[cfg(feature = "plant")]
@@ -35,12 +38,14 @@ pub mod plant;
 mod promises;
 mod queue;
 mod report;
+mod strong;
 mod world;
 
 pub use checks::Violation;
-pub use mix::{Aim, Mix};
+pub use mix::{Aim, LeaderFault, Mix, StrongMix};
 pub use queue::SECOND;
 pub use report::Report;
+pub use strong::Counts as StrongCounts;
 pub use world::{Story, World};
 
 /// Runs the simulation for one seed.

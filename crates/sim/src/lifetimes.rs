@@ -52,7 +52,7 @@ impl Lifetimes {
 
     /// The largest possible difference between two nodes' times up to `now`, including their
     /// rounding to milliseconds.
-    fn doubt(&self, now: Moment) -> Moment {
+    pub(crate) fn doubt(&self, now: Moment) -> Moment {
         match (self.first_leap, self.first_restart) {
             (Some(leap), _) if leap <= now => Moment::MAX,
             (_, Some(restart)) if restart <= now => self.skew + MILLI + AHEAD_AFTER_START,

@@ -30,6 +30,10 @@ struct Arguments {
     /// Let 24 clients share one key. This changes the defaults to three nodes and five seconds.
     #[arg(long, conflicts_with = "backups")]
     hot_key: bool,
+    /// Run the clients of a strong namespace instead. This changes the defaults to at most five
+    /// nodes and 15 seconds.
+    #[arg(long, conflicts_with_all = ["backups", "hot_key"])]
+    strong: bool,
     /// Print the configuration, the events and the report of each run.
     #[arg(long)]
     explain: bool,
@@ -46,6 +50,9 @@ impl Arguments {
         }
         if self.hot_key {
             mix = mix.with_hot_key();
+        }
+        if self.strong {
+            mix = mix.with_strong();
         }
         mix.faults_for = self.seconds.map_or(mix.faults_for, |count| count * SECOND);
         mix.members = self.nodes.map_or(mix.members, usize::from);

@@ -9,10 +9,11 @@ use ringwood_env::{Clock, ManualClock, SeededRandom, UnixMillis};
 use ringwood_lsm::Ticket;
 use ringwood_node::{
     Cluster, ClusterParams, Deferred, Node, NodeConfig, NodeError, NodeInfo, PeerReply,
-    ReplicaStatus, reset_clock,
+    ReplicaStatus, Strong, reset_clock,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Namespace, NewNode, NodeRole, View};
+use ringwood_strong::driver;
 use ringwood_types::{Hlc, NodeId, PartitionCount, PartitionId, Version};
 
 use crate::queue::{MILLI, Moment};
@@ -48,6 +49,10 @@ pub(crate) struct Member {
     pub(crate) life: u64,
     pub(crate) paused_until: Moment,
     pub(crate) disk_is_slow: bool,
+    /// The disk completes no write before this time.
+    pub(crate) disk_stalled_until: Moment,
+    /// The settings of the node's driver, in a run with a strong namespace.
+    pub(crate) strong_settings: Option<driver::Settings>,
     /// Whether bits were flipped in its SSTables.
     pub(crate) is_rotten: bool,
     /// Whether the disk returns I/O errors until the machine is rebooted.
@@ -94,6 +99,21 @@ pub(crate) struct Up {
     pub(crate) news: News,
     /// When the cluster state machine is woken next.
     pub(crate) wakes: Option<Moment>,
+    pub(crate) strong: Option<StrongHost>,
+}
+
+/// A node's driver of strong namespaces, and the work that waits for it.
+pub(crate) struct StrongHost {
+    pub(crate) strong: Strong,
+    /// The inputs of the next turn.
+    pub(crate) inputs: Vec<driver::Input>,
+    pub(crate) next_turn: Option<Moment>,
+    /// The number of consecutive turns after which a timer was still due.
+    pub(crate) spins: u32,
+    /// The jobs that have not run yet.
+    pub(crate) jobs: Vec<driver::Job>,
+    /// When the driver submitted the batch that it waits for.
+    pub(crate) writing_since: Option<Moment>,
 }
 
 /// Committed cluster state that waits to be applied. Only the latest view is needed.
@@ -120,6 +140,8 @@ pub(crate) enum Waiting {
     Batch(u64),
     /// Report the write with this number to the cluster state machine.
     Cluster(u64),
+    /// Report the write to the driver of strong namespaces.
+    Strong,
 }
 
 impl Member {
@@ -150,6 +172,8 @@ impl Member {
             life: 0,
             paused_until: 0,
             disk_is_slow,
+            disk_stalled_until: 0,
+            strong_settings: None,
             is_rotten: false,
             disk_fails: false,
             may_fail: false,
@@ -204,11 +228,20 @@ impl Member {
         };
         self.was_off_time |= self.generations.last() >= Some(&(self.clock.wall() / 1000));
         self.generations.push(cluster.generation());
+        let strong = self.strong_settings.map(|settings| StrongHost {
+            strong: Strong::new(&node, settings),
+            inputs: Vec::new(),
+            next_turn: None,
+            spins: 0,
+            jobs: Vec::new(),
+            writing_since: None,
+        });
         self.up = Some(Up {
             node,
             cluster,
             news: News::default(),
             wakes: None,
+            strong,
         });
     }
 

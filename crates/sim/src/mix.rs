@@ -3,10 +3,14 @@
 //! Each fault is enabled independently from the seed (swarm testing), so some runs have a single
 //! kind of fault and others have many. Durations are in microseconds unless stated otherwise.
 
+mod strong;
+
 use ringwood_env::SeededRandom;
 use ringwood_node::ConflictPolicy;
 
 use crate::queue::{MILLI, Moment, SECOND};
+
+pub use strong::{LeaderFault, StrongMix};
 
 /// The maximum number of data nodes in a run, including spares.
 const NODES_MAX: usize = 9;
@@ -85,6 +89,8 @@ pub struct Mix {
     pub levels: f64,
     /// Probability that a request is a batch of several keys.
     pub batches: f64,
+    /// The longest duration of a fault, unless it is drawn as [`long`](Self::long).
+    pub brief_max: Moment,
     /// Probability that a crash, network partition or pause lasts 15 to 50 seconds, long enough to
     /// outlast the nodes' timeouts.
     pub long: f64,
@@ -121,6 +127,8 @@ pub struct Mix {
     pub backups: bool,
     /// Probability that a write to the object store fails. Reads fail a tenth as often.
     pub store_failures: f64,
+    /// The strong namespace, if any. It is never drawn from the seed; see [`Mix::with_strong`].
+    pub strong: Option<StrongMix>,
     /// A rare event to provoke. Only tests set it; it is never drawn from the seed.
     pub aim: Option<Aim>,
     /// The bug to inject, if any.
@@ -307,6 +315,7 @@ impl Mix {
             fail_every: often(&random, 0.25, SECOND, 20 * SECOND),
             levels: rate(&random, 0.4, 0.8),
             batches: rate(&random, 0.4, 0.3),
+            brief_max: 15 * SECOND,
             long: rate(&random, 0.3, 0.5),
             given_up_after: often(&random, 0.3, 6 * SECOND, 12 * SECOND),
             hints_kept_for: often(&random, 0.15, SECOND, 10 * SECOND),
@@ -322,6 +331,7 @@ impl Mix {
             outage_every: often(&random, 0.5, 5 * SECOND, 20 * SECOND),
             backups: false,
             store_failures: 0.0,
+            strong: None,
             aim: None,
             #[cfg(feature = "plant")]
             plant: None,

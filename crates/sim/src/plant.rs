@@ -3,6 +3,7 @@
 use ringwood_backup::plant::InjectedBug as BackupBug;
 use ringwood_node::plant::Plant as NodePlant;
 use ringwood_protocol::quorum::plant::Plant as CoordinatorPlant;
+use ringwood_strong::injected_bugs::Plant as StrongBug;
 
 /// An injected bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,4 +50,6 @@ pub enum Plant {
     Coordinator(CoordinatorPlant),
     /// A bug in the logic of backup or prune.
     Backup(BackupBug),
+    /// A bug in the code of strong namespaces.
+    Strong(StrongBug),
 }

@@ -1,5 +1,7 @@
 //! Statistics of a simulation run.
 
+use crate::strong::Counts;
+
 /// The counters of a run that found no violation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
@@ -77,4 +79,6 @@ pub struct Report {
     pub restore_crashes: u64,
     /// Siblings that the restore onto that cluster stored more than once.
     pub duplicate_siblings: u64,
+    /// The results of the clients of the strong namespace.
+    pub strong: Counts,
 }

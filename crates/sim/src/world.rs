@@ -25,6 +25,7 @@ mod planted;
 mod requests;
 mod story;
 mod streams;
+mod strong;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +37,7 @@ use ringwood_node::{
     ReplyEnvelope, Tag,
 };
 use ringwood_protocol::topology::Command;
+use ringwood_strong::message::Frame;
 use ringwood_types::{Epoch, NamespaceId, NodeId, Object, PartitionId, Routing, counter};
 
 use crate::checks::{Violation, check};
@@ -55,6 +57,7 @@ use epochs::Epochs;
 use intents::Intents;
 use minting::Minting;
 use streams::{StreamEvent, StreamMessage, Streams};
+use strong::{StrongEvent, StrongRun};
 
 pub use story::Story;
 
@@ -166,6 +169,8 @@ enum Event {
     Stream(StreamEvent),
     /// A step of a backup or a restore.
     Backup(BackupEvent),
+    /// An event of the strong namespace.
+    Strong(StrongEvent),
 }
 
 #[derive(Clone, Copy)]
@@ -218,6 +223,10 @@ enum Message {
     },
     Stream(StreamMessage),
     Letter(Letter),
+    Strong {
+        sender: NodeId,
+        frame: Frame,
+    },
 }
 
 /// A request in flight from a coordinator to a replica.
@@ -284,6 +293,7 @@ pub struct World {
     /// The last node that was told to leave even if only two nodes would remain.
     leaves_fewer: Option<NodeId>,
     backups: Backups,
+    strong: StrongRun,
     healing: bool,
     finishing: bool,
     report: Report,
@@ -314,6 +324,7 @@ impl World {
             if mix.page_skips_max > 0 {
                 member.limit_page_skips(mix.page_skips_max);
             }
+            member.strong_settings = mix.strong.map(|strong| strong.settings());
             member
         };
         let machines = mix.members + mix.spares + mix.coordinators;
@@ -350,6 +361,7 @@ impl World {
             dead: None,
             leaves_fewer: None,
             backups: Backups::default(),
+            strong: StrongRun::default(),
             healing: true,
             finishing: false,
             report: Report::default(),
@@ -365,7 +377,11 @@ impl World {
         let seed = self.mix.seed;
         #[cfg(feature = "plant")]
         self.plant_in_nodes();
-        self.live_on().map_err(|(invariant, what)| Violation {
+        let lived = match self.mix.strong {
+            Some(strong) => self.live_strong(strong),
+            None => self.live_on(),
+        };
+        lived.map_err(|(invariant, what)| Violation {
             seed,
             invariant,
             what,
@@ -400,19 +416,31 @@ impl World {
 
     /// Bootstraps a cluster on one node, joins the others, and starts the clients and faults.
     fn form(&mut self) -> Result<(), (u8, String)> {
+        let starts_alone = self.mix.strong.is_some_and(|strong| strong.starts_alone);
+        if starts_alone {
+            self.come_up(0, None);
+            self.create_strong_namespace()?;
+            self.live_until(self.now + SECOND);
+        }
         let coordinators = self.mix.members + self.mix.spares..self.members.len();
         for at in (1..self.mix.members).chain(coordinators) {
             self.begin_anew(at);
         }
-        let founding = (!self.mix.auto_rebalance).then(|| self.prepare_old_cluster());
-        self.come_up(0, founding);
+        if !starts_alone {
+            let founding = (!self.mix.auto_rebalance).then(|| self.prepare_old_cluster());
+            self.come_up(0, founding);
+        }
         if self.mix.ownerless {
             self.start_intent_tasks();
         }
         let formed = self.until_whole(FORMED_WITHIN);
         formed.map_err(|lacks| (27, format!("no cluster forms: {lacks}")))?;
         self.check_balanced()?;
-        self.make_kept();
+        match self.mix.strong {
+            None => self.make_kept(),
+            Some(_) if starts_alone => {}
+            Some(_) => self.create_strong_namespace()?,
+        }
         self.set_settings();
         (self.began, self.healing) = (self.now, false);
         for client in 0..self.mix.clients {
@@ -653,6 +681,7 @@ impl World {
             Event::StartIntentTasks => self.start_intent_tasks(),
             Event::Stream(event) => self.on_stream_event(event),
             Event::Backup(event) => self.on_backup_event(event),
+            Event::Strong(event) => self.on_strong_event(event),
         }
     }
 }

@@ -383,7 +383,8 @@ impl World {
                 );
             }
             Question::Join(join) => self.tell_cluster(at, Input::JoinRequested { call_id, join }),
-            Question::Version if at == OLD_PEER && self.began == 0 => {}
+            Question::Version if at == OLD_PEER && self.began == 0 && self.mix.strong.is_none() => {
+            }
             Question::Version => {
                 let up = self.members[at].up.as_ref().expect("it is up");
                 self.reply(at, call_id, Answer::Version(up.cluster.version_report()));
@@ -557,6 +558,7 @@ impl World {
             self.check_group(at, &group);
         }
         self.carry_out(at);
+        self.request_turn(at);
     }
 
     pub(super) fn learn(&mut self, at: usize, life: u64) {
@@ -569,6 +571,7 @@ impl World {
                     .push(self.now + SECOND, Event::Learn { member: at, life });
             }
             self.check_held(at);
+            self.request_turn(at);
         }
     }
 
@@ -622,7 +625,12 @@ impl World {
     /// Proposes a topology command on a random node.
     pub(super) fn propose(&mut self, command: Command) {
         let at = self.random.index(self.members.len());
-        let until = self.time().after(Duration::from_micros(CHANGES_WITHIN));
+        self.propose_at(at, command, Duration::from_micros(CHANGES_WITHIN));
+    }
+
+    /// Proposes a topology command on one node, which retries it for `patience`.
+    pub(super) fn propose_at(&mut self, at: usize, command: Command, patience: Duration) {
+        let until = self.time().after(patience);
         let propose = Input::Propose {
             tag: 0,
             command,

@@ -90,7 +90,7 @@ impl World {
         let member = self.random.index(self.members.len());
         let lasts = match self.random.chance(0.5) {
             true => self.random.below(500 * MILLI),
-            false => self.random.below(15 * SECOND),
+            false => self.random.below(self.mix.brief_max),
         };
         let may_be_long = matches!(
             kind,

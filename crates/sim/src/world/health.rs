@@ -100,7 +100,9 @@ impl World {
                 && at.gone.is_empty()
         };
         let mut open = partitions.filter(|(_, one)| !is_whole(one));
-        let (at, partition) = open.next()?;
+        let Some((at, partition)) = open.next() else {
+            return self.unsettled_group();
+        };
         Some(format!("partition {at}, of {joined} nodes: {partition:?}"))
     }
 

@@ -3,6 +3,8 @@
 use ringwood_lsm::Ticket;
 use ringwood_node::{ClusterInput as Input, Deferred, Node, PeerReply, ReplicaExecution};
 use ringwood_protocol::quorum::Failure;
+use ringwood_strong::driver;
+use ringwood_strong::message::Frame;
 
 use super::cluster::Letter;
 use super::epochs::is_fenced;
@@ -25,7 +27,7 @@ impl World {
         // and coordinators do not resend it.
         let may_repeat = match &message {
             Message::Question { request, .. } => !request.is_mint(),
-            Message::Answer { .. } => true,
+            Message::Answer { .. } | Message::Strong { .. } => true,
             Message::Stream(message) => matches!(message, StreamMessage::Replies(..)),
             Message::Letter(letter) => matches!(letter, Letter::Tell(..)),
         };
@@ -76,6 +78,20 @@ impl World {
             }
             Message::Stream(message) => self.on_stream_message(to, message),
             Message::Letter(letter) => self.read_letter(to, letter),
+            Message::Strong { sender, frame } => {
+                // A connection's handshake refuses another node that has taken over the address.
+                if (self.members[to].up.as_ref()).is_some_and(|up| up.cluster.id() == frame.to) {
+                    let (from, Frame { kind, payload, .. }) = (sender, frame);
+                    self.tell_driver(
+                        to,
+                        driver::Input::Frame {
+                            from,
+                            kind,
+                            payload,
+                        },
+                    );
+                }
+            }
         }
     }
 
@@ -171,8 +187,8 @@ impl World {
         if self.members[at].life != life || !self.members[at].is_up() {
             return;
         }
-        if self.members[at].paused_until > self.now {
-            let until = self.members[at].paused_until;
+        let until = (self.members[at].paused_until).max(self.members[at].disk_stalled_until);
+        if until > self.now {
             self.queue.push(until, Event::DiskDone { member: at, life });
             return;
         }
@@ -196,6 +212,7 @@ impl World {
                     self.run_deferred(at, life, from, call, deferred);
                 }
                 Waiting::Batch(number) => self.finish_batch(at, number),
+                Waiting::Strong => self.on_strong_written(at, written),
                 Waiting::Cluster(number) => {
                     let result = written;
                     self.tell_cluster(at, Input::Written { number, result });

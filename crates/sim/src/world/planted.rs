@@ -10,6 +10,7 @@ use ringwood_node::{
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::quorum::Level;
 use ringwood_protocol::topology::Command;
+use ringwood_strong::injected_bugs;
 use ringwood_types::{Hlc, Incarnation, NodeId, PartitionId};
 
 use super::held::stored_key;
@@ -23,6 +24,10 @@ impl World {
     pub(super) fn plant_in_nodes(&self) {
         plant(match self.mix.plant {
             Some(Plant::Node(defect)) => Some(defect),
+            _ => None,
+        });
+        injected_bugs::plant(match self.mix.plant {
+            Some(Plant::Strong(bug)) => Some(bug),
             _ => None,
         });
         inject(match self.mix.plant {

@@ -1,0 +1,139 @@
+//! The configuration of a run with a strong namespace.
+//!
+//! Such a run is shorter than the others, and its faults are shorter and more frequent, because
+//! elections and leases take a second or two.
+
+use std::time::Duration;
+
+use ringwood_env::SeededRandom;
+use ringwood_strong::driver::Settings;
+
+use super::Mix;
+use crate::queue::{MILLI, Moment, SECOND};
+
+/// The strong namespace of a run, its clients, and the faults that concern only its shards.
+#[derive(Clone, Copy, Debug)]
+pub struct StrongMix {
+    /// Number of shards.
+    pub shards: u32,
+    /// The namespace's `history_seconds`.
+    pub history_seconds: u64,
+    /// Whether the namespace is created and used while the cluster has only its first node.
+    pub starts_alone: bool,
+    /// Number of lists, and of counters.
+    pub keys: u32,
+    /// Number of clients that run transactions.
+    pub transactors: usize,
+    /// Number of clients that write keys with a TTL.
+    pub expirers: usize,
+    /// Number of clients that compete for a lock.
+    pub lockers: usize,
+    /// Number of clients that watch all keys.
+    pub watchers: usize,
+    /// The longest pause between two transactions of a client.
+    pub pause_max: Moment,
+    /// Probability that a write has an idempotency key.
+    pub idempotent: f64,
+    /// Mean time between faults that strike the leader of a shard; 0 for none.
+    pub leader_fault_every: Moment,
+    /// The only fault that strikes leaders. `None` draws among all.
+    pub leader_fault: Option<LeaderFault>,
+    /// Whether messages, batches and backlogs have tiny limits, so that a snapshot has many chunks.
+    pub tiny_limits: bool,
+    /// Whether the state of a replica is compared with the others after every turn, and not only
+    /// twice per second.
+    pub compares_every_turn: bool,
+    /// Whether the operator forces a new generation of a shard after the faults.
+    pub forces_generation: bool,
+}
+
+/// A fault that strikes the current leader of a shard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaderFault {
+    /// The leader cannot reach any other node, but its clients still reach it.
+    Isolate,
+    /// The leader loses power and restarts before its peers notice its silence.
+    Restart,
+    /// The leader's process stands still.
+    Pause,
+    /// The leader's disk completes no write.
+    StallDisk,
+}
+
+impl LeaderFault {
+    pub(crate) const ALL: [Self; 4] = [Self::Isolate, Self::Restart, Self::Pause, Self::StallDisk];
+}
+
+impl Mix {
+    /// Returns this configuration with the clients of a strong namespace instead of the others.
+    #[must_use]
+    pub fn with_strong(mut self) -> Self {
+        let random = SeededRandom::new(self.seed ^ 0x7374_726f_6e67);
+        for every in [
+            &mut self.crash_every,
+            &mut self.cut_every,
+            &mut self.pause_every,
+            &mut self.wipe_every,
+            &mut self.restore_every,
+            &mut self.change_every,
+            &mut self.fill_every,
+            &mut self.rot_every,
+            &mut self.death_every,
+            &mut self.fail_every,
+        ] {
+            *every /= 3;
+        }
+        let members = *random.pick(&[1, 3, 3, 3, 4, 4, 5, 5]);
+        let strong = StrongMix {
+            shards: *random.pick(&[1, 2, 4]),
+            history_seconds: *random.pick(&[0, 1, 300, 300]),
+            starts_alone: random.chance(0.3),
+            keys: *random.pick(&[2, 3, 6]),
+            transactors: 2 + random.index(4),
+            expirers: random.index(2),
+            lockers: 2 * random.index(2),
+            watchers: random.index(2),
+            pause_max: *random.pick(&[30, 100, 300]) * MILLI,
+            // A clock that jumps ahead ends the window in which a key is remembered.
+            idempotent: if self.leap_every > 0 { 0.0 } else { 0.5 },
+            leader_fault_every: *random.pick(&[0, 2, 4]) * SECOND,
+            leader_fault: None,
+            tiny_limits: random.chance(0.5),
+            compares_every_turn: false,
+            forces_generation: random.chance(0.2),
+        };
+        Self {
+            strong: Some(strong),
+            members,
+            spares: if members == 1 { 3 } else { 1 + random.index(2) },
+            coordinators: self.coordinators.min(1),
+            faults_for: 15 * SECOND,
+            brief_max: 4 * SECOND,
+            // Only a cluster of this release can create the namespace before the faults.
+            auto_rebalance: true,
+            healing_for: 60 * SECOND,
+            clients: 0,
+            keys: 0,
+            audit_every: 0,
+            ownerless: false,
+            outage_every: 0,
+            ..self
+        }
+    }
+}
+
+impl StrongMix {
+    /// Returns the settings of each node's driver.
+    pub(crate) fn settings(&self) -> Settings {
+        let mut settings = Settings::default();
+        if self.tiny_limits {
+            settings.jobs_max = 2;
+            settings.group.batch_len_max = 4096;
+            settings.group.message_len_max = 512;
+            settings.group.backlog_len_max = 4096;
+            settings.group.history_min = Duration::from_millis(200);
+            settings.group.snapshots_max = 1;
+        }
+        settings
+    }
+}

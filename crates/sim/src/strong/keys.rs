@@ -1,0 +1,62 @@
+//! The keys of the strong namespace. Each kind of key has values that reveal their own order.
+
+use std::fmt;
+
+use bytes::Bytes;
+
+/// The prefix of all lists.
+pub(super) const LISTS: Bytes = Bytes::from_static(b"list-");
+
+/// A key. Its name is its kind and its number, such as `list-2`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Key {
+    /// A list of request ids. A request appends its own id with a compare-and-set.
+    List(u32),
+    /// A counter that requests increment by one, with no condition on its value.
+    Counter(u32),
+    /// A key that is written once with a TTL. Its expiry or deletion counts as version 2.
+    Expiring(u32),
+    /// A key that is put and deleted at random, so that a condition on it can fail and later hold.
+    Gate(u32),
+    /// A lock.
+    Lock(u32),
+    /// A key that is attached to a lease.
+    Leased(u32),
+}
+
+impl Key {
+    pub(super) fn name(self) -> Bytes {
+        self.to_string().into()
+    }
+
+    /// Returns the key with this name. Panics if no client uses such a name.
+    pub(super) fn named(name: &[u8]) -> Self {
+        let parse = || {
+            let (kind, number) = str::from_utf8(name).ok()?.split_once('-')?;
+            let kind = match kind {
+                "list" => Self::List,
+                "counter" => Self::Counter,
+                "expiring" => Self::Expiring,
+                "gate" => Self::Gate,
+                "lock" => Self::Lock,
+                "leased" => Self::Leased,
+                _ => return None,
+            };
+            number.parse().ok().map(kind)
+        };
+        parse().expect("only the clients create keys")
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::List(number) => write!(f, "list-{number}"),
+            Self::Counter(number) => write!(f, "counter-{number}"),
+            Self::Expiring(number) => write!(f, "expiring-{number}"),
+            Self::Gate(number) => write!(f, "gate-{number}"),
+            Self::Lock(number) => write!(f, "lock-{number}"),
+            Self::Leased(number) => write!(f, "leased-{number}"),
+        }
+    }
+}

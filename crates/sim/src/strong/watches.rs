@@ -1,0 +1,138 @@
+//! The client that mirrors the namespace: it scans all keys, and then follows their events.
+//!
+//! Every record counts its versions, so a missing or repeated event shows at the key's next event.
+//! At the end of the run, the mirror must equal the namespace. Each request may go to another
+//! replica, and the client sometimes pauses until its cursor has been compacted.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_strong::client::{Request, Response, WatchCursor, WatchPage, WatchRequest};
+use ringwood_strong::model::{Change, Error, Event, KeyRange, ReadMode, Record, Revision, ShardId};
+
+use super::Broken;
+use super::invariant::WATCHES;
+use super::keys::Key;
+use super::requests::{self, mismatched};
+use super::session::{Phase, Session};
+use crate::queue::{MILLI, SECOND};
+
+/// The state of the namespace at a cursor.
+struct Mirror {
+    records: BTreeMap<Bytes, Record>,
+    cursor: WatchCursor,
+}
+
+pub(super) async fn run(session: Session) -> Result<(), Broken> {
+    let random = session.random();
+    let mut mirror = Mirror::read(&session).await?;
+    loop {
+        let is_final = session.phase() == Phase::Verifying;
+        let request = WatchRequest {
+            range: KeyRange::ALL,
+            cursor: Some(mirror.cursor.clone()),
+            len_max: if is_final {
+                1 << 20
+            } else {
+                *random.pick(&[1, 500, 1 << 20])
+            },
+            wait: Duration::from_millis(*random.pick(&[0, 100, 400])),
+        };
+        match session.send(Request::Watch(request)).await {
+            Ok(Response::Events(page)) if is_final && page.events.is_empty() => break,
+            Ok(Response::Events(page)) => mirror.follow(&session, page)?,
+            Ok(response) => return Err(mismatched(&response)),
+            Err(Error::HistoryCompacted { .. }) => {
+                session.history().counts.compacted += 1;
+                mirror = Mirror::read(&session).await?;
+            }
+            Err(_) => {}
+        }
+        let is_slow = session.is_working() && random.chance(0.03);
+        session
+            .pause(if is_slow {
+                4 * SECOND
+            } else {
+                3 * session.mix().pause_max
+            })
+            .await;
+    }
+    let (mirrored, stored) = (mirror.records, Mirror::read(&session).await?.records);
+    let mut keys = mirrored.keys().chain(stored.keys());
+    match keys.find(|&key| mirrored.get(key) != stored.get(key)) {
+        None => Ok(()),
+        Some(key) => {
+            let (mirrored, stored) = (mirrored.get(key), stored.get(key));
+            Err((
+                WATCHES,
+                format!("the events of {key:?} end at {mirrored:?}, not {stored:?}"),
+            ))
+        }
+    }
+}
+
+impl Mirror {
+    /// Scans all keys, and retries until that succeeds.
+    async fn read(session: &Session) -> Result<Self, Broken> {
+        loop {
+            let page = requests::scan(session, KeyRange::ALL, ReadMode::Leader, false).await?;
+            if let Some(page) = page {
+                let records = page.items.into_iter().map(|item| (item.key, item.record));
+                return Ok(Self {
+                    records: records.collect(),
+                    cursor: page.watch,
+                });
+            }
+            session.sleep(100 * MILLI).await;
+        }
+    }
+
+    /// Applies a page. Its events must lie between the old and the new cursor, in order.
+    fn follow(&mut self, session: &Session, page: WatchPage) -> Result<(), Broken> {
+        let (old, new) = (positions(&self.cursor), positions(&page.cursor));
+        if old.iter().any(|(shard, old)| new.get(shard) < Some(old)) {
+            return Err((
+                WATCHES,
+                format!("the cursor goes back from {old:?} to {new:?}"),
+            ));
+        }
+        let mut reached = old.clone();
+        for event in page.events {
+            let shard = session.layout().sharding.of_key(&event.key);
+            let previous = reached.insert(shard, event.revision);
+            let is_between = old[&shard] < event.revision && event.revision <= new[&shard];
+            if !is_between || Some(event.revision) < previous {
+                let what = format!("{event:?} follows {previous:?}, between {old:?} and {new:?}");
+                return Err((WATCHES, what));
+            }
+            self.apply(session, &event)?;
+        }
+        self.cursor = page.cursor;
+        Ok(())
+    }
+
+    fn apply(&mut self, session: &Session, event: &Event) -> Result<(), Broken> {
+        session.history().counts.events += 1;
+        let before = self.records.remove(&event.key);
+        let follows = match &event.change {
+            Change::Delete { .. } => before.is_some(),
+            Change::Put { record } => {
+                if let key @ (Key::List(_) | Key::Counter(_)) = Key::named(&event.key) {
+                    session.history().observe(key, Some(record))?;
+                }
+                self.records.insert(event.key.clone(), record.clone());
+                record.revision == event.revision
+                    && record.version == before.as_ref().map_or(0, |before| before.version) + 1
+            }
+        };
+        match follows {
+            true => Ok(()),
+            false => Err((WATCHES, format!("{event:?} cannot follow {before:?}"))),
+        }
+    }
+}
+
+fn positions(cursor: &WatchCursor) -> BTreeMap<ShardId, Revision> {
+    cursor.revisions().iter().copied().collect()
+}

@@ -1,0 +1,34 @@
+//! Simulation runs with a strong namespace that must find no violation.
+//!
+//! `RINGWOOD_STRONG_SEEDS` sets the number of seeds. For long runs, use `cargo xtask sim --strong`.
+#![allow(clippy::unwrap_used)]
+
+use ringwood_sim::{Mix, Report, StrongCounts, World};
+
+fn run(seed: u64) -> Report {
+    let lived = World::new(Mix::draw(seed).with_strong()).live();
+    lived.unwrap_or_else(|violation| panic!("{violation}"))
+}
+
+#[test]
+fn histories_are_strictly_serializable_under_all_faults() {
+    let seeds = std::env::var("RINGWOOD_STRONG_SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
+    let reports: Vec<_> = (0..seeds).map(run).collect();
+    let reached =
+        |count: fn(&StrongCounts) -> u64| reports.iter().any(|one| count(&one.strong) > 0);
+    assert!(reached(|counts| counts.committed));
+    if seeds >= 40 {
+        // The runs must reach the situations that they are meant to test.
+        assert!(reached(|counts| counts.cross_shard.min(counts.cuts)));
+        assert!(reached(|counts| counts.unknown.min(counts.replayed)));
+        assert!(reached(|counts| counts.expired) && reached(|counts| counts.locks));
+        assert!(reached(|counts| counts.events.min(counts.compacted)));
+        assert!(reports.iter().any(|one| one.wiped > 0));
+        assert!(reports.iter().any(|one| one.changes > 0));
+    }
+}
+
+#[test]
+fn seed_determines_the_run() {
+    assert_eq!(run(3), run(3));
+}
