@@ -11,6 +11,7 @@ mod backup;
 mod batch;
 mod cluster;
 mod cluster_change;
+mod cluster_shards;
 mod compat;
 mod crdt;
 mod encoding;
@@ -33,6 +34,7 @@ pub use cluster_change::{
     ApplyBody, ChangeReply, LoadRow, NodeBody, PlanReply, PlannedMove, RepairReply, ReplaceBody,
     Seconds, SettingsBody, SettingsReply,
 };
+pub use cluster_shards::{ShardRow, ShardsReply, ShardsSummary};
 pub use compat::{BatchEntry, CompatBatchBody, CompatDeleteReply, CompatNotFound, CompatPageReply};
 pub use crdt::{CountBody, CounterReply, SetBody, SetReply};
 pub use encoding::{Encoding, KeyText, base64_decode};

@@ -295,6 +295,7 @@ fn describe(namespace: &Namespace) -> NamespaceEntry {
         policy: serde_json::to_value(namespace.policy()).expect("a policy is JSON"),
         keys: 0,
         bytes: 0,
+        generation: None,
     }
 }
 
@@ -312,5 +313,7 @@ fn add_part(manifest: &mut Manifest, index: &PartIndex) {
             namespace.keys += usage.keys;
             namespace.bytes += usage.bytes;
         }
+        let generation = index.generations.get(&namespace.id).copied();
+        namespace.generation = namespace.generation.max(generation);
     }
 }

@@ -113,6 +113,10 @@ pub enum Error {
         is_transient: bool,
     },
 
+    /// A shard of this strong namespace has lost its snapshot of the cut.
+    #[error("a shard of the strong namespace {0:?} changed its leader while it was being read")]
+    CutLost(String),
+
     /// The job has ended, or the partition was assigned to another node.
     #[error("the node lost its assignment")]
     Revoked,
@@ -124,7 +128,7 @@ impl Error {
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Store { is_transient, .. } | Self::Cluster { is_transient, .. } => *is_transient,
-            Self::Revoked => true,
+            Self::CutLost(_) | Self::Revoked => true,
             _ => false,
         }
     }

@@ -13,6 +13,7 @@
 //! | `layers` | Merges a partition's full and incremental layers |
 //! | [`catalog`] | Begins, commits and lists backups |
 //! | `upload`, `restore`, `verify` | The work on one partition |
+//! | `strong` | Reads and writes strong namespaces |
 //! | `prune` | Retention, and removal of unreferenced objects |
 //! | [`ledger`] | The replicated record of the running job and the schedule |
 //! | `dispatcher`, `message`, `progress` | Assigns partitions to nodes, and tracks them |
@@ -23,6 +24,8 @@
 //! - `backup-2`: a backup is complete only if both its plan and its manifest exist. The plan is
 //!   written first and only once. The manifest is written after every object that it refers to.
 //! - `backup-3`: prune deletes no object that a complete or a running backup refers to.
+//! - `backup-4`: a strong namespace is read at one cut, which contains no part of a transaction. Its
+//!   restore starts a later generation, so that no revision is issued twice.
 
 pub mod catalog;
 mod dispatcher;
@@ -41,6 +44,7 @@ mod replicas;
 mod restore;
 mod segment;
 mod store;
+mod strong;
 mod upload;
 mod verify;
 
@@ -61,5 +65,6 @@ pub use prune::{Pruned, Retention, prune};
 pub use replicas::{Replicas, RequestError};
 pub use restore::{clear_partition, restore_partition};
 pub use store::{Fetched, Store, StoreError};
+pub use strong::CutPage;
 pub use upload::{Source, upload_partition};
 pub use verify::{verify_partition, verify_restorable};

@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 
 use ringwood_env::UnixMillis;
+use ringwood_protocol::topology::Generation;
+use ringwood_strong::injected_bugs::{Plant, is_planted};
 use ringwood_types::{PartitionId, Ring};
 use serde::{Deserialize, Serialize};
 
@@ -96,6 +98,22 @@ pub struct NamespaceEntry {
     pub keys: u64,
     /// The size of the keys and values before compression, in bytes.
     pub bytes: u64,
+    /// The highest generation of the shards of a strong namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u16>,
+}
+
+impl NamespaceEntry {
+    /// Returns the lowest generation in which a strong namespace may be restored, or `None` if there
+    /// is none. `margin` is an upper bound on the generations that it started after the backup.
+    #[must_use]
+    pub fn restored_generation(&self, margin: u16) -> Option<Generation> {
+        let stored = self.generation.map_or(Generation::FIRST, Generation::new);
+        match is_planted(Plant::RestoreReusesGeneration) {
+            true => Some(stored),
+            false => stored.after(margin),
+        }
+    }
 }
 
 impl Manifest {
@@ -120,6 +138,9 @@ pub(crate) struct PartIndex {
     pub(crate) layers: Vec<Layer>,
     /// The live keys after merging the layers, by namespace id.
     pub(crate) namespaces: BTreeMap<u32, Usage>,
+    /// The highest generation of each strong namespace in this partition, by namespace id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) generations: BTreeMap<u32, u16>,
 }
 
 /// Segments whose key ranges are disjoint and ascending.

@@ -1,9 +1,11 @@
 //! The interface to the cluster's data, and the retries that all jobs share.
 
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
-use ringwood_node::{Execution, Node, NodeError, Reply};
+use ringwood_node::{Execution, Namespace, Node, NodeError, Reply};
+use ringwood_strong::{client, model};
 
 use crate::error::{Error, Result};
 
@@ -24,6 +26,16 @@ pub trait Replicas: Sync {
     /// Completes a request that the node has started.
     fn complete(&self, step: Execution)
     -> impl Future<Output = Result<Reply, RequestError>> + Send;
+
+    /// Runs a request on a strong namespace. An implementation for a cluster that has none can keep
+    /// the default, which fails.
+    fn strong(
+        &self,
+        _namespace: &Arc<Namespace>,
+        _request: client::Request,
+    ) -> impl Future<Output = Result<client::Response, NodeError>> + Send {
+        async { Err(model::Error::invalid("this node runs no strong namespaces").into()) }
+    }
 
     /// Records progress of `bytes`, and waits as long as the throttle requires.
     ///

@@ -18,6 +18,7 @@ use crate::progress::Tally;
 use crate::replicas::{Replicas, request_len};
 use crate::segment::{Key, Record, Sections};
 use crate::store::Store;
+use crate::strong;
 use crate::upload::read_page;
 
 use writer::Writer;
@@ -74,7 +75,11 @@ pub async fn restore_partition(
             tally.keys += batch.len() as u64;
             tally.bytes += bytes;
             replicas.pace(bytes).await?;
-            match Writer::new(replicas, namespace, token).write(batch).await {
+            let written = match namespace.policy().is_strong() {
+                true => strong::write(replicas, namespace, &batch).await,
+                false => Writer::new(replicas, namespace, token).write(batch).await,
+            };
+            match written {
                 Err(error @ Error::Cluster { .. }) if error.is_transient() && counts(namespace) => {
                     deferred = Err(error);
                 }

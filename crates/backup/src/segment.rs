@@ -62,17 +62,31 @@ pub(crate) struct ValueList {
 impl ValueList {
     /// Encodes the values of a key. Siblings are listed newest first.
     pub(crate) fn new(values: &[&ringwood_node::Entry]) -> Self {
-        let mut to = Writer::new();
+        let values = values.iter();
+        Self::encode(values.map(|one| (one.deadline(), one.content_type(), one.value())))
+    }
+
+    /// Encodes the value of a key of a strong namespace, without its revisions.
+    pub(crate) fn of_strong(record: &ringwood_strong::model::Record) -> Self {
+        let content_type = record.content_type.as_deref();
+        Self::encode([(record.expires_at, content_type, &*record.value)].into_iter())
+    }
+
+    fn encode<'a>(
+        values: impl ExactSizeIterator<Item = (Option<UnixMillis>, Option<&'a str>, &'a [u8])>,
+    ) -> Self {
+        let (mut to, mut bytes) = (Writer::new(), 0);
         to.count(values.len());
-        for value in values {
-            value.deadline().write(&mut to);
-            to.str(value.content_type().unwrap_or_default());
-            to.bytes(value.value());
+        for (expires_at, content_type, value) in values {
+            expires_at.write(&mut to);
+            to.str(content_type.unwrap_or_default());
+            to.bytes(value);
+            bytes += value.len() as u64;
         }
         let encoded = to.into_vec();
         Self {
             fingerprint: xxh3_128(&encoded),
-            bytes: values.iter().map(|value| value.value().len() as u64).sum(),
+            bytes,
             encoded,
         }
     }

@@ -6,12 +6,14 @@
 use std::future::Future;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ringwood_node::{Namespace, NodeError, Page, Reply, Scan};
 use ringwood_protocol::quorum::Level;
+use ringwood_strong::client::ScanCursor;
 use ringwood_types::PartitionId;
 
 use crate::document;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::injected_bugs::{InjectedBug, is_injected};
 use crate::layers::{self, Merged};
 use crate::layout;
@@ -20,12 +22,18 @@ use crate::progress::Tally;
 use crate::replicas::{Backoff, Replicas, RequestError, request_len};
 use crate::segment::{Key, Record, Sections, SegmentWriter, ValueList};
 use crate::store::{self, Store};
+use crate::strong::{self, CutPage};
 
 /// The maximum number of keys in a page.
 const PAGE_ENTRIES: usize = 1000;
+/// How often a task starts again with a new cut before it gives the partition back.
+const NEW_CUTS_MAX: usize = 4;
 
 /// The data that is backed up: a running cluster, or the directories of a stopped one.
 pub trait Source: Sync {
+    /// A position in the cut of a strong namespace.
+    type CutCursor: Send;
+
     /// Returns all namespaces.
     fn namespaces(&self) -> Vec<Arc<Namespace>>;
 
@@ -36,6 +44,14 @@ pub trait Source: Sync {
         partition: PartitionId,
         cursor: Option<String>,
     ) -> impl Future<Output = Result<Page>> + Send;
+
+    /// Returns the page of a strong namespace that follows the page with this `cursor`. Without a
+    /// cursor, it takes a new cut.
+    fn read_cut(
+        &self,
+        namespace: &Arc<Namespace>,
+        cursor: Option<Self::CutCursor>,
+    ) -> impl Future<Output = Result<CutPage<Self::CutCursor>>> + Send;
 }
 
 /// Stores one partition of the backup that `plan` describes.
@@ -46,6 +62,23 @@ pub trait Source: Sync {
 /// # Errors
 /// Fails if the source or the store fails. The call can be repeated, on any node.
 pub async fn upload_partition(
+    store: &impl Store,
+    source: &impl Source,
+    plan: &Plan,
+    partition: PartitionId,
+) -> Result<Tally> {
+    for _ in 0..NEW_CUTS_MAX {
+        match upload_once(store, source, plan, partition).await {
+            Err(error @ Error::CutLost(_)) => {
+                tracing::warn!(%error, %partition, "uploading the partition again from a new cut");
+            }
+            result => return result,
+        }
+    }
+    upload_once(store, source, plan, partition).await
+}
+
+async fn upload_once(
     store: &impl Store,
     source: &impl Source,
     plan: &Plan,
@@ -90,14 +123,10 @@ async fn upload_changes(
     let mut namespaces = source.namespaces();
     namespaces.sort_unstable_by_key(|namespace| namespace.id());
     for namespace in &namespaces {
-        let mut cursor = None;
-        loop {
-            let page = source.read(namespace, partition, cursor).await?;
-            upload.add_page(namespace.id().get(), &page).await?;
-            cursor = page.cursor;
-            if cursor.is_none() {
-                break;
-            }
+        if !namespace.policy().is_strong() {
+            upload.add_eventual(source, namespace).await?;
+        } else if strong::partition_of(namespace, plan.partitions) == partition {
+            upload.add_strong(source, namespace).await?;
         }
     }
     upload.finish().await
@@ -118,18 +147,54 @@ struct Upload<'a, S> {
 }
 
 impl<S: Store> Upload<'_, S> {
-    async fn add_page(&mut self, namespace: u32, page: &Page) -> Result<()> {
-        for live in &page.entries {
-            let key = Key {
-                namespace,
-                key: live.key.clone(),
-            };
-            let values = ValueList::new(&live.values().collect::<Vec<_>>());
-            let usage = self.index.namespaces.entry(namespace).or_default();
-            usage.add_key(key.key.len() as u64 + values.bytes);
-            if self.advance_base(Some(&key)).await? != Some(values.fingerprint) {
-                self.push(&key, Some(&values)).await?;
+    /// Adds the keys that an eventual namespace has in this partition.
+    async fn add_eventual(
+        &mut self,
+        source: &impl Source,
+        namespace: &Arc<Namespace>,
+    ) -> Result<()> {
+        let mut cursor = None;
+        loop {
+            let page = source.read(namespace, self.partition, cursor).await?;
+            for live in &page.entries {
+                let values = ValueList::new(&live.values().collect::<Vec<_>>());
+                self.add(namespace, live.key.clone(), values).await?;
             }
+            cursor = page.cursor;
+            if cursor.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Adds all keys of a strong namespace. Leased keys are left out, because the leases that would
+    /// delete them are not restored.
+    async fn add_strong(&mut self, source: &impl Source, namespace: &Arc<Namespace>) -> Result<()> {
+        let mut cursor = None;
+        loop {
+            let page = source.read_cut(namespace, cursor).await?;
+            (self.index.generations).insert(namespace.id().get(), page.generation.get());
+            for item in page.items {
+                if item.record.lease.is_none() {
+                    let values = ValueList::of_strong(&item.record);
+                    self.add(namespace, item.key, values).await?;
+                }
+            }
+            cursor = page.cursor;
+            if cursor.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Adds the next live key.
+    async fn add(&mut self, namespace: &Namespace, key: Bytes, values: ValueList) -> Result<()> {
+        let namespace = namespace.id().get();
+        let usage = self.index.namespaces.entry(namespace).or_default();
+        usage.add_key(key.len() as u64 + values.bytes);
+        let key = Key { namespace, key };
+        if self.advance_base(Some(&key)).await? != Some(values.fingerprint) {
+            self.push(&key, Some(&values)).await?;
         }
         Ok(())
     }
@@ -160,7 +225,7 @@ impl<S: Store> Upload<'_, S> {
     }
 
     /// Adds the open segment to the layer, and returns its name and content.
-    fn seal_segment(&mut self) -> Option<(String, bytes::Bytes)> {
+    fn seal_segment(&mut self) -> Option<(String, Bytes)> {
         let (segment, content) = self.segment.take()?.finish(&self.plan.id, self.partition);
         let name = segment.name.clone();
         self.layer.push(segment);
@@ -196,6 +261,8 @@ impl<S: Store> Upload<'_, S> {
 
 /// A running cluster is read at a quorum (INVARIANT backup-1).
 impl<R: Replicas> Source for R {
+    type CutCursor = ScanCursor;
+
     fn namespaces(&self) -> Vec<Arc<Namespace>> {
         self.node().namespace_admin().all()
     }
@@ -211,6 +278,17 @@ impl<R: Replicas> Source for R {
         let values: usize = values.map(|value| value.value().len()).sum();
         let keys: usize = page.entries.iter().map(|entry| entry.key.len()).sum();
         self.pace((keys + values) as u64).await?;
+        Ok(page)
+    }
+
+    async fn read_cut(
+        &self,
+        namespace: &Arc<Namespace>,
+        cursor: Option<ScanCursor>,
+    ) -> Result<CutPage<ScanCursor>> {
+        let page = strong::read_page(self, namespace, cursor).await?;
+        let lens = (page.items.iter()).map(|item| item.key.len() + item.record.value.len());
+        self.pace(lens.sum::<usize>() as u64).await?;
         Ok(page)
     }
 }

@@ -48,6 +48,7 @@ mod reconciler;
 mod registration;
 mod report;
 mod rollback_check;
+mod shards;
 mod status;
 mod view_publisher;
 mod voters;
@@ -77,6 +78,7 @@ pub use node_info::NodeInfo;
 pub use quotas::{ClusterQuotas, Usage};
 pub use report::{NodeReport, ReportRequest};
 pub use rollback_check::StartupBlocker;
+pub use shards::{CopyCondition, CopyReport, GroupSurvey, ShardsReport, ShardsRequest};
 
 use admission::Admission;
 use clock_skew::ClockSkew;

@@ -72,9 +72,10 @@ pub use anti_entropy::streaming::{
 };
 pub use bootstrap_state::BootstrapState;
 pub use cluster::{
-    Cluster, ClusterQuotas, Effect as ClusterEffect, Input as ClusterInput, JoinRequest,
-    JoinResponse, Message as ClusterMessage, NodeInfo, NodeReport, ProposeRequest, ProposeResponse,
-    ReportRequest, StartupBlocker, StopReason, Usage, VersionReport, VersionRequest,
+    Cluster, ClusterQuotas, CopyCondition, CopyReport, Effect as ClusterEffect, GroupSurvey,
+    Input as ClusterInput, JoinRequest, JoinResponse, Message as ClusterMessage, NodeInfo,
+    NodeReport, ProposeRequest, ProposeResponse, ReportRequest, ShardsReport, ShardsRequest,
+    StartupBlocker, StopReason, Usage, VersionReport, VersionRequest,
 };
 pub use config::{ClusterParams, NodeConfig};
 pub use coverage::CoverageProbe;
@@ -114,7 +115,7 @@ pub use node::placement::PlacementView;
 pub use node::slow_peers::OpClass;
 pub use node::statistics::NodeStatistics;
 pub use node::traffic::{HotKey, HotKeysReport, HotKeysRequest, KeyRate, Routed, merge_hot_keys};
-pub use offline::force_new_cluster::OfflineMember;
+pub use offline::force_new_cluster::{OfflineMember, mark_lost_revisions};
 pub use offline::reset_clock::{expiry_filters, reset_clock};
 pub use offline::stopped_cluster::{Copies, StoppedCluster, StoppedClusterError};
 pub use offline::user_key::{UserKey, UserKeys};

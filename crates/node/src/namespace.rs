@@ -93,6 +93,16 @@ impl Namespace {
         }
     }
 
+    /// Returns a handle whose requests are exempt from the rate limit, for a job that has its own
+    /// throttle.
+    #[must_use]
+    pub fn without_rate_limit(&self) -> Self {
+        self.with_policy(Policy {
+            requests_per_second: None,
+            ..self.policy.clone()
+        })
+    }
+
     /// Returns the id, which is never reused.
     #[must_use]
     pub fn id(&self) -> NamespaceId {

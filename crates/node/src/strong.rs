@@ -15,6 +15,7 @@
 //! keyspace `system`, key "strong-directory": directory id u64
 //! ```
 
+mod report;
 mod request;
 
 use std::collections::BTreeMap;
@@ -32,7 +33,7 @@ use crate::identity::watermark::DurableWatermark;
 use crate::namespace::Namespace;
 use crate::node::Node;
 
-const DIRECTORY_KEY: &[u8] = b"strong-directory";
+pub(crate) const DIRECTORY_KEY: &[u8] = b"strong-directory";
 /// The size of the watermark at the end of a frame, in bytes.
 const WATERMARK_LEN: usize = 16;
 /// How often a busy driver checks whether a namespace has reached or left its quota.

@@ -3,7 +3,7 @@
 //! | Handle | Operations |
 //! |---|---|
 //! | [`Namespaces`] | Create, list, change and drop namespaces |
-//! | [`ClusterView`] | Report nodes, partitions, moves, settings and the location of a key |
+//! | [`ClusterView`] | Report nodes, partitions, shards, moves, settings and the location of a key |
 //! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; start a repair |
 //! | [`Status`] | Report this node's state, readiness and metrics, and the cluster's hot keys |
 //! | [`Maintenance`] | Verify this node's store and take a checkpoint |
@@ -22,6 +22,8 @@ mod plan;
 mod progress;
 mod repair;
 mod settings;
+mod shard_metrics;
+mod shards;
 mod snapshot;
 mod status;
 mod view;

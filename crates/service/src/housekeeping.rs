@@ -35,6 +35,12 @@ async fn sweep(backend: &Backend) {
         ticks.tick().await;
         // Sampling the state records when it changed, even if no client asks for it.
         backend.state();
+        let quotas = backend.node.cluster_quotas();
+        if quotas.limits_shards()
+            && let Some(report) = backend.replication.strong.report().await
+        {
+            quotas.measure_shards(&report);
+        }
         // An idle driver learns here of a dropped namespace and of a changed quota.
         backend.replication.strong.refresh();
         let node = backend.node.clone();

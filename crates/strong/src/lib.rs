@@ -27,5 +27,6 @@ pub mod group;
 pub mod log;
 pub mod message;
 pub mod model;
+pub mod salvage;
 pub mod shard;
 mod snapshot;

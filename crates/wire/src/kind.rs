@@ -89,6 +89,8 @@ kinds! {
     63 Partitions, Requests, since 4: "The number of partitions of the cluster.";
     64 Strong, Requests, since 5: "Raft messages, forwarded requests and heartbeats of strong namespaces.";
     65 StrongBulk, Bulk, since 5: "Parts of snapshots of strong shards.";
+    70 ShardsRequest => ShardsReport, Background, since 5: "A request for the state of a node's copies of strong shards.";
+    71 ShardsReport, Background, since 5: "The role, log position and size of each copy.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -344,6 +346,8 @@ mod tests {
         63 Partitions Requests 4
         64 Strong Requests 5
         65 StrongBulk Bulk 5
+        70 ShardsRequest Background 5
+        71 ShardsReport Background 5
     ";
 
     #[test]

@@ -73,6 +73,10 @@ pub struct RestoreBody {
     /// It overwrites keys that clients have written since.
     #[serde(default)]
     pub resume: bool,
+    /// The number of generations that a strong namespace skips, so that its revisions exceed those
+    /// issued after the backup. The default is 16.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub generation_margin: Option<u16>,
     /// The bytes of keys and values that each node may write per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rate: Option<u64>,

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::cluster_shards::ShardsSummary;
+
 /// A summary of the cluster. The figures for pending work are 0 in an idle, healthy cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
@@ -26,7 +28,9 @@ pub struct ClusterReply {
     pub partitions_stuck: usize,
     /// Partitions without a quorum of in-sync replicas on nodes that responded within 0.5 s.
     pub partitions_unavailable: usize,
-    /// Partitions that are moving or waiting to move.
+    /// The shards of strong namespaces.
+    pub shards: ShardsSummary,
+    /// Partitions that are moving or waiting to move, including those whose shards still move.
     pub moves: usize,
     /// Whether an automatic rebalance is due. It starts once no node has joined and all nodes have
     /// been healthy for 10 seconds, and no partition is moving or rebuilding.
@@ -172,7 +176,8 @@ pub struct MoveRow {
     pub from: Option<String>,
     /// The node that receives a replica, or `null` if a surplus replica is only removed.
     pub to: Option<String>,
-    /// `waiting`, `copying`, `copied`, `reading_new`, `cleaning_up` or `going_back`.
+    /// `waiting`, `copying`, `copied`, `reading_new`, `cleaning_up`, `going_back`, or `moving_shards`
+    /// once only the shards of strong namespaces are left to move.
     pub stage: String,
     /// The progress, while the partition is being streamed.
     pub progress: Option<Progress>,
@@ -193,6 +198,10 @@ pub struct WhereReply {
     pub namespace: String,
     /// The partition of the key.
     pub partition: u16,
+    /// The shard of the key, in a strong namespace. `partition` is then the shard's home partition,
+    /// and the replicas have no versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shard: Option<u16>,
     /// The epoch of the latest change to the partition.
     pub epoch: u64,
     /// The replicas, the primary first.

@@ -91,6 +91,9 @@ pub struct RestoreTarget {
     pub replaces: Option<u32>,
     /// The id in this cluster, from the end of [`Phase::Prepare`].
     pub id: Option<u32>,
+    /// The lowest generation with which a strong namespace is created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u16>,
 }
 
 /// A step of a job. The phases of each job run in the order of this list.

@@ -18,7 +18,7 @@ use clap::{Args, Subcommand};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ringwood_api::json::{
     ChangeReply, ClusterReply, NodeBody, NodeReply, NodeRow, NodesReply, PlanReply, RepairReply,
-    ReplaceBody, WhereReply,
+    ReplaceBody, ShardsReply, WhereReply,
 };
 use serde::Serialize;
 use serde_json::json;
@@ -45,6 +45,8 @@ pub(crate) enum Cluster {
     Status(Status),
     /// List the nodes with their state, zone, partitions and addresses.
     Nodes,
+    /// List the shards of strong namespaces with their leader, voters, lag and size.
+    Shards,
     /// Show the partition moves that would balance the cluster.
     Plan,
     /// Start the moves of the last `plan`. Fails if the ring has changed since then.
@@ -74,11 +76,14 @@ pub(crate) enum Cluster {
         #[command(flatten)]
         wait: Wait,
     },
-    /// Resume partitions that lost too many replicas to be rebuilt safely.
+    /// Resume partitions and shards that lost too many replicas to be rebuilt safely.
     ///
     /// Data that only the lost disks held is lost for good, including acknowledged writes. First
     /// start every node whose disk still exists. The command asks for confirmation on a terminal
-    /// and requires --yes otherwise. It exits with 4 if no partition is stuck.
+    /// and requires --yes otherwise. It exits with 4 if nothing is stuck.
+    ///
+    /// A shard of a strong namespace continues from its best remaining copy, and transactions across
+    /// shards may be left partial. Make sure that the lost nodes are stopped.
     AcceptLoss {
         /// Skip the confirmation prompt.
         #[arg(short, long)]
@@ -132,6 +137,10 @@ impl Cluster {
                 let nodes: Reply<NodesReply> = client.get_json("/v1/cluster/nodes")?;
                 output::show(format, &nodes, |reply| rows::nodes(&reply.nodes))?;
             }
+            Self::Shards => {
+                let shards: Reply<ShardsReply> = client.get_json("/v1/cluster/shards")?;
+                output::show(format, &shards, |reply| rows::shards(&reply.shards))?;
+            }
             Self::Plan => plan(client, format)?,
             Self::Apply(Wait { wait }) => change("apply", wait).run(client, &empty, format)?,
             Self::Rebalance(Wait { wait }) => {
@@ -154,11 +163,11 @@ impl Cluster {
             }
             Self::AcceptLoss { yes, wait } => {
                 let cluster: ClusterReply = client.get_json("/v1/cluster")?;
-                if cluster.partitions_stuck == 0 {
+                if cluster.partitions_stuck + cluster.shards.stuck == 0 {
                     output::error(format, &anyhow!(NOTHING_STUCK));
                     return Ok(Outcome::Precondition);
                 }
-                if !yes && !confirm_loss(cluster.partitions_stuck)? {
+                if !yes && !confirm_loss(&cluster)? {
                     output::info(format, "nothing was changed");
                     return Ok(Outcome::Error);
                 }
@@ -203,13 +212,17 @@ fn locate(client: &Client, key: &str, format: Format) -> Result<()> {
     Ok(output::show(format, &found, |found| rows::holders(found))?)
 }
 
-/// Asks whether `accept-loss` may proceed with this number of stuck partitions.
-fn confirm_loss(stuck: usize) -> Result<bool> {
-    let lost = format!(
+/// Asks whether `accept-loss` may proceed with the stuck partitions and shards of `cluster`.
+fn confirm_loss(cluster: &ClusterReply) -> Result<bool> {
+    let mut lost = format!(
         "{} lost too many replicas to be rebuilt safely; accepting the loss discards any \
          acknowledged writes that only the lost disks held",
-        rows::partitions(stuck)
+        rows::stuck(cluster)
     );
+    if cluster.shards.stuck > 0 {
+        lost += ". Transactions across shards may be left partial, and the lost nodes must stay \
+                 stopped, because they could still serve their shards";
+    }
     let question = format!("{lost}. Continue with the remaining data?");
     confirm::ask(&question, &format!("{lost}; nothing was changed"))
 }
@@ -313,7 +326,7 @@ fn wait_until_gone(client: &Client, name: &str, format: Format) -> Result<()> {
 }
 
 /// Waits until the number of pending moves differs from `moves`, and returns it. Fails if only
-/// stuck partitions remain, because their moves wait for an operator.
+/// stuck partitions and shards remain, because their moves wait for an operator.
 fn wait_for_progress(client: &Client, moves: usize) -> Result<usize> {
     loop {
         thread::sleep(POLL_INTERVAL);
@@ -322,10 +335,10 @@ fn wait_for_progress(client: &Client, moves: usize) -> Result<usize> {
             return Ok(cluster.moves);
         }
         ensure!(
-            cluster.partitions_stuck < moves,
+            cluster.partitions_stuck + cluster.shards.stuck < moves,
             "the change is committed, but it cannot finish: {} lost too many replicas to be \
              rebuilt safely. Run `ringwood status` for the next step",
-            rows::partitions(cluster.partitions_stuck)
+            rows::stuck(&cluster)
         );
     }
 }

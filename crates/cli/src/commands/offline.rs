@@ -79,6 +79,10 @@ pub(crate) struct Recover {
     /// Data directory of the surviving node. If several survive, choose the one with the most data.
     #[arg(long, value_parser = path())]
     data_dir: PathBuf,
+    /// Number of generations that strong namespaces skip, so that no fencing token is issued twice.
+    /// The default is 16. Raise it if this disk is old, or was already used for a recovery.
+    #[arg(long, value_name = "N")]
+    generation_margin: Option<u16>,
     /// Skip the confirmation prompt.
     #[arg(short, long)]
     yes: bool,
@@ -244,10 +248,16 @@ impl Repair {
     }
 
     /// Marks the directory of a cluster member as incomplete. Its clocks still cover the lost
-    /// versions, so anti-entropy would never restore them.
+    /// versions, so anti-entropy would never restore them. The shards of a node without peers skip
+    /// the revisions that they may have lost.
     fn note_losses(&self, format: Format) -> Result<()> {
+        ringwood_node::mark_lost_revisions(&options(&self.data_dir))?;
         let member = match OfflineMember::open(&options(&self.data_dir)) {
-            Err(OpenError::NoCluster { .. }) => return Ok(()),
+            Err(OpenError::NoCluster { .. }) => {
+                return Ok(ringwood_node::mark_lost_revisions(&options(
+                    &self.data_dir,
+                ))?);
+            }
             member => member?,
         };
         let (name, others) = (member.name().to_owned(), member.others().join(", "));
@@ -298,7 +308,8 @@ fn describe_loss(loss: &Loss, names: &UserKeys) -> Value {
     })
 }
 
-/// Describes a user key by namespace, partition and key, and any other key by its stored bytes.
+/// Describes a user key by namespace, partition or shard, and key. Describes any other key by its
+/// stored bytes.
 fn describe_key(user: Option<UserKey>, stored: &[u8]) -> Value {
     let key = |key: &[u8]| serde_json::to_value(KeyText::from(key)).unwrap_or_default();
     let Some(user) = user else {
@@ -306,7 +317,8 @@ fn describe_key(user: Option<UserKey>, stored: &[u8]) -> Value {
     };
     let mut described = key(&user.key);
     described["namespace"] = user.namespace.into();
-    described["partition"] = user.partition.get().into();
+    let part = if user.is_strong { "shard" } else { "partition" };
+    described[part] = user.partition.get().into();
     described
 }
 
@@ -317,8 +329,9 @@ fn keys_text(keys: &Value) -> String {
             return "…".to_owned();
         };
         let text = printable(&item.key_bytes().unwrap_or_default());
+        let part = key.get("shard").map_or("partition", |_| "shard");
         match key["namespace"].as_str() {
-            Some(namespace) => format!("{namespace}:{text} (partition {})", key["partition"]),
+            Some(namespace) => format!("{namespace}:{text} ({part} {})", key[part]),
             None => text,
         }
     };
@@ -418,11 +431,19 @@ impl Recover {
             );
         }
         let (partitions, whole) = survivor.partitions();
+        let (shards, shards_held) = survivor.shards();
+        let strong = match shards {
+            0 => String::new(),
+            _ => format!(
+                " It has {shards_held} of {shards} shards of strong namespaces. The others would \
+                 start empty, and transactions across shards may be left partial."
+            ),
+        };
         let cost = format!(
             "{name} would become the only node of a new cluster, with the {whole} of {partitions} \
              partitions that are complete on its disk. Data that only other nodes held would be \
-             lost, including acknowledged writes. Never start these nodes with their old data \
-             directories again: {others}"
+             lost, including acknowledged writes.{strong} Never start these nodes with their old \
+             data directories again: {others}"
         );
         if !self.yes
             && !confirm::ask(
@@ -433,12 +454,19 @@ impl Recover {
             output::info(format, "nothing was changed");
             return Ok(Outcome::Error);
         }
-        let cluster = survivor.force_new_cluster()?;
+        let cluster = match self.generation_margin {
+            Some(margin) => survivor
+                .with_generation_margin(margin)
+                .force_new_cluster()?,
+            None => survivor.force_new_cluster()?,
+        };
         let done = json!({
             "status": "recovered",
             "cluster": cluster.to_string(),
             "partitions": partitions,
             "partitions_whole": whole,
+            "shards": shards,
+            "shards_held": shards_held,
         });
         output::show(format, &done, |_| {
             let message = format!(

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use ringwood_types::{NamespaceId, NodeId};
 use ringwood_wire::encoded_fields;
 
+use super::shards::ShardsReport;
 use crate::node::Node;
 
 /// The resources that one namespace uses on one node.
@@ -61,16 +62,49 @@ impl ClusterQuotas<'_> {
         usage.collect()
     }
 
+    /// Returns whether a strong namespace has a storage quota, and so needs
+    /// [`measure_shards`](Self::measure_shards).
+    #[must_use]
+    pub fn limits_shards(&self) -> bool {
+        let namespaces = self.node.shared.catalog.list();
+        (namespaces.iter()).any(|one| one.policy().is_strong() && one.policy().bytes_max.is_some())
+    }
+
+    /// Sets the local size of each strong namespace from this node's own `report`. Only the shards
+    /// in which this node votes count, because the estimate for the cluster assumes those.
+    pub fn measure_shards(&self, report: &ShardsReport) {
+        let Some(view) = self.node.groups() else {
+            return;
+        };
+        let mut sizes = BTreeMap::<NamespaceId, u64>::new();
+        for copy in &report.copies {
+            if (view.groups.get(copy.group)).is_some_and(|group| group.voters.contains(&view.me)) {
+                *sizes.entry(copy.group.namespace).or_default() += copy.bytes;
+            }
+        }
+        for namespace in self.node.shared.catalog.list() {
+            if namespace.policy().is_strong() {
+                let bytes = sizes.get(&namespace.id()).copied();
+                namespace.bytes.set_counted(bytes.unwrap_or(0));
+            }
+        }
+    }
+
     /// Updates the local limits from the [usage](Self::usage) of the peers that have responded.
     pub fn share(&self, peers: &BTreeMap<NodeId, Vec<Usage>>) {
         let Some(view) = self.node.view() else { return };
         let partitions = view.ring().partitions();
-        let mut held = BTreeMap::<NodeId, u64>::new();
-        for &node in partitions.iter().flat_map(|one| view.replicas(one).nodes()) {
-            *held.entry(node).or_default() += 1;
-        }
-        let held = |node: NodeId| held.get(&node).copied().unwrap_or(0);
+        let replicas = partitions.iter().flat_map(|one| view.replicas(one).nodes());
+        let partitions_held = count_by_node(replicas.copied());
+        let groups = self.node.groups();
         for namespace in self.node.shared.catalog.list() {
+            let shards = (groups.iter()).flat_map(|view| view.groups.of(namespace.id()));
+            let shards_held = count_by_node(shards.flat_map(|one| &one.voters).map(|one| one.node));
+            let (parts, held) = match namespace.policy().is_strong() {
+                true => (namespace.policy().shard_count().into(), &shards_held),
+                false => (partitions.get().into(), &partitions_held),
+            };
+            let held = |node: NodeId| held.get(&node).copied().unwrap_or(0);
             let (mut bytes, mut replicas) = (
                 namespace.bytes.local_bytes(),
                 held(self.node.identity().node),
@@ -83,13 +117,19 @@ impl ClusterQuotas<'_> {
                     demands.push(usage[at].demand);
                 }
             }
-            // Estimate the size of one copy of every partition, assuming that the replicas on
-            // nodes without a report are as large as the others.
-            let all = bytes.saturating_mul(partitions.get().into()) / replicas.max(1);
+            // Estimate the size of one copy of every partition or shard, assuming that the replicas
+            // on nodes without a report are as large as the others.
+            let all = bytes.saturating_mul(parts) / replicas.max(1);
             namespace.bytes.set_in_cluster(all);
             if let Some(limit) = namespace.policy().requests_per_second {
                 namespace.share.divide(limit, demands);
             }
         }
     }
+}
+
+fn count_by_node(nodes: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, u64> {
+    let mut counts = BTreeMap::new();
+    nodes.for_each(|node| *counts.entry(node).or_default() += 1);
+    counts
 }

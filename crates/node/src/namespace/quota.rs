@@ -197,6 +197,12 @@ impl SizeEstimate {
         self.written.fetch_add(bytes as u64, Relaxed);
     }
 
+    /// Records the size of this node's shards of a strong namespace, which the shards count exactly.
+    pub(crate) fn set_counted(&self, bytes: u64) {
+        self.measured.store(bytes, Relaxed);
+        self.put.store(0, Relaxed);
+    }
+
     /// Records the measured size of the SSTables. `flushes` is the engine's flush count: if it has
     /// changed, the measurement includes the earlier writes.
     pub(crate) fn measure(&self, bytes: u64, flushes: u64) {

@@ -43,7 +43,7 @@ impl Maintenance<'_> {
         }
         let mut limited = catalog.list();
         limited.iter().for_each(|one| one.share.measure(time));
-        limited.retain(|namespace| namespace.policy().bytes_max.is_some());
+        limited.retain(|one| one.policy().bytes_max.is_some() && !one.policy().is_strong());
         store.flush_to_reclaim_space(&limited, time);
         if !limited.is_empty() {
             store.measure(&limited);
@@ -60,7 +60,11 @@ impl Maintenance<'_> {
             let limit = namespace.policy().bytes_max.unwrap_or(u64::MAX);
             let bytes = &namespace.bytes;
             // An estimated size includes memtables. Wait for their flush, which may free enough.
-            if bytes.bytes() < limit || bytes.has_unflushed_writes() {
+            // The size of a strong namespace includes no obsolete data.
+            if namespace.policy().is_strong()
+                || bytes.bytes() < limit
+                || bytes.has_unflushed_writes()
+            {
                 continue;
             }
             let (written, now) = (bytes.written(), self.shared.clock.monotonic());

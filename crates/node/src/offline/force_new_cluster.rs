@@ -18,6 +18,7 @@ use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, Options};
 use ringwood_protocol::topology::{
     Generation, Group, NodeRole, NodeState, Partition, Refused, Topology,
 };
+use ringwood_strong::log::LOG_KEYSPACE;
 use ringwood_types::{ClusterId, NodeId};
 
 use crate::bootstrap_state::BootstrapState;
@@ -28,6 +29,7 @@ use crate::identity::{Identity, new_cluster_id};
 use crate::metadata::Metadata;
 use crate::node::SYSTEM;
 use crate::offline::reset_clock::expiry_filters;
+use crate::strong::DIRECTORY_KEY;
 
 const LOST_ENTRIES: &[u8] = b"lost entries";
 
@@ -223,6 +225,26 @@ impl OfflineMember {
         self.db.write(&batch, Durability::Synced)?;
         Ok(self.db.close()?)
     }
+}
+
+/// Durably records that the store of a node without peers has lost entries. Its shards then skip
+/// revisions, as they do in a copied directory, so that they do not issue the lost ones again.
+///
+/// # Errors
+/// Fails if the store cannot be opened or written.
+pub fn mark_lost_revisions(engine: &Options) -> Result<(), OpenError> {
+    let db = Db::open(Options {
+        create: false,
+        expiry_filters: expiry_filters(),
+        ..engine.clone()
+    })?;
+    if let (Ok(system), Ok(_)) = (db.keyspace(SYSTEM), db.keyspace(LOG_KEYSPACE)) {
+        // No directory has an empty id.
+        let mut batch = Batch::new().allow_on_full_disk();
+        batch.put(system.id(), DIRECTORY_KEY, b"")?;
+        db.write(&batch, Durability::Synced)?;
+    }
+    Ok(db.close()?)
 }
 
 /// INVARIANT recover-1: fails if the store is marked as having lost entries.

@@ -5,7 +5,7 @@
 //!
 //! The newest topology among the directories decides which replicas count. A former replica may
 //! hold values whose tombstones the current replicas have purged, so reading it could bring back
-//! deleted keys (invariant 10).
+//! deleted keys (invariant 10). The shards of strong namespaces are chosen by their logs instead.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -18,7 +18,10 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_lsm::{Db, Iter, Keyspace, Options, ReadOptions};
 use ringwood_protocol::quorum::read::Joinable;
-use ringwood_protocol::topology::{Topology, majority};
+use ringwood_protocol::topology::{GroupId, Topology, majority};
+use ringwood_strong::format::STATE_KEYSPACE;
+use ringwood_strong::log::{CopyRecord, LOG_KEYSPACE, Store};
+use ringwood_strong::salvage::Salvage;
 use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId, Ring};
 
 use crate::error::{NodeError, OpenError};
@@ -48,6 +51,8 @@ struct StoppedNode {
     path: PathBuf,
     db: Db,
     data: Keyspace,
+    /// The store of strong namespaces with its complete copies, if the node has had any.
+    shards: Option<(Store, Vec<CopyRecord>)>,
     identity: Identity,
     catalog: Catalog,
     time_reached: Option<UnixMillis>,
@@ -77,7 +82,7 @@ pub enum StoppedClusterError {
     SameNode(PathBuf, PathBuf),
 }
 
-/// The replicas of one partition that a [`StoppedCluster`] has.
+/// The replicas of one partition or shard that a [`StoppedCluster`] has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Copies {
     /// The number of directories with an in-sync replica.
@@ -153,6 +158,56 @@ impl StoppedCluster {
             found: self.replicas(partition).count(),
             needed: replicas + 1 - majority(replicas),
         }
+    }
+
+    /// Counts the copies of every shard of a strong namespace.
+    #[must_use]
+    pub fn shard_copies(&self) -> Vec<Copies> {
+        let strong = (self.namespaces().into_iter()).filter(|one| one.policy().is_strong());
+        let groups = strong.flat_map(|one| {
+            let namespace = one.id();
+            (0..one.policy().shard_count()).map(move |shard| GroupId { namespace, shard })
+        });
+        groups.map(|group| self.group_copies(group)).collect()
+    }
+
+    fn group_copies(&self, id: GroupId) -> Copies {
+        let stored = self.nodes.iter().filter_map(|node| node.shards.as_ref());
+        let copies = stored
+            .flat_map(|(_, copies)| copies)
+            .filter(|copy| copy.group == id);
+        let Some(group) = self.topology().and_then(|all| all.groups().get(id)) else {
+            // A standalone node creates a copy only when it starts to serve.
+            return Copies {
+                found: 1,
+                needed: 1,
+            };
+        };
+        let votes = |copy: &&CopyRecord| {
+            copy.generation == group.generation && group.voters.contains(&copy.member.host())
+        };
+        let voters = group.voters.len();
+        match (copies.clone().filter(votes).count(), copies.count()) {
+            // An outdated copy is better than none, but never enough.
+            (0, 1..) => Copies {
+                found: 1,
+                needed: 2,
+            },
+            (found, _) => Copies {
+                found,
+                needed: voters + 1 - majority(voters),
+            },
+        }
+    }
+
+    /// Returns the keys of a strong namespace. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// Fails if a directory is corrupt or cannot be read.
+    pub fn salvage(&self, namespace: &Namespace) -> Result<Salvage, NodeError> {
+        let stored = self.nodes.iter().filter_map(|node| node.shards.as_ref());
+        let stores: Vec<&Store> = stored.map(|(store, _)| store).collect();
+        Ok(Salvage::open(&stores, namespace.id())?)
     }
 
     fn replicas(&self, partition: PartitionId) -> impl Iterator<Item = &StoppedNode> {
@@ -243,6 +298,7 @@ impl StoppedNode {
         let system = db.keyspace(SYSTEM).map_err(|_| not_a_node())?;
         Ok(Self {
             data: db.keyspace(DATA).map_err(|_| not_a_node())?,
+            shards: open_shards(&db)?,
             identity: Identity::load(&system, &path)?.ok_or_else(not_a_node)?,
             catalog: Catalog::load(&system)?,
             time_reached: time_reached(&system)?,
@@ -277,6 +333,20 @@ impl StoppedNode {
         iter.seek_to_first()?;
         Ok(iter)
     }
+}
+
+/// Opens the store of strong namespaces and lists its complete copies, if the node has had any.
+pub(super) fn open_shards(db: &Db) -> Result<Option<(Store, Vec<CopyRecord>)>, OpenError> {
+    let (Ok(state), Ok(log)) = (db.keyspace(STATE_KEYSPACE), db.keyspace(LOG_KEYSPACE)) else {
+        return Ok(None);
+    };
+    let damaged = |_| OpenError::DamagedSystemRecord {
+        record: LOG_KEYSPACE.to_owned(),
+    };
+    let store = Store::open(db.clone(), state, log).map_err(damaged)?;
+    let mut copies = store.copies().map_err(damaged)?;
+    copies.retain(|copy| copy.is_complete);
+    Ok(Some((store, copies)))
 }
 
 /// Returns the incarnation of the node's replica, if it serves reads in this topology.

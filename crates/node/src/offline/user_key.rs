@@ -4,8 +4,11 @@
 use std::collections::BTreeMap;
 
 use ringwood_lsm::{Db, Options};
+use ringwood_protocol::topology::GroupId;
+use ringwood_strong::format::{STATE_KEYSPACE, Slot, Table};
 use ringwood_types::{NamespaceId, PartitionId};
 
+use super::stopped_cluster::open_shards;
 use crate::error::OpenError;
 use crate::node::{DATA, SYSTEM};
 use crate::storage::catalog::Catalog;
@@ -16,8 +19,10 @@ use crate::storage::split;
 pub struct UserKey {
     /// The name of the namespace, or its id if the catalog does not list it.
     pub namespace: String,
-    /// The partition of the key.
+    /// The partition of the key, or its shard in a strong namespace.
     pub partition: PartitionId,
+    /// Whether the namespace is strong.
+    pub is_strong: bool,
     /// The key.
     pub key: Vec<u8>,
 }
@@ -26,6 +31,8 @@ pub struct UserKey {
 #[derive(Clone, Debug, Default)]
 pub struct UserKeys {
     names: BTreeMap<NamespaceId, String>,
+    /// The group of each stored copy of a shard, by the prefix of its keys.
+    groups: BTreeMap<[u8; Slot::LEN], GroupId>,
 }
 
 impl UserKeys {
@@ -43,21 +50,36 @@ impl UserKeys {
         let catalog = Catalog::load(&db.keyspace(SYSTEM)?)?;
         let name = |namespace: &crate::Namespace| (namespace.id(), namespace.name().to_owned());
         let names = catalog.list().iter().map(|one| name(one)).collect();
+        // The records of the copies may be among the losses.
+        let copies = open_shards(&db).ok().flatten().map(|(_, copies)| copies);
+        let copies = copies.into_iter().flatten();
+        let groups = copies
+            .map(|copy| (copy.slot.prefix(), copy.group))
+            .collect();
         db.close()?;
-        Ok(Self { names })
+        Ok(Self { names, groups })
     }
 
     /// Translates a stored key. Returns `None` if it is not a user's key.
     #[must_use]
     pub fn name(&self, keyspace: &str, stored_key: &[u8]) -> Option<UserKey> {
-        if keyspace != DATA {
-            return None;
-        }
-        let (namespace, partition, key) = split(stored_key)?;
+        let (namespace, partition, key) = match keyspace {
+            DATA => split(stored_key)?,
+            STATE_KEYSPACE => {
+                let (slot, row) = stored_key.split_first_chunk()?;
+                let (group, key) = (
+                    self.groups.get(slot)?,
+                    row.strip_prefix(&[Table::Keys as u8])?,
+                );
+                (group.namespace, PartitionId::new(group.shard), key)
+            }
+            _ => return None,
+        };
         let by_id = || format!("#{namespace}");
         Some(UserKey {
             namespace: self.names.get(&namespace).cloned().unwrap_or_else(by_id),
             partition,
+            is_strong: keyspace == STATE_KEYSPACE,
             key: key.to_owned(),
         })
     }
@@ -70,11 +92,14 @@ mod tests {
     #[test]
     fn stored_keys_are_decoded() {
         let names = BTreeMap::from([(NamespaceId::new(1), "default".to_owned())]);
-        let keys = UserKeys { names };
+        let (namespace, shard) = (NamespaceId::new(7), 3);
+        let groups = BTreeMap::from([(Slot::new(5).prefix(), GroupId { namespace, shard })]);
+        let keys = UserKeys { names, groups };
         let name = |stored: &[u8]| keys.name(DATA, stored);
         let expected = |namespace: &str, partition, key: &[u8]| UserKey {
             namespace: namespace.into(),
             partition: PartitionId::new(partition),
+            is_strong: false,
             key: key.into(),
         };
         let found = name(b"\0\0\0\x01\x01\x02photos/1").unwrap();
@@ -82,5 +107,14 @@ mod tests {
         assert_eq!(name(b"\0\0\0\x09\0\0").unwrap(), expected("#9", 0, b""));
         assert_eq!(name(b"\0\0\0\x01\0"), None, "too short");
         assert_eq!(keys.name(SYSTEM, b"identity"), None);
+        let name = |table| keys.name(STATE_KEYSPACE, &Slot::new(5).key(table, b"lock"));
+        let strong = UserKey {
+            is_strong: true,
+            ..expected("#7", 3, b"lock")
+        };
+        assert_eq!(
+            (name(Table::Keys), name(Table::Leases)),
+            (Some(strong), None)
+        );
     }
 }

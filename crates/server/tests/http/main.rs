@@ -3,6 +3,7 @@
 
 mod admin;
 mod answers;
+mod backup;
 mod bad_input;
 mod batches;
 mod client;

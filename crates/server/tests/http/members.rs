@@ -1,6 +1,7 @@
 //! Full cluster members in one process: joining, stopping, and the responses to cluster changes.
 
 mod features;
+mod shards;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -134,6 +134,11 @@ async fn scrape_member(names: &BTreeSet<String>) -> Families {
     first.must("repair", json!({})).await;
 
     let mut client = Client::connect(first.address).await;
+    let strong = json!({"name": "locks", "policy": {"mode": "strong"}});
+    assert_eq!(
+        client.json("POST", "/v1/namespaces", &strong).await.status,
+        201
+    );
     let target = tempfile::tempdir().unwrap();
     let backup = json!({"url": format!("file://{}", target.path().display())});
     let started = client.json("POST", "/v1/backups", &backup).await;

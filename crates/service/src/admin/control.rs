@@ -1,12 +1,13 @@
 //! Operator changes to the cluster: rebalancing, decommissioning, removal, replacement and settings.
 //!
-//! One operation can consist of several topology commands, which are committed one at a time. They
+//! One operation can consist of several topology commands, which are committed in order. They
 //! are first tried on a copy of the topology, so that an invalid operation is rejected before
 //! anything changes. If the cluster changes in between and rejects a later command, the error has
 //! the outcome `unknown`.
 
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{ChangeReply, PlanReply, RepairReply, SettingsBody, SettingsReply};
 use ringwood_protocol::swim::State;
@@ -15,11 +16,15 @@ use ringwood_types::{Epoch, NodeId};
 
 use super::commit::commit;
 use super::plan::{self, LatestPlan};
+use super::shards::ShardReports;
 use super::snapshot::{ClusterSnapshot, is_departing};
 use super::{repair, settings};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
+
+/// The maximum number of independent commands in flight.
+const COMMITS_AT_ONCE: usize = 128;
 
 /// The operations that change the cluster. Nodes are identified by name or id.
 ///
@@ -186,18 +191,22 @@ impl<'a> ClusterControl<'a> {
         self.execute(context, &snapshot, commands).await
     }
 
-    /// Lets all stuck partitions continue with their remaining data, which may lose writes.
+    /// Lets all stuck partitions and shards continue with their remaining data, which may lose
+    /// writes.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if this node has no topology.
+    /// `UNAVAILABLE` if this node has no topology, or a node with a copy of a stuck shard does not
+    /// respond.
     pub async fn accept_loss(self, context: &RequestContext<'_>) -> Result<ChangeReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
         let stuck = snapshot
             .partitions()
             .filter(|(_, partition)| snapshot.topology.is_stuck(partition));
         let partitions = stuck.map(|(id, _)| id).collect();
-        self.execute(context, &snapshot, vec![Command::AcceptLoss { partitions }])
-            .await
+        let shards = ShardReports::collect(self.backend, &snapshot).await;
+        let mut commands = shards.force_stuck()?;
+        commands.push(Command::AcceptLoss { partitions });
+        self.execute(context, &snapshot, commands).await
     }
 
     /// Changes cluster-wide settings and returns the new settings.
@@ -245,10 +254,17 @@ impl<'a> ClusterControl<'a> {
         }
         let mut epoch = snapshot.topology.epoch();
         let mut outcome = Outcome::NotApplied;
-        for command in commands {
-            match commit(self.backend, context, command).await? {
-                Ok(applied) => (epoch, outcome) = (applied.epoch, Outcome::Unknown),
-                Err(refused) => return Err(snapshot.rejection(&refused).with_outcome(outcome)),
+        // Forced groups do not depend on each other, and there can be thousands of them.
+        let is_force = |command: &Command| matches!(command, Command::ForceGroup { .. });
+        let steps = commands.chunk_by(|one, next| is_force(one) && is_force(next));
+        for step in steps.flat_map(|step| step.chunks(COMMITS_AT_ONCE)) {
+            let commits = (step.iter().cloned()).map(|one| commit(self.backend, context, one));
+            let results = try_join_all(commits).await?;
+            for applied in results.iter().flatten() {
+                (epoch, outcome) = (epoch.max(applied.epoch), Outcome::Unknown);
+            }
+            if let Some(refused) = results.iter().find_map(|result| result.err()) {
+                return Err(snapshot.rejection(&refused).with_outcome(outcome));
             }
         }
         if epoch == snapshot.topology.epoch() {

@@ -11,7 +11,7 @@ use ringwood_api::json::{KeyReplica, KeyText, StoredVersion, WhereReply};
 use ringwood_node::{
     DEFAULT_NAMESPACE, KeyRequest, Namespace, PeerReply, PeerRequest, ReplicaRequest,
 };
-use ringwood_protocol::topology::Partition;
+use ringwood_protocol::topology::{Group, Partition};
 use ringwood_types::{Epoch, Kind, NodeId, Object};
 use tokio::time::Instant;
 
@@ -33,16 +33,17 @@ pub(super) async fn locate(
         .node
         .namespace(namespace.unwrap_or(DEFAULT_NAMESPACE))?;
     let snapshot = ClusterSnapshot::take(backend).await?;
-    let id = snapshot
-        .topology
-        .ring()
-        .partition(&key, namespace.policy().routing);
+    let group = group_of(&snapshot, backend, &namespace, &key);
+    let ring = snapshot.topology.ring();
+    let id = group.map_or(ring.partition(&key, namespace.policy().routing), |one| {
+        one.home
+    });
     let partition = &snapshot.topology.partitions()[id.index()];
     let members = partition.members();
     let mut replicas: Vec<_> = members
         .map(|member| describe(&snapshot, partition, member.node))
         .collect();
-    if with_versions {
+    if with_versions && !namespace.policy().is_strong() {
         let until = context
             .deadline
             .expires_at()
@@ -58,9 +59,21 @@ pub(super) async fn locate(
         key64,
         namespace: namespace.name().to_owned(),
         partition: id.get(),
+        shard: group.map(|group| group.id.shard),
         epoch: partition.epoch.get(),
         replicas,
     })
+}
+
+/// Returns the group that holds a key of a strong namespace.
+fn group_of<'a>(
+    snapshot: &'a ClusterSnapshot,
+    backend: &Backend,
+    namespace: &Namespace,
+    key: &[u8],
+) -> Option<&'a Group> {
+    let shard = backend.node.strong_layout(namespace).sharding.of_key(key);
+    (snapshot.topology.groups().of(namespace.id())).nth(shard.index())
 }
 
 fn describe(snapshot: &ClusterSnapshot, partition: &Partition, node: NodeId) -> KeyReplica {

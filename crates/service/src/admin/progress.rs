@@ -71,7 +71,10 @@ fn move_row(
     let transition = partition.transition.as_ref();
     let joins = transition.and_then(|transition| transition.joins);
     let leaves = transition.and_then(|transition| transition.leaves);
+    let has_moving_group =
+        (snapshot.topology.groups().iter()).any(|group| group.home == id && !group.is_settled());
     let stage = match transition.map(|transition| transition.stage) {
+        None if partition.wanted.is_empty() && has_moving_group => "moving_shards",
         None => "waiting",
         Some(Stage::Join) => "copying",
         Some(Stage::Streamed) => "copied",

@@ -4,7 +4,7 @@
 //! on the copy, so that all figures in a response describe the same moment. The snapshot combines
 //! the committed topology with the local failure detector's view of each member.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ringwood_api::error::Code;
@@ -188,11 +188,19 @@ impl ClusterSnapshot {
     }
 
     /// Returns the partitions that are moving or waiting to move. A partition on a departing node
-    /// counts as soon as the departure is committed, before its move is planned.
+    /// counts as soon as the departure is committed, before its move is planned. A partition also
+    /// counts until the groups that follow it have reached its replicas.
     pub(super) fn moving_partitions(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
-        self.partitions().filter(|(_, partition)| {
+        let unsettled = self
+            .topology
+            .groups()
+            .iter()
+            .filter(|one| !one.is_settled());
+        let homes: BTreeSet<PartitionId> = unsettled.map(|group| group.home).collect();
+        self.partitions().filter(move |(id, partition)| {
             let departs = |node| self.topology.node(node).is_some_and(is_departing);
             partition.transition.is_some()
+                || homes.contains(id)
                 || !partition.wanted.is_empty()
                 || partition
                     .replicas

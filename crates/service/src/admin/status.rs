@@ -6,7 +6,7 @@ use ringwood_api::json::{CheckpointState, HotKeysReply, LimitsReply, NodeReply, 
 use ringwood_node::NodeError;
 
 use super::snapshot::ClusterSnapshot;
-use super::{cluster_metrics, hot_keys};
+use super::{cluster_metrics, hot_keys, shard_metrics};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -120,6 +120,7 @@ impl<'a> Status<'a> {
         // A node that has left its cluster still reports the metrics above.
         if let Ok(snapshot) = ClusterSnapshot::take(backend).await {
             cluster_metrics::render(&backend.node, &snapshot, page);
+            shard_metrics::render(backend, &snapshot.topology, page).await;
         }
     }
 }

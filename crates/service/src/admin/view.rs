@@ -1,11 +1,12 @@
-//! Read-only reports on the cluster: a summary, the nodes, the partitions and the running moves.
+//! Read-only reports on the cluster: a summary, the nodes, the partitions, the shards and the running
+//! moves.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ringwood_api::json::{
     ClusterReply, MovesReply, NodeRow, NodesReply, PartitionRow, PartitionsReply, SettingsReply,
-    WhereReply,
+    ShardsReply, ShardsSummary, WhereReply,
 };
 use ringwood_node::{NodeReport, RepairBacklog};
 use ringwood_protocol::swim::State;
@@ -13,6 +14,7 @@ use ringwood_protocol::topology::{self, AutoRebalance, NodeState, Partition, maj
 use ringwood_types::{NodeId, PartitionId};
 use ringwood_wire::Versions;
 
+use super::shards::ShardReports;
 use super::snapshot::{ClusterSnapshot, is_departing};
 use super::{locate, progress, settings};
 use crate::backend::Backend;
@@ -40,8 +42,9 @@ impl<'a> ClusterView<'a> {
     /// Summarizes the cluster, with the hint and repair figures of all healthy nodes.
     pub async fn summary(self, _context: &RequestContext<'_>) -> Result<ClusterReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
-        let (reports, upgrade_blocked_by) = tokio::join!(
+        let (reports, shards, upgrade_blocked_by) = tokio::join!(
             snapshot.reports(self.backend),
+            ShardReports::collect(self.backend, &snapshot),
             upgrade_blockers(self.backend, &snapshot)
         );
         let backlogs = reports.values().map(|report| report.backlog);
@@ -50,6 +53,7 @@ impl<'a> ClusterView<'a> {
             .unwrap_or(snapshot.backlog);
         Ok(ClusterReply {
             partitions_unavailable: count_unavailable(&snapshot, &reports),
+            shards: shards.summary(),
             upgrade_blocked_by,
             ..summarize(&snapshot, backlog, reports.len().max(1))
         })
@@ -77,6 +81,12 @@ impl<'a> ClusterView<'a> {
         Ok(PartitionsReply {
             partitions: rows.collect(),
         })
+    }
+
+    /// Lists the shards of strong namespaces with their leaders and voters.
+    pub async fn shards(self, _context: &RequestContext<'_>) -> Result<ShardsReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        Ok(ShardReports::collect(self.backend, &snapshot).await.list())
     }
 
     /// Lists the running and planned moves with their progress.
@@ -111,7 +121,8 @@ impl<'a> ClusterView<'a> {
 }
 
 /// Builds the summary from a `backlog` that covers `nodes_reporting` nodes. The unavailable
-/// partitions and the members that block an upgrade need the nodes' reports, and are left empty.
+/// partitions, the shards and the members that block an upgrade need the nodes' reports, and are left
+/// empty.
 pub(super) fn summarize(
     snapshot: &ClusterSnapshot,
     backlog: RepairBacklog,
@@ -136,6 +147,7 @@ pub(super) fn summarize(
             .filter(|partition| topology.is_stuck(partition))
             .count(),
         partitions_unavailable: 0,
+        shards: ShardsSummary::default(),
         moves: snapshot.moving_partitions().count(),
         rebalance_pending: topology.auto_rebalance() == AutoRebalance::Due,
         peer_protocol: topology.protocol(),

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ringwood_backup::{Error, LEASE, Replicas, Report, RequestError, Task};
-use ringwood_node::{Execution, Node, Reply};
+use ringwood_node::{Durability, Execution, Namespace, Node, NodeError, Reply};
+use ringwood_strong::client;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -112,6 +113,18 @@ impl Replicas for TaskReplicas<'_> {
             is_transient: error.code().retryable(),
             cause: error.to_string(),
         })
+    }
+
+    async fn strong(
+        &self,
+        namespace: &Arc<Namespace>,
+        request: client::Request,
+    ) -> Result<client::Response, NodeError> {
+        let (namespace, deadline) = (namespace.without_rate_limit(), job_context().deadline);
+        (self
+            .backend
+            .strong(&namespace, request, Some(Durability::Synced), &deadline))
+        .await
     }
 
     async fn pace(&self, bytes: u64) -> Result<(), Error> {

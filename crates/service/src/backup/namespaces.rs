@@ -2,6 +2,9 @@
 //!
 //! A namespace is restored without its quotas and its limit on value size, because its data may
 //! exceed them. They are applied after the last key.
+//!
+//! A strong namespace is always created anew, because only a new namespace can start at a later
+//! generation. An existing one is therefore replaced even if it is empty.
 
 use std::sync::Arc;
 
@@ -11,7 +14,9 @@ use ringwood_backup::ledger::{Ledger, Restore, RestoreTarget};
 use ringwood_backup::{Manifest, NamespaceEntry};
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange, Scan};
-use ringwood_protocol::topology::{Feature, NodeRole};
+use ringwood_protocol::topology::{Feature, Generation, NodeRole, Refused};
+use ringwood_strong::client::{Request, Response, ScanRequest};
+use ringwood_strong::model::{self, KeyRange, ReadMode};
 
 use super::job_context;
 use crate::admin::{ClusterControl, LatestPlan, Namespaces};
@@ -64,17 +69,21 @@ impl<'a> RestoredNamespaces<'a> {
             self.backend.node.namespace_admin().check(name, &policy)?;
             let levels = [policy.read_consistency, policy.write_consistency];
             Namespaces::new(self.backend).check_default_levels(levels)?;
+            if policy.is_strong() {
+                target.generation = Some(self.generation(target, request)?.get());
+            }
             let Some(existing) = self.existing(name)? else {
                 continue;
             };
             let is_default = name == DEFAULT_NAMESPACE;
             let obstacle = match is_same_kind(existing.policy(), &policy) {
                 false if is_default => return Err(other_kind(name)),
-                false => "exists with another conflict policy or routing",
-                true if self.has_data(&existing).await? => "has data",
+                false => Some("exists with another mode, conflict policy or routing"),
+                true if self.has_data(&existing).await? => Some("has data"),
+                true if policy.is_strong() => None,
                 true => continue,
             };
-            if !request.overwrite {
+            if let Some(obstacle) = obstacle.filter(|_| !request.overwrite) {
                 let detail = format!(
                     "namespace {name:?} {obstacle}, so nothing was restored. Restore it under \
                      another name with `-n NAME --as NEW`, or replace it with `--overwrite`"
@@ -102,6 +111,7 @@ impl<'a> RestoredNamespaces<'a> {
             name: request.new_name.clone().unwrap_or_else(|| one.name.clone()),
             replaces: None,
             id: None,
+            generation: None,
         });
         let targets: Vec<_> = targets.collect();
         if let Some(name) = request.namespace.as_ref().filter(|_| targets.is_empty()) {
@@ -111,6 +121,18 @@ impl<'a> RestoredNamespaces<'a> {
             return Err(ServiceError::new(Code::NamespaceNotFound, detail));
         }
         Ok(targets)
+    }
+
+    /// Returns the lowest generation of a restored strong namespace, if this cluster can have one.
+    fn generation(&self, target: &RestoreTarget, request: &RestoreBody) -> Result<Generation> {
+        let feature = Feature::StrongNamespaces;
+        if !self.backend.node.supports(feature) {
+            return Err(Refused::NotUpgraded { feature }.into());
+        }
+        let margin = (request.generation_margin).unwrap_or(Generation::DEFAULT_MARGIN);
+        let entry = self.entry(target);
+        let generation = entry.and_then(|entry| entry.restored_generation(margin));
+        Ok(generation.ok_or(Refused::GenerationsExhausted)?)
     }
 
     /// Makes `restore` continue the latest restore, if that one was interrupted while it wrote the
@@ -131,12 +153,9 @@ impl<'a> RestoredNamespaces<'a> {
             && earlier.targets.iter().zip(&restore.targets).all(is_same);
         if continues {
             (restore.token, restore.resumes) = (earlier.token, Some(progress.clone()));
-            let ids = earlier.targets.iter().map(|old| old.id);
-            restore
-                .targets
-                .iter_mut()
-                .zip(ids)
-                .for_each(|(new, id)| new.id = id);
+            for (new, old) in restore.targets.iter_mut().zip(&earlier.targets) {
+                (new.id, new.generation) = (old.id, old.generation);
+            }
         }
         continues
     }
@@ -160,11 +179,10 @@ impl<'a> RestoredNamespaces<'a> {
                 admin.remove(&job_context(), name).await?;
             }
             match self.existing(name)? {
-                None => drop(
-                    admin
-                        .create(&job_context(), name.clone(), policy, None)
-                        .await?,
-                ),
+                None => {
+                    let generation = target.generation.map_or(Generation::FIRST, Generation::new);
+                    (admin.add(&job_context(), name.clone(), policy, generation)).await?;
+                }
                 Some(one) if is_same_kind(one.policy(), &policy) => {
                     self.apply(&one, policy).await?
                 }
@@ -232,15 +250,20 @@ impl<'a> RestoredNamespaces<'a> {
         Ok(())
     }
 
+    fn entry(&self, target: &RestoreTarget) -> Option<&NamespaceEntry> {
+        (self.manifest.namespaces.iter()).find(|one| one.id == target.source)
+    }
+
+    /// Returns the policy in the backup, with no more shards than this cluster has partitions.
     fn policy(&self, target: &RestoreTarget) -> Result<Policy> {
-        let entry = self
-            .manifest
-            .namespaces
-            .iter()
-            .find(|one| one.id == target.source);
-        let policy = entry.map(|one| one.policy.clone()).unwrap_or_default();
-        serde_json::from_value(policy)
-            .map_err(|cause| self.unreadable(&format!("the policy of {:?}", target.name), &cause))
+        let policy = self.entry(target).map(|one| one.policy.clone());
+        let mut policy: Policy =
+            serde_json::from_value(policy.unwrap_or_default()).map_err(|cause| {
+                self.unreadable(&format!("the policy of {:?}", target.name), &cause)
+            })?;
+        let partitions = self.backend.node.identity().ring.partitions().get();
+        policy.shards = policy.shards.map(|shards| shards.min(partitions));
+        Ok(policy)
     }
 
     fn unreadable(&self, subject: &str, cause: &serde_json::Error) -> ServiceError {
@@ -259,6 +282,9 @@ impl<'a> RestoredNamespaces<'a> {
     }
 
     async fn has_data(&self, namespace: &Arc<Namespace>) -> Result<bool> {
+        if namespace.policy().is_strong() {
+            return self.has_strong_data(namespace).await;
+        }
         let mut cursor = None;
         loop {
             let scan = Scan {
@@ -281,6 +307,35 @@ impl<'a> RestoredNamespaces<'a> {
             cursor = page.cursor;
         }
     }
+
+    async fn has_strong_data(&self, namespace: &Arc<Namespace>) -> Result<bool> {
+        let mut request = ScanRequest {
+            scan: model::Scan {
+                range: KeyRange::ALL,
+                reverse: false,
+                keys_only: true,
+                limit: 1,
+                len_max: u32::MAX,
+            },
+            mode: ReadMode::Leader,
+            cursor: None,
+            snapshot: false,
+        };
+        loop {
+            let (scan, deadline) = (Request::Scan(request.clone()), job_context().deadline);
+            match self
+                .backend
+                .strong(namespace, scan, None, &deadline)
+                .await?
+            {
+                Response::Page(page) if page.items.is_empty() => match page.cursor {
+                    None => return Ok(false),
+                    cursor => request.cursor = cursor,
+                },
+                _ => return Ok(true),
+            }
+        }
+    }
 }
 
 /// Returns whether two policies agree in the fields that are fixed at creation.
@@ -290,8 +345,8 @@ fn is_same_kind(one: &Policy, other: &Policy) -> bool {
 
 fn other_kind(name: &str) -> ServiceError {
     let detail = format!(
-        "namespace {name:?} has another conflict policy or routing than the namespace in the \
-         backup; restore it under another name"
+        "namespace {name:?} has another mode, conflict policy or routing than the namespace in \
+         the backup; restore it under another name"
     );
     ServiceError::new(Code::OtherKind, detail)
 }

@@ -9,16 +9,20 @@ use std::sync::Arc;
 use ringwood_api::error::Code;
 use ringwood_api::json::BackupRow;
 use ringwood_backup::catalog::{self, Entry, State};
-use ringwood_backup::{Error, Source, upload_partition};
+use ringwood_backup::{CutPage, Error, Source, upload_partition};
 use ringwood_env::{Clock, SystemClock, UnixMillis};
 use ringwood_lsm::Options;
-use ringwood_node::{Namespace, Page, StoppedCluster};
+use ringwood_node::{Copies, Namespace, NodeError, Page, StoppedCluster};
+use ringwood_strong::salvage::Salvage;
 use ringwood_types::PartitionId;
 
 use super::new_backup_id;
 use super::report::{self, cluster_settings};
 use super::target::{Target, TargetUrl};
 use crate::error::{Result, ServiceError};
+
+/// A page of a strong namespace ends once its keys and values reach this many bytes.
+const PAGE_LEN: usize = 1 << 20;
 
 /// The result of a [`rescue`].
 #[derive(Clone, Debug)]
@@ -32,6 +36,10 @@ pub struct Rescued {
     /// The number of partitions with fewer replicas than a read quorum. They may lack writes and
     /// deletes that had not reached every replica.
     pub below_quorum: usize,
+    /// The number of shards of strong namespaces without a copy.
+    pub shards_missing: usize,
+    /// The number of shards with too few copies to be sure of their latest writes.
+    pub shards_below_quorum: usize,
 }
 
 /// Reads one directory for each element of `directories`, and writes a backup to `url`.
@@ -41,7 +49,7 @@ pub struct Rescued {
 ///
 /// # Errors
 /// Fails if the directories are not those of one cluster, or the target cannot be written. Unless
-/// `allow_missing` is set, it also fails if a partition has no replica among the directories.
+/// `allow_missing` is set, it also fails if a partition or a shard has no replica among the directories.
 pub async fn rescue(
     directories: &[Options],
     url: &str,
@@ -53,23 +61,25 @@ pub async fn rescue(
         .map_err(|error| ServiceError::new(Code::PathInvalid, error.to_string()))?;
     let (ring, now) = (cluster.ring(), SystemClock.wall());
     let partitions = ring.partitions().get();
-    let copies = || ring.partitions().iter().map(|one| cluster.copies(one));
-    let missing = copies().filter(|copies| copies.found == 0).count();
-    let below_quorum = copies()
-        .filter(|copies| copies.found < copies.needed)
-        .count()
-        - missing;
-    if missing > 0 && !allow_missing {
+    let copies = ring.partitions().iter().map(|one| cluster.copies(one));
+    let (missing, below_quorum) = count_incomplete(copies);
+    let (shards_missing, shards_below_quorum) = count_incomplete(cluster.shard_copies());
+    if missing + shards_missing > 0 && !allow_missing {
+        let lost = match missing {
+            0 => format!("{shards_missing} shards of strong namespaces"),
+            _ => format!("{missing} of {partitions} partitions"),
+        };
         let detail = format!(
-            "{missing} of {partitions} partitions have no replica in these directories; add the \
-             directories of the other nodes, or accept the loss with --allow-missing"
+            "{lost} have no replica in these directories; add the directories of the other nodes, \
+             or accept the loss with --allow-missing"
         );
         return Err(ServiceError::new(Code::LastCopy, detail));
     }
     let paths: Vec<&Path> = directories.iter().map(|one| &*one.path).collect();
     let target = Target::create(&url, &paths)?;
     let cut = cluster.stopped_at().unwrap_or(now).min(now);
-    let lost = u32::try_from(missing).unwrap_or(partitions);
+    // A backup without a shard is partial too, although the shard's home partition may be present.
+    let lost = u32::try_from(missing.max(shards_missing)).unwrap_or(partitions);
     let plan = catalog::begin_offline(&target, new_backup_id(cut), ring, cut, lost).await?;
     let source = Directories { cluster, now };
     for (done, partition) in (1..).zip(ring.partitions().iter()) {
@@ -92,7 +102,16 @@ pub async fn rescue(
         partitions,
         missing,
         below_quorum,
+        shards_missing,
+        shards_below_quorum,
     })
+}
+
+/// Counts the partitions or shards that have no replica, and those that have too few.
+fn count_incomplete(all: impl IntoIterator<Item = Copies>) -> (usize, usize) {
+    let incomplete = all.into_iter().filter(|one| one.found < one.needed);
+    let (missing, too_few): (Vec<_>, Vec<_>) = incomplete.partition(|one| one.found == 0);
+    (missing.len(), too_few.len())
 }
 
 struct Directories {
@@ -101,7 +120,31 @@ struct Directories {
     now: UnixMillis,
 }
 
+impl Directories {
+    fn salvage_page(
+        &self,
+        namespace: &Namespace,
+        rest: Option<Salvage>,
+    ) -> Result<CutPage<Salvage>, NodeError> {
+        let mut rest = rest.map_or_else(|| self.cluster.salvage(namespace), Ok)?;
+        let (mut items, mut len) = (Vec::new(), 0);
+        while len < PAGE_LEN
+            && let Some(item) = rest.next_item()?
+        {
+            len += item.key.len() + item.record.value.len();
+            items.extend((!item.record.is_overdue(self.now)).then_some(item));
+        }
+        Ok(CutPage {
+            items,
+            generation: rest.generation(),
+            cursor: (len >= PAGE_LEN).then_some(rest),
+        })
+    }
+}
+
 impl Source for Directories {
+    type CutCursor = Salvage;
+
     fn namespaces(&self) -> Vec<Arc<Namespace>> {
         self.cluster.namespaces()
     }
@@ -115,6 +158,18 @@ impl Source for Directories {
         let page = (self.cluster).scan_partition(namespace, partition, cursor.as_deref(), self.now);
         page.map_err(|error| Error::Cluster {
             action: format!("read partition {partition} of {:?}", namespace.name()),
+            cause: error.to_string(),
+            is_transient: false,
+        })
+    }
+
+    async fn read_cut(
+        &self,
+        namespace: &Arc<Namespace>,
+        cursor: Option<Salvage>,
+    ) -> Result<CutPage<Salvage>, Error> {
+        (self.salvage_page(namespace, cursor)).map_err(|error| Error::Cluster {
+            action: format!("read the strong namespace {:?}", namespace.name()),
             cause: error.to_string(),
             is_transient: false,
         })

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ringwood_node::{Durability, Namespace, Node, NodeError, Strong};
+use ringwood_node::{Durability, Namespace, Node, NodeError, ShardsReport, Strong};
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::Command;
 use ringwood_strong::client::{Request, Response};
@@ -109,6 +109,11 @@ impl StrongRuntime {
             let _ = answer.send(look(strong));
         })));
         answered.await.ok()
+    }
+
+    /// Describes this node's copies of shards. Returns `None` if they are not open.
+    pub(crate) async fn report(&self) -> Option<ShardsReport> {
+        self.inspect(Strong::report).await.flatten()
     }
 
     /// Asks other nodes to take over the groups that this node leads, and waits briefly for that.

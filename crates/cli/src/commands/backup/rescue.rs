@@ -33,7 +33,7 @@ pub(crate) struct Rescue {
     /// Data directories or checkpoints, at most one of each node.
     #[arg(value_name = "DIR", required = true)]
     directories: Vec<PathBuf>,
-    /// Continue if a partition has no replica in the directories. Its keys are lost.
+    /// Continue if a partition or a shard has no replica in the directories. Its keys are lost.
     #[arg(long)]
     allow_missing: bool,
 }
@@ -73,6 +73,8 @@ fn report(rescued: &Rescued, format: Format) -> Result<()> {
         partitions,
         missing,
         below_quorum,
+        shards_missing,
+        shards_below_quorum,
     } = rescued;
     if *missing > 0 {
         let warning = format!(
@@ -89,11 +91,21 @@ fn report(rescued: &Rescued, format: Format) -> Result<()> {
         );
         output::warn(format, &warning);
     }
+    if shards_missing + shards_below_quorum > 0 {
+        let warning = format!(
+            "{shards_missing} shards of strong namespaces have no copy in these directories, and \
+             {shards_below_quorum} have too few, so the backup may lack acknowledged writes and \
+             contain partial transactions"
+        );
+        output::warn(format, &warning);
+    }
     let json = json!({
         "backup": backup,
         "partitions": partitions,
         "partitions_missing": missing,
         "partitions_below_quorum": below_quorum,
+        "shards_missing": shards_missing,
+        "shards_below_quorum": shards_below_quorum,
     });
     let (keys, bytes) = rows::totals(backup);
     let (keys, bytes) = (describe::count(keys, "key"), human::bytes(bytes));

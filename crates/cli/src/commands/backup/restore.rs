@@ -37,6 +37,10 @@ pub(crate) struct Restore {
     /// --overwrite does the same. Keys that clients have written since may be overwritten.
     #[arg(long, conflicts_with = "overwrite")]
     resume: bool,
+    /// Number of generations that strong namespaces skip, so that no fencing token is issued twice.
+    /// The default is 16. Raise it if the backup was already restored into another cluster.
+    #[arg(long, value_name = "N")]
+    generation_margin: Option<u16>,
     /// Skip the confirmation prompt.
     #[arg(short, long)]
     yes: bool,
@@ -68,6 +72,7 @@ impl Restore {
             new_name: self.new_name,
             overwrite: self.overwrite,
             resume: self.resume,
+            generation_margin: self.generation_margin,
             rate: self.throttle.bytes_per_second(),
         };
         let client = job::with_patience(client);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ringwood_api::json::{NodeRow, PlanReply, StoredVersion, WhereReply};
+use ringwood_api::json::{ClusterReply, NodeRow, PlanReply, ShardRow, StoredVersion, WhereReply};
 
 use crate::ui::{human, output};
 
@@ -54,6 +54,49 @@ pub(super) fn nodes(nodes: &[NodeRow]) -> Vec<Vec<String>> {
         "PEERS",
     ]);
     [head].into_iter().chain(members).collect()
+}
+
+/// Formats the numbers of stuck partitions and shards, of which at least one is positive.
+pub(super) fn stuck(cluster: &ClusterReply) -> String {
+    let shards = match cluster.shards.stuck {
+        1 => "1 shard".to_owned(),
+        count => format!("{} shards", human::count(count as u64)),
+    };
+    match (cluster.partitions_stuck, cluster.shards.stuck) {
+        (count, 0) => partitions(count),
+        (0, _) => shards,
+        (count, _) => format!("{} and {shards}", partitions(count)),
+    }
+}
+
+/// Builds the table of the shards of strong namespaces.
+pub(super) fn shards(shards: &[ShardRow]) -> Vec<Vec<String>> {
+    let text = |text: &str| output::printable(text.as_bytes());
+    let rows = shards.iter().map(|shard| {
+        vec![
+            text(&shard.namespace),
+            shard.shard.to_string(),
+            text(&shard.state),
+            text(shard.leader.as_deref().unwrap_or("-")),
+            text(&shard.voters.join(",")),
+            shard.term.to_string(),
+            human::count(shard.lag),
+            human::count(shard.keys),
+            human::bytes(shard.bytes),
+        ]
+    });
+    let head = titles(&[
+        "NAMESPACE",
+        "SHARD",
+        "STATE",
+        "LEADER",
+        "VOTERS",
+        "TERM",
+        "LAG",
+        "KEYS",
+        "DATA",
+    ]);
+    [head].into_iter().chain(rows).collect()
 }
 
 /// Builds the table of each node's load before and after a plan. It is empty if nothing moves.
@@ -129,7 +172,7 @@ fn reason_text(why: &str) -> &str {
     }
 }
 
-/// Builds the table of a key's replicas and their versions.
+/// Builds the table of a key's replicas, with their versions or with the key's shard.
 pub(super) fn holders(found: &WhereReply) -> Vec<Vec<String>> {
     let holders = found.replicas.iter().map(|replica| {
         let mut state = replica.state.clone();
@@ -140,14 +183,15 @@ pub(super) fn holders(found: &WhereReply) -> Vec<Vec<String>> {
             state.push_str(", rebuilding");
         }
         let version = replica.stored.as_ref().and_then(describe_version);
-        vec![
-            replica.node.clone(),
-            state,
-            version.unwrap_or_else(|| "none".to_owned()),
-        ]
+        let last = match found.shard {
+            Some(shard) => shard.to_string(),
+            None => version.unwrap_or_else(|| "none".to_owned()),
+        };
+        vec![replica.node.clone(), state, last]
     });
-    let partition = format!("VERSION (PARTITION {})", found.partition);
-    let head = titles(&["NODE", "STATE", &partition]);
+    let last = found.shard.map_or("VERSION", |_| "SHARD");
+    let last = format!("{last} (PARTITION {})", found.partition);
+    let head = titles(&["NODE", "STATE", &last]);
     [head].into_iter().chain(holders).collect()
 }
 

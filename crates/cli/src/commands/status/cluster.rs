@@ -1,8 +1,9 @@
 //! The cluster section of the status page: a summary, background work, and one line per node.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
-use ringwood_api::json::{ClusterReply, NodeRow, Progress};
+use ringwood_api::json::{ClusterReply, NodeRow, Progress, ShardsSummary};
 use unicode_width::UnicodeWidthStr;
 
 use crate::ui::human;
@@ -15,6 +16,8 @@ use super::text::hanging;
 
 /// Maximum number of nodes listed. Unhealthy nodes come first.
 const NODES_SHOWN: usize = 16;
+/// Maximum number of nodes named as leaders of shards. Those that lead the most come first.
+const LEADERS_SHOWN: usize = 5;
 /// The API's name for the healthy state.
 const HEALTHY: &str = "healthy";
 
@@ -32,6 +35,7 @@ pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
     for text in work
         .into_iter()
         .chain(now.cluster.progress.iter().map(copying))
+        .chain(shards(&now.cluster.summary.shards))
     {
         lines.extend(hanging(
             Line::new().padded(LABEL),
@@ -107,6 +111,26 @@ fn work(cluster: &ClusterReply, nodes: usize) -> Option<String> {
         (cluster.rebalance_pending).then(|| "a rebalance will start automatically".to_owned());
     let all: Vec<_> = counts.chain(pending).chain(repaired).collect();
     (!all.is_empty()).then(|| all.join(", "))
+}
+
+/// Summarizes the shards of strong namespaces, if there are any: their leaders, moves and lag.
+fn shards(shards: &ShardsSummary) -> Option<String> {
+    let count = shards.count as u64;
+    let mut parts = vec![format!(
+        "{} strong {}",
+        human::count(count),
+        plural(count, "shard")
+    )];
+    let mut leaders: Vec<_> = shards.leaders.iter().collect();
+    leaders.sort_by_key(|(_, led)| Reverse(**led));
+    let shown = leaders.iter().take(LEADERS_SHOWN);
+    parts.extend(shown.map(|(name, led)| format!("{} leads {led}", printable(name.as_bytes()))));
+    parts.extend((shards.moving > 0).then(|| format!("{} moving", shards.moving)));
+    parts.extend((shards.lag_max > 0).then(|| {
+        let entries = human::count(shards.lag_max);
+        format!("follower lag up to {entries} log entries")
+    }));
+    (count > 0).then(|| parts.join(", "))
 }
 
 fn copying(progress: &Progress) -> String {

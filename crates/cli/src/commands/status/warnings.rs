@@ -7,6 +7,7 @@ mod backups;
 mod cluster;
 mod intents;
 mod placement;
+mod shards;
 
 use std::time::Duration;
 
@@ -46,6 +47,7 @@ pub(super) fn detect(now: &Reading, before: Option<&Reading>) -> Vec<Warning> {
     ];
     let mut warnings: Vec<_> = states.into_iter().flatten().collect();
     warnings.extend(cluster::detect(now));
+    warnings.extend(shards::detect(&now.cluster.summary.shards));
     warnings.extend(intents::detect(now));
     warnings.extend(placement::detect(now));
     warnings.extend(now.backups.iter().flat_map(backups::detect));

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringwood_node::{HotKeysReport, HotKeysRequest, NodeReport, ReportRequest};
+use ringwood_node::{
+    HotKeysReport, HotKeysRequest, NodeReport, ReportRequest, ShardsReport, ShardsRequest,
+};
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
 use tokio::task::JoinSet;
@@ -34,6 +36,19 @@ impl Member {
                     false => member.peers.call(node, &ReportRequest, until).await.ok(),
                 };
                 Some((node, report?))
+            });
+        }
+        asking.join_all().await.into_iter().flatten().collect()
+    }
+
+    /// Returns the reports on strong shards of the other `nodes` that respond within 500 ms.
+    pub async fn shards(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, ShardsReport> {
+        let until = Instant::now() + REPORT_TIMEOUT;
+        let mut asking = JoinSet::new();
+        for &node in nodes {
+            let peers = Arc::clone(&self.peers);
+            asking.spawn(async move {
+                Some((node, peers.call(node, &ShardsRequest, until).await.ok()?))
             });
         }
         asking.join_all().await.into_iter().flatten().collect()

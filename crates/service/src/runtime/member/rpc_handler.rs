@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringwood_node::{
     ClusterInput as Input, ClusterMessage, HintDelivery, JoinRequest, Node, PeerRequest,
-    ProposeRequest, PullRequest, ReportRequest, ScrubRequest, StatusRequest,
+    ProposeRequest, PullRequest, ReportRequest, ScrubRequest, ShardsRequest, StatusRequest,
 };
 use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Refusal};
@@ -108,6 +108,10 @@ impl RpcHandler for MemberRpcHandler {
             Kind::HotKeysRequest => {
                 ringwood_node::HotKeysRequest::decode(&payload).ok()?;
                 Some(self.node.hot_keys().to_vec())
+            }
+            Kind::ShardsRequest => {
+                ShardsRequest::decode(&payload).ok()?;
+                Some(self.driver.strong.report().await?.to_vec())
             }
             Kind::AskReport => {
                 ReportRequest::decode(&payload).ok()?;

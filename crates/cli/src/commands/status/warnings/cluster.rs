@@ -134,6 +134,9 @@ fn departing(now: &Reading) -> Option<Warning> {
         _ if now.cluster.summary.partitions_stuck > 0 => {
             "The removal cannot finish while partitions are stuck.".to_owned()
         }
+        _ if now.cluster.summary.shards.stuck > 0 => {
+            "The removal cannot finish while shards are stuck.".to_owned()
+        }
         Some(NodeRow { name, .. }) => format!(
             "The partitions move from the other replicas where possible. If the moves stop, \
              restart {name}, or run `ringwood cluster remove {name}` if it is lost."

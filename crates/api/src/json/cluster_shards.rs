@@ -1,0 +1,65 @@
+//! Bodies that report the shards of strong namespaces.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A summary of the shards of all strong namespaces.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ShardsSummary {
+    /// The number of shards.
+    pub count: usize,
+    /// Shards for which no node that responded within 0.5 s is the leader.
+    pub leaderless: usize,
+    /// Shards that have lost a majority of their voters. They have no leader until nodes return with
+    /// their disks or an operator accepts the loss.
+    pub stuck: usize,
+    /// Shards whose voters are being changed to match the replicas of their home partition.
+    pub moving: usize,
+    /// The most log entries that any follower lacks.
+    pub lag_max: u64,
+    /// The number of shards that each node leads, by node name.
+    pub leaders: BTreeMap<String, usize>,
+}
+
+/// The shards of all strong namespaces.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ShardsReply {
+    /// The shards, ordered by namespace and number.
+    pub shards: Vec<ShardRow>,
+}
+
+/// One shard of a strong namespace. The figures are those of its leader, or else of the copy with
+/// the most recent log.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct ShardRow {
+    /// The namespace.
+    pub namespace: String,
+    /// The number of the shard, from 0.
+    pub shard: u16,
+    /// `ready`, `moving`, `leaderless` or `stuck`.
+    pub state: String,
+    /// The home partition, whose replicas become the voters.
+    pub partition: u16,
+    /// The generation. It increases with a restore, a recovery or an accepted loss.
+    pub generation: u16,
+    /// The name of the leader, or `null` if none responded within 0.5 s.
+    pub leader: Option<String>,
+    /// The Raft term. It increases with every election.
+    pub term: u64,
+    /// The latest committed revision, in decimal.
+    pub revision: String,
+    /// The names of the voters, as last reported.
+    pub voters: Vec<String>,
+    /// The names of the voters once the shard has moved, the preferred leader first.
+    pub wanted: Vec<String>,
+    /// The number of log entries that the slowest follower lacks.
+    pub lag: u64,
+    /// The number of keys.
+    pub keys: u64,
+    /// The size of the keys and values, in bytes.
+    pub bytes: u64,
+}

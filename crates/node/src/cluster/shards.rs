@@ -1,0 +1,320 @@
+//! The reports in which nodes describe their copies of shards, and the state of a group that follows
+//! from all reports.
+//!
+//! The topology knows only the voters that a group last reported, and nothing about its leader or
+//! its log. Status, metrics and `accept-loss` therefore ask the nodes.
+//!
+//! # Format
+//! ```text
+//! ShardsRequest  empty
+//! ShardsReport   list of CopyReport, whose fields are encoded in the order of their declaration
+//! ```
+
+use std::collections::BTreeMap;
+
+use ringwood_protocol::topology::{
+    Command, Generation, Group, GroupId, GroupMember, Topology, majority,
+};
+use ringwood_types::NodeId;
+use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer, encoded_fields, encoded_variants};
+
+/// The request for a [`ShardsReport`].
+#[derive(Clone, Copy, Debug)]
+pub struct ShardsRequest;
+
+/// The copies of shards on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ShardsReport {
+    /// The copies, including those of earlier generations and of an earlier disk.
+    pub copies: Vec<CopyReport>,
+}
+
+/// One copy of a shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyReport {
+    /// The group.
+    pub group: GroupId,
+    /// The generation of the copy.
+    pub generation: Generation,
+    /// Whether the copy takes part in its group.
+    pub condition: CopyCondition,
+    /// Whether the copy leads its group.
+    pub is_leader: bool,
+    /// The current term.
+    pub term: u64,
+    /// The term and the index of the last log entry.
+    pub last: (u64, u64),
+    /// The index of the last entry that is known to be committed.
+    pub commit: u64,
+    /// On a leader, the number of log entries that its slowest follower lacks.
+    pub lag: u64,
+    /// The voters of the latest configuration. A joint configuration has two sets.
+    pub voters: Vec<Vec<GroupMember>>,
+    /// The number of keys.
+    pub keys: u64,
+    /// The size of the keys and values, in bytes.
+    pub bytes: u64,
+}
+
+/// Whether a copy takes part in its group. A later variant is the better copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CopyCondition {
+    /// The copy cannot be read.
+    Damaged,
+    /// The copy belongs to an earlier generation, or to an earlier disk of its node.
+    Frozen,
+    /// The copy takes part in Raft.
+    Running,
+}
+
+encoded_variants!(CopyCondition {
+    1 => Damaged {},
+    2 => Frozen {},
+    3 => Running {},
+});
+
+encoded_fields!(ShardsReport { copies });
+
+encoded_fields!(CopyReport {
+    group,
+    generation,
+    condition,
+    is_leader,
+    term,
+    last,
+    commit,
+    lag,
+    voters,
+    keys,
+    bytes
+});
+
+impl Encoded for ShardsRequest {
+    fn write(&self, _: &mut Writer) {}
+
+    fn read(_: &mut Reader<'_>) -> Option<Self> {
+        Some(Self)
+    }
+}
+
+impl RpcRequest for ShardsRequest {
+    type Answer = ShardsReport;
+    const KIND: Kind = Kind::ShardsRequest;
+    const ANSWER: Kind = Kind::ShardsReport;
+}
+
+/// One group, with the copies that nodes have reported.
+#[derive(Clone, Debug)]
+pub struct GroupSurvey<'a> {
+    /// The committed description.
+    pub group: &'a Group,
+    topology: &'a Topology,
+    reports: &'a BTreeMap<NodeId, ShardsReport>,
+    /// The copies on active nodes.
+    copies: Vec<(NodeId, &'a CopyReport)>,
+}
+
+impl<'a> GroupSurvey<'a> {
+    /// Matches the `reports` of the nodes that responded with the groups of `topology`, in id order.
+    #[must_use]
+    pub fn all(topology: &'a Topology, reports: &'a BTreeMap<NodeId, ShardsReport>) -> Vec<Self> {
+        let mut copies = BTreeMap::<GroupId, Vec<_>>::new();
+        for (&node, report) in reports.iter().filter(|(id, _)| is_active(topology, **id)) {
+            for copy in &report.copies {
+                copies.entry(copy.group).or_default().push((node, copy));
+            }
+        }
+        let survey = |group: &'a Group| Self {
+            group,
+            topology,
+            reports,
+            copies: copies.remove(&group.id).unwrap_or_default(),
+        };
+        topology.groups().iter().map(survey).collect()
+    }
+
+    /// Returns the leader of the current generation, if one has reported.
+    #[must_use]
+    pub fn leader(&self) -> Option<(NodeId, &'a CopyReport)> {
+        let leads = |copy: &CopyReport| copy.is_leader && copy.generation >= self.group.generation;
+        let leaders = self.copies.iter().copied().filter(|(_, copy)| leads(copy));
+        leaders.max_by_key(|(_, copy)| (copy.generation, copy.term))
+    }
+
+    /// Returns the readable copy with the most recent log, in the order in which Raft compares logs.
+    #[must_use]
+    pub fn best_copy(&self) -> Option<(NodeId, &'a CopyReport)> {
+        let copies = self.copies.iter().copied();
+        let readable = copies.filter(|(_, copy)| copy.condition != CopyCondition::Damaged);
+        readable.max_by_key(|(_, copy)| (copy.generation, copy.last, copy.condition))
+    }
+
+    /// Returns whether the group cannot elect a leader until permanently failed nodes return with
+    /// their disks, or an operator accepts the loss.
+    #[must_use]
+    pub fn is_stuck(&self) -> bool {
+        let can_vote = |voter: &&GroupMember| {
+            let mut copies = self.copies.iter().filter(|(node, _)| *node == voter.node);
+            self.topology.is_usable(**voter)
+                && copies.all(|(_, copy)| copy.condition != CopyCondition::Damaged)
+        };
+        let lacks_majority = |voters: &Vec<GroupMember>| {
+            voters.iter().filter(can_vote).count() < majority(voters.len())
+        };
+        // The log of a running copy may have a later configuration than the group has reported.
+        let copies = self.copies.iter().map(|(_, copy)| copy);
+        let running = copies.filter(|one| {
+            one.generation >= self.group.generation && one.condition == CopyCondition::Running
+        });
+        match running.max_by_key(|copy| (copy.generation, copy.last)) {
+            _ if self.leader().is_some() => false,
+            Some(best) => best.voters.iter().any(lacks_majority),
+            None => lacks_majority(&self.group.voters),
+        }
+    }
+
+    /// Returns the command that continues the group from its best copy. If no copy has survived, the
+    /// group starts empty.
+    ///
+    /// # Errors
+    /// An active host that has not reported, and so may have a better copy.
+    pub fn force(&self) -> Result<Option<Command>, NodeId> {
+        let mut hosts = (self.group.hosts.iter()).filter(|&&id| is_active(self.topology, id));
+        if let Some(&silent) = hosts.clone().find(|id| !self.reports.contains_key(id)) {
+            return Err(silent);
+        }
+        let any_node = || {
+            let mut nodes = self.topology.nodes();
+            nodes
+                .find(|node| node.accepts_replicas())
+                .map(|node| node.id)
+        };
+        let best = self.best_copy().map(|(node, _)| node);
+        let survivor = best.or(hosts.next().copied()).or_else(any_node);
+        Ok(survivor.map(|survivor| Command::ForceGroup {
+            group: self.group.id,
+            generation: self.group.generation,
+            survivor,
+        }))
+    }
+}
+
+fn is_active(topology: &Topology, node: NodeId) -> bool {
+    (topology.node(node)).is_some_and(|node| node.state.is_active())
+}
+
+#[cfg(test)]
+mod tests {
+    use ringwood_protocol::topology::{CommandId, NewNode, Origin, Request};
+    use ringwood_types::{ClusterId, Incarnation, NamespaceId, PartitionCount, Ring};
+
+    use super::*;
+
+    fn new_node(n: u64) -> NewNode {
+        NewNode {
+            id: NodeId::new(n),
+            name: format!("n{n}"),
+            peer_address: format!("n{n}:7410"),
+            client_address: format!("n{n}:7400"),
+            zone: String::new(),
+            weight: 100,
+            start: n,
+        }
+    }
+
+    fn apply(topology: &mut Topology, command: Command) {
+        let (proposer, number) = (NodeId::new(1), topology.epoch().get());
+        let id = CommandId { proposer, number };
+        topology.apply(&Request { id, command }).unwrap();
+    }
+
+    /// Returns a cluster with one group on nodes 1 to 3.
+    fn topology() -> Topology {
+        let origin = Origin {
+            cluster: ClusterId::new(1),
+            node: new_node(1),
+            incarnation: Incarnation::new(1000),
+            ring: Ring::new(PartitionCount::new(1).unwrap(), 0),
+            cursor_secret: [0; 32],
+            namespaces: Vec::new(),
+            next_namespace: NamespaceId::new(2),
+        };
+        let mut topology = Topology::found(origin, &[2, 3].map(new_node)).unwrap();
+        let create = Command::CreateStrongNamespace {
+            name: "locks".into(),
+            policy: Box::default(),
+            shards: 1,
+            generation: Generation::FIRST,
+        };
+        apply(&mut topology, create);
+        topology
+    }
+
+    fn fail(topology: &mut Topology, n: u64) {
+        let (node, by_operator) = (NodeId::new(n), true);
+        apply(
+            topology,
+            Command::MarkPermanentlyFailed { node, by_operator },
+        );
+    }
+
+    fn report(topology: &Topology, n: u64, last: (u64, u64)) -> (NodeId, ShardsReport) {
+        let group = topology.groups().iter().next().unwrap();
+        let copy = CopyReport {
+            group: group.id,
+            generation: group.generation,
+            condition: CopyCondition::Running,
+            is_leader: false,
+            term: last.0,
+            last,
+            commit: 0,
+            lag: 0,
+            voters: vec![group.voters.clone()],
+            keys: 0,
+            bytes: 0,
+        };
+        (NodeId::new(n), ShardsReport { copies: vec![copy] })
+    }
+
+    #[test]
+    fn stuck_group_continues_from_the_best_log_once_all_active_hosts_have_reported() {
+        let mut topology = topology();
+        let mut reports = BTreeMap::from([report(&topology, 1, (2, 90))]);
+        fail(&mut topology, 3);
+        assert!(!GroupSurvey::all(&topology, &reports)[0].is_stuck());
+
+        let (node, start, partitions) = (NodeId::new(2), 7, None);
+        let readmit = Command::NewIncarnation {
+            node,
+            start,
+            partitions,
+        };
+        apply(&mut topology, readmit);
+        let survey = &GroupSurvey::all(&topology, &reports)[0];
+        assert!(survey.is_stuck());
+        assert_eq!(survey.force(), Err(node));
+
+        let (_, mut frozen) = report(&topology, 2, (3, 50));
+        frozen.copies[0].condition = CopyCondition::Frozen;
+        reports.insert(node, frozen);
+        let survey = &GroupSurvey::all(&topology, &reports)[0];
+        assert!(survey.is_stuck());
+        let forced = survey.force().unwrap();
+        assert!(matches!(forced, Some(Command::ForceGroup { survivor, .. }) if survivor == node));
+    }
+
+    #[test]
+    fn unreported_configuration_decides_whether_a_group_is_stuck() {
+        let mut topology = topology();
+        fail(&mut topology, 3);
+        let (node, mut joint) = report(&topology, 1, (2, 90));
+        let mut smaller = joint.copies[0].voters[0].clone();
+        smaller.retain(|voter| voter.node != NodeId::new(2));
+        joint.copies[0].voters.push(smaller);
+        let mut reports = BTreeMap::from([(node, joint)]);
+        assert!(GroupSurvey::all(&topology, &reports)[0].is_stuck());
+
+        reports.get_mut(&node).unwrap().copies[0].is_leader = true;
+        assert!(!GroupSurvey::all(&topology, &reports)[0].is_stuck());
+    }
+}

@@ -1,0 +1,179 @@
+//! Backup, restore, rescue and the storage quota of strong namespaces.
+
+use std::time::Duration;
+
+use ringwood_lsm::Options;
+use ringwood_node::{Node, PartitionCount};
+use ringwood_server::ServerConfig;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::Running;
+use crate::client::Client;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const ACCOUNTS: usize = 8;
+
+fn start(partitions: u32) -> Running {
+    let directory = tempfile::tempdir().unwrap();
+    let mut settings = crate::settings(&directory);
+    settings.partitions = PartitionCount::new(partitions);
+    Running::over(
+        Node::open(settings).unwrap(),
+        directory,
+        ServerConfig::default(),
+    )
+}
+
+async fn post(client: &mut Client, path: &str, body: Value) -> Value {
+    let answer = client.json("POST", path, &body).await;
+    assert!(answer.status < 300, "{path}: {}", answer.json());
+    answer.json()
+}
+
+async fn create(client: &mut Client, policy: Value) {
+    post(
+        client,
+        "/v1/namespaces",
+        json!({"name": "bank", "policy": policy}),
+    )
+    .await;
+}
+
+/// Moves one unit between two accounts, which start at 0.
+async fn transfer(client: &mut Client, step: usize) {
+    let change = |account: usize, by| json!({"op": "increment", "key": format!("a{}", account % ACCOUNTS), "by": by});
+    let body = json!({"then": [change(step, -1), change(3 * step + 1, 1)]});
+    post(client, "/v1/namespaces/bank/txn", body).await;
+}
+
+async fn has_job_ended(client: &mut Client) -> bool {
+    let job = client.get("/v1/backups/status").await.json()["jobs"][0].take();
+    assert_ne!(job["state"], "failed", "{job}");
+    job["state"] == "succeeded"
+}
+
+async fn run_job(client: &mut Client, path: &str, body: Value) {
+    post(client, path, body).await;
+    let until = Instant::now() + PATIENCE;
+    while !has_job_ended(client).await {
+        assert!(Instant::now() < until);
+        sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Returns the balance and the generation of each account.
+async fn accounts(client: &mut Client, namespace: &str) -> Vec<(i64, u64)> {
+    let mut accounts = Vec::new();
+    for account in 0..ACCOUNTS {
+        let path = format!("/v1/namespaces/{namespace}/raw/a{account}");
+        let answer = client.get(&path).await;
+        let revision: u64 = answer
+            .header("etag")
+            .unwrap()
+            .trim_matches('"')
+            .parse()
+            .unwrap();
+        accounts.push((answer.json().as_i64().unwrap(), revision >> 48));
+    }
+    accounts
+}
+
+#[tokio::test]
+async fn backup_4_restore_has_whole_transactions_no_leased_keys_and_later_revisions() {
+    let (server, target) = (start(4), tempfile::tempdir().unwrap());
+    let url = format!("file://{}/backups", target.path().display());
+    let client = &mut Client::connect(server.address).await;
+    create(client, json!({"mode": "strong", "shards": 4})).await;
+    for step in 0..ACCOUNTS {
+        transfer(client, step).await;
+    }
+    let lease = json!({"ttl": 600, "for_key": "lock"});
+    let lease = post(client, "/v1/namespaces/bank/leases", lease).await["lease"].take();
+    post(
+        client,
+        "/v1/namespaces/bank/locks/lock",
+        json!({"lease": lease}),
+    )
+    .await;
+
+    let address = server.address;
+    let load = tokio::spawn(async move {
+        let client = &mut Client::connect(address).await;
+        for step in 0..10_000 {
+            transfer(client, step).await;
+        }
+    });
+    run_job(client, "/v1/backups", json!({"url": url})).await;
+    load.abort();
+
+    let restore = json!({"url": url, "namespace": "bank", "new_name": "copy", "overwrite": true});
+    for generation in [17, 18] {
+        run_job(client, "/v1/backups/restore", restore.clone()).await;
+        let restored = accounts(client, "copy").await;
+        assert_eq!(restored.iter().map(|one| one.0).sum::<i64>(), 0);
+        assert!(
+            restored.iter().all(|one| one.1 == generation),
+            "{restored:?}"
+        );
+    }
+    assert_eq!(client.get("/v1/namespaces/copy/raw/lock").await.status, 404);
+    let onto_data = json!({"url": url, "namespace": "bank"});
+    let refused = client.json("POST", "/v1/backups/restore", &onto_data).await;
+    assert_eq!(refused.code(), "NAMESPACE_NOT_EMPTY");
+}
+
+#[tokio::test]
+async fn rescued_directory_restores_into_a_node_with_fewer_partitions_than_shards() {
+    let (server, target) = (start(4), tempfile::tempdir().unwrap());
+    let url = format!("file://{}/backups", target.path().display());
+    let mut client = Client::connect(server.address).await;
+    create(&mut client, json!({"mode": "strong", "shards": 4})).await;
+    for step in (0..ACCOUNTS).chain([1, 1, 2]) {
+        transfer(&mut client, step).await;
+    }
+    let expected = accounts(&mut client, "bank").await;
+    let checkpoint = target.path().join("checkpoint");
+    server.node.engine().checkpoint(&checkpoint).unwrap();
+    let directories = [Options::new(checkpoint)];
+    let rescued = ringwood_service::backup::rescue(&directories, &url, false, |_, _| ());
+    assert_eq!(rescued.await.unwrap().shards_missing, 0);
+
+    let server = start(2);
+    let client = &mut Client::connect(server.address).await;
+    let restore = json!({"url": url, "generation_margin": 99});
+    run_job(client, "/v1/backups/restore", restore).await;
+    let expected = Vec::from_iter(expected.into_iter().map(|(balance, _)| (balance, 100)));
+    assert_eq!(accounts(client, "bank").await, expected);
+    assert_eq!(
+        client.get("/v1/namespaces/bank").await.json()["policy"]["shards"],
+        2
+    );
+}
+
+#[tokio::test]
+async fn quota_refuses_growth_until_a_delete_frees_space() {
+    let server = Running::start().await;
+    let client = &mut Client::connect(server.address).await;
+    create(
+        client,
+        json!({"mode": "strong", "shards": 2, "bytes_max": 100_000}),
+    )
+    .await;
+    let large = "/v1/namespaces/bank/raw/large";
+    assert_eq!(client.put(large, &vec![0; 100_000]).await.status, 204);
+    let until = Instant::now() + PATIENCE;
+    let mut paths = (0..).map(|number| format!("/v1/namespaces/bank/raw/{number}"));
+    for is_full in [true, false] {
+        loop {
+            let answer = client.put(&paths.next().unwrap(), b"x").await;
+            assert!(answer.status == 204 || answer.code() == "QUOTA_EXCEEDED");
+            if (answer.status != 204) == is_full {
+                break;
+            }
+            assert!(Instant::now() < until);
+            sleep(Duration::from_millis(20)).await;
+        }
+        client.delete(large).await;
+    }
+}

@@ -1,0 +1,164 @@
+//! Renders the Prometheus metrics for the shards of strong namespaces.
+//!
+//! The figures come from this node alone. They are summed by namespace, because a series for each
+//! shard could be 4,096 series on every node.
+
+use std::collections::BTreeMap;
+
+use ringwood_node::Strong;
+use ringwood_protocol::raft::Role;
+use ringwood_protocol::topology::{Group, Topology};
+use ringwood_strong::group::{CopyState, Status};
+use ringwood_types::NamespaceId;
+
+use crate::backend::Backend;
+use crate::telemetry::{Page, label};
+
+/// The figures of this node's copies of one namespace.
+#[derive(Clone, Copy, Default)]
+struct Totals {
+    running: u64,
+    led: u64,
+    leaderless: u64,
+    resting: u64,
+    damaged: u64,
+    elections: u64,
+    lag: u64,
+    prepared: u64,
+    keys: u64,
+    bytes: u64,
+    history_bytes: u64,
+}
+
+impl Totals {
+    fn add(&mut self, status: &Status) {
+        let is_running = status.state == CopyState::Running;
+        self.running += u64::from(is_running);
+        self.leaderless += u64::from(is_running && status.leader.is_none());
+        self.resting += u64::from(status.is_resting);
+        self.damaged += u64::from(matches!(status.state, CopyState::Damaged { .. }));
+        self.elections += status.elections_won;
+        self.history_bytes += status.history_len;
+        if status.role == Some(Role::Leader) {
+            self.led += 1;
+            self.lag = (status.followers.iter().map(|one| one.lag)).fold(self.lag, u64::max);
+            self.prepared += status.prepared as u64;
+            self.keys += u64::try_from(status.usage.keys).unwrap_or(0);
+            self.bytes += u64::try_from(status.usage.bytes).unwrap_or(0);
+        }
+    }
+}
+
+/// The name, the type and the help of a metric, and its value for a namespace.
+type Metric = (&'static str, &'static str, &'static str, fn(&Totals) -> u64);
+
+const METRICS: [Metric; 11] = [
+    (
+        "ringwood_strong_shards",
+        "gauge",
+        "Shards of which this node has a running copy.",
+        |totals| totals.running,
+    ),
+    (
+        "ringwood_strong_shards_led",
+        "gauge",
+        "Shards that this node leads.",
+        |totals| totals.led,
+    ),
+    (
+        "ringwood_strong_shards_leaderless",
+        "gauge",
+        "Shards whose copy on this node knows no leader.",
+        |totals| totals.leaderless,
+    ),
+    (
+        "ringwood_strong_shards_resting",
+        "gauge",
+        "Idle shards whose copy on this node runs no Raft timers.",
+        |totals| totals.resting,
+    ),
+    (
+        "ringwood_strong_shards_damaged",
+        "gauge",
+        "Shards whose copy on this node cannot be read.",
+        |totals| totals.damaged,
+    ),
+    (
+        "ringwood_strong_elections_total",
+        "counter",
+        "Elections that the present copies on this node have won, including transfers of leadership.",
+        |totals| totals.elections,
+    ),
+    (
+        "ringwood_strong_follower_lag_entries",
+        "gauge",
+        "The most log entries that any follower lacks, among the shards that this node leads.",
+        |totals| totals.lag,
+    ),
+    (
+        "ringwood_strong_prepared_transactions",
+        "gauge",
+        "Transactions across shards that hold locks in the shards that this node leads.",
+        |totals| totals.prepared,
+    ),
+    (
+        "ringwood_strong_keys",
+        "gauge",
+        "Keys in the shards that this node leads.",
+        |totals| totals.keys,
+    ),
+    (
+        "ringwood_strong_bytes",
+        "gauge",
+        "Size of the keys and values in the shards that this node leads.",
+        |totals| totals.bytes,
+    ),
+    (
+        "ringwood_strong_history_bytes",
+        "gauge",
+        "Approximate size of the logs that this node keeps for watches and followers.",
+        |totals| totals.history_bytes,
+    ),
+];
+
+pub(super) async fn render(backend: &Backend, topology: &Topology, page: &mut Page) {
+    let groups = || topology.groups().iter();
+    let is_stuck = |group: &&Group| topology.is_group_stuck(group);
+    page.single(
+        "ringwood_cluster_shards_stuck",
+        "gauge",
+        "Shards of which a majority of the reported voters is permanently failed or has lost its disk.",
+        groups().filter(is_stuck).count(),
+    );
+    page.single(
+        "ringwood_cluster_shards_moving",
+        "gauge",
+        "Shards whose voters are being changed to match the replicas of their home partition.",
+        groups().filter(|group| !group.is_settled()).count(),
+    );
+    let totals = match topology.groups().is_empty() {
+        true => None,
+        false => backend.replication.strong.inspect(sum_by_namespace).await,
+    };
+    let totals = totals.unwrap_or_default();
+    let is_strong = |id| topology.groups().of(id).next().is_some();
+    let namespaces = topology.namespaces().filter(|one| is_strong(one.id));
+    let namespaces = Vec::from_iter(namespaces.map(|one| {
+        let totals = totals.get(&one.id).copied().unwrap_or_default();
+        (label("namespace", &one.name), totals)
+    }));
+    for (name, kind, help, value) in METRICS {
+        page.family(name, kind, help);
+        for (namespace, totals) in &namespaces {
+            page.sample("", namespace, value(totals));
+        }
+    }
+}
+
+fn sum_by_namespace(strong: &Strong) -> BTreeMap<NamespaceId, Totals> {
+    let mut totals = BTreeMap::<NamespaceId, Totals>::new();
+    for group in strong.driver().groups() {
+        (totals.entry(group.id().namespace).or_default()).add(&group.status());
+    }
+    totals
+}

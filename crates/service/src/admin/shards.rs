@@ -1,0 +1,119 @@
+//! Describes the shards of strong namespaces from the reports of all healthy nodes, and finds those
+//! that `accept-loss` must force.
+
+use std::collections::BTreeMap;
+
+use ringwood_api::error::Code;
+use ringwood_api::json::{ShardRow, ShardsReply, ShardsSummary};
+use ringwood_node::{GroupSurvey, ShardsReport};
+use ringwood_protocol::topology::{Command, GroupMember};
+use ringwood_types::NodeId;
+
+use super::snapshot::ClusterSnapshot;
+use crate::backend::Backend;
+use crate::error::{Result, ServiceError};
+
+/// The reports of the nodes that responded.
+pub(super) struct ShardReports<'a> {
+    snapshot: &'a ClusterSnapshot,
+    reports: BTreeMap<NodeId, ShardsReport>,
+}
+
+impl<'a> ShardReports<'a> {
+    /// Asks this node and its healthy peers. A cluster without strong namespaces sends no request.
+    pub(super) async fn collect(backend: &Backend, snapshot: &'a ClusterSnapshot) -> Self {
+        let mut reports = BTreeMap::new();
+        if !snapshot.topology.groups().is_empty() {
+            let me = backend.node.identity().node;
+            if let Some(member) = backend.member() {
+                let peers: Vec<NodeId> = snapshot.healthy_nodes().filter(|&id| id != me).collect();
+                reports = member.shards(&peers).await;
+            }
+            let own = backend.replication.strong.report().await;
+            reports.extend(own.map(|report| (me, report)));
+        }
+        Self { snapshot, reports }
+    }
+
+    fn surveys(&self) -> Vec<GroupSurvey<'_>> {
+        GroupSurvey::all(&self.snapshot.topology, &self.reports)
+    }
+
+    pub(super) fn summary(&self) -> ShardsSummary {
+        let mut summary = ShardsSummary::default();
+        for survey in self.surveys() {
+            summary.count += 1;
+            summary.stuck += usize::from(survey.is_stuck());
+            summary.moving += usize::from(!survey.group.is_settled());
+            let Some((node, leader)) = survey.leader() else {
+                summary.leaderless += 1;
+                continue;
+            };
+            summary.lag_max = summary.lag_max.max(leader.lag);
+            *summary.leaders.entry(self.snapshot.name(node)).or_default() += 1;
+        }
+        summary
+    }
+
+    pub(super) fn list(&self) -> ShardsReply {
+        let namespaces = self.snapshot.topology.namespaces();
+        let names: BTreeMap<_, _> = namespaces.map(|one| (one.id, &one.name)).collect();
+        let row = |survey: &GroupSurvey<'_>| {
+            let name = names.get(&survey.group.id.namespace)?;
+            Some(self.row(name, survey))
+        };
+        let mut shards: Vec<ShardRow> = self.surveys().iter().filter_map(row).collect();
+        shards.sort_by(|a, b| a.namespace.cmp(&b.namespace));
+        ShardsReply { shards }
+    }
+
+    fn row(&self, namespace: &str, survey: &GroupSurvey<'_>) -> ShardRow {
+        let (group, leader) = (survey.group, survey.leader());
+        let names = |members: &[GroupMember]| {
+            Vec::from_iter(members.iter().map(|one| self.snapshot.name(one.node)))
+        };
+        let state = match leader {
+            None if survey.is_stuck() => "stuck",
+            None => "leaderless",
+            Some(_) if group.is_settled() => "ready",
+            Some(_) => "moving",
+        };
+        let copy = leader.or(survey.best_copy()).map(|(_, copy)| copy);
+        let mut voters = names(&group.voters);
+        voters.sort_unstable();
+        ShardRow {
+            namespace: namespace.to_owned(),
+            shard: group.id.shard,
+            state: state.to_owned(),
+            partition: group.home.get(),
+            generation: group.generation.get(),
+            leader: leader.map(|(node, _)| self.snapshot.name(node)),
+            term: copy.map_or(0, |copy| copy.term),
+            revision: copy.map_or(0, |copy| copy.commit).to_string(),
+            voters,
+            wanted: names(&group.target),
+            lag: copy.map_or(0, |copy| copy.lag),
+            keys: copy.map_or(0, |copy| copy.keys),
+            bytes: copy.map_or(0, |copy| copy.bytes),
+        }
+    }
+
+    /// Returns the commands that continue each stuck shard from its best surviving copy.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if a node that may have a better copy has not reported.
+    pub(super) fn force_stuck(&self) -> Result<Vec<Command>> {
+        let unreported = |node| {
+            let name = self.snapshot.name(node);
+            let detail = format!(
+                "{name} did not respond, and may have the most recent copy of a stuck shard, so \
+                 nothing was changed; start {name}, or run `ringwood cluster remove {name}` if it \
+                 is lost"
+            );
+            ServiceError::new(Code::Unavailable, detail)
+        };
+        let stuck = self.surveys().into_iter().filter(GroupSurvey::is_stuck);
+        let commands = stuck.filter_map(|survey| survey.force().map_err(unreported).transpose());
+        commands.collect()
+    }
+}
