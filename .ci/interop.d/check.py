@@ -19,6 +19,7 @@ from data import use_data
 from metrics import check_metrics
 from nodes import PATIENCE, node
 from replies import expect, expect_problem
+from strong import use_strong
 
 MEMBER = ("--peer-listen", "127.0.0.1:0")
 
@@ -29,6 +30,7 @@ def main(binary: Path) -> None:
         with connect(url, contract) as client:
             use_any_node(client)
             use_backups(client)
+            use_strong(client, contract)
             check_metrics(scrape(client))
     print("standalone node: ok")
 
@@ -38,6 +40,7 @@ def main(binary: Path) -> None:
             admin.replicate_on_two_nodes(client)
             use_any_node(client)
             admin.use_cluster_changes(client)
+            use_strong(client, contract)
             too_many = get_get_v_1_kv_key.sync("batch", client=client, r=3)
             expect_problem("INSUFFICIENT_REPLICAS", too_many)
             check_metrics(

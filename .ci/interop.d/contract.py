@@ -16,8 +16,10 @@ UNDESCRIBED_HEADERS = {
     "content-security-policy",
     "content-type",
     "date",
+    "transfer-encoding",
     "x-content-type-options",
 }
+STREAM = "application/x-ndjson"
 
 
 class Contract:
@@ -41,12 +43,21 @@ class Contract:
         unknown = set(response.headers) - known
         assert not unknown, f"{name}: the headers {unknown} are not described"
 
+        if STREAM in described.get("content", {}):
+            # The body never ends. Its reader passes each line to `check_line`.
+            assert response.headers["content-type"] == STREAM, name
+            return
         assert bool(response.read()) == ("content" in described), f"{name}: wrong presence of body"
         for media_type, content in described.get("content", {}).items():
             assert response.headers["content-type"].startswith(media_type), name
             if media_type.endswith("json"):
                 schema = {**content["schema"], "components": self._components}
                 Draft202012Validator(schema).validate(response.json())
+
+    def check_line(self, line: object) -> None:
+        """Fails unless the document describes a line of a watch."""
+        schema = {"$ref": "#/components/schemas/WatchLine", "components": self._components}
+        Draft202012Validator(schema).validate(line)
 
     def unused_actions(self) -> set[str]:
         """Returns the kinds of operation that no response has come from."""
@@ -58,7 +69,7 @@ class Contract:
         matching = [
             template
             for template in self._paths
-            if re.fullmatch(template.replace("{ns}", "[^/]+").replace("{key}", ".*"), path)
+            if re.fullmatch(re.sub("{ns}|{id}", "[^/]+", template).replace("{key}", ".*"), path)
         ]
         # A literal path wins over a template.
         best = min(matching, key=lambda template: template.count("{"))

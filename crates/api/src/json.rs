@@ -4,8 +4,9 @@
 //! definitions. A request body (`…Body`) rejects unknown fields, which catches misspelled names.
 //! A response body (`…Reply`) ignores unknown fields, so a client works with a newer server.
 //!
-//! Timestamps are milliseconds since the Unix epoch. The doc comments of the types and fields are
-//! also their descriptions in `/openapi.json`.
+//! Timestamps are milliseconds since the Unix epoch. Revisions and lease ids are decimal strings,
+//! because many JSON parsers round 64-bit numbers. The doc comments of the types and fields are also
+//! their descriptions in `/openapi.json`.
 
 mod backup;
 mod batch;
@@ -17,9 +18,12 @@ mod crdt;
 mod encoding;
 mod hot_keys;
 mod kv;
+mod lease;
 mod namespace;
 mod node;
 mod strict_json;
+mod txn;
+mod watch;
 
 pub use backup::{
     BackupBody, BackupList, BackupNamespace, BackupRow, BackupStatus, JobReply, LastBackup,
@@ -40,9 +44,14 @@ pub use crdt::{CountBody, CounterReply, SetBody, SetReply};
 pub use encoding::{Encoding, KeyText, base64_decode};
 pub use hot_keys::{HotKeyRow, HotKeysReply};
 pub use kv::{EntryReply, PageReply, PutBody, WriteReply, WriteStatus};
+pub use lease::{LeaseBody, LeaseReply, LockBody, LockReply, RevokeReply};
 pub use namespace::{CreateBody, DropReply, NamespaceList, NamespaceReply, Policy, PolicyChange};
 pub use node::{
     CheckpointBody, CheckpointReply, CheckpointState, Damage, LimitsReply, NodeReply, NodeState,
     TornTail, VerifyReply,
 };
 pub use strict_json::{Object, object, objects};
+pub use txn::{
+    Comparison, TxnBody, TxnCondition, TxnOp, TxnOperation, TxnReply, TxnResult, TxnStatus,
+};
+pub use watch::{DeleteCause, EventOp, WatchEvent, WatchLine};

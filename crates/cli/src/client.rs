@@ -5,9 +5,9 @@
 //! server is down and another one is configured, the client fails over: always for a read, and for
 //! a write only if the write is known not to have been applied.
 //!
-//! `data` and `batch` hold the operations, and `types` and `consistency` their arguments and
-//! results. `servers` tracks the current server, `connection` opens connections, `response` rejects
-//! responses that are not Ringwood's, and `error` classifies failures.
+//! `data`, `batch`, `strong` and `watch` hold the operations, and `types` and `consistency` their
+//! arguments and results. `servers` tracks the current server, `connection` opens connections,
+//! `response` rejects responses that are not Ringwood's, and `error` classifies failures.
 
 mod batch;
 mod connection;
@@ -16,7 +16,9 @@ mod data;
 mod error;
 mod response;
 mod servers;
+mod strong;
 mod types;
+mod watch;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -25,15 +27,17 @@ use ringwood_api::json::{LimitsReply, NodeReply};
 use ringwood_node::DEFAULT_NAMESPACE;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use ureq::Agent;
 use ureq::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use ureq::http::{self, HeaderMap, HeaderValue, Method};
+use ureq::{Agent, Body};
 
 pub(crate) use batch::{batch_capacity, len_in_batch};
 pub(crate) use consistency::{Consistency, Level};
 pub(crate) use error::ClientError;
 pub(crate) use response::Expected;
-pub(crate) use types::{PutOptions, Range, Reply, split_siblings};
+pub(crate) use strong::new_idempotency_key;
+pub(crate) use types::{Precondition, PutOptions, Range, Reply, split_siblings};
+pub(crate) use watch::{Watch, Watched};
 
 use error::Access;
 use response::Response;
@@ -253,12 +257,24 @@ impl Client {
         })
     }
 
-    /// Sends a request to the current server, and fails over to the others while that is safe.
     fn send(&self, request: &Request<'_>) -> Result<Response> {
+        self.send_and(request, |response, server| {
+            Response::receive(response, request.expected, server, request.access())
+        })
+    }
+
+    /// Sends a request to the current server, and fails over to the others while that is safe.
+    /// `receive` gets the response and the server that sent it.
+    fn send_and<T>(
+        &self,
+        request: &Request<'_>,
+        receive: impl Fn(http::Response<Body>, &str) -> Result<T>,
+    ) -> Result<T> {
         let mut left = self.bases().len();
         loop {
             let server = self.base();
-            let result = self.send_to(server, request);
+            let sent = self.send_to(server, request);
+            let result = sent.and_then(|response| receive(response, server));
             left -= 1;
             let Err(error) = &result else { return result };
             if !error.is_server_down() {
@@ -272,7 +288,7 @@ impl Client {
         }
     }
 
-    fn send_to(&self, server: &str, request: &Request<'_>) -> Result<Response> {
+    fn send_to(&self, server: &str, request: &Request<'_>) -> Result<http::Response<Body>> {
         let mut head = http::Request::builder()
             .method(request.method.clone())
             .uri(format!("{server}{}", request.path));
@@ -284,8 +300,6 @@ impl Client {
             Some(body) => self.agent.run(head.body(body)?),
             None => self.agent.run(head.body(())?),
         };
-        let access = request.access();
-        let response = run().map_err(|error| connection::classify(&error, server, access))?;
-        Response::receive(response, request.expected, server, access)
+        run().map_err(|error| connection::classify(&error, server, request.access()))
     }
 }

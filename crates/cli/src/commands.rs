@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `serve`, `demo` | Run one node, or a cluster of local processes |
 //! | `kv`, `counters`, `namespaces` | Read and write data through the HTTP API |
+//! | `lock` | Run another program while holding a lock |
 //! | `import_export` | Bulk loads and dumps that resume after an interruption |
 //! | `backup` | Back up and restore a whole cluster |
 //! | `status`, `cluster` | Monitor and administer running nodes |
@@ -13,6 +14,8 @@
 //! | `bench` | Generate YCSB workloads |
 //! | `repl` | Run the other commands from an interactive prompt |
 //! | `config` | Print the effective configuration |
+//!
+//! `retry` is not a command. It holds the backoff that several commands share.
 
 pub(crate) mod backup;
 pub(crate) mod bench;
@@ -22,8 +25,27 @@ pub(crate) mod counters;
 pub(crate) mod demo;
 pub(crate) mod import_export;
 pub(crate) mod kv;
+pub(crate) mod lock;
 pub(crate) mod namespaces;
 pub(crate) mod offline;
 pub(crate) mod repl;
+mod retry;
 pub(crate) mod serve;
 pub(crate) mod status;
+
+use anyhow::Result;
+
+use crate::client::ClientError;
+use crate::outcome::Outcome;
+use crate::ui::output::{self, Format};
+
+/// Ends a command whose exit code 4 tells a script to try again later. An error that would share
+/// that code, such as a namespace of the wrong mode, gets the code 1 instead.
+fn fail_without_code_4(error: anyhow::Error, format: Format) -> Result<Outcome> {
+    let outcome = error.downcast_ref().map(ClientError::outcome);
+    if outcome != Some(Outcome::Precondition) {
+        return Err(error);
+    }
+    output::error(format, &error);
+    Ok(Outcome::Error)
+}

@@ -90,6 +90,9 @@ enum Command {
     Count(commands::kv::Count),
     Ttl(commands::kv::TimeToLive),
     Batch(commands::kv::Batch),
+    Txn(commands::kv::Txn),
+    Watch(commands::kv::Watch),
+    Lock(commands::lock::Lock),
     #[command(subcommand)]
     Counter(commands::counters::Counter),
     #[command(subcommand)]
@@ -187,6 +190,9 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Count(count) => count.run(&target.client()?, output),
         Command::Ttl(ttl) => ttl.run(&target.client()?, output),
         Command::Batch(batch) => batch.run(&target.client()?, output),
+        Command::Txn(txn) => txn.run(&target.client()?, output),
+        Command::Watch(watch) => watch.run(&target.client()?, output),
+        Command::Lock(lock) => lock.run(&target.client()?, output),
         Command::Counter(counter) => counter.run(&target.client()?, output),
         Command::Set(set) => set.run(&target.client()?, output),
         Command::Namespace(namespace) => namespace.run(&target.client()?, output),

@@ -7,7 +7,8 @@ use hyper::Method;
 use hyper::header::HeaderValue;
 use ringwood_api::error::Code;
 use ringwood_api::json::{
-    BatchBody, CompatBatchBody, CreateBody, Encoding, PutBody, base64_decode,
+    BatchBody, CompatBatchBody, CreateBody, Encoding, LeaseBody, LockBody, PutBody, TxnBody,
+    base64_decode,
 };
 use ringwood_node::Node;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -16,6 +17,7 @@ use tokio::sync::watch;
 
 use crate::http::app::App;
 use crate::http::handlers::batch;
+use crate::http::handlers::strong::txn;
 use crate::http::limits::Limits;
 use crate::http::request::allowed_hosts::AllowedHosts;
 use crate::http::request::query::{Query, percent_decode};
@@ -76,6 +78,15 @@ pub fn body(bytes: &[u8]) {
             assert_eq!(shown(item), shown(again));
         }
     }
+    if let Ok(body) = json::parse::<TxnBody>(bytes) {
+        for condition in &body.conditions {
+            let _ = txn::condition(condition, Encoding::Base64);
+        }
+    }
+    let _ = (
+        json::parse::<LeaseBody>(bytes),
+        json::parse::<LockBody>(bytes),
+    );
     let _ = json::parse::<CompatBatchBody>(bytes).map(CompatBatchBody::into_batch);
     let _ = json::parse::<CreateBody<ringwood_node::Policy>>(bytes);
     let _ = json::parse::<ringwood_node::PolicyChange>(bytes);

@@ -4,12 +4,14 @@
 //! - [`Budget`] limits the bytes that all requests hold together.
 //! - `Admission` limits the number of requests in flight, and applies the storage engine's write
 //!   backpressure to every write.
+//! - `Waiters` limits the number of watches and of requests for locks.
 
 mod budget;
 mod control;
 mod deadline;
 mod gauge_guard;
 mod limits;
+mod waiters;
 
 pub use budget::{Budget, Reservation};
 pub(crate) use control::Admission;
@@ -17,3 +19,5 @@ pub use control::RequestPermit;
 pub use deadline::Deadline;
 pub use gauge_guard::GaugeGuard;
 pub use limits::Limits;
+pub use waiters::WaiterPermit;
+pub(crate) use waiters::Waiters;

@@ -1,16 +1,22 @@
-//! The operations on user data: keys ([`Kv`]), counters ([`Counters`]) and sets ([`Sets`]).
+//! The operations on user data: keys ([`Kv`]), counters ([`Counters`]) and sets ([`Sets`]) in
+//! eventual namespaces, and all operations of strong namespaces ([`Strong`]).
 //!
 //! Counters and sets are conflict-free replicated data types (CRDTs) that are built on the key
-//! operations. All writes pass through `Kv`, which applies write backpressure.
+//! operations. Their writes pass through `Kv`, which applies write backpressure.
 
 mod consistency;
 mod counters;
 mod kv;
 mod results;
 mod sets;
+mod strong;
 
 pub use consistency::RequestedConsistency;
 pub use counters::{Counter, Counters, Increment};
 pub use kv::{Kv, PendingRead, Read, WriteOptions};
 pub use results::{BatchResults, ItemResult, Lookup, Missing, ScanPage, Written};
 pub use sets::{SetKey, Sets};
+pub use strong::{
+    Committed, KeyState, LOCK_WAIT_MAX, LeaseState, LeaseTarget, ReadOptions, Requirement, Strong,
+    StrongBatch, StrongWrite,
+};

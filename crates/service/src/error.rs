@@ -1,5 +1,7 @@
 //! The transport-free error of all operations, and the mapping of lower-level errors to codes.
 
+mod strong;
+
 use std::borrow::Cow;
 use std::time::Duration;
 
@@ -73,6 +75,12 @@ impl ServiceError {
         tracing::error!("{DETAIL}");
         Self::new(Code::Internal, DETAIL)
     }
+
+    /// Like [`ServiceError::unexpected_reply`], for a write that may have been applied.
+    #[must_use]
+    pub fn unexpected_write_reply() -> Self {
+        Self::unexpected_reply().with_outcome(Outcome::Unknown)
+    }
 }
 
 impl From<NodeError> for ServiceError {
@@ -131,6 +139,7 @@ fn code_of(error: &NodeError) -> Code {
         NodeError::ActorGone => Code::ActorGone,
         NodeError::CounterOverflow => Code::CounterOverflow,
         NodeError::WrongNamespaceType { .. } => Code::OtherKind,
+        NodeError::Strong(error) => strong::code_of(error),
         _ => Code::Internal,
     }
 }

@@ -10,7 +10,7 @@
 //!
 //! | Module | Subject |
 //! |---|---|
-//! | [`data`] | Get, put, delete, scan, batch, counters and sets |
+//! | [`data`] | Get, put, delete, scan, batch, counters and sets; transactions, watches, leases and locks |
 //! | [`admin`] | Namespaces, cluster views and changes, node status, verify and checkpoint |
 //! | [`backup`] | Backup, restore and their schedule, as cluster jobs |
 //! | [`auth`] | Bearer tokens and principals |

@@ -6,17 +6,17 @@
 use std::sync::Arc;
 
 use ringwood_env::{Clock, UnixMillis};
-use ringwood_node::Node;
+use ringwood_node::{Namespace, Node};
 use tokio::sync::watch;
 
 use crate::admin::{
     ClusterControl, ClusterView, LatestPlan, Maintenance, MaintenanceSlot, Namespaces, Status,
 };
-use crate::admission::{Limits, RequestPermit};
+use crate::admission::{Limits, RequestPermit, WaiterPermit, Waiters};
 use crate::auth::{self, Credentials, Principal, TokenStore};
 use crate::backend::{Backend, Stage};
 use crate::backup::{BackupRuntime, Backups};
-use crate::data::{Counters, Kv, Sets};
+use crate::data::{Counters, Kv, Sets, Strong};
 use crate::error::Result;
 use crate::housekeeping;
 use crate::runtime::{Member, ReplicationDriver};
@@ -25,6 +25,7 @@ use crate::runtime::{Member, ReplicationDriver};
 pub struct Service {
     backend: Arc<Backend>,
     backups: BackupRuntime,
+    waiters: Waiters,
     /// `None` disables authentication.
     tokens: Option<TokenStore>,
     latest_plan: LatestPlan,
@@ -43,10 +44,12 @@ impl Service {
         clock: &dyn Clock,
         stage: watch::Receiver<Stage>,
     ) -> Self {
+        let waiters = Waiters::new(limits.requests, stage.clone());
         let backend = Arc::new(Backend::new(node, limits, clock.wall(), stage));
         Self {
             backups: BackupRuntime::new(Arc::clone(&backend)),
             backend,
+            waiters,
             tokens,
             latest_plan: LatestPlan::default(),
             maintenance_slot: MaintenanceSlot::default(),
@@ -61,6 +64,12 @@ impl Service {
     /// Runs the node's periodic work and its backup jobs. The future never completes; drop it to stop the work.
     pub async fn run_housekeeping(&self) {
         tokio::join!(housekeeping::run(&self.backend), self.backups.run());
+    }
+
+    /// Passes the leadership of this node's shards to other replicas, so that stopping the node
+    /// causes no election. Returns within a second.
+    pub async fn hand_over(&self) {
+        self.backend.replication.strong.hand_over().await;
     }
 
     /// Identifies the client that sent `credentials`.
@@ -84,7 +93,30 @@ impl Service {
         self.backend.admission.admit()
     }
 
-    /// Returns the operations on keys.
+    /// Counts a watch or a request for a lock until the permit is dropped. These requests need no
+    /// [`RequestPermit`].
+    ///
+    /// # Errors
+    /// `OVERLOADED` if there are already [`Limits::requests`] of them.
+    pub fn admit_waiter(&self) -> Result<WaiterPermit> {
+        self.waiters.admit()
+    }
+
+    /// Returns the number of open watches and of requests for locks.
+    #[must_use]
+    pub fn waiter_count(&self) -> usize {
+        self.waiters.count()
+    }
+
+    /// Returns the operations on a strong namespace.
+    ///
+    /// # Errors
+    /// `OTHER_KIND` if the namespace is eventual.
+    pub fn strong<'a>(&'a self, namespace: &'a Arc<Namespace>) -> Result<Strong<'a>> {
+        Strong::new(&self.backend, &self.waiters, namespace)
+    }
+
+    /// Returns the operations on the keys of eventual namespaces.
     #[must_use]
     pub fn kv(&self) -> Kv<'_> {
         Kv::new(&self.backend)

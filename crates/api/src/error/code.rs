@@ -53,7 +53,7 @@ codes! {
     KeyEmpty 400 "KEY_EMPTY" false "The key is empty"
         "A key must have at least one byte.";
     ParameterInvalid 400 "PARAMETER_INVALID" false "Invalid parameter"
-        "A query parameter or a field of a batch item or an increment is unknown, repeated or has an invalid value.";
+        "A query parameter or a field of the body is unknown, repeated or has an invalid value.";
     HeaderInvalid 400 "HEADER_INVALID" false "Invalid header"
         "A header such as `Ringwood-Consistency` or `Content-Type` has an invalid value.";
     JsonInvalid 400 "JSON_INVALID" false "Invalid JSON body"
@@ -69,7 +69,11 @@ codes! {
     ContextInvalid 400 "CONTEXT_INVALID" false "Invalid causal context"
         "The causal context is malformed or was not issued for this key.";
     CursorInvalid 400 "CURSOR_INVALID" false "Invalid cursor"
-        "The cursor is malformed or was not issued for this range.";
+        "The cursor or range token is malformed, or was not issued for this range.";
+    RevisionInvalid 400 "REVISION_INVALID" false "Invalid revision"
+        "A revision or fencing token is not a decimal number in quotes, as responses return it.";
+    LeaseInvalid 400 "LEASE_INVALID" false "Invalid lease id"
+        "A lease id is not a decimal number, or a JSON body has it without quotes.";
     BodyIncomplete 400 "BODY_INCOMPLETE" false "Incomplete body"
         "The request body ended before its announced length or its last chunk.";
     PartialWrite 400 "CONTENT_RANGE_UNSUPPORTED" false "Partial writes not supported"
@@ -90,6 +94,8 @@ codes! {
         "No cluster member has this name or id.";
     NamespaceNotFound 404 "NAMESPACE_NOT_FOUND" false "Namespace not found"
         "No namespace has this name.";
+    LeaseNotFound 404 "LEASE_NOT_FOUND" false "Lease not found"
+        "The lease has expired, was revoked or never existed.";
     BackupNotFound 404 "BACKUP_NOT_FOUND" false "Backup not found"
         "The target holds no complete backup, or none with this id.";
     BackupJobNotFound 404 "BACKUP_JOB_NOT_FOUND" false "No backup job is running"
@@ -112,10 +118,18 @@ codes! {
         "The key has reached the limit on concurrent values; read it and write with its context.";
     CounterOverflow 409 "COUNTER_OVERFLOW" false "Counter overflow"
         "The value or the change does not fit in a signed 64-bit integer.";
+    NotAnInteger 409 "NOT_AN_INTEGER" false "The value is not an integer"
+        "A counter operation in a strong namespace found a value that is not a decimal 64-bit integer.";
+    LockHeld 409 "LOCK_HELD" true "The lock is held"
+        "Another lease held the lock until the end of the wait, or the key is an ordinary key.";
+    LeaseExists 409 "LEASE_EXISTS" false "Lease already exists"
+        "The id that the client chose for a new lease is in use.";
+    LeaseLimitReached 409 "LEASE_LIMIT_REACHED" false "Lease limit reached"
+        "The shard has too many leases, or the lease has too many keys.";
     ActorGone 409 "ACTOR_GONE" false "Counter actor is no longer a replica"
         "The replica that the increment names as its `actor` no longer stores the counter.";
     OtherKind 409 "OTHER_KIND" false "Wrong namespace type"
-        "The operation does not match the conflict policy of the namespace, for example an increment in a namespace of plain values.";
+        "The operation does not match the mode or the conflict policy of the namespace, for example a transaction in an eventual namespace.";
     NodeAlone 409 "NODE_ALONE" false "The node is standalone"
         "The operation needs a cluster, and the node was started without `--peer-listen`.";
     NodeLives 409 "NODE_LIVES" false "The node is not down"
@@ -140,8 +154,12 @@ codes! {
         "Another request changed the same namespace or settings first.";
     ClusterRefused 409 "CLUSTER_REFUSED" false "The cluster rejected the change"
         "The change is not allowed in the current state of the cluster; the detail gives the reason.";
+    HistoryCompacted 410 "HISTORY_COMPACTED" false "History compacted"
+        "The changes after the watch's cursor have been dropped; scan the keys again and watch from the scan's `watch_cursor`.";
+    SnapshotExpired 410 "SNAPSHOT_EXPIRED" false "Snapshot expired"
+        "The snapshot of a scan was unused for too long, or a shard's leader changed; start the scan again.";
     PreconditionFailed 412 "PRECONDITION_FAILED" false "Precondition failed"
-        "The `If-Match` header of a read does not list the current version.";
+        "The key is not in the state that `If-Match`, `If-None-Match` or a fencing token requires.";
     BackupJobRunning 409 "BACKUP_JOB_RUNNING" false "A backup job is running"
         "A cluster runs one backup, verification, prune or restore at a time.";
     NamespaceNotEmpty 409 "NAMESPACE_NOT_EMPTY" false "The namespace has data"
@@ -156,6 +174,8 @@ codes! {
         "The JSON body exceeds the size limit for batches.";
     BatchTooLarge 413 "BATCH_TOO_LARGE" false "The batch is too large"
         "The batch has too many items or too many bytes.";
+    TransactionTooLarge 413 "TRANSACTION_TOO_LARGE" false "The transaction is too large"
+        "The transaction has too many conditions or operations, or reads or writes too much data.";
     EncodingUnsupported 415 "CONTENT_ENCODING_UNSUPPORTED" false "Content encoding not supported"
         "The server does not accept compressed request bodies.";
     RangeNotSatisfiable 416 "RANGE_NOT_SATISFIABLE" false "Byte range not satisfiable"
@@ -168,8 +188,16 @@ codes! {
         "A cluster setting is out of range or contradicts another setting.";
     ValueNotUtf8 422 "VALUE_NOT_UTF8" false "The value is not UTF-8"
         "The request asked for the encoding `utf8`, and the value is not UTF-8 text.";
-    ConditionUnsupported 422 "CONDITION_UNSUPPORTED" false "Conditional writes not supported"
-        "A write has a precondition such as `If-Match`, which only reads support.";
+    ConditionUnsupported 422 "CONDITION_UNSUPPORTED" false "Condition not supported"
+        "The write has a precondition that cannot be checked; `If-Match` and `If-None-Match` need a write of one key in a strong namespace.";
+    FutureRevision 422 "FUTURE_REVISION" false "The revision is in the future"
+        "The request names a revision that the shard has not reached, for example one from another shard or namespace.";
+    TransactionInvalid 422 "TRANSACTION_INVALID" false "Invalid transaction"
+        "The parts of the request cannot run together, for example an `else` branch across shards.";
+    LeaseOfOtherShard 422 "LEASE_OF_OTHER_SHARD" false "The lease belongs to another shard"
+        "A key can be attached only to a lease of its own shard; grant one with `for_key`.";
+    IdempotencyKeyReused 422 "IDEMPOTENCY_KEY_REUSED" false "Idempotency key reused"
+        "The `Idempotency-Key` belongs to a different request of the last ten minutes.";
     BackupUnreadable 422 "BACKUP_UNREADABLE" false "The backup cannot be read"
         "An object of the backup is missing or corrupt, or has a newer format.";
     BackupTargetRefused 422 "BACKUP_TARGET_REFUSED" false "The backup target cannot be used"
@@ -188,12 +216,16 @@ codes! {
         "The body must be sent with `Content-Length` or with `Transfer-Encoding: chunked` alone.";
     InsufficientReplicas 503 "INSUFFICIENT_REPLICAS" true "Quorum not reached"
         "Fewer replicas responded than the consistency level requires.";
+    NoLeader 503 "NO_LEADER" true "The shard has no leader"
+        "The node found no leader for a shard of a strong namespace; a majority of the shard's replicas may be down or unreachable.";
+    WriteUnconfirmed 503 "WRITE_UNCONFIRMED" true "Write not confirmed"
+        "A shard did not confirm a write, which may still take effect; a retry is safe with the same `Idempotency-Key`.";
     Contended 503 "CONTENDED" true "Write contention"
-        "A sloppy write reached too few replicas, and a later write of the same key overtook every attempt.";
+        "Later writes of the same key overtook every attempt of a sloppy write, or other transactions kept the keys locked until the deadline.";
     ClusterUndecided 503 "CLUSTER_UNDECIDED" true "Metadata quorum unavailable"
         "The metadata Raft group did not commit the change in time, and may still commit it.";
     Overloaded 503 "OVERLOADED" true "The server is overloaded"
-        "The server reached a limit on connections, requests in flight, disk reads or memory.";
+        "The server reached a limit on connections, requests in flight, watches, disk reads or memory.";
     WritesStalled 503 "WRITES_STALLED" true "Writes are stalled"
         "Writes are paused until flushes and compactions catch up.";
     StoreFailed 503 "STORE_FAILED" false "The store has failed"

@@ -11,7 +11,7 @@ pub struct CountBody {
     #[serde(default = "one")]
     pub by: i64,
     /// An idempotency key. A retry with the same id within an hour counts once, provided that the
-    /// replicas of the counter do not change.
+    /// replicas of the counter do not change. In a strong namespace it counts once within ten minutes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// The replica that must apply the increment, from the `Ringwood-Actor` response header. With

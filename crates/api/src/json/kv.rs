@@ -78,16 +78,21 @@ pub struct WriteReply<T = String> {
     pub key64: Option<String>,
     /// `stored` or `deleted`.
     pub status: WriteStatus,
-    /// The version that identifies this write.
+    /// The version that identifies this write. In a strong namespace it equals `revision`.
     #[schema(value_type = String)]
     pub version: T,
-    /// The causal context to send with a write that replaces this one.
+    /// In a strong namespace: the revision of the write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
+    /// The causal context to send with a write that replaces this one. It is empty in a strong
+    /// namespace.
     #[schema(value_type = String)]
     pub context: T,
     /// The expiry time, in milliseconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<u64>,
-    /// The number of replicas that acknowledged the write and the total, such as `2/3`.
+    /// The number of replicas that acknowledged the write and the total, such as `2/3`. In a strong
+    /// namespace it is `quorum`.
     #[schema(value_type = String)]
     pub replicas: Cow<'static, str>,
     /// The names of the replicas that acknowledged the write, if the key has several replicas.
@@ -118,10 +123,20 @@ pub struct EntryReply<T = String> {
     /// The media type that was stored with the value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
-    /// The version of the write that stored the value.
+    /// The version of the write that stored the value. In a strong namespace it equals `revision`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub version: Option<T>,
+    /// In a strong namespace: the revision of the latest write of the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
+    /// In a strong namespace: the revision that created the key. For a lock, this is the fencing
+    /// token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub create_revision: Option<String>,
+    /// In a strong namespace: the lease whose end deletes the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lease: Option<String>,
     /// All values, newest first, if concurrent writes left more than one.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(no_recursion, value_type = Option<Vec<EntryReply>>)]
@@ -153,6 +168,9 @@ impl<T> Default for EntryReply<T> {
             encoding: None,
             content_type: None,
             version: None,
+            revision: None,
+            create_revision: None,
+            lease: None,
             values: None,
             context: None,
             ttl: None,
@@ -207,4 +225,12 @@ pub struct PageReply<T = String> {
     pub items: Vec<EntryReply<T>>,
     /// The cursor for the next page, or `null` on the last page.
     pub cursor: Option<String>,
+    /// In a strong namespace: the `range` of a transaction's condition that the part of the range
+    /// which this page covers is unchanged.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub range_token: Option<String>,
+    /// In a strong namespace: the cursor from which a watch delivers every change that the scan
+    /// lacks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub watch_cursor: Option<String>,
 }

@@ -4,11 +4,11 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 use ringwood_api::error::Code;
 use ringwood_api::json::{EntryReply, NamespaceReply, PageReply};
 use serde::Deserialize;
-use ureq::http::header::{CONTENT_TYPE, EXPECT};
+use ureq::http::header::{CONTENT_TYPE, EXPECT, IF_MATCH, IF_NONE_MATCH};
 use ureq::http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::response::{Expected, Response};
-use super::types::{PutOptions, Range, Reply, Value, keep_stored_fields};
+use super::types::{Precondition, PutOptions, Range, Reply, Value, keep_stored_fields};
 use super::{Client, ClientError, Request, Result};
 
 /// Characters to escape in a path. Dots are escaped so that nothing normalizes `a/../b`.
@@ -41,6 +41,7 @@ impl Client {
         let headers = &mut request.headers;
         add_header(headers, CONTENT_TYPE, options.content_type.as_deref())?;
         add_header(headers, CONTEXT, options.context.as_deref())?;
+        add_precondition(headers, options.precondition)?;
         if value.len() > EXPECT_CONTINUE_LEN {
             // If the server rejects the value, its error arrives before the upload starts.
             // Otherwise the connection would break in mid-upload.
@@ -62,6 +63,8 @@ impl Client {
             content_type: response.header(CONTENT_TYPE.as_str()),
             version: version(&response),
             expires_at: expires_at.and_then(|text| text.parse().ok()),
+            create_revision: response.header("Ringwood-Create-Revision"),
+            lease: response.header("Ringwood-Lease"),
             bytes: response.body,
         })
     }
@@ -80,10 +83,16 @@ impl Client {
     ///
     /// # Errors
     /// [`ClientError`]. After `Lost`, the delete may have been applied.
-    pub(crate) fn delete(&self, key: &[u8], context: Option<&str>) -> Result<()> {
+    pub(crate) fn delete(
+        &self,
+        key: &[u8],
+        context: Option<&str>,
+        precondition: Option<Precondition>,
+    ) -> Result<()> {
         let path = self.for_write(self.raw_path(key));
         let mut request = Request::new(Method::DELETE, &path, Expected::Acknowledgement);
         add_header(&mut request.headers, CONTEXT, context)?;
+        add_precondition(&mut request.headers, precondition)?;
         self.send(&request).map(drop)
     }
 
@@ -105,6 +114,7 @@ impl Client {
             ("reverse=true", range.reverse),
             ("keys_only=true", range.keys_only),
             ("encoding=utf8", range.text),
+            ("snapshot=true", range.snapshot),
         ] {
             if on {
                 query.push(flag.to_owned());
@@ -149,10 +159,7 @@ impl Client {
         let key = percent_encode(key, PATH);
         match self.namespace.as_str() {
             "default" => format!("/kv/{key}"),
-            name => format!(
-                "/v1/namespaces/{}/raw/{key}",
-                utf8_percent_encode(name, NON_ALPHANUMERIC)
-            ),
+            _ => format!("{}/raw/{key}", self.namespace_path()),
         }
     }
 
@@ -171,11 +178,14 @@ impl Client {
     pub(super) fn json_path(&self, rest: &str) -> String {
         match self.namespace.as_str() {
             "default" => format!("/v1/{rest}"),
-            name => format!(
-                "/v1/namespaces/{}/{rest}",
-                utf8_percent_encode(name, NON_ALPHANUMERIC)
-            ),
+            _ => format!("{}/{rest}", self.namespace_path()),
         }
+    }
+
+    /// Returns the path of this namespace.
+    pub(super) fn namespace_path(&self) -> String {
+        let name = utf8_percent_encode(&self.namespace, NON_ALPHANUMERIC);
+        format!("/v1/namespaces/{name}")
     }
 
     /// Returns the path and query of a raw put.
@@ -183,6 +193,9 @@ impl Client {
         let mut path = self.raw_path(key);
         if let Some(ttl) = &options.ttl {
             path = with_parameter(path, "ttl", ttl);
+        }
+        if let Some(lease) = options.lease {
+            path = with_parameter(path, "lease", &lease.to_string());
         }
         if options.buffered {
             path = with_parameter(path, "durability", "buffered");
@@ -206,8 +219,22 @@ fn with_parameter(path: String, name: &str, value: &str) -> String {
     path + &format!("{separator}{name}={value}")
 }
 
+fn add_precondition(headers: &mut HeaderMap, precondition: Option<Precondition>) -> Result<()> {
+    match precondition {
+        None => Ok(()),
+        Some(Precondition::Absent) => add_header(headers, IF_NONE_MATCH, Some("*")),
+        Some(Precondition::Revision(revision)) => {
+            add_header(headers, IF_MATCH, Some(&format!("\"{revision}\"")))
+        }
+    }
+}
+
 /// Adds a header whose value the user supplied.
-fn add_header(headers: &mut HeaderMap, name: HeaderName, value: Option<&str>) -> Result<()> {
+pub(super) fn add_header(
+    headers: &mut HeaderMap,
+    name: HeaderName,
+    value: Option<&str>,
+) -> Result<()> {
     let Some(text) = value else { return Ok(()) };
     let value = HeaderValue::from_str(text).ok().filter(|_| text.is_ascii());
     let value = value.ok_or_else(|| {

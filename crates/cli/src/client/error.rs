@@ -151,7 +151,7 @@ impl ClientError {
             Self::BadUrl { .. } | Self::BadToken(_) => Outcome::Usage,
             Self::Rejected(problem) => match problem.status {
                 404 if !self.is(Code::RouteNotFound) => Outcome::NotFound,
-                409 | 412 => Outcome::Precondition,
+                409 | 410 | 412 => Outcome::Precondition,
                 408 | 429 | 503 | 504 | 507 => Outcome::Unavailable,
                 _ if self.is(Code::ConditionUnsupported) => Outcome::Precondition,
                 // The request is invalid on any server, or its token is missing or wrong.
@@ -192,6 +192,13 @@ impl ClientError {
                      fewer replicas, and a write with `--sloppy` can use other nodes, but reads \
                      can then miss recent writes",
                 ),
+                Code::ConditionUnsupported => Some(
+                    "`ringwood namespace create NAME --mode strong` creates a namespace that \
+                     supports conditions; select it with --namespace",
+                ),
+                Code::NoLeader | Code::WriteUnconfirmed => {
+                    Some("`ringwood status` shows which nodes are down")
+                }
                 Code::DiskFull => {
                     Some("free space on the server's disk; writes resume without a restart")
                 }

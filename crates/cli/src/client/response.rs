@@ -6,15 +6,15 @@
 
 use ringwood_api::error::ProblemBody;
 use serde::de::DeserializeOwned;
-use ureq::Body;
 use ureq::http::header::{CONTENT_TYPE, LOCATION};
 use ureq::http::{self, HeaderMap, StatusCode};
+use ureq::{Body, BodyReader};
 
 use super::error::{Access, ClientError};
 use super::{Result, connection};
 
 /// Largest body that the client reads, in bytes.
-const RESPONSE_LEN_MAX: u64 = 1 << 30;
+pub(super) const RESPONSE_LEN_MAX: u64 = 1 << 30;
 /// Every response of Ringwood has this header.
 const REQUEST_ID: &str = "x-request-id";
 /// Every successful response of the raw API has this header.
@@ -32,6 +32,8 @@ pub(crate) enum Expected {
     Json,
     /// The empty response to `Prefer: return=minimal`, or JSON if the preference was ignored.
     Minimal,
+    /// A stream of newline-delimited JSON.
+    Lines,
     Text,
     /// An error.
     Problem,
@@ -52,6 +54,7 @@ impl Expected {
                 headers.contains_key(PREFERENCE_APPLIED)
             }
             Self::Json | Self::Minimal => status.is_success() && has_type("application/json"),
+            Self::Lines => status.is_success() && has_type("application/x-ndjson"),
             Self::Text => status.is_success() && has_type("text/plain"),
             Self::Problem => status.as_u16() >= 400 && has_type("application/problem+json"),
         }
@@ -102,6 +105,17 @@ impl Response {
                 Err(ClientError::Rejected(Box::new(problem)))
             }
             _ => Err(response.foreign()),
+        }
+    }
+
+    /// Like [`Response::receive`] for [`Expected::Lines`], but returns the body unread.
+    pub(super) fn stream(
+        response: http::Response<Body>,
+        server: &str,
+    ) -> Result<BodyReader<'static>> {
+        match Expected::Lines.matches(response.status(), response.headers()) {
+            true => Ok(response.into_body().into_reader()),
+            false => Err(Self::receive(response, Expected::Lines, server, Access::Read)?.foreign()),
         }
     }
 

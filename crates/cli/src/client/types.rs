@@ -15,6 +15,9 @@ pub(crate) struct Value {
     pub(crate) expires_at: Option<u64>,
     /// Causal context to send with a write that replaces this value.
     pub(crate) context: Option<String>,
+    /// The revision that created the key. Only a strong namespace has one.
+    pub(crate) create_revision: Option<String>,
+    pub(crate) lease: Option<String>,
 }
 
 /// Options of a put.
@@ -25,6 +28,17 @@ pub(crate) struct PutOptions {
     pub(crate) buffered: bool,
     /// Causal context from an earlier read.
     pub(crate) context: Option<String>,
+    pub(crate) precondition: Option<Precondition>,
+    /// The lease whose end deletes the key.
+    pub(crate) lease: Option<u64>,
+}
+
+/// The state that a key of a strong namespace must have for a write to take effect.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Precondition {
+    /// The key's latest write has this revision.
+    Revision(u64),
+    Absent,
 }
 
 /// The parameters of a scan.
@@ -37,6 +51,8 @@ pub(crate) struct Range {
     pub(crate) keys_only: bool,
     /// Requests UTF-8 values as text instead of base64.
     pub(crate) text: bool,
+    /// Reads all pages from one snapshot of a strong namespace.
+    pub(crate) snapshot: bool,
     /// Maximum number of items in a page.
     pub(crate) page: usize,
 }

@@ -16,7 +16,7 @@ use crate::ui::output::{self, Format};
 /// Read and increment counters.
 ///
 /// Without --namespace, counters are stored in the namespace `counters`, which is created on first
-/// use.
+/// use. In a strong namespace, a counter is any key whose value is a decimal integer.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Counter {
     /// Print the value of a counter.

@@ -6,9 +6,9 @@
 //!
 //! `tree_import`, `tree_export`, `ndjson` and `csv` implement the formats. The last two only convert
 //! records, and leave the transfer to `import` and `export`. `window` sends the records of an import,
-//! and `value_field` interprets the value of a JSON item. The formats share `retry` (backoff),
-//! `journal` (resume state), `workers` (a thread pool), `pages` (a resumable scan) and `summary`
-//! (progress and totals).
+//! and `value_field` interprets the value of a JSON item. The formats share `journal` (resume
+//! state), `workers` (a thread pool), `pages` (a scan with retries) and `summary` (progress and
+//! totals).
 
 mod csv;
 mod export;
@@ -16,7 +16,6 @@ mod import;
 mod journal;
 mod ndjson;
 mod pages;
-mod retry;
 mod summary;
 mod tree_export;
 mod tree_import;

@@ -1,10 +1,12 @@
 //! The key-value commands: `put`, `get` and `ttl` in this file, and the commands for several keys
-//! in `delete`, `scan` and `batch`.
+//! in `delete`, `scan`, `batch`, `txn` and `watch`.
 
 mod batch;
 mod delete;
 mod display;
 mod scan;
+mod txn;
+mod watch;
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
@@ -19,7 +21,7 @@ use ringwood_api::error::Code;
 use ringwood_api::json::EntryReply;
 use serde_json::json;
 
-use crate::client::{Client, ClientError, PutOptions, split_siblings};
+use crate::client::{Client, ClientError, Precondition, PutOptions, split_siblings};
 use crate::config::units::Seconds;
 use crate::outcome::{Outcome, UsageError, unreadable};
 use crate::ui::human;
@@ -29,6 +31,8 @@ pub(crate) use batch::Batch;
 pub(crate) use delete::Delete;
 use display::{ValueDisplay, namespace_label, quoted};
 pub(crate) use scan::{Count, Keys, Scan};
+pub(crate) use txn::Txn;
+pub(crate) use watch::Watch;
 
 /// Bytes of a value that are read before the server's size limit is fetched.
 const UNCHECKED_LEN: usize = 256 << 10;
@@ -40,7 +44,8 @@ Examples:
   ringwood put greeting hello
   ringwood put photos/1 --file photo.jpg --content-type image/jpeg
   date | ringwood put now --ttl 1h30m
-  ringwood put nothing \"\"                       store an empty value")]
+  ringwood put nothing \"\"                       store an empty value
+  ringwood -n names put ada 1815 --if-absent    in a strong namespace: never overwrite")]
 pub(crate) struct Put {
     /// Key to write.
     key: String,
@@ -62,6 +67,16 @@ pub(crate) struct Put {
     /// Causal context from `get -o json`. The write replaces the siblings that this read returned.
     #[arg(long)]
     context: Option<String>,
+    /// Write only if the key still has this revision from `get -o json`, and otherwise exit with 4.
+    /// Needs a strong namespace.
+    #[arg(long, value_name = "REVISION")]
+    if_revision: Option<u64>,
+    /// Write only if the key does not exist, and otherwise exit with 4. Needs a strong namespace.
+    #[arg(long, conflicts_with = "if_revision")]
+    if_absent: bool,
+    /// Delete the key when this lease ends. Needs a strong namespace.
+    #[arg(long, value_name = "ID")]
+    lease: Option<u64>,
 }
 
 /// The value of `--ttl`.
@@ -131,7 +146,10 @@ impl Put {
     /// [`ClientError`], or if the value cannot be read.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let value = self.read_value(client)?;
+        let absent = self.if_absent.then_some(Precondition::Absent);
         let options = PutOptions {
+            precondition: self.if_revision.map(Precondition::Revision).or(absent),
+            lease: self.lease,
             ttl: self.ttl.map(Ttl::to_parameter),
             content_type: self.content_type,
             buffered: self.buffered,
@@ -245,10 +263,15 @@ impl Get {
                 Ok(text) => (text, "utf8"),
                 Err(error) => (STANDARD.encode(error.as_bytes()), "base64"),
             };
-            let reply = json!({
+            let mut reply = json!({
                 "key": self.key, "value": text, "encoding": encoding, "content_type": value.content_type,
                 "version": value.version, "expires_at": value.expires_at, "context": value.context,
             });
+            if let Some(created) = value.create_revision {
+                reply["revision"] = value.version.into();
+                reply["create_revision"] = created.into();
+                reply["lease"] = value.lease.into();
+            }
             output::json(&mut out, &reply)?;
             return Ok(Outcome::Done);
         }

@@ -54,10 +54,26 @@ pub(crate) struct Named {
 pub(crate) struct New {
     #[command(flatten)]
     named: Named,
+    /// Consistency mode. A strong namespace is linearizable and has compare-and-set, transactions,
+    /// watches and locks. The default is eventual.
+    #[arg(long, value_enum)]
+    mode: Option<Mode>,
+    /// Number of shards of a strong namespace: a power of two, up to the number of partitions. The
+    /// default is 1. It cannot be changed later.
+    #[arg(long, value_name = "N")]
+    shards: Option<u32>,
     /// How concurrent writes are resolved: the last write wins (lww), all values are kept
     /// (siblings), or the keys are counters or sets that merge automatically.
     #[arg(long, value_enum)]
     conflicts: Option<Conflicts>,
+}
+
+/// The consistency mode of a namespace.
+#[derive(Clone, Copy, Debug, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+enum Mode {
+    Eventual,
+    Strong,
 }
 
 /// The conflict resolution policy of a namespace.
@@ -79,6 +95,9 @@ struct Policy {
     /// Time to live of values written without one: seconds, or a duration such as 90s, 1h30m or 7d.
     #[arg(long, value_name = "TIME|none")]
     default_ttl: Option<Limit<Seconds>>,
+    /// How long a strong namespace keeps its changes for watches. The default is 5m.
+    #[arg(long, value_name = "TIME")]
+    history: Option<Seconds>,
     /// Acknowledge writes after they are synced to disk (synced) or before (buffered).
     #[arg(long, value_enum)]
     durability: Option<Durability>,
@@ -160,6 +179,7 @@ impl Policy {
             Durability::Buffered => "buffered".to_owned(),
         };
         PolicyChange {
+            history_seconds: self.history.map(|Seconds(seconds)| seconds),
             default_ttl: self
                 .default_ttl
                 .map(|limit| limit.0.map(|Seconds(seconds)| seconds)),
@@ -186,12 +206,17 @@ impl Namespace {
                     namespaces.iter().map(|one| row(one).to_vec()).collect()
                 })?;
             }
-            Self::Create(New { named, conflicts }) => {
-                let mut policy = json!(named.policy.change());
-                if let Some(conflicts) = conflicts {
-                    policy["conflicts"] = json!(conflicts);
+            Self::Create(new) => {
+                let mut policy = json!(new.named.policy.change());
+                let fixed = [
+                    ("mode", json!(new.mode)),
+                    ("shards", json!(new.shards)),
+                    ("conflicts", json!(new.conflicts)),
+                ];
+                for (field, value) in fixed.into_iter().filter(|(_, value)| !value.is_null()) {
+                    policy[field] = value;
                 }
-                let body = json!({ "name": named.name, "policy": policy });
+                let body = json!({ "name": new.named.name, "policy": policy });
                 report(&client.post("/v1/namespaces", &body)?, "created", format)?;
             }
             Self::Set(Named { name, policy }) => {
@@ -252,6 +277,13 @@ fn report(namespace: &Reply<NamespaceReply>, verb: &str, format: Format) -> Resu
 /// Returns the name, durability and limits of a namespace.
 fn row(NamespaceReply { name, policy }: &NamespaceReply) -> [String; 3] {
     let limits = [
+        policy.shards.map(|shards| match shards {
+            1 => "strong, 1 shard".to_owned(),
+            _ => format!("strong, {shards} shards"),
+        }),
+        policy
+            .history_seconds
+            .map(|seconds| format!("history {}", Span(seconds.saturating_mul(1000)))),
         Some(policy.conflicts.clone())
             .filter(|conflicts| !matches!(conflicts.as_str(), "" | "lww")),
         (!matches!(policy.routing.as_str(), "" | "whole-key"))

@@ -269,7 +269,7 @@ fn wants_stdin(name: &str, matches: &ArgMatches) -> bool {
     };
     match (name, matches.subcommand()) {
         ("put", _) => !matches.contains_id("value") && no_file(matches),
-        ("batch", _) => no_file(matches),
+        ("batch" | "txn", _) => no_file(matches),
         ("import", Some(("ndjson" | "csv", matches))) => no_file(matches),
         _ => false,
     }

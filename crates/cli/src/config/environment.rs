@@ -7,8 +7,8 @@
 use super::keys::{PREFIX, closest, keys, variable};
 use super::target::TOKEN_FILE;
 
-/// Variables that are not configuration keys, without the prefix: client options and the path of
-/// the configuration file.
+/// Variables that are not configuration keys, without the prefix: client options, the path of the
+/// configuration file, and the variables that `lock` sets.
 const NON_KEY_VARIABLES: &[&str] = &[
     "URL",
     "NAMESPACE",
@@ -18,6 +18,8 @@ const NON_KEY_VARIABLES: &[&str] = &[
     "SLOPPY",
     "TOKEN_FILE",
     "CONFIG",
+    "FENCING_TOKEN",
+    "LEASE",
 ];
 
 /// The `RINGWOOD_*` variables of a process.

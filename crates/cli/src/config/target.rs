@@ -23,6 +23,9 @@ const NAMESPACE: &str = "RINGWOOD_NAMESPACE";
 pub(crate) const TOKEN_FILE: &str = "RINGWOOD_TOKEN_FILE";
 /// The variable that sets the default of `--sloppy`.
 pub(crate) const SLOPPY: &str = "RINGWOOD_SLOPPY";
+/// The variables that `lock` sets for its program.
+pub(crate) const FENCING_TOKEN: &str = "RINGWOOD_FENCING_TOKEN";
+pub(crate) const LEASE: &str = "RINGWOOD_LEASE";
 
 /// The servers, namespace, credentials and consistency options of a client command.
 #[derive(Args, Clone, Debug)]
@@ -57,7 +60,8 @@ pub(crate) struct Target {
     pub(crate) token_file: Option<PathBuf>,
 
     /// Replicas that each read and write needs. The default is the namespace's level, or else a
-    /// quorum. `eventual` is an alias of `one`, and `strong` of `quorum`.
+    /// quorum. `eventual` is an alias of `one`, and `strong` of `quorum`. In a strong namespace, a
+    /// read at `one` may be stale, and any other read is linearizable.
     #[arg(
         long,
         global = true,

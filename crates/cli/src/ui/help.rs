@@ -16,6 +16,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "put", "get", "delete", "scan", "keys", "count", "ttl", "batch", "counter", "set",
         ],
     ),
+    ("Strong namespaces", &["txn", "watch", "lock"]),
     ("Monitor and explore", &["status", "repl", "bench"]),
     ("Cluster", &["cluster"]),
     ("Namespaces and data", &["namespace", "import", "export"]),

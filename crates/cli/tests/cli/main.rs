@@ -27,6 +27,7 @@ mod s3;
 mod settings;
 mod shortcuts;
 mod siblings;
+mod strong;
 mod support;
 mod terminal;
 mod tokens;

@@ -1,11 +1,12 @@
 //! The state that all HTTP connections of a server share.
 
+use std::mem::take;
 use std::sync::Arc;
 
 use ringwood_api::error::Code;
 use ringwood_env::{Clock, SystemClock};
 use ringwood_node::Node;
-use ringwood_service::admission::Budget;
+use ringwood_service::admission::{Budget, WaiterPermit};
 use ringwood_service::telemetry::LogLimiter;
 use ringwood_service::{Service, Stage};
 use tokio::sync::watch;
@@ -18,6 +19,7 @@ use super::request::request_id::RequestIds;
 use super::request::tokens::Tokens;
 use super::response::FullResponse;
 use super::response::problem::{Problem, Result};
+use super::transport::response_body::ResponseBody;
 use super::transport::response_budget::ResponseBudget;
 
 /// The service, together with the limits, budgets and metrics of the HTTP adapter.
@@ -62,13 +64,30 @@ impl App {
     /// The error in `result`, or [`Code::Overloaded`] if no memory becomes free.
     pub(crate) async fn reserve(&self, result: Result<FullResponse>) -> Result<FullResponse> {
         let mut response = result?;
-        let body = response.body_mut();
+        if response.body().needs_reservation() {
+            // Without the box, the future of every request would have room for a second body.
+            let reserved = Box::pin(self.reserve_body(take(response.body_mut()))).await?;
+            *response.body_mut() = reserved;
+        }
+        Ok(response)
+    }
+
+    /// Like [`App::reserve`], for a body or a part of a streamed one.
+    pub(crate) async fn reserve_body(&self, mut body: ResponseBody) -> Result<ResponseBody> {
         if body.needs_reservation() {
             let until = Instant::now() + self.limits.answer_wait;
             let reservation = self.responses.reserve_for_built(body.len(), until).await;
             body.hold(reservation.ok_or_else(response_memory_exhausted)?);
         }
-        Ok(response)
+        Ok(body)
+    }
+
+    /// Admits a watch or a request for a lock.
+    pub(crate) fn admit_waiter(&self) -> Result<WaiterPermit> {
+        match self.responses.is_full() {
+            true => Err(response_memory_exhausted()),
+            false => Ok(self.service.admit_waiter()?),
+        }
     }
 
     /// Like [`App::reserve`], but without waiting. Returns `false` if memory is needed and not free.

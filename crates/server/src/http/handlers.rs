@@ -11,14 +11,22 @@ mod namespaces;
 mod node;
 pub(crate) mod raw;
 mod sets;
+pub(crate) mod strong;
 
 use self::call::Call;
+use super::request::preconditions;
 use super::response::FullResponse;
 use super::response::problem::Result;
 use super::routes::Action;
 
 /// Runs the handler for the route of `call`.
-pub(crate) async fn dispatch(call: Call<'_>) -> Result<FullResponse> {
+pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
+    if let Some(namespace) = call.strong_namespace() {
+        return Box::pin(strong::dispatch(call, namespace)).await;
+    }
+    if !call.is_read() {
+        preconditions::reject_on_write(&call.headers)?;
+    }
     match call.route.action {
         Action::RawGet => raw::get(call).await,
         Action::RawPut => raw::put(call).await,
@@ -33,6 +41,18 @@ pub(crate) async fn dispatch(call: Call<'_>) -> Result<FullResponse> {
         Action::CounterDelete => counters::delete(call).await,
         Action::SetGet => sets::get(call).await,
         Action::SetChange => sets::change(call).await,
+        // The namespace is missing or eventual, so these end with an error.
+        Action::Txn
+        | Action::Watch
+        | Action::LeaseGrant
+        | Action::LeaseGet
+        | Action::LeaseKeepAlive
+        | Action::LeaseRevoke
+        | Action::LockAcquire
+        | Action::LockRelease => {
+            let namespace = call.namespace()?;
+            Box::pin(strong::dispatch(call, namespace)).await
+        }
         Action::NamespaceList => namespaces::list(call).await,
         Action::NamespaceCreate => namespaces::create(call).await,
         Action::NamespaceGet => namespaces::get(call).await,

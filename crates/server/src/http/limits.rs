@@ -18,7 +18,8 @@ pub struct Limits {
     /// Maximum number of open connections. A further connection gets a 503 and is closed.
     pub connections: usize,
     /// Maximum number of requests in flight, not counting reads that are served from memory. A
-    /// further request gets a 503.
+    /// further request gets a 503. Watches and requests for locks have a separate limit of the same
+    /// size.
     pub requests: usize,
     /// Memory for the request bodies of all connections. A body waits for memory, then gets a 503.
     pub body_bytes: usize,

@@ -9,7 +9,7 @@ use hyper::StatusCode;
 
 use super::transport::response_body::ResponseBody;
 
-/// An HTTP response whose body is complete in memory.
+/// An HTTP response. Except for a watch, its body is complete in memory.
 pub(crate) type FullResponse = hyper::Response<ResponseBody>;
 
 /// Returns a response without a body.

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::app::{App, response_memory_exhausted};
-use super::handlers::call::Call;
+use super::handlers::call::{Call, is_read};
 use super::handlers::{self, raw};
 use super::limits::Limits;
 use super::request::allowed_hosts::AllowedHosts;
@@ -106,6 +106,7 @@ impl Service<Request<Incoming>> for Router {
                     finish_read(&app, parts, exchange, principal, read).await
                 });
             }
+            Ok(raw::Read::General) => return ResponseFuture::general(app, request, Some(exchange)),
             Err(problem) => Err(problem),
         };
         // Reuse the allocation of the request's header map for the response.
@@ -168,7 +169,7 @@ async fn finish_read(
 
 /// The general path. `exchange` is set if the fast path has already looked at the request.
 async fn respond(
-    app: &App,
+    app: &Arc<App>,
     request: Request<Incoming>,
     exchange: Option<Exchange>,
 ) -> FullResponse {
@@ -188,8 +189,9 @@ async fn respond(
                 route,
                 query: Query::new(parts.uri.query()),
                 body: &mut body,
+                resolved: None,
             };
-            let checks_itself = route.action.reads_a_version();
+            let checks_itself = route.action.checks_preconditions();
             match handlers::dispatch(call).await {
                 Ok(response) if !checks_itself && preconditions::are_present(&headers) => {
                     apply_preconditions(&headers, response)
@@ -206,10 +208,6 @@ async fn respond(
     exchange.finish(app, &parts.method, parts.uri.path(), result)
 }
 
-fn is_read(method: &Method) -> bool {
-    matches!(*method, Method::GET | Method::HEAD)
-}
-
 /// Applies the preconditions of a read to a resource that has no entity tag.
 fn apply_preconditions(headers: &KnownHeaders<'_>, response: FullResponse) -> Result<FullResponse> {
     match preconditions::evaluate(headers, None)? {
@@ -218,8 +216,7 @@ fn apply_preconditions(headers: &KnownHeaders<'_>, response: FullResponse) -> Re
     }
 }
 
-/// Checks the host, origin, token, transfer coding, route, preconditions of a write and server load,
-/// in that order.
+/// Checks the host, origin, token, transfer coding, route and server load, in that order.
 fn admit<'a>(
     app: &'a App,
     parts: &'a Parts,
@@ -238,9 +235,6 @@ fn admit<'a>(
     };
     check_transfer_encoding(headers)?;
     let route = route.map_err(no_route)?;
-    if !is_read(&parts.method) {
-        preconditions::reject_on_write(headers)?;
-    }
     let permit = match route.action.needs_permit() {
         false => None,
         true if app.responses.is_full() => return Err(response_memory_exhausted()),
@@ -372,10 +366,9 @@ impl Exchange {
 
 /// Removes the body of a response to `HEAD`, and keeps its length in `Content-Length`.
 fn strip_body(response: &mut FullResponse) {
-    let len = response.body().size_hint().exact().unwrap_or(0);
-    let headers = response.headers_mut();
-    if !headers.contains_key(header::CONTENT_LENGTH) {
-        headers.insert(header::CONTENT_LENGTH, HeaderValue::from(len));
+    if let Some(len) = response.body().size_hint().exact() {
+        let header = response.headers_mut().entry(header::CONTENT_LENGTH);
+        header.or_insert(HeaderValue::from(len));
     }
     *response.body_mut() = ResponseBody::default();
 }

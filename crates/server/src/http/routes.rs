@@ -12,8 +12,8 @@ pub(crate) use self::action::Action;
 
 /// A group of paths that support the same methods.
 ///
-/// A path consists of literal segments, `{ns}` for one segment, and `{key}` for the rest of the
-/// path including slashes.
+/// A path consists of literal segments, `{ns}` and `{id}` for one segment each, and `{key}` for the
+/// rest of the path including slashes.
 pub(crate) struct Resource {
     pub(crate) paths: &'static [&'static str],
     pub(crate) methods: &'static [(Method, Action)],
@@ -87,6 +87,36 @@ pub(crate) const RESOURCES: &[Resource] = &[
         methods: &[
             (Method::GET, Action::SetGet),
             (Method::POST, Action::SetChange),
+        ],
+    },
+    Resource {
+        paths: &["/v1/namespaces/{ns}/txn"],
+        methods: &[(Method::POST, Action::Txn)],
+    },
+    Resource {
+        paths: &["/v1/namespaces/{ns}/watch"],
+        methods: &[(Method::GET, Action::Watch)],
+    },
+    Resource {
+        paths: &["/v1/namespaces/{ns}/leases"],
+        methods: &[(Method::POST, Action::LeaseGrant)],
+    },
+    Resource {
+        paths: &["/v1/namespaces/{ns}/leases/{id}"],
+        methods: &[
+            (Method::GET, Action::LeaseGet),
+            (Method::DELETE, Action::LeaseRevoke),
+        ],
+    },
+    Resource {
+        paths: &["/v1/namespaces/{ns}/leases/{id}/keep-alive"],
+        methods: &[(Method::POST, Action::LeaseKeepAlive)],
+    },
+    Resource {
+        paths: &["/v1/namespaces/{ns}/locks/{key}"],
+        methods: &[
+            (Method::POST, Action::LockAcquire),
+            (Method::DELETE, Action::LockRelease),
         ],
     },
     Resource {
@@ -267,6 +297,7 @@ pub(crate) struct Route<'a> {
     pub(crate) action: Action,
     pub(crate) dialect: Dialect,
     pub(crate) namespace: Option<&'a str>,
+    /// The part of the path that matches `{key}` or `{id}`.
     pub(crate) key: &'a str,
 }
 
@@ -337,6 +368,11 @@ fn capture<'a>(pattern: &str, path: &'a str) -> Option<Captured<'a>> {
         "{key}" => rest,
         // The last literal can also be a key, as in `PUT /api/v1/kv/range`.
         "" if rest.is_empty() => path.rsplit('/').next()?,
+        pattern if !pattern.starts_with('{') => return None,
+        pattern if pattern.starts_with("{id}") => {
+            let id = rest.strip_suffix(&pattern["{id}".len()..]);
+            id.filter(|id| !id.is_empty() && !id.contains('/'))?
+        }
         pattern => {
             let pattern = pattern.strip_prefix("{ns}")?;
             let (name, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
@@ -409,6 +445,7 @@ mod tests {
         for resource in RESOURCES {
             for path in resource.paths {
                 let path = path.replace("{ns}", "n").replace("{key}", "k");
+                let path = path.replace("{id}", "7");
                 for (method, expected) in resource.methods {
                     assert_eq!(
                         action(method.clone(), &path),

@@ -109,8 +109,9 @@ impl Server {
         self.app.service.set_member(member);
     }
 
-    /// Serves until `shutdown` completes, then drains the connections. Returns the number of
-    /// connections that were still open after the grace period and had to be closed.
+    /// Serves until `shutdown` completes, then drains the connections and hands over the leadership
+    /// of shards. Returns the number of connections that were still open after the grace period and
+    /// had to be closed.
     pub async fn serve(self, shutdown: impl Future<Output = ()>) -> usize {
         let limit = self.app.limits.connections.min(Semaphore::MAX_PERMITS);
         let permits = Arc::new(Semaphore::new(limit));
@@ -124,16 +125,20 @@ impl Server {
         tracing::info!(open, grace = ?self.grace, "stopping");
         self.stage.send_replace(Stage::Draining);
         let all = u32::try_from(limit).unwrap_or(u32::MAX);
-        if timeout(self.grace, permits.acquire_many(all)).await.is_ok() {
-            return 0;
+        let mut cut = 0;
+        if timeout(self.grace, permits.acquire_many(all))
+            .await
+            .is_err()
+        {
+            cut = limit - permits.available_permits();
+            tracing::warn!(
+                cut,
+                "closing connections that did not finish within the grace period"
+            );
+            self.stage.send_replace(Stage::Closed);
+            let _ = timeout(CLOSE_TIMEOUT, permits.acquire_many(all)).await;
         }
-        let cut = limit - permits.available_permits();
-        tracing::warn!(
-            cut,
-            "closing connections that did not finish within the grace period"
-        );
-        self.stage.send_replace(Stage::Closed);
-        let _ = timeout(CLOSE_TIMEOUT, permits.acquire_many(all)).await;
+        self.app.service.hand_over().await;
         cut
     }
 

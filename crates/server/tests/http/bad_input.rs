@@ -206,7 +206,7 @@ async fn bad_json_and_bad_namespaces_are_refused_whole() {
         (
             "POST",
             "/v1/namespaces",
-            r#"{"name":"x","policy":{"mode":"strong"}}"#,
+            r#"{"name":"x","policy":{"mode":"strong","shards":3}}"#,
             422,
             "NAMESPACE_INVALID",
         ),

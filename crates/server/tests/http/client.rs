@@ -168,6 +168,21 @@ impl Client {
         })
     }
 
+    /// Reads one chunk of a streamed body. The last chunk is empty.
+    pub(crate) async fn chunk(&mut self) -> Vec<u8> {
+        loop {
+            if let Some(end) = self.unread.iter().position(|&byte| byte == b'\n') {
+                let len = std::str::from_utf8(&self.unread[..end]).unwrap().trim_end();
+                let data = end + 1..end + 1 + usize::from_str_radix(len, 16).unwrap();
+                if self.unread.len() >= data.end + 2 {
+                    let chunk: Vec<u8> = self.unread.drain(..data.end + 2).collect();
+                    return chunk[data].to_vec();
+                }
+            }
+            assert!(self.read_more().await, "the stream was cut short");
+        }
+    }
+
     /// Returns whether the server closes the connection within `time`, without sending more data.
     pub(crate) async fn is_closed_within(&mut self, time: Duration) -> bool {
         matches!(timeout(time, self.stream.read_u8()).await, Ok(Err(_)))

@@ -24,6 +24,7 @@ mod replicas;
 mod service;
 mod sets;
 mod siblings;
+mod strong;
 mod tokens;
 mod traffic;
 

@@ -44,7 +44,7 @@ impl Drop for Whole {
     }
 }
 
-fn config(name: &str, join: Option<&Whole>) -> MemberConfig {
+pub(crate) fn config(name: &str, join: Option<&Whole>) -> MemberConfig {
     MemberConfig {
         listen: ANY_PORT.parse().unwrap(),
         advertise: None,
@@ -70,7 +70,7 @@ impl Whole {
         Self::with(config(name, join), ServerConfig::default()).await
     }
 
-    async fn with(config: MemberConfig, mut server: ServerConfig) -> Self {
+    pub(crate) async fn with(config: MemberConfig, mut server: ServerConfig) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let mut settings = settings(&directory);
         settings.partitions = PartitionCount::new(8);

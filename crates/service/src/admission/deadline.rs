@@ -59,6 +59,11 @@ impl Deadline {
         }
     }
 
+    /// Returns a deadline that also allows for `wait`. It always has a timer of its own.
+    pub(crate) fn extended(self, wait: Duration) -> Self {
+        Self::new(self.started_at, self.timeout + wait)
+    }
+
     /// Returns the time at which the deadline expires.
     #[must_use]
     pub fn expires_at(&self) -> Instant {

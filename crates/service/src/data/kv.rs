@@ -1,4 +1,4 @@
-//! Get, put, delete, scan and batch.
+//! Get, put, delete, scan and batch in eventual namespaces.
 //!
 //! A read has a synchronous entry point, [`Kv::begin_get`]. If the value is in a memtable or in
 //! the block cache, the read completes there without a future, a timer or an allocation.
@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ringwood_api::error::Code;
 use ringwood_env::UnixMillis;
 use ringwood_node::{
     BatchItem, DEFAULT_NAMESPACE, Durability, Execution, Namespace, Put, Reply, Request, Scan,
@@ -43,6 +44,8 @@ pub enum Read {
     Ready(Lookup),
     /// The read needs the disk or other replicas. Pass it to [`Kv::finish_get`].
     Pending(PendingRead),
+    /// The namespace is strong. Read the key with [`Strong::get`](super::Strong::get).
+    Strong,
 }
 
 /// The remaining work of a read.
@@ -67,6 +70,10 @@ impl<'a> Kv<'a> {
         match self.begin_get(context, namespace, key, consistency)? {
             Read::Ready(lookup) => Ok(lookup),
             Read::Pending(read) => self.finish_get(context, read).await,
+            Read::Strong => {
+                let detail = "the namespace was created again as a strong one; retry";
+                Err(ServiceError::new(Code::Unavailable, detail))
+            }
         }
     }
 
@@ -85,11 +92,13 @@ impl<'a> Kv<'a> {
         let node = &self.backend.node;
         let name = namespace.unwrap_or(DEFAULT_NAMESPACE);
         let get = |namespace: &Arc<Namespace>| {
-            node.get(consistency.for_read(namespace.policy()), namespace, key)
+            let policy = namespace.policy();
+            (!policy.is_strong()).then(|| node.get(consistency.for_read(policy), namespace, key))
         };
         match node.in_namespace(name, get)? {
-            Execution::Reply(reply) => Ok(Read::Ready(Lookup::from_reply(reply?)?)),
-            step => Ok(Read::Pending(PendingRead(step))),
+            Some(Execution::Reply(reply)) => Ok(Read::Ready(Lookup::from_reply(reply?)?)),
+            Some(step) => Ok(Read::Pending(PendingRead(step))),
+            None => Ok(Read::Strong),
         }
     }
 

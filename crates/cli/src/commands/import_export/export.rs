@@ -13,12 +13,12 @@ use clap::Args;
 use ringwood_api::json::EntryReply;
 
 use crate::client::{Client, Range};
+use crate::commands::retry::{Retry, RetryArgs};
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::output::Format;
 
 use super::journal::{Progress, ProgressFile};
-use super::pages::Pages;
-use super::retry::{Retry, RetryArgs};
+use super::pages::{Pages, SnapshotArgs};
 use super::summary::Summary;
 
 const PAGE: usize = 1000;
@@ -49,6 +49,8 @@ pub(super) struct ExportArgs {
     #[arg(long, value_name = "FILE")]
     journal: Option<PathBuf>,
     #[command(flatten)]
+    snapshot: SnapshotArgs,
+    #[command(flatten)]
     retry: RetryArgs,
 }
 
@@ -69,6 +71,8 @@ impl ExportArgs {
             return Err(UsageError::new(what).into());
         }
         let retry = Retry::new(&self.retry);
+        let has_journal = self.journal.is_some();
+        let snapshot = self.snapshot.applies(client, &retry, has_journal)?;
         let what = format!("export {} of {:?}", layout.name(), self.prefix);
         let (progress_file, mut progress) = ProgressFile::open(self.journal.as_deref(), what)?;
         // Hide the progress display if it would be mixed with the exported records.
@@ -76,6 +80,7 @@ impl ExportArgs {
         summary.done_before = progress.items;
         let range = Range {
             prefix: Some(self.prefix.into_bytes()).filter(|prefix| !prefix.is_empty()),
+            snapshot,
             page: PAGE,
             ..Range::default()
         };

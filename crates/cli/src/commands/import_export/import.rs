@@ -13,12 +13,12 @@ use ringwood_api::json::EntryReply;
 use serde_json::{Value, json};
 
 use crate::client::Client;
+use crate::commands::retry::{Retry, RetryArgs};
 use crate::outcome::{Outcome, UsageError};
 use crate::text_input::{self, InputError, TextReader, excerpt};
 use crate::ui::output::{Format, printable};
 
 use super::journal::{Progress, ProgressFile};
-use super::retry::{Retry, RetryArgs};
 use super::summary::Summary;
 use super::window::Window;
 

@@ -78,7 +78,7 @@ impl Layout for Lines {
     }
 
     fn write(&self, out: &mut Vec<u8>, mut entry: EntryReply) -> Result<()> {
-        entry.version = None;
+        (entry.version, entry.revision, entry.create_revision) = (None, None, None);
         for sibling in entry.values.iter_mut().flatten() {
             sibling.version = None;
         }
@@ -104,6 +104,10 @@ struct Item {
     // These fields describe the original write and do not apply to the import.
     #[serde(rename = "version")]
     _version: IgnoredAny,
+    #[serde(rename = "revision")]
+    _revision: IgnoredAny,
+    #[serde(rename = "create_revision")]
+    _create_revision: IgnoredAny,
     #[serde(rename = "context")]
     _context: IgnoredAny,
     #[serde(rename = "replicas")]

@@ -1,13 +1,51 @@
-//! A paged range scan that survives server restarts.
+//! The scan of an export, which retries a page that fails.
+//!
+//! An eventual namespace is read in its present state, and the scan can resume from any key. A strong
+//! namespace is read from one snapshot, so that the export contains no part of a transaction. Only
+//! the cursor names that snapshot, so such a scan cannot resume from a key.
 
+use anyhow::{Context, Result};
+use clap::Args;
+use ringwood_api::error::Code;
 use ringwood_api::json::{EntryReply, PageReply};
 
 use crate::client::{Client, ClientError, Range};
+use crate::commands::retry::Retry;
+use crate::outcome::UsageError;
 
-use super::retry::Retry;
+/// The option that exports a strong namespace without a snapshot.
+#[derive(Args, Debug, Default)]
+pub(crate) struct SnapshotArgs {
+    /// In a strong namespace, read each page from the present state instead of from one snapshot.
+    /// The export can then resume, but it may contain a part of a transaction.
+    #[arg(long)]
+    no_snapshot: bool,
+}
 
-/// Reads a range in key order. A restarted server may reject the cursor, so after a failure the
-/// scan resumes from the last key that it returned.
+impl SnapshotArgs {
+    /// Returns whether the export reads a snapshot.
+    ///
+    /// # Errors
+    /// If the namespace cannot be read, or if the export would have both a snapshot and a journal.
+    pub(crate) fn applies(
+        &self,
+        client: &Client,
+        retry: &Retry,
+        has_journal: bool,
+    ) -> Result<bool> {
+        let snapshot = !self.no_snapshot && retry.run(|| client.is_strong())?;
+        if snapshot && has_journal {
+            let message = "a strong namespace is exported from one snapshot, which a later run \
+                           cannot resume; nothing was exported";
+            let help = "omit --journal, or add --no-snapshot";
+            return Err(UsageError::new(message).with_help(help).into());
+        }
+        Ok(snapshot)
+    }
+}
+
+/// Reads a range in key order, without the keys that belong to a lease. An imported lock would have
+/// no holder and would never be released.
 pub(crate) struct Pages<'a> {
     client: &'a Client,
     retry: &'a Retry,
@@ -39,26 +77,38 @@ impl<'a> Pages<'a> {
     ///
     /// # Errors
     /// A permanent error, or the last transient error when the retries time out.
-    pub(crate) fn next(&mut self) -> Result<Option<Vec<EntryReply>>, ClientError> {
+    pub(crate) fn next(&mut self) -> Result<Option<Vec<EntryReply>>> {
         while !self.done {
-            let warm = self
-                .cursor
-                .take()
-                .and_then(|cursor| self.client.page(&self.range, Some(&cursor)).ok());
-            let page = match warm {
-                Some(page) => page,
-                None => self.seek()?,
-            };
+            let mut page = self.fetch()?;
             if let Some(last) = page.items.last().and_then(EntryReply::key_bytes) {
                 self.last_key = Some(last);
             }
             self.done = page.cursor.is_none();
             self.cursor = page.cursor;
+            page.items.retain(|item| item.lease.is_none());
             if !page.items.is_empty() {
                 return Ok(Some(page.items));
             }
         }
         Ok(None)
+    }
+
+    fn fetch(&mut self) -> Result<PageReply> {
+        let cursor = self.cursor.take();
+        let page = || self.client.page(&self.range, cursor.as_deref());
+        if self.range.snapshot {
+            return match self.retry.run(page) {
+                Err(error) if error.is(Code::SnapshotExpired) => {
+                    Err(error).context("the export is incomplete, so run it again")
+                }
+                page => Ok(page?),
+            };
+        }
+        // A restarted server may reject the cursor.
+        match cursor.as_ref().and_then(|_| page().ok()) {
+            Some(page) => Ok(page),
+            None => Ok(self.seek()?),
+        }
     }
 
     /// Fetches the page after the last returned key, with retries.

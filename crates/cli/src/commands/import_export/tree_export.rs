@@ -11,12 +11,12 @@ use anyhow::{Context, Result};
 use clap::Args;
 
 use crate::client::{Client, Range};
+use crate::commands::retry::{Retry, RetryArgs};
 use crate::outcome::Outcome;
 use crate::ui::output::{Format, printable};
 
 use super::journal::ProgressFile;
-use super::pages::Pages;
-use super::retry::{Retry, RetryArgs};
+use super::pages::{Pages, SnapshotArgs};
 use super::summary::Summary;
 
 /// Page size of an export. The server returns fewer items if the values are large.
@@ -37,6 +37,8 @@ pub(crate) struct ExportTree {
     #[arg(long, value_name = "FILE")]
     journal: Option<PathBuf>,
     #[command(flatten)]
+    snapshot: SnapshotArgs,
+    #[command(flatten)]
     retry: RetryArgs,
 }
 
@@ -49,6 +51,8 @@ impl ExportTree {
         let cannot_write = || format!("cannot write below {}", self.directory.display());
         fs::create_dir_all(&self.directory).with_context(cannot_write)?;
         let retry = Retry::new(&self.retry);
+        let has_journal = self.journal.is_some();
+        let snapshot = self.snapshot.applies(client, &retry, has_journal)?;
         let what = format!(
             "export tree of {:?} to {}",
             self.prefix,
@@ -60,6 +64,7 @@ impl ExportTree {
         let prefix = Some(self.prefix.clone().into_bytes()).filter(|prefix| !prefix.is_empty());
         let range = Range {
             prefix,
+            snapshot,
             page: PAGE,
             ..Range::default()
         };
@@ -196,7 +201,8 @@ mod tests {
             directory: directory.path().to_owned(),
             prefix: "p/".into(),
             journal: None,
-            retry: crate::commands::import_export::retry::RetryArgs::default(),
+            snapshot: SnapshotArgs::default(),
+            retry: RetryArgs::default(),
         };
         assert_eq!(export.write(b"p/a/b", b"1").unwrap(), None);
         assert_eq!(fs::read(directory.path().join("a/b")).unwrap(), b"1");

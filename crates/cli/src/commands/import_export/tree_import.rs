@@ -17,11 +17,11 @@ use sha2::{Digest, Sha256};
 use walkdir::WalkDir;
 
 use crate::client::{Client, ClientError, PutOptions};
+use crate::commands::retry::{Retry, RetryArgs};
 use crate::outcome::{Outcome, unreadable};
 use crate::ui::output::Format;
 
 use super::journal::{Journal, Stamp};
-use super::retry::{Retry, RetryArgs};
 use super::summary::Summary;
 use super::workers::run_pipeline;
 

@@ -9,8 +9,8 @@ use std::thread;
 use serde_json::{Value, json};
 
 use crate::client::{Client, ClientError, batch_capacity, len_in_batch};
+use crate::commands::retry::Retry;
 
-use super::retry::Retry;
 use super::summary::Summary;
 
 /// Maximum size of one request. The server's limits apply if they are lower.

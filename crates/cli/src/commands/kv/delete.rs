@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::display::{namespace_label, quoted, warn_of_pattern};
 use super::scan;
-use crate::client::{Client, ClientError, batch_capacity, len_in_batch};
+use crate::client::{Client, ClientError, Precondition, batch_capacity, len_in_batch};
 use crate::interrupt::Interrupts;
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::output::{self, Format};
@@ -52,6 +52,10 @@ pub(crate) struct Delete {
     /// Causal context from a read of the key. Values written after that read are kept.
     #[arg(long, conflicts_with_all = ["prefix", "all"])]
     context: Option<String>,
+    /// Delete one key only if it still has this revision from `get -o json`, and otherwise exit with
+    /// 4. Needs a strong namespace.
+    #[arg(long, value_name = "REVISION", conflicts_with_all = ["prefix", "all"])]
+    if_revision: Option<u64>,
 }
 
 impl Delete {
@@ -72,8 +76,14 @@ impl Delete {
     }
 
     fn delete_keys(&self, client: &Client, format: Format) -> Result<Outcome> {
+        if self.if_revision.is_some() && self.keys.len() > 1 {
+            let usage = UsageError::new("--if-revision applies to one key; nothing was deleted");
+            let help = "use `ringwood txn` to delete several keys conditionally";
+            return Err(usage.with_help(help).into());
+        }
+        let precondition = self.if_revision.map(Precondition::Revision);
         for key in &self.keys {
-            client.delete(key.as_bytes(), self.context.as_deref())?;
+            client.delete(key.as_bytes(), self.context.as_deref(), precondition)?;
             let (name, namespace) = (quoted(key.as_bytes()), namespace_label(client));
             output::note(format, format_args!("deleted {name} in {namespace}"));
             if format == Format::Json {

@@ -49,7 +49,7 @@ impl ValueDisplay {
         Ok(())
     }
 
-    /// Prints the result of one batch item.
+    /// Prints the result of one item of a batch or a transaction.
     pub(crate) fn result(self, out: &mut impl Write, format: Format, result: &Value) -> Result<()> {
         if format == Format::Json {
             output::json(out, result)?;
@@ -63,6 +63,8 @@ impl ValueDisplay {
                 format!("{}: {} (outcome unknown)", text("code"), text("detail"))
             }
             "failed" => format!("{}: {}", text("code"), text("detail")),
+            "incremented" => result["total"].to_string(),
+            "deleted" if result["deleted"].is_u64() => result["deleted"].to_string(),
             _ => {
                 let values = split_siblings(item).into_iter();
                 let values = values.filter_map(|one| Some(self.value(&one.value_bytes()?)));

@@ -142,6 +142,7 @@ impl<'a> ParseState<'a> {
         let of_data = matches!(
             self.path.first(),
             Some(&("get" | "put" | "delete" | "scan" | "keys" | "count" | "ttl" | "export"))
+                | Some(&("watch" | "lock"))
         );
         match (self.path.as_slice(), arg.get_id().as_str()) {
             (_, "namespace") | (["namespace", "set" | "drop"], "name") => Expected::Namespace,

@@ -3,21 +3,21 @@
 //! An item that cannot be decoded fails alone, and the other items still run. Items that fail with
 //! a retryable error are returned as a batch that the client can send again unchanged.
 
-use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_api::json::{
     BatchBody, BatchReply, CompatBatchBody, Encoding, Item, ItemFailure, ItemReply, KeyText,
-    Operation, base64_decode,
+    Operation,
 };
-use ringwood_env::UnixMillis;
 use ringwood_node::{BatchItem, Put};
+use ringwood_service::ServiceError;
 use ringwood_service::admission::Reservation;
 use ringwood_service::data::{BatchResults, ItemResult, Lookup};
 use tokio::time::Instant;
 
 use super::call::Call;
 use crate::http::app::{App, response_memory_exhausted};
-use crate::http::request::json::{decode_value, invalid, parse};
+use crate::http::request::body::Received;
+use crate::http::request::json::{decode_key, decode_value, invalid, parse};
 use crate::http::request::params;
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
@@ -30,31 +30,80 @@ pub(super) async fn run(mut call: Call<'_>) -> Result<FullResponse> {
     let encoding = params::encoding(&mut call.query)?;
     call.query.finish()?;
     let namespace = call.namespace()?;
-    let received = call.read_json().await?;
-    let mut body = match call.route.dialect {
-        Dialect::Native => parse(&received.bytes)?,
-        Dialect::Compat => parse::<CompatBatchBody>(&received.bytes)?
-            .into_batch()
-            .ok_or_else(|| invalid("it needs exactly one of `items` and `entries`"))?,
-    };
-    apply_encoding(&mut body, encoding);
-    let decoded: Vec<Result<BatchItem>> = body.items.iter().map(decode).collect();
-    let reservation = reserve_response(call.app, &body, received.bytes.len()).await?;
-    let valid = decoded.iter().flatten().cloned().collect();
-    let kv = call.app.service.kv();
+    let batch = DecodedBatch::read(&mut call, encoding).await?;
+    let (kv, valid) = (call.app.service.kv(), batch.valid_items());
     let BatchResults { items, now } = kv.batch(&call.context, namespace, valid, options).await?;
-    let mut executed = items.into_iter();
-    let results = decoded.into_iter().map(|item| {
-        item?;
-        Ok(executed
-            .next()
-            .expect("the service returns one result per item")?)
-    });
-    let mut response = json::ok(&report(body, results.collect(), now));
-    if let Some(reservation) = reservation {
-        response.body_mut().hold(reservation);
+    Ok(batch.respond(items, |key, encoding, result| match result {
+        ItemResult::Read(Lookup::Found(entry)) => {
+            ItemReply::Found(entries::single(key, entry, encoding, now))
+        }
+        ItemResult::Read(Lookup::Siblings(siblings)) => {
+            ItemReply::Found(entries::all(key, siblings, encoding, now))
+        }
+        ItemResult::Read(Lookup::Missing(_)) => ItemReply::Missing(KeyText::from(key)),
+        ItemResult::Written(written) => ItemReply::Written(entries::written(key, written)),
+    }))
+}
+
+/// A batch that has been decoded, and for whose response memory is reserved.
+pub(super) struct DecodedBatch {
+    body: BatchBody,
+    items: Vec<Result<BatchItem>>,
+    reservation: Option<Reservation>,
+    _received: Received,
+}
+
+impl DecodedBatch {
+    /// Reads the request body. `encoding` is the default for the items.
+    pub(super) async fn read(call: &mut Call<'_>, encoding: Encoding) -> Result<Self> {
+        let received = call.read_json().await?;
+        let mut body = match call.route.dialect {
+            Dialect::Native => parse(&received.bytes)?,
+            Dialect::Compat => parse::<CompatBatchBody>(&received.bytes)?
+                .into_batch()
+                .ok_or_else(|| invalid("it needs exactly one of `items` and `entries`"))?,
+        };
+        apply_encoding(&mut body, encoding);
+        let gets = body.items.iter().filter(|item| item.op == Operation::Get);
+        let counts = (gets.count(), body.items.len());
+        Ok(Self {
+            items: body.items.iter().map(decode).collect(),
+            reservation: reserve_response(call.app, counts, received.bytes.len()).await?,
+            body,
+            _received: received,
+        })
     }
-    Ok(response)
+
+    /// Returns the items that could be decoded.
+    pub(super) fn valid_items(&self) -> Vec<BatchItem> {
+        self.items.iter().flatten().cloned().collect()
+    }
+
+    /// Builds the response from the results of the valid items. `describe` gets the key, the
+    /// encoding and the result of an item that succeeded.
+    pub(super) fn respond<T>(
+        self,
+        executed: Vec<Result<T, ServiceError>>,
+        describe: impl Fn(&[u8], Encoding, T) -> ItemReply<LazyText>,
+    ) -> FullResponse {
+        let mut executed = executed.into_iter();
+        let results = self.body.items.iter().zip(self.items).map(|(given, item)| {
+            let item = item?;
+            let result = executed.next().expect("one result for each valid item")?;
+            let mut reply = describe(item.key(), given.encoding.unwrap_or_default(), result);
+            // A missing key is returned in the form in which it was given.
+            if let ItemReply::Missing(key) = &mut reply {
+                (key.key, key.key64) = (given.key.clone(), given.key64.clone());
+            }
+            Ok(reply)
+        });
+        let results = results.collect();
+        let mut response = json::ok(&report(self.body, results));
+        if let Some(reservation) = self.reservation {
+            response.body_mut().hold(reservation);
+        }
+        response
+    }
 }
 
 /// Copies the `encoding` parameter into the items, so that the unprocessed items can be sent again
@@ -69,18 +118,17 @@ fn apply_encoding(body: &mut BatchBody, encoding: Encoding) {
     }
 }
 
-/// Reserves response memory before the batch runs, because the request cannot be rejected once its
-/// writes are applied.
-async fn reserve_response(
+/// Reserves response memory before a batch or a transaction runs, because the request cannot be
+/// rejected once its writes are applied. Of its `items`, `gets` return a value.
+pub(super) async fn reserve_response(
     app: &App,
-    body: &BatchBody,
+    (gets, items): (usize, usize),
     body_len: usize,
 ) -> Result<Option<Reservation>> {
-    let gets = body.items.iter().filter(|item| item.op == Operation::Get);
-    let values = gets.count().saturating_mul(app.limits.value_len);
+    let values = gets.saturating_mul(app.limits.value_len);
     let values = values.min(app.service.kv().page_len_max() + app.limits.value_len);
     // The response repeats every key, and the unprocessed items in full.
-    let len = entries::memory_for(values, body.items.len()) + body_len;
+    let len = entries::memory_for(values, items) + body_len;
     if len <= SMALL_LEN_MAX {
         return Ok(None);
     }
@@ -91,7 +139,7 @@ async fn reserve_response(
 
 /// Decodes and validates one item.
 pub(crate) fn decode(item: &Item) -> Result<BatchItem> {
-    let key = key(item)?;
+    let key = decode_key(item.key.as_deref(), item.key64.as_deref())?;
     let context = item.context.clone();
     let only_put = |given: bool| match given {
         true => Err(Problem::new(
@@ -130,24 +178,7 @@ pub(crate) fn decode(item: &Item) -> Result<BatchItem> {
     }
 }
 
-fn key(item: &Item) -> Result<Bytes> {
-    match (&item.key, &item.key64) {
-        (Some(key), None) => Ok(Bytes::copy_from_slice(key.as_bytes())),
-        (None, Some(key)) => base64_decode(key)
-            .map(Bytes::from)
-            .ok_or_else(|| Problem::new(Code::KeyInvalid, "key64 is not base64url")),
-        _ => Err(Problem::new(
-            Code::KeyInvalid,
-            "an item needs exactly one of key and key64",
-        )),
-    }
-}
-
-fn report(
-    body: BatchBody,
-    results: Vec<Result<ItemResult>>,
-    now: UnixMillis,
-) -> BatchReply<LazyText> {
+fn report(body: BatchBody, results: Vec<Result<ItemReply<LazyText>>>) -> BatchReply<LazyText> {
     let mut reply = BatchReply {
         results: Vec::with_capacity(results.len()),
         succeeded: 0,
@@ -156,49 +187,36 @@ fn report(
     };
     for (item, result) in body.items.into_iter().zip(results) {
         match result {
-            Ok(_) => reply.succeeded += 1,
-            Err(_) => reply.failed += 1,
-        }
-        let retry = matches!(&result, Err(problem) if problem.code().retryable());
-        reply.results.push(describe(&item, result, now));
-        if retry {
-            reply.unprocessed.items.push(item);
+            Ok(result) => {
+                reply.succeeded += 1;
+                reply.results.push(result);
+            }
+            Err(problem) => {
+                reply.failed += 1;
+                reply.results.push(failure(&item, &problem));
+                if problem.code().retryable() {
+                    reply.unprocessed.items.push(item);
+                }
+            }
         }
     }
     reply
 }
 
-fn describe(item: &Item, result: Result<ItemResult>, now: UnixMillis) -> ItemReply<LazyText> {
-    let encoding = item.encoding.unwrap_or_default();
-    match result.and_then(|result| Ok((key(item)?, result))) {
-        Ok((key, ItemResult::Read(Lookup::Found(entry)))) => {
-            ItemReply::Found(entries::single(&key, entry, encoding, now))
-        }
-        Ok((key, ItemResult::Read(Lookup::Siblings(siblings)))) => {
-            ItemReply::Found(entries::all(&key, siblings, encoding, now))
-        }
-        Ok((_, ItemResult::Read(Lookup::Missing(_)))) => ItemReply::Missing(KeyText {
-            key: item.key.clone(),
-            key64: item.key64.clone(),
-        }),
-        Ok((key, ItemResult::Written(written))) => {
-            ItemReply::Written(entries::written(&key, written))
-        }
-        Err(problem) => ItemReply::Failed(ItemFailure {
-            key: item.key.clone(),
-            key64: item.key64.clone(),
-            code: problem.code().as_str().to_owned(),
-            detail: problem.error.detail().to_owned(),
-            retryable: problem.code().retryable(),
-            outcome: (item.op != Operation::Get).then(|| problem.error.outcome()),
-        }),
-    }
+fn failure(item: &Item, problem: &Problem) -> ItemReply<LazyText> {
+    ItemReply::Failed(ItemFailure {
+        key: item.key.clone(),
+        key64: item.key64.clone(),
+        code: problem.code().as_str().to_owned(),
+        detail: problem.error.detail().to_owned(),
+        retryable: problem.code().retryable(),
+        outcome: (item.op != Operation::Get).then(|| problem.error.outcome()),
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringwood_service::data::Missing;
 
     fn item(json: &str) -> Item {
         serde_json::from_str(json).unwrap()
@@ -235,7 +253,7 @@ mod tests {
         let mut body: BatchBody = serde_json::from_str(text).unwrap();
         apply_encoding(&mut body, Encoding::Utf8);
         let failed = || Err(Problem::new(Code::DiskFull, "no"));
-        let reply = report(body, vec![failed(), failed()], 0);
+        let reply = report(body, vec![failed(), failed()]);
         let retry = serde_json::to_value(&reply.unprocessed).unwrap();
         assert_eq!(retry["items"][0]["encoding"], "utf8");
         assert!(retry["items"][1].get("encoding").is_none());
@@ -256,10 +274,10 @@ mod tests {
         let problem = |code| Err(Problem::new(code, "no"));
         let results = vec![
             problem(Code::DiskFull),
-            Ok(ItemResult::Read(Lookup::Missing(Missing::default()))),
+            Ok(ItemReply::Missing(KeyText::from(&b"\xff"[..]))),
             problem(Code::KeyEmpty),
         ];
-        let reply = report(body, results, 0);
+        let reply = report(body, results);
         assert_eq!((reply.succeeded, reply.failed), (1, 2));
         let retry = serde_json::to_string(&reply.unprocessed).unwrap();
         assert_eq!(

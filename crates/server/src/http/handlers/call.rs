@@ -24,13 +24,20 @@ use crate::http::routes::Route;
 
 /// A request that has been routed, authenticated and admitted.
 pub(crate) struct Call<'a> {
-    pub(crate) app: &'a App,
+    pub(crate) app: &'a Arc<App>,
     pub(crate) context: RequestContext<'a>,
     pub(crate) method: &'a Method,
     pub(crate) headers: KnownHeaders<'a>,
     pub(crate) route: Route<'a>,
     pub(crate) query: Query<'a>,
     pub(crate) body: &'a mut RequestBody,
+    /// The namespace, if it has been looked up and no handler has taken it yet.
+    pub(crate) resolved: Option<Arc<Namespace>>,
+}
+
+/// Returns whether requests with `method` only read.
+pub(crate) fn is_read(method: &Method) -> bool {
+    matches!(*method, Method::GET | Method::HEAD)
 }
 
 /// The body of a route without arguments. It rejects all fields.
@@ -52,10 +59,28 @@ impl<'a> Call<'a> {
     }
 
     /// Looks up the namespace in the path, or the default namespace.
-    pub(super) fn namespace(&self) -> Result<Arc<Namespace>> {
+    pub(super) fn namespace(&mut self) -> Result<Arc<Namespace>> {
+        if let Some(namespace) = self.resolved.take() {
+            return Ok(namespace);
+        }
         let name = self.namespace_name()?;
         let namespaces = self.app.service.namespaces();
         Ok(namespaces.resolve(&self.context, name.as_deref())?)
+    }
+
+    /// Returns the namespace if it is strong, and the route has a handler for that mode. The default
+    /// namespace is always eventual.
+    pub(super) fn strong_namespace(&mut self) -> Option<Arc<Namespace>> {
+        if self.route.namespace.is_none() || !self.route.action.depends_on_mode() {
+            return None;
+        }
+        // The handler of eventual namespaces repeats a failed lookup, and reports its error.
+        self.resolved = self.namespace().ok();
+        self.resolved.take_if(|found| found.policy().is_strong())
+    }
+
+    pub(super) fn is_read(&self) -> bool {
+        is_read(self.method)
     }
 
     pub(super) fn key(&mut self) -> Result<Cow<'a, [u8]>> {

@@ -15,6 +15,7 @@ use serde::Deserialize;
 
 use super::call::Call;
 use crate::http::app::App;
+use crate::http::request::body::Received;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::request::json::{decode_value, parse};
 use crate::http::request::params;
@@ -47,20 +48,25 @@ pub(super) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
         Lookup::Missing(missing) => return Err(not_found(&key, &missing, call.route.dialect)),
         Lookup::Siblings(siblings) => (None, entries::all(&key, siblings, encoding, now)),
         Lookup::Found(entry) => {
-            if encoding == Encoding::Utf8 && std::str::from_utf8(entry.value()).is_err() {
-                let detail =
-                    "the value is not UTF-8 text; omit encoding=utf8, or read it raw from /kv/";
-                return Err(Problem::new(Code::ValueNotUtf8, detail));
-            }
+            check_encoding(entry.value(), encoding)?;
             let etag = Etag::of(entry.version());
             (Some(etag), entries::single(&key, entry, encoding, now))
         }
     };
     // The response has no `ETag`. With one, a cache would revalidate it and serve an old `ttl`.
-    match preconditions::evaluate(&call.headers, etag.as_ref())? {
+    match preconditions::evaluate(&call.headers, etag.as_ref().map(Etag::as_bytes))? {
         Verdict::Proceed => Ok(json::ok(&reply)),
         Verdict::NotModified => Ok(empty(StatusCode::NOT_MODIFIED)),
     }
+}
+
+/// Fails if a get asks for a value as text, and the value is not text.
+pub(super) fn check_encoding(value: &[u8], encoding: Encoding) -> Result<()> {
+    if encoding == Encoding::Utf8 && std::str::from_utf8(value).is_err() {
+        let detail = "the value is not UTF-8 text; omit encoding=utf8, or read it raw from /kv/";
+        return Err(Problem::new(Code::ValueNotUtf8, detail));
+    }
+    Ok(())
 }
 
 fn not_found(key: &[u8], missing: &Missing, dialect: Dialect) -> Box<Problem> {
@@ -80,22 +86,13 @@ pub(super) async fn put(mut call: Call<'_>) -> Result<FullResponse> {
     let ttl = params::ttl(&mut call.query)?;
     let encoding = params::encoding(&mut call.query)?;
     call.query.finish()?;
-    // Base64 adds a third to the value, and the other fields need space too.
-    let overhead = call.app.limits.value_len / 3 + (16 << 10);
-    let received = call.read_value(overhead).await?;
     let mut put = Put {
         key: write.key.clone(),
         ttl,
         context: write.causal_context,
         ..Put::default()
     };
-    match as_json(&call.headers, &received.bytes)? {
-        Some(body) => apply_body(&mut put, body, encoding)?,
-        None => {
-            put.value = received.bytes.clone();
-            put.content_type = params::content_type(&call.headers)?;
-        }
-    }
+    let _received = read_put(&mut call, &mut put, encoding).await?;
     let kv = call.app.service.kv();
     let written = kv.put(&call.context, namespace, put, write.options).await?;
     Ok(json::ok(&entries::written(&write.key, written)))
@@ -132,6 +129,25 @@ pub(super) async fn delete_key(mut call: Call<'_>) -> Result<(Bytes, Written)> {
         )
         .await?;
     Ok((write.key, written))
+}
+
+/// Reads the body of a put into `put`. The result holds the body's memory reservation.
+pub(super) async fn read_put(
+    call: &mut Call<'_>,
+    put: &mut Put,
+    encoding: Encoding,
+) -> Result<Received> {
+    // Base64 adds a third to the value, and the other fields need space too.
+    let overhead = call.app.limits.value_len / 3 + (16 << 10);
+    let received = call.read_value(overhead).await?;
+    match as_json(&call.headers, &received.bytes)? {
+        Some(body) => apply_body(put, body, encoding)?,
+        None => {
+            put.value = received.bytes.clone();
+            put.content_type = params::content_type(&call.headers)?;
+        }
+    }
+    Ok(received)
 }
 
 /// Copies the fields of a JSON body into `put`. They override query parameters and headers.
@@ -186,21 +202,9 @@ struct Envelope {
 }
 
 pub(super) async fn scan(mut call: Call<'_>) -> Result<FullResponse> {
-    let limit = call.page_limit()?;
-    let query = &mut call.query;
-    let owned = |key: Option<Cow<'_, [u8]>>| key.map(|key| Bytes::from(key.into_owned()));
-    let mut scan = Scan {
-        start: owned(query.take_bytes("start")?),
-        end: owned(query.take_bytes("end")?),
-        prefix: owned(query.take_bytes("prefix")?),
-        limit,
-        reverse: query.take_flag("reverse")?,
-        keys_only: query.take_flag("keys_only")?,
-        cursor: query.take("cursor")?.map(Cow::into_owned),
-        len_max: None,
-        until: None,
-    };
-    let encoding = params::encoding(query)?;
+    let mut scan = decode_scan(&mut call)?;
+    let limit = scan.limit;
+    let encoding = params::encoding(&mut call.query)?;
     let consistency = call.consistency()?;
     call.query.finish()?;
     let namespace = call.namespace()?;
@@ -219,21 +223,51 @@ pub(super) async fn scan(mut call: Call<'_>) -> Result<FullResponse> {
     let reply = PageReply {
         items: page.entries.into_iter().map(item).collect(),
         cursor: page.cursor,
+        range_token: None,
+        watch_cursor: None,
     };
+    Ok(page_response(reply, call.route.dialect, limit, reservation))
+}
+
+/// Decodes the parameters that select the range and the page of a scan.
+pub(super) fn decode_scan(call: &mut Call<'_>) -> Result<Scan> {
+    let limit = call.page_limit()?;
+    let query = &mut call.query;
+    let owned = |key: Option<Cow<'_, [u8]>>| key.map(|key| Bytes::from(key.into_owned()));
+    Ok(Scan {
+        start: owned(query.take_bytes("start")?),
+        end: owned(query.take_bytes("end")?),
+        prefix: owned(query.take_bytes("prefix")?),
+        limit,
+        reverse: query.take_flag("reverse")?,
+        keys_only: query.take_flag("keys_only")?,
+        cursor: query.take("cursor")?.map(Cow::into_owned),
+        len_max: None,
+        until: None,
+    })
+}
+
+/// Encodes a page that was requested with `limit`.
+pub(super) fn page_response(
+    reply: PageReply<LazyText>,
+    dialect: Dialect,
+    limit: usize,
+    reservation: Option<Reservation>,
+) -> FullResponse {
     let len = ENTRY_OVERHEAD + reply.items.iter().map(entries::json_len).sum::<usize>();
-    let mut response = match call.route.dialect {
+    let mut response = match dialect {
         Dialect::Native => json::respond(StatusCode::OK, &reply, len),
         Dialect::Compat => json::respond(StatusCode::OK, &CompatPageReply::new(reply, limit), len),
     };
     if let Some(reservation) = reservation {
         response.body_mut().hold(reservation);
     }
-    Ok(response)
+    response
 }
 
 /// Reserves response memory for a page before it is read. If none is free, it shrinks the page to a
 /// size that needs no reservation.
-fn reserve_page(app: &App, scan: &mut Scan) -> Option<Reservation> {
+pub(super) fn reserve_page(app: &App, scan: &mut Scan) -> Option<Reservation> {
     let len_max = scan.limit.saturating_mul(BYTES_PER_ENTRY).max(PAGE_LEN_MIN);
     let len_max = len_max.min(app.service.kv().page_len_max());
     let memory = entries::memory_for(len_max, scan.limit.min(RESERVED_ENTRIES_MAX));

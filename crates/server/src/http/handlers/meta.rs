@@ -59,6 +59,12 @@ pub(super) async fn metrics(call: Call<'_>) -> Result<FullResponse> {
         "Memory held by large request bodies.",
         app.bodies.held(),
     );
+    page.single(
+        "ringwood_http_waiters",
+        "gauge",
+        "Open watches, and requests that wait for a lock.",
+        app.service.waiter_count(),
+    );
     process_metrics::render(&mut page);
     let status = app.service.status();
     status.render_metrics(&call.context, &mut page).await;

@@ -1,13 +1,14 @@
 //! Handlers for `/kv/{key}`: the body is the value itself, and its metadata is in headers.
 //!
 //! Reads support preconditions and a single byte range. [`begin`] is
-//! synchronous, so that the router can complete a cached read without a future.
+//! synchronous, so that the router can complete a cached read without a future. The handlers of
+//! strong namespaces share [`wanted`] and [`respond`].
 
 use std::mem::take;
 use std::ops::Range;
 
 use bytes::Bytes;
-use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Method, Response, StatusCode};
 use ringwood_api::error::Code;
 use ringwood_api::json::{Encoding, EntryReply};
@@ -23,13 +24,12 @@ use crate::http::request::headers::KnownHeaders;
 use crate::http::request::preconditions::{self, Etag, Verdict};
 use crate::http::request::query::Query;
 use crate::http::request::{params, ranges};
-use crate::http::response::headers::{CONTEXT, replica_headers};
+use crate::http::response::headers::{CONTEXT, EXPIRES_AT, replica_headers};
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, empty, entries};
 use crate::http::routes::Route;
 use crate::http::transport::response_body::ResponseBody;
 
-const EXPIRES_AT: HeaderName = HeaderName::from_static("ringwood-expires-at");
 /// A stored value may be a web page. In a browser, this policy gives it no origin and no scripts.
 const SANDBOX: HeaderValue = HeaderValue::from_static("default-src 'none'; sandbox");
 const UNTYPED: HeaderValue = HeaderValue::from_static("application/octet-stream");
@@ -44,6 +44,8 @@ pub(crate) enum Read {
     Ready(Found),
     /// The read needs the disk or other replicas. Pass it to [`finish`].
     Pending(PendingRead),
+    /// The namespace is strong, or the request has further parameters. Dispatch it like any other.
+    General,
 }
 
 /// Starts a `GET` or `HEAD`, and completes it if that needs no waiting.
@@ -57,12 +59,15 @@ pub(crate) fn begin(
 ) -> Result<Read> {
     let key = params::key(route.key, &mut query)?;
     let consistency = params::consistency(headers, &mut query)?;
-    query.finish()?;
+    if !query.is_empty() {
+        return Ok(Read::General);
+    }
     let namespace = params::namespace(route.namespace)?;
     let kv = app.service.kv();
     match kv.begin_get(context, namespace.as_deref(), &key, consistency)? {
         data::Read::Ready(lookup) => Found::of(lookup, method, headers).map(Read::Ready),
         data::Read::Pending(read) => Ok(Read::Pending(read)),
+        data::Read::Strong => Ok(Read::General),
     }
 }
 
@@ -78,19 +83,15 @@ pub(crate) async fn finish(
     Ok(Found::of(lookup, method, headers)?.into_response(HeaderMap::new()))
 }
 
-pub(super) async fn get(call: Call<'_>) -> Result<FullResponse> {
-    let read = match begin(
-        call.app,
-        &call.context,
-        call.method,
-        &call.headers,
-        call.route,
-        call.query,
-    )? {
-        Read::Ready(found) => return Ok(found.into_response(HeaderMap::new())),
-        Read::Pending(read) => read,
-    };
-    finish(call.app, &call.context, call.method, &call.headers, read).await
+pub(super) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
+    let key = call.key()?;
+    let consistency = call.consistency()?;
+    call.query.finish()?;
+    let (kv, namespace) = (call.app.service.kv(), call.namespace_name()?);
+    let lookup = kv
+        .get(&call.context, namespace.as_deref(), &key, consistency)
+        .await?;
+    Ok(Found::of(lookup, call.method, &call.headers)?.into_response(HeaderMap::new()))
 }
 
 pub(super) async fn put(mut call: Call<'_>) -> Result<FullResponse> {
@@ -161,8 +162,9 @@ pub(crate) struct Found {
     wanted: Wanted,
 }
 
+/// The part of a value that a response contains.
 #[derive(Debug, PartialEq, Eq)]
-enum Wanted {
+pub(super) enum Wanted {
     /// The client already has this version.
     Nothing,
     Whole,
@@ -177,7 +179,7 @@ impl Found {
             Lookup::Siblings(siblings) => return Err(siblings_conflict(siblings)),
         };
         let etag = Etag::of(entry.version());
-        let wanted = wanted(method, head, &etag, entry.value().len())?;
+        let wanted = wanted(method, head, etag.as_bytes(), entry.value().len())?;
         Ok(Self {
             entry,
             etag,
@@ -201,31 +203,42 @@ impl Found {
             entry.deadline(),
             answered,
         );
-        let mut response = Response::new(ResponseBody::default());
-        if wanted == Wanted::Nothing {
-            *response.headers_mut() = headers;
-            *response.status_mut() = StatusCode::NOT_MODIFIED;
-            return response;
-        }
-        headers.insert(header::CONTENT_TYPE, content_type_of(&entry));
-        headers.insert(header::CONTENT_SECURITY_POLICY, SANDBOX);
-        let len = entry.value().len();
-        if len > ACCEPT_RANGES_LEN {
-            headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
-        }
-        let value = entry.into_value();
-        *response.body_mut() = if let Wanted::Part(part) = wanted {
-            let content_range = format!("bytes {}-{}/{len}", part.start, part.end - 1);
-            let content_range = HeaderValue::from_str(&content_range).expect("digits fit a header");
-            headers.insert(header::CONTENT_RANGE, content_range);
-            *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-            ResponseBody::from(Bytes::from_owner(value).slice(part))
-        } else {
-            ResponseBody::from(value)
-        };
-        *response.headers_mut() = headers;
-        response
+        let content_type = content_type(entry.content_type());
+        respond(headers, content_type, entry.into_value(), wanted)
     }
+}
+
+/// Builds the response to a read from the `headers` that describe the value.
+#[inline]
+pub(super) fn respond(
+    mut headers: HeaderMap,
+    content_type: HeaderValue,
+    value: impl AsRef<[u8]> + Into<ResponseBody> + Send + 'static,
+    wanted: Wanted,
+) -> FullResponse {
+    let mut response = Response::new(ResponseBody::default());
+    if wanted == Wanted::Nothing {
+        *response.headers_mut() = headers;
+        *response.status_mut() = StatusCode::NOT_MODIFIED;
+        return response;
+    }
+    headers.insert(header::CONTENT_TYPE, content_type);
+    headers.insert(header::CONTENT_SECURITY_POLICY, SANDBOX);
+    let len = value.as_ref().len();
+    if len > ACCEPT_RANGES_LEN {
+        headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    }
+    *response.body_mut() = if let Wanted::Part(part) = wanted {
+        let content_range = format!("bytes {}-{}/{len}", part.start, part.end - 1);
+        let content_range = HeaderValue::from_str(&content_range).expect("digits fit a header");
+        headers.insert(header::CONTENT_RANGE, content_range);
+        *response.status_mut() = StatusCode::PARTIAL_CONTENT;
+        ResponseBody::from(Bytes::from_owner(value).slice(part))
+    } else {
+        value.into()
+    };
+    *response.headers_mut() = headers;
+    response
 }
 
 /// Adds the headers with the version, context, replicas and expiry time of a value.
@@ -256,13 +269,19 @@ fn describe(
     }
 }
 
-fn content_type_of(entry: &Entry) -> HeaderValue {
-    let given = entry.content_type().map(HeaderValue::from_str);
+/// Returns the `Content-Type` header for a value with the `stored` media type.
+pub(super) fn content_type(stored: Option<&str>) -> HeaderValue {
+    let given = stored.map(HeaderValue::from_str);
     given.and_then(std::result::Result::ok).unwrap_or(UNTYPED)
 }
 
 /// Applies the preconditions, and then the range. Only `GET` has ranges (RFC 9110, section 14.2).
-fn wanted(method: &Method, head: &KnownHeaders<'_>, etag: &Etag, len: usize) -> Result<Wanted> {
+pub(super) fn wanted(
+    method: &Method,
+    head: &KnownHeaders<'_>,
+    etag: &[u8],
+    len: usize,
+) -> Result<Wanted> {
     if preconditions::evaluate(head, Some(etag))? == Verdict::NotModified {
         return Ok(Wanted::Nothing);
     }

@@ -16,6 +16,7 @@ const PROBLEM_HEADERS: &[&str] = &[
     "Ringwood-Context",
     "Ringwood-Replicas",
     "Ringwood-Replica-Nodes",
+    "Ringwood-Revision",
 ];
 
 pub(super) fn request_body(operation: &Operation) -> Option<RequestBody> {
@@ -39,7 +40,9 @@ pub(super) fn responses(operation: &Operation, method: &Method) -> Vec<(&'static
         ),
         ("default", error("An error; see the field `code`")),
     ];
-    if operation.is_conditional() {
+    if operation.is_conditional() && !matches!(*method, Method::GET | Method::HEAD) {
+        all.push(("412", error("A precondition does not hold")));
+    } else if operation.is_conditional() {
         let about = "`If-None-Match` lists the current version";
         all.push(("304", response(method, about, Shape::Nothing, headers)));
         all.push(("412", error("`If-Match` does not list the current version")));
@@ -88,6 +91,7 @@ fn content(shape: Shape) -> Option<(&'static str, Content)> {
         Shape::Json(name) | Shape::OptionalJson(name) => {
             ("application/json", Ref::from_schema_name(name).into())
         }
+        Shape::Lines(name) => ("application/x-ndjson", Ref::from_schema_name(name).into()),
         Shape::Problem => {
             let problem = Ref::from_schema_name("Problem");
             ("application/problem+json", problem.into())

@@ -11,6 +11,8 @@ pub(super) enum Shape {
     Json(&'static str),
     /// Like `Json`, for a request body that may be omitted.
     OptionalJson(&'static str),
+    /// Newline-delimited JSON whose lines have the named schema.
+    Lines(&'static str),
     /// A JSON object without a schema.
     AnyJson,
     Problem,
@@ -31,61 +33,51 @@ pub(super) struct Operation {
     pub(super) reply_headers: &'static [&'static str],
 }
 
-const READ: &[&str] = &["key64", "r", "w", "sloppy"];
-const WRITE: &[&str] = &["key64", "r", "w", "sloppy", "durability"];
-const RAW_PUT: &[&str] = &["key64", "r", "w", "sloppy", "durability", "ttl"];
-const JSON_GET: &[&str] = &["key64", "r", "w", "sloppy", "encoding"];
-const JSON_PUT: &[&str] = &["key64", "r", "w", "sloppy", "durability", "ttl", "encoding"];
-const SCAN: &[&str] = &[
-    "start",
-    "end",
-    "prefix",
-    "limit",
-    "cursor",
-    "reverse",
-    "keys_only",
-    "encoding",
-    "r",
-    "w",
-    "sloppy",
-];
-const BATCH: &[&str] = &["r", "w", "sloppy", "durability", "encoding"];
-const SET_GET: &[&str] = &["key64", "r", "w", "sloppy", "limit", "cursor"];
-const PAGE: &[&str] = &["limit", "cursor"];
-const WHERE: &[&str] = &["key", "key64", "namespace", "versions"];
+/// Defines lists of names from rows of words.
+macro_rules! lists {
+    ($($list:ident: $($name:literal)*;)*) => { $(const $list: &[&str] = &[$($name),*];)* };
+}
 
-const CONTEXT: &[&str] = &["Ringwood-Context"];
-const CONDITIONS: &[&str] = &["If-Match", "If-None-Match"];
-const CONDITIONS_AND_RANGE: &[&str] = &["If-Match", "If-None-Match", "Range", "If-Range"];
+// Query parameters.
+lists! {
+    READ: "key64" "r" "w" "sloppy" "read" "max_stale_ms" "min_revision";
+    WRITE: "key64" "r" "w" "sloppy" "durability";
+    RAW_PUT: "key64" "r" "w" "sloppy" "durability" "ttl" "lease";
+    JSON_GET: "key64" "r" "w" "sloppy" "encoding" "read" "max_stale_ms" "min_revision";
+    JSON_PUT: "key64" "r" "w" "sloppy" "durability" "ttl" "encoding" "lease";
+    SCAN: "start" "end" "prefix" "limit" "cursor" "reverse" "keys_only" "encoding" "r" "w" "sloppy"
+        "read" "max_stale_ms" "min_revision" "snapshot";
+    BATCH: "r" "w" "sloppy" "durability" "encoding";
+    INCREMENT: "key64" "r" "w" "sloppy" "durability" "ttl";
+    SET_GET: "key64" "r" "w" "sloppy" "limit" "cursor";
+    WATCH: "key" "key64" "prefix" "cursor" "encoding";
+    PAGE: "limit" "cursor";
+    WHERE: "key" "key64" "namespace" "versions";
+}
 
-const RAW_GET_REPLY: &[&str] = &[
-    "ETag",
-    "Ringwood-Context",
-    "Ringwood-Expires-At",
-    "Ringwood-Replicas",
-    "Ringwood-Replica-Nodes",
-    "Accept-Ranges",
-];
-const RAW_PUT_REPLY: &[&str] = &[
-    "ETag",
-    "Ringwood-Context",
-    "Ringwood-Expires-At",
-    "Ringwood-Replicas",
-    "Ringwood-Replica-Nodes",
-    "Ringwood-Hints",
-];
-const RAW_DELETE_REPLY: &[&str] = &[
-    "Ringwood-Context",
-    "Ringwood-Replicas",
-    "Ringwood-Replica-Nodes",
-    "Ringwood-Hints",
-];
-const COUNTER_REPLY: &[&str] = &[
-    "Ringwood-Actor",
-    "Ringwood-Replicas",
-    "Ringwood-Replica-Nodes",
-    "Ringwood-Hints",
-];
+// Request headers.
+lists! {
+    IDEMPOTENT: "Idempotency-Key";
+    KEY_WRITE: "Ringwood-Context" "If-Match" "If-None-Match" "Idempotency-Key";
+    CONDITIONS: "If-Match" "If-None-Match";
+    CONDITIONS_AND_RANGE: "If-Match" "If-None-Match" "Range" "If-Range";
+}
+
+// Response headers.
+lists! {
+    RAW_GET_REPLY: "ETag" "Ringwood-Context" "Ringwood-Expires-At" "Ringwood-Replicas"
+        "Ringwood-Replica-Nodes" "Accept-Ranges" "Ringwood-Revision" "Ringwood-Create-Revision"
+        "Ringwood-Lease";
+    RAW_PUT_REPLY: "ETag" "Ringwood-Context" "Ringwood-Expires-At" "Ringwood-Replicas"
+        "Ringwood-Replica-Nodes" "Ringwood-Hints" "Ringwood-Revision" "Idempotent-Replayed";
+    RAW_DELETE_REPLY: "Ringwood-Context" "Ringwood-Replicas" "Ringwood-Replica-Nodes"
+        "Ringwood-Hints" "Ringwood-Revision" "Idempotent-Replayed";
+    COUNTER_REPLY: "Ringwood-Actor" "Ringwood-Replicas" "Ringwood-Replica-Nodes" "Ringwood-Hints"
+        "Ringwood-Revision" "Idempotent-Replayed";
+    STRONG_READ_REPLY: "Ringwood-Replicas" "Ringwood-Revision";
+    STRONG_WRITE_REPLY: "Ringwood-Replicas" "Ringwood-Revision" "Idempotent-Replayed";
+    REPLAYED: "Idempotent-Replayed";
+}
 
 /// Describes an action with the bodies of `dialect`.
 pub(super) const fn describe(action: Action, dialect: Dialect) -> Operation {
@@ -99,7 +91,7 @@ pub(super) const fn describe(action: Action, dialect: Dialect) -> Operation {
 }
 
 const fn native(action: Action) -> Operation {
-    use Shape::{AnyJson, Bytes, Json, Nothing, OptionalJson, Text};
+    use Shape::{AnyJson, Bytes, Json, Lines, Nothing, OptionalJson, Text};
     match action {
         Action::RawGet => op("Read a value as raw bytes", Bytes)
             .query(READ)
@@ -107,45 +99,74 @@ const fn native(action: Action) -> Operation {
             .reply_headers(RAW_GET_REPLY),
         Action::RawPut => op("Store the request body as a value", Nothing)
             .query(RAW_PUT)
-            .headers(CONTEXT)
+            .headers(KEY_WRITE)
             .reply_headers(RAW_PUT_REPLY)
             .body(Bytes)
             .status("204"),
         Action::RawDelete => op("Delete a key", Nothing)
             .query(WRITE)
-            .headers(CONTEXT)
+            .headers(KEY_WRITE)
             .reply_headers(RAW_DELETE_REPLY)
             .status("204"),
         Action::JsonGet => op("Read a key", Json("EntryReply"))
             .query(JSON_GET)
-            .headers(CONDITIONS),
+            .headers(CONDITIONS)
+            .reply_headers(STRONG_READ_REPLY),
         Action::JsonPut => op("Store a value", Json("WriteReply"))
             .query(JSON_PUT)
-            .headers(CONTEXT)
+            .headers(KEY_WRITE)
+            .reply_headers(STRONG_WRITE_REPLY)
             .body(Json("PutBody")),
         Action::JsonDelete => op("Delete a key", Json("WriteReply"))
             .query(WRITE)
-            .headers(CONTEXT),
+            .headers(KEY_WRITE)
+            .reply_headers(STRONG_WRITE_REPLY),
         Action::Scan => op("Scan one page of a key range", Json("PageReply")).query(SCAN),
         Action::Batch => op("Run several gets, puts and deletes", Json("BatchReply"))
             .query(BATCH)
+            .headers(IDEMPOTENT)
+            .reply_headers(REPLAYED)
             .body(Json("BatchBody")),
         Action::CounterGet => op("Read a counter", Json("CounterReply"))
             .query(READ)
             .reply_headers(COUNTER_REPLY),
         Action::CounterIncrement => op("Increment or decrement a counter", Json("CounterReply"))
-            .query(WRITE)
+            .query(INCREMENT)
+            .headers(&["If-Match", "If-None-Match", "Idempotency-Key"])
             .body(OptionalJson("CountBody"))
             .reply_headers(COUNTER_REPLY),
         Action::CounterDelete => op("Delete a counter", Json("WriteReply"))
             .query(WRITE)
-            .headers(CONTEXT),
+            .headers(KEY_WRITE)
+            .reply_headers(STRONG_WRITE_REPLY),
         Action::SetGet => op("List the elements of a set", Json("SetReply")).query(SET_GET),
         Action::SetChange => op("Add and remove set elements", Json("SetReply"))
             .query(WRITE)
             .headers(&["Ringwood-Context", "Prefer"])
             .reply_headers(&["Preference-Applied"])
             .body(Json("SetBody")),
+        Action::Txn => op("Run a transaction", Json("TxnReply"))
+            .query(&["durability", "encoding"])
+            .headers(IDEMPOTENT)
+            .reply_headers(REPLAYED)
+            .body(Json("TxnBody")),
+        Action::Watch => op("Stream the changes of keys", Lines("WatchLine")).query(WATCH),
+        Action::LeaseGrant => op("Grant a lease", Json("LeaseReply"))
+            .headers(IDEMPOTENT)
+            .reply_headers(STRONG_WRITE_REPLY)
+            .body(Json("LeaseBody")),
+        Action::LeaseGet => op("Read a lease", Json("LeaseReply")),
+        Action::LeaseKeepAlive => op("Restart the timer of a lease", Json("LeaseReply")),
+        Action::LeaseRevoke => op("End a lease and delete its keys", Json("RevokeReply"))
+            .headers(IDEMPOTENT)
+            .reply_headers(STRONG_WRITE_REPLY),
+        Action::LockAcquire => op("Acquire a lock", Json("LockReply"))
+            .query(&["key64", "encoding"])
+            .body(Json("LockBody")),
+        Action::LockRelease => op("Release a lock", Json("LockReply"))
+            .query(&["key64", "token"])
+            .headers(IDEMPOTENT)
+            .reply_headers(STRONG_WRITE_REPLY),
         Action::NamespaceList => op("List namespaces", Json("NamespaceList")).query(PAGE),
         Action::NamespaceCreate => op("Create a namespace", Json("NamespaceReply"))
             .body(Json("CreateBody"))

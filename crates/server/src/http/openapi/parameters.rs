@@ -10,7 +10,7 @@ pub(super) fn parameter(name: &str, place: ParameterIn) -> Parameter {
     let (required, (kind, about)) = match place {
         ParameterIn::Path => (Required::True, path_segment(name)),
         ParameterIn::Header => (Required::False, (Type::String, request_header(name))),
-        _ if name == "url" => (Required::True, query_parameter(name)),
+        _ if matches!(name, "url" | "token") => (Required::True, query_parameter(name)),
         _ => (Required::False, query_parameter(name)),
     };
     ParameterBuilder::new()
@@ -26,6 +26,7 @@ fn path_segment(name: &str) -> (Type, &'static str) {
     let about = match name {
         "ns" => "The namespace",
         "key" => "The key: the rest of the path, percent-encoded",
+        "id" => "The id of the lease",
         _ => unreachable!("the path segment {name} has no description"),
     };
     (Type::String, about)
@@ -52,12 +53,24 @@ fn query_parameter(name: &str) -> (Type, &'static str) {
         "end" => (String, "The end of the range (exclusive)"),
         "prefix" => (String, "Return only keys with this prefix"),
         "limit" => (Integer, "The maximum number of items in the page"),
-        "cursor" => (String, "The cursor from the previous page"),
+        "cursor" => (
+            String,
+            "The cursor of the previous page, or of a line of a watch",
+        ),
         "reverse" => (Boolean, "Scan in descending key order"),
         "namespace" => (String, "The namespace, if not the default one"),
         "url" => (String, "The backup target"),
         "versions" => (Boolean, "Read the stored version from each replica"),
         "keys_only" => (Boolean, "Omit the values"),
+        "read" => (String, "In a strong namespace: leader, follower or stale"),
+        "max_stale_ms" => (Integer, "The greatest age of a stale read"),
+        "min_revision" => (String, "The revision that a stale read must include"),
+        "snapshot" => (
+            Boolean,
+            "In a strong namespace: read all pages from one snapshot",
+        ),
+        "lease" => (String, "The lease whose end deletes the key"),
+        "token" => (String, "The fencing token of the lock"),
         _ => unreachable!("the query parameter {name} has no description"),
     }
 }
@@ -66,11 +79,19 @@ fn request_header(name: &str) -> &'static str {
     match name {
         "Ringwood-Consistency" => {
             "The consistency level: one, quorum or all. `eventual` means one, and `strong` means \
-             quorum. The policy of the namespace sets the default."
+             quorum. In a strong namespace, a read at one may be stale, and any other read is \
+             linearizable. The policy of the namespace sets the default."
         }
         "Ringwood-Context" => "The causal context of the versions that the write replaces",
         "If-Match" => "Fail with 412 unless one of these quoted versions is current",
-        "If-None-Match" => "Return 304 if one of these quoted versions is current",
+        "If-None-Match" => {
+            "If one of these quoted versions is current, or the key exists for `*`: return 304 for \
+             a read, and fail with 412 for a write"
+        }
+        "Idempotency-Key" => {
+            "In a strong namespace, a retry with the same key within ten minutes returns the \
+             first result and has no further effect"
+        }
         "Prefer" => "`return=minimal` omits the response body, and the read that it needs",
         "Range" => "One byte range of the value, such as `bytes=0-99`",
         "If-Range" => "Return the whole value unless this quoted version is current",
@@ -86,10 +107,17 @@ pub(super) fn response_header(name: &str) -> Header {
         "ETag" => (String, "The version of the value, in quotes"),
         "Ringwood-Context" => (String, "The causal context for the next write of the key"),
         "Ringwood-Expires-At" => (Integer, "The expiry time in Unix milliseconds"),
-        "Ringwood-Replicas" => (String, "The replicas that responded, such as `2/3`"),
+        "Ringwood-Replicas" => (
+            String,
+            "The replicas that responded, such as `2/3`. A strong namespace reports `quorum` or `one`.",
+        ),
         "Ringwood-Replica-Nodes" => (String, "The names of the replicas that responded"),
         "Ringwood-Hints" => (Integer, "The hints that counted towards a sloppy quorum"),
         "Ringwood-Actor" => (String, "The `actor` for the next increment"),
+        "Ringwood-Revision" => (String, "The revision of the key's shard"),
+        "Ringwood-Create-Revision" => (String, "The revision that created the key"),
+        "Ringwood-Lease" => (String, "The lease whose end deletes the key"),
+        "Idempotent-Replayed" => (String, "`true` if this is the result of an earlier request"),
         "Accept-Ranges" => (String, "`bytes`, for a value larger than 16 KiB"),
         "Content-Range" => (String, "The returned byte range and the value's length"),
         "Cache-Control" => (String, "`no-cache`: a cache must revalidate the response"),

@@ -29,6 +29,14 @@ pub(super) fn components() -> Components {
     schemas.add::<json::CounterReply>();
     schemas.add::<json::SetBody>();
     schemas.add::<json::SetReply>();
+    schemas.add::<json::TxnBody>();
+    schemas.add::<json::TxnReply>();
+    schemas.add::<json::WatchLine>();
+    schemas.add::<json::LeaseBody>();
+    schemas.add::<json::LeaseReply>();
+    schemas.add::<json::RevokeReply>();
+    schemas.add::<json::LockBody>();
+    schemas.add::<json::LockReply>();
     schemas.add::<json::CreateBody>();
     schemas.add::<json::NamespaceReply>();
     schemas.add::<json::NamespaceList>();

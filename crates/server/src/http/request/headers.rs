@@ -51,6 +51,7 @@ head! {
     transfer_encoding "transfer-encoding",
     expect "expect",
     prefer "prefer",
+    idempotency_key "idempotency-key",
     range "range",
     if_range "if-range",
     if_match "if-match",

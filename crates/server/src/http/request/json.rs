@@ -1,4 +1,4 @@
-//! Parses JSON request bodies and decodes the values in them.
+//! Parses JSON request bodies and decodes the keys and values in them.
 //!
 //! Bodies often come from files, and Windows tools save those with a byte order mark or in UTF-16.
 //! Both are accepted. Text that cannot be converted exactly is rejected.
@@ -61,6 +61,28 @@ fn to_utf8(body: &[u8]) -> Result<Cow<'_, [u8]>> {
 /// Returns the error for a body that the route cannot use.
 pub(crate) fn invalid(cause: impl std::fmt::Display) -> Box<Problem> {
     Problem::new(Code::JsonInvalid, format!("invalid JSON body: {cause}"))
+}
+
+/// Decodes a key from the fields `key` and `key64`, of which exactly one must be set.
+pub(crate) fn decode_key(key: Option<&str>, key64: Option<&str>) -> Result<Bytes> {
+    let key = decode_optional_key("key", key, key64)?;
+    key.ok_or_else(|| Problem::new(Code::KeyInvalid, "set exactly one of key and key64"))
+}
+
+/// Decodes a key from the field `name` or from its counterpart in base64url, if either is set.
+pub(crate) fn decode_optional_key(
+    name: &str,
+    text: Option<&str>,
+    base64: Option<&str>,
+) -> Result<Option<Bytes>> {
+    let invalid = |detail: String| Problem::new(Code::KeyInvalid, detail);
+    match (text, base64) {
+        (text, None) => Ok(text.map(|text| Bytes::copy_from_slice(text.as_bytes()))),
+        (None, Some(text)) => base64_decode(text)
+            .map(|key| Some(key.into()))
+            .ok_or_else(|| invalid(format!("{name}64 is not base64url"))),
+        (Some(_), Some(_)) => Err(invalid(format!("set only one of {name} and {name}64"))),
+    }
 }
 
 /// Decodes the text of a value into its bytes.

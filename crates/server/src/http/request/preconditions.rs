@@ -1,8 +1,9 @@
 //! Conditional requests (RFC 9110, section 13).
 //!
-//! The entity tag of a value is its version. Nothing has a modification date, so a read ignores
-//! `If-Modified-Since` and `If-Unmodified-Since`, as the RFC requires. A write cannot guarantee any
-//! precondition and is rejected if it has one.
+//! The entity tag of a value is its version, or its revision in a strong namespace. Nothing has a
+//! modification date, so a read ignores `If-Modified-Since` and `If-Unmodified-Since`, as the RFC
+//! requires. Only a write of one key in a strong namespace can guarantee a precondition. Any other
+//! write is rejected if it has one.
 
 use hyper::header::{self, HeaderValue};
 use ringwood_api::error::Code;
@@ -51,15 +52,15 @@ pub(crate) fn are_present(headers: &KnownHeaders<'_>) -> bool {
 /// # Errors
 /// [`Code::PreconditionFailed`] if `If-Match` does not list the current tag.
 #[inline]
-pub(crate) fn evaluate(headers: &KnownHeaders<'_>, current: Option<&Etag>) -> Result<Verdict> {
+pub(crate) fn evaluate(headers: &KnownHeaders<'_>, current: Option<&[u8]>) -> Result<Verdict> {
     match are_present(headers) {
         true => compare(headers, current),
         false => Ok(Verdict::Proceed),
     }
 }
 
-fn compare(headers: &KnownHeaders<'_>, current: Option<&Etag>) -> Result<Verdict> {
-    let is_current = |tag: &[u8]| current.is_some_and(|current| current.as_bytes() == tag);
+fn compare(headers: &KnownHeaders<'_>, current: Option<&[u8]>) -> Result<Verdict> {
+    let is_current = |tag: &[u8]| current == Some(tag);
     if let Some(first) = headers.if_match {
         let mut lines = std::iter::once(first).chain(headers.further_lines(header::IF_MATCH));
         if !lines.any(|line| lists(line, is_current)) {
@@ -83,11 +84,11 @@ fn lists(line: &HeaderValue, matches: impl Fn(&[u8]) -> bool) -> bool {
     line == b"*" || tags.any(matches)
 }
 
-fn mismatch(current: Option<&Etag>) -> Box<Problem> {
+fn mismatch(current: Option<&[u8]>) -> Box<Problem> {
     let detail = match current {
         Some(current) => format!(
             "If-Match does not list the current version, {}; read the value again from its start",
-            String::from_utf8_lossy(current.as_bytes())
+            String::from_utf8_lossy(current)
         ),
         None => "this resource has no single version for If-Match to name; omit the header".into(),
     };
@@ -96,10 +97,10 @@ fn mismatch(current: Option<&Etag>) -> Box<Problem> {
 
 /// Returns whether a read may return a range of the value with the tag `current`. `If-Range` needs
 /// a strong match, so a weak tag or a date gets the whole value.
-pub(crate) fn allow_range(headers: &KnownHeaders<'_>, current: &Etag) -> bool {
-    headers.if_range.is_none_or(|tag| {
-        tag.as_bytes() == current.as_bytes() && !headers.is_repeated(&header::IF_RANGE)
-    })
+pub(crate) fn allow_range(headers: &KnownHeaders<'_>, current: &[u8]) -> bool {
+    headers
+        .if_range
+        .is_none_or(|tag| tag.as_bytes() == current && !headers.is_repeated(&header::IF_RANGE))
 }
 
 /// Rejects a write that has a precondition. Ignoring it would overwrite the state that the client
@@ -116,8 +117,8 @@ pub(crate) fn reject_on_write(headers: &KnownHeaders<'_>) -> Result<()> {
         (.., Some(_)) => "If-Unmodified-Since",
     };
     let detail = format!(
-        "{name} is supported only on reads, because the store cannot check it atomically with a \
-         write; omit the header to write unconditionally"
+        "{name} cannot be checked atomically with this write; only a write of one key in a strong \
+         namespace takes If-Match and If-None-Match"
     );
     Err(Problem::new(Code::ConditionUnsupported, detail))
 }

@@ -2,6 +2,7 @@
 
 use ringwood_api::json::{Encoding, EntryReply, KeyText, WriteReply};
 use ringwood_env::UnixMillis;
+use ringwood_lsm::Slice;
 use ringwood_node::{Entry, ReplicaAcks};
 use ringwood_service::data::Written;
 
@@ -19,6 +20,7 @@ pub(crate) fn written(key: &[u8], written: Written) -> WriteReply<LazyText> {
         key64,
         status: written.status,
         version: LazyText::Version(written.version),
+        revision: None,
         context: LazyText::Context(written.context),
         expires_at: written.expires_at,
         replicas: replica_count(&written.acks),
@@ -75,20 +77,29 @@ fn set_replicas(reply: &mut EntryReply<LazyText>, acks: &ReplicaAcks) {
 fn set_value(reply: &mut EntryReply<LazyText>, entry: Entry, encoding: Encoding, now: UnixMillis) {
     reply.content_type = entry.content_type().map(str::to_owned);
     reply.version = Some(LazyText::Version(entry.version()));
-    reply.expires_at = entry.deadline();
-    reply.ttl = reply
-        .expires_at
-        .map(|expires_at| expires_at.saturating_sub(now).div_ceil(1000));
+    set_expiry(reply, entry.deadline(), now);
+    set_bytes(reply, entry.into_value(), encoding);
+}
+
+/// Sets the expiry time and the remaining time to live.
+pub(crate) fn set_expiry(
+    reply: &mut EntryReply<LazyText>,
+    expires_at: Option<UnixMillis>,
+    now: UnixMillis,
+) {
+    reply.expires_at = expires_at;
+    reply.ttl = expires_at.map(|expires_at| expires_at.saturating_sub(now).div_ceil(1000));
+}
+
+/// Sets the value and its encoding. A value that is not UTF-8 is always encoded as base64.
+pub(crate) fn set_bytes(reply: &mut EntryReply<LazyText>, value: Slice, encoding: Encoding) {
     let text = match encoding {
-        Encoding::Utf8 => std::str::from_utf8(entry.value()).ok().map(str::to_owned),
+        Encoding::Utf8 => std::str::from_utf8(&value).ok().map(str::to_owned),
         Encoding::Base64 => None,
     };
     (reply.value, reply.encoding) = match text {
         Some(text) => (Some(LazyText::Utf8(text)), Some(Encoding::Utf8)),
-        None => (
-            Some(LazyText::Base64(entry.into_value())),
-            Some(Encoding::Base64),
-        ),
+        None => (Some(LazyText::Base64(value)), Some(Encoding::Base64)),
     };
 }
 

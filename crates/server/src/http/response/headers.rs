@@ -1,4 +1,5 @@
-//! The response headers that report which replicas took part in a request.
+//! The response headers that several handlers share, and those that report which replicas took part
+//! in a request.
 
 use std::borrow::Cow;
 
@@ -7,7 +8,8 @@ use ringwood_node::ReplicaAcks;
 
 /// The header that carries the causal context, in responses and in requests.
 pub(crate) const CONTEXT: HeaderName = HeaderName::from_static("ringwood-context");
-const REPLICAS: HeaderName = HeaderName::from_static("ringwood-replicas");
+pub(crate) const EXPIRES_AT: HeaderName = HeaderName::from_static("ringwood-expires-at");
+pub(crate) const REPLICAS: HeaderName = HeaderName::from_static("ringwood-replicas");
 const HINTS: HeaderName = HeaderName::from_static("ringwood-hints");
 const NODES: HeaderName = HeaderName::from_static("ringwood-replica-nodes");
 const ONE: &str = "1/1";

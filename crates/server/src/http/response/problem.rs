@@ -43,10 +43,15 @@ impl Problem {
         ServiceError::new(code, detail).into()
     }
 
-    /// Returns the 404 for a key without a value. It carries the causal context of a delete, so
-    /// that a following write can supersede the tombstone.
+    /// Returns the 404 for a key without a value.
+    pub(crate) fn no_value() -> Box<Self> {
+        Self::new(Code::KeyNotFound, "the key has no value")
+    }
+
+    /// Returns the 404 for a key of an eventual namespace. It carries the causal context of a
+    /// delete, so that a following write can supersede the tombstone.
     pub(crate) fn key_not_found(missing: &Missing) -> Box<Self> {
-        let mut problem = Self::new(Code::KeyNotFound, "the key has no value");
+        let mut problem = Self::no_value();
         if let Some(context) = &missing.context {
             let context =
                 HeaderValue::from_str(context.as_str()).expect("base64 is valid in a header");

@@ -7,6 +7,10 @@ enum Class {
     Read,
     /// Changes state, so its errors report an outcome.
     Write,
+    /// A read that waits for other clients. It counts against a limit of its own.
+    WaitingRead,
+    /// A write that waits for other clients. It counts against the same limit.
+    WaitingWrite,
     /// A read that must work under overload.
     Monitor,
     /// A health check. It must work under overload and for any client.
@@ -50,6 +54,14 @@ actions! {
     CounterDelete "counter_delete" Write;
     SetGet "set_get" Read;
     SetChange "set_change" Write;
+    Txn "txn" Write;
+    Watch "watch" WaitingRead;
+    LeaseGrant "lease_grant" Write;
+    LeaseGet "lease_get" Read;
+    LeaseKeepAlive "lease_keep_alive" Read;
+    LeaseRevoke "lease_revoke" Write;
+    LockAcquire "lock_acquire" WaitingWrite;
+    LockRelease "lock_release" Write;
     NamespaceList "namespace_list" Read;
     NamespaceCreate "namespace_create" Write;
     NamespaceGet "namespace_get" Read;
@@ -95,7 +107,7 @@ actions! {
 impl Action {
     /// Returns whether the action changes state, in which case its errors report an outcome.
     pub(crate) const fn is_write(self) -> bool {
-        matches!(self.class(), Class::Write)
+        matches!(self.class(), Class::Write | Class::WaitingWrite)
     }
 
     /// Returns whether the action is a health check. These need no token and no allowed host,
@@ -107,11 +119,25 @@ impl Action {
     /// Returns whether the action counts against the limit on requests in flight. Monitoring is
     /// exempt, so that it works under overload.
     pub(crate) const fn needs_permit(self) -> bool {
-        !matches!(self.class(), Class::Monitor | Class::Probe)
+        matches!(self.class(), Class::Read | Class::Write)
     }
 
-    /// Returns whether the action reads one value, whose version preconditions can name.
-    pub(crate) const fn reads_a_version(self) -> bool {
-        matches!(self, Self::RawGet | Self::JsonGet)
+    /// Returns whether the handler checks the preconditions, against the version of one key.
+    pub(crate) const fn checks_preconditions(self) -> bool {
+        matches!(self, Self::RawGet | Self::JsonGet) || self.writes_one_key()
+    }
+
+    /// Returns whether the action writes one key, which a strong namespace can do conditionally.
+    pub(crate) const fn writes_one_key(self) -> bool {
+        use Action::{CounterDelete, CounterIncrement, JsonDelete, JsonPut, RawDelete, RawPut};
+        matches!(
+            self,
+            RawPut | RawDelete | JsonPut | JsonDelete | CounterIncrement | CounterDelete
+        )
+    }
+
+    /// Returns whether the action has one handler for eventual namespaces and one for strong ones.
+    pub(crate) const fn depends_on_mode(self) -> bool {
+        self.checks_preconditions() || matches!(self, Self::Scan | Self::Batch | Self::CounterGet)
     }
 }

@@ -3,12 +3,14 @@
 //! `hyper` drops the bytes when they are sent or the connection ends. The reservation is released
 //! by the same drop, so it cannot leak or end early.
 
+mod stream;
+
 use std::convert::Infallible;
 use std::mem::{replace, take};
 use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
 use hyper::body::{Body, Frame, SizeHint};
@@ -18,11 +20,15 @@ use crate::http::transport::response_budget::SMALL_LEN_MAX;
 use crate::http::transport::timeouts::ConnectionMonitor;
 use ringwood_service::admission::Reservation;
 
-/// A response body that is complete in memory.
+pub(crate) use stream::NextPart;
+use stream::Rest;
+
+/// A response body that is complete in memory, or the current part of a streamed one.
 #[derive(Debug, Default)]
 pub struct ResponseBody {
     bytes: Content,
     hold: Hold,
+    rest: Option<Box<Rest>>,
 }
 
 /// The bytes of a response.
@@ -88,6 +94,7 @@ impl From<Content> for ResponseBody {
         Self {
             bytes,
             hold: Hold::default(),
+            rest: None,
         }
     }
 }
@@ -120,6 +127,21 @@ impl ResponseBody {
         self.hold.reservation = Some(reservation);
     }
 
+    /// Makes this body, which must not be empty, the first part of a stream. `next` produces the
+    /// following part once this one has been sent.
+    pub(crate) fn followed_by(self, next: NextPart) -> Self {
+        let bytes = match self.bytes {
+            Content::Made(bytes) => bytes,
+            Content::Found(value) => Bytes::from_owner(value),
+        };
+        let (bytes, rest) = Rest::after(bytes, next);
+        Self {
+            bytes: Content::Made(bytes),
+            hold: self.hold,
+            rest: Some(Box::new(rest)),
+        }
+    }
+
     /// Registers the body as unsent on a connection.
     pub(crate) fn track(&mut self, monitor: &Arc<ConnectionMonitor>) {
         let len = self.len();
@@ -127,7 +149,9 @@ impl ResponseBody {
             return;
         }
         let is_large = self.hold.reservation.is_some();
-        if !is_large && monitor.is_multiplexed() {
+        if let Some(rest) = &mut self.rest {
+            rest.track(monitor);
+        } else if !is_large && monitor.is_multiplexed() {
             // Copy the value, because a stream that the client does not read would pin its block or
             // memtable.
             self.bytes = Content::Made(Bytes::copy_from_slice(&self.bytes));
@@ -146,19 +170,28 @@ impl Body for ResponseBody {
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
-        _context: &mut Context<'_>,
+        context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Chunk>, Infallible>>> {
-        let Self { bytes, hold } = take(&mut *self);
+        let this = &mut *self;
+        if let Some(rest) = &mut this.rest
+            && this.bytes.is_empty()
+        {
+            *this = ready!(rest.poll_next(context));
+        }
+        let (bytes, hold) = (take(&mut this.bytes), take(&mut this.hold));
         let frame = (!bytes.is_empty()).then(|| Ok(Frame::data(Chunk { bytes, hold })));
         Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
-        self.bytes.is_empty()
+        self.rest.is_none() && self.bytes.is_empty()
     }
 
     fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.bytes.len() as u64)
+        match self.rest {
+            None => SizeHint::with_exact(self.bytes.len() as u64),
+            Some(_) => SizeHint::new(),
+        }
     }
 }
 
@@ -216,6 +249,22 @@ mod tests {
         portion.advance(5);
         assert!(!portion.has_remaining());
         assert!(ResponseBody::from(Slice::empty()).is_end_stream());
+    }
+
+    #[test]
+    fn answers_3_stream_produces_a_part_only_after_the_previous_one_is_sent() {
+        let mut body = answer(1).followed_by(Box::pin(async { answer(2) }));
+        let mut context = Context::from_waker(std::task::Waker::noop());
+        let mut poll = || {
+            let frame = Pin::new(&mut body).poll_frame(&mut context);
+            frame.map(|frame| frame.map(|frame| frame.unwrap().into_data().unwrap()))
+        };
+        let first = poll();
+        assert!(matches!(&first, Poll::Ready(Some(part)) if part.remaining() == 1));
+        assert!(poll().is_pending());
+        drop(first);
+        assert!(matches!(poll(), Poll::Ready(Some(part)) if part.remaining() == 2));
+        assert!(matches!(poll(), Poll::Ready(None)));
     }
 
     #[tokio::test]

@@ -173,6 +173,12 @@ impl ConnectionMonitor {
         }
     }
 
+    /// Counts the rest of a streamed response as a request in flight, until
+    /// [`request_ends`](Self::request_ends).
+    pub(crate) fn stream_continues(&self) {
+        self.in_flight.fetch_add(1, Relaxed);
+    }
+
     pub(crate) fn request_ends(&self) {
         self.idle_since.store(self.now(), Relaxed);
         self.in_flight.fetch_sub(1, Relaxed);

@@ -1,4 +1,4 @@
-//! Retries transient errors with exponential backoff, until the transfer has made no progress for
+//! Retries transient errors with exponential backoff, until the command has made no progress for
 //! too long.
 
 use std::sync::Mutex;
@@ -22,7 +22,7 @@ pub(crate) struct RetryArgs {
     give_up_after: Span,
 }
 
-/// The retry state that all threads of a transfer share. A success on any thread resets the
+/// The retry state that all threads of a command share. A success on any thread resets the
 /// timeout.
 #[derive(Debug)]
 pub(crate) struct Retry {
@@ -34,8 +34,13 @@ pub(crate) struct Retry {
 
 impl Retry {
     pub(crate) fn new(arguments: &RetryArgs) -> Self {
+        Self::for_at_most(arguments.give_up_after.into())
+    }
+
+    /// Returns the state of retries that end after `give_up_after` without progress.
+    pub(crate) fn for_at_most(give_up_after: Duration) -> Self {
         Self {
-            give_up_after: arguments.give_up_after.into(),
+            give_up_after,
             last_progress: Mutex::new(Instant::now()),
             retries: AtomicU64::new(0),
             stopped: AtomicBool::new(false),

@@ -1,0 +1,96 @@
+"""Uses the operations of a strong namespace through the generated client."""
+
+import json
+from io import BytesIO
+
+from ringwood_client import Client, models
+from ringwood_client.api.default import (
+    lease_get_get_v_1_namespaces_ns_leases_id,
+    lease_grant_post_v_1_namespaces_ns_leases,
+    lease_keep_alive_post_v_1_namespaces_ns_leases_id_keep_alive,
+    lease_revoke_delete_v_1_namespaces_ns_leases_id,
+    lock_acquire_post_v_1_namespaces_ns_locks_key,
+    lock_release_delete_v_1_namespaces_ns_locks_key,
+    namespace_create_post_v_1_namespaces,
+    raw_get_get_v_1_namespaces_ns_raw_key,
+    raw_put_put_v_1_namespaces_ns_raw_key,
+    scan_get_v_1_namespaces_ns_kv,
+    txn_post_v_1_namespaces_ns_txn,
+)
+from ringwood_client.types import File
+
+from contract import Contract
+from replies import expect, expect_problem
+
+NS = "strong"
+
+
+def use_strong(client: Client, contract: Contract) -> None:
+    namespace = models.CreateBody(NS, models.RequestedPolicy(mode="strong"))
+    created = namespace_create_post_v_1_namespaces.sync(client=client, body=namespace)
+    assert expect(models.NamespaceReply, created).policy.shards == 1
+    revision = compare_and_set(client)
+    page = expect(models.PageReply, scan_get_v_1_namespaces_ns_kv.sync(NS, client=client))
+    transaction(client, revision, expect(str, page.range_token))
+    watch(client, contract, expect(str, page.watch_cursor))
+    lock(client)
+
+
+def compare_and_set(client: Client) -> str:
+    put = raw_put_put_v_1_namespaces_ns_raw_key.sync_detailed
+    stored = put(NS, "a", client=client, body=File(BytesIO(b"1")), if_none_match="*")
+    again = put(NS, "a", client=client, body=File(BytesIO(b"2")), if_none_match="*")
+    expect_problem("PRECONDITION_FAILED", again.parsed)
+    get = raw_get_get_v_1_namespaces_ns_raw_key.sync_detailed
+    assert get(NS, "a", client=client, read="follower").headers["ETag"] == stored.headers["ETag"]
+    expect_problem("KEY_NOT_FOUND", get(NS, "b", client=client).parsed)
+    return stored.headers["ETag"].strip('"')
+
+
+def transaction(client: Client, revision: str, range_token: str) -> None:
+    body = models.TxnBody(
+        if_=[
+            models.TxnCondition(key="a", revision=revision),
+            models.TxnCondition(range_=range_token),
+        ],
+        then=[
+            models.TxnOperation(models.TxnOp.INCREMENT, key="a", by=2),
+            models.TxnOperation(models.TxnOp.GET, key="a", encoding=models.Encoding.UTF8),
+        ],
+    )
+    for _ in range(2):
+        reply = txn_post_v_1_namespaces_ns_txn.sync(
+            NS, client=client, body=body, idempotency_key="once"
+        )
+        incremented, found = expect(models.TxnReply, reply).results
+        assert (incremented.total, found.value) == (3, "3")
+
+
+def watch(client: Client, contract: Contract, cursor: str) -> None:
+    """The generated client cannot read a stream, so this uses only its connection and its model."""
+    path = f"/v1/namespaces/{NS}/watch"
+    with client.get_httpx_client().stream("GET", path, params={"cursor": cursor}) as response:
+        for text in response.iter_lines():
+            contract.check_line(json.loads(text))
+            for event in models.WatchLine.from_dict(json.loads(text)).events:
+                assert (event.op, event.key) == (models.EventOp.PUT, "a")
+                return
+    raise AssertionError("the watch ended without an event")
+
+
+def lock(client: Client) -> None:
+    grant = lease_grant_post_v_1_namespaces_ns_leases.sync
+    granted = grant(NS, client=client, body=models.LeaseBody(ttl=600))
+    lease = expect(models.LeaseReply, granted).lease
+    acquire = lock_acquire_post_v_1_namespaces_ns_locks_key.sync
+    acquired = acquire(NS, "l", client=client, body=models.LockBody(lease))
+    token = expect(models.LockReply, acquired).token
+    for describe in (
+        lease_get_get_v_1_namespaces_ns_leases_id.sync,
+        lease_keep_alive_post_v_1_namespaces_ns_leases_id_keep_alive.sync,
+    ):
+        assert expect(models.LeaseReply, describe(NS, lease, client=client)).keys == 1
+    release = lock_release_delete_v_1_namespaces_ns_locks_key.sync
+    expect(models.LockReply, release(NS, "l", client=client, token=token))
+    revoked = lease_revoke_delete_v_1_namespaces_ns_leases_id.sync(NS, lease, client=client)
+    assert expect(models.RevokeReply, revoked).deleted == 0

@@ -1,0 +1,58 @@
+//! The response of `/watch`: a stream of newline-delimited JSON that reports changes of keys.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::kv::EntryReply;
+use crate::error::ProblemBody;
+
+/// One line of a watch. A line without events reports progress, or the error that ends the stream.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(bound = "")]
+pub struct WatchLine<T = String> {
+    /// The changes. Those of one shard are in order, and those of one revision are in one line.
+    #[schema(value_type = Vec<WatchEvent>)]
+    pub events: Vec<WatchEvent<T>>,
+    /// The position after these events. A watch with this cursor continues there, on any node.
+    pub cursor: String,
+    /// On the last line: the reason why the stream ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<ProblemBody>,
+}
+
+/// The change of one key.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[schema(bound = "")]
+pub struct WatchEvent<T = String> {
+    /// The kind of change.
+    pub op: EventOp,
+    /// The key and the revision of the change, and for `put` the new value.
+    #[serde(flatten)]
+    #[schema(value_type = EntryReply)]
+    pub entry: EntryReply<T>,
+    /// For `delete`: the reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<DeleteCause>,
+}
+
+/// The kind of change of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum EventOp {
+    /// The key was created or overwritten.
+    Put,
+    /// The key was deleted.
+    Delete,
+}
+
+/// The reason why a key was deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DeleteCause {
+    /// A client deleted the key.
+    Requested,
+    /// The key's time to live passed.
+    Expired,
+    /// The key's lease expired or was revoked.
+    LeaseEnded,
+}

@@ -1,0 +1,203 @@
+//! The `lock` command: runs another program while it holds a lock in a strong namespace.
+//!
+//! The lock is held under a lease, so it is released even if this process dies. If the lease cannot
+//! be renewed, the program is stopped before another client can acquire the lock. That does not help
+//! if this process is paused or killed, so the program also gets the lock's fencing token.
+
+mod lease;
+
+use std::ffi::OsString;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{self, Child, Command, ExitStatus};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use clap::Args;
+use ringwood_api::error::Code;
+use ringwood_api::json::{Encoding, LockBody};
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::client::{Client, ClientError};
+use crate::commands::fail_without_code_4;
+use crate::config::target::{FENCING_TOKEN, LEASE};
+use crate::config::units::{Seconds, Span};
+use crate::interrupt::Interrupts;
+use crate::outcome::{Outcome, UsageError};
+use crate::ui::output::{self, Format};
+
+use lease::KeptLease;
+
+/// The longest wait of one request for the lock. A signal is noticed between two requests.
+const ATTEMPT_WAIT: Duration = Duration::from_secs(1);
+/// The pause after a request for the lock that failed.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How often the program and the lease are checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Run a program while holding a lock in a strong namespace.
+///
+/// The command waits for the lock, runs the program, releases the lock, and exits with the program's
+/// exit code. The program finds the lock's fencing token in RINGWOOD_FENCING_TOKEN, and the id of its
+/// lease in RINGWOOD_LEASE. If the lease cannot be renewed, the program gets SIGTERM, then SIGKILL
+/// before the lease can expire, and the command exits with 5.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  ringwood -n jobs lock nightly -- ./report.sh
+  ringwood -n jobs lock nightly --wait 0s -- ./report.sh     exit with 4 if the lock is held")]
+pub(crate) struct Lock {
+    /// Key of the lock.
+    key: String,
+    /// Time after which the lock is released if this command stops renewing it.
+    #[arg(long, value_name = "TIME", default_value = "10s")]
+    ttl: Seconds,
+    /// Exit with 4 if the lock is still held after this long. The default is to wait for ever.
+    #[arg(long, value_name = "TIME")]
+    wait: Option<Span>,
+    /// Value of the key while the lock is held, such as the holder's address.
+    #[arg(long)]
+    value: Option<String>,
+    /// Program to run, and its arguments.
+    #[arg(last = true, required = true)]
+    command: Vec<OsString>,
+}
+
+/// How the program ended.
+enum End {
+    Exited(ExitStatus),
+    /// The lease ended, or was about to end, while the program was running.
+    LeaseLost,
+}
+
+impl Lock {
+    /// Runs the program under the lock. If the program fails, this process exits with its code.
+    ///
+    /// # Errors
+    /// If the lock cannot be acquired or the program cannot be started.
+    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        let interrupts = Interrupts::listen()?;
+        let lease = match KeptLease::grant(client, &self.key, self.ttl()) {
+            Ok(lease) => lease,
+            Err(error) => return fail_without_code_4(error.into(), format),
+        };
+        let end = self
+            .acquire(client, &lease, &interrupts, format)
+            .and_then(|token| self.start(&lease, &token))
+            .and_then(|child| self.supervise(child, &lease, &interrupts));
+        let is_lost = matches!(end, Ok(End::LeaseLost));
+        if !is_lost {
+            self.release(client, &lease, format);
+        }
+        match end? {
+            End::Exited(status) if status.success() => Ok(Outcome::Done),
+            // Shells report a program that a signal killed in the same way.
+            End::Exited(status) => {
+                let by_signal = status.signal().map(|signal| 128 + signal);
+                process::exit(status.code().or(by_signal).unwrap_or(1))
+            }
+            End::LeaseLost => {
+                let message = "lost the lock while the program was running, because its lease \
+                               ended or could not be renewed; the program may not have finished";
+                output::error(format, &anyhow::anyhow!(message));
+                Ok(Outcome::Unavailable)
+            }
+        }
+    }
+
+    fn ttl(&self) -> Duration {
+        Duration::from_secs(self.ttl.0)
+    }
+
+    /// Returns the time before the lease's end at which the program is asked to stop.
+    fn notice(&self) -> Duration {
+        self.ttl() / 5
+    }
+
+    /// Waits for the lock and returns its fencing token.
+    fn acquire(
+        &self,
+        client: &Client,
+        lease: &KeptLease,
+        interrupts: &Interrupts,
+        format: Format,
+    ) -> Result<String> {
+        let (started, limit) = (Instant::now(), self.wait.map_or(Duration::MAX, Span::into));
+        let mut body = LockBody {
+            lease: lease.id.clone().into(),
+            wait_ms: 0,
+            value: self.value.clone(),
+            encoding: Some(Encoding::Utf8),
+        };
+        let mut is_announced = false;
+        loop {
+            let error: Option<ClientError> = match client.lock(&self.key, &body) {
+                Ok(token) if lease.remaining() > self.notice() => return Ok(token),
+                // The lock is ours, but the next keep-alive must first confirm for how long.
+                Ok(_) => None,
+                Err(error) if error.is_transient() => Some(error),
+                Err(error) => return Err(error).context("the program was not run"),
+            };
+            let is_held = error.as_ref().is_some_and(|error| error.is(Code::LockHeld));
+            let left = limit.saturating_sub(started.elapsed());
+            if let Some(error) = error.filter(|_| left.is_zero()) {
+                return Err(error).context("the program was not run");
+            }
+            if is_held && !std::mem::replace(&mut is_announced, true) {
+                output::note(format, "waiting for the lock");
+            }
+            if interrupts.wait(if is_held { Duration::ZERO } else { RETRY_PAUSE }) {
+                bail!("interrupted; the program was not run");
+            }
+            body.wait_ms = left.min(ATTEMPT_WAIT).as_millis().try_into()?;
+        }
+    }
+
+    fn start(&self, lease: &KeptLease, token: &str) -> Result<Child> {
+        let (program, arguments) = self.command.split_first().context("no program was given")?;
+        let mut command = Command::new(program);
+        command.args(arguments);
+        command.env(FENCING_TOKEN, token).env(LEASE, &lease.id);
+        let failed = |error| UsageError::new(format!("cannot run {program:?}: {error}"));
+        Ok(command.spawn().map_err(failed)?)
+    }
+
+    /// Waits for the program to end. A signal to this process becomes a SIGTERM for the program, which
+    /// keeps the lock until it has exited.
+    fn supervise(
+        &self,
+        mut child: Child,
+        lease: &KeptLease,
+        interrupts: &Interrupts,
+    ) -> Result<End> {
+        let (mut is_stopping, mut is_lost) = (false, false);
+        loop {
+            if let Some(status) = child.try_wait()? {
+                return Ok(match is_lost || lease.remaining().is_zero() {
+                    true => End::LeaseLost,
+                    false => End::Exited(status),
+                });
+            }
+            let remaining = lease.remaining();
+            is_lost |= remaining <= self.notice();
+            if remaining <= self.notice() / 4 {
+                child.kill()?;
+            } else if !is_stopping && (is_lost || interrupts.wait(Duration::ZERO)) {
+                is_stopping = true;
+                kill_process(Pid::from_child(&child), Signal::TERM)?;
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    fn release(&self, client: &Client, lease: &KeptLease, format: Format) {
+        match client.revoke(&lease.id) {
+            Err(error) if !error.is(Code::LeaseNotFound) => {
+                let ttl = Span(self.ttl.0.saturating_mul(1000));
+                let warning = format!("cannot end the lease, so it expires within {ttl}: {error}");
+                output::warn(format, &warning);
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Handlers for `/leases` and `/locks`.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_api::error::Code;
+use ringwood_api::json::{LeaseBody, LeaseReply, LockBody, LockReply, RevokeReply};
+use ringwood_node::Ttl;
+use ringwood_service::data::{LeaseState, LeaseTarget, Strong};
+use ringwood_strong::client::LockRequest;
+
+use super::{options, records};
+use crate::http::handlers::call::{Call, NoArguments};
+use crate::http::request::json::{decode_optional_key, decode_value, parse};
+use crate::http::request::params;
+use crate::http::request::query::invalid_parameter;
+use crate::http::response::problem::{Problem, Result};
+use crate::http::response::{FullResponse, json};
+use crate::http::routes::Action;
+
+pub(super) async fn grant(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+    let write = options::write(&mut call)?;
+    call.query.finish()?;
+    let body: LeaseBody = parse(&call.read_json().await?.bytes)?;
+    let Ok(Ttl::Seconds(seconds)) = params::json_ttl(Some(&body.ttl)) else {
+        let detail = "the ttl of a lease must be a whole number of seconds, without quotes";
+        return Err(Problem::new(Code::TtlInvalid, detail));
+    };
+    let (text, base64) = (body.for_key.as_deref(), body.for_key64.as_deref());
+    let target = match (decode_optional_key("for_key", text, base64)?, &body.id) {
+        (None, None) => LeaseTarget::OnlyShard,
+        (Some(key), None) => LeaseTarget::Key(key),
+        (None, Some(id)) => LeaseTarget::Id(options::lease_field("id", id)?),
+        (Some(_), Some(_)) => {
+            let detail = "`id` determines the shard of the lease; omit either `id` or `for_key`";
+            return Err(Problem::new(Code::ParameterInvalid, detail));
+        }
+    };
+    let done = strong.grant(&call.context, target, seconds, write).await?;
+    Ok(records::with_write_headers(respond(done.result), &done))
+}
+
+/// Describes a lease, and on the route `keep-alive` first restarts its timer.
+pub(super) async fn get(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+    let lease = options::lease_id(call.route.key)?;
+    let NoArguments {} = call.arguments().await?;
+    let keep_alive = call.route.action == Action::LeaseKeepAlive;
+    let state = strong.lease(&call.context, lease, keep_alive).await?;
+    Ok(respond(state))
+}
+
+fn respond(state: LeaseState) -> FullResponse {
+    json::ok(&LeaseReply {
+        lease: state.lease.id.to_string(),
+        ttl: state.lease.ttl_seconds,
+        remaining_ms: state.remaining_ms,
+        keys: state.lease.keys,
+    })
+}
+
+pub(super) async fn revoke(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+    let lease = options::lease_id(call.route.key)?;
+    let write = options::write(&mut call)?;
+    call.query.finish()?;
+    let done = strong.revoke(&call.context, lease, write).await?;
+    let response = json::ok(&RevokeReply {
+        lease: lease.to_string(),
+        deleted: done.result,
+    });
+    Ok(records::with_write_headers(response, &done))
+}
+
+pub(super) async fn lock(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+    let _permit = call.app.admit_waiter()?;
+    let key = Bytes::copy_from_slice(&call.key()?);
+    let encoding = params::encoding(&mut call.query)?;
+    call.query.finish()?;
+    // `received` keeps its memory reservation while the request waits.
+    let received = call.read_json().await?;
+    let body: LockBody = parse(&received.bytes)?;
+    let encoding = body.encoding.unwrap_or(encoding);
+    let request = LockRequest {
+        key,
+        lease: options::lease_field("lease", &body.lease)?,
+        value: decode_value(body.value.unwrap_or_default(), encoding)?,
+        wait: Duration::from_millis(body.wait_ms),
+    };
+    let token = strong.lock(&call.context, request).await?.to_string();
+    Ok(json::ok(&LockReply { token }))
+}
+
+pub(super) async fn unlock(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+    let key = Bytes::copy_from_slice(&call.key()?);
+    let write = options::write(&mut call)?;
+    let token = options::revision_parameter(&mut call.query, "token")?;
+    call.query.finish()?;
+    let token = token.ok_or_else(|| {
+        invalid_parameter(
+            "token",
+            "is required; pass the token that the lock returned",
+        )
+    })?;
+    let done = strong.unlock(&call.context, key, token, write).await?;
+    let token = token.to_string();
+    let response = json::ok(&LockReply { token });
+    Ok(records::with_write_headers(response, &done))
+}

@@ -1,0 +1,116 @@
+//! Encodes the records and results of strong namespaces, as JSON and as headers.
+
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use ringwood_api::json::{Encoding, EntryReply, KeyText, WriteReply, WriteStatus};
+use ringwood_env::UnixMillis;
+use ringwood_lsm::Slice;
+use ringwood_service::data::{Committed, KeyState};
+use ringwood_strong::model::{OpResult, Record, Revision};
+
+use crate::http::response::headers::REPLICAS;
+use crate::http::response::json::LazyText;
+use crate::http::response::{FullResponse, entries};
+
+const REVISION: HeaderName = HeaderName::from_static("ringwood-revision");
+const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
+/// Strong namespaces report the level that a request reached, and not a number of replicas.
+const QUORUM: &str = "quorum";
+const ONE: &str = "one";
+
+/// Describes a key with its record.
+pub(super) fn entry(
+    key: &[u8],
+    record: Record,
+    encoding: Encoding,
+    now: UnixMillis,
+) -> EntryReply<LazyText> {
+    let mut reply = metadata(key, &record);
+    reply.content_type = record.content_type;
+    entries::set_expiry(&mut reply, record.expires_at, now);
+    entries::set_bytes(&mut reply, Slice::from_owner(record.value), encoding);
+    reply
+}
+
+/// Describes a key with its revisions and its lease.
+pub(super) fn metadata(key: &[u8], record: &Record) -> EntryReply<LazyText> {
+    EntryReply {
+        revision: text(record.revision),
+        create_revision: text(record.created),
+        lease: record.lease.map(|lease| lease.to_string()),
+        ..EntryReply::of_key(key)
+    }
+}
+
+/// Repeats the revision as the version, for the routes that eventual namespaces have too.
+pub(super) fn versioned(mut entry: EntryReply<LazyText>) -> EntryReply<LazyText> {
+    entry.version = entry.revision.clone().map(LazyText::Utf8);
+    entry
+}
+
+/// Describes a put or a delete of `key`, which left its shard at `shard_revision`.
+pub(super) fn written(
+    key: &[u8],
+    result: &OpResult,
+    shard_revision: Revision,
+) -> WriteReply<LazyText> {
+    let (status, revision, expires_at) = match *result {
+        OpResult::Stored {
+            revision,
+            expires_at,
+        } => (WriteStatus::Stored, revision, expires_at),
+        _ => (WriteStatus::Deleted, shard_revision, None),
+    };
+    let KeyText { key, key64 } = KeyText::from(key);
+    WriteReply {
+        key,
+        key64,
+        status,
+        version: LazyText::Utf8(text(revision).unwrap_or_default()),
+        revision: text(revision),
+        context: LazyText::Utf8(String::new()),
+        expires_at,
+        replicas: QUORUM.into(),
+        replica_nodes: None,
+        hints: None,
+    }
+}
+
+/// Formats a revision. Returns `None` if the revision is not known, as across shards.
+pub(super) fn text(revision: Revision) -> Option<String> {
+    (revision != Revision::NONE).then(|| revision.to_string())
+}
+
+/// Returns a revision in the form of a strong entity tag.
+pub(super) fn etag(revision: Revision) -> HeaderValue {
+    HeaderValue::try_from(format!("\"{revision}\"")).expect("digits are valid in a header")
+}
+
+/// Returns the headers that describe a read of one key.
+pub(super) fn read_headers(state: &KeyState) -> [(HeaderName, HeaderValue); 2] {
+    let level = if state.is_stale { ONE } else { QUORUM };
+    [
+        (REPLICAS, HeaderValue::from_static(level)),
+        (REVISION, state.revision.get().into()),
+    ]
+}
+
+/// Adds the headers that describe a write.
+pub(super) fn with_write_headers<T>(
+    mut response: FullResponse,
+    done: &Committed<T>,
+) -> FullResponse {
+    let headers = response.headers_mut();
+    headers.insert(REPLICAS, HeaderValue::from_static(QUORUM));
+    if done.revision != Revision::NONE {
+        headers.insert(REVISION, done.revision.get().into());
+    }
+    mark_replay(headers, done.replayed);
+    response
+}
+
+/// Marks a response that repeats the result of an earlier request.
+pub(super) fn mark_replay(headers: &mut HeaderMap, replayed: bool) {
+    if replayed {
+        headers.insert(REPLAYED, HeaderValue::from_static("true"));
+    }
+}

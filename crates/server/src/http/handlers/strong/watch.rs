@@ -1,0 +1,180 @@
+//! Handler for `GET /watch`: streams the changes of a key or a prefix as newline-delimited JSON.
+//!
+//! The stream reads the next events from the shards' logs only after the previous line has been
+//! sent. A slow watcher therefore falls behind in the log and holds one line of memory. If it falls
+//! behind the retained history, its stream ends with `HISTORY_COMPACTED`.
+//!
+//! An error before the first line is an ordinary error response. A later error is the last line.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::header::{self, HeaderValue};
+use ringwood_api::error::{Code, ProblemBody};
+use ringwood_api::json::{self as api, Encoding, EntryReply, EventOp, WatchEvent, WatchLine};
+use ringwood_env::UnixMillis;
+use ringwood_node::Namespace;
+use ringwood_service::admission::{Deadline, WaiterPermit};
+use ringwood_service::data::Strong;
+use ringwood_service::{RequestContext, ServiceError};
+use ringwood_strong::client::WatchCursor;
+use ringwood_strong::model::{Change, DeleteCause, Event, KeyRange};
+
+use super::records;
+use crate::http::app::App;
+use crate::http::handlers::call::Call;
+use crate::http::request::headers::KnownHeaders;
+use crate::http::request::json::decode_optional_key;
+use crate::http::request::query::Query;
+use crate::http::request::{params, tokens};
+use crate::http::response::json::{self, LazyText};
+use crate::http::response::problem::{Problem, Result};
+use crate::http::response::{FullResponse, entries};
+use crate::http::transport::response_body::{NextPart, ResponseBody};
+
+/// The longest time between two lines. The lines also reveal a client that has gone.
+const HEARTBEAT: Duration = Duration::from_secs(5);
+const NDJSON: HeaderValue = HeaderValue::from_static("application/x-ndjson");
+
+pub(super) async fn open(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+    let range = range(&mut call.query)?;
+    let cursor = call.query.take("cursor")?;
+    let cursor = cursor.as_deref().map(str::parse::<WatchCursor>).transpose();
+    let cursor = cursor.map_err(ServiceError::from)?;
+    let encoding = params::encoding(&mut call.query)?;
+    call.query.finish()?;
+    let permit = call.app.admit_waiter()?;
+    let first = strong.events(&call.context, range.clone(), cursor, Duration::ZERO);
+    let first = first.await?;
+    let watcher = Watcher {
+        app: Arc::clone(call.app),
+        namespace: Arc::clone(strong.namespace()),
+        range,
+        cursor: first.cursor,
+        encoding,
+        request_id: call.context.request_id.to_owned(),
+        authorization: call.headers.authorization.cloned(),
+        _permit: permit,
+    };
+    let line = watcher.line(first.events, &watcher.cursor, None);
+    let line = watcher.app.reserve_body(line).await?;
+    let mut response = FullResponse::new(line.followed_by(watcher.next_line()));
+    response.headers_mut().insert(header::CONTENT_TYPE, NDJSON);
+    Ok(response)
+}
+
+/// Decodes the parameters `key`, `key64` and `prefix`. Without them, the range has all keys.
+fn range(query: &mut Query<'_>) -> Result<KeyRange> {
+    let key64 = decode_optional_key("key", None, query.take("key64")?.as_deref())?;
+    let mut take = |name| Result::Ok(query.take_bytes(name)?.map(|b| Bytes::from(b.into_owned())));
+    match (take("key")?, key64, take("prefix")?) {
+        (None, None, prefix) => Ok(KeyRange::prefix(prefix.unwrap_or_default())),
+        (Some(key), None, None) | (None, Some(key), None) => match key.is_empty() {
+            true => Err(Problem::new(Code::KeyEmpty, "the key is empty")),
+            false => Ok(KeyRange::key(key)),
+        },
+        _ => {
+            let detail = "a watch takes only one of key, key64 and prefix";
+            Err(Problem::new(Code::ParameterInvalid, detail))
+        }
+    }
+}
+
+/// The state of a stream between two lines.
+struct Watcher {
+    app: Arc<App>,
+    namespace: Arc<Namespace>,
+    range: KeyRange,
+    /// The position after the events that were passed to the connection.
+    cursor: WatchCursor,
+    encoding: Encoding,
+    request_id: String,
+    authorization: Option<HeaderValue>,
+    _permit: WaiterPermit,
+}
+
+impl Watcher {
+    fn next_line(mut self) -> NextPart {
+        Box::pin(async move {
+            match self.advance().await {
+                Ok(line) => line.followed_by(self.next_line()),
+                Err(problem) => {
+                    let (code, detail) = (problem.code(), problem.error.detail());
+                    self.app.metrics.record_error(code);
+                    let error = ProblemBody::new(code, detail, None, &self.request_id);
+                    self.line(Vec::new(), &self.cursor, Some(error))
+                }
+            }
+        })
+    }
+
+    /// Waits for the next events. The cursor moves only if their line can be sent.
+    async fn advance(&mut self) -> Result<ResponseBody> {
+        let strong = self.app.service.strong(&self.namespace)?;
+        let (range, cursor) = (self.range.clone(), Some(self.cursor.clone()));
+        let context = self.context()?;
+        let page = strong.events(&context, range, cursor, HEARTBEAT).await?;
+        // The token may have been removed during the wait.
+        self.context()?;
+        let line = self.line(page.events, &page.cursor, None);
+        let line = self.app.reserve_body(line).await?;
+        self.cursor = page.cursor;
+        Ok(line)
+    }
+
+    /// Authenticates the client again, so that a stream does not outlive its token.
+    fn context(&self) -> Result<RequestContext<'_>> {
+        let headers = KnownHeaders {
+            authorization: self.authorization.as_ref(),
+            ..KnownHeaders::default()
+        };
+        let credentials = tokens::credentials(&headers);
+        Ok(RequestContext {
+            principal: self.app.service.authenticate(credentials)?,
+            deadline: Deadline::after(self.app.limits.request_timeout),
+            request_id: &self.request_id,
+        })
+    }
+
+    fn line(
+        &self,
+        events: Vec<Event>,
+        cursor: &WatchCursor,
+        error: Option<ProblemBody>,
+    ) -> ResponseBody {
+        let now = self.app.service.now();
+        let events = events.into_iter();
+        let line = WatchLine {
+            events: Vec::from_iter(events.map(|event| describe(event, self.encoding, now))),
+            cursor: cursor.to_string(),
+            error,
+        };
+        let lens = line.events.iter().map(|one| entries::json_len(&one.entry));
+        let mut text = json::to_vec(&line, 32 + line.cursor.len() + lens.sum::<usize>());
+        text.push(b'\n');
+        Bytes::from(text).into()
+    }
+}
+
+fn describe(event: Event, encoding: Encoding, now: UnixMillis) -> WatchEvent<LazyText> {
+    match event.change {
+        Change::Put { record } => WatchEvent {
+            op: EventOp::Put,
+            entry: records::entry(&event.key, record, encoding, now),
+            cause: None,
+        },
+        Change::Delete { cause } => WatchEvent {
+            op: EventOp::Delete,
+            entry: EntryReply {
+                revision: records::text(event.revision),
+                ..EntryReply::of_key(&event.key)
+            },
+            cause: Some(match cause {
+                DeleteCause::Requested => api::DeleteCause::Requested,
+                DeleteCause::Expired => api::DeleteCause::Expired,
+                DeleteCause::LeaseEnded => api::DeleteCause::LeaseEnded,
+            }),
+        },
+    }
+}

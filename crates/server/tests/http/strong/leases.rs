@@ -1,0 +1,166 @@
+//! Leases, locks with fencing tokens, and keys that expire.
+
+use ringwood_server::ServerConfig;
+
+use super::*;
+
+#[tokio::test]
+async fn revoking_a_lease_deletes_its_keys_and_ends_every_use_of_it() {
+    let (_server, mut strong) = standalone(json!({"default_ttl": 5000})).await;
+    let lease = text(&ok(strong.post("/leases", json!({"ttl": 900})).await)["lease"]);
+    let path = format!("/leases/{lease}");
+    strong.put(&format!("a?lease={lease}"), "").await;
+    let entry = ok(strong.get("/kv/a").await);
+    assert_eq!(
+        (&entry["lease"], &entry["ttl"]),
+        (&json!(lease), &Value::Null)
+    );
+    let keep_alive = format!("{path}/keep-alive");
+    let renewed = ok(strong.call("POST", &keep_alive, &[], "").await);
+    assert_eq!(
+        (&renewed["ttl"], &renewed["keys"]),
+        (&json!(900), &json!(1))
+    );
+    assert!(ok(strong.get(&path).await)["remaining_ms"].as_u64() <= Some(900_000));
+
+    assert_eq!(ok(strong.delete(&path).await)["deleted"], 1);
+    assert_eq!(strong.value("a").await, None);
+    assert_eq!(strong.get(&path).await.code(), "LEASE_NOT_FOUND");
+    let renewal = strong.post(&keep_alive, json!({})).await;
+    assert_eq!(renewal.code(), "LEASE_NOT_FOUND");
+    assert_refused(&strong.delete(&path).await, 404, "LEASE_NOT_FOUND");
+    let lock = strong.post("/locks/a", json!({"lease": lease})).await;
+    assert_refused(&lock, 404, "LEASE_NOT_FOUND");
+}
+
+#[tokio::test]
+async fn invalid_lease_requests_get_their_own_errors() {
+    let (_server, mut strong) = standalone(json!({"shards": 8})).await;
+    let chosen = json!({"ttl": 900, "id": "42"});
+    assert_eq!(
+        ok(strong.post("/leases", chosen.clone()).await)["lease"],
+        "42"
+    );
+    for (body, status, code) in [
+        (chosen, 409, "LEASE_EXISTS"),
+        (json!({"ttl": 900}), 400, "PARAMETER_INVALID"),
+        (
+            json!({"ttl": 9, "id": "1", "for_key": "a"}),
+            400,
+            "PARAMETER_INVALID",
+        ),
+        (json!({"ttl": 900, "id": 43}), 400, "LEASE_INVALID"),
+        (json!({"for_key": "a"}), 400, "JSON_INVALID"),
+        (json!({"ttl": 0, "for_key": "a"}), 422, "TTL_INVALID"),
+        (json!({"ttl": "never", "for_key": "a"}), 422, "TTL_INVALID"),
+        (
+            json!({"ttl": 31_536_001, "for_key": "a"}),
+            422,
+            "TTL_INVALID",
+        ),
+    ] {
+        assert_refused(&strong.post("/leases", body).await, status, code);
+    }
+    assert_eq!(strong.get("/leases/x").await.code(), "LEASE_INVALID");
+    let long = json!({"lease": "42", "wait_ms": 60_001});
+    assert_refused(
+        &strong.post("/locks/a", long).await,
+        400,
+        "PARAMETER_INVALID",
+    );
+    assert_refused(&strong.delete("/locks/a").await, 400, "PARAMETER_INVALID");
+
+    // Seven of eight keys belong to another shard than the lease.
+    for n in 0.. {
+        let path = format!("/raw/{n}?lease=42");
+        let answer = strong.call("PUT", &path, &[], "").await;
+        if answer.status != 204 {
+            assert_refused(&answer, 422, "LEASE_OF_OTHER_SHARD");
+            break;
+        }
+        assert!(n < 100);
+    }
+}
+
+#[tokio::test]
+async fn lock_passes_to_a_waiter_and_fences_the_earlier_holder() {
+    let (server, mut strong) = standalone(json!({"shards": 4})).await;
+    let (first, second) = (strong.grant("l", 900).await, strong.grant("l", 900).await);
+    let request = json!({"lease": first, "value": "first", "encoding": "utf8"});
+    let token = text(&ok(strong.post("/locks/l", request.clone()).await)["token"]);
+    assert_eq!(ok(strong.post("/locks/l", request).await)["token"], token);
+    assert_eq!(strong.value("l").await.unwrap(), "first");
+    let impatient = json!({"lease": second, "wait_ms": 20});
+    assert_refused(&strong.post("/locks/l", impatient).await, 409, "LOCK_HELD");
+
+    let (mut other, patient) = (
+        strong.another().await,
+        json!({"lease": second, "wait_ms": 60_000}),
+    );
+    let waiter = tokio::spawn(async move { other.post("/locks/l", patient).await });
+    let mut patience = Patience::new();
+    while metric(server.address, "ringwood_http_waiters").await == 0 {
+        patience.pause().await;
+    }
+    let fenced = json!({
+        "if": [{"key": "l", "create_revision": token}],
+        "then": [{"op": "increment", "key": "guarded"}],
+    });
+    assert_eq!(ok(strong.txn(fenced.clone()).await)["succeeded"], true);
+    let release = format!("/locks/l?token={token}");
+    ok(strong.delete(&release).await);
+    let next = text(&ok(waiter.await.unwrap())["token"]);
+    assert!(next.parse::<u64>().unwrap() > token.parse().unwrap());
+    assert_eq!(ok(strong.txn(fenced).await)["succeeded"], false);
+    assert_refused(&strong.delete(&release).await, 412, "PRECONDITION_FAILED");
+    assert_eq!(ok(strong.get("/kv/l").await)["create_revision"], next);
+}
+
+#[tokio::test]
+async fn expiry_of_a_key_and_of_a_lease_is_reported_and_releases_the_lock() {
+    let (_server, mut strong) = standalone(json!({})).await;
+    let mut watch = strong.watch("").await;
+    // A stalled machine can let the lease expire before it is used.
+    let short = loop {
+        let lease = strong.grant("l", 1).await;
+        let answer = strong.post("/locks/l", json!({"lease": lease})).await;
+        if answer.status == 200 {
+            break lease;
+        }
+        assert_refused(&answer, 404, "LEASE_NOT_FOUND");
+    };
+    strong.put("t?ttl=1", "").await;
+    let mut causes = watch.events(4).await;
+    causes.retain(|event| event["op"] == "delete");
+    causes.sort_by_key(|event| text(&event["key"]));
+    assert_eq!(column(&causes, "cause"), json!(["lease_ended", "expired"]));
+    assert_eq!(strong.value("t").await, None);
+    let late = strong
+        .call("PUT", &format!("/raw/a?lease={short}"), &[], "")
+        .await;
+    assert_refused(&late, 404, "LEASE_NOT_FOUND");
+    let next = json!({"lease": strong.grant("l", 900).await});
+    ok(strong.post("/locks/l", next).await);
+}
+
+#[tokio::test]
+async fn waiters_have_their_own_limit_and_do_not_keep_out_writes() {
+    let mut config = ServerConfig::default();
+    config.limits.requests = 1;
+    let server = Running::with(config).await;
+    let mut strong = Strong::create(server.address, "s", json!({})).await;
+    let mut watch = strong.watch("key=a").await;
+    assert_eq!(strong.get("/watch").await.code(), "OVERLOADED");
+    let lock = strong.post("/locks/a", json!({"lease": "1"})).await;
+    assert_refused(&lock, 503, "OVERLOADED");
+    strong.put("a", "1").await;
+    assert_eq!(watch.events(1).await[0]["value"], "1");
+
+    // The server notices that the client has gone when it sends further lines.
+    drop(watch);
+    let mut patience = Patience::new();
+    while metric(server.address, "ringwood_http_waiters").await > 0 {
+        strong.put("a", "2").await;
+        patience.pause().await;
+    }
+}

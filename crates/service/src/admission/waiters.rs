@@ -1,0 +1,68 @@
+//! Admission of the requests that wait for other clients: watches and requests for a lock.
+//!
+//! These requests can last much longer than the request timeout. If they counted as requests in
+//! flight, they could keep out the very writes that they wait for. They therefore have a limit of
+//! their own. They also end as soon as the server stops, so that they do not delay its shutdown.
+
+use std::future::Future;
+
+use ringwood_api::error::Code;
+use tokio::sync::watch;
+
+use super::budget::{Budget, Reservation};
+use crate::backend::Stage;
+use crate::error::{Result, ServiceError};
+
+/// Counts the waiting requests, and ends them at shutdown.
+pub(crate) struct Waiters {
+    limit: usize,
+    places: Budget,
+    stage: watch::Receiver<Stage>,
+}
+
+/// Counts one watch or one request for a lock until it is dropped.
+#[derive(Debug)]
+#[must_use]
+pub struct WaiterPermit {
+    _place: Reservation,
+}
+
+impl Waiters {
+    pub(crate) fn new(limit: usize, stage: watch::Receiver<Stage>) -> Self {
+        Self {
+            limit,
+            places: Budget::new(limit),
+            stage,
+        }
+    }
+
+    /// Takes a permit, or returns `OVERLOADED` if the limit is reached.
+    pub(crate) fn admit(&self) -> Result<WaiterPermit> {
+        let place = self.places.try_take(1).ok_or_else(|| {
+            let detail = format!(
+                "the server has reached its limit of {} watches and requests for locks",
+                self.limit
+            );
+            ServiceError::new(Code::Overloaded, detail)
+        })?;
+        Ok(WaiterPermit { _place: place })
+    }
+
+    /// Returns the number of permits.
+    pub(crate) fn count(&self) -> usize {
+        self.places.held()
+    }
+
+    /// Waits for `work`, or returns `UNAVAILABLE` once the server begins to stop.
+    pub(crate) async fn unless_stopping<T>(&self, work: impl Future<Output = T>) -> Result<T> {
+        let mut stage = self.stage.clone();
+        tokio::select! {
+            biased;
+            _ = stage.wait_for(|stage| *stage != Stage::Serving) => {
+                let detail = "this node is stopping; continue on another node";
+                Err(ServiceError::new(Code::Unavailable, detail))
+            }
+            done = work => Ok(done),
+        }
+    }
+}

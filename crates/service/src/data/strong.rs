@@ -1,0 +1,94 @@
+//! The operations on a strong namespace: [`Strong`].
+//!
+//! Every write is a transaction, which the node's driver takes to the leaders of its shards. This
+//! module builds those transactions, applies the namespace's policy, and turns a failed condition
+//! into an error where the caller has no other way to report it.
+//!
+//! `reads` has gets, scans and watches, `writes` has the writes of one key, batches and
+//! transactions, and `leases` has leases and locks.
+
+mod leases;
+mod reads;
+mod writes;
+
+use std::sync::Arc;
+
+use ringwood_api::error::Code;
+use ringwood_node::{Namespace, NodeError, TTL_SECONDS_MAX, Ttl};
+use ringwood_strong::client::{Layout, Request, Response};
+use ringwood_strong::model::Expiry;
+
+use crate::admission::{Deadline, Waiters};
+use crate::backend::Backend;
+use crate::error::{Result, ServiceError};
+
+pub use leases::{LOCK_WAIT_MAX, LeaseState, LeaseTarget};
+pub use reads::{KeyState, ReadOptions};
+pub use writes::{Committed, Requirement, StrongBatch, StrongWrite};
+
+/// The operations on one strong namespace.
+#[derive(Clone, Copy)]
+pub struct Strong<'a> {
+    backend: &'a Backend,
+    waiters: &'a Waiters,
+    namespace: &'a Arc<Namespace>,
+}
+
+impl<'a> Strong<'a> {
+    /// Fails with `OTHER_KIND` if `namespace` is eventual.
+    pub(crate) fn new(
+        backend: &'a Backend,
+        waiters: &'a Waiters,
+        namespace: &'a Arc<Namespace>,
+    ) -> Result<Self> {
+        if !namespace.policy().is_strong() {
+            let detail = format!(
+                "namespace {:?} is eventual, so it has no transactions, watches, leases or locks; \
+                 create a namespace with the mode strong",
+                namespace.name()
+            );
+            return Err(ServiceError::new(Code::OtherKind, detail));
+        }
+        Ok(Self {
+            backend,
+            waiters,
+            namespace,
+        })
+    }
+
+    /// Returns the namespace.
+    #[must_use]
+    pub fn namespace(self) -> &'a Arc<Namespace> {
+        self.namespace
+    }
+
+    /// Applies the namespace's default to the time to live of a write.
+    ///
+    /// # Errors
+    /// `TTL_INVALID` if the number of seconds is out of range.
+    pub fn expiry(self, ttl: Ttl) -> Result<Expiry> {
+        let seconds = match ttl {
+            Ttl::Never => None,
+            Ttl::Until(time) => return Ok(Expiry::At { time }),
+            Ttl::Default => self.namespace.policy().default_ttl,
+            Ttl::Seconds(seconds @ 1..=TTL_SECONDS_MAX) => Some(seconds.unsigned_abs()),
+            Ttl::Seconds(seconds) => {
+                let limit = TTL_SECONDS_MAX;
+                return Err(NodeError::InvalidTtl { seconds, limit }.into());
+            }
+        };
+        Ok(seconds.map_or(Expiry::Never, |seconds| Expiry::After {
+            millis: seconds.saturating_mul(1000),
+        }))
+    }
+
+    fn layout(self) -> Layout {
+        self.backend.node.strong_layout(self.namespace)
+    }
+
+    /// Runs a request with the durability of the namespace's policy.
+    async fn call(self, request: Request, deadline: &Deadline) -> Result<Response> {
+        let response = self.backend.strong(self.namespace, request, None, deadline);
+        Ok(response.await?)
+    }
+}

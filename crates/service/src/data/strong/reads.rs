@@ -1,0 +1,201 @@
+//! Gets, scans and watches in a strong namespace.
+//!
+//! A watch is a series of calls to [`Strong::events`], each from the cursor of the previous one. The
+//! service keeps nothing between the calls, so a watcher that stops reading uses no memory here.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_api::error::Code;
+use ringwood_node::{DefaultLevel, NodeError, Scan};
+use ringwood_protocol::quorum::Level;
+use ringwood_strong::client::{
+    Request, Response, ScanPage, ScanRequest, WatchCursor, WatchPage, WatchRequest,
+};
+use ringwood_strong::model::{self, KeyRange, ReadMode, Record, Revision};
+
+use super::Strong;
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+
+/// The size of the keys and values, in bytes, after which a step of a watch ends.
+const EVENTS_LEN: u32 = 256 << 10;
+
+/// The client's choice of replica and freshness for a read.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ReadOptions {
+    /// The read mode, which overrides `level`.
+    pub mode: Option<ReadMode>,
+    /// The consistency level. One replica means a stale read, and any other level a linearizable
+    /// one. `None` uses the policy of the namespace.
+    pub level: Option<Level>,
+}
+
+/// The result of reading a key.
+#[derive(Clone, Debug)]
+pub struct KeyState {
+    /// The value and its metadata, if the key exists.
+    pub record: Option<Record>,
+    /// The revision of the key's shard at the time of the read.
+    pub revision: Revision,
+    /// Whether one replica served the read without confirming that it is current.
+    pub is_stale: bool,
+}
+
+impl KeyState {
+    /// Returns the value as a counter, or `None` if the key does not exist.
+    ///
+    /// # Errors
+    /// `NOT_AN_INTEGER` if the value is not a decimal 64-bit integer.
+    pub fn counter(&self) -> Result<Option<i64>> {
+        let parse = |record: &Record| {
+            let text = std::str::from_utf8(&record.value).ok();
+            text.and_then(|text| text.parse().ok()).ok_or_else(|| {
+                let detail = "the value is not a decimal 64-bit integer; read it as a key";
+                ServiceError::new(Code::NotAnInteger, detail)
+            })
+        };
+        self.record.as_ref().map(parse).transpose()
+    }
+}
+
+impl Strong<'_> {
+    /// Reads a key.
+    ///
+    /// # Errors
+    /// Fails if the key is invalid, or no suitable replica responds before the deadline.
+    pub async fn get(
+        self,
+        context: &RequestContext<'_>,
+        key: Bytes,
+        options: ReadOptions,
+    ) -> Result<KeyState> {
+        let mode = self.read_mode(options);
+        let request = Request::Get { key, mode };
+        match self.call(request, &context.deadline).await? {
+            Response::Record { record, revision } => Ok(KeyState {
+                record,
+                revision,
+                is_stale: matches!(mode, ReadMode::Stale { .. }),
+            }),
+            _ => Err(ServiceError::unexpected_reply()),
+        }
+    }
+
+    /// Reads one page of a key range. With `snapshot`, all pages of the scan read the state of one
+    /// moment. The page may be short or empty; only a missing cursor marks the end of the range.
+    ///
+    /// # Errors
+    /// Fails if the range, limit or cursor is invalid, if a shard is unavailable, or with
+    /// `SNAPSHOT_EXPIRED`.
+    pub async fn scan(
+        self,
+        context: &RequestContext<'_>,
+        scan: Scan,
+        options: ReadOptions,
+        snapshot: bool,
+    ) -> Result<ScanPage> {
+        let (node, limit) = (&self.backend.node, scan.limit);
+        let limit_max = node.page_entries_max();
+        if !(1..=limit_max).contains(&limit) {
+            return Err(NodeError::InvalidLimit { limit, limit_max }.into());
+        }
+        let mode = self.read_mode(options);
+        if let ReadMode::Stale { min_revision, .. } = mode
+            && min_revision != Revision::NONE
+            && self.namespace.policy().shard_count() > 1
+        {
+            let detail = "a scan of a namespace with several shards cannot use min_revision, \
+                          because each shard has its own revisions; use max_stale_ms";
+            return Err(ServiceError::new(Code::ParameterInvalid, detail));
+        }
+        let len_max = scan.len_max.unwrap_or(usize::MAX).min(node.page_len_max());
+        let request = ScanRequest {
+            cursor: scan.cursor.as_deref().map(str::parse).transpose()?,
+            scan: model::Scan {
+                range: Self::range(scan.prefix, scan.start, scan.end)?,
+                reverse: scan.reverse,
+                keys_only: scan.keys_only,
+                limit: u32::try_from(limit).unwrap_or(u32::MAX),
+                len_max: u32::try_from(len_max).unwrap_or(u32::MAX),
+            },
+            mode,
+            snapshot,
+        };
+        match self.call(Request::Scan(request), &context.deadline).await? {
+            Response::Page(page) => Ok(page),
+            _ => Err(ServiceError::unexpected_reply()),
+        }
+    }
+
+    /// Returns the changes in `range` that follow `cursor`, and waits up to `wait` for the first one.
+    /// Without a cursor, it returns the present position and no events.
+    ///
+    /// # Errors
+    /// `HISTORY_COMPACTED`, `CURSOR_INVALID`, `UNAVAILABLE` if the server stops, or the error of an
+    /// unavailable shard.
+    pub async fn events(
+        self,
+        context: &RequestContext<'_>,
+        range: KeyRange,
+        cursor: Option<WatchCursor>,
+        wait: Duration,
+    ) -> Result<WatchPage> {
+        if self.namespace.policy().history().is_zero() {
+            let detail = format!(
+                "namespace {:?} keeps no history, so it cannot be watched; raise its \
+                 history_seconds",
+                self.namespace.name()
+            );
+            return Err(ServiceError::new(Code::OtherKind, detail));
+        }
+        let request = Request::Watch(WatchRequest {
+            range,
+            cursor,
+            len_max: EVENTS_LEN,
+            wait,
+        });
+        let deadline = context.deadline.extended(wait);
+        let events = self.call(request, &deadline);
+        match self.waiters.unless_stopping(events).await?? {
+            Response::Events(page) => Ok(page),
+            _ => Err(ServiceError::unexpected_reply()),
+        }
+    }
+
+    /// Returns the keys from `start` up to `end` that have `prefix`.
+    ///
+    /// # Errors
+    /// `RANGE_INVERTED` if `start` sorts after `end`.
+    pub fn range(
+        prefix: Option<Bytes>,
+        start: Option<Bytes>,
+        end: Option<Bytes>,
+    ) -> Result<KeyRange> {
+        let start = start.unwrap_or_default();
+        if end.as_ref().is_some_and(|end| *end < start) {
+            return Err(NodeError::InvertedRange.into());
+        }
+        let prefix = KeyRange::prefix(prefix.unwrap_or_default());
+        let mut range = prefix.intersection(&KeyRange { start, end });
+        // Bounds outside the prefix select no key, which is not an error.
+        if range.is_empty() {
+            range.end = Some(range.start.clone());
+        }
+        Ok(range)
+    }
+
+    fn read_mode(self, options: ReadOptions) -> ReadMode {
+        let needs_one_replica = match options.level {
+            Some(level) => matches!(level, Level::One | Level::Exactly(1)),
+            None => self.namespace.policy().read_consistency == Some(DefaultLevel::One),
+        };
+        options.mode.unwrap_or(match needs_one_replica {
+            true => ReadMode::Stale {
+                max_stale_ms: None,
+                min_revision: Revision::NONE,
+            },
+            false => ReadMode::Leader,
+        })
+    }
+}

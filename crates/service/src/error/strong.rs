@@ -1,0 +1,47 @@
+//! Maps the errors of strong namespaces to error codes.
+
+use ringwood_api::error::{Code, Outcome};
+use ringwood_strong::model::{Error, Limit};
+
+use super::ServiceError;
+
+impl From<Error> for ServiceError {
+    fn from(error: Error) -> Self {
+        let outcome = match error.is_outcome_unknown() {
+            true => Outcome::Unknown,
+            false => Outcome::NotApplied,
+        };
+        Self::new(code_of(&error), error.to_string()).with_outcome(outcome)
+    }
+}
+
+pub(super) const fn code_of(error: &Error) -> Code {
+    match error {
+        Error::Invalid { .. } => Code::TransactionInvalid,
+        Error::OverLimit { limit } => match limit {
+            Limit::KeyLen => Code::KeyTooLarge,
+            Limit::LeaseKeys | Limit::Leases => Code::LeaseLimitReached,
+            Limit::Operations | Limit::TransactionLen | Limit::EntryLen { .. } | Limit::ResultsLen | Limit::RangeKeys => {
+                Code::TransactionTooLarge
+            }
+        },
+        Error::FutureRevision { .. } => Code::FutureRevision,
+        Error::NotAnInteger => Code::NotAnInteger,
+        Error::Overflow => Code::CounterOverflow,
+        Error::LeaseNotFound { .. } => Code::LeaseNotFound,
+        Error::LeaseExists { .. } => Code::LeaseExists,
+        Error::LeaseOfOtherShard { .. } => Code::LeaseOfOtherShard,
+        Error::IdempotencyKeyReused => Code::IdempotencyKeyReused,
+        Error::BadCursor { .. } => Code::CursorInvalid,
+        Error::HistoryCompacted { .. } => Code::HistoryCompacted,
+        Error::PinLost => Code::SnapshotExpired,
+        Error::QuotaExceeded => Code::QuotaExceeded,
+        Error::DiskFull => Code::DiskFull,
+        Error::NoLeader | Error::NotLeader => Code::NoLeader,
+        Error::Contended => Code::Contended,
+        Error::Overloaded => Code::Overloaded,
+        Error::TimedOut => Code::DeadlineExceeded,
+        Error::OutcomeUnknown => Code::WriteUnconfirmed,
+        Error::Storage { .. } => Code::IoError,
+    }
+}
