@@ -10,7 +10,10 @@ use serde_json::Value;
 /// the workspace's tests, so it needs no extra build once they are built.
 pub(crate) fn build(root: &Path, profile: &str) -> Result<PathBuf> {
     match profile {
-        "test" => run_cargo(root, &["test", "--workspace", "--no-run"], "ringwood"),
+        "test" => {
+            let target = [["test", "--no-run"], crate::cargo::TEST_BUILD].concat();
+            run_cargo(root, &target, "ringwood")
+        }
         _ => {
             let target = ["build", "--package", "ringwood", "--profile", profile];
             run_cargo(root, &target, "ringwood")

@@ -6,6 +6,10 @@ use std::process::Command;
 use anyhow::Result;
 use cargo_metadata::{Metadata, MetadataCommand};
 
+/// The flags that select the build of the tests, which includes the injected bugs. Every task that
+/// uses that build passes these flags, so that nothing is compiled twice.
+pub(crate) const TEST_BUILD: [&str; 2] = ["--workspace", "--all-features"];
+
 /// Returns a cargo command that runs in `directory`.
 pub(crate) fn command(directory: &Path) -> Command {
     let mut command = Command::new("cargo");

@@ -7,12 +7,12 @@ use anyhow::{Context, Result, ensure};
 
 pub(crate) fn run(root: &Path) -> Result<()> {
     if has_nextest() {
-        cargo(root, &["nextest", "run", "--workspace"])?;
+        cargo(root, &["nextest", "run"], &[])?;
         // nextest does not run doctests. Select them by the "(line " in their names, because
         // `--doc` would rebuild all dependencies with fewer features.
-        return cargo(root, &["test", "--workspace", "--", "(line "]);
+        return cargo(root, &["test"], &["(line "]);
     }
-    cargo(root, &["test", "--workspace"])
+    cargo(root, &["test"], &[])
 }
 
 fn has_nextest() -> bool {
@@ -24,11 +24,14 @@ fn has_nextest() -> bool {
     probe.is_ok_and(|status| status.success())
 }
 
-fn cargo(root: &Path, arguments: &[&str]) -> Result<()> {
+fn cargo(root: &Path, subcommand: &[&str], filters: &[&str]) -> Result<()> {
     let status = crate::cargo::command(root)
-        .args(arguments)
+        .args(subcommand)
+        .args(crate::cargo::TEST_BUILD)
+        .arg("--")
+        .args(filters)
         .status()
         .context("cargo does not start")?;
-    ensure!(status.success(), "cargo {} failed", arguments.join(" "));
+    ensure!(status.success(), "cargo {} failed", subcommand.join(" "));
     Ok(())
 }
