@@ -61,6 +61,7 @@ pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
         Action::ClusterGet => cluster::summary(call).await,
         Action::ClusterNodes => cluster::nodes(call).await,
         Action::ClusterPartitions => cluster::partitions(call).await,
+        Action::ClusterShards => Box::pin(cluster::shards(call)).await,
         Action::ClusterMoves => cluster::moves(call).await,
         Action::ClusterHotKeys => Box::pin(cluster::hot_keys(call)).await,
         Action::ClusterWhere => cluster::locate(call).await,

@@ -147,6 +147,10 @@ pub(crate) const RESOURCES: &[Resource] = &[
         methods: &[(Method::GET, Action::ClusterPartitions)],
     },
     Resource {
+        paths: &["/v1/cluster/shards"],
+        methods: &[(Method::GET, Action::ClusterShards)],
+    },
+    Resource {
         paths: &["/v1/cluster/moves"],
         methods: &[(Method::GET, Action::ClusterMoves)],
     },

@@ -21,9 +21,11 @@ pub(super) const fn code_of(error: &Error) -> Code {
         Error::OverLimit { limit } => match limit {
             Limit::KeyLen => Code::KeyTooLarge,
             Limit::LeaseKeys | Limit::Leases => Code::LeaseLimitReached,
-            Limit::Operations | Limit::TransactionLen | Limit::EntryLen { .. } | Limit::ResultsLen | Limit::RangeKeys => {
-                Code::TransactionTooLarge
-            }
+            Limit::Operations
+            | Limit::TransactionLen
+            | Limit::EntryLen { .. }
+            | Limit::ResultsLen
+            | Limit::RangeKeys => Code::TransactionTooLarge,
         },
         Error::FutureRevision { .. } => Code::FutureRevision,
         Error::NotAnInteger => Code::NotAnInteger,

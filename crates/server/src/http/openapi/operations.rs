@@ -182,6 +182,7 @@ const fn native(action: Action) -> Operation {
             "List the partitions and their replicas",
             Json("PartitionsReply"),
         ),
+        Action::ClusterShards => op("List the shards of strong namespaces", Json("ShardsReply")),
         Action::ClusterMoves => op("List running and planned moves", Json("MovesReply")),
         Action::ClusterHotKeys => {
             op("List the keys with the most requests", Json("HotKeysReply")).query(&["limit"])
@@ -199,9 +200,10 @@ const fn native(action: Action) -> Operation {
         Action::ClusterReplace => {
             op("Replace one node with another", Json("ChangeReply")).body(Json("ReplaceBody"))
         }
-        Action::ClusterAcceptLoss => {
-            op("Accept data loss in stuck partitions", Json("ChangeReply"))
-        }
+        Action::ClusterAcceptLoss => op(
+            "Accept data loss in stuck partitions and shards",
+            Json("ChangeReply"),
+        ),
         Action::ClusterRebalance => op("Compute and apply a rebalancing plan", Json("ChangeReply")),
         Action::ClusterCancel => op("Cancel rebalancing moves", Json("ChangeReply")),
         Action::ClusterRepair => op("Start an anti-entropy repair", Json("RepairReply")),

@@ -70,6 +70,7 @@ actions! {
     ClusterGet "cluster_get" Monitor;
     ClusterNodes "cluster_nodes" Monitor;
     ClusterPartitions "cluster_partitions" Monitor;
+    ClusterShards "cluster_shards" Monitor;
     ClusterMoves "cluster_moves" Monitor;
     ClusterHotKeys "cluster_hot_keys" Monitor;
     ClusterWhere "cluster_where" Read;

@@ -142,7 +142,9 @@ impl Strong<'_> {
         let (mut conditions, mut origins) = (Vec::new(), Vec::new());
         for (requirement, index) in requirements.into_iter().zip(0..) {
             match requirement {
-                Requirement::Key(key, _) if key.is_empty() => return Err(NodeError::EmptyKey.into()),
+                Requirement::Key(key, _) if key.is_empty() => {
+                    return Err(NodeError::EmptyKey.into());
+                }
                 Requirement::Key(key, check) => conditions.push(Condition::Key { key, check }),
                 Requirement::Range(token) => conditions.extend(token.conditions(&self.layout())?),
             }
