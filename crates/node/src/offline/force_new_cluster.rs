@@ -171,7 +171,7 @@ impl OfflineMember {
         let first = first.map_err(|refused| match refused {
             Refused::GenerationsExhausted => OpenError::InvalidOption {
                 option: "generation-margin",
-                why: "would take a shard beyond generation 65535; choose a smaller margin",
+                why: "would take a shard beyond generation 32767; choose a smaller margin",
             },
             // `open` has checked that the node is a member, so only its role remains.
             _ => OpenError::InvalidOption {

@@ -744,7 +744,7 @@ impl fmt::Display for Refused {
                 write!(f, "the reported voters of shard {group} are not distinct hosts of that shard")
             }
             Self::GenerationsExhausted => f.write_str(
-                "a shard would exceed generation 65535; choose a smaller margin, or export the data and import it into a new namespace",
+                "a shard would exceed generation 32767; choose a smaller margin, or export the data and import it into a new namespace",
             ),
             Self::SettingsChanged => {
                 f.write_str("the settings were modified concurrently; read them again and retry")

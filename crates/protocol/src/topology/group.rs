@@ -47,6 +47,8 @@ pub struct Generation(u16);
 impl Generation {
     /// The generation of a new namespace.
     pub const FIRST: Self = Self(0);
+    /// The highest generation. Raft encodes only indexes below 2^63.
+    pub const LAST: Self = Self((1 << 15) - 1);
     /// The number of generations that a restore or a recovery skips by default, because the lost
     /// cluster may have used them.
     pub const DEFAULT_MARGIN: u16 = 16;
@@ -78,7 +80,8 @@ impl Generation {
     /// Returns the next generation after skipping `margin` others, or `None` if there is none.
     #[must_use]
     pub fn after(self, margin: u16) -> Option<Self> {
-        self.0.checked_add(margin)?.checked_add(1).map(Self)
+        let next = Self(self.0.checked_add(margin)?.checked_add(1)?);
+        (next <= Self::LAST).then_some(next)
     }
 
     /// Returns the generation of a new namespace that asks for this one, or `None` if there is none.
@@ -89,7 +92,7 @@ impl Generation {
     pub fn for_new_namespace(self, highest: Self) -> Option<Self> {
         match self {
             Self::FIRST => Some(self),
-            _ => Some(self.max(highest.after(0)?)),
+            _ => Some(self.max(highest.after(0)?)).filter(|&one| one <= Self::LAST),
         }
     }
 }

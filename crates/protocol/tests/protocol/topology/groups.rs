@@ -243,7 +243,11 @@ fn groups_3_restore_and_recovery_start_above_every_known_generation() {
 
     let recover =
         |margin| (cluster.topology.clone()).survived_by(node(4), ClusterId::new(2), 1, margin);
-    assert_eq!(recover(u16::MAX).err(), Some(Refused::GenerationsExhausted));
+    let widest = Generation::LAST.get() - 19;
+    assert!(recover(widest).is_ok());
+    for margin in [widest + 1, u16::MAX] {
+        assert_eq!(recover(margin).err(), Some(Refused::GenerationsExhausted));
+    }
     let recovered = recover(16).unwrap();
     recovered.check().unwrap();
     let group = recovered.groups().get(GROUP).unwrap();
