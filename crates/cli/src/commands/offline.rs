@@ -253,11 +253,7 @@ impl Repair {
     fn note_losses(&self, format: Format) -> Result<()> {
         ringwood_node::mark_lost_revisions(&options(&self.data_dir))?;
         let member = match OfflineMember::open(&options(&self.data_dir)) {
-            Err(OpenError::NoCluster { .. }) => {
-                return Ok(ringwood_node::mark_lost_revisions(&options(
-                    &self.data_dir,
-                ))?);
-            }
+            Err(OpenError::NoCluster { .. }) => return Ok(()),
             member => member?,
         };
         let (name, others) = (member.name().to_owned(), member.others().join(", "));

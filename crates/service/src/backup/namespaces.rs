@@ -4,7 +4,8 @@
 //! exceed them. They are applied after the last key.
 //!
 //! A strong namespace is always created anew, because only a new namespace can start at a later
-//! generation. An existing one is therefore replaced even if it is empty.
+//! generation. Replacing one needs `overwrite` even if it is empty, because clients may write to it
+//! before the job drops it.
 
 use std::sync::Arc;
 
@@ -15,8 +16,6 @@ use ringwood_backup::{Manifest, NamespaceEntry};
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange, Scan};
 use ringwood_protocol::topology::{Feature, Generation, NodeRole, Refused};
-use ringwood_strong::client::{Request, Response, ScanRequest};
-use ringwood_strong::model::{self, KeyRange, ReadMode};
 
 use super::job_context;
 use crate::admin::{ClusterControl, LatestPlan, Namespaces};
@@ -78,12 +77,12 @@ impl<'a> RestoredNamespaces<'a> {
             let is_default = name == DEFAULT_NAMESPACE;
             let obstacle = match is_same_kind(existing.policy(), &policy) {
                 false if is_default => return Err(other_kind(name)),
-                false => Some("exists with another mode, conflict policy or routing"),
-                true if self.has_data(&existing).await? => Some("has data"),
-                true if policy.is_strong() => None,
+                false => "exists with another mode, conflict policy or routing",
+                true if policy.is_strong() => "exists and is strong",
+                true if self.has_data(&existing).await? => "has data",
                 true => continue,
             };
-            if let Some(obstacle) = obstacle.filter(|_| !request.overwrite) {
+            if !request.overwrite {
                 let detail = format!(
                     "namespace {name:?} {obstacle}, so nothing was restored. Restore it under \
                      another name with `-n NAME --as NEW`, or replace it with `--overwrite`"
@@ -178,10 +177,11 @@ impl<'a> RestoredNamespaces<'a> {
             {
                 admin.remove(&job_context(), name).await?;
             }
+            let generation = target.generation.map_or(Generation::FIRST, Generation::new);
             match self.existing(name)? {
-                None => {
-                    let generation = target.generation.map_or(Generation::FIRST, Generation::new);
-                    (admin.add(&job_context(), name.clone(), policy, generation)).await?;
+                None => drop((admin.add(&job_context(), name.clone(), policy, generation)).await?),
+                Some(one) if self.precedes(&one, generation) => {
+                    return Err(created_meanwhile(name));
                 }
                 Some(one) if is_same_kind(one.policy(), &policy) => {
                     self.apply(&one, policy).await?
@@ -193,6 +193,14 @@ impl<'a> RestoredNamespaces<'a> {
             target.id.get_or_insert(id);
         }
         Ok(())
+    }
+
+    /// Returns whether a namespace has a shard of an earlier generation than `generation`. Keys that
+    /// were restored into that shard could get revisions that clients have seen before.
+    fn precedes(&self, namespace: &Namespace, generation: Generation) -> bool {
+        self.backend.node.groups().is_some_and(|view| {
+            (view.groups.of(namespace.id())).any(|group| group.generation < generation)
+        })
     }
 
     /// Applies the complete policies, and the cluster settings if the restore includes them.
@@ -282,9 +290,6 @@ impl<'a> RestoredNamespaces<'a> {
     }
 
     async fn has_data(&self, namespace: &Arc<Namespace>) -> Result<bool> {
-        if namespace.policy().is_strong() {
-            return self.has_strong_data(namespace).await;
-        }
         let mut cursor = None;
         loop {
             let scan = Scan {
@@ -307,40 +312,19 @@ impl<'a> RestoredNamespaces<'a> {
             cursor = page.cursor;
         }
     }
-
-    async fn has_strong_data(&self, namespace: &Arc<Namespace>) -> Result<bool> {
-        let mut request = ScanRequest {
-            scan: model::Scan {
-                range: KeyRange::ALL,
-                reverse: false,
-                keys_only: true,
-                limit: 1,
-                len_max: u32::MAX,
-            },
-            mode: ReadMode::Leader,
-            cursor: None,
-            snapshot: false,
-        };
-        loop {
-            let (scan, deadline) = (Request::Scan(request.clone()), job_context().deadline);
-            match self
-                .backend
-                .strong(namespace, scan, None, &deadline)
-                .await?
-            {
-                Response::Page(page) if page.items.is_empty() => match page.cursor {
-                    None => return Ok(false),
-                    cursor => request.cursor = cursor,
-                },
-                _ => return Ok(true),
-            }
-        }
-    }
 }
 
 /// Returns whether two policies agree in the fields that are fixed at creation.
 fn is_same_kind(one: &Policy, other: &Policy) -> bool {
     (one.mode, one.conflicts, one.routing) == (other.mode, other.conflicts, other.routing)
+}
+
+fn created_meanwhile(name: &str) -> ServiceError {
+    let detail = format!(
+        "a client created the strong namespace {name:?} after the restore had started, so no keys \
+         were restored; stop that client, and restore again with `--overwrite`"
+    );
+    ServiceError::new(Code::NamespaceNotEmpty, detail)
 }
 
 fn other_kind(name: &str) -> ServiceError {
