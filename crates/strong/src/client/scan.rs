@@ -108,14 +108,20 @@ impl MergedScan {
             len_max: share(self.scan.len_max, 1),
             ..self.scan
         };
-        let pins = match &self.start {
-            Some(cut) if self.is_pinned => cut.select(&self.layout, &self.shards)?,
-            _ => BTreeMap::new(),
+        let start = match &self.start {
+            Some(start) => start.select(&self.layout, &self.shards)?,
+            None => BTreeMap::new(),
         };
         calls.extend(self.shards.iter().map(|&shard| {
             let (scan, mode) = (scan.clone(), self.mode);
-            let request = match pins.get(&shard) {
-                Some(&revision) => ShardRequest::ScanPinned { scan, revision },
+            let request = match start.get(&shard) {
+                Some(&revision) if self.is_pinned => ShardRequest::ScanPinned { scan, revision },
+                // A page from a replica that is behind the first page would lack changes that
+                // precede the scan's watch cursor.
+                Some(&revision) => {
+                    let mode = mode.including(revision);
+                    ShardRequest::Scan { scan, mode }
+                }
                 None => ShardRequest::Scan { scan, mode },
             };
             Call { shard, request }

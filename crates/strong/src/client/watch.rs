@@ -88,11 +88,12 @@ impl Watch {
         calls: &mut Vec<Call>,
     ) -> Option<Outcome> {
         self.unanswered_calls -= 1;
-        let is_first = self.unread.remove(&shard);
+        self.unread.remove(&shard);
         match result {
             Ok(ShardResponse::Events { events, through }) => {
                 self.accept(shard, events, through);
-                if is_first && self.events.is_empty() && now < self.wait_until {
+                // A shard responds early and without events if its backlog is too long for one call.
+                if self.events.is_empty() && now < self.wait_until {
                     self.call(shard, millis_until(now, self.wait_until), calls);
                 }
             }

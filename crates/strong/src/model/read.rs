@@ -31,6 +31,17 @@ encoded_variants!(ReadMode {
     3 => Stale { max_stale_ms, min_revision },
 });
 
+impl ReadMode {
+    /// Returns the mode of a read that must also include the committed `revision`.
+    #[must_use]
+    pub(crate) fn including(mut self, revision: Revision) -> Self {
+        if let Self::Stale { min_revision, .. } = &mut self {
+            *min_revision = revision.max(*min_revision);
+        }
+        self
+    }
+}
+
 /// A request for one page of the keys of one shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Scan {

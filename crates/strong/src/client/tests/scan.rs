@@ -141,6 +141,20 @@ proptest! {
 }
 
 #[test]
+fn later_stale_page_is_at_least_as_new_as_the_watch_cursor() {
+    let stale = |min_revision| ReadMode::Stale {
+        max_stale_ms: None,
+        min_revision,
+    };
+    let (mut request, start) = (first_page(1, false, false), Revision::new(7));
+    request.mode = stale(Revision::NONE);
+    request.cursor = read_page(&layout(2), &[1, 2].into(), &request, (9, start)).cursor;
+    let running = Running::start(&layout(2), Request::Scan(request)).unwrap();
+    let modes = running.calls.iter().map(|call| call.request.read_mode());
+    assert_eq!(Vec::from_iter(modes), [Some(stale(start)); 2]);
+}
+
+#[test]
 fn cursor_is_refused_for_another_namespace_direction_or_purpose() {
     let mut request = first_page(1, false, false);
     let page = read_page(&layout(2), &[1, 2].into(), &request, (9, Revision::new(1)));

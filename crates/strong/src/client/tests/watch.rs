@@ -83,6 +83,19 @@ fn idle_watch_waits_on_all_shards_and_ends_with_the_first_event() {
 }
 
 #[test]
+fn long_backlog_without_events_does_not_wait_for_the_idle_shard() {
+    let mut running = started(100);
+    assert_eq!(running.respond(A, read(&[], 10)), None);
+    for through in [20, 30, 40] {
+        running.take_calls();
+        assert_eq!(running.respond(B, read(&[], through)), None);
+        assert!(matches!(running.calls[..], [Call { shard: B, .. }]));
+    }
+    let outcome = running.respond(B, read(&[45], 50));
+    assert_eq!(outcome, delivered(&[45], cursor(10, 50)));
+}
+
+#[test]
 fn watch_1_position_passes_no_dropped_event_and_never_moves_back() {
     for from_b in [read(&[15], 15), read(&[], 7)] {
         let mut running = started(1);
@@ -100,6 +113,7 @@ fn unavailable_shard_is_reported_only_if_there_are_no_events() {
     let mut running = started(100);
     assert_eq!(running.respond(B, Err(Error::NoLeader)), None);
     assert_eq!(running.respond(A, read(&[], 10)), None);
+    running.now = running.now.after(Duration::from_secs(5));
     assert_eq!(
         running.respond(A, read(&[], 10)),
         Some(Err(Error::NoLeader))
