@@ -41,7 +41,7 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 
-use crate::model::{Error, Now, Revision, ShardId, Sharding, Transaction};
+use crate::model::{Error, Idempotency, Now, Revision, ShardId, Sharding, Transaction};
 
 use coordinator::Coordinator;
 use lock_table::{LockTable, Waiter};
@@ -133,6 +133,12 @@ impl<C> Committer<C> {
     ) {
         self.coordinator
             .begin(now, host, caller, transaction, deadline);
+    }
+
+    /// Returns whether this leader coordinates an undecided transaction with the key of `request`.
+    #[must_use]
+    pub fn is_running(&self, request: &Idempotency) -> bool {
+        self.coordinator.is_running(request)
     }
 
     /// Handles a message from the leader of another shard.

@@ -66,7 +66,7 @@ pub enum Plant {
     NoDeduplication,
     /// A failed condition leaves no record of the idempotency key.
     FailureNotRecorded,
-    /// An aborted attempt is retried with its old effects, and is not evaluated again.
+    /// The retry of an aborted attempt repeats the writes without checking the conditions again.
     RetryWithoutEvaluation,
 
     // Time

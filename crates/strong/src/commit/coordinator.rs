@@ -11,7 +11,9 @@ use std::collections::BTreeMap;
 use ringwood_protocol::Time;
 
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{Error, Now, Operation, Revision, ShardId, Sharding, Transaction, Verdict};
+use crate::model::{
+    Error, Idempotency, Now, Operation, Revision, ShardId, Sharding, Transaction, Verdict, limits,
+};
 
 use super::host::{Host, Release};
 use super::lock_table::{Admission, LockTable};
@@ -23,6 +25,9 @@ use run::Run;
 
 /// The maximum number of transactions that one leader coordinates at a time.
 const RUNS_MAX: usize = 4096;
+
+/// The maximum total size of those transactions, in bytes.
+const RUNS_LEN_MAX: usize = 4 * limits::TRANSACTION_LEN_MAX;
 
 #[derive(Debug)]
 pub(super) struct Coordinator<C> {
@@ -53,6 +58,10 @@ impl<C> Coordinator<C> {
 
     pub(super) fn is_home_of(&self, attempt: AttemptId) -> bool {
         attempt.home == self.shard
+    }
+
+    pub(super) fn is_running(&self, request: &Idempotency) -> bool {
+        self.runs.values().any(|run| run.has_key(request))
     }
 
     pub(super) fn begin(
@@ -90,7 +99,8 @@ impl<C> Coordinator<C> {
     }
 
     fn plan(&self, transaction: Transaction) -> Result<Plan, Error> {
-        if self.runs.len() >= RUNS_MAX {
+        let held: usize = self.runs.values().map(|run| run.plan.size()).sum();
+        if self.runs.len() >= RUNS_MAX || held + transaction.size() > RUNS_LEN_MAX {
             return Err(Error::Overloaded);
         }
         let plan = Plan::new(transaction, &self.sharding)?;

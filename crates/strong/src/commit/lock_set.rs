@@ -70,15 +70,8 @@ impl LockSet {
             || other.ranges.iter().any(|range| self.writes_in(range))
     }
 
-    /// Returns whether the set has an exclusive lock on `key`.
-    #[must_use]
-    pub fn writes_key(&self, key: &[u8]) -> bool {
-        self.keys.get(key) == Some(&LockMode::Exclusive)
-    }
-
     /// Returns whether the set has an exclusive lock on a key in `range`.
-    #[must_use]
-    pub fn writes_in(&self, range: &KeyRange) -> bool {
+    fn writes_in(&self, range: &KeyRange) -> bool {
         let mut locks = self.keys.range::<[u8], _>(range.bounds());
         locks.any(|(_, &mode)| mode == LockMode::Exclusive)
     }
@@ -178,7 +171,7 @@ mod tests {
         locks.lock_key("a".into(), Shared);
         locks.lock_range(KeyRange::ALL);
         locks.lock_lease(LeaseId::new(7), Shared);
-        assert!(locks.writes_key(b"a"));
+        assert!(locks.has_exclusive());
         assert_eq!(LockSet::decode(&locks.to_vec()), Ok(locks));
     }
 }

@@ -36,6 +36,7 @@ fn shards(transaction: &Transaction, sharding: &Sharding) -> impl Iterator<Item 
 pub(crate) struct Plan {
     parts: BTreeMap<ShardId, Part>,
     operations: usize,
+    size: usize,
 }
 
 #[derive(Debug, Default)]
@@ -48,13 +49,15 @@ struct Part {
 }
 
 impl Plan {
-    /// Splits `transaction`. An operation without a shard of its own goes to every shard.
+    /// Splits `transaction`. An operation without a shard of its own goes to every shard, and each
+    /// copy counts towards the limits.
     pub(crate) fn new(transaction: Transaction, sharding: &Sharding) -> Result<Self, Error> {
         if !transaction.otherwise.is_empty() {
             return Err(Error::invalid(
                 "a transaction across shards cannot have an else branch; send the alternative as a second transaction",
             ));
         }
+        let size = transaction.size();
         let mut parts = BTreeMap::<ShardId, Part>::new();
         for (position, condition) in (0..).zip(transaction.conditions) {
             let part = parts.entry(condition.shard(sharding)).or_default();
@@ -62,8 +65,12 @@ impl Plan {
             part.conditions.push(position);
         }
         let operations = transaction.then.len();
-        let mut copies = 0;
+        let (mut copies, mut copies_len) = (0, 0);
         let mut assign = |shard, position, operation: Operation| {
+            copies_len += operation.size();
+            if copies_len > limits::TRANSACTION_LEN_MAX {
+                return Err(Limit::TransactionLen);
+            }
             let part = parts.entry(shard).or_default();
             part.transaction.independent = transaction.independent;
             part.transaction.then.push(operation);
@@ -82,7 +89,16 @@ impl Plan {
                     .try_for_each(|shard| assign(shard, position, operation.clone()))?,
             }
         }
-        Ok(Self { parts, operations })
+        Ok(Self {
+            parts,
+            operations,
+            size,
+        })
+    }
+
+    /// Returns the [size](Transaction::size) of the whole transaction.
+    pub(crate) const fn size(&self) -> usize {
+        self.size
     }
 
     /// Returns the parts in the order of their shards.

@@ -7,7 +7,7 @@ mod network;
 use ringwood_wire::Encoded;
 
 use super::*;
-use crate::model::{Check, KeyRange, Limit, OpResult, Operation, Verdict};
+use crate::model::{Check, KeyRange, Limit, OpResult, Operation, Verdict, limits};
 
 use leader::{Answer, key, sharding};
 use network::Network;
@@ -134,6 +134,17 @@ fn retry_joins_the_running_transaction_unless_it_differs() {
 }
 
 #[test]
+fn coordinator_bounds_the_size_of_its_transactions() {
+    let mut network = Network::new();
+    let mut large = append(&[A, B], 7);
+    large.then[0] = Operation::put(key(A), vec![0; 14 << 20].into());
+    let requests = [(); 5].map(|()| network.submit(large.clone()));
+    network.advance(0);
+    assert!(network.requests[requests[3]].answers.is_empty());
+    assert_eq!(answer(&network, requests[4]), Err(Error::Overloaded));
+}
+
+#[test]
 fn range_delete_runs_on_all_shards_and_sums_their_counts() {
     let range = KeyRange::ALL;
     let transaction = Transaction::of(Operation::DeleteRange { range });
@@ -163,4 +174,13 @@ fn plan_refuses_an_else_branch_and_too_many_copies() {
     };
     let refused = Plan::new(transaction, &sharding());
     assert_eq!(refused.unwrap_err(), Limit::Operations.into());
+
+    let range = KeyRange::after(&vec![0; limits::KEY_LEN_MAX]);
+    let transaction = Transaction {
+        then: vec![Operation::DeleteRange { range }; 100],
+        ..Transaction::default()
+    };
+    assert_eq!(transaction.validate(&sharding()), Ok(()));
+    let refused = Plan::new(transaction, &sharding());
+    assert_eq!(refused.unwrap_err(), Limit::TransactionLen.into());
 }

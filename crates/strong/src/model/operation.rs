@@ -103,7 +103,7 @@ impl Operation {
         }
     }
 
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         let rest = match self {
             Self::Put { put } => put.value.len() + put.content_type.as_ref().map_or(0, String::len),
             Self::Lock { value, .. } => value.len(),

@@ -93,9 +93,13 @@ impl<C> Run<C> {
         let timeout = self.due().since(now.monotonic);
         for (shard, part) in self.plan.parts() {
             if shard != attempt.home {
+                let mut part = part.clone();
+                if attempt.retry > 0 && is_planted(Plant::RetryWithoutEvaluation) {
+                    part.conditions.clear();
+                }
                 let prepare = Message::Prepare {
                     attempt,
-                    part: part.clone(),
+                    part,
                     timeout_ms: timeout.as_millis().try_into().unwrap_or(u32::MAX),
                 };
                 host.send(shard, prepare, Release::Now);

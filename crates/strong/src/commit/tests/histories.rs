@@ -41,6 +41,7 @@ fn histories_reveal_the_injected_bugs() {
         Plant::DecisionDeletedEarly,
         Plant::NoDeduplication,
         Plant::FailureNotRecorded,
+        Plant::RetryWithoutEvaluation,
     ] {
         plant(Some(bug));
         let seed = (0..5000).find(|&seed| !is_strictly_serializable(&run(seed)));

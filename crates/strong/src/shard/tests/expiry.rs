@@ -166,6 +166,33 @@ fn lease_ends_with_the_keys_that_are_still_attached() {
     assert_eq!(shard.stored_tables(), [Table::Keys, Table::Usage]);
 }
 
+/// Returns whether a lease that the second leader has renewed survives the return of the first.
+fn renewed_lease_survives_its_first_leader() -> bool {
+    let mut shard = Replicas::new();
+    let lease = shard.grant(10);
+    shard.commit();
+    shard.elect();
+    shard.wait(9_000);
+    let request = |keep_alive| ShardRequest::Lease { lease, keep_alive };
+    shard.ask(true, request(true)).0.unwrap();
+    shard.elect();
+    shard.wait(9_000);
+    shard.ask(true, request(false)).0.is_ok()
+}
+
+#[test]
+fn returning_leader_has_no_old_lease_timers() {
+    assert!(renewed_lease_survives_its_first_leader());
+}
+
+#[cfg(feature = "plant")]
+#[test]
+fn injected_old_lease_timer_ends_a_renewed_lease() {
+    crate::injected_bugs::plant(Some(Plant::DeposedLeaderRevokesLease));
+    assert!(!renewed_lease_survives_its_first_leader());
+    crate::injected_bugs::plant(None);
+}
+
 #[test]
 fn chosen_lease_id_must_be_unused() {
     let mut shard = Replicas::new();
