@@ -183,10 +183,10 @@ impl Shard {
     /// Serves a request other than [`ShardRequest::Events`]. Exactly one [`Output::Respond`] follows,
     /// by `deadline` unless it waits for a job or a barrier.
     ///
-    /// A leader calls this for every request as it arrives, and the barrier of the response makes a
-    /// read linearizable. Any other replica calls it for a read once the applied state is as fresh as
-    /// the read's mode requires. Its responses have no barrier, and are [`Error::NotLeader`] if the
-    /// read meets a lock or an overdue key.
+    /// The group passes on a stale read, and any read on a replica that does not lead, once the applied
+    /// state is as fresh as the read's mode requires. A leader gets all other requests as they arrive,
+    /// and the barrier of the response makes them linearizable. The responses of other replicas have
+    /// no barrier, and are [`Error::NotLeader`] if the read meets a lock or an overdue key.
     pub fn request(
         &mut self,
         context: Context,

@@ -97,6 +97,8 @@ pub(super) struct Draft<'a> {
     leases: BTreeMap<LeaseId, Option<LeaseRow>>,
     locks: LockSet,
     overdue: Vec<Bytes>,
+    /// The key that the latest condition has read. A compare-and-set reads it again for its write.
+    checked: Option<(Bytes, Option<Record>)>,
     /// The number of keys that range reads have returned.
     range_keys: usize,
 }
@@ -140,6 +142,7 @@ impl<'a> Draft<'a> {
             leases: BTreeMap::new(),
             locks: LockSet::default(),
             overdue: Vec::new(),
+            checked: None,
             range_keys: 0,
         };
         let result = body(&mut draft).and_then(|value| Ok((value, draft.take_changes()?)));
@@ -162,6 +165,9 @@ impl<'a> Draft<'a> {
         if let Some(change) = self.keys.get(key) {
             return Ok(change.after.clone().ok());
         }
+        if let Some((_, record)) = self.checked.take_if(|(checked, _)| checked == key) {
+            return Ok(record);
+        }
         self.lock_key(key, LockMode::Shared);
         let record = self.view.record(key)?;
         let now = self.environment.now;
@@ -169,6 +175,18 @@ impl<'a> Draft<'a> {
             self.overdue.push(key.clone());
         }
         Ok(record)
+    }
+
+    /// Reads a key for a condition, and returns whether it `passes`.
+    pub(super) fn check(
+        &mut self,
+        key: &Bytes,
+        passes: impl FnOnce(Option<&Record>) -> bool,
+    ) -> Result<bool, Halt> {
+        let record = self.get(key)?;
+        let holds = passes(record.as_ref());
+        self.checked = Some((key.clone(), record));
+        Ok(holds)
     }
 
     /// Returns the keys in `range`, in no particular order, with their revisions and footprints.

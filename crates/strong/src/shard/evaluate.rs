@@ -95,7 +95,7 @@ fn holds(draft: &mut Draft<'_>, condition: &Condition) -> Result<bool, Halt> {
             {
                 check_reached(draft, revision)?;
             }
-            Ok(passes(draft.get(key)?.as_ref(), check))
+            draft.check(key, |record| passes(record, check))
         }
         Condition::Range { range, state, .. } => {
             let mut found = RangeState::default();

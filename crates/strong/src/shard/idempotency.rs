@@ -46,6 +46,11 @@ pub(super) fn record(
     if is_transient || has_failed && is_planted(Plant::FailureNotRecorded) {
         return Ok(());
     }
+    // A full disk still takes small records, so that a delete can have an idempotency key.
+    let mut results = result.iter().flat_map(|verdict| &verdict.results);
+    if environment.is_disk_full && results.any(|result| result.value_len() > 0) {
+        return Err(Error::DiskFull);
+    }
     let row = RequestRow {
         fingerprint: request.fingerprint,
         result: result.clone(),

@@ -35,14 +35,18 @@ pub(super) enum Row {
 }
 
 impl Version {
-    /// Returns the version that `effect` produces at `revision`.
-    pub(super) fn of(effect: &Effect, revision: Revision) -> Self {
-        let row = match effect {
-            Effect::Put { record, .. } => Row::Record(record.clone().written_at(revision)),
-            Effect::Delete { .. } => Row::Deleted,
-            Effect::Row { value, .. } => value.clone().map_or(Row::Deleted, Row::Encoded),
+    /// Returns the table and the key of the row that `effect` changes, and its version at `revision`.
+    pub(super) fn of(effect: Effect, revision: Revision) -> (Table, Bytes, Self) {
+        let (table, key, row) = match effect {
+            Effect::Put { key, record } => {
+                (Table::Keys, key, Row::Record(record.written_at(revision)))
+            }
+            Effect::Delete { key, .. } => (Table::Keys, key, Row::Deleted),
+            Effect::Row { table, key, value } => {
+                (table, key, value.map_or(Row::Deleted, Row::Encoded))
+            }
         };
-        Self { revision, row }
+        (table, key, Self { revision, row })
     }
 
     fn size(&self, key_len: usize) -> usize {
@@ -69,7 +73,7 @@ impl Overlay {
         &'a self,
         table: Table,
         range: &KeyRange,
-    ) -> impl Iterator<Item = (&'a Bytes, &'a Version)> + use<'a> {
+    ) -> impl DoubleEndedIterator<Item = (&'a Bytes, &'a Version)> + use<'a> {
         self.tables[table.index()].range::<[u8], _>(range.bounds())
     }
 

@@ -18,7 +18,7 @@ use super::request::{ShardRequest, ShardResponse};
 use super::state::Through;
 use super::tasks::{ScanWork, Task, Tasks, Wait, Work};
 use super::turn::Turn;
-use super::view::Halt;
+use super::view::{Extent, Halt};
 use super::{evaluate, expiry, idempotency};
 use crate::commit::{self, Committer, LockSet};
 use crate::injected_bugs::{Plant, is_planted};
@@ -136,7 +136,7 @@ impl Server<'_> {
         let state = self
             .turn
             .state
-            .freeze(Through::Applied, None, Revision::NONE);
+            .freeze(Through::Applied, Extent::Engine, Revision::NONE);
         let job = Job::load(task.ticket, state, move |view| {
             // An error occurs again when the shard repeats the evaluation.
             let _ = Draft::evaluate(view, environment, |draft| work.load(draft, &sweep_from));
@@ -154,6 +154,13 @@ impl Server<'_> {
         {
             let transaction = std::mem::take(transaction);
             committer.begin(now, &mut self.turn, id, transaction, deadline);
+            return Ok(());
+        }
+        // The decision of the running transaction would overwrite this request's record.
+        if let (Some(committer), Some(request)) = (&self.committer, &transaction.idempotency)
+            && committer.is_running(request)
+        {
+            self.respond(run, Err(Error::IdempotencyKeyReused), Barrier::None);
             return Ok(());
         }
         let Evaluated {

@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::interface::StateStore;
 use super::overlay::{Overlay, Row, Version};
-use super::view::{Frozen, Halt, View, malformed};
+use super::view::{Extent, Frozen, Halt, View, malformed};
 use crate::commit::LockSet;
 use crate::format::{Effect, Effects, PreparedRow, Slot, Table, record_header};
 use crate::injected_bugs::{Plant, is_planted};
@@ -106,25 +106,23 @@ impl State {
         )
     }
 
-    /// Freezes the keys in `range`, at `revision` or later. Without a range, the result has only the
-    /// engine's rows.
+    /// Freezes the keys in `extent`, at `revision` or later.
     pub(super) fn freeze(
         &self,
         through: Through,
-        range: Option<&KeyRange>,
+        extent: Extent<'_>,
         revision: Revision,
     ) -> Frozen {
         let view = self.view(through, ReadTier::Disk);
         view.observe(revision);
-        view.freeze(self.store.db.snapshot(), range)
+        view.freeze(self.store.db.snapshot(), extent)
     }
 
     /// Makes the entry that the leader has appended visible to its later evaluations.
     pub(super) fn propose(&mut self, revision: Revision, effects: Effects) {
         for effect in &effects.changes {
-            let (table, key) = effect.row();
-            let version = Version::of(effect, revision);
-            self.proposed.insert(table, key.clone(), version);
+            let (table, key, version) = Version::of(effect.clone(), revision);
+            self.proposed.insert(table, key, version);
         }
         self.proposals.push_back((revision, effects));
     }
@@ -147,12 +145,11 @@ impl State {
             (None, None) => Effects::default(),
         };
         self.apply_locks(&effects)?;
-        for effect in &effects.changes {
-            let (table, key) = effect.row();
-            self.proposed.remove_through(table, key, revision);
+        for effect in effects.changes {
+            let (table, key, version) = Version::of(effect, revision);
+            self.proposed.remove_through(table, &key, revision);
             if revision > self.written {
-                let version = Version::of(effect, revision);
-                self.unwritten.insert(table, key.clone(), version);
+                self.unwritten.insert(table, key, version);
             }
         }
         self.usage += effects.usage;
@@ -217,7 +214,10 @@ impl State {
                     self.write_row(batch, table, key, &newest.row)?;
                 }
                 Some(newest) if newest.revision <= up_to => {}
-                _ => self.write_row(batch, table, key, &Version::of(effect, revision).row)?,
+                _ => {
+                    let (.., version) = Version::of(effect.clone(), revision);
+                    self.write_row(batch, table, key, &version.row)?;
+                }
             }
         }
         Ok(())

@@ -12,10 +12,11 @@ use super::request::ShardResponse;
 use super::state::{State, Through};
 use super::tasks::Work;
 use super::timers::Timers;
+use super::view::Extent;
 use super::{evaluate, idempotency};
 use crate::commit::{AttemptId, Decision, Evaluation, Host, LockSet, Message, Release};
 use crate::format::{DecisionRow, Effects, PreparedRow, Table};
-use crate::model::{Error, Idempotency, KeyRange, Revision, ShardId, Transaction, Verdict, limits};
+use crate::model::{Error, Idempotency, Revision, ShardId, Transaction, Verdict, limits};
 
 /// The maximum number of decisions that one entry deletes.
 const FORGET_MAX: usize = 1000;
@@ -97,8 +98,9 @@ impl Turn<'_> {
         let Context {
             now, last_index, ..
         } = self.context;
-        let all = Some(&KeyRange::ALL);
-        let state = self.state.freeze(Through::Proposed, all, last_index);
+        let state = self
+            .state
+            .freeze(Through::Proposed, Extent::All, last_index);
         self.tenure.pins.insert(now.monotonic, last_index, state);
     }
 

@@ -4,7 +4,8 @@
 //! and a copy of the overlays, so another thread can read it while the shard moves on.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::cmp::Ordering;
+use std::iter;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use ringwood_wire::Encoded;
 
 use super::overlay::{Overlay, Row, Version};
 use crate::format::{Slot, Table, decode_record};
-use crate::model::{Error, KeyRange, Limit, Record, Revision};
+use crate::model::{Error, KeyRange, Limit, Record, Revision, Scan};
 
 /// The reason why an evaluation stopped early.
 #[derive(Debug)]
@@ -75,6 +76,16 @@ pub(super) struct View<'a> {
     overlays: [Option<&'a Overlay>; 2],
     /// See [`View::revision`].
     revision: Cell<Revision>,
+}
+
+/// The keys that a [`Frozen`] state shows correctly.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Extent<'a> {
+    /// None: the state has only the engine's rows.
+    Engine,
+    /// The keys of the first page of a scan.
+    Page(&'a Scan),
+    All,
 }
 
 /// A row that a range read has reached.
@@ -163,11 +174,7 @@ impl<'a> View<'a> {
         if range.is_empty() {
             return Ok(());
         }
-        let mut changed = Vec::from_iter(self.changed_in(table, range));
-        if reverse {
-            changed.reverse();
-        }
-        let mut changed = changed.into_iter().peekable();
+        let mut changed = self.changed_in(table, range, reverse).peekable();
         let mut stored = self.seek(table, range, reverse)?;
         loop {
             let stored_key = stored.valid().then(|| &stored.key()[Table::PREFIX_LEN..]);
@@ -175,7 +182,10 @@ impl<'a> View<'a> {
                 stored_key.is_none_or(|stored| key[..] == *stored || (key[..] < *stored) != reverse)
             });
             let (key, found) = match (next_changed, stored_key) {
-                (Some((key, version)), _) => (&key[..], Found::Changed(&version.row)),
+                (Some((key, version)), _) => {
+                    self.observe(version.revision);
+                    (&key[..], Found::Changed(&version.row))
+                }
                 (None, Some(key)) => (key, Found::Stored(&stored)),
                 (None, None) => return Ok(()),
             };
@@ -190,11 +200,22 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Copies the overlays' part of the keys in `range`, and combines it with `snapshot`.
-    pub(super) fn freeze(&self, snapshot: Snapshot, range: Option<&KeyRange>) -> Frozen {
+    /// Copies the overlays' part of the keys in `extent`, and combines it with `snapshot`.
+    pub(super) fn freeze(&self, snapshot: Snapshot, extent: Extent<'_>) -> Frozen {
+        let all = KeyRange::ALL;
+        let (range, reverse, mut records_left) = match extent {
+            Extent::Engine => (&all, false, 0),
+            // A page reads one record beyond its limit, to learn whether the range continues.
+            Extent::Page(scan) => (&scan.range, scan.reverse, u64::from(scan.limit) + 1),
+            Extent::All => (&all, false, u64::MAX),
+        };
         let mut overlay = Overlay::default();
-        let changed = range.map(|range| self.changed_in(Table::Keys, range));
-        for (key, version) in changed.into_iter().flatten() {
+        let mut changed = self.changed_in(Table::Keys, range, reverse);
+        while records_left > 0
+            && let Some((key, version)) = changed.next()
+        {
+            records_left -= u64::from(!matches!(version.row, Row::Deleted));
+            self.observe(version.revision);
             overlay.insert(Table::Keys, key.clone(), version.clone());
         }
         Frozen {
@@ -213,15 +234,34 @@ impl<'a> View<'a> {
         Some(&version.row)
     }
 
-    fn changed_in(&self, table: Table, range: &KeyRange) -> BTreeMap<&'a Bytes, &'a Version> {
-        let mut changed = BTreeMap::new();
-        for overlay in self.overlays.into_iter().flatten() {
-            for (key, version) in overlay.range(table, range) {
-                self.observe(version.revision);
-                changed.entry(key).or_insert(version);
+    /// Merges the rows of the overlays in `range`. The caller observes the versions that it uses.
+    fn changed_in(
+        &self,
+        table: Table,
+        range: &KeyRange,
+        reverse: bool,
+    ) -> impl Iterator<Item = (&'a Bytes, &'a Version)> + use<'a> {
+        let [mut newer, mut older] = self.overlays.map(|overlay| {
+            let mut rows = overlay.map(|overlay| overlay.range(table, range));
+            let next = move || match reverse {
+                true => rows.as_mut()?.next_back(),
+                false => rows.as_mut()?.next(),
+            };
+            iter::from_fn(next).peekable()
+        });
+        iter::from_fn(move || {
+            let order = match (newer.peek(), older.peek()) {
+                (Some((new, _)), Some((old, _))) if reverse => old.cmp(new),
+                (Some((new, _)), Some((old, _))) => new.cmp(old),
+                (Some(_), None) => Ordering::Less,
+                (None, _) => Ordering::Greater,
+            };
+            match order {
+                Ordering::Less => newer.next(),
+                Ordering::Equal => older.next().and(newer.next()),
+                Ordering::Greater => older.next(),
             }
-        }
-        changed
+        })
     }
 
     fn stored(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Halt> {

@@ -22,7 +22,7 @@ use crate::shard::interface::{Barrier, Output, RequestId};
 use crate::shard::job::Job;
 use crate::shard::request::ShardResponse;
 use crate::shard::tasks::{ScanWork, Task, Wait, Work};
-use crate::shard::view::Halt;
+use crate::shard::view::{Extent, Halt};
 
 impl Server<'_> {
     pub(super) fn get(&mut self, run: Run, key: &Bytes, mode: ReadMode) -> Result<(), Wait> {
@@ -58,7 +58,7 @@ impl Server<'_> {
         let state = self
             .turn
             .state
-            .freeze(self.through(), Some(range), read.observed);
+            .freeze(self.through(), Extent::Page(&work.scan), read.observed);
         let job = Job::scan(run.ticket, Arc::new(state), work.scan.clone());
         self.turn.out.push(Output::Run(job));
         Err(Wait::Page)
@@ -180,11 +180,12 @@ impl Server<'_> {
         result: &Result<ShardResponse, Error>,
         observed: Revision,
     ) -> Barrier {
-        match &self.committer {
-            None => Barrier::None,
-            // A deposed leader would report a future revision that its successor has reached.
-            Some(_) if is_fresh(mode) || result.is_err() => Barrier::Confirmed(observed),
-            Some(_) => Barrier::Observed(observed),
+        match (&self.committer, mode) {
+            (None, _) => Barrier::None,
+            // The group has checked the age of the state. An error needs a round, because a deposed
+            // leader would report a future revision that its successor has reached.
+            (Some(_), ReadMode::Stale { .. }) if result.is_ok() => Barrier::Observed(observed),
+            (Some(_), _) => Barrier::Confirmed(observed),
         }
     }
 }

@@ -141,3 +141,13 @@ fn part_deletes_its_overdue_keys_in_an_entry_of_their_own() {
     pair.exchange();
     assert_eq!(pair.other.get(&pair.other_key).unwrap().value, "5");
 }
+
+#[test]
+fn idempotency_key_of_a_running_transaction_cannot_be_reused() {
+    let mut pair = Pair::new();
+    pair.prepare();
+    let other = all([put(&pair.home_key, "1")]).with_idempotency_key(bytes("transfer"));
+    assert_eq!(pair.home.transact(other), Err(Error::IdempotencyKeyReused));
+    pair.exchange();
+    assert_eq!(pair.home.get(&pair.home_key).unwrap().value, "-5");
+}

@@ -30,6 +30,54 @@ fn shard_1_response_waits_for_the_entries_that_it_has_seen() {
 }
 
 #[test]
+fn bounded_stale_read_on_the_leader_needs_no_further_round() {
+    let mut shard = Replicas::new();
+    let mode = ReadMode::Stale {
+        max_stale_ms: Some(100),
+        min_revision: Revision::NONE,
+    };
+    let barrier = shard.ask(true, get("k", mode)).1;
+    assert_eq!(barrier, Barrier::Observed(shard.last()));
+}
+
+#[test]
+fn page_does_not_wait_for_the_writes_of_distant_keys() {
+    for (reverse, key, distant) in [(false, "b", "z"), (true, "d", "0")] {
+        let mut shard = Replicas::new();
+        let puts = ["a", "b", "c", "d", "e"].map(|key| put(key, ""));
+        shard.transact(all(puts)).unwrap();
+        shard.commit();
+        let deletes = ["a", "e"].map(|key| Operation::Delete { key: bytes(key) });
+        let deleted = shard.transact(all(deletes)).unwrap().revision;
+        shard.run(put(distant, "")).unwrap();
+        let page = shard
+            .scan(
+                true,
+                Scan {
+                    reverse,
+                    ..first(1)
+                },
+            )
+            .unwrap();
+        assert_eq!((keys(&page), page.revision), (vec![key], deleted));
+        assert_eq!(page.resume_after, Some(bytes(key)));
+    }
+}
+
+#[test]
+fn full_disk_takes_only_idempotency_records_without_values() {
+    let mut shard = Replicas::new();
+    shard.run(put("k", "value")).unwrap();
+    shard.context.is_disk_full = true;
+    let delete = Operation::Delete { key: bytes("k") };
+    let take = all([Operation::Get { key: bytes("k") }, delete.clone()]);
+    let refused = shard.transact(take.with_idempotency_key(bytes("1")));
+    assert_eq!(refused, Err(Error::DiskFull));
+    let deleted = shard.transact(all([delete]).with_idempotency_key(bytes("2")));
+    assert_eq!(deleted.unwrap().results, [OpResult::Deleted { keys: 1 }]);
+}
+
+#[test]
 fn shard_2_deposed_leader_forgets_its_uncommitted_entries() {
     let mut shard = Replicas::new();
     shard.run(put("k", "lost")).unwrap();
