@@ -10,15 +10,15 @@
 //! the command and deduplicate by it.
 //!
 //! By default the log and the snapshot are held in memory, which suits the small metadata group. A
-//! group with much data or traffic uses [`RaftNode::stage`], [`Tuning::commit_delay`] and
-//! [`Tuning::log_on_disk`]. A caller lets an idle group rest by stopping the clock that it passes
-//! to the node.
+//! group with much data or traffic uses [`RaftNode::stage`], [`Tuning::commit_delay`],
+//! [`Tuning::prompt_heartbeats`] and [`Tuning::log_on_disk`]. A caller lets an idle group rest by
+//! stopping the clock that it passes to the node.
 //!
 //! # Order
 //! 1. A [`Persist`] is one atomic batch. Batches become durable in the order they are emitted, and
 //!    [`Input::Persisted`] covers all batches up to its number.
 //! 2. A message that depends on durable state (a vote request, a vote or an append response) is
-//!    carried in [`Persist::then_send`].
+//!    carried in [`Persist::then_send`]. A prompt response to a heartbeat names only durable entries.
 //! 3. No message of a term is sent before that term is durable.
 //! 4. A leader's own log entries and a candidate's own vote count only after [`Input::Persisted`].
 //! 5. [`Effect::Apply`] contains only entries that are committed *and* locally durable. The caller

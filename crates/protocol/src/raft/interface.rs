@@ -233,6 +233,14 @@ pub enum Input<M = NodeId> {
         /// Consecutive committed entries.
         entries: Vec<Entry<M>>,
     },
+    /// The caller has learned that an entry is committed, for example from the offer of a snapshot.
+    /// This has no effect unless the log contains the entry.
+    Committed {
+        /// The index of the entry.
+        index: Index,
+        /// Its term.
+        term: Term,
+    },
     /// Makes a leader a follower, for example because its disk has stalled.
     StepDown,
 }
@@ -355,6 +363,9 @@ pub struct Tuning {
     /// that, a heartbeat carries it. Default: zero, which costs an extra round of messages per
     /// commit.
     pub commit_delay: Duration,
+    /// Whether heartbeats carry no entries, and followers answer them without waiting for their
+    /// writes. A read then costs a round trip and no sync. Default: `false`.
+    pub prompt_heartbeats: bool,
     /// Whether the caller serves old entries and snapshots from its disk. The leader then emits
     /// [`Effect::Fetch`] where it would send a snapshot. Default: `false`.
     pub log_on_disk: bool,
@@ -369,6 +380,7 @@ impl Default for Tuning {
             in_flight_max: 1024,
             promotion_lag_max: 64,
             commit_delay: Duration::ZERO,
+            prompt_heartbeats: false,
             log_on_disk: false,
         }
     }

@@ -211,6 +211,7 @@ impl<M: MemberId> RaftNode<M> {
                 prev_term,
                 entries,
             } => self.fetched(to, prev_term, entries),
+            Input::Committed { index, term } => self.committed(index, term),
             Input::StepDown => self.step_down(),
         }
         self.emit_effects();

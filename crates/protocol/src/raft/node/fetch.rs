@@ -6,7 +6,9 @@
 //! during the read. One chunk per follower is in flight at a time.
 //!
 //! If the disk has dropped the entries too, the caller transfers a snapshot by its own means. The
-//! leader learns the follower's new position from the response to its next heartbeat.
+//! leader learns the follower's new position from the response to its next heartbeat. A follower
+//! whose log already reaches the snapshot keeps its log, and reports the snapshot's index as
+//! committed.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -16,12 +18,19 @@ use super::super::entry::Entry;
 use super::super::index::{Index, Term};
 use super::super::interface::Effect;
 use super::super::message::Body;
-use super::RaftNode;
+use super::{RaftNode, RoleState};
 
 impl<M: MemberId> RaftNode<M> {
     /// Drops the entries up to `index` from memory.
     pub(super) fn evict(&mut self, index: Index) {
         self.cut_prefix(index, Arc::default());
+    }
+
+    /// Commits the log up to an entry that is known to be committed, if the log contains it.
+    pub(super) fn committed(&mut self, index: Index, term: Term) {
+        if self.role != RoleState::Leader && self.log.term_at(index) == Some(term) {
+            self.learn_commit(index);
+        }
     }
 
     /// Asks the caller for the next entries of a follower, unless they are already on their way.

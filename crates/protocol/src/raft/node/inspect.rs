@@ -58,6 +58,12 @@ impl<M: MemberId> RaftNode<M> {
         self.log.term_at(index)
     }
 
+    /// Returns the number of [`Persist`](super::super::Persist) batches that are not durable yet.
+    #[must_use]
+    pub fn pending_batches(&self) -> usize {
+        self.in_flight.len()
+    }
+
     /// Returns the configuration in effect, which is the latest one in the log.
     #[must_use]
     pub fn members(&self) -> &Members<M> {

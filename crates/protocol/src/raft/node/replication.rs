@@ -80,7 +80,7 @@ impl<M: MemberId> RaftNode<M> {
     }
 
     /// Sends a follower its missing entries. With `beat`, sends a heartbeat even if none are
-    /// missing.
+    /// missing. A prompt heartbeat never carries entries.
     pub(super) fn replicate(&mut self, to: M, beat: bool) {
         let last = self.log.last();
         let peer = self.peers.entry(to).or_insert_with(|| {
@@ -101,8 +101,8 @@ impl<M: MemberId> RaftNode<M> {
         if (peer.waiting || !peer.probing && full) && !beat {
             return;
         }
-        // A heartbeat must not repeat a large probe to a follower that may be down.
-        let repeats_probe = peer.waiting && self.tuning.log_on_disk;
+        // The response to a bare heartbeat causes the next append.
+        let is_bare = beat && self.tuning.prompt_heartbeats;
         peer.waiting = peer.probing;
         if peer.next <= self.log.base() {
             return match self.tuning.log_on_disk {
@@ -110,7 +110,7 @@ impl<M: MemberId> RaftNode<M> {
                 false => self.send_snapshot(to, beat),
             };
         }
-        let room = if repeats_probe || (full && !peer.probing) {
+        let room = if is_bare || (full && !peer.probing) {
             0
         } else {
             self.tuning.in_flight_max
@@ -196,26 +196,32 @@ impl<M: MemberId> RaftNode<M> {
         round: Round,
     ) {
         let end = prev.plus(entries.len() as u64);
-        let reply = |ok, index| Body::AppendReply {
+        let is_prompt = entries.is_empty() && self.tuning.prompt_heartbeats;
+        let (ok, index) = if end <= self.hard.commit {
+            // All of these entries are committed, so they match. Their terms may already be
+            // compacted.
+            (true, self.hard.commit)
+        } else if prev >= self.log.base() && self.log.term_at(prev) != Some(prev_term) {
+            (false, self.conflict_hint(prev))
+        } else {
+            for entry in entries {
+                self.accept_entry(entry);
+            }
+            self.learn_commit(commit.min(end));
+            (true, end)
+        };
+        let reply = |index| Body::AppendReply {
             ok,
             index,
             prev,
             round,
         };
-        if end <= self.hard.commit {
-            // All of these entries are committed, so they match. Their terms may already be
-            // compacted.
-            return self.send_after_persist(from, self.hard.term, reply(true, self.hard.commit));
+        match (is_prompt, ok) {
+            // ORDER: only durable entries are acknowledged.
+            (true, true) => self.send(from, reply(index.min(self.durable))),
+            (true, false) => self.send(from, reply(index)),
+            (false, _) => self.send_after_persist(from, self.hard.term, reply(index)),
         }
-        if prev >= self.log.base() && self.log.term_at(prev) != Some(prev_term) {
-            let hint = self.conflict_hint(prev);
-            return self.send_after_persist(from, self.hard.term, reply(false, hint));
-        }
-        for entry in entries {
-            self.accept_entry(entry);
-        }
-        self.learn_commit(commit.min(end));
-        self.send_after_persist(from, self.hard.term, reply(true, end));
     }
 
     /// Returns the index that the leader should probe after a mismatch at `prev`. It skips all
@@ -239,6 +245,11 @@ impl<M: MemberId> RaftNode<M> {
             assert!(index > self.hard.commit, "raft-2: {index:?} is committed");
             self.log.truncate(index);
             self.durable = self.durable.min(index.previous());
+            // A later leader may restore a truncated entry. The batch that first wrote that entry
+            // must not make it count as durable, because a later batch replaces it on the disk.
+            for batch in &mut self.in_flight {
+                batch.log_end.take_if(|(end, _)| *end >= index);
+            }
             if !self.planted.has(Plant::ConfigurationKept) {
                 self.configurations.truncate(index);
             }
