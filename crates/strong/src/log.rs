@@ -27,7 +27,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ringwood_lsm::{Batch, Db, Iter, Keyspace, ReadOptions};
+use ringwood_lsm::{Batch, Db, Iter, Keyspace, KeyspaceOptions, ReadOptions, ValueLogOptions};
 use ringwood_protocol::raft::{self, Index};
 use ringwood_wire::Encoded;
 
@@ -35,7 +35,7 @@ use crate::format::Slot;
 use crate::model::{Error, Revision};
 use crate::shard::StateStore;
 
-pub(crate) use command::{Command, entry_len};
+pub(crate) use command::{Command, ENTRY_OVERHEAD, entry_len};
 pub(crate) use history::{History, Retention};
 pub use record::{Applied, CopyRecord, Member, Position};
 pub(crate) use writer::{Durable, LogWriter};
@@ -50,6 +50,22 @@ const ENTRY_TAG: u8 = 1;
 
 /// An entry in the log of a group.
 pub(crate) type Entry = raft::Entry<Member>;
+
+/// Returns the options with which [`LOG_KEYSPACE`] is created.
+///
+/// Entries are written and dropped in order, and are read only by scans. Filters would be useless.
+/// All but the smallest entries go to value logs, so that compactions do not rewrite them.
+#[must_use]
+pub fn keyspace_options() -> KeyspaceOptions {
+    KeyspaceOptions {
+        filter_bits_per_key: 0,
+        value_log: Some(ValueLogOptions {
+            value_len_min: 512,
+            ..ValueLogOptions::default()
+        }),
+        ..KeyspaceOptions::default()
+    }
+}
 
 /// The engine and the two keyspaces of strong namespaces. Clones are cheap.
 #[derive(Clone, Debug)]
@@ -73,9 +89,13 @@ impl Store {
             log,
             last_slot: Arc::default(),
         };
-        if let Some(last) = store.copies()?.last() {
-            store.last_slot.store(last.slot.get(), Ordering::Relaxed);
-        }
+        // An offline repair can lose a record and keep its rows. No new copy may inherit them.
+        let with_rows = [&store.state, &store.log]
+            .into_iter()
+            .filter_map(last_slot_in);
+        let with_record = store.copies()?.pop().map(|record| record.slot.get());
+        let last = with_rows.chain(with_record).max();
+        store.last_slot.store(last.unwrap_or(0), Ordering::Relaxed);
         Ok(store)
     }
 
@@ -233,6 +253,16 @@ pub(crate) fn seek(
     let mut rows = keyspace.range(range, options).map_err(unreadable)?;
     rows.seek_to_first().map_err(unreadable)?;
     Ok(rows)
+}
+
+/// Returns the number of the last slot that has a row in `keyspace`. A damaged row gives `None`,
+/// because it must not keep the other slots from opening.
+fn last_slot_in(keyspace: &Keyspace) -> Option<u64> {
+    let all = (Bound::Unbounded, Bound::Unbounded);
+    let mut rows = keyspace.range(all, &ReadOptions::default()).ok()?;
+    rows.seek_to_last().ok()?;
+    let prefix = rows.valid().then(|| rows.key().first_chunk())??;
+    Some(u64::from_be_bytes(*prefix))
 }
 
 /// Returns the error for stored data that cannot be read.

@@ -1,6 +1,7 @@
 //! The settings, inputs, outputs and status of a [`Group`](super::Group).
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use ringwood_lsm::Durability;
@@ -24,6 +25,8 @@ pub struct Host {
     pub(super) settings: Settings,
     pub(super) sending: Permits,
     pub(super) receiving: Permits,
+    /// The size of the entries that wait to be written or applied in all groups, in bytes.
+    pub(super) backlog_len: AtomicUsize,
 }
 
 impl Host {
@@ -34,6 +37,7 @@ impl Host {
             store,
             sending: Permits::new(settings.snapshots_max),
             receiving: Permits::new(settings.snapshots_max),
+            backlog_len: AtomicUsize::new(0),
             settings,
         })
     }
@@ -55,7 +59,7 @@ pub struct Settings {
     /// The size of an append, and of a chunk of a snapshot. Default: 1 MiB.
     pub message_len_max: usize,
     /// The size of the unapplied entries at which a leader delays writes and a follower drops
-    /// appends. Default: 8 MiB.
+    /// appends. All groups of a node together may have eight times as much. Default: 8 MiB.
     pub backlog_len_max: usize,
     /// How long applied changes may stay in memory, where later changes of a key replace them.
     /// Default: 250 ms.
@@ -95,6 +99,7 @@ impl Settings {
             in_flight_max: 8192,
             promotion_lag_max: 8192,
             commit_delay: Duration::from_millis(5),
+            prompt_heartbeats: true,
             log_on_disk: true,
         }
     }

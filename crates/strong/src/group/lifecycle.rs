@@ -223,7 +223,7 @@ impl Group {
                 self.with_replica(now, out, |replica, turn| replica.receive(from, body, turn));
                 return;
             }
-            Body::Raft { message: raft } if raft.is_of_leader() => {
+            Body::Raft { message: raft, .. } if raft.is_of_leader() => {
                 let is_damaged = member == Some(message.to)
                     && matches!(&self.copy, Copy::Damaged(damage) if damage.is_persistent);
                 if !is_damaged && member.is_some_and(|own| own.joined >= message.to.joined) {
@@ -237,6 +237,12 @@ impl Group {
     }
 
     fn on_chunk(&mut self, now: Now, route: Route, chunk: Chunk, out: &mut Output) {
+        // The leader may have dropped entries that this replica has stored but does not know to be
+        // committed. The replica needs no snapshot, and only the offer can tell it so.
+        if let Content::Offer { applied, .. } = &chunk.content {
+            let position = applied.position;
+            self.with_replica(now, out, |replica, turn| replica.committed(position, turn));
+        }
         let refusal = chunk.refusal();
         let receipt = match &mut self.receiving {
             Some(Receiving { incoming, .. }) if incoming.transfer() == chunk.transfer => {

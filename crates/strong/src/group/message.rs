@@ -29,37 +29,31 @@ encoded_fields!(GroupMessage {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Body {
+    /// A message of Raft. With `is_needed`, no quorum has disk space, so the follower must store the
+    /// entries even on a full disk.
     Raft {
         message: raft::Message<Member>,
+        is_needed: bool,
     },
     /// The leader of `term` stops its heartbeats, with everything up to `commit` replicated.
-    Rest {
-        term: Term,
-        commit: Index,
-    },
-    /// A follower has stopped resting, and needs heartbeats again.
+    Rest { term: Term, commit: Index },
+    /// Ends the rest. A follower sends it when it needs heartbeats, and a leader when it closes.
     Wake,
     /// The addressed member has no copy. If the copy `is_damaged`, the member must be replaced,
     /// because it has lost its votes. Otherwise it waits for a snapshot.
-    Missing {
-        is_damaged: bool,
-    },
+    Missing { is_damaged: bool },
     /// The follower's disk is full.
     Full,
     /// The follower has dropped an append that it cannot store at present.
     Busy,
     /// A part of a snapshot.
-    Chunk {
-        chunk: snapshot::Chunk,
-    },
+    Chunk { chunk: snapshot::Chunk },
     /// The response to a chunk.
-    Receipt {
-        receipt: snapshot::Receipt,
-    },
+    Receipt { receipt: snapshot::Receipt },
 }
 
 encoded_variants!(Body {
-    1 => Raft { message },
+    1 => Raft { message, is_needed },
     2 => Rest { term, commit },
     3 => Wake {},
     4 => Missing { is_damaged },
@@ -87,7 +81,7 @@ impl GroupMessage {
     pub fn size(&self) -> usize {
         OVERHEAD
             + match &self.body {
-                Body::Raft { message } => entries_of(message).iter().map(entry_len).sum(),
+                Body::Raft { message, .. } => entries_of(message).iter().map(entry_len).sum(),
                 Body::Chunk { chunk } => chunk.size(),
                 _ => 0,
             }

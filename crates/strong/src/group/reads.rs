@@ -1,7 +1,7 @@
 //! Read-index rounds, and the reads that wait until the applied state is fresh enough.
 //!
-//! All requests that arrive during a round share the next one. A round that has been answered also serves the
-//! requests of earlier rounds, because it began after they arrived.
+//! All requests that arrive during a round share the next one. A round that has been answered also
+//! serves the requests of earlier rounds, because it began after they arrived.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,6 +18,8 @@ use crate::shard::RequestId;
 const ROUNDS_MAX: usize = 1024;
 /// A round starts this long after the previous one at the latest, even if that one is unanswered.
 const ROUND_WAIT: Duration = Duration::from_millis(2);
+/// Reads that are still waiting after this time start another round, in case theirs was lost.
+const ROUND_RETRY: Duration = Duration::from_millis(100);
 
 /// The read-index rounds of one replica.
 #[derive(Debug)]
@@ -59,7 +61,7 @@ impl Reads {
 
     /// Starts the next round if anything waits for it and it is due.
     pub(super) fn start_round(&mut self, now: Time) -> Option<ReadId> {
-        if !self.is_wanted || self.next_start().is_some_and(|due| now < due) {
+        if !(self.next_start()).map_or(self.is_wanted, |due| due <= now) {
             return None;
         }
         self.is_wanted = false;
@@ -120,7 +122,7 @@ impl Reads {
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
         let expiry = self.waiting.front().map(|waiting| waiting.1);
-        earliest([expiry, self.next_start().filter(|_| self.is_wanted)])
+        earliest([expiry, self.next_start()])
     }
 
     /// Returns the number of waiting requests.
@@ -128,8 +130,12 @@ impl Reads {
         self.waiting.len()
     }
 
-    /// Returns the time until which the next round waits for an answer to the latest one.
+    /// Returns when the next round starts, if one is needed and the latest one is unanswered.
     fn next_start(&self) -> Option<Time> {
-        (self.unanswered.back()).map(|(_, started)| started.after(ROUND_WAIT))
+        let (_, started) = self.unanswered.back()?;
+        match self.is_wanted {
+            true => Some(started.after(ROUND_WAIT)),
+            false => (!self.waiting.is_empty()).then(|| started.after(ROUND_RETRY)),
+        }
     }
 }

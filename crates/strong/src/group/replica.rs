@@ -148,6 +148,7 @@ impl Replica {
     /// as in a crash.
     pub(super) fn close(mut self, now: Now, out: &mut Output) -> CopyRecord {
         let end = Time::from_micros(u64::MAX);
+        self.wake_followers(out);
         self.resign(now.monotonic, out);
         self.barriers.expire(end, out);
         self.redirect_reads(end, out);
@@ -172,6 +173,11 @@ impl Replica {
     pub(super) fn needs(&self, new: &CopyRecord) -> bool {
         self.raft.hard_state().commit < new.floor.index
             && self.raft.term_at(new.last.index) != Some(new.last.term)
+    }
+
+    /// Notes that the entry at `position` is committed.
+    pub(super) fn committed(&mut self, Position { index, term }: Position, turn: &mut Turn<'_>) {
+        self.handle(Input::Committed { index, term }, turn);
     }
 
     pub(super) fn flush(&mut self, turn: &mut Turn<'_>) {
@@ -225,12 +231,13 @@ impl Replica {
     }
 
     pub(super) fn written(&mut self, turn: &mut Turn<'_>) {
+        // A sole member has stored the rows of the entries that it applies next. The shard learns
+        // that first, so that it does not keep these rows in memory.
+        self.storage.state_written();
         if let Some(durable) = self.storage.log.written() {
             self.on_durable(durable, turn);
-            self.perform_effects(turn);
         }
-        self.storage.state_written();
-        self.apply(turn);
+        self.perform_effects(turn);
     }
 
     pub(super) fn job_done(&mut self, result: JobResult, turn: &mut Turn<'_>) {
@@ -412,12 +419,13 @@ impl Replica {
             let Some(entry) = self.check(applied).flatten() else {
                 break;
             };
-            let watched = self.watchers.on_applied(turn.time(), &entry);
+            let watched = self.watchers.on_applied(&entry);
             self.check(watched);
             if let Some(leadership) = &mut self.leadership {
                 leadership.on_applied(&entry);
             }
         }
+        self.storage.report_backlog();
     }
 
     /// Drops applied entries from memory. A leader keeps those that a follower is about to need.

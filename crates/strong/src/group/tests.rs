@@ -3,6 +3,9 @@
 
 mod cluster;
 mod faults;
+#[cfg(feature = "plant")]
+mod injected_bugs;
+mod limits;
 mod members;
 mod replication;
 mod sole;

@@ -2,6 +2,9 @@
 //!
 //! A poll collects the events of the entries that are applied while it waits. If it starts behind
 //! the applied revision, a job reads the entries in between from the history.
+//!
+//! The events of one turn are sorted by key, so that each poll finds its events with one binary
+//! search per turn, however many entries the turn has applied.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +26,8 @@ const EVENT_OVERHEAD: usize = 32;
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     polls: BTreeMap<RequestId, Poll>,
+    /// The events of this turn, and the last entry that it has applied.
+    applied: Option<(Vec<Event>, Revision)>,
     /// No poll has to be answered before this time.
     due: Option<Time>,
 }
@@ -97,18 +102,38 @@ impl Collector {
     }
 
     /// Examines the next entry, unless the events are already large enough.
-    fn add(&mut self, revision: Revision, events: &[Event]) {
+    fn add<'a>(&mut self, revision: Revision, events: impl IntoIterator<Item = &'a Event>) {
         if self.is_full() || revision <= self.through {
             return;
         }
         self.through = revision;
-        for event in events.iter().filter(|one| self.range.contains(&one.key)) {
+        for event in events
+            .into_iter()
+            .filter(|one| self.range.contains(&one.key))
+        {
             self.len += EVENT_OVERHEAD + event.key.len();
             if let Change::Put { record } = &event.change {
                 self.len += record.value.len();
             }
             self.events.push(event.clone());
         }
+    }
+
+    /// Examines the entries up to `through`. `by_key` lists the positions of their `events` in the
+    /// order of the keys.
+    fn add_all(&mut self, events: &[Event], by_key: &[usize], through: Revision) {
+        let first = by_key.partition_point(|&at| events[at].key < self.range.start);
+        let from_first = by_key[first..].iter().copied();
+        let mut found =
+            Vec::from_iter(from_first.take_while(|&at| self.range.contains(&events[at].key)));
+        found.sort_unstable();
+        for entry in found.chunk_by(|&one, &other| events[one].revision == events[other].revision) {
+            self.add(
+                events[entry[0]].revision,
+                entry.iter().map(|&at| &events[at]),
+            );
+        }
+        self.add(through, []);
     }
 
     fn into_response(self) -> ShardResponse {
@@ -171,23 +196,29 @@ impl Watchers {
         }
     }
 
-    /// Passes the next applied entry to all polls.
-    pub(super) fn on_applied(&mut self, now: Time, entry: &Entry) -> Result<(), Error> {
-        if self.polls.is_empty() {
-            return Ok(());
-        }
-        let events = events_of(entry)?;
-        for poll in self.polls.values_mut() {
-            poll.events.add(log::revision(entry.index), &events);
-            if poll.is_ready(now) {
-                self.due = Some(now);
-            }
+    /// Keeps the events of the next applied entry until the end of the turn.
+    pub(super) fn on_applied(&mut self, entry: &Entry) -> Result<(), Error> {
+        if !self.polls.is_empty() {
+            let mut new = events_of(entry)?;
+            let (events, through) = self.applied.get_or_insert_default();
+            events.append(&mut new);
+            *through = log::revision(entry.index);
         }
         Ok(())
     }
 
-    /// Answers the polls that have events or have waited long enough.
+    /// Ends a turn. Answers the polls that have events or have waited long enough.
     pub(super) fn answer(&mut self, now: Time, out: &mut Output) {
+        if let Some((events, through)) = self.applied.take() {
+            let mut by_key = Vec::from_iter(0..events.len());
+            by_key.sort_unstable_by_key(|&at| &events[at].key);
+            for poll in self.polls.values_mut() {
+                poll.events.add_all(&events, &by_key, through);
+                if poll.is_ready(now) {
+                    self.due = Some(now);
+                }
+            }
+        }
         if self.due.is_none_or(|due| now < due) {
             return;
         }

@@ -7,6 +7,7 @@
 //! 3 | epoch varint   the epoch of the target for the configuration changes that follow
 //! ```
 
+use std::iter;
 use std::sync::Arc;
 
 use ringwood_protocol::raft::Payload;
@@ -17,7 +18,7 @@ use super::{Entry, decode, unreadable};
 use crate::model::Error;
 
 /// An upper bound on the bytes that an entry occupies in a batch in addition to its data.
-const ENTRY_OVERHEAD: usize = 56;
+pub(crate) const ENTRY_OVERHEAD: usize = 56;
 
 /// The content of a data entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +57,12 @@ impl<'a> Command<'a> {
     }
 
     pub(crate) fn encode(self) -> Arc<[u8]> {
-        let join = |tag: u8, rest: &[u8]| Arc::from([&[tag], rest].concat());
+        // Converting a vector would allocate and copy the effects a second time.
+        let join = |tag: u8, rest: &[u8]| {
+            let mut data: Arc<[u8]> = iter::repeat_n(tag, 1 + rest.len()).collect();
+            Arc::make_mut(&mut data)[1..].copy_from_slice(rest);
+            data
+        };
         match self {
             Self::Effects { effects, grows } => join(1 + u8::from(grows), effects),
             Self::Retarget { epoch } => join(3, &epoch.to_vec()),

@@ -8,7 +8,7 @@ use std::mem;
 
 use ringwood_lsm::Batch;
 use ringwood_protocol::raft::{Message, Persist};
-use ringwood_wire::Encoded;
+use ringwood_wire::{Encoded, Writer};
 
 use super::command::entry_len;
 use super::record::{Applied, CopyRecord, Member, Position};
@@ -117,8 +117,10 @@ impl LogWriter {
                 }
                 let slot = record.slot;
                 store.delete_entries(batch, slot, entry.index.previous(), record.last.index);
-                let key = entry_key(slot, entry.index);
-                (batch.put(store.log.id(), &key, &entry.to_vec())).map_err(unreadable)?;
+                let (key, mut row) = (entry_key(slot, entry.index), Writer::new());
+                row.reserve(entry_len(entry));
+                entry.write(&mut row);
+                (batch.put(store.log.id(), &key, &row.into_vec())).map_err(unreadable)?;
                 record.last = Position::of(entry);
                 self.is_changed = true;
                 self.taken += 1;

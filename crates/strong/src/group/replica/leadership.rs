@@ -38,7 +38,7 @@ pub(super) struct Leadership {
     pub(super) delayed: VecDeque<Request>,
     /// Whether entries wait for [`Input::Flush`].
     pub(super) has_staged: bool,
-    /// The size of the commands that this leader has appended and not applied.
+    /// The size of the entries that this leader has appended and not applied.
     unapplied_len: usize,
     /// The applied entries that are still in memory with their sizes, and the sum of those.
     kept: VecDeque<(Index, usize)>,
@@ -108,7 +108,8 @@ impl Leadership {
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
         let snapshots = self.snapshots.values().map(Outgoing::next_deadline);
-        earliest(snapshots.chain([self.report.map(|(_, at)| at)]))
+        let delayed = self.delayed.front().map(|request| request.deadline);
+        earliest(snapshots.chain([delayed, self.report.map(|(_, at)| at)]))
     }
 }
 
@@ -175,18 +176,17 @@ impl Replica {
 
     /// Returns whether every quorum includes a follower whose disk is full.
     pub(super) fn is_quorum_full(&self) -> bool {
-        let (Some(leadership), voters) = (&self.leadership, self.raft.members().voters()) else {
+        let Some(leadership) = self.leadership.as_ref().filter(|one| !one.full.is_empty()) else {
             return false;
         };
-        if leadership.full.is_empty() {
-            return false;
-        }
-        let has_space = self.raft.followers().filter(|follower| {
-            follower.is_active
-                && voters.contains(&follower.id)
-                && !leadership.full.contains_key(&follower.id)
-        });
-        2 * (1 + has_space.count()) <= voters.len()
+        let lacks_space = |voters: &[Member]| {
+            let active = self.raft.followers().filter(|one| one.is_active);
+            let with_space = (active.map(|one| one.id).chain([self.record().member]))
+                .filter(|member| voters.contains(member) && !leadership.full.contains_key(member));
+            !voters.is_empty() && 2 * with_space.count() <= voters.len()
+        };
+        let members = self.raft.members();
+        lacks_space(members.voters()) || lacks_space(members.outgoing())
     }
 
     /// Appends a command to the log.
@@ -195,7 +195,7 @@ impl Replica {
             return;
         };
         let data = command.encode();
-        leadership.unapplied_len += data.len();
+        leadership.unapplied_len += log::ENTRY_OVERHEAD + data.len();
         leadership.has_staged = true;
         if let Some(index) = self.raft.stage(data) {
             self.storage.on_staged(index, is_buffered);

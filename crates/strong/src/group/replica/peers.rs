@@ -6,6 +6,7 @@ use std::time::Duration;
 use ringwood_protocol::raft::{self, Index, Input, Role};
 use ringwood_types::NodeId;
 
+use super::super::interface::Output;
 use super::super::job::Done;
 use super::super::message::{Body, Route, entries_of};
 use super::super::mix;
@@ -16,16 +17,17 @@ use crate::snapshot::{ChunkRead, Outgoing, Step};
 
 /// How long a leader sends no entries to a follower that has dropped some.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The bytes of new data that a follower accepts while its disk is full. If the leader needs this
-/// follower for a quorum, it refuses further data, and the deletes behind these entries can commit.
-const FULL_DISK_ALLOWANCE: usize = 1 << 20;
+/// A follower drops all messages of the leader while this many writes and responses wait for its disk.
+const PENDING_MAX: usize = 4096;
 
 impl Replica {
     pub(in super::super) fn receive(&mut self, from: Member, body: Body, turn: &mut Turn<'_>) {
         let (now, raft_now) = (turn.time(), self.clock.read(turn.time()));
         let is_known = self.raft.members().contains(from);
         match (body, &mut self.leadership) {
-            (Body::Raft { message }, _) => self.receive_raft(from, message, turn),
+            (Body::Raft { message, is_needed }, _) => {
+                self.receive_raft(from, message, is_needed, turn);
+            }
             (Body::Rest { term, commit }, None) => {
                 let hard = self.hard_state();
                 let is_current = self.raft.leader() == Some(from) && hard.term == term;
@@ -33,7 +35,7 @@ impl Replica {
                     self.clock.rest(now);
                 }
             }
-            (Body::Wake, Some(_)) => drop(self.clock.wake(now)),
+            (Body::Wake, _) => drop(self.clock.wake(now)),
             (Body::Missing { is_damaged: true }, Some(leadership)) if is_known => {
                 leadership.damaged.insert(from);
                 self.wake(turn);
@@ -56,7 +58,13 @@ impl Replica {
         }
     }
 
-    fn receive_raft(&mut self, from: Member, message: raft::Message<Member>, turn: &mut Turn<'_>) {
+    fn receive_raft(
+        &mut self,
+        from: Member,
+        message: raft::Message<Member>,
+        is_needed: bool,
+        turn: &mut Turn<'_>,
+    ) {
         let is_of_leader = message.is_of_leader();
         match message.body {
             // A group never sends a snapshot through Raft.
@@ -66,7 +74,7 @@ impl Replica {
             _ if is_of_leader => drop(self.clock.wake(turn.time())),
             _ => self.stay_awake(turn),
         }
-        if is_of_leader && !self.admits(from, &message, turn) {
+        if is_of_leader && !self.admits(from, &message, is_needed, turn) {
             return self.send(from, Body::Busy, turn);
         }
         self.handle(Input::Received { from, message }, turn);
@@ -76,10 +84,14 @@ impl Replica {
     }
 
     /// Returns whether the memory and the disk of this follower can take the entries of an append.
+    ///
+    /// A full disk takes new data only if the quorum needs this follower. The leader then refuses
+    /// further data, but no delete can commit before the entries that it has already appended.
     fn admits(
         &mut self,
         from: Member,
         append: &raft::Message<Member>,
+        is_needed: bool,
         turn: &mut Turn<'_>,
     ) -> bool {
         let entries = entries_of(append);
@@ -89,10 +101,13 @@ impl Replica {
         } else {
             self.accepted_when_full = 0;
         }
+        if self.raft.pending_batches() >= PENDING_MAX {
+            return false;
+        }
         if entries.is_empty() {
             return true;
         }
-        if self.storage.backlog_len() >= self.host.settings.backlog_len_max {
+        if self.storage.is_backlogged() {
             return false;
         }
         if is_full {
@@ -103,7 +118,8 @@ impl Replica {
                 )
             };
             let growth: usize = entries.iter().filter(grows).map(log::entry_len).sum();
-            if growth > 0 && self.accepted_when_full >= FULL_DISK_ALLOWANCE {
+            let allowance = 2 * self.host.settings.backlog_len_max;
+            if growth > 0 && (!is_needed || self.accepted_when_full >= allowance) {
                 return false;
             }
             self.accepted_when_full += growth;
@@ -129,16 +145,20 @@ impl Replica {
             pause.beat_at = turn.time().after(self.host.settings.heartbeat);
             entries.clear();
         }
-        self.send(to, Body::Raft { message }, turn);
+        let is_needed = self.is_quorum_full();
+        self.send(to, Body::Raft { message, is_needed }, turn);
     }
 
     fn send(&self, to: Member, body: Body, turn: &mut Turn<'_>) {
-        let route = Route {
+        turn.out.messages.push(self.route(to).carry(body));
+    }
+
+    const fn route(&self, to: Member) -> Route {
+        Route {
             generation: self.record().generation,
             from: self.record().member,
             to,
-        };
-        turn.out.messages.push(route.carry(body));
+        }
     }
 
     /// Reads the entries that a follower needs from the history.
@@ -161,7 +181,8 @@ impl Replica {
         let Some(leadership) = &mut self.leadership else {
             return;
         };
-        let is_member = self.raft.members().contains(to) && record.applied.members.contains(to);
+        // The snapshot must include the entry that added the member.
+        let is_member = self.raft.members().contains(to) && to.joined <= self.storage.stored();
         if !is_member || leadership.snapshots.contains_key(&to) {
             return;
         }
@@ -221,14 +242,24 @@ impl Replica {
         }
     }
 
+    /// Wakes the followers of a leader that closes. Its node stays reachable, so they would not
+    /// notice otherwise.
+    pub(super) fn wake_followers(&self, out: &mut Output) {
+        let routes = self.raft.followers().map(|one| self.route(one.id));
+        (out.messages).extend(routes.map(|route| route.carry(Body::Wake)));
+    }
+
     pub(in super::super) fn peer_lost(&mut self, node: NodeId, turn: &mut Turn<'_>) {
         if self.leadership.is_some() {
             self.wake(turn);
         } else if self.raft.leader().is_some_and(|leader| leader.node == node) {
-            // The leader's silence has already lasted longer than the minimum election timeout.
             self.clock.wake(turn.time());
-            self.clock.advance(self.host.settings.election);
-            self.leader_heard = None;
+            // Skip the fixed part of the election timeout. The random part stays, so that the
+            // followers do not all campaign at once.
+            if let Some(heard) = self.leader_heard.take() {
+                let silence = self.clock.read(turn.time()).since(heard);
+                (self.clock).advance(self.host.settings.election.saturating_sub(silence));
+            }
         }
     }
 

@@ -70,10 +70,7 @@ impl Replica {
 
     /// Serves the requests that have waited, and starts a read-index round for all that need one.
     pub(super) fn serve_waiting(&mut self, turn: &mut Turn<'_>) {
-        while self.accepts_writes(turn.time())
-            && let Some(request) =
-                (self.leadership.as_mut()).and_then(|one| one.delayed.pop_front())
-        {
+        while let Some(request) = self.next_delayed(turn.time()) {
             match request.deadline <= turn.time() {
                 true => turn.out.responses.push((request.id, Err(Error::TimedOut))),
                 false => self.serve(request, turn),
@@ -94,6 +91,13 @@ impl Replica {
         if self.leader().is_none() {
             self.watchers.redirect(false, turn.out);
         }
+    }
+
+    /// Takes the oldest delayed request, if it can be served or has expired.
+    fn next_delayed(&mut self, now: Time) -> Option<Request> {
+        let may_serve = self.accepts_writes(now);
+        let delayed = &mut self.leadership.as_mut()?.delayed;
+        delayed.pop_front_if(|request| may_serve || request.deadline <= now)
     }
 
     /// Sends the reads that have waited until `now` to other replicas.
@@ -140,14 +144,10 @@ impl Replica {
             let error = Error::FutureRevision { revision, current };
             return turn.out.responses.push((id, Err(error)));
         }
-        let response = match request.body {
-            ShardRequest::Events { after: None, .. } => {
-                self.watched_at = Some(turn.time());
-                let (events, through) = (Vec::new(), self.storage.shard.applied());
-                Ok(ShardResponse::Events { events, through })
-            }
+        match request.body {
+            ShardRequest::Events { after: None, .. } => self.start_watch(id, turn),
             ShardRequest::Events { .. } if self.watchers.len() >= WAITING_MAX => {
-                Err(Error::Overloaded)
+                turn.out.responses.push((id, Err(Error::Overloaded)));
             }
             ShardRequest::Events {
                 range,
@@ -157,16 +157,29 @@ impl Replica {
             } => {
                 let until = turn.time().after(Duration::from_millis(wait_ms.into()));
                 let events = Collector::new(range, after, len_max as usize);
-                return self.watch(id, events, until.min(deadline), turn);
+                self.watch(id, events, until.min(deadline), turn);
             }
             body => {
                 let is_buffered = request.durability == Durability::Buffered && self.is_alone();
-                return self.call_shard(turn, is_buffered, |shard, context, out| {
+                self.call_shard(turn, is_buffered, |shard, context, out| {
                     shard.request(context, id, body, deadline, out);
                 });
             }
+        }
+    }
+
+    /// Responds with the revision at which a new watch starts.
+    fn start_watch(&mut self, id: RequestId, turn: &mut Turn<'_>) {
+        self.watched_at = Some(turn.time());
+        // If the batch in flight omits its entries, the watch must start after them.
+        let floor = log::revision(self.record().floor.index);
+        let (through, barrier) = match self.storage.shard.applied() {
+            applied if applied < floor => (floor, Barrier::Observed(floor)),
+            applied => (applied, Barrier::None),
         };
-        turn.out.responses.push((id, response));
+        let events = Vec::new();
+        let response = Ok(ShardResponse::Events { events, through });
+        self.hold(Held::Response(id, response), barrier, turn.out);
     }
 
     fn watch(&mut self, id: RequestId, events: Collector, until: Time, turn: &mut Turn<'_>) {

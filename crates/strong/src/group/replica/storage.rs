@@ -5,7 +5,9 @@
 //! it.
 
 use std::collections::VecDeque;
+use std::mem;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ringwood_lsm::{Batch, Durability};
@@ -26,6 +28,8 @@ const SYNC_DELAY: Duration = Duration::from_secs(1);
 /// The bounds of the interval at which a history is trimmed.
 const TRIM_INTERVAL_MIN: Duration = Duration::from_millis(250);
 const TRIM_INTERVAL_MAX: Duration = Duration::from_secs(10);
+/// The backlogs of all groups together may be this many times as large as that of one group.
+const BACKLOGS_MAX: usize = 8;
 
 /// What the log of a copy is needed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +53,8 @@ pub(super) struct Storage {
     /// The committed entries that the shard has not applied, and their size.
     committed: VecDeque<Entry>,
     committed_len: usize,
+    /// This copy's part of [`Host::backlog_len`].
+    reported_len: usize,
     /// The entries that the shard has applied.
     applied: Applied,
     state: StateWrite,
@@ -88,6 +94,7 @@ impl Storage {
             history,
             committed: VecDeque::new(),
             committed_len: 0,
+            reported_len: 0,
             state: StateWrite::Unneeded,
             writing: None,
             buffered_after: None,
@@ -104,9 +111,18 @@ impl Storage {
         self.stored
     }
 
-    /// Returns the size of the entries that wait to be written or applied, in bytes.
-    pub(super) const fn backlog_len(&self) -> usize {
-        self.log.queued_len() + self.committed_len
+    /// Returns whether too many entries wait to be written or applied, here or in all groups.
+    pub(super) fn is_backlogged(&self) -> bool {
+        let len_max = self.host.settings.backlog_len_max;
+        self.reported_len >= len_max
+            || self.host.backlog_len.load(Ordering::Relaxed) >= BACKLOGS_MAX * len_max
+    }
+
+    /// Updates this copy's part of the node's backlog.
+    pub(super) fn report_backlog(&mut self) {
+        let len = self.log.queued_len() + self.committed_len;
+        let growth = len.wrapping_sub(mem::replace(&mut self.reported_len, len));
+        self.host.backlog_len.fetch_add(growth, Ordering::Relaxed);
     }
 
     pub(super) fn history_len(&self) -> u64 {
@@ -233,6 +249,7 @@ impl Storage {
         if self.log.finish(store, batch) {
             self.history.write(store, self.log.record().slot, batch);
         }
+        self.report_backlog();
         Ok(durability)
     }
 
@@ -279,5 +296,11 @@ impl Storage {
                 self.log.set_applied(applied);
             }
         }
+    }
+}
+
+impl Drop for Storage {
+    fn drop(&mut self) {
+        (self.host.backlog_len).fetch_sub(self.reported_len, Ordering::Relaxed);
     }
 }

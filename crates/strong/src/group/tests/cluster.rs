@@ -42,7 +42,8 @@ pub(super) struct Cluster {
     pub(super) isolated: BTreeSet<usize>,
     pub(super) messages_sent: usize,
     pub(super) responses: BTreeMap<RequestId, Response>,
-    network: Vec<(Time, usize, Vec<u8>)>,
+    /// The encoded messages in flight, with their time of arrival and their sender.
+    pub(super) network: Vec<(Time, usize, Vec<u8>)>,
     /// When each node was last running and not isolated.
     seen: Vec<Time>,
     last_id: u64,
@@ -243,6 +244,23 @@ impl Cluster {
         self.start(node);
     }
 
+    /// Makes the engine of a node report a full disk. The disk keeps its reserve for deletes.
+    pub(super) fn fill_disk(&mut self, node: usize) {
+        self.nodes[node].disk.set_capacity(Some(1 << 30));
+        let store = &self.process(node).store;
+        // The engine measures the free space when its write-ahead log has grown.
+        for _ in 0..100 {
+            while let Some(job) = store.db.next_job() {
+                store.db.run(job).unwrap();
+            }
+            if store.db.is_disk_full() {
+                return;
+            }
+            drop(store.state.put(&[0], &[0; 32 << 10], Durability::Synced));
+        }
+        panic!("the engine has not noticed the full disk");
+    }
+
     pub(super) fn process(&self, node: usize) -> &Process {
         self.nodes[node].process.as_ref().unwrap()
     }
@@ -380,14 +398,7 @@ impl Cluster {
         self.now = self.now.after(STEP);
         let now = self.now;
         for (_, from, bytes) in Vec::from_iter(self.network.extract_if(.., |one| one.0 <= now)) {
-            let message = GroupMessage::decode(&bytes).unwrap();
-            let (from, to) = (
-                NodeId::new(from as u64),
-                usize::try_from(message.to().get()).unwrap(),
-            );
-            if !self.isolated.contains(&to) {
-                self.with(to, |group, now, out| group.receive(now, from, message, out));
-            }
+            self.deliver(from, &bytes);
         }
         for node in 0..self.nodes.len() {
             if self.nodes[node].process.is_some() {
@@ -397,6 +408,16 @@ impl Cluster {
                 self.notice_peers(node);
                 self.turn(node);
             }
+        }
+    }
+
+    /// Passes an encoded message to its receiver, unless that node is isolated.
+    pub(super) fn deliver(&mut self, from: usize, bytes: &[u8]) {
+        let message = GroupMessage::decode(bytes).unwrap();
+        let from = NodeId::new(from as u64);
+        let to = usize::try_from(message.to().get()).unwrap();
+        if !self.isolated.contains(&to) {
+            self.with(to, |group, now, out| group.receive(now, from, message, out));
         }
     }
 

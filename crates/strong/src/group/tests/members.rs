@@ -57,7 +57,7 @@ fn a_group_moves_to_other_nodes_with_its_history_and_back() {
 }
 
 #[test]
-fn snapshot_1_a_restart_discards_a_half_filled_slot() {
+pub(super) fn snapshot_1_a_restart_discards_a_half_filled_slot() {
     let mut cluster = filled(3, 4, 3);
     cluster.retarget(&[0, 1, 3]);
     cluster.run_until(|cluster| cluster.process(3).batches >= 3);
@@ -70,7 +70,7 @@ fn snapshot_1_a_restart_discards_a_half_filled_slot() {
 }
 
 #[test]
-fn group_3_a_wiped_node_does_not_vote_for_a_copy_that_lacks_a_write() {
+pub(super) fn group_3_a_wiped_node_does_not_vote_for_a_copy_that_lacks_a_write() {
     let mut cluster = filled(4, 3, 3);
     cluster.isolated.insert(2);
     revision_of(cluster.call(0, put("a", "1")));
@@ -85,6 +85,31 @@ fn group_3_a_wiped_node_does_not_vote_for_a_copy_that_lacks_a_write() {
         value_of(cluster.call(1, get("a", ReadMode::Follower))).unwrap(),
         "1"
     );
+}
+
+#[test]
+pub(super) fn group_4_a_leaving_voter_keeps_its_copy_until_it_is_replaced() {
+    let mut cluster = filled(7, 5, 3);
+    cluster.crash(0);
+    cluster.retarget(&[2, 3, 4]);
+    cluster.run_for(2 * SECOND);
+    assert!(cluster.present_leader().is_some(), "1 and 2 are a majority");
+    cluster.converge();
+    assert_eq!(cluster.status(4).usage.keys, 20);
+}
+
+#[test]
+pub(super) fn a_forced_generation_does_not_confirm_the_old_leader() {
+    let mut cluster = filled(8, 3, 3);
+    cluster.crash(1);
+    // The old leader does not learn of the new generation.
+    cluster.nodes[0].is_stalled = true;
+    cluster.found(Generation::new(1), &[2]);
+    cluster.run_until(|cluster| cluster.present_leader() == Some(2));
+    revision_of(cluster.call(2, put("a", "new")));
+    let read = cluster.call(0, get("a", ReadMode::Leader));
+    assert_eq!(read, Err(Error::NotLeader));
+    assert_eq!((cluster.leader(), cluster.status(2).elections_won), (2, 1));
 }
 
 #[test]

@@ -129,6 +129,85 @@ fn a_follower_serves_reads_only_as_stale_as_they_allow() {
 }
 
 #[test]
+pub(super) fn a_late_read_index_does_not_make_a_follower_fresh() {
+    let mut cluster = started(10);
+    revision_of(cluster.call(0, put("a", "old")));
+    cluster.run_for(SECOND / 20);
+    let read = cluster.send(1, get("a", ReadMode::Follower));
+    // The request, the heartbeats and their responses take one step each.
+    (0..4).for_each(|_| cluster.step());
+    let late = std::mem::take(&mut cluster.network);
+    cluster.isolated.insert(1);
+    revision_of(cluster.call(0, put("a", "new")));
+    cluster.run_for(SECOND / 4);
+    cluster.isolated.clear();
+    for (_, from, bytes) in late {
+        cluster.deliver(from, &bytes);
+    }
+    cluster.isolated.insert(1);
+    assert_eq!(value_of(cluster.wait_for(read)).unwrap(), "old");
+    let recent = get("a", stale(Some(200), Revision::NONE));
+    assert_eq!(cluster.call(1, recent), Err(Error::NotLeader));
+}
+
+#[test]
+fn a_follower_repeats_a_lost_request_for_the_read_index() {
+    let mut cluster = started(11);
+    let read = cluster.send(1, get("a", ReadMode::Follower));
+    cluster.step();
+    cluster.network.clear();
+    assert_eq!(value_of(cluster.wait_for(read)), None);
+}
+
+#[test]
+fn a_read_does_not_wait_for_the_disks_of_the_followers() {
+    let mut cluster = started(12);
+    (1..3).for_each(|node| cluster.nodes[node].is_stalled = true);
+    let write = cluster.send(0, put("a", "1"));
+    cluster.run_for(SECOND / 10);
+    assert_eq!(value_of(cluster.call(0, get("b", ReadMode::Leader))), None);
+    cluster.run_for(SECOND / 2);
+    assert!(!cluster.responses.contains_key(&write), "no quorum has it");
+    cluster.nodes[1].is_stalled = false;
+    revision_of(cluster.wait_for(write));
+}
+
+#[test]
+fn resting_followers_replace_a_leader_whose_copy_closes() {
+    let mut cluster = started(13);
+    cluster.run_until(is_resting);
+    cluster.run_for(SECOND / 10);
+    cluster.with(0, super::super::Group::destroy);
+    cluster.run_for(2 * SECOND);
+    assert!(cluster.present_leader().is_some());
+}
+
+#[test]
+fn polls_get_only_their_keys_from_the_entries_of_one_turn() {
+    let mut cluster = started(14);
+    let after = Some(cluster.status(0).applied);
+    let ranges = [KeyRange::prefix("b".into()), KeyRange::key("c".into())];
+    let polls = ranges.map(|range| {
+        let (len_max, wait_ms) = (1 << 20, 5000);
+        let poll = ShardRequest::Events {
+            range,
+            after,
+            len_max,
+            wait_ms,
+        };
+        cluster.send(0, poll)
+    });
+    let writes = ["b2", "c", "a", "b1", "c1"].map(|key| cluster.send(0, put(key, "")));
+    let last = revision_of(cluster.wait_for(writes[4]));
+    for (poll, expected) in polls.into_iter().zip([&["b2", "b1"][..], &["c"]]) {
+        let (events, through) = events_of(cluster.wait_for(poll));
+        let keys = Vec::from_iter(events.into_iter().map(|event| event.key));
+        assert_eq!(keys, expected);
+        assert_eq!(through, last);
+    }
+}
+
+#[test]
 fn group_6_a_poll_waits_for_events_and_pages_through_a_backlog() {
     let mut cluster = started(7);
     let start = cluster.status(1).applied;
@@ -184,14 +263,26 @@ fn a_returning_follower_catches_up_from_the_log_or_from_a_snapshot() {
 }
 
 #[test]
-fn a_follower_with_a_stalled_disk_bounds_its_backlog_and_delays_nobody() {
-    let mut cluster = started(9);
-    cluster.nodes[2].is_stalled = true;
-    let before = cluster.status(2).last;
-    for _ in 0..40 {
-        revision_of(cluster.call(0, put("a", vec![7; 8000])));
-    }
-    assert!(cluster.status(2).last.get() - before.get() < 12);
-    cluster.nodes[2].is_stalled = false;
+fn a_follower_that_has_the_dropped_entries_catches_up_without_a_snapshot() {
+    let mut cluster = Cluster::new(9, 3, 3);
+    cluster.history = Duration::ZERO;
     cluster.converge();
+    cluster.crash(2);
+    let revision = revision_of(cluster.call(0, put("a", "1")));
+    cluster.start(2);
+    // The follower stores the entry, but loses its acknowledgement and its commit index.
+    cluster.run_until(|cluster| cluster.status(2).last == revision);
+    cluster.isolated.insert(2);
+    cluster.step();
+    cluster.crash(2);
+    cluster.run_until(|cluster| cluster.status(0).floor == revision);
+    cluster.isolated.clear();
+    cluster.start(2);
+    let before = cluster.process(2).store.copies().unwrap().remove(0);
+    assert!(before.applied.position.index < before.last.index);
+    cluster.converge();
+    assert_eq!(
+        cluster.process(2).store.copies().unwrap()[0].slot,
+        before.slot
+    );
 }

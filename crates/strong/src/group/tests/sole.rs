@@ -52,6 +52,39 @@ fn without_history_only_a_watch_makes_the_group_log() {
 }
 
 #[test]
+fn without_history_a_watch_can_start_while_a_write_is_in_flight() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    cluster.history = Duration::ZERO;
+    cluster.converge();
+    cluster.send(0, put("a", "1"));
+    cluster.step();
+    let start = ShardRequest::Events {
+        range: KeyRange::ALL,
+        after: None,
+        len_max: 0,
+        wait_ms: 0,
+    };
+    let (_, cursor) = events_of(cluster.call(0, start));
+    let second = revision_of(cluster.call(0, put("a", "2")));
+    let (events, through) = events_of(cluster.call(0, events_after(cursor, 0)));
+    assert_eq!((events.len(), through), (1, second));
+}
+
+#[test]
+fn a_new_copy_does_not_inherit_the_rows_of_a_lost_record() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    revision_of(cluster.call_leader(put("a", "1")));
+    let log = &cluster.process(0).store.log;
+    log.delete_range(&[], &[0xff], Durability::Synced).unwrap();
+    cluster.crash(0);
+    cluster.start(0);
+    assert_eq!(
+        value_of(cluster.call_leader(get("a", ReadMode::Leader))),
+        None
+    );
+}
+
+#[test]
 fn group_5_revisions_do_not_repeat_after_buffered_writes_are_lost() {
     let mut cluster = Cluster::new(1, 1, 1);
     cluster.converge();

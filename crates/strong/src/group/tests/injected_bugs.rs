@@ -1,0 +1,45 @@
+//! The injected bugs that simulations of a whole cluster rarely reach. Each must fail a test that
+//! passes without it.
+
+use std::panic;
+
+use super::{members, replication};
+use crate::injected_bugs::{Plant, plant};
+
+#[track_caller]
+fn assert_fails(bug: Plant, test: fn()) {
+    plant(Some(bug));
+    let result = panic::catch_unwind(test);
+    plant(None);
+    assert!(result.is_err(), "{bug:?} is not detected");
+}
+
+#[test]
+fn staleness_from_reply_is_detected() {
+    let test = replication::a_late_read_index_does_not_make_a_follower_fresh;
+    assert_fails(Plant::StalenessFromReply, test);
+}
+
+#[test]
+fn slot_activated_early_is_detected() {
+    let test = members::snapshot_1_a_restart_discards_a_half_filled_slot;
+    assert_fails(Plant::SlotActivatedEarly, test);
+}
+
+#[test]
+fn wiped_member_keeps_identity_is_detected() {
+    let test = members::group_3_a_wiped_node_does_not_vote_for_a_copy_that_lacks_a_write;
+    assert_fails(Plant::WipedMemberKeepsIdentity, test);
+}
+
+#[test]
+fn leaver_deletes_early_is_detected() {
+    let test = members::group_4_a_leaving_voter_keeps_its_copy_until_it_is_replaced;
+    assert_fails(Plant::LeaverDeletesEarly, test);
+}
+
+#[test]
+fn old_generation_heard_is_detected() {
+    let test = members::a_forced_generation_does_not_confirm_the_old_leader;
+    assert_fails(Plant::OldGenerationHeard, test);
+}

@@ -1,0 +1,53 @@
+//! Stalled and full disks, and the limits on memory.
+
+use super::*;
+
+fn started(seed: u64) -> Cluster {
+    let mut cluster = Cluster::new(seed, 3, 3);
+    cluster.converge();
+    cluster
+}
+
+#[test]
+fn a_follower_with_a_stalled_disk_bounds_its_backlog_and_delays_nobody() {
+    let mut cluster = started(1);
+    cluster.nodes[2].is_stalled = true;
+    let before = cluster.status(2).last;
+    for _ in 0..40 {
+        revision_of(cluster.call(0, put("a", vec![7; 8000])));
+    }
+    assert!(cluster.status(2).last.get() - before.get() < 12);
+    cluster.nodes[2].is_stalled = false;
+    cluster.converge();
+}
+
+#[test]
+fn a_delayed_write_fails_definitely_at_its_deadline() {
+    let mut cluster = started(2);
+    (1..3).for_each(|node| cluster.nodes[node].is_stalled = true);
+    let writes = Vec::from_iter((0..10).map(|_| cluster.send(0, put("a", vec![7; 8000]))));
+    assert_eq!(cluster.wait_for(writes[9]), Err(Error::TimedOut));
+}
+
+#[test]
+fn a_full_follower_takes_no_data_while_the_quorum_has_space() {
+    let mut cluster = started(3);
+    cluster.fill_disk(2);
+    let before = cluster.status(2).last;
+    revision_of(cluster.call(0, put("a", "1")));
+    cluster.run_for(SECOND);
+    assert_eq!(cluster.status(2).last, before);
+}
+
+#[test]
+fn a_delete_commits_behind_the_writes_that_met_full_followers() {
+    let mut cluster = started(4);
+    (1..3).for_each(|node| cluster.fill_disk(node));
+    let writes = Vec::from_iter((0..9).map(|_| cluster.send(0, put("a", vec![7; 8000]))));
+    for write in writes {
+        revision_of(cluster.wait_for(write));
+    }
+    assert_eq!(cluster.call(0, put("b", "1")), Err(Error::DiskFull));
+    revision_of(cluster.call(0, transact(Operation::Delete { key: "a".into() })));
+    cluster.converge();
+}
