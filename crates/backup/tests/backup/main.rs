@@ -7,4 +7,5 @@ mod damage;
 mod format;
 mod pruning;
 mod round_trip;
+mod strong;
 mod support;

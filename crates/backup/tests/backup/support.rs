@@ -1,5 +1,7 @@
 //! A store in memory, and a standalone node that runs whole jobs on it.
 
+mod shards;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::pin;
@@ -15,10 +17,14 @@ use ringwood_backup::{
     StoreError, catalog, restore_partition, upload_partition, verify_partition,
 };
 use ringwood_node::{
-    ConflictPolicy, Consistency, Durability, Execution, Namespace, Node, NodeConfig, Policy, Put,
-    Reply, Request, Scan, Ttl,
+    ConflictPolicy, Consistency, Durability, Execution, Namespace, Node, NodeConfig, NodeError,
+    Policy, Put, Reply, Request, Scan, Ttl,
 };
+use ringwood_protocol::topology::Generation;
+use ringwood_strong::client;
 use ringwood_types::{PartitionCount, PartitionId};
+
+use self::shards::Shards;
 
 /// Polls a future until it is done. No future of these tests waits for anything.
 pub(crate) fn run<T>(future: impl Future<Output = T>) -> T {
@@ -99,6 +105,7 @@ pub(crate) type Contents = BTreeMap<(String, Bytes), Vec<(Bytes, Option<String>,
 
 pub(crate) struct Single {
     pub(crate) node: Node,
+    pub(crate) shards: Mutex<Shards>,
     /// The number of backups so far, which gives each backup its own start time.
     backups: AtomicU32,
     _directory: tempfile::TempDir,
@@ -113,6 +120,14 @@ impl Replicas for Single {
         Ok(step.wait()?)
     }
 
+    async fn strong(
+        &self,
+        namespace: &Arc<Namespace>,
+        request: client::Request,
+    ) -> Result<client::Response, NodeError> {
+        self.shards.lock().unwrap().call(namespace, request)
+    }
+
     async fn pace(&self, _: u64) -> Result<()> {
         Ok(())
     }
@@ -125,8 +140,10 @@ impl Single {
         let directory = tempfile::tempdir().unwrap();
         let mut config = NodeConfig::new(directory.path());
         config.partitions = PartitionCount::new(partitions);
+        let node = Node::open(config).unwrap();
         Self {
-            node: Node::open(config).unwrap(),
+            shards: Mutex::new(Shards::new(&node)),
+            node,
             backups: AtomicU32::new(0),
             _directory: directory,
         }
@@ -271,8 +288,12 @@ impl Single {
     pub(crate) fn restore(&self, store: &Memory, id: &BackupId) -> Result<()> {
         let (_, manifest) = run(catalog::find(store, Some(id)))?;
         let into = manifest.namespaces.iter().map(|one| {
-            let policy = serde_json::from_value(one.policy.clone()).unwrap();
-            let created = self.node.namespace_admin().create(&one.name, policy);
+            let policy: Policy = serde_json::from_value(one.policy.clone()).unwrap();
+            let generation = match policy.is_strong() {
+                true => one.restored_generation(0).unwrap(),
+                false => Generation::FIRST,
+            };
+            let created = (self.node.namespace_admin()).create_at(&one.name, policy, generation);
             (
                 one.id,
                 created.or_else(|_| self.node.namespace(&one.name)).unwrap(),

@@ -1,0 +1,178 @@
+//! Backups of strong namespaces: their snapshot, their incremental layers and their generations.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use ringwood_backup::{CutPage, Result, Source, catalog, upload_partition};
+use ringwood_node::{Mode, Namespace, Page, Policy};
+use ringwood_strong::client::{Request, Response, ScanCursor};
+use ringwood_strong::model::{Expiry, Operation, Put, Record, Transaction};
+use ringwood_types::PartitionId;
+
+use crate::support::{Memory, Single, run};
+
+/// More keys than one page of a backup has.
+const KEYS: usize = 1100;
+
+fn node_with_namespace() -> Single {
+    let node = Single::new(2);
+    let policy = Policy {
+        mode: Mode::Strong,
+        shards: Some(2),
+        ..Policy::default()
+    };
+    node.node.namespace_admin().create("s", policy).unwrap();
+    node
+}
+
+fn transact(node: &Single, operations: impl IntoIterator<Item = Operation>) {
+    let request = Request::Transact(Transaction {
+        then: Vec::from_iter(operations),
+        ..Transaction::default()
+    });
+    let namespace = node.node.namespace("s").unwrap();
+    let response = node.shards.lock().unwrap().call(&namespace, request);
+    assert!(matches!(response, Ok(Response::Verdict(_))), "{response:?}");
+}
+
+fn put(key: impl ToString, value: &'static str) -> Operation {
+    Operation::put(key.to_string().into(), value.into())
+}
+
+fn records(node: &Single) -> BTreeMap<Bytes, Record> {
+    let namespace = node.node.namespace("s").unwrap();
+    let (mut records, mut cursor) = (BTreeMap::new(), None);
+    loop {
+        let page = run(node.read_cut(&namespace, cursor)).unwrap();
+        records.extend(page.items.into_iter().map(|item| (item.key, item.record)));
+        cursor = page.cursor;
+        if cursor.is_none() {
+            return records;
+        }
+    }
+}
+
+#[test]
+fn incremental_backup_keeps_deletes_content_types_and_expiry_times() {
+    let (source, store) = (node_with_namespace(), Memory::default());
+    transact(
+        &source,
+        ["same", "changed", "deleted"].map(|key| put(key, "old")),
+    );
+    run(source.back_up(&store)).unwrap();
+    let time = 4_000_000_000_000;
+    let page = Put {
+        key: "changed".into(),
+        value: "<p>".into(),
+        content_type: Some("text/html".to_owned()),
+        expiry: Expiry::At { time },
+        lease: None,
+    };
+    let key = "deleted".into();
+    transact(
+        &source,
+        [Operation::Put { put: page }, Operation::Delete { key }],
+    );
+    let manifest = run(source.back_up(&store)).unwrap();
+    source.verify(&store, &manifest.id).unwrap();
+
+    let copy = Single::new(8);
+    copy.restore(&store, &manifest.id).unwrap();
+    let stored = |one: Record| (one.value, one.content_type, one.expires_at);
+    let restored = Vec::from_iter(records(&copy).into_values().map(stored));
+    let changed = ("<p>".into(), Some("text/html".to_owned()), Some(time));
+    assert_eq!(restored, [changed, ("old".into(), None, None)]);
+}
+
+/// A source that overwrites all keys after the first page, and may then lose its snapshot.
+struct Disturbed {
+    node: Single,
+    loses_snapshot: bool,
+    is_done: AtomicBool,
+}
+
+impl Source for Disturbed {
+    type CutCursor = ScanCursor;
+
+    fn namespaces(&self) -> Vec<Arc<Namespace>> {
+        self.node.namespaces()
+    }
+
+    async fn read(
+        &self,
+        namespace: &Arc<Namespace>,
+        partition: PartitionId,
+        cursor: Option<String>,
+    ) -> Result<Page> {
+        self.node.read(namespace, partition, cursor).await
+    }
+
+    async fn read_cut(
+        &self,
+        namespace: &Arc<Namespace>,
+        cursor: Option<ScanCursor>,
+    ) -> Result<CutPage<ScanCursor>> {
+        if cursor.is_some() && !self.is_done.swap(true, Relaxed) {
+            transact(&self.node, (0..KEYS).map(|key| put(key, "new")));
+            if self.loses_snapshot {
+                self.node.shards.lock().unwrap().restart();
+            }
+        }
+        self.node.read_cut(namespace, cursor).await
+    }
+}
+
+#[test]
+fn backup_4_all_pages_show_one_snapshot_even_if_the_first_one_is_lost() {
+    for (loses_snapshot, expected) in [(false, "old"), (true, "new")] {
+        let source = Disturbed {
+            node: node_with_namespace(),
+            loses_snapshot,
+            is_done: AtomicBool::new(false),
+        };
+        transact(&source.node, (0..KEYS).map(|key| put(key, "old")));
+        let store = Memory::default();
+        let plan = run(source.node.begin(&store)).unwrap();
+        for partition in [0, 1].map(PartitionId::new) {
+            run(upload_partition(&store, &source, &plan, partition)).unwrap();
+        }
+        let namespaces = source.namespaces();
+        run(catalog::commit(&store, &plan.id, &namespaces, None, 0)).unwrap();
+
+        let copy = Single::new(2);
+        copy.restore(&store, &plan.id).unwrap();
+        let values = Vec::from_iter(records(&copy).into_values().map(|one| one.value));
+        assert_eq!(values, [expected; KEYS]);
+    }
+}
+
+/// Returns whether a key has a higher revision after a restore than it had when its node was lost.
+fn restore_continues_revisions() -> bool {
+    let (source, store) = (node_with_namespace(), Memory::default());
+    transact(&source, [put("lock", "before")]);
+    let manifest = run(source.back_up(&store)).unwrap();
+    transact(&source, [put("lock", "after")]);
+    let copy = Single::new(2);
+    copy.restore(&store, &manifest.id).unwrap();
+    let revision = |node| records(node)[&b"lock"[..]].revision;
+    revision(&copy) > revision(&source)
+}
+
+#[test]
+fn backup_4_restore_never_repeats_a_revision() {
+    assert!(restore_continues_revisions());
+}
+
+#[cfg(feature = "plant")]
+#[test]
+fn injected_reuse_of_a_generation_repeats_a_revision() {
+    use ringwood_strong::injected_bugs::{Plant, plant};
+
+    plant(Some(Plant::RestoreReusesGeneration));
+    let continues = restore_continues_revisions();
+    plant(None);
+    assert!(!continues);
+}
