@@ -97,6 +97,19 @@ fn ticks(pid: u32) -> Result<f64> {
     Ok(user + system)
 }
 
+/// Fails if a server's log below `directory` reports a panic, which the server may have survived.
+pub(crate) fn check_no_panic(directory: &Path) -> Result<()> {
+    let entries = walkdir::WalkDir::new(directory).max_depth(2).into_iter();
+    let is_log = |name: &std::ffi::OsStr| name == "log" || name == "server.log";
+    for log in entries.flatten().filter(|one| is_log(one.file_name())) {
+        let text = fs::read_to_string(log.path())?;
+        if let Some(line) = text.lines().find(|line| line.contains("panicked")) {
+            bail!("{}: {line}", log.path().display());
+        }
+    }
+    Ok(())
+}
+
 /// Returns the total size of all files below a directory, in bytes.
 pub(crate) fn bytes_below(directory: &Path) -> u64 {
     let entries = walkdir::WalkDir::new(directory).into_iter().flatten();

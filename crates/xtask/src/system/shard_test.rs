@@ -78,6 +78,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     trial.kill_each()?;
     trial.idle()?;
     trial.nodes.iter_mut().try_for_each(Server::stop)?;
+    process::check_no_panic(directory.path())?;
     // Clean up only on success, so that a failed run can be inspected.
     Ok(fs::remove_dir_all(directory.path())?)
 }

@@ -22,8 +22,8 @@ use serde_json::{Value, json};
 use super::faults::Faults;
 use super::nodes::Nodes;
 use super::requests::{Counts, Requests};
-use crate::binary;
 use crate::draw::Draw;
+use crate::{binary, process};
 
 use watcher::Watcher;
 
@@ -79,6 +79,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     );
     let nodes = Nodes::start(&binary, directory.path(), arguments.nodes)?;
     println!("{:#}", trial(nodes, arguments, seed)?);
+    process::check_no_panic(directory.path())?;
     // Clean up only on success, so that a failed run can be inspected.
     Ok(std::fs::remove_dir_all(directory.path())?)
 }
