@@ -5,7 +5,10 @@
 //! thus costs one queue entry and one reply channel. Its engine batch, its frames and its timer are
 //! shared with the other requests of the turn.
 
+mod queue;
 mod task;
+#[cfg(test)]
+mod tests;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -15,27 +18,32 @@ use ringwood_node::{Durability, Namespace, Node, NodeError, ShardsReport, Strong
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::Command;
 use ringwood_strong::client::{Request, Response};
-use ringwood_strong::driver::{ClientId, Input, Settings};
+use ringwood_strong::driver::{ClientId, Input};
 use ringwood_strong::model::Error;
 use ringwood_types::NodeId;
 use ringwood_wire::Kind;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::admission::Deadline;
 use crate::peer::Peers;
-use task::{Message, Task};
+use queue::Message;
+use task::Task;
 
 /// The driver gives up this long before the caller does, because it knows the true outcome.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(25);
 /// How long a stopping node waits for other nodes to take over its groups.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const HANDOVER_POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long a node keeps redirecting requests after it has handed its groups over.
+const HANDOVER_LINGER: Duration = Duration::from_millis(100);
+/// How long a status request waits for a task that the disk holds up.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The handle to the driver's task. The task starts on first use, and ends with the handle.
 pub struct StrongRuntime {
     node: Node,
-    messages: OnceLock<mpsc::UnboundedSender<Message>>,
+    messages: OnceLock<queue::Sender>,
     cluster: Arc<OnceLock<ClusterLink>>,
     last_id: AtomicU64,
     /// The origin of the [`Time`] values that the driver uses.
@@ -82,9 +90,7 @@ impl StrongRuntime {
         };
         let (reply, replied) = oneshot::channel();
         if !self.send(Message::Request(request, reply)) {
-            let why = "the driver of strong namespaces has stopped after an internal error; see \
-                       the server log, and restart the node";
-            return Err(Error::Storage { why: why.into() }.into());
+            return Err(Error::Overloaded.into());
         }
         let mut guard = CancelOnDrop(self, Some(id));
         let outcome = match deadline.wait_for(replied).await {
@@ -98,7 +104,7 @@ impl StrongRuntime {
     }
 
     /// Runs a function on the driver's task, with read access to its state. Returns `None` if the
-    /// task has stopped.
+    /// task does not respond within five seconds.
     pub async fn inspect<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Strong) -> T + Send + 'static,
@@ -108,7 +114,7 @@ impl StrongRuntime {
             // The caller may have stopped waiting.
             let _ = answer.send(look(strong));
         })));
-        answered.await.ok()
+        timeout(INSPECT_TIMEOUT, answered).await.ok()?.ok()
     }
 
     /// Describes this node's copies of shards. Returns `None` if they are not open.
@@ -120,15 +126,17 @@ impl StrongRuntime {
     /// A node that stops afterwards causes no election.
     pub async fn hand_over(&self) {
         self.send(Message::Input(Input::Drain));
-        let until = Instant::now() + HANDOVER_TIMEOUT;
         let is_busy = || self.inspect(|strong| strong.driver().can_hand_over());
         let wait = async {
+            let mut linger = Duration::ZERO;
             while is_busy().await == Some(true) {
                 sleep(HANDOVER_POLL_INTERVAL).await;
+                linger = HANDOVER_LINGER;
             }
+            sleep(linger).await;
         };
         // After the timeout, the remaining groups elect new leaders.
-        let _ = tokio::time::timeout_at(until, wait).await;
+        let _ = timeout(HANDOVER_TIMEOUT, wait).await;
     }
 
     /// Makes the driver notice a change of the topology or of the namespaces.
@@ -141,7 +149,7 @@ impl StrongRuntime {
         let _ = self.cluster.set(cluster);
     }
 
-    /// Passes a peer's frame to the driver.
+    /// Passes a peer's frame to the driver, or drops it if the queue is full.
     pub(super) fn receive(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
         self.send(Message::Input(Input::Frame {
             from,
@@ -150,16 +158,15 @@ impl StrongRuntime {
         }));
     }
 
-    /// Queues a message. Returns `false` if the task has ended.
+    /// Queues a message. Returns `false` if the queue is full.
     fn send(&self, message: Message) -> bool {
         let messages = self.messages.get_or_init(|| {
-            let (sender, receiver) = mpsc::unbounded_channel();
-            let strong = Strong::new(&self.node, Settings::default());
+            let (sender, receiver) = queue::queue();
             let cluster = Arc::clone(&self.cluster);
-            tokio::spawn(Task::new(receiver, cluster, self.started).run(strong));
+            tokio::spawn(Task::new(receiver, cluster, self.started).run(self.node.clone()));
             sender
         });
-        messages.send(message).is_ok()
+        messages.send(message)
     }
 }
 

@@ -1,37 +1,53 @@
 //! The event loop of the task that owns the driver of strong namespaces.
+//!
+//! A panic in the driver or in one of its jobs does not affect eventual namespaces. The task drops
+//! the driver and starts a new one from the disk, which to the groups is a crash of this node.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use ringwood_lsm::Ticket;
-use ringwood_node::Strong;
+use ringwood_node::{Node, Strong};
 use ringwood_protocol::Time;
 use ringwood_strong::client::Outcome;
-use ringwood_strong::driver::{ClientId, ClientRequest, Effect, Input, JobResult};
-use tokio::sync::{mpsc, oneshot};
-use tokio::task::{JoinSet, spawn_blocking, yield_now};
-use tokio::time::{Instant, Sleep, sleep_until};
+use ringwood_strong::driver::{ClientId, Effect, Input, JobResult, Settings};
+use tokio::sync::oneshot;
+use tokio::task::{JoinError, JoinSet, spawn_blocking, yield_now};
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use super::ClusterLink;
+use super::queue::{Message, Receiver};
 
-/// The maximum number of messages in one turn, so that timers and heartbeats are never starved.
-const TURN_MESSAGES_MAX: usize = 1024;
+/// The bounds of the pause between a panic and the start of a new driver.
+const RESTART_PAUSE_MIN: Duration = Duration::from_millis(250);
+const RESTART_PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// A message to the task.
-pub(super) enum Message {
-    Request(ClientRequest, oneshot::Sender<Outcome>),
-    Input(Input),
-    Inspect(Box<dyn FnOnce(&Strong) + Send>),
-    /// Only wakes the task.
-    Refresh,
+/// The reason why a driver has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum End {
+    /// The handle was dropped, or the program is shutting down.
+    Closed,
+    Panicked,
+}
+
+impl From<JoinError> for End {
+    fn from(error: JoinError) -> Self {
+        match error.is_panic() {
+            true => Self::Panicked,
+            false => Self::Closed,
+        }
+    }
 }
 
 /// The sources of the driver's inputs, and the destinations of its effects.
 pub(super) struct Task {
-    messages: mpsc::UnboundedReceiver<Message>,
+    messages: Receiver,
     /// The messages of this turn.
     received: Vec<Message>,
     replies: BTreeMap<ClientId, oneshot::Sender<Outcome>>,
@@ -44,7 +60,7 @@ pub(super) struct Task {
 
 impl Task {
     pub(super) fn new(
-        messages: mpsc::UnboundedReceiver<Message>,
+        messages: Receiver,
         cluster: Arc<OnceLock<ClusterLink>>,
         started: Instant,
     ) -> Self {
@@ -59,36 +75,61 @@ impl Task {
         }
     }
 
-    /// Runs until the handle is dropped. A panic ends the task, and other nodes take over its groups.
-    pub(super) async fn run(mut self, mut strong: Strong) {
-        let mut timer = pin!(sleep_until(self.started));
+    /// Runs a driver until the handle is dropped, and replaces it after a panic.
+    pub(super) async fn run(mut self, node: Node) {
+        let mut pause = RESTART_PAUSE_MIN;
         loop {
-            let due = strong.next_deadline();
-            let due = due.map(|time| self.started + time.since(Time::ZERO));
-            if !poll_fn(|context| self.poll_events(context, timer.as_mut(), due)).await {
+            let began = Instant::now();
+            let Err(end) = self.drive(Strong::new(&node, Settings::default())).await;
+            if end == End::Closed {
                 return;
             }
-            // Tokio runs a newly woken task next. Let the other ready requests join this turn.
-            if matches!(self.received[..], [Message::Request(..)]) {
-                yield_now().await;
-                while self.received.len() < TURN_MESSAGES_MAX
-                    && let Ok(message) = self.messages.try_recv()
-                {
-                    self.received.push(message);
-                }
+            if began.elapsed() > RESTART_PAUSE_MAX {
+                pause = RESTART_PAUSE_MIN;
             }
+            tracing::error!(
+                ?pause,
+                "the driver of strong namespaces has panicked; this node opens its shards again \
+                 after a pause. Please report this bug"
+            );
+            // The callers of these requests report an unknown outcome.
+            self.replies.clear();
+            self.received.clear();
+            self.jobs = JoinSet::new();
+            // ORDER: the new driver reads the disk, which must have all writes of the old one.
+            if let Some(ticket) = self.ticket.take() {
+                let _ = ticket.await;
+            }
+            sleep(pause).await;
+            pause = (2 * pause).min(RESTART_PAUSE_MAX);
+        }
+    }
+
+    async fn drive(&mut self, mut strong: Strong) -> Result<Infallible, End> {
+        let mut timer = pin!(sleep_until(self.started));
+        loop {
             let mut now = self.now();
             if strong.is_outdated(now) {
                 let reconfigure = move || {
                     strong.reconfigure(now);
                     strong
                 };
-                let Ok(reconfigured) = spawn_blocking(reconfigure).await else {
-                    return;
-                };
-                (strong, now) = (reconfigured, self.now());
+                (strong, now) = (spawn_blocking(reconfigure).await?, self.now());
             }
-            self.turn(&mut strong, now);
+            let turn = catch_unwind(AssertUnwindSafe(|| self.turn(&mut strong, now)));
+            while let Some(effect) = strong.poll_effect() {
+                // After a panic, only a batch that the engine already has still matters.
+                if turn.is_ok() || matches!(effect, Effect::Write(_)) {
+                    self.perform(effect);
+                }
+            }
+            let due = turn.map_err(|_| End::Panicked)?;
+            poll_fn(|context| self.poll_events(context, timer.as_mut(), due)).await?;
+            // Tokio runs a newly woken task next. Let the other ready requests join this turn.
+            if matches!(self.received[..], [Message::Request(..)]) {
+                yield_now().await;
+                poll_fn(|context| self.poll_events(context, timer.as_mut(), due)).await?;
+            }
         }
     }
 
@@ -96,14 +137,13 @@ impl Task {
         Time::ZERO.after(self.started.elapsed())
     }
 
-    /// Collects all events that are ready, and waits if there are none. Yields `false` if the task
-    /// must end.
+    /// Collects all events that are ready, and waits if there are none.
     fn poll_events(
         &mut self,
         context: &mut Context<'_>,
         mut timer: Pin<&mut Sleep>,
         due: Option<Instant>,
-    ) -> Poll<bool> {
+    ) -> Poll<Result<(), End>> {
         if let Some(ticket) = &mut self.ticket
             && let Poll::Ready(result) = Pin::new(ticket).poll(context)
         {
@@ -111,19 +151,14 @@ impl Task {
             (self.received).push(Message::Input(Input::Written(result.map(drop))));
         }
         while let Poll::Ready(Some(result)) = self.jobs.poll_join_next(context) {
-            // The panic hook has reported the panic, and the job's group would wait forever.
-            let Ok(result) = result else {
-                return Poll::Ready(false);
-            };
-            self.received.push(Message::Input(Input::JobDone(result)));
+            // The group of a job that has panicked would wait forever.
+            self.received.push(Message::Input(Input::JobDone(result?)));
         }
-        let messages =
-            (self.messages).poll_recv_many(context, &mut self.received, TURN_MESSAGES_MAX);
-        if messages == Poll::Ready(0) {
-            return Poll::Ready(false);
+        if self.messages.poll_take(context, &mut self.received) == Poll::Ready(false) {
+            return Poll::Ready(Err(End::Closed));
         }
         if !self.received.is_empty() {
-            return Poll::Ready(true);
+            return Poll::Ready(Ok(()));
         }
         let Some(due) = due else {
             return Poll::Pending;
@@ -132,10 +167,11 @@ impl Task {
         if timer.deadline() > due || timer.is_elapsed() && timer.deadline() < due {
             timer.as_mut().reset(due);
         }
-        timer.poll(context).map(|()| true)
+        timer.poll(context).map(Ok)
     }
 
-    fn turn(&mut self, strong: &mut Strong, now: Time) {
+    /// Runs one turn on the received messages, and returns the time of the next one.
+    fn turn(&mut self, strong: &mut Strong, now: Time) -> Option<Instant> {
         let now = strong.now(now);
         for message in self.received.drain(..) {
             match message {
@@ -154,9 +190,7 @@ impl Task {
             }
         }
         strong.turn(now);
-        while let Some(effect) = strong.poll_effect() {
-            self.perform(effect);
-        }
+        Some(self.started + strong.next_deadline()?.since(Time::ZERO))
     }
 
     fn perform(&mut self, effect: Effect) {
