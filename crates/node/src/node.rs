@@ -115,6 +115,8 @@ pub(crate) struct NodeInner {
     idle: IdleTracker,
     on_idle: fn(),
     pub(crate) limits: Limits,
+    /// The configured options for keyspaces of users' data.
+    pub(crate) data_options: ringwood_lsm::KeyspaceOptions,
     pub(crate) data_dir: PathBuf,
     /// The clock for rate limits and background work. Requests carry their own time.
     pub(crate) clock: Arc<dyn Clock>,

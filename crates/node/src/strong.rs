@@ -84,7 +84,13 @@ impl Strong {
         group.entry_len_max = group.entry_len_max.min(engine_limit);
         let (db, boot) = (node.engine().clone(), shared.random.next_u64());
         Self {
-            driver: Driver::new(db, shared.identity.node, boot, settings),
+            driver: Driver::new(
+                db,
+                shared.data_options.clone(),
+                shared.identity.node,
+                boot,
+                settings,
+            ),
             node: node.clone(),
             source: None,
             quotas: Vec::new(),

@@ -33,7 +33,7 @@ mod writer;
 
 use std::collections::{BTreeSet, VecDeque};
 
-use ringwood_lsm::Db;
+use ringwood_lsm::{Db, KeyspaceOptions};
 use ringwood_protocol::Time;
 use ringwood_types::NodeId;
 
@@ -83,12 +83,19 @@ pub struct Driver {
 
 impl Driver {
     /// Creates the driver of the node `me`. It hosts nothing and ignores all frames until it is
-    /// [configured](Self::configure). `boot` is a random number.
+    /// [configured](Self::configure). `boot` is a random number. If the driver creates the keyspace
+    /// for the state of shards, it does so with `state_options`.
     #[must_use]
-    pub fn new(db: Db, me: NodeId, boot: u64, settings: Settings) -> Self {
+    pub fn new(
+        db: Db,
+        state_options: KeyspaceOptions,
+        me: NodeId,
+        boot: u64,
+        settings: Settings,
+    ) -> Self {
         Self {
             me,
-            hosted: Hosted::new(db.clone(), me, boot, settings),
+            hosted: Hosted::new(db.clone(), state_options, me, boot, settings),
             db,
             settings,
             now: Time::ZERO,
@@ -224,6 +231,13 @@ impl Driver {
     /// Checks the health of this node and of its peers.
     fn tick(&mut self) {
         let waiting = self.writer.pending_since();
+        // A write to another keyspace may have met the failure first, while all groups rest.
+        if waiting.is_none()
+            && self.hosted.iter().next().is_some()
+            && let Some(error) = self.db.failure()
+        {
+            self.on_write_progress(Progress::Failed(error));
+        }
         let is_stalled = waiting.is_some_and(|since| self.now.since(since) >= self.settings.stall)
             && !is_planted(Plant::StalledLeaderStays);
         let is_unfit = self.db.is_disk_full() || self.hosted.problem().is_some();
@@ -263,7 +277,7 @@ impl Driver {
         {
             has_written = true;
             if let Some(durability) = self.hosted.write(batch) {
-                self.writer.close_batch(self.now, durability);
+                self.writer.close_batch(self.now, &self.db, durability);
             }
         }
         let progress = self.writer.poll(self.now, &self.db);

@@ -109,6 +109,10 @@ impl Node {
                 idle: IdleTracker::default(),
                 on_idle: config.on_idle,
                 limits: Limits::of(&config),
+                data_options: KeyspaceOptions {
+                    expiry_filter: None,
+                    ..config.data
+                },
                 data_dir: config.engine.path,
                 clock: config.engine.clock,
                 random: config.engine.random,

@@ -6,13 +6,13 @@ mod world;
 use std::time::Duration;
 
 use ringwood_env::faulty::{Class, Failure, Fault, FaultPlan};
-use ringwood_node::{Consistency, NodeError};
+use ringwood_node::{Consistency, Durability, NodeError};
 use ringwood_protocol::topology::Command;
-use ringwood_strong::client::Request;
+use ringwood_strong::client::{Request, ScanRequest};
 use ringwood_strong::driver::Input;
-use ringwood_strong::model::{Error, Expiry, Operation, Transaction};
+use ringwood_strong::model::{Error, Expiry, KeyRange, Operation, ReadMode, Scan, Transaction};
 
-use world::{Host, NAMESPACE, StrongWorld, get, put, value};
+use world::{Host, NAMESPACE, StrongWorld, get, put, unrelated_batch, value};
 
 fn all_rest(world: &StrongWorld) -> bool {
     let mut statuses = world.hosts.iter().flat_map(Host::statuses);
@@ -142,6 +142,87 @@ fn leader_whose_engine_fails_is_replaced_and_keeps_forwarding() {
     assert!(world.hosts[leader].statuses().is_empty());
     world.run_for(100);
     world.call(leader, put("b", "3")).unwrap();
+}
+
+/// Returns whether a resting group gets a new leader after the engine of its leader has failed.
+fn outlives_the_engine_of_its_resting_leader() -> bool {
+    let (mut world, leader) = resting_shard();
+    let plan = FaultPlan::fail(Failure::for_good(Class::Any, 0, Fault::Io));
+    world.cluster.machines[leader].disk.set_plan(plan);
+    let node = world.node(leader);
+    let written = (node.engine()).write(&unrelated_batch(node, 1), Durability::Synced);
+    assert!(written.is_err());
+    world.run_for(200);
+    world.call(leader, put("a", "2")).is_ok()
+}
+
+#[test]
+fn resting_leader_is_replaced_when_another_write_makes_its_engine_fail() {
+    assert!(outlives_the_engine_of_its_resting_leader());
+}
+
+/// Returns the value of a key after the engine has refused the batch with its latest write.
+fn value_after_a_refused_batch() -> Option<String> {
+    let mut world = StrongWorld::new(1, 1);
+    world.call(0, put("a", "1")).unwrap();
+    world.hosts[0].is_congested = true;
+    world.call(0, put("a", "2")).unwrap();
+    value(world.call(0, get("a")))
+}
+
+#[test]
+fn writer_1_refused_batch_is_submitted_again() {
+    assert_eq!(value_after_a_refused_batch().unwrap(), "2");
+}
+
+#[cfg(feature = "plant")]
+mod injected {
+    use ringwood_strong::injected_bugs::{Plant, plant};
+
+    #[test]
+    fn skipping_a_refused_batch_loses_an_acknowledged_write() {
+        plant(Some(Plant::RefusedBatchSkipped));
+        let value = super::value_after_a_refused_batch();
+        plant(None);
+        assert_eq!(value.unwrap(), "1");
+    }
+
+    #[test]
+    fn resting_through_a_restart_leaves_a_group_without_a_leader() {
+        plant(Some(Plant::RestsThroughRestart));
+        let has_leader = super::outlives_the_engine_of_its_resting_leader();
+        plant(None);
+        assert!(!has_leader);
+    }
+}
+
+#[test]
+fn requests_are_refused_while_reads_wait_for_the_disk() {
+    let mut world = StrongWorld::new(1, 1);
+    world.hosts[0].held_jobs = Some(Vec::new());
+    let scan = Request::Scan(ScanRequest {
+        scan: Scan {
+            range: KeyRange::ALL,
+            reverse: false,
+            keys_only: false,
+            limit: 10,
+            len_max: 1000,
+        },
+        mode: ReadMode::Leader,
+        cursor: None,
+        snapshot: false,
+    });
+    let scans: Vec<_> = (0..40).map(|_| world.start(0, scan.clone())).collect();
+    world.run_for(2100);
+    assert_eq!(world.call(0, put("a", "1")), Err(Error::Overloaded));
+
+    for job in world.hosts[0].held_jobs.take().unwrap() {
+        world.input(0, Input::JobDone(job.run()));
+    }
+    for id in scans {
+        world.finish(id).unwrap();
+    }
+    world.call(0, put("a", "1")).unwrap();
 }
 
 #[test]

@@ -18,18 +18,24 @@ use crate::group::Group;
 
 /// The pause after a transfer, in case it fails, before the group tries another one.
 const COOLDOWN: Duration = Duration::from_secs(5);
+/// The pause after a search that found nothing to transfer. A search visits every group.
+const SEARCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// The progress of the transfers.
 #[derive(Debug, Default)]
 pub(super) struct Balancer {
     /// The groups that have recently started a transfer, with the end of their pause.
     cooling: BTreeMap<GroupId, Time>,
+    next_search: Time,
 }
 
 impl Driver {
     /// Starts the leadership transfers of one tick.
     pub(super) fn balance(&mut self) {
         let (now, is_urgent) = (self.now, !self.peers.can_lead);
+        if !is_urgent && now < self.balancer.next_search {
+            return;
+        }
         self.balancer.cooling.retain(|_, until| *until > now);
         let healthy_ticks = match is_urgent {
             true => 1,
@@ -56,6 +62,7 @@ impl Driver {
                 }
             }
         }
+        self.balancer.next_search = now.after(SEARCH_PAUSE);
     }
 
     /// Returns the nodes that should lead `group` rather than this one, the best first.

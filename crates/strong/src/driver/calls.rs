@@ -4,6 +4,9 @@
 //! effect, so the call can go elsewhere. If an attempt ends without a response, only a repeatable
 //! request is sent again.
 //!
+//! The transport drops a frame when its queue is full, and the outcome of a write in that frame is
+//! unknown. Large requests therefore wait while their peer has many bytes to answer for.
+//!
 //! Deadlines share one timer. Its sweep looks at every call, but is rare, because nearly all calls
 //! end long before their deadline.
 //!
@@ -11,7 +14,11 @@
 //! - `calls-1`: a call that is not cancelled has exactly one result, by about its deadline.
 //! - `calls-2`: a write fails with a definite error only if none of its attempts can take effect.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::mem;
 use std::time::Duration;
 
@@ -39,6 +46,10 @@ const RESEND_PAUSE_MAX: Duration = Duration::from_secs(4);
 const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
 /// The minimum time between two sweeps.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(10);
+/// A request of at least this many bytes is large.
+const LARGE_LEN: usize = 4 << 10;
+/// No further large request goes to a peer whose unanswered ones have this many bytes.
+const FORWARDED_LEN_MAX: usize = 8 << 20;
 
 /// Identifies a call. A client has at most one call to each shard.
 pub(super) type CallKey = (ClientId, u16);
@@ -48,6 +59,8 @@ pub(super) type CallKey = (ClientId, u16);
 pub(super) struct Calls {
     calls: BTreeMap<CallKey, Call>,
     by_attempt: BTreeMap<RequestId, CallKey>,
+    /// The size of the large requests that each peer has not answered.
+    forwarded: BTreeMap<NodeId, usize>,
     /// The calls to dispatch in this turn.
     ready: Vec<CallKey>,
     /// The calls to dispatch at `retry_at`.
@@ -74,6 +87,8 @@ pub(super) struct Call {
     pub(super) attempt: Option<Attempt>,
     /// Whether an attempt other than the current one may take effect.
     is_uncertain: bool,
+    /// The error if the deadline passes: the reason for the latest retry or pause.
+    obstacle: Error,
 }
 
 /// The delivery of a call to one replica.
@@ -83,9 +98,17 @@ pub(super) struct Attempt {
     pub(super) to: NodeId,
     sent_at: Time,
     resend_at: Option<Time>,
+    /// The attempt's share of [`Calls::forwarded`].
+    len: usize,
 }
 
 impl Call {
+    /// Returns the size of a large request, and otherwise 0.
+    fn large_len(&self) -> usize {
+        let len = self.request.size();
+        if len >= LARGE_LEN { len } else { 0 }
+    }
+
     /// Returns the time that a replica gets for an attempt that starts `now`.
     fn timeout(&self, now: Time) -> Duration {
         let left = self.deadline.since(now);
@@ -132,6 +155,7 @@ impl Calls {
             failed_at: None,
             attempt: None,
             is_uncertain: false,
+            obstacle: Error::TimedOut,
         };
         let key = (client, group.shard);
         self.calls.insert(key, call);
@@ -154,6 +178,12 @@ impl Calls {
         mem::swap(&mut self.ready, keys);
     }
 
+    /// Returns whether `call` may be sent to the peer `to` without overfilling the link.
+    pub(super) fn may_forward(&self, call: &Call, to: NodeId) -> bool {
+        (self.forwarded.get(&to))
+            .is_none_or(|&len| len < FORWARDED_LEN_MAX || call.large_len() == 0)
+    }
+
     /// Records that a call was sent to `to`. `may_be_lost` means that it crosses the network.
     pub(super) fn begin(
         &mut self,
@@ -167,11 +197,16 @@ impl Calls {
         };
         let is_resent = may_be_lost && call.request.is_repeatable();
         let resend_at = is_resent.then(|| now.after(RESEND_PAUSE_MIN));
+        let len = if may_be_lost { call.large_len() } else { 0 };
+        if len > 0 {
+            *self.forwarded.entry(to).or_default() += len;
+        }
         call.attempt = Some(Attempt {
             id,
             to,
             sent_at: now,
             resend_at,
+            len,
         });
         self.by_attempt.insert(id, key);
         if let Some(at) = resend_at {
@@ -179,8 +214,11 @@ impl Calls {
         }
     }
 
-    /// Makes a call wait, because no replica can take it now.
-    pub(super) fn park(&mut self, now: Time, key: CallKey) {
+    /// Makes a call wait, because no replica can take it now. `obstacle` is the reason.
+    pub(super) fn park(&mut self, now: Time, key: CallKey, obstacle: Error) {
+        if let Some(call) = self.calls.get_mut(&key) {
+            call.obstacle = obstacle;
+        }
         self.parked.push(key);
         schedule(&mut self.retry_at, now.after(RETRY_PAUSE));
     }
@@ -201,7 +239,7 @@ impl Calls {
     ) -> Option<GroupId> {
         let key = self.by_attempt.remove(&id)?;
         let call = self.calls.get_mut(&key)?;
-        call.attempt = None;
+        release(&mut self.forwarded, call.attempt.take()?);
         match result {
             Err(Error::NotLeader) => self.retry(now, key, from),
             Err(Error::OutcomeUnknown) if call.request.is_repeatable() => {
@@ -251,12 +289,7 @@ impl Calls {
             return Vec::new();
         }
         for key in self.keys_where(|call| call.deadline <= now) {
-            let call = &self.calls[&key];
-            let error = match call.attempt.is_some() && call.failures == 0 {
-                true => Error::TimedOut,
-                false => Error::NoLeader,
-            };
-            self.finish(key, Err(error));
+            self.finish(key, Err(self.calls[&key].obstacle.clone()));
         }
         let (mut resent, mut next) = (Vec::new(), None);
         for (&key, call) in &mut self.calls {
@@ -290,10 +323,10 @@ impl Calls {
             return;
         };
         call.failures = call.failures.saturating_add(1);
-        call.failed_at = Some(failed_at);
+        (call.failed_at, call.obstacle) = (Some(failed_at), Error::NoLeader);
         match call.failures <= REDIRECTS_MAX {
             true => self.ready.push(key),
-            false => self.park(now, key),
+            false => self.park(now, key, Error::NoLeader),
         }
     }
 
@@ -301,12 +334,11 @@ impl Calls {
         let Some(call) = self.remove(key) else {
             return;
         };
-        // INVARIANT calls-2. A reused idempotency key stops every attempt alike.
+        // INVARIANT calls-2
         let may_apply = call.is_uncertain || call.attempt.is_some();
-        let result = result.map_err(|error| match error {
-            Error::IdempotencyKeyReused => error,
-            _ if may_apply && call.request.is_write() => Error::OutcomeUnknown,
-            error => error,
+        let result = result.map_err(|error| match may_apply && call.request.is_write() {
+            true => Error::OutcomeUnknown,
+            false => error,
         });
         self.results.push((key, result));
     }
@@ -315,6 +347,7 @@ impl Calls {
         let call = self.calls.remove(&key)?;
         if let Some(attempt) = call.attempt {
             self.by_attempt.remove(&attempt.id);
+            release(&mut self.forwarded, attempt);
             self.abandoned.push((call.group, attempt));
         }
         Some(call)
@@ -326,88 +359,17 @@ impl Calls {
     }
 }
 
+/// Removes an attempt that has ended from the sizes of the unanswered requests.
+fn release(forwarded: &mut BTreeMap<NodeId, usize>, attempt: Attempt) {
+    if let Entry::Occupied(mut len) = forwarded.entry(attempt.to) {
+        *len.get_mut() -= attempt.len;
+        if *len.get() == 0 {
+            len.remove();
+        }
+    }
+}
+
 /// Makes `timer` fire no later than `at`.
 fn schedule(timer: &mut Option<Time>, at: Time) {
     *timer = Some(timer.map_or(at, |due| due.min(at)));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::model::{Operation, ReadMode, Transaction};
-
-    const GROUP: GroupId = GroupId {
-        namespace: NamespaceId::new(2),
-        shard: 0,
-    };
-    const KEY: CallKey = (1, 0);
-    const PEER: NodeId = NodeId::new(9);
-    const DEADLINE: Time = Time::from_micros(5_000_000);
-
-    fn put(idempotency_key: Option<&'static str>) -> ShardRequest {
-        let mut transaction = Transaction::of(Operation::put("k".into(), "v".into()));
-        if let Some(key) = idempotency_key {
-            transaction = transaction.with_idempotency_key(key.into());
-        }
-        ShardRequest::Transact { transaction }
-    }
-
-    /// Gives each attempt the next of `errors`, or no response for `None`, and returns the result.
-    fn outcome(request: ShardRequest, errors: &[Option<Error>]) -> Error {
-        let mut calls = Calls::default();
-        calls.add(KEY.0, GROUP, request, Durability::Synced, DEADLINE);
-        for (id, error) in (0..).zip(errors) {
-            assert_eq!(mem::take(&mut calls.ready), [KEY]);
-            calls.begin(Time::ZERO, KEY, (id, PEER), true);
-            if let Some(error) = error {
-                calls.on_response(Time::ZERO, (id, PEER), Err(error.clone()));
-            }
-        }
-        calls.wake(DEADLINE);
-        assert!(calls.calls.is_empty() && calls.by_attempt.is_empty());
-        assert_eq!(calls.results.len(), 1, "calls-1");
-        calls.results.remove(0).1.unwrap_err()
-    }
-
-    #[test]
-    fn calls_2_write_fails_definitely_only_if_no_attempt_can_apply() {
-        use Error::{DiskFull, NoLeader, NotLeader, OutcomeUnknown};
-        let (refused, lost) = (Some(NotLeader), Some(OutcomeUnknown));
-        for (key, errors, expected) in [
-            (None, vec![], NoLeader),
-            (None, vec![refused.clone()], NoLeader),
-            (None, vec![refused.clone(), Some(DiskFull)], DiskFull),
-            (None, vec![refused.clone(), None], OutcomeUnknown),
-            (None, vec![lost.clone()], OutcomeUnknown),
-            (Some("i"), vec![lost.clone(), refused], OutcomeUnknown),
-            (Some("i"), vec![lost, Some(DiskFull)], OutcomeUnknown),
-        ] {
-            assert_eq!(outcome(put(key), &errors), expected, "{errors:?}");
-        }
-    }
-
-    #[test]
-    fn read_never_has_an_unknown_outcome() {
-        let get = || ShardRequest::Get {
-            key: "k".into(),
-            mode: ReadMode::Leader,
-        };
-        assert_eq!(outcome(get(), &[None]), Error::TimedOut);
-        let lost = Some(Error::OutcomeUnknown);
-        assert_eq!(outcome(get(), &[lost]), Error::NoLeader);
-    }
-
-    #[test]
-    fn only_a_repeatable_request_is_sent_again() {
-        for (key, expected) in [(None, 0), (Some("i"), 4)] {
-            let mut calls = Calls::default();
-            calls.add(KEY.0, GROUP, put(key), Durability::Synced, DEADLINE);
-            calls.begin(Time::ZERO, KEY, (1, PEER), true);
-            let mut resent = 0;
-            while let Some(at) = calls.next_deadline() {
-                resent += calls.wake(at).len();
-            }
-            assert_eq!(resent, expected);
-        }
-    }
 }

@@ -66,6 +66,9 @@ impl Driver {
     /// Passes a request to the local copy of `group`. Exactly one response follows.
     pub(super) fn serve(&mut self, group: GroupId, request: group::Request) {
         let id = request.id;
+        if self.hosted.is_backlogged() {
+            return self.respond(id, Err(Error::Overloaded));
+        }
         let served = (self.hosted).with(group, |group, now, out| group.request(now, request, out));
         if served.is_none() {
             // A host without usable storage gives the reason only if no other host can serve.
@@ -138,15 +141,17 @@ impl Driver {
             }
         };
         let Some(to) = to else {
-            return self.calls.park(self.now, key);
+            return self.calls.park(self.now, key, Error::NoLeader);
         };
         if to == me {
             let request = call.to_local(id, self.now);
             self.calls.begin(self.now, key, (id, me), false);
             self.serve(group, request);
-        } else {
+        } else if self.calls.may_forward(call, to) {
             call.write(id, self.now, self.peers.frame_to(to));
             self.calls.begin(self.now, key, (id, to), true);
+        } else {
+            self.calls.park(self.now, key, Error::Overloaded);
         }
     }
 

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
 
-use ringwood_lsm::{Batch, Db, Durability};
+use ringwood_lsm::{Batch, Db, Durability, KeyspaceOptions};
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Command, GroupId};
 use ringwood_types::NodeId;
@@ -25,6 +25,7 @@ use crate::shard::{RequestId, ShardResponse};
 pub(super) struct Hosted {
     me: NodeId,
     db: Db,
+    state_options: KeyspaceOptions,
     settings: Settings,
     /// `None` until this node has a group, because only then does it create the keyspaces.
     host: Option<Arc<Host>>,
@@ -49,7 +50,8 @@ pub(super) struct Hosted {
     /// The output of the current call. Its lists are kept to reuse their memory.
     scratch: group::Output,
     output: VecDeque<Output>,
-    jobs: VecDeque<Job>,
+    /// The jobs that wait for a thread, with the time at which each was created.
+    jobs: VecDeque<(Time, Job)>,
     jobs_running: usize,
 }
 
@@ -75,10 +77,17 @@ pub(super) enum Output {
 }
 
 impl Hosted {
-    pub(super) fn new(db: Db, me: NodeId, seed: u64, settings: Settings) -> Self {
+    pub(super) fn new(
+        db: Db,
+        state_options: KeyspaceOptions,
+        me: NodeId,
+        seed: u64,
+        settings: Settings,
+    ) -> Self {
         Self {
             me,
             db,
+            state_options,
             settings,
             host: None,
             problem: None,
@@ -240,7 +249,13 @@ impl Hosted {
         let free = self.settings.jobs_max.saturating_sub(self.jobs_running);
         let count = free.min(self.jobs.len());
         self.jobs_running += count;
-        self.jobs.drain(..count)
+        self.jobs.drain(..count).map(|(_, job)| job)
+    }
+
+    /// Returns whether the disk is so slow that new requests would only lengthen the queue of jobs.
+    pub(super) fn is_backlogged(&self) -> bool {
+        let oldest = self.jobs.front();
+        oldest.is_some_and(|&(since, _)| self.now.monotonic.since(since) >= self.settings.stall)
     }
 
     pub(super) fn job_done(&mut self, JobResult { group, result }: JobResult) {
@@ -295,6 +310,7 @@ impl Hosted {
             Output::Commit(GroupId { shard, ..id }, message)
         }));
         to.extend(from.reports.drain(..).map(Output::Report));
-        (self.jobs).extend(from.jobs.drain(..).map(|job| Job { group: id, job }));
+        let now = self.now.monotonic;
+        (self.jobs).extend(from.jobs.drain(..).map(|job| (now, Job { group: id, job })));
     }
 }

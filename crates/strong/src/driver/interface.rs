@@ -42,6 +42,17 @@ impl ClientRequest {
             _ => false,
         }
     }
+
+    /// Returns the approximate size of the keys and values that the request holds, in bytes.
+    #[must_use]
+    pub fn size(&self) -> usize {
+        match &self.request {
+            Request::Transact(transaction) => transaction.size(),
+            Request::Lock(lock) => lock.key.len() + lock.value.len(),
+            Request::Get { key, .. } => key.len(),
+            _ => 0,
+        }
+    }
 }
 
 /// An event for the driver.
@@ -145,7 +156,8 @@ pub struct Settings {
     /// A peer that is silent for this long is lost, and its groups elect other leaders. Default:
     /// 1 s.
     pub silence: Duration,
-    /// A node whose engine batch takes this long stops leading. Default: 2 s.
+    /// A node whose engine batch takes this long stops leading. A node whose jobs wait this long to
+    /// start refuses requests. Default: 2 s.
     pub stall: Duration,
     /// How long a preferred leader must be healthy before it gets its groups back. Default: 3 s.
     pub balance_delay: Duration,

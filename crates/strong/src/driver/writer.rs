@@ -17,6 +17,8 @@ use crate::injected_bugs::{Plant, is_planted};
 
 /// The pause before a refused batch is submitted again.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// The longest pause for backpressure. It is far below the election timeout, since votes wait too.
+const DELAY_MAX: Duration = Duration::from_millis(100);
 /// A larger batch gives its memory back once it is stored.
 const KEPT_LEN_MAX: usize = 2 << 20;
 
@@ -64,12 +66,15 @@ impl BatchWriter {
         matches!(self.state, State::Idle).then_some(&mut self.batch)
     }
 
-    /// Marks the batch as complete, so that [`Self::poll`] submits it.
-    pub(super) fn close_batch(&mut self, now: Time, durability: Durability) {
+    /// Marks the batch as complete, so that [`Self::poll`] submits it. The batch first waits
+    /// for the engine's backpressure, because no admission control has delayed the entries and
+    /// requests of other nodes.
+    pub(super) fn close_batch(&mut self, now: Time, db: &Db, durability: Durability) {
+        let delay = db.write_delay().unwrap_or_default().min(DELAY_MAX);
         self.state = State::Pending {
             since: now,
             durability,
-            submit_at: Some(now),
+            submit_at: Some(now.after(delay)),
         };
     }
 

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ringwood_lsm::Ticket;
+use ringwood_lsm::{Batch, Durability, Ticket};
 use ringwood_node::{ClusterInput, Mode, Node, Policy, Strong};
 use ringwood_protocol::raft::Role;
 use ringwood_protocol::topology::AutoRebalance;
 use ringwood_strong::client::{Outcome, Request, Response};
-use ringwood_strong::driver::{ClientId, Effect, Input, Settings};
+use ringwood_strong::driver::{ClientId, Effect, Input, Job, Settings};
 use ringwood_strong::group::Status;
 use ringwood_strong::message::Frame;
 use ringwood_strong::model::{Operation, ReadMode, Transaction};
@@ -25,6 +25,10 @@ pub(super) struct Host {
     inputs: Vec<Input>,
     /// Whether the engine's results are withheld from the driver.
     pub(super) is_stalled: bool,
+    /// Whether the engine refuses the batch of the next turn.
+    pub(super) is_congested: bool,
+    /// The jobs that have not run. With `None`, every job runs at once.
+    pub(super) held_jobs: Option<Vec<Job>>,
     pub(super) batches: usize,
     pub(super) frames: usize,
     pub(super) frame_bytes: usize,
@@ -69,6 +73,19 @@ pub(super) fn value(outcome: Outcome) -> Option<String> {
     record.map(|record| String::from_utf8(record.value.to_vec()).unwrap())
 }
 
+/// Returns a batch of about `len` bytes that concerns no namespace.
+pub(super) fn unrelated_batch(node: &Node, len: usize) -> Batch {
+    let (mut batch, system) = (Batch::new(), node.engine().keyspace("system").unwrap());
+    batch.put(system.id(), b"unrelated", &vec![0; len]).unwrap();
+    batch
+}
+
+/// Fills the engine's queue of writes.
+fn congest(node: &Node) {
+    let batch = unrelated_batch(node, 100 << 10);
+    while node.engine().submit(&batch, Durability::Buffered).is_ok() {}
+}
+
 impl Host {
     fn new(node: &Node) -> Self {
         Self {
@@ -76,6 +93,8 @@ impl Host {
             ticket: None,
             inputs: Vec::new(),
             is_stalled: false,
+            is_congested: false,
+            held_jobs: None,
             batches: 0,
             frames: 0,
             frame_bytes: 0,
@@ -210,6 +229,9 @@ impl StrongWorld {
         for input in host.inputs.drain(..) {
             host.strong.handle(now, input);
         }
+        if std::mem::take(&mut host.is_congested) {
+            congest(&self.cluster.machines[at].up.as_ref().unwrap().0);
+        }
         host.strong.turn(now);
         while let Some(effect) = host.strong.poll_effect() {
             match effect {
@@ -225,7 +247,10 @@ impl StrongWorld {
                     host.batches += 1;
                     assert!(host.ticket.replace(ticket).is_none(), "writer-1");
                 }
-                Effect::Run(job) => host.inputs.push(Input::JobDone(job.run())),
+                Effect::Run(job) => match &mut host.held_jobs {
+                    Some(held) => held.push(job),
+                    None => host.inputs.push(Input::JobDone(job.run())),
+                },
                 Effect::Propose(command) => {
                     let (tag, until) = (0, time.after(TIMEOUT));
                     let propose = ClusterInput::Propose {

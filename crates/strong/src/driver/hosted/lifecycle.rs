@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringwood_lsm::{Batch, Db, Durability, Keyspace, KeyspaceOptions};
+use ringwood_lsm::{
+    Batch, Compression, Db, Durability, Keyspace, KeyspaceOptions, ValueLogOptions,
+};
 use ringwood_protocol::topology::{self, GroupId};
 use ringwood_types::NodeId;
 
@@ -75,8 +77,9 @@ impl Hosted {
 
     /// Opens the keyspaces, and the groups that have data in them.
     fn open(&mut self, is_rolled_back: bool) -> Result<Arc<Host>, Error> {
-        let state = keyspace(&self.db, STATE_KEYSPACE)?;
-        let store = Store::open(self.db.clone(), state, keyspace(&self.db, LOG_KEYSPACE)?)?;
+        let state = keyspace(&self.db, STATE_KEYSPACE, self.state_options.clone())?;
+        let log = keyspace(&self.db, LOG_KEYSPACE, log_options())?;
+        let store = Store::open(self.db.clone(), state, log)?;
         if is_rolled_back {
             mark_rolled_back(&store)?;
         }
@@ -147,12 +150,27 @@ fn mark_rolled_back(store: &Store) -> Result<(), Error> {
     written.map(drop).map_err(unreadable)
 }
 
+/// Returns the options for data that is written once, rarely read, and deleted in order.
+///
+/// Every flush spans the logs of all busy groups, so compactions merge the same tables repeatedly.
+/// With the entries in value logs, they copy only pointers, and old value logs expire as a whole.
+fn log_options() -> KeyspaceOptions {
+    KeyspaceOptions {
+        compression: Compression::None,
+        bottom_compression: Compression::None,
+        filter_bits_per_key: 0,
+        value_log: Some(ValueLogOptions {
+            value_len_min: 512,
+            garbage_percent: 60,
+        }),
+        ..KeyspaceOptions::default()
+    }
+}
+
 /// Opens a keyspace, or creates it. Earlier releases refuse a store that has it.
-fn keyspace(db: &Db, name: &str) -> Result<Keyspace, Error> {
+fn keyspace(db: &Db, name: &str, options: KeyspaceOptions) -> Result<Keyspace, Error> {
     let opened = match db.keyspace(name) {
-        Err(ringwood_lsm::Error::NoSuchKeyspace { .. }) => {
-            db.create_keyspace(name, KeyspaceOptions::default())
-        }
+        Err(ringwood_lsm::Error::NoSuchKeyspace { .. }) => db.create_keyspace(name, options),
         opened => opened,
     };
     opened.map_err(unreadable)

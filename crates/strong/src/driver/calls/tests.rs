@@ -1,0 +1,100 @@
+//! Tests of the outcomes, repetitions and flow control of calls.
+
+use super::*;
+use crate::model::{Operation, ReadMode, Transaction};
+
+const GROUP: GroupId = GroupId {
+    namespace: NamespaceId::new(2),
+    shard: 0,
+};
+const KEY: CallKey = (1, 0);
+const PEER: NodeId = NodeId::new(9);
+const DEADLINE: Time = Time::from_micros(5_000_000);
+
+fn put(idempotency_key: Option<&'static str>) -> ShardRequest {
+    let mut transaction = Transaction::of(Operation::put("k".into(), "v".into()));
+    if let Some(key) = idempotency_key {
+        transaction = transaction.with_idempotency_key(key.into());
+    }
+    ShardRequest::Transact { transaction }
+}
+
+/// Gives each attempt the next of `errors`, or no response for `None`, and returns the result.
+fn outcome(request: ShardRequest, errors: &[Option<Error>]) -> Error {
+    let mut calls = Calls::default();
+    calls.add(KEY.0, GROUP, request, Durability::Synced, DEADLINE);
+    for (id, error) in (0..).zip(errors) {
+        assert_eq!(mem::take(&mut calls.ready), [KEY]);
+        calls.begin(Time::ZERO, KEY, (id, PEER), true);
+        if let Some(error) = error {
+            calls.on_response(Time::ZERO, (id, PEER), Err(error.clone()));
+        }
+    }
+    calls.wake(DEADLINE);
+    assert!(calls.calls.is_empty() && calls.by_attempt.is_empty());
+    assert_eq!(calls.results.len(), 1, "calls-1");
+    calls.results.remove(0).1.unwrap_err()
+}
+
+#[test]
+fn calls_2_write_fails_definitely_only_if_no_attempt_can_apply() {
+    use Error::{DiskFull, NoLeader, NotLeader, OutcomeUnknown};
+    let (refused, lost) = (Some(NotLeader), Some(OutcomeUnknown));
+    for (key, errors, expected) in [
+        (None, vec![], Error::TimedOut),
+        (None, vec![refused.clone()], NoLeader),
+        (None, vec![refused.clone(), Some(DiskFull)], DiskFull),
+        (None, vec![refused.clone(), None], OutcomeUnknown),
+        (None, vec![lost.clone()], OutcomeUnknown),
+        (Some("i"), vec![lost.clone(), refused], OutcomeUnknown),
+        (Some("i"), vec![lost, Some(DiskFull)], OutcomeUnknown),
+    ] {
+        assert_eq!(outcome(put(key), &errors), expected, "{errors:?}");
+    }
+}
+
+#[test]
+fn read_never_has_an_unknown_outcome() {
+    let get = || ShardRequest::Get {
+        key: "k".into(),
+        mode: ReadMode::Leader,
+    };
+    assert_eq!(outcome(get(), &[None]), Error::TimedOut);
+    let lost = Some(Error::OutcomeUnknown);
+    assert_eq!(outcome(get(), &[lost]), Error::NoLeader);
+}
+
+#[test]
+fn large_request_waits_until_its_peer_has_answered_earlier_ones() {
+    let mut calls = Calls::default();
+    let value = vec![0; FORWARDED_LEN_MAX].into();
+    let transaction = Transaction::of(Operation::put("k".into(), value));
+    let large = ShardRequest::Transact { transaction };
+    for (client, request) in (1..).zip([large.clone(), large, put(None)]) {
+        calls.add(client, GROUP, request, Durability::Synced, DEADLINE);
+    }
+    let may_forward = |calls: &Calls| {
+        [2, 3].map(|client| calls.may_forward(calls.get((client, 0)).unwrap(), PEER))
+    };
+    calls.begin(Time::ZERO, KEY, (1, PEER), true);
+    assert_eq!(may_forward(&calls), [false, true]);
+    calls.on_response(Time::ZERO, (1, PEER), Err(Error::NotLeader));
+    assert_eq!(may_forward(&calls), [true, true]);
+    calls.begin(Time::ZERO, KEY, (2, PEER), true);
+    calls.cancel(KEY.0);
+    assert!(calls.forwarded.is_empty());
+}
+
+#[test]
+fn only_a_repeatable_request_is_sent_again() {
+    for (key, expected) in [(None, 0), (Some("i"), 4)] {
+        let mut calls = Calls::default();
+        calls.add(KEY.0, GROUP, put(key), Durability::Synced, DEADLINE);
+        calls.begin(Time::ZERO, KEY, (1, PEER), true);
+        let mut resent = 0;
+        while let Some(at) = calls.next_deadline() {
+            resent += calls.wake(at).len();
+        }
+        assert_eq!(resent, expected);
+    }
+}
