@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringwood_lsm::{
-    Batch, Compression, Db, Durability, Keyspace, KeyspaceOptions, ValueLogOptions,
-};
+use ringwood_lsm::{Batch, Db, Durability, Keyspace, KeyspaceOptions};
 use ringwood_protocol::topology::{self, GroupId};
 use ringwood_types::NodeId;
 
@@ -13,7 +11,7 @@ use super::{Entry, Hosted};
 use crate::driver::interface::{Configuration, NamespaceOptions};
 use crate::format::STATE_KEYSPACE;
 use crate::group::{Config, Group, Host};
-use crate::log::{CopyRecord, LOG_KEYSPACE, Store, unreadable};
+use crate::log::{self, CopyRecord, LOG_KEYSPACE, Store, unreadable};
 use crate::model::Error;
 
 impl Hosted {
@@ -78,7 +76,7 @@ impl Hosted {
     /// Opens the keyspaces, and the groups that have data in them.
     fn open(&mut self, is_rolled_back: bool) -> Result<Arc<Host>, Error> {
         let state = keyspace(&self.db, STATE_KEYSPACE, self.state_options.clone())?;
-        let log = keyspace(&self.db, LOG_KEYSPACE, log_options())?;
+        let log = keyspace(&self.db, LOG_KEYSPACE, log::keyspace_options())?;
         let store = Store::open(self.db.clone(), state, log)?;
         if is_rolled_back {
             mark_rolled_back(&store)?;
@@ -148,23 +146,6 @@ fn mark_rolled_back(store: &Store) -> Result<(), Error> {
     }
     let written = store.db.write(&batch, Durability::Synced);
     written.map(drop).map_err(unreadable)
-}
-
-/// Returns the options for data that is written once, rarely read, and deleted in order.
-///
-/// Every flush spans the logs of all busy groups, so compactions merge the same tables repeatedly.
-/// With the entries in value logs, they copy only pointers, and old value logs expire as a whole.
-fn log_options() -> KeyspaceOptions {
-    KeyspaceOptions {
-        compression: Compression::None,
-        bottom_compression: Compression::None,
-        filter_bits_per_key: 0,
-        value_log: Some(ValueLogOptions {
-            value_len_min: 512,
-            garbage_percent: 60,
-        }),
-        ..KeyspaceOptions::default()
-    }
 }
 
 /// Opens a keyspace, or creates it. Earlier releases refuse a store that has it.
