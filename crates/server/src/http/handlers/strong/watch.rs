@@ -67,7 +67,9 @@ pub(super) async fn open(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullR
 /// Decodes the parameters `key`, `key64` and `prefix`. Without them, the range has all keys.
 fn range(query: &mut Query<'_>) -> Result<KeyRange> {
     let key64 = decode_optional_key("key", None, query.take("key64")?.as_deref())?;
-    let mut take = |name| Result::Ok(query.take_bytes(name)?.map(|b| Bytes::from(b.into_owned())));
+    let mut take = |name| -> Result<Option<Bytes>> {
+        Ok(query.take_bytes(name)?.map(|key| key.into_owned().into()))
+    };
     match (take("key")?, key64, take("prefix")?) {
         (None, None, prefix) => Ok(KeyRange::prefix(prefix.unwrap_or_default())),
         (Some(key), None, None) | (None, Some(key), None) => match key.is_empty() {
