@@ -81,7 +81,16 @@ async fn invalid_watch_is_refused_before_the_stream_starts() {
 
 #[tokio::test]
 async fn cursor_behind_the_history_is_reported_as_compacted() {
-    let (_server, mut strong) = standalone(json!({"history_seconds": 1})).await;
+    let (server, mut strong) = standalone(json!({"history_seconds": 1})).await;
+    // This watcher stops reading in the middle of its second line.
+    let mut client = Http2::with_window(server.address, 1 << 10).await;
+    let uri = "http://localhost/v1/namespaces/s/watch";
+    let mut stalled = client.call("GET", uri, &[], b"").await.into_body();
+    stalled.frame().await.unwrap().unwrap();
+    strong.put("big", &"x".repeat(64 << 10)).await;
+    stalled.frame().await.unwrap().unwrap();
+    strong.put("missed", "").await;
+
     let path = format!("/watch?cursor={}", strong.watch("").await.cursor);
     let mut patience = Patience::new();
     loop {
@@ -94,6 +103,11 @@ async fn cursor_behind_the_history_is_reported_as_compacted() {
         patience.check();
         sleep(Duration::from_millis(100)).await;
     }
+    let rest = stalled.collect().await.unwrap().to_bytes();
+    let last = str::from_utf8(&rest).unwrap().lines().last().unwrap();
+    let last: Value = serde_json::from_str(last).unwrap();
+    assert_eq!(last["error"]["code"], "HISTORY_COMPACTED");
+
     let cursor = text(&ok(strong.get("/kv").await)["watch_cursor"]);
     strong.watch(&format!("cursor={cursor}")).await;
 }
