@@ -5,6 +5,7 @@ from io import BytesIO
 
 from ringwood_client import Client, models
 from ringwood_client.api.default import (
+    cluster_shards_get_v_1_cluster_shards,
     lease_get_get_v_1_namespaces_ns_leases_id,
     lease_grant_post_v_1_namespaces_ns_leases,
     lease_keep_alive_post_v_1_namespaces_ns_leases_id_keep_alive,
@@ -34,6 +35,8 @@ def use_strong(client: Client, contract: Contract) -> None:
     transaction(client, revision, expect(str, page.range_token))
     watch(client, contract, expect(str, page.watch_cursor))
     lock(client)
+    shards = cluster_shards_get_v_1_cluster_shards.sync(client=client)
+    assert len(expect(models.ShardsReply, shards).shards) == 1
 
 
 def compare_and_set(client: Client) -> str:
