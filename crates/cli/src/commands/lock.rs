@@ -34,6 +34,7 @@ const ATTEMPT_WAIT: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How often the program and the lease are checked.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const NOT_RUN: &str = "the program was not run";
 
 /// Run a program while holding a lock in a strong namespace.
 ///
@@ -77,12 +78,12 @@ impl Lock {
     /// If the lock cannot be acquired or the program cannot be started.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let interrupts = Interrupts::listen()?;
-        let lease = match KeptLease::grant(client, &self.key, self.ttl()) {
+        let mut lease = match KeptLease::grant(client, &self.key, self.ttl()) {
             Ok(lease) => lease,
             Err(error) => return fail_without_code_4(error.into(), format),
         };
         let end = self
-            .acquire(client, &lease, &interrupts, format)
+            .acquire(client, &mut lease, &interrupts, format)
             .and_then(|token| self.start(&lease, &token))
             .and_then(|child| self.supervise(child, &lease, &interrupts));
         let is_lost = matches!(end, Ok(End::LeaseLost));
@@ -114,11 +115,12 @@ impl Lock {
         self.ttl() / 5
     }
 
-    /// Waits for the lock and returns its fencing token.
+    /// Waits for the lock and returns its fencing token. A lease that ends during the wait has
+    /// guarded nothing yet, so it is replaced.
     fn acquire(
         &self,
         client: &Client,
-        lease: &KeptLease,
+        lease: &mut KeptLease,
         interrupts: &Interrupts,
         format: Format,
     ) -> Result<String> {
@@ -136,18 +138,23 @@ impl Lock {
                 // The lock is ours, but the next keep-alive must first confirm for how long.
                 Ok(_) => None,
                 Err(error) if error.is_transient() => Some(error),
-                Err(error) => return Err(error).context("the program was not run"),
+                Err(error) if error.is(Code::LeaseNotFound) => {
+                    *lease = KeptLease::grant(client, &self.key, self.ttl()).context(NOT_RUN)?;
+                    body.lease = lease.id.clone().into();
+                    None
+                }
+                Err(error) => return Err(error).context(NOT_RUN),
             };
             let is_held = error.as_ref().is_some_and(|error| error.is(Code::LockHeld));
             let left = limit.saturating_sub(started.elapsed());
             if let Some(error) = error.filter(|_| left.is_zero()) {
-                return Err(error).context("the program was not run");
+                return Err(error).context(NOT_RUN);
             }
             if is_held && !std::mem::replace(&mut is_announced, true) {
                 output::note(format, "waiting for the lock");
             }
             if interrupts.wait(if is_held { Duration::ZERO } else { RETRY_PAUSE }) {
-                bail!("interrupted; the program was not run");
+                bail!("interrupted; {NOT_RUN}");
             }
             body.wait_ms = left.min(ATTEMPT_WAIT).as_millis().try_into()?;
         }

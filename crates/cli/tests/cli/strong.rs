@@ -7,7 +7,7 @@ use std::process::{Child, Stdio};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::client::proxy::Proxy;
+use crate::client::proxy::{Proxy, Request};
 use crate::support::{Ran, Server, run, wait_for};
 
 /// A server with the strong namespace `s`.
@@ -94,11 +94,13 @@ fn txn_reads_a_utf16_file_and_runs_nothing_unless_all_of_it_is_valid() {
                 {\"op\": \"increment\", \"key\": \"n\", \"by\": 2}],\r\n \
                 \"else\": [{\"op\": \"get\", \"key\": \"é\"}]}\r\n";
     let broken = strong.file("broken.json", text.replace("\"by\"", "\"bye\""));
-    let ran = strong.run(&["txn", &broken]);
+    let ran = strong.run(&["txn", &broken, "--encoding", "utf8"]);
     assert!(ran.code == 2 && ran.err.contains("line 5"), "{ran:?}");
 
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let file = strong.file("txn.json", utf16);
+    let ran = strong.run(&["txn", &file]);
+    assert!(ran.code == 2 && ran.err.contains("line 4"), "{ran:?}");
     let ran = strong.run(&["txn", &file, "--encoding", "utf8"]);
     assert_eq!(
         (ran.code, &*ran.out),
@@ -107,7 +109,7 @@ fn txn_reads_a_utf16_file_and_runs_nothing_unless_all_of_it_is_valid() {
     let ran = strong.run(&["txn", &file, "--encoding", "utf8"]);
     assert_eq!((ran.code, &*ran.out), (4, "found\té\tcafé\n"));
     assert!(ran.err.contains("line 2 does not hold"), "{ran:?}");
-    let eventual = strong.server.run(&["txn", &file]);
+    let eventual = strong.server.run(&["txn", &file, "--encoding", "utf8"]);
     assert_eq!(eventual.code, 1, "only a failed condition exits with 4");
 }
 
@@ -174,6 +176,28 @@ fn lock_excludes_other_holders_and_passes_on_the_exit_code() {
     let missing = strong.run(&["lock", "l", "--ttl", "15m", "--", "/no/such/program"]);
     assert_eq!(missing.code, 2, "{missing:?}");
     assert_eq!(strong.run(&["get", "l"]).code, 3, "the lock is released");
+}
+
+#[test]
+fn lock_takes_a_new_lease_if_the_first_one_ends_during_the_wait() {
+    let strong = Strong::start("1");
+    let (url, mut is_first) = (strong.server.url.clone(), true);
+    let proxy = Proxy::start(move |request| {
+        if request.head.contains("/locks/") && std::mem::take(&mut is_first) {
+            let body: Value = serde_json::from_slice(&request.body).unwrap();
+            let lease = body["lease"].as_str().unwrap();
+            let line = format!("DELETE /v1/namespaces/s/leases/{lease} HTTP/1.1");
+            let (head, body) = (format!("{line}\r\nhost: localhost\r\n\r\n"), Vec::new());
+            Request { head, body }.forward(&url);
+        }
+        request.forward(&url)
+    });
+    let url = &proxy.url;
+    let ran = strong.run(&["--url", url, "lock", "l", "--ttl", "15m", "--", "true"]);
+    assert_eq!(ran.code, 0, "{ran:?}");
+    let mut grants = proxy.take_requests();
+    grants.retain(|request| request.head.contains("/leases HTTP"));
+    assert_eq!(grants.len(), 2);
 }
 
 #[test]

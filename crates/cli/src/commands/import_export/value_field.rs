@@ -1,8 +1,8 @@
-//! Interprets the `value` and the expiry of a JSON item, in the same way for `import ndjson` and `batch`.
+//! Interprets the `value` and the expiry of a JSON item, for `import ndjson`, `batch` and `txn`.
 //!
 //! A string is base64 unless the item or `--encoding` says otherwise. Many plain words are valid
-//! base64 too, so the command warns when it relies on that default. An object, array, number or
-//! boolean is stored as its JSON text.
+//! base64 too, so the command warns when it relies on that default, and `txn` has no default. An
+//! object, array, number or boolean is stored as its JSON text.
 
 use clap::{Args, ValueEnum};
 use ringwood_api::json::Encoding;
@@ -15,7 +15,7 @@ use crate::ui::output::{self, Format};
 
 /// A value of `--encoding`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub(super) enum EncodingName {
+pub(crate) enum EncodingName {
     Base64,
     #[value(alias = "utf-8")]
     Utf8,
@@ -66,9 +66,18 @@ impl DefaultEncoding {
 
 /// Deserializes an item whose type `T` has the string fields `value`, `encoding` and `content_type`.
 pub(crate) fn parse<T: DeserializeOwned>(object: &JsonObject) -> Result<T, InputError> {
+    parse_with(object, r#","content_type":"application/json""#)
+}
+
+/// Like [`parse`], for a type without `content_type`.
+pub(crate) fn parse_untyped<T: DeserializeOwned>(object: &JsonObject) -> Result<T, InputError> {
+    parse_with(object, "")
+}
+
+fn parse_with<T: DeserializeOwned>(object: &JsonObject, json_type: &str) -> Result<T, InputError> {
     object
         .parse()
-        .or_else(|error| with_value_as_text(object)?.ok_or(error)?.parse())
+        .or_else(|error| with_value_as_text(object, json_type)?.ok_or(error)?.parse())
 }
 
 /// Parses digits, with the `.0` that data frames append. `3.600` is ambiguous and `1.8E+12` has lost
@@ -87,8 +96,12 @@ pub(crate) fn as_integer(value: Value) -> Value {
     number.map_or(value, Value::from)
 }
 
-/// Rewrites an item whose `value` is not a string or null. Returns `None` for other items.
-fn with_value_as_text(object: &JsonObject) -> Result<Option<JsonObject>, InputError> {
+/// Rewrites an item whose `value` is not a string or null, and adds the field `json_type` unless the
+/// item has a content type. Returns `None` for other items.
+fn with_value_as_text(
+    object: &JsonObject,
+    json_type: &str,
+) -> Result<Option<JsonObject>, InputError> {
     let fields = object.fields()?;
     let field = |name: &str| fields.iter().find(|field| field.name == name);
     let Some(value) = field("value").filter(|value| !value.text.starts_with(['"', 'n'])) else {
@@ -104,7 +117,7 @@ fn with_value_as_text(object: &JsonObject) -> Result<Option<JsonObject>, InputEr
         }
     }
     if field("content_type").is_none() {
-        replacement.push_str(r#","content_type":"application/json""#);
+        replacement.push_str(json_type);
     }
     // Keep the later fields on their lines, for error messages.
     replacement.extend(value.text.matches('\n'));

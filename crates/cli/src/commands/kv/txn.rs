@@ -1,7 +1,9 @@
 //! The `txn` command: reads one transaction as JSON and runs it in a strong namespace.
 //!
-//! Unlike `batch`, the command sends nothing unless the whole input is valid. Every request has an
-//! idempotency key, so the command can resolve an unknown outcome by sending it again.
+//! Unlike `batch`, the command sends nothing unless the whole input is valid. It also assumes no
+//! encoding: `done` is both text and base64, and a transaction that ran with the wrong one cannot
+//! simply be run again. Every request has an idempotency key, so the command can resolve an unknown
+//! outcome by sending it again.
 
 use std::io::{self, BufRead};
 use std::path::PathBuf;
@@ -16,7 +18,7 @@ use serde_json::Value;
 use super::display::ValueDisplay;
 use crate::client::{Client, Reply, new_idempotency_key};
 use crate::commands::fail_without_code_4;
-use crate::commands::import_export::value_field::{self, DefaultEncoding};
+use crate::commands::import_export::value_field::{self, EncodingName};
 use crate::commands::retry::Retry;
 use crate::outcome::{Outcome, UsageError};
 use crate::text_input::json::{Field, JsonObject, JsonObjects};
@@ -46,8 +48,9 @@ pub(crate) struct Txn {
     /// minutes. The default is a random key.
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     idempotency_key: Option<String>,
-    #[command(flatten)]
-    encoding: DefaultEncoding,
+    /// Encoding of the string values that have no `encoding` field. Required if there are any.
+    #[arg(long, value_enum, ignore_case = true)]
+    encoding: Option<EncodingName>,
     #[command(flatten)]
     display: ValueDisplay,
 }
@@ -57,8 +60,9 @@ impl Txn {
     ///
     /// # Errors
     /// If the input is invalid, or the request fails.
-    pub(crate) fn run(mut self, client: &Client, format: Format) -> Result<Outcome> {
-        let mut input = match Input::read(text_input::open(self.file.as_deref())?) {
+    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        let text = text_input::open(self.file.as_deref())?;
+        let mut input = match Input::read(text, self.encoding.map(Encoding::from)) {
             Ok(input) => input,
             Err(InputError::Io(error)) => return Err(error).context("cannot read the transaction"),
             Err(InputError::Invalid { line, why }) => {
@@ -66,7 +70,11 @@ impl Txn {
                 return Err(UsageError::new(message).into());
             }
         };
-        self.set_encodings(&mut input.body, format);
+        for operation in input.body.then.iter_mut().chain(&mut input.body.otherwise) {
+            if operation.op == TxnOp::Get && !self.display.base64 {
+                operation.encoding.get_or_insert(Encoding::Utf8);
+            }
+        }
         let key = self.idempotency_key.unwrap_or_else(new_idempotency_key);
         let reply = match send(client, &input.body, &key) {
             Ok(reply) => reply,
@@ -92,24 +100,6 @@ impl Txn {
         let message = format_args!("the condition{place} does not hold, so {consequence}");
         output::info(format, message);
         Ok(Outcome::Precondition)
-    }
-
-    /// Names the encoding of every value, and makes gets return text unless `--base64` is given.
-    fn set_encodings(&mut self, body: &mut TxnBody, format: Format) {
-        let mut resolve = |value: &Option<String>, encoding: &mut Option<Encoding>| {
-            if let Some(value) = value {
-                *encoding = Some(self.encoding.resolve(*encoding, value, format));
-            }
-        };
-        for condition in &mut body.conditions {
-            resolve(&condition.value, &mut condition.encoding);
-        }
-        for operation in body.then.iter_mut().chain(&mut body.otherwise) {
-            resolve(&operation.value, &mut operation.encoding);
-            if operation.op == TxnOp::Get && !self.display.base64 {
-                operation.encoding.get_or_insert(Encoding::Utf8);
-            }
-        }
     }
 }
 
@@ -138,11 +128,12 @@ struct Input {
 }
 
 impl Input {
-    fn read(text: impl BufRead) -> Result<Self, InputError> {
+    /// Reads the transaction. `encoding` applies to the values that name none.
+    fn read(text: impl BufRead, encoding: Option<Encoding>) -> Result<Self, InputError> {
         let mut objects = JsonObjects::new(text, INPUT_LEN_MAX);
         let object = objects.next()?;
         let object = object.ok_or_else(|| InputError::at(1, "the input is empty"))?;
-        let input = Self::parse(&object)?;
+        let input = Self::parse(&object, encoding)?;
         match objects.next()? {
             None => Ok(input),
             Some(second) => Err(InputError::at(
@@ -152,7 +143,8 @@ impl Input {
         }
     }
 
-    fn parse(object: &JsonObject) -> Result<Self, InputError> {
+    fn parse(object: &JsonObject, encoding: Option<Encoding>) -> Result<Self, InputError> {
+        let operations = |field| list(field, |one| operation(one, encoding));
         let (fields, mut input) = (object.fields()?, Self::default());
         for (index, field) in fields.iter().enumerate() {
             let invalid = |why| Err(InputError::at(field.line, why));
@@ -162,11 +154,11 @@ impl Input {
             }
             match name {
                 "if" => {
-                    let conditions = list(field, |one| Ok((condition(one)?, one.line)))?;
+                    let conditions = list(field, |one| Ok((condition(one, encoding)?, one.line)))?;
                     (input.body.conditions, input.condition_lines) = conditions.into_iter().unzip();
                 }
-                "then" => input.body.then = list(field, operation)?,
-                "else" => input.body.otherwise = list(field, operation)?,
+                "then" => input.body.then = operations(field)?,
+                "else" => input.body.otherwise = operations(field)?,
                 _ => {
                     let name = text_input::excerpt(name);
                     return invalid(format!(
@@ -195,9 +187,10 @@ fn list<T>(
     Ok(all)
 }
 
-fn condition(object: &JsonObject) -> Result<TxnCondition, InputError> {
-    let given: TxnCondition = object.parse()?;
+fn condition(object: &JsonObject, default: Option<Encoding>) -> Result<TxnCondition, InputError> {
+    let given: TxnCondition = value_field::parse_untyped(object)?;
     Ok(TxnCondition {
+        encoding: encoding_of(object, given.value.as_deref(), given.encoding, default)?,
         revision: given.revision.map(quoted_number),
         create_revision: given.create_revision.map(quoted_number),
         lease: given.lease.map(quoted_number),
@@ -205,13 +198,30 @@ fn condition(object: &JsonObject) -> Result<TxnCondition, InputError> {
     })
 }
 
-fn operation(object: &JsonObject) -> Result<TxnOperation, InputError> {
+fn operation(object: &JsonObject, default: Option<Encoding>) -> Result<TxnOperation, InputError> {
     let given: TxnOperation = value_field::parse(object)?;
     Ok(TxnOperation {
+        encoding: encoding_of(object, given.value.as_deref(), given.encoding, default)?,
         ttl: given.ttl.map(value_field::as_integer),
         lease: given.lease.map(quoted_number),
         ..given
     })
+}
+
+/// Returns the encoding to send for the `value` of `object`.
+fn encoding_of(
+    object: &JsonObject,
+    value: Option<&str>,
+    declared: Option<Encoding>,
+    default: Option<Encoding>,
+) -> Result<Option<Encoding>, InputError> {
+    if value.is_none_or(str::is_empty) {
+        return Ok(declared);
+    }
+    let why = "the value has no `encoding` field; pass `--encoding utf8` if the values are plain \
+               text, or `--encoding base64`";
+    let encoding = declared.or(default).map(Some);
+    encoding.ok_or_else(|| InputError::at(object.line, why))
 }
 
 /// Converts `41` to `"41"`, the form of revisions and lease ids in the API. The parser has kept all
@@ -229,12 +239,14 @@ mod tests {
     #[test]
     fn numbers_are_converted_to_the_forms_of_the_api() {
         let text = r#"{"if": [
-            {"key": "a", "revision": 18446744073709551615}],
+            {"key": "a", "revision": 18446744073709551615}, {"key": "n", "value": 30}],
             "then": [{"op": "put", "key": "a", "value": 7, "ttl": "60", "lease": 5}]}"#;
-        let input = Input::read(text.as_bytes()).unwrap();
-        assert_eq!(input.condition_lines, [2]);
+        let input = Input::read(text.as_bytes(), None).unwrap();
+        assert_eq!(input.condition_lines, [2, 2]);
         let body = json!(input.body);
         assert_eq!(body["if"][0]["revision"], "18446744073709551615");
+        let counter = json!({"key": "n", "value": "30", "encoding": "utf8"});
+        assert_eq!(body["if"][1], counter);
         let put = &body["then"][0];
         let fields = ["value", "ttl", "lease"].map(|name| put[name].clone());
         assert_eq!(fields, [json!("7"), json!(60), json!("5")]);
@@ -252,8 +264,9 @@ mod tests {
             ("{\"if\":[\n{\"key\":\"a\",\"rev\":\"1\"}]}", 2, "`rev`"),
             ("{\"then\":[\n\n{\"op\":\"set\"}]}", 3, "`set`"),
             ("{\"then\":[{\"op\":\"get\"}]", 1, "incomplete"),
+            ("{\"if\":[\n{\"value\":\"done\"}]}", 2, "--encoding utf8"),
         ] {
-            let Err(InputError::Invalid { line, why }) = Input::read(text.as_bytes()) else {
+            let Err(InputError::Invalid { line, why }) = Input::read(text.as_bytes(), None) else {
                 panic!("{text} was accepted");
             };
             assert!(
