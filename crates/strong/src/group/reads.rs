@@ -16,9 +16,9 @@ use crate::shard::RequestId;
 
 /// The number of rounds that a replica remembers. The reads of a forgotten round time out.
 const ROUNDS_MAX: usize = 1024;
-/// A round starts this long after the previous one at the latest, even if that one is unanswered.
+/// A follower starts a round this long after the previous one, even if that one is unanswered.
 const ROUND_WAIT: Duration = Duration::from_millis(2);
-/// Reads that are still waiting after this time start another round, in case theirs was lost.
+/// A follower whose reads still wait after this time starts another round, in case theirs was lost.
 const ROUND_RETRY: Duration = Duration::from_millis(100);
 
 /// The read-index rounds of one replica.
@@ -28,6 +28,8 @@ pub(super) struct Reads {
     /// The number of the latest round that has started.
     started: u64,
     is_wanted: bool,
+    /// Whether the replica leads. Raft then answers or refuses every round, so no timer is needed.
+    is_leader: bool,
     /// The rounds without an answer, with the time at which each started.
     unanswered: VecDeque<(u64, Time)>,
     /// The rounds whose read index is not applied yet.
@@ -46,11 +48,19 @@ impl Reads {
             incarnation,
             started: 0,
             is_wanted: false,
+            is_leader: false,
             unanswered: VecDeque::new(),
             answered: VecDeque::new(),
             applied: None,
             waiting: VecDeque::new(),
         }
+    }
+
+    /// Forgets the unanswered rounds, because the role has changed or Raft has refused one.
+    pub(super) fn reset(&mut self, is_leader: bool) {
+        self.is_leader = is_leader;
+        self.unanswered.clear();
+        self.is_wanted |= !self.waiting.is_empty();
     }
 
     /// Asks for a round that has not started yet, and returns its number.
@@ -61,7 +71,8 @@ impl Reads {
 
     /// Starts the next round if anything waits for it and it is due.
     pub(super) fn start_round(&mut self, now: Time) -> Option<ReadId> {
-        if !(self.next_start()).map_or(self.is_wanted, |due| due <= now) {
+        let is_first = self.is_wanted && self.unanswered.is_empty();
+        if !is_first && self.next_start().is_none_or(|due| now < due) {
             return None;
         }
         self.is_wanted = false;
@@ -130,9 +141,9 @@ impl Reads {
         self.waiting.len()
     }
 
-    /// Returns when the next round starts, if one is needed and the latest one is unanswered.
+    /// Returns when a follower starts the next round, if the latest one stays unanswered.
     fn next_start(&self) -> Option<Time> {
-        let (_, started) = self.unanswered.back()?;
+        let (_, started) = self.unanswered.back().filter(|_| !self.is_leader)?;
         match self.is_wanted {
             true => Some(started.after(ROUND_WAIT)),
             false => (!self.waiting.is_empty()).then(|| started.after(ROUND_RETRY)),

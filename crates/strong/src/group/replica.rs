@@ -378,6 +378,7 @@ impl Replica {
                 }
                 Effect::ReadRefused { .. } => {
                     self.redirect_reads(Time::from_micros(u64::MAX), turn.out);
+                    self.reads.reset(self.leadership.is_some());
                 }
                 Effect::Resolved { outcome, .. } => {
                     if let (Outcome::NotApplied, Some(leadership)) = (outcome, &mut self.leadership)
@@ -408,6 +409,7 @@ impl Replica {
             self.resign(turn.time(), turn.out);
         }
         self.clock.wake(turn.time());
+        self.reads.reset(term.is_some());
         self.leadership = term.map(Leadership::new);
         self.elections_won += u64::from(term.is_some());
     }

@@ -144,6 +144,7 @@ impl World {
         let tuning = Tuning {
             append_len_max: *chance.pick(&[1, 200, 1 << 20]),
             in_flight_max: *chance.pick(&[2, 16, 1024]),
+            prompt_heartbeats: plan.seed % 4 == 3,
             ..Tuning::default()
         };
         let mut world = Self {
