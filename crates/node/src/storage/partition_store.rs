@@ -330,7 +330,7 @@ impl PartitionStore {
         let ticket = guard.submit(&self.db, batch, Durability::Synced)?;
         namespace.status.set(State::Dropped);
         drop(guard);
-        ticket.wait().map(drop).map_err(|error| {
+        self.db.wait_for(ticket).map(drop).map_err(|error| {
             let error = NodeError::from(error);
             // INVARIANT catalog-3.
             if error.outcome() == Outcome::Unknown {
