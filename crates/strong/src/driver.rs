@@ -300,7 +300,9 @@ impl Driver {
                 let closed = self.hosted.fail(&error);
                 self.abandon_groups(&closed);
                 self.peers.can_lead = false;
-                self.peers.announce_restart();
+                for node in self.peers.announce_restart() {
+                    self.interrupt(node);
+                }
             }
         }
     }

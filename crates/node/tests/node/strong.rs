@@ -140,7 +140,6 @@ fn leader_whose_engine_fails_is_replaced_and_keeps_forwarding() {
         Err(Error::OutcomeUnknown)
     );
     assert!(world.hosts[leader].statuses().is_empty());
-    world.run_for(100);
     world.call(leader, put("b", "3")).unwrap();
 }
 
@@ -152,7 +151,7 @@ fn outlives_the_engine_of_its_resting_leader() -> bool {
     let node = world.node(leader);
     let written = (node.engine()).write(&unrelated_batch(node, 1), Durability::Synced);
     assert!(written.is_err());
-    world.run_for(200);
+    world.run_until(|world| world.hosts[leader].statuses().is_empty());
     world.call(leader, put("a", "2")).is_ok()
 }
 

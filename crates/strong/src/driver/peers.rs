@@ -142,8 +142,18 @@ impl Peers {
     }
 
     /// Makes this node look restarted to its peers, so that they wake the groups that it led.
-    pub(super) fn announce_restart(&mut self) {
+    /// This ends all sessions. Returns the peers, which will not answer the requests in flight.
+    pub(super) fn announce_restart(&mut self) -> Vec<NodeId> {
         self.boot = self.boot.checked_add(1).unwrap_or(1);
+        for (&node, link) in &mut self.links {
+            if !link.frame.is_empty() {
+                self.sealed.push(link.seal(node));
+            }
+            // A peer that echoes the new session has noticed the restart (INVARIANT link-2).
+            (link.session, link.is_connected) = (next_session(&mut self.last_session), false);
+            link.open_frame(self.boot, self.can_lead);
+        }
+        self.links.keys().copied().collect()
     }
 
     /// Returns the open frame for `node`, to which the caller appends one item.
