@@ -25,7 +25,6 @@ use crate::model::{Error, ShardId};
 use crate::shard::{ShardRequest, ShardResponse};
 
 use batch::Batch;
-use cut::Cut;
 use lock::LockWait;
 use scan::MergedScan;
 use watch::Watch;
@@ -55,7 +54,6 @@ pub struct Client(State);
 enum State {
     /// The response of one shard is the outcome.
     Forward,
-    Cut(Cut),
     Batch(Box<Batch>),
     Lock(Box<LockWait>),
     Scan(Box<MergedScan>),
@@ -97,15 +95,6 @@ impl Client {
                     forward(home, ShardRequest::Transact { transaction })
                 }
             }
-            Request::ScanPinned {
-                shard,
-                revision,
-                scan,
-            } => {
-                layout.check_shard(shard)?;
-                forward(shard, ShardRequest::ScanPinned { scan, revision })
-            }
-            Request::Cut => State::Cut(Cut::start(sharding, calls)),
             Request::Scan(scan) => State::Scan(Box::new(MergedScan::start(layout, scan, calls)?)),
             Request::Watch(watch) => {
                 State::Watch(Box::new(Watch::start(now, layout, watch, deadline, calls)?))
@@ -127,10 +116,6 @@ impl Client {
     ) -> Option<Outcome> {
         match &mut self.0 {
             State::Forward => Some(result.and_then(forwarded)),
-            State::Cut(cut) => result
-                .and_then(|response| cut.on_response(response, calls))
-                .map(|revisions| revisions.map(Response::Cut))
-                .transpose(),
             State::Batch(batch) => batch.on_response(shard, result),
             State::Lock(lock) => lock.on_response(now, result, calls),
             State::Scan(scan) => result
@@ -170,7 +155,6 @@ fn forwarded(response: ShardResponse) -> Outcome {
     match response {
         ShardResponse::Verdict { verdict } => Ok(Response::Verdict(verdict)),
         ShardResponse::Record { record, revision } => Ok(Response::Record { record, revision }),
-        ShardResponse::Page { page } => Ok(Response::ShardPage(page)),
         ShardResponse::Lease {
             lease,
             remaining_ms,
@@ -178,6 +162,8 @@ fn forwarded(response: ShardResponse) -> Outcome {
             lease,
             remaining_ms,
         }),
-        ShardResponse::Events { .. } => Err(Error::mismatched_response()),
+        ShardResponse::Page { .. } | ShardResponse::Events { .. } => {
+            Err(Error::mismatched_response())
+        }
     }
 }

@@ -58,8 +58,8 @@ impl Node {
         }
         let cost = match &request {
             Request::Transact(transaction) => transaction.then.len().max(1) as u64,
-            // Backups are exempt, and so are the many polls of one watch.
-            Request::Cut | Request::ScanPinned { .. } | Request::Watch(_) => 0,
+            // One watch makes many polls.
+            Request::Watch(_) => 0,
             _ => 1,
         };
         if cost > 0 {

@@ -7,8 +7,8 @@ use ringwood_protocol::Time;
 use ringwood_types::NamespaceId;
 
 use crate::model::{
-    Error, Event, Item, KeyRange, Lease, LeaseId, Page, ReadMode, Record, Revision, Scan, ShardId,
-    Sharding, Transaction, Verdict,
+    Event, Item, KeyRange, Lease, LeaseId, ReadMode, Record, Revision, Scan, ShardId, Sharding,
+    Transaction, Verdict,
 };
 
 use super::cursor::{RangeToken, ScanCursor, WatchCursor};
@@ -39,15 +39,6 @@ impl Layout {
             self.sharding.of_prefix(&start[..common])
         };
         only.map_or_else(|| self.sharding.shards().collect(), |shard| vec![shard])
-    }
-
-    pub(super) fn check_shard(&self, shard: ShardId) -> Result<(), Error> {
-        match u32::from(shard.get()) < self.sharding.count() {
-            true => Ok(()),
-            false => Err(Error::invalid(format!(
-                "the namespace has no shard {shard}"
-            ))),
-        }
     }
 }
 
@@ -82,19 +73,6 @@ pub enum Request {
     /// [`Locked`](crate::model::OpResult::Locked), or [`Busy`](crate::model::OpResult::Busy) if the
     /// wait has ended.
     Lock(LockRequest),
-    /// Pins a snapshot of every shard, at one cut that contains no part of a transaction. The
-    /// response is [`Response::Cut`].
-    Cut,
-    /// Reads one page of one shard's snapshot in a cut, and keeps the snapshot for longer. The
-    /// response is [`Response::ShardPage`]. After [`Error::PinLost`], start again with a new cut.
-    ScanPinned {
-        /// The shard.
-        shard: ShardId,
-        /// The shard's revision in the cut.
-        revision: Revision,
-        /// The range and the size of the page.
-        scan: Scan,
-    },
 }
 
 /// A request for one page of keys, merged from all shards.
@@ -109,8 +87,9 @@ pub struct ScanRequest {
     pub mode: ReadMode,
     /// The cursor of the previous page.
     pub cursor: Option<ScanCursor>,
-    /// Whether all pages read one [cut](Request::Cut), which the first page takes. The cursor
-    /// carries this choice to later pages.
+    /// Whether all pages read one *cut*: a snapshot of every shard, which together contain no part of
+    /// a transaction. The first page takes the cut, and the cursor carries this choice to later pages.
+    /// After [`Error::PinLost`](crate::model::Error::PinLost), start again without a cursor.
     pub snapshot: bool,
 }
 
@@ -164,10 +143,6 @@ pub enum Response {
         /// The time until the lease ends, unless it is kept alive.
         remaining_ms: u64,
     },
-    /// The revision of each shard in a cut, in the order of the shards.
-    Cut(Vec<Revision>),
-    /// One page of one shard in a cut.
-    ShardPage(Page),
 }
 
 /// One page of a scan.

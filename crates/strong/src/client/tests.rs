@@ -115,17 +115,6 @@ fn batch_reports_the_outcome_of_each_shard_in_the_order_of_its_items() {
     assert!(running.respond(A, Err(Error::OutcomeUnknown)) == Some(Ok(expected)));
 }
 
-#[test]
-fn cut_locks_nothing_while_a_shard_is_unavailable() {
-    let mut running = Running::start(&layout(2), Request::Cut).unwrap();
-    let page = Page::default();
-    assert_eq!(running.respond(A, Ok(ShardResponse::Page { page })), None);
-    let outcome = running.respond(B, Err(Error::NoLeader));
-    assert_eq!(outcome, Some(Err(Error::NoLeader)));
-    let is_read = |call: &Call| call.request.read_mode().is_some();
-    assert!(running.calls.iter().all(is_read));
-}
-
 fn wait_for_lock(seconds: u64) -> Running {
     let request = LockRequest {
         key: key(A),

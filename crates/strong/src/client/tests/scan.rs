@@ -141,6 +141,18 @@ proptest! {
 }
 
 #[test]
+fn cut_locks_nothing_while_a_shard_is_unavailable() {
+    let request = Request::Scan(first_page(1, false, true));
+    let mut running = Running::start(&layout(2), request).unwrap();
+    let page = Page::default();
+    assert_eq!(running.respond(A, Ok(ShardResponse::Page { page })), None);
+    let outcome = running.respond(B, Err(Error::NoLeader));
+    assert_eq!(outcome, Some(Err(Error::NoLeader)));
+    let is_read = |call: &Call| call.request.read_mode().is_some();
+    assert!(running.calls.iter().all(is_read));
+}
+
+#[test]
 fn later_stale_page_is_at_least_as_new_as_the_watch_cursor() {
     let stale = |min_revision| ReadMode::Stale {
         max_stale_ms: None,
