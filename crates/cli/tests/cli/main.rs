@@ -25,6 +25,7 @@ mod operations;
 mod ownerless;
 mod s3;
 mod settings;
+mod shards;
 mod shortcuts;
 mod siblings;
 mod strong;

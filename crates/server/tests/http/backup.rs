@@ -1,4 +1,4 @@
-//! Backup, restore, rescue and the storage quota of strong namespaces.
+//! Backup, verification, restore and rescue of strong namespaces.
 
 use std::time::Duration;
 
@@ -42,7 +42,8 @@ async fn create(client: &mut Client, policy: Value) {
 
 /// Moves one unit between two accounts, which start at 0.
 async fn transfer(client: &mut Client, step: usize) {
-    let change = |account: usize, by| json!({"op": "increment", "key": format!("a{}", account % ACCOUNTS), "by": by});
+    let key = |account: usize| format!("a{}", account % ACCOUNTS);
+    let change = |account, by| json!({"op": "increment", "key": key(account), "by": by});
     let body = json!({"then": [change(step, -1), change(3 * step + 1, 1)]});
     post(client, "/v1/namespaces/bank/txn", body).await;
 }
@@ -106,6 +107,7 @@ async fn backup_4_restore_has_whole_transactions_no_leased_keys_and_later_revisi
     });
     run_job(client, "/v1/backups", json!({"url": url})).await;
     load.abort();
+    run_job(client, "/v1/backups/verify", json!({"url": url})).await;
 
     let restore = json!({"url": url, "namespace": "bank", "new_name": "copy", "overwrite": true});
     for generation in [17, 18] {
@@ -118,8 +120,11 @@ async fn backup_4_restore_has_whole_transactions_no_leased_keys_and_later_revisi
         );
     }
     assert_eq!(client.get("/v1/namespaces/copy/raw/lock").await.status, 404);
-    let onto_data = json!({"url": url, "namespace": "bank"});
-    let refused = client.json("POST", "/v1/backups/restore", &onto_data).await;
+
+    let empty = json!({"name": "empty", "policy": {"mode": "strong"}});
+    post(client, "/v1/namespaces", empty).await;
+    let restore = json!({"url": url, "namespace": "bank", "new_name": "empty"});
+    let refused = client.json("POST", "/v1/backups/restore", &restore).await;
     assert_eq!(refused.code(), "NAMESPACE_NOT_EMPTY");
 }
 
@@ -149,31 +154,4 @@ async fn rescued_directory_restores_into_a_node_with_fewer_partitions_than_shard
         client.get("/v1/namespaces/bank").await.json()["policy"]["shards"],
         2
     );
-}
-
-#[tokio::test]
-async fn quota_refuses_growth_until_a_delete_frees_space() {
-    let server = Running::start().await;
-    let client = &mut Client::connect(server.address).await;
-    create(
-        client,
-        json!({"mode": "strong", "shards": 2, "bytes_max": 100_000}),
-    )
-    .await;
-    let large = "/v1/namespaces/bank/raw/large";
-    assert_eq!(client.put(large, &vec![0; 100_000]).await.status, 204);
-    let until = Instant::now() + PATIENCE;
-    let mut paths = (0..).map(|number| format!("/v1/namespaces/bank/raw/{number}"));
-    for is_full in [true, false] {
-        loop {
-            let answer = client.put(&paths.next().unwrap(), b"x").await;
-            assert!(answer.status == 204 || answer.code() == "QUOTA_EXCEEDED");
-            if (answer.status != 204) == is_full {
-                break;
-            }
-            assert!(Instant::now() < until);
-            sleep(Duration::from_millis(20)).await;
-        }
-        client.delete(large).await;
-    }
 }

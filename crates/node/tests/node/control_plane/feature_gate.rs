@@ -1,7 +1,7 @@
 //! The recorded protocol version: when the leader raises it, and what is refused until then.
 
 use ringwood_env::faulty::FaultyDisk;
-use ringwood_node::{Cluster, JoinResponse, Node};
+use ringwood_node::{Cluster, JoinResponse, Mode, Node, Policy};
 use ringwood_protocol::topology::{AutoRebalance, Command, Feature, Refused};
 use ringwood_types::NodeId;
 
@@ -108,4 +108,24 @@ fn gated_commands_never_reach_the_log_of_a_mixed_cluster() {
     let refused = JoinResponse::Refused(Refused::NotUpgraded { feature });
     assert_eq!(world.join(at, 0), Err(refused));
     assert_eq!(log_end(&world), before);
+}
+
+#[test]
+fn strong_namespace_is_refused_until_the_last_member_is_upgraded() {
+    let mut world = mixed_cluster();
+    world.run_for(2);
+    let policy = Policy {
+        mode: Mode::Strong,
+        ..Policy::default()
+    };
+    let (_, cluster) = world.machines[1].up.as_ref().unwrap();
+    let create = cluster.create_namespace("locks", &policy).unwrap();
+    let feature = Feature::StrongNamespaces;
+    let outcome = world.propose(1, create.clone());
+    assert_eq!(outcome, Some(Err(Refused::NotUpgraded { feature })));
+
+    world.outdated.clear();
+    world.steps(4000, |world| node(world, 1).supports(feature));
+    world.propose(1, create).unwrap().unwrap();
+    assert_eq!(world.topology(1).unwrap().groups().len(), 1);
 }

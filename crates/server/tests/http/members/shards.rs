@@ -1,4 +1,4 @@
-//! The shards of strong namespaces as operators see them: growth, departure and an accepted loss.
+//! The shards of strong namespaces as operators see them: growth, departure, an accepted loss and quotas.
 
 use super::*;
 
@@ -94,4 +94,40 @@ async fn accepted_loss_continues_stuck_shards_in_a_later_generation() {
         assert_eq!(until_ok(&first, "PUT", number).await >> 48, 1);
     }
     first.until(|now| now["nodes"]["removed"] == 1).await;
+}
+
+/// Each of the two nodes has one shard, so a node sees the other shard's size only in a report.
+#[tokio::test]
+async fn quota_of_all_shards_refuses_growth_until_a_delete_frees_space() {
+    let first = Whole::start("n1", None).await;
+    first.must("settings", json!({"replicas": 1})).await;
+    let _second = Whole::start("n2", Some(&first)).await;
+    first.must("rebalance", json!({})).await;
+    first.until(|now| now["moves"] == 0).await;
+    fill(&first).await;
+    let leaders = first.get("").await["shards"]["leaders"].take();
+    assert_eq!(leaders, json!({"n1": 1, "n2": 1}));
+
+    let (mut client, path) = (Client::connect(first.address).await, "/v1/namespaces/locks");
+    let large = format!("{path}/raw/large");
+    assert_eq!(client.put(&large, &vec![0; 100_000]).await.status, 204);
+    let quota = json!({"bytes_max": 100_000});
+    assert_eq!(client.json("PUT", path, &quota).await.status, 200);
+    let until = Instant::now() + PATIENCE;
+    let mut paths = (0..).map(|number| format!("{path}/raw/new/{number}"));
+    for is_full in [true, false] {
+        // So many keys in a row reach both shards.
+        let mut streak = 0;
+        while streak < 32 {
+            let answer = client.put(&paths.next().unwrap(), b"x").await;
+            assert!(answer.status == 204 || answer.code() == "QUOTA_EXCEEDED");
+            streak += 1;
+            if (answer.status != 204) != is_full {
+                streak = 0;
+                assert!(Instant::now() < until);
+                sleep(Duration::from_millis(20)).await;
+            }
+        }
+        assert!(client.delete(&large).await.status < 300);
+    }
 }
