@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use ringwood_bench_report::cluster::{ETCD, Row, Run, Sample};
+use ringwood_bench_report::cluster::{ETCD, Row, Run, Sample, StrongRun};
 use ringwood_bench_report::{Results, keep, machine, number};
 
 use self::generator::Pace;
@@ -176,7 +176,9 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
         builds: builds.into_iter().map(|(name, _)| name).collect(),
         rows: samples.into_iter().map(row).collect(),
     };
+    let is_strong = arguments.loads().any(|load| load.operation().is_strong());
     match &arguments.docs {
+        Some(docs) if is_strong => keep(docs, &StrongRun(run))?,
         Some(docs) => keep(docs, &run)?,
         None => println!("{}", run.page()),
     }

@@ -197,8 +197,28 @@ impl Results for Run {
     const NAME: &'static str = "cluster";
 
     fn page(&self) -> String {
+        self.page_titled("Clusters")
+    }
+}
+
+/// A run with loads on strong namespaces. It is recorded separately, so that either run can be
+/// repeated without the other.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct StrongRun(pub Run);
+
+impl Results for StrongRun {
+    const NAME: &'static str = "strong";
+
+    fn page(&self) -> String {
+        self.0.page_titled("Strong namespaces")
+    }
+}
+
+impl Run {
+    fn page_titled(&self, title: &str) -> String {
         let mut text = format!(
-            "# Clusters\n\nMedians of {} rounds of {} s, with {} connections and {} keys; {}.\n\n{}\
+            "# {title}\n\nMedians of {} rounds of {} s, with {} connections and {} keys; {}.\n\n{}\
              | Load | System | Nodes | Per second | CPU µs each | p50 ms | p99 ms | Failed |\n\
              |---|---|---|---|---|---|---|---|\n",
             self.rounds,

@@ -20,11 +20,12 @@ use serde::de::DeserializeOwned;
 pub const DIRECTORY: &str = "docs/benchmarks";
 
 /// The kinds of results there are.
-pub const NAMES: [&str; 4] = [
+pub const NAMES: [&str; 5] = [
     engines::Run::NAME,
     http::Run::NAME,
     counts::Run::NAME,
     cluster::Run::NAME,
+    cluster::StrongRun::NAME,
 ];
 
 /// A kind of result.
@@ -76,6 +77,7 @@ pub fn rendered(name: &str, json: &str) -> Result<Vec<Rendered>> {
         http::Run::NAME => rendered_of::<http::Run>(json),
         counts::Run::NAME => rendered_of::<counts::Run>(json),
         cluster::Run::NAME => rendered_of::<cluster::Run>(json),
+        cluster::StrongRun::NAME => rendered_of::<cluster::StrongRun>(json),
         _ => panic!("{name} is no kind of result"),
     }
 }
