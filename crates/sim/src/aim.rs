@@ -1,5 +1,7 @@
 //! Targeted configurations for injected bugs that random seeds rarely trigger.
 
+mod strong;
+
 use ringwood_node::ConflictPolicy;
 use ringwood_node::plant::Plant as NodePlant;
 use ringwood_protocol::quorum::plant::Plant as CoordinatorPlant;
@@ -58,6 +60,7 @@ impl Plant {
                 mix = mix.with_backups();
                 mix.store_failures = 0.15;
             }
+            Self::Strong(bug) => mix = strong::aimed_at(bug, seed),
             _ => {}
         }
         mix

@@ -74,6 +74,9 @@ const CALL_PATIENCE: Moment = SECOND;
 /// How long the cluster may take to form.
 const FORMED_WITHIN: Moment = 60 * SECOND;
 
+/// How long the clients of a strong namespace work at full speed while its first node gets peers.
+const GROWS_UNDER_LOAD_FOR: Moment = 5 * SECOND;
+
 /// After recovery, nodes get `WELL_AFTER` to notice it. Every request must then succeed for
 /// `WELL_FOR`.
 const WELL_AFTER: Moment = 5 * SECOND;
@@ -324,7 +327,7 @@ impl World {
             if mix.page_skips_max > 0 {
                 member.limit_page_skips(mix.page_skips_max);
             }
-            member.strong_settings = mix.strong.map(|strong| strong.settings());
+            member.strong_settings = mix.strong.map(|strong| strong.settings(at));
             member
         };
         let machines = mix.members + mix.spares + mix.coordinators;
@@ -433,12 +436,17 @@ impl World {
         if self.mix.ownerless {
             self.start_intent_tasks();
         }
+        if starts_alone {
+            // With tiny limits, a new member may never catch up with clients at full speed.
+            self.live_until(self.now + GROWS_UNDER_LOAD_FOR);
+            self.slow_down_clients();
+        }
         let formed = self.until_whole(FORMED_WITHIN);
         formed.map_err(|lacks| (27, format!("no cluster forms: {lacks}")))?;
         self.check_balanced()?;
         match self.mix.strong {
             None => self.make_kept(),
-            Some(_) if starts_alone => {}
+            Some(_) if starts_alone => self.expect_success(false),
             Some(_) => self.create_strong_namespace()?,
         }
         self.set_settings();

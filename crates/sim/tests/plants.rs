@@ -4,127 +4,124 @@
 //! how often a bug is triggered. `RINGWOOD_SIM_BUG` selects the bugs whose names contain its value.
 #![allow(clippy::unwrap_used)]
 
+use std::convert::identity;
+use std::iter;
+
 use ringwood_backup::plant::InjectedBug as Backup;
 use ringwood_node::plant::Plant as Node;
 use ringwood_protocol::quorum::plant::Plant as Coordinator;
 use ringwood_sim::plant::Plant;
 use ringwood_sim::{Mix, Violation, World};
+use ringwood_strong::injected_bugs::Plant as Strong;
 
-/// Each bug, with the number of seeds allowed to detect it. Three coordinator bugs need a thousand
-/// seeds or more, and are covered by the smaller simulations in `ringwood_protocol` instead.
-const PLANTS: [(Plant, u64); 29] = [
-    (Plant::AnswerBeforeSync, 200),
-    (Plant::PartitionLeftOut, 200),
-    (Plant::BoundIgnored, 200),
-    (Plant::HintDropped, 200),
-    (Plant::RangeSkipped, 200),
-    (Plant::CleanedUpEarly, 200),
-    (Plant::ActorIgnored, 200),
-    (Plant::GapSeen, 200),
-    (Plant::TtlCountedAnew, 200),
-    (Plant::TtlShort, 200),
-    (Plant::TtlLong, 200),
-    (Plant::Node(Node::FenceIgnored), 200),
-    (Plant::Node(Node::ExpiredDropped), 200),
-    (Plant::Node(Node::AnyActorCounts), 1000),
-    (Plant::Node(Node::SaidUnwritten), 200),
-    (Plant::Node(Node::AheadIgnored), 200),
-    (Plant::Node(Node::BatchAnsweredEarly), 200),
-    (Plant::Node(Node::BatchRepliesReversed), 200),
-    (Plant::Node(Node::UnansweredBatchResent), 200),
-    (Plant::Node(Node::ReadJoinsInFlight), 200),
-    (Plant::Node(Node::HeldIntentNotReported), 200),
-    (Plant::Node(Node::IntentMintedAtDelivery), 200),
-    (Plant::Node(Node::IntentBelowFloorMinted), 200),
-    (Plant::Node(Node::IntentFloorNotReported), 200),
-    (Plant::Coordinator(Coordinator::OlderIgnored), 500),
-    (Plant::Coordinator(Coordinator::MintedAgainBehind), 200),
-    (Plant::Coordinator(Coordinator::AnswersCarried), 200),
-    (Plant::Coordinator(Coordinator::SilenceIsNo), 200),
-    (Plant::Coordinator(Coordinator::FirstAnswerOnly), 200),
-];
+/// A bug, the invariants under which it may be reported, the number of seeds allowed to detect it,
+/// and the seed to try first. That seed only saves time, so it may be out of date.
+type Case<Bug> = (Bug, &'static [u8], u64, u64);
 
-fn wanted() -> usize {
-    std::env::var("RINGWOOD_SIM_FINDS").map_or(1, |finds| finds.parse().unwrap())
-}
+const ANY: &[u8] = &[];
 
-fn is_selected(plant: Plant) -> bool {
-    let name = std::env::var("RINGWOOD_SIM_BUG").unwrap_or_default();
-    format!("{plant:?}").contains(&name)
-}
-
-/// Returns the violation that `plant` causes for `seed`, if any. The same run must pass without the
-/// bug.
-fn find(seed: u64, plant: Plant) -> Option<Violation> {
-    let (sound, plant) = (plant.aimed_at(seed), Some(plant));
-    let planted = Mix {
-        plant,
-        ..sound.clone()
-    };
-    let found = World::new(planted).live().err()?;
-    World::new(sound).live().unwrap();
-    Some(found)
+#[test]
+fn bugs_in_replication_and_expiry_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Plant::AnswerBeforeSync, ANY, 200, 0),
+        (Plant::PartitionLeftOut, ANY, 200, 0),
+        (Plant::BoundIgnored, ANY, 200, 0),
+        (Plant::HintDropped, ANY, 200, 0),
+        (Plant::RangeSkipped, ANY, 200, 0),
+        (Plant::CleanedUpEarly, ANY, 200, 0),
+        (Plant::ActorIgnored, ANY, 200, 0),
+        (Plant::GapSeen, ANY, 200, 0),
+        (Plant::TtlCountedAnew, ANY, 200, 0),
+        (Plant::TtlShort, ANY, 200, 0),
+        (Plant::TtlLong, ANY, 200, 0),
+    ];
+    assert_detected(identity, cases);
 }
 
 #[test]
-fn every_planted_defect_is_found() {
-    let mut alive = Vec::new();
-    for (plant, budget) in PLANTS.into_iter().filter(|one| is_selected(one.0)) {
-        let finds = (0..budget).filter_map(|seed| find(seed, plant));
-        let told = finds
-            .take(wanted())
-            .inspect(|found| println!("{plant:?}: {found}"));
-        if told.count() == 0 {
-            alive.push((plant, budget));
-        }
-    }
-    assert!(
-        alive.is_empty(),
-        "these live through their seeds: {alive:?}"
-    );
+fn bugs_in_nodes_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Node::FenceIgnored, ANY, 200, 0),
+        (Node::ExpiredDropped, ANY, 200, 0),
+        (Node::AnyActorCounts, ANY, 1000, 0),
+        (Node::SaidUnwritten, ANY, 200, 0),
+        (Node::AheadIgnored, ANY, 200, 0),
+        (Node::BatchAnsweredEarly, ANY, 200, 0),
+        (Node::BatchRepliesReversed, ANY, 200, 0),
+        (Node::UnansweredBatchResent, ANY, 200, 0),
+        (Node::ReadJoinsInFlight, ANY, 200, 0),
+        (Node::HeldIntentNotReported, ANY, 200, 0),
+        (Node::IntentMintedAtDelivery, ANY, 200, 0),
+        (Node::IntentBelowFloorMinted, ANY, 200, 0),
+        (Node::IntentFloorNotReported, ANY, 200, 0),
+    ];
+    assert_detected(Plant::Node, cases);
 }
 
-/// Each bug must be reported under its own invariant. Other checks would detect its consequences
-/// and so hide a broken check.
+/// Three other bugs need a thousand seeds or more. The smaller simulations in `ringwood_protocol`
+/// cover them.
 #[test]
-fn a_defect_is_found_as_what_it_is() {
-    for (plant, invariant, budget) in [
-        (Plant::AllIsOne, 1, 200),
-        (Plant::Node(Node::CountsFromZero), 7, 200),
-        (Plant::SuccessorIgnored, 13, 200),
-        (Plant::RepairMints, 15, 200),
-        (Plant::ReadNotMonotonic, 16, 200),
-        (Plant::SuspectGivenUp, 20, 200),
-        (Plant::GroupTorn, 24, 200),
-        (Plant::Coordinator(Coordinator::NeverFinal), 27, 200),
-    ] {
-        if !is_selected(plant) {
-            continue;
-        }
-        let finds = (0..budget).filter_map(|seed| find(seed, plant));
-        let finds = finds
-            .filter(|found| found.invariant == invariant)
-            .take(wanted());
-        let told = finds.inspect(|found| println!("{plant:?}: {found}"));
-        assert!(told.count() > 0, "{plant:?}");
-    }
+fn bugs_in_coordinators_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Coordinator::OlderIgnored, ANY, 500, 0),
+        (Coordinator::MintedAgainBehind, ANY, 200, 0),
+        (Coordinator::AnswersCarried, ANY, 200, 0),
+        (Coordinator::SilenceIsNo, ANY, 200, 0),
+        (Coordinator::FirstAnswerOnly, ANY, 200, 0),
+    ];
+    assert_detected(Plant::Coordinator, cases);
+}
+
+/// Other checks would detect the consequences of these bugs, and so hide a broken check.
+#[test]
+fn bugs_are_reported_under_their_own_invariant() {
+    let cases: &[Case<_>] = &[
+        (Plant::AllIsOne, &[1], 200, 0),
+        (Plant::Node(Node::CountsFromZero), &[7], 200, 0),
+        (Plant::SuccessorIgnored, &[13], 200, 0),
+        (Plant::RepairMints, &[15], 200, 0),
+        (Plant::ReadNotMonotonic, &[16], 200, 0),
+        (Plant::SuspectGivenUp, &[20], 200, 0),
+        (Plant::GroupTorn, &[24], 200, 0),
+        (Plant::Coordinator(Coordinator::NeverFinal), &[27], 200, 0),
+    ];
+    assert_detected(identity, cases);
 }
 
 #[test]
-fn injected_backup_bugs_violate_invariant_26() {
-    for (bug, budget) in [
-        (Backup::OneReplicaRead, 200),
-        (Backup::ManifestBeforeData, 200),
-        (Backup::SharedObjectPruned, 200),
-    ] {
-        if !is_selected(Plant::Backup(bug)) {
-            continue;
-        }
-        let finds = (0..budget).filter_map(|seed| find(seed, Plant::Backup(bug)));
-        let finds = finds.filter(|found| found.invariant == 26).take(wanted());
-        let found = finds.inspect(|found| println!("{bug:?}: {found}"));
-        assert!(found.count() > 0, "{bug:?}");
-    }
+fn bugs_in_backups_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Backup::OneReplicaRead, &[26], 200, 0),
+        (Backup::ManifestBeforeData, &[26], 200, 0),
+        (Backup::SharedObjectPruned, &[26], 200, 0),
+    ];
+    assert_detected(Plant::Backup, cases);
+}
+
+/// The other bugs need rare sequences of events. The tests of `ringwood_strong` and
+/// `ringwood_backup` cover them.
+#[test]
+fn bugs_in_strong_namespaces_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Strong::FailureWithoutReadIndex, &[17], 30, 0),
+        (Strong::OverlayKept, &[17, 18, 30, 31], 30, 0),
+        (Strong::ReadIgnoresLock, &[17], 30, 0),
+        (Strong::AppliedIndexSeparate, &[30], 30, 0),
+        (Strong::SoleVoterAnswersEarly, &[17, 31], 30, 0),
+        (Strong::StalledLeaderStays, &[27], 30, 0),
+        (Strong::NoSharedLocks, &[17], 30, 0),
+        (Strong::CutAtDifferentPoints, &[17], 30, 0),
+        (Strong::NoDeduplication, &[32], 30, 0),
+        (Strong::FailureNotRecorded, &[32], 30, 0),
+        (Strong::FollowerExpiresKey, &[17], 30, 0),
+        (Strong::DeposedLeaderRenewsLease, &[34], 30, 0),
+        (Strong::DeadLeaseAcquires, &[34], 30, 0),
+        (Strong::ProgressBeforeEvents, &[33], 30, 0),
+        (Strong::ResumeGoesBackwards, &[33], 30, 0),
+        (Strong::EventLostAtFloor, &[33], 30, 0),
+        (Strong::SlowWatcherLosesEvents, &[33], 30, 0),
+    ];
+    assert_detected(Plant::Strong, cases);
 }
 
 #[test]
@@ -132,4 +129,39 @@ fn a_start_with_a_clock_ahead_forgets_no_counts() {
     World::new(Plant::ActorIgnored.aimed_at(73).plain())
         .live()
         .unwrap();
+}
+
+fn assert_detected<Bug: Copy>(to_plant: fn(Bug) -> Plant, cases: &[Case<Bug>]) {
+    let wanted = std::env::var("RINGWOOD_SIM_FINDS").map_or(1, |finds| finds.parse().unwrap());
+    let selected = std::env::var("RINGWOOD_SIM_BUG").unwrap_or_default();
+    let mut missed = Vec::new();
+    for &(bug, invariants, budget, first) in cases {
+        let plant = to_plant(bug);
+        if !format!("{plant:?}").contains(&selected) {
+            continue;
+        }
+        let seeds = iter::once(first).chain((0..budget).filter(|&seed| seed != first));
+        let finds = seeds.filter_map(|seed| find(seed, plant, invariants));
+        if finds.take(wanted).count() == 0 {
+            missed.push(plant);
+        }
+    }
+    assert!(missed.is_empty(), "no seed detects {missed:?}");
+}
+
+/// Returns the violation of one of `invariants` that `plant` causes for `seed`, if any. The same run
+/// must pass without the bug.
+fn find(seed: u64, plant: Plant, invariants: &[u8]) -> Option<Violation> {
+    let sound = plant.aimed_at(seed);
+    let planted = Mix {
+        plant: Some(plant),
+        ..sound.clone()
+    };
+    let found = World::new(planted).live().err()?;
+    println!("{plant:?}: {found}");
+    if invariants != ANY && !invariants.contains(&found.invariant) {
+        return None;
+    }
+    World::new(sound).live().unwrap();
+    Some(found)
 }

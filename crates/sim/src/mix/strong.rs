@@ -38,6 +38,9 @@ pub struct StrongMix {
     pub leader_fault_every: Moment,
     /// The only fault that strikes leaders. `None` draws among all.
     pub leader_fault: Option<LeaderFault>,
+    /// Whether the first node has a far longer election timeout than the others. If it is cut off,
+    /// it then still acts as the leader while its successor commits writes.
+    pub has_stubborn_node: bool,
     /// Whether messages, batches and backlogs have tiny limits, so that a snapshot has many chunks.
     pub tiny_limits: bool,
     /// Whether the state of a replica is compared with the others after every turn, and not only
@@ -101,6 +104,7 @@ impl Mix {
             tiny_limits: random.chance(0.5),
             compares_every_turn: false,
             forces_generation: random.chance(0.2),
+            has_stubborn_node: random.chance(0.25),
         };
         Self {
             strong: Some(strong),
@@ -123,9 +127,12 @@ impl Mix {
 }
 
 impl StrongMix {
-    /// Returns the settings of each node's driver.
-    pub(crate) fn settings(&self) -> Settings {
+    /// Returns the settings of the driver of the node with the index `member`.
+    pub(crate) fn settings(&self, member: usize) -> Settings {
         let mut settings = Settings::default();
+        if self.has_stubborn_node && member == 0 {
+            settings.group.election *= 5;
+        }
         if self.tiny_limits {
             settings.jobs_max = 2;
             settings.group.batch_len_max = 4096;

@@ -171,7 +171,9 @@ impl World {
     }
 
     pub(super) fn begin_disk(&mut self, member: usize) {
-        let slow = self.members[member].disk_is_slow;
+        // A slow disk would take minutes for the tiny snapshot chunks with which a cluster forms.
+        let is_forming_shards = self.began == 0 && self.mix.strong.is_some();
+        let slow = self.members[member].disk_is_slow && !is_forming_shards;
         if self.members[member].disk_is_busy {
             return;
         }

@@ -61,12 +61,12 @@ impl World {
         self.strong.clients.workload = Some(workload);
     }
 
-    pub(super) const fn slow_down_clients(&mut self) {
+    pub(in crate::world) const fn slow_down_clients(&mut self) {
         self.strong.clients.is_slow = true;
     }
 
     /// Sets whether later requests must succeed. Either way, they are sent without delay.
-    pub(super) const fn expect_success(&mut self, must_succeed: bool) {
+    pub(in crate::world) const fn expect_success(&mut self, must_succeed: bool) {
         self.strong.clients.must_succeed = must_succeed;
         self.strong.clients.is_slow = false;
     }

@@ -1,0 +1,91 @@
+//! Targeted configurations for the injected bugs of strong namespaces.
+//!
+//! Each is a short run on three nodes that has only the clients and the fault that its bug needs.
+
+use ringwood_strong::injected_bugs::Plant as Bug;
+
+use crate::mix::{LeaderFault, Mix, StrongMix};
+use crate::queue::{MILLI, SECOND};
+
+/// Returns the configuration for `seed`, biased towards the conditions that expose `bug`.
+pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
+    let mut mix = Mix {
+        members: 3,
+        spares: 1,
+        faults_for: 6 * SECOND,
+        drop: 0.0,
+        straggle: 0.0,
+        slow_disk: 0.0,
+        ..Mix::draw(seed).without_faults().with_strong()
+    };
+    let mut strong = StrongMix {
+        shards: 1,
+        history_seconds: 300,
+        starts_alone: false,
+        keys: 2,
+        transactors: 4,
+        expirers: 0,
+        lockers: 0,
+        watchers: 0,
+        pause_max: 30 * MILLI,
+        idempotent: 0.5,
+        leader_fault_every: 0,
+        leader_fault: None,
+        has_stubborn_node: false,
+        tiny_limits: false,
+        compares_every_turn: false,
+        forces_generation: false,
+    };
+    match bug {
+        Bug::FailureWithoutReadIndex => {
+            (strong.shards, strong.keys, strong.idempotent) = (4, 12, 0.0);
+            isolate_stubborn_leaders(&mut strong);
+        }
+        Bug::OverlayKept => {
+            // A later write of the same key would repair the overlay.
+            (strong.shards, strong.keys) = (4, 40);
+            strike(&mut strong, LeaderFault::Isolate);
+        }
+        Bug::ReadIgnoresLock | Bug::NoSharedLocks | Bug::CutAtDifferentPoints => {
+            (strong.shards, strong.keys, strong.transactors) = (4, 3, 6);
+        }
+        Bug::AppliedIndexSeparate => {
+            (strong.shards, strong.compares_every_turn) = (2, true);
+            mix.crash_every = SECOND / 4;
+            mix.brief_max = SECOND / 10;
+        }
+        Bug::SoleVoterAnswersEarly => {
+            mix.members = 1;
+            strike(&mut strong, LeaderFault::Restart);
+        }
+        Bug::StalledLeaderStays => strike(&mut strong, LeaderFault::StallDisk),
+        Bug::NoDeduplication | Bug::FailureNotRecorded => strong.idempotent = 1.0,
+        Bug::FollowerExpiresKey => {
+            (strong.transactors, strong.expirers) = (0, 4);
+            mix.skew_ms_max = 200;
+        }
+        Bug::DeposedLeaderRenewsLease => {
+            (strong.transactors, strong.lockers) = (0, 4);
+            isolate_stubborn_leaders(&mut strong);
+        }
+        Bug::DeadLeaseAcquires => (strong.transactors, strong.lockers) = (0, 3),
+        Bug::ProgressBeforeEvents | Bug::ResumeGoesBackwards | Bug::SlowWatcherLosesEvents => {
+            (strong.shards, strong.keys, strong.watchers) = (2, 6, 2);
+        }
+        Bug::EventLostAtFloor => {
+            (strong.history_seconds, strong.tiny_limits, strong.watchers) = (0, true, 2);
+        }
+        _ => return Mix::draw(seed).with_strong(),
+    }
+    mix.strong = Some(strong);
+    mix
+}
+
+const fn isolate_stubborn_leaders(strong: &mut StrongMix) {
+    strong.has_stubborn_node = true;
+    strike(strong, LeaderFault::Isolate);
+}
+
+const fn strike(strong: &mut StrongMix, fault: LeaderFault) {
+    (strong.leader_fault, strong.leader_fault_every) = (Some(fault), SECOND);
+}
