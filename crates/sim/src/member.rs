@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ringwood_env::faulty::{Class, CrashMode, Failure, Fault, FaultPlan, FaultyDisk};
 use ringwood_env::{Clock, ManualClock, SeededRandom, UnixMillis};
-use ringwood_lsm::Ticket;
+use ringwood_lsm::{Batch, Durability, Ticket};
 use ringwood_node::{
     Cluster, ClusterParams, Deferred, Node, NodeConfig, NodeError, NodeInfo, PeerReply,
     ReplicaStatus, Strong, reset_clock,
@@ -344,10 +344,23 @@ impl Member {
         self.may_fail |= is_full;
         self.disk.set_capacity(is_full.then_some(0));
         if self.may_fail && !is_full {
+            self.notice_free_space();
             // Retry background work, as the engine's threads would. Writes may be stalled behind a
             // failed job, and then no write would trigger it.
             self.work();
         }
+    }
+
+    /// Makes the engine measure the free space, as its threads would. Without threads it does so only
+    /// for a put, and the groups of a strong namespace submit none while the disk counts as full.
+    fn notice_free_space(&self) {
+        let Some(up) = self.up.as_ref().filter(|up| up.strong.is_some()) else {
+            return;
+        };
+        let (engine, mut batch) = (up.node.engine(), Batch::new());
+        let system = engine.keyspace("system").expect("every node has it");
+        (batch.put(system.id(), b"simulator", b"")).expect("the key is short");
+        self.unless_faulty(engine.submit(&batch, Durability::Buffered));
     }
 
     /// Makes one of the next writes or syncs fail, either once or from then on.

@@ -79,6 +79,8 @@ pub struct Report {
     pub restore_crashes: u64,
     /// Siblings that the restore onto that cluster stored more than once.
     pub duplicate_siblings: u64,
+    /// Proposals to force a new generation of a group that had lost its majority.
+    pub forced: u64,
     /// The results of the clients of the strong namespace.
     pub strong: Counts,
 }

@@ -104,7 +104,6 @@ fn bugs_in_backups_are_detected() {
 fn bugs_in_strong_namespaces_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::FailureWithoutReadIndex, &[17], 30, 0),
-        (Strong::OverlayKept, &[17, 18, 30, 31], 30, 0),
         (Strong::ReadIgnoresLock, &[17], 30, 0),
         (Strong::AppliedIndexSeparate, &[30], 30, 0),
         (Strong::SoleVoterAnswersEarly, &[17, 31], 30, 0),

@@ -38,24 +38,15 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
     };
     match bug {
         Bug::FailureWithoutReadIndex => {
-            (strong.shards, strong.keys, strong.idempotent) = (4, 12, 0.0);
+            (strong.transactors, strong.keys, strong.idempotent) = (16, 8, 0.0);
+            strong.pause_max = 300 * MILLI;
             isolate_stubborn_leaders(&mut strong);
-        }
-        Bug::OverlayKept => {
-            // A later write of the same key would repair the overlay.
-            (strong.shards, strong.keys) = (4, 40);
-            strike(&mut strong, LeaderFault::Isolate);
         }
         Bug::ReadIgnoresLock | Bug::NoSharedLocks | Bug::CutAtDifferentPoints => {
             (strong.shards, strong.keys, strong.transactors) = (4, 3, 6);
         }
-        Bug::AppliedIndexSeparate => {
-            (strong.shards, strong.compares_every_turn) = (2, true);
-            mix.crash_every = SECOND / 4;
-            mix.brief_max = SECOND / 10;
-        }
-        Bug::SoleVoterAnswersEarly => {
-            mix.members = 1;
+        Bug::AppliedIndexSeparate | Bug::SoleVoterAnswersEarly => {
+            (mix.members, strong.compares_every_turn) = (1, true);
             strike(&mut strong, LeaderFault::Restart);
         }
         Bug::StalledLeaderStays => strike(&mut strong, LeaderFault::StallDisk),
@@ -84,6 +75,8 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
 const fn isolate_stubborn_leaders(strong: &mut StrongMix) {
     strong.has_stubborn_node = true;
     strike(strong, LeaderFault::Isolate);
+    // The successor needs time to commit writes before it is cut off too.
+    strong.leader_fault_every = 3 * SECOND;
 }
 
 const fn strike(strong: &mut StrongMix, fault: LeaderFault) {

@@ -86,7 +86,7 @@ impl Mix {
         ] {
             *every /= 3;
         }
-        let members = *random.pick(&[1, 3, 3, 3, 4, 4, 5, 5]);
+        let members = *random.pick(&[1, 2, 3, 3, 3, 4, 4, 5, 5]);
         let strong = StrongMix {
             shards: *random.pick(&[1, 2, 4]),
             history_seconds: *random.pick(&[0, 1, 300, 300]),

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use ringwood_strong::client::{Request, Response, ScanPage, ScanRequest};
 use ringwood_strong::model::{
-    Check, Condition, KeyRange, OpResult, Operation, ReadMode, Record, Revision, Scan, Transaction,
-    Verdict,
+    Check, Comparison, Condition, KeyRange, OpResult, Operation, ReadMode, Record, Revision, Scan,
+    Transaction, Verdict,
 };
 
 use super::Broken;
@@ -46,11 +46,20 @@ impl Draft {
     }
 
     /// Adds the condition that a list is still as it was read. A missing list is the default record.
-    pub(super) fn assume(&mut self, key: Key, read: &Record) {
+    ///
+    /// A deposed leader refuses a revision beyond its log, but evaluates the other checks.
+    pub(super) fn assume(&mut self, session: &Session, key: Key, read: &Record) {
         let index = self.transaction.conditions.len();
         self.compared.insert(index, (key, read.version));
         self.write.assumes.push((key, read.version));
-        self.require(key, Check::revision(read.revision));
+        let (is, version, value) = (Comparison::Equal, read.version, read.value.clone());
+        let check = match session.random().below(3) {
+            0 => Check::revision(read.revision),
+            1 => Check::Version { is, version },
+            _ if version == 0 => Check::Exists { exists: false },
+            _ => Check::Value { is, value },
+        };
+        self.require(key, check);
     }
 
     /// Adds range conditions, which hold if the `lists` are still as they were read.
@@ -166,7 +175,9 @@ pub(super) fn access_of(
             Ok(Some(Access::Wrote(key, version)))
         }
         (Operation::Put { .. }, OpResult::Stored { .. })
-        | (Operation::Delete { .. }, OpResult::Deleted { .. }) => Ok(None),
+        | (Operation::Delete { .. } | Operation::DeleteRange { .. }, OpResult::Deleted { .. }) => {
+            Ok(None)
+        }
         _ => Err(mismatched(&(operation, result))),
     }
 }
@@ -282,14 +293,16 @@ pub(super) async fn scan(
         Ok(response) => return Err(mismatched(&response)),
         Err(_) => return Ok(None),
     };
-    // Without a cut, only the keys of one shard are from one moment.
+    // Without a cut, only the keys of one shard are from one moment. A stale read without a bound
+    // ignores locks, so it can miss a committed transaction across shards and still see later writes.
+    let skips_prepared = began == 0 && session.mix().shards > 1;
     let mut reads = BTreeMap::<_, Vec<Access>>::new();
     let mut history = session.history();
     for key in versioned_keys(session).filter(|key| range.contains(&key.name())) {
         let shard = (!snapshot).then(|| session.layout().sharding.of_key(&key.name()));
         let version = history.observe(key, find(&page, key))?;
         reads
-            .entry(shard)
+            .entry((shard, skips_prepared.then_some(key)))
             .or_default()
             .push(Access::Read(key, version));
     }

@@ -47,7 +47,7 @@ async fn append(session: &Session) -> Result<(), Broken> {
     let mut draft = Draft::new(session);
     let written = random.index(lists.len());
     for (index, (key, record)) in lists.iter().enumerate() {
-        draft.assume(*key, record);
+        draft.assume(session, *key, record);
         if index == written || random.chance(0.4) {
             draft.append(*key, record);
         }
@@ -117,9 +117,12 @@ async fn increment(session: &Session) -> Result<(), Broken> {
 
 async fn toggle_gate(session: &Session) -> Result<(), Broken> {
     let mut draft = Draft::new(session);
-    draft.add(match session.random().chance(0.5) {
-        true => Operation::put(GATE.name(), Bytes::new()),
-        false => Operation::Delete { key: GATE.name() },
+    draft.add(match session.random().below(4) {
+        0 => Operation::Delete { key: GATE.name() },
+        1 => Operation::DeleteRange {
+            range: KeyRange::prefix(GATE.name()),
+        },
+        _ => Operation::put(GATE.name(), Bytes::new()),
     });
     draft.commit(session).await.map(drop)
 }

@@ -5,7 +5,7 @@
 //!
 //! - `driver` runs the turns of each node's driver, and performs its effects.
 //! - `clients` carries requests from the clients to the nodes.
-//! - `faults` strikes the leaders of shards.
+//! - `faults` strikes the leaders of shards, and forces new generations.
 //! - `replicas` inspects the copies of the shards.
 
 mod clients;
@@ -71,7 +71,7 @@ enum Step {
     GiveUp { id: ClientId },
     /// A fault strikes a leader.
     StrikeLeader,
-    /// All copies are inspected.
+    /// All copies are inspected, and the operator continues the groups that have lost their majority.
     Inspect,
 }
 
@@ -161,6 +161,7 @@ impl World {
             Step::StrikeLeader => self.strike_leader(),
             Step::Inspect => {
                 self.inspect();
+                self.accept_loss();
                 self.schedule_strong(SECOND / 2, Step::Inspect);
             }
         }

@@ -2,8 +2,10 @@
 //!
 //! Faults at random nodes seldom depose a leader in the middle of a transaction.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ringwood_node::{CopyCondition, CopyReport, GroupSurvey};
 use ringwood_protocol::raft::Role;
 use ringwood_protocol::topology::Command;
 
@@ -58,6 +60,42 @@ impl World {
                 *until = (*until).max(self.now + lasts);
             }
         }
+    }
+
+    /// Runs `accept-loss` for the groups that have lost the disk of one of their two voters.
+    ///
+    /// Disks are lost one at a time, so the best surviving copy has every committed entry. The operator
+    /// waits for nodes and copies that may return, because giving up on those could lose writes.
+    pub(super) fn accept_loss(&mut self) {
+        for (member, command) in self.forced_groups().unwrap_or_default() {
+            self.report.forced += 1;
+            self.tell(|| format!("the operator proposes {command:?}"));
+            self.propose_at(member, command, Duration::from_secs(1));
+        }
+    }
+
+    /// Returns the commands of `accept-loss`, each with the node that proposes it.
+    fn forced_groups(&self) -> Option<Vec<(usize, Command)>> {
+        let topology = self.topology()?;
+        let (mut reports, mut proposer) = (BTreeMap::new(), 0);
+        for (index, member) in self.members.iter().enumerate() {
+            if member.is_spare {
+                continue;
+            }
+            let up = member.up.as_ref()?;
+            let node = topology.node(up.cluster.id())?;
+            let report = up.strong.as_ref()?.strong.report()?;
+            let is_damaged = |copy: &CopyReport| copy.condition == CopyCondition::Damaged;
+            if !node.state.is_active() || report.copies.iter().any(is_damaged) {
+                return None;
+            }
+            reports.insert(node.id, report);
+            proposer = index;
+        }
+        let surveys = GroupSurvey::all(topology, &reports).into_iter();
+        let stuck = surveys.filter(GroupSurvey::is_stuck);
+        let commands = stuck.filter_map(|survey| survey.force().ok()?);
+        Some(commands.map(|command| (proposer, command)).collect())
     }
 
     /// Makes one voter of each shard the founder of a new generation, as `accept-loss` does. All
