@@ -204,6 +204,13 @@ impl Driver {
         self.hosted.iter()
     }
 
+    /// Returns `false` if the storage has failed, so that [`groups`](Self::groups) omits the stored
+    /// copies.
+    #[must_use]
+    pub const fn can_host(&self) -> bool {
+        self.hosted.problem().is_none()
+    }
+
     /// Returns whether this node leads a group that another node could take over.
     #[must_use]
     pub fn can_hand_over(&self) -> bool {

@@ -8,11 +8,12 @@ use super::Strong;
 use crate::cluster::{CopyCondition, CopyReport, ShardsReport};
 
 impl Strong {
-    /// Returns the state of every copy, or `None` if the copies have not been opened. An empty
-    /// report would then hide a copy that may be the best one of its shard.
+    /// Returns the state of every copy, or `None` if the copies are not open. An empty report
+    /// would then hide a copy that may be the best one of its shard.
     #[must_use]
     pub fn report(&self) -> Option<ShardsReport> {
-        let (view, _) = self.source.as_ref().filter(|_| self.retry_at.is_none())?;
+        let are_open = self.retry_at.is_none() && self.driver.can_host();
+        let (view, _) = self.source.as_ref().filter(|_| are_open)?;
         let copies = (self.driver.groups()).filter_map(|one| describe(one.id(), one.status()));
         (view.is_some() || self.node.shared.is_standalone()).then(|| ShardsReport {
             copies: copies.collect(),
