@@ -77,8 +77,8 @@ fn full_disk_takes_only_idempotency_records_without_values() {
     assert_eq!(deleted.unwrap().results, [OpResult::Deleted { keys: 1 }]);
 }
 
-#[test]
-fn shard_2_deposed_leader_forgets_its_uncommitted_entries() {
+/// Reads a key on a leader that has returned after its put of the key was replaced.
+fn get_after_a_lost_put() -> Option<Record> {
     let mut shard = Replicas::new();
     shard.run(put("k", "lost")).unwrap();
     shard.elect();
@@ -88,7 +88,20 @@ fn shard_2_deposed_leader_forgets_its_uncommitted_entries() {
         Err(Error::NotLeader)
     );
     shard.elect();
-    assert_eq!(shard.get("k"), None);
+    shard.get("k")
+}
+
+#[test]
+fn shard_2_deposed_leader_forgets_its_uncommitted_entries() {
+    assert_eq!(get_after_a_lost_put(), None);
+}
+
+#[cfg(feature = "plant")]
+#[test]
+fn injected_overlay_of_a_deposed_leader_shows_a_lost_put() {
+    crate::injected_bugs::plant(Some(Plant::OverlayKept));
+    assert!(get_after_a_lost_put().is_some());
+    crate::injected_bugs::plant(None);
 }
 
 #[test]
