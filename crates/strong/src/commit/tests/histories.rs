@@ -45,7 +45,8 @@ fn histories_reveal_the_injected_bugs() {
     ] {
         plant(Some(bug));
         let seed = (0..5000).find(|&seed| !is_strictly_serializable(&run(seed)));
-        assert!(seed.is_some(), "no history reveals {bug:?}");
+        let seed = seed.unwrap_or_else(|| panic!("no history reveals {bug:?}"));
+        println!("seed {seed} reveals {bug:?}");
     }
     plant(None);
 }
