@@ -119,6 +119,37 @@ fn commit_3_participant_aborts_after_its_coordinator_is_replaced() {
     assert!(network.lists().iter().all(Vec::is_empty));
 }
 
+/// Delivers a prepare again after its commit, while the home shard still has the decision. Returns
+/// the participant's list.
+fn list_after_a_repeated_prepare() -> Vec<u8> {
+    let mut network = Network::new();
+    network.submit(append(&[A, B], 7));
+    network.advance(0);
+    let prepare = network.messages[0].clone();
+    for _ in 0..4 {
+        network.round(1, |_, message| !matches!(message, Message::Resolved { .. }));
+    }
+    assert_eq!(network.lists()[B.index()], [7]);
+    network.messages.push(prepare);
+    network.settle();
+    network.lists().remove(B.index())
+}
+
+#[test]
+fn commit_2_repeated_prepare_does_not_apply_twice() {
+    assert_eq!(list_after_a_repeated_prepare(), [7]);
+}
+
+#[cfg(feature = "plant")]
+#[test]
+fn injected_decision_that_ignores_the_index_applies_a_prepare_twice() {
+    use crate::injected_bugs::{Plant, plant};
+
+    plant(Some(Plant::PrepareIndexIgnored));
+    assert_eq!(list_after_a_repeated_prepare(), [7, 7]);
+    plant(None);
+}
+
 #[test]
 fn retry_joins_the_running_transaction_unless_it_differs() {
     let mut network = Network::new();
