@@ -118,8 +118,8 @@ impl StrongWorld {
         let mut cluster = World::with_partitions(1, 8);
         cluster.grow(nodes);
         cluster.steps(8000, |world| {
-            world.is_complete()
-                && world.topology(0).unwrap().auto_rebalance() == AutoRebalance::Idle
+            let is_balanced = world.topology(0).unwrap().auto_rebalance() == AutoRebalance::Idle;
+            nodes == 1 || world.is_complete() && is_balanced
         });
         let (_, first) = cluster.machines[0].up.as_ref().unwrap();
         let create = first.create_namespace(NAMESPACE, &policy(shards)).unwrap();
