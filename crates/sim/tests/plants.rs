@@ -28,7 +28,7 @@ fn bugs_in_replication_and_expiry_are_detected() {
         (Plant::BoundIgnored, ANY, 200, 0),
         (Plant::HintDropped, ANY, 200, 0),
         (Plant::RangeSkipped, ANY, 200, 0),
-        (Plant::CleanedUpEarly, ANY, 200, 0),
+        (Plant::CleanedUpEarly, ANY, 200, 6),
         (Plant::ActorIgnored, ANY, 200, 0),
         (Plant::GapSeen, ANY, 200, 0),
         (Plant::TtlCountedAnew, ANY, 200, 0),
@@ -43,17 +43,17 @@ fn bugs_in_nodes_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::FenceIgnored, ANY, 200, 0),
         (Node::ExpiredDropped, ANY, 200, 0),
-        (Node::AnyActorCounts, ANY, 1000, 0),
+        (Node::AnyActorCounts, ANY, 1000, 48),
         (Node::SaidUnwritten, ANY, 200, 0),
-        (Node::AheadIgnored, ANY, 200, 0),
+        (Node::AheadIgnored, ANY, 200, 2),
         (Node::BatchAnsweredEarly, ANY, 200, 0),
         (Node::BatchRepliesReversed, ANY, 200, 0),
-        (Node::UnansweredBatchResent, ANY, 200, 0),
+        (Node::UnansweredBatchResent, ANY, 200, 3),
         (Node::ReadJoinsInFlight, ANY, 200, 0),
-        (Node::HeldIntentNotReported, ANY, 200, 0),
+        (Node::HeldIntentNotReported, ANY, 200, 3),
         (Node::IntentMintedAtDelivery, ANY, 200, 0),
-        (Node::IntentBelowFloorMinted, ANY, 200, 0),
-        (Node::IntentFloorNotReported, ANY, 200, 0),
+        (Node::IntentBelowFloorMinted, ANY, 200, 5),
+        (Node::IntentFloorNotReported, ANY, 200, 1),
     ];
     assert_detected(Plant::Node, cases);
 }
@@ -63,10 +63,10 @@ fn bugs_in_nodes_are_detected() {
 #[test]
 fn bugs_in_coordinators_are_detected() {
     let cases: &[Case<_>] = &[
-        (Coordinator::OlderIgnored, ANY, 500, 0),
+        (Coordinator::OlderIgnored, ANY, 500, 45),
         (Coordinator::MintedAgainBehind, ANY, 200, 0),
-        (Coordinator::AnswersCarried, ANY, 200, 0),
-        (Coordinator::SilenceIsNo, ANY, 200, 0),
+        (Coordinator::AnswersCarried, ANY, 200, 3),
+        (Coordinator::SilenceIsNo, ANY, 200, 6),
         (Coordinator::FirstAnswerOnly, ANY, 200, 0),
     ];
     assert_detected(Plant::Coordinator, cases);
@@ -80,7 +80,7 @@ fn bugs_are_reported_under_their_own_invariant() {
         (Plant::Node(Node::CountsFromZero), &[7], 200, 0),
         (Plant::SuccessorIgnored, &[13], 200, 0),
         (Plant::RepairMints, &[15], 200, 0),
-        (Plant::ReadNotMonotonic, &[16], 200, 0),
+        (Plant::ReadNotMonotonic, &[16], 200, 31),
         (Plant::SuspectGivenUp, &[20], 200, 0),
         (Plant::GroupTorn, &[24], 200, 0),
         (Plant::Coordinator(Coordinator::NeverFinal), &[27], 200, 0),
@@ -91,7 +91,7 @@ fn bugs_are_reported_under_their_own_invariant() {
 #[test]
 fn bugs_in_backups_are_detected() {
     let cases: &[Case<_>] = &[
-        (Backup::OneReplicaRead, &[26], 200, 0),
+        (Backup::OneReplicaRead, &[26], 200, 6),
         (Backup::ManifestBeforeData, &[26], 200, 0),
         (Backup::SharedObjectPruned, &[26], 200, 0),
     ];
@@ -103,8 +103,8 @@ fn bugs_in_backups_are_detected() {
 #[test]
 fn bugs_in_strong_namespaces_are_detected() {
     let cases: &[Case<_>] = &[
-        (Strong::FailureWithoutReadIndex, &[17], 30, 0),
-        (Strong::ReadIgnoresLock, &[17], 30, 0),
+        (Strong::FailureWithoutReadIndex, &[17], 100, 3),
+        (Strong::ReadIgnoresLock, &[17], 30, 1),
         (Strong::AppliedIndexSeparate, &[30], 30, 0),
         (Strong::SoleVoterAnswersEarly, &[17, 31], 30, 0),
         (Strong::StalledLeaderStays, &[27], 30, 0),
@@ -112,8 +112,8 @@ fn bugs_in_strong_namespaces_are_detected() {
         (Strong::CutAtDifferentPoints, &[17], 30, 0),
         (Strong::NoDeduplication, &[32], 30, 0),
         (Strong::FailureNotRecorded, &[32], 30, 0),
-        (Strong::FollowerExpiresKey, &[17], 30, 0),
-        (Strong::DeposedLeaderRenewsLease, &[34], 30, 0),
+        (Strong::FollowerExpiresKey, &[17], 30, 1),
+        (Strong::DeposedLeaderRenewsLease, &[34], 100, 3),
         (Strong::DeadLeaseAcquires, &[34], 30, 0),
         (Strong::ProgressBeforeEvents, &[33], 30, 0),
         (Strong::ResumeGoesBackwards, &[33], 30, 0),

@@ -3,7 +3,7 @@
 //! `RINGWOOD_STRONG_SEEDS` sets the number of seeds. For long runs, use `cargo xtask sim --strong`.
 #![allow(clippy::unwrap_used)]
 
-use ringwood_sim::{Mix, Report, StrongCounts, World};
+use ringwood_sim::{Mix, Report, SECOND, StrongCounts, World};
 
 fn run(seed: u64) -> Report {
     let lived = World::new(Mix::draw(seed).with_strong()).live();
@@ -26,6 +26,18 @@ fn histories_are_strictly_serializable_under_all_faults() {
         assert!(reports.iter().any(|one| one.wiped > 0));
         assert!(reports.iter().any(|one| one.changes > 0));
     }
+}
+
+#[test]
+fn accept_loss_keeps_every_write_if_one_of_two_voters_loses_its_disk() {
+    let forces_a_generation = |seed| {
+        let mut mix = Mix::draw(seed).with_strong();
+        (mix.members, mix.spares, mix.coordinators) = (2, 0, 0);
+        (mix.wipe_every, mix.restore_every) = (SECOND, SECOND);
+        World::new(mix).live().unwrap().forced > 0
+    };
+    let seeds = (0..50).filter(|&seed| forces_a_generation(seed));
+    assert_eq!(seeds.take(2).count(), 2);
 }
 
 #[test]

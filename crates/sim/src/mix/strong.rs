@@ -96,7 +96,8 @@ impl Mix {
             expirers: random.index(2),
             lockers: 2 * random.index(2),
             watchers: random.index(2),
-            pause_max: *random.pick(&[30, 100, 300]) * MILLI,
+            // With the longest pause, groups rest between requests.
+            pause_max: *random.pick(&[30, 100, 300, 1500]) * MILLI,
             // A clock that jumps ahead ends the window in which a key is remembered.
             idempotent: if self.leap_every > 0 { 0.0 } else { 0.5 },
             leader_fault_every: *random.pick(&[0, 2, 4]) * SECOND,

@@ -49,14 +49,12 @@ pub(super) async fn run(session: Session) -> Result<(), Broken> {
             }
             Err(_) => {}
         }
-        let is_slow = session.is_working() && random.chance(0.03);
-        session
-            .pause(if is_slow {
-                4 * SECOND
-            } else {
-                3 * session.mix().pause_max
-            })
-            .await;
+        let pause_max = match session.is_working() {
+            true if random.chance(0.03) => 4 * SECOND,
+            true => 3 * session.mix().pause_max,
+            false => 100 * MILLI,
+        };
+        session.pause(pause_max).await;
     }
     let (mirrored, stored) = (mirror.records, Mirror::read(&session).await?.records);
     let mut keys = mirrored.keys().chain(stored.keys());
