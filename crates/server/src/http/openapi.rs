@@ -16,7 +16,7 @@ use utoipa::openapi::{HttpMethod, InfoBuilder, OpenApiBuilder, Paths};
 use self::operations::describe;
 use self::parameters::parameter;
 use self::schemas::{TOKEN, components};
-use super::routes::{Action, Dialect, RESOURCES};
+use super::routes::{Action, RESOURCES};
 
 /// Returns the document as JSON. It is built on first use.
 pub(crate) fn document() -> Bytes {
@@ -62,7 +62,7 @@ fn build() -> utoipa::openapi::OpenApi {
 }
 
 fn add(paths: &mut Paths, path: &str, method: &Method, action: Action) {
-    let described = describe(action, Dialect::of(path));
+    let described = describe(action, path);
     let mut operation = OperationBuilder::new()
         .operation_id(Some(operation_id(path, method, action)))
         .summary(Some(described.summary))
@@ -75,7 +75,7 @@ fn add(paths: &mut Paths, path: &str, method: &Method, action: Action) {
             operation = operation.parameter(parameter(name, ParameterIn::Path));
         }
     }
-    for name in described.query {
+    for name in described.query_parameters() {
         operation = operation.parameter(parameter(name, ParameterIn::Query));
     }
     if action.is_health_check() {
@@ -174,6 +174,23 @@ mod tests {
         assert!(get["206"]["headers"]["Content-Range"].is_object());
         assert!(get["304"]["headers"]["ETag"].is_object());
         assert!(head.get("206").is_none() && head["200"].get("content").is_none());
+    }
+
+    #[test]
+    fn only_paths_with_a_namespace_describe_conditional_writes() {
+        let document = parsed();
+        for (path, expected) in [
+            ("/kv/{key}", false),
+            ("/v1/namespaces/{ns}/raw/{key}", true),
+        ] {
+            let put = &document["paths"][path]["put"];
+            let parameters = put["parameters"].as_array().unwrap();
+            for name in ["If-Match", "Idempotency-Key", "lease"] {
+                let is_described = parameters.iter().any(|one| one["name"] == name);
+                assert_eq!(is_described, expected, "{path} {name}");
+            }
+            assert_eq!(put["responses"]["412"].is_object(), expected, "{path}");
+        }
     }
 
     /// A generated client would send a default as a value, or fail on one that is an object.

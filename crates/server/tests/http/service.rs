@@ -99,22 +99,28 @@ async fn everything_described_is_there() {
     let mut client = Client::connect(server.address).await;
     let description = client.get("/openapi.json").await.json();
     for (path, operations) in description["paths"].as_object().unwrap() {
-        let path = path.replace("{ns}", "default").replace("{key}", "k");
+        let path = path.replace("{ns}", "s").replace("{key}", "k");
+        let path = path.replace("{id}", "1");
+        // Only a strong namespace accepts all parameters. One of the routes drops it.
+        let strong = br#"{"name":"s","policy":{"mode":"strong"}}"#;
+        client.call("POST", "/v1/namespaces", &[], strong).await;
         for (method, operation) in operations.as_object().unwrap() {
             for parameter in operation["parameters"].as_array().unwrap_or(&Vec::new()) {
                 if parameter["in"] == "query" {
                     // An empty value is invalid for most parameters, but the name must be
                     // recognized.
                     let asked = format!("{path}?{}=", parameter["name"].as_str().unwrap());
-                    check_known(&mut client, method, &asked).await;
+                    check_known(&server, method, &asked).await;
                 }
             }
-            check_known(&mut client, method, &path).await;
+            check_known(&server, method, &path).await;
         }
     }
 }
 
-async fn check_known(client: &mut Client, method: &str, path: &str) {
+async fn check_known(server: &Running, method: &str, path: &str) {
+    // A watch would occupy a shared connection.
+    let mut client = Client::connect(server.address).await;
     let answer = client.call(&method.to_uppercase(), path, &[], b"").await;
     assert!(answer.status != 405, "{method} {path}");
     if answer.status >= 400 && method != "head" {

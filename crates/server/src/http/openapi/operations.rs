@@ -25,7 +25,9 @@ pub(super) enum Shape {
 #[derive(Clone, Copy)]
 pub(super) struct Operation {
     pub(super) summary: &'static str,
-    pub(super) query: &'static [&'static str],
+    /// Whether the path can name a strong namespace.
+    may_be_strong: bool,
+    query: &'static [&'static str],
     headers: &'static [&'static str],
     pub(super) body: Shape,
     pub(super) status: &'static str,
@@ -37,6 +39,16 @@ pub(super) struct Operation {
 macro_rules! lists {
     ($($list:ident: $($name:literal)*;)*) => { $(const $list: &[&str] = &[$($name),*];)* };
 }
+
+/// The query parameters and request headers that only strong namespaces accept.
+const STRONG_ONLY: &[&str] = &[
+    "read",
+    "max_stale_ms",
+    "min_revision",
+    "snapshot",
+    "lease",
+    "Idempotency-Key",
+];
 
 // Query parameters.
 lists! {
@@ -79,10 +91,15 @@ lists! {
     REPLAYED: "Idempotent-Replayed";
 }
 
-/// Describes an action with the bodies of `dialect`.
-pub(super) const fn describe(action: Action, dialect: Dialect) -> Operation {
-    let native = native(action);
-    match (dialect, action) {
+/// Describes an action as `path` offers it.
+pub(super) fn describe(action: Action, path: &str) -> Operation {
+    let may_be_strong = path.contains("{ns}");
+    let native = Operation {
+        may_be_strong,
+        ..native(action)
+    };
+    match (Dialect::of(path), action) {
+        (_, Action::CounterIncrement) if !may_be_strong => native.query(WRITE),
         (Dialect::Compat, Action::Batch) => native.body(Shape::Json("CompatBatchBody")),
         (Dialect::Compat, Action::Scan) => native.reply(Shape::Json("CompatPageReply")),
         (Dialect::Compat, Action::JsonDelete) => native.reply(Shape::Json("CompatDeleteReply")),
@@ -252,6 +269,7 @@ const fn job(summary: &'static str, body: &'static str) -> Operation {
 const fn op(summary: &'static str, reply: Shape) -> Operation {
     Operation {
         summary,
+        may_be_strong: false,
         query: &[],
         headers: &[],
         body: Shape::Nothing,
@@ -262,9 +280,17 @@ const fn op(summary: &'static str, reply: Shape) -> Operation {
 }
 
 impl Operation {
+    /// Returns the query parameters that the operation accepts.
+    pub(super) fn query_parameters(&self) -> Vec<&'static str> {
+        self.accepted(self.query)
+    }
+
     /// Returns the request headers that the operation accepts with `method`.
     pub(super) fn request_headers(&self, method: &Method) -> Vec<&'static str> {
-        let mut names = self.headers.to_vec();
+        let mut names = self.accepted(self.headers);
+        if !self.is_conditional(method) {
+            names.retain(|name| !CONDITIONS.contains(name));
+        }
         if !self.has_ranges(method) {
             names.retain(|name| !matches!(*name, "Range" | "If-Range"));
         }
@@ -275,8 +301,9 @@ impl Operation {
         names
     }
 
-    pub(super) fn is_conditional(&self) -> bool {
-        self.headers.contains(&"If-Match")
+    pub(super) fn is_conditional(&self, method: &Method) -> bool {
+        let is_read = matches!(*method, Method::GET | Method::HEAD);
+        self.headers.contains(&"If-Match") && (is_read || self.may_be_strong)
     }
 
     pub(super) fn has_minimal_response(&self) -> bool {
@@ -285,6 +312,11 @@ impl Operation {
 
     pub(super) fn has_ranges(&self, method: &Method) -> bool {
         *method == Method::GET && self.headers.contains(&"Range")
+    }
+
+    fn accepted(&self, names: &[&'static str]) -> Vec<&'static str> {
+        let is_accepted = |name: &&str| self.may_be_strong || !STRONG_ONLY.contains(name);
+        names.iter().copied().filter(is_accepted).collect()
     }
 
     const fn headers(self, headers: &'static [&'static str]) -> Self {

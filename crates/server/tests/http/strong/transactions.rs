@@ -218,10 +218,10 @@ async fn transaction_over_a_limit_is_refused_whole() {
 
     // The log segments of a test node are too small for these puts.
     let value = "x".repeat(900 << 10);
-    let answer = strong
-        .txn(json!({"then": vec![put("big", &value); 3]}))
-        .await;
+    let puts = ["a", "b", "c"].map(|key| put(key, &value));
+    let answer = strong.txn(json!({"then": puts})).await;
     assert_refused(&answer, 413, "TRANSACTION_TOO_LARGE");
+    assert_eq!(strong.value("a").await, None);
     strong.put("big", &value).await;
     let mut reads = vec![json!({"op": "get", "key": "big"}); 10];
     reads.insert(0, increment);
