@@ -155,6 +155,8 @@ fn watch_continues_without_a_gap_after_the_server_is_killed() {
     };
     let rows: Vec<String> = ran.out.lines().map(ends).collect();
     assert_eq!(rows, ["put x\\u{1b}", "delete requested"], "{ran:?}");
+    let eventual = strong.server.run(&["watch", "p/a"]);
+    assert_eq!(eventual.code, 1, "only a compacted history exits with 4");
 }
 
 #[test]

@@ -199,13 +199,26 @@ fn condition(object: &JsonObject, default: Option<Encoding>) -> Result<TxnCondit
 }
 
 fn operation(object: &JsonObject, default: Option<Encoding>) -> Result<TxnOperation, InputError> {
-    let given: TxnOperation = value_field::parse(object)?;
+    let given: TxnOperation = value_field::parse(&with_integer_amount(object)?)?;
     Ok(TxnOperation {
         encoding: encoding_of(object, given.value.as_deref(), given.encoding, default)?,
         ttl: given.ttl.map(value_field::as_integer),
         lease: given.lease.map(quoted_number),
         ..given
     })
+}
+
+/// Converts `"-30"` and `-30.0` in the field `by` to `-30`. It works on the text, so that no digit
+/// is rounded.
+fn with_integer_amount(object: &JsonObject) -> Result<JsonObject, InputError> {
+    let (mut text, line) = (object.text.clone(), object.line);
+    if let Some(by) = object.fields()?.iter().find(|field| field.name == "by") {
+        let digits = by.text.trim_matches('"');
+        if let Ok(amount) = digits.strip_suffix(".0").unwrap_or(digits).parse::<i64>() {
+            text.replace_range(by.offset..by.offset + by.text.len(), &amount.to_string());
+        }
+    }
+    Ok(JsonObject { text, line })
 }
 
 /// Returns the encoding to send for the `value` of `object`.
@@ -240,13 +253,17 @@ mod tests {
     fn numbers_are_converted_to_the_forms_of_the_api() {
         let text = r#"{"if": [
             {"key": "a", "revision": 18446744073709551615}, {"key": "n", "value": 30}],
-            "then": [{"op": "put", "key": "a", "value": 7, "ttl": "60", "lease": 5}]}"#;
+            "then": [{"op": "put", "key": "a", "value": 7, "ttl": "60", "lease": 5}],
+            "else": [{"op": "increment", "by": "-30"},
+                     {"op": "increment", "by": 9007199254740993.0}]}"#;
         let input = Input::read(text.as_bytes(), None).unwrap();
         assert_eq!(input.condition_lines, [2, 2]);
         let body = json!(input.body);
         assert_eq!(body["if"][0]["revision"], "18446744073709551615");
         let counter = json!({"key": "n", "value": "30", "encoding": "utf8"});
         assert_eq!(body["if"][1], counter);
+        let amounts = [0, 1].map(|at| input.body.otherwise[at].by);
+        assert_eq!(amounts, [Some(-30), Some(9_007_199_254_740_993)]);
         let put = &body["then"][0];
         let fields = ["value", "ttl", "lease"].map(|name| put[name].clone());
         assert_eq!(fields, [json!("7"), json!(60), json!("5")]);
@@ -264,6 +281,7 @@ mod tests {
             ("{\"if\":[\n{\"key\":\"a\",\"rev\":\"1\"}]}", 2, "`rev`"),
             ("{\"then\":[\n\n{\"op\":\"set\"}]}", 3, "`set`"),
             ("{\"then\":[{\"op\":\"get\"}]", 1, "incomplete"),
+            ("{\"then\":[\n{\"by\":\"1.500\"}]}", 2, "\"1.500\""),
             ("{\"if\":[\n{\"value\":\"done\"}]}", 2, "--encoding utf8"),
         ] {
             let Err(InputError::Invalid { line, why }) = Input::read(text.as_bytes(), None) else {

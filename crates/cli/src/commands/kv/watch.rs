@@ -5,10 +5,12 @@ use std::io::{self, Write};
 use anyhow::Result;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
+use ringwood_api::error::Code;
 use ringwood_api::json::{DeleteCause, EventOp, WatchEvent};
 
 use super::display::{ValueDisplay, namespace_label};
 use crate::client::{self, Client, Watched};
+use crate::commands::fail_without_code_4;
 use crate::commands::retry::{Retry, RetryArgs};
 use crate::outcome::Outcome;
 use crate::ui::output::{self, Format};
@@ -58,7 +60,12 @@ impl Watch {
         };
         let text = !self.display.base64;
         let mut watch = client::Watch::new(client, watched, self.cursor.clone(), text);
-        let mut line = watch.next_line()?;
+        let mut line = match watch.next_line() {
+            Err(error) if error.is(Code::OtherKind) => {
+                return fail_without_code_4(error.into(), format);
+            }
+            line => line?,
+        };
         output::note(format, format_args!("watching {}", namespace_label(client)));
         let retry = Retry::new(&self.retry);
         let (mut count, mut is_first) = (0, true);
