@@ -1,9 +1,10 @@
 //! An open copy of a shard: performs the effects of Raft, and applies committed entries.
 //!
 //! `storage` holds the log and the shard, and decides what each batch contains. `serve` routes
-//! requests, `peers` handles the messages of other members, and `leadership` has the duties of a
-//! leader.
+//! requests, `peers` handles the messages of other members, `leadership` has the duties of a leader,
+//! and `inspect` describes the copy.
 
+mod inspect;
 mod leadership;
 mod peers;
 mod serve;
@@ -22,7 +23,7 @@ use ringwood_types::NodeId;
 
 use super::barriers::Barriers;
 use super::founding::open_shard;
-use super::interface::{Config, CopyState, FollowerStatus, Host, Output, Status};
+use super::interface::{Config, Host, Output};
 use super::job::{Done, Job, JobResult};
 use super::reads::Reads;
 use super::rest::RaftClock;
@@ -265,67 +266,6 @@ impl Replica {
             }
             Done::Chunk { to, read } => self.on_chunk_read(to, read, turn),
         }
-    }
-
-    /// Returns the leader's node, unless it has been silent for too long.
-    pub(super) fn leader(&self) -> Option<NodeId> {
-        let is_present = self.leadership.is_some() || self.leader_heard.is_some();
-        let leader = self.raft.leader().filter(|_| is_present);
-        leader.map(|leader| leader.node)
-    }
-
-    pub(super) fn peers(&self) -> Vec<NodeId> {
-        let members = self.raft.members().all();
-        let mut nodes: Vec<_> = members.into_iter().map(|member| member.node).collect();
-        nodes.dedup();
-        nodes.retain(|&node| node != self.record().member.node);
-        nodes
-    }
-
-    pub(super) fn status(&self) -> Status {
-        let (hard, members, last) = (self.hard_state(), self.raft.members(), self.raft.last());
-        let (voters, learners): (Vec<_>, Vec<_>) =
-            (members.all().into_iter()).partition(|&member| members.has_voter(member));
-        let followers = self.raft.followers().map(|follower| FollowerStatus {
-            member: follower.id.host(),
-            lag: last.beyond(follower.matched.max(self.record().floor.index)),
-            is_active: follower.is_active,
-            is_receiving_snapshot: (self.leadership.as_ref())
-                .is_some_and(|one| one.snapshots.contains_key(&follower.id)),
-        });
-        Status {
-            state: CopyState::Running,
-            generation: self.record().generation,
-            role: Some(self.raft.role()),
-            term: hard.term.get(),
-            leader: self.leader(),
-            voters: voters.into_iter().map(Member::host).collect(),
-            voter_sets: ([members.voters(), members.outgoing()].into_iter())
-                .filter(|set| !set.is_empty())
-                .map(|set| set.iter().map(|voter| voter.host()).collect())
-                .collect(),
-            learners: learners.into_iter().map(Member::host).collect(),
-            last_term: self.raft.term_at(last).unwrap_or_default().get(),
-            last: log::revision(last),
-            commit: log::revision(hard.commit),
-            applied: self.storage.shard.applied(),
-            floor: log::revision(self.record().floor.index),
-            history_len: self.storage.history_len(),
-            usage: self.storage.shard.usage(),
-            prepared: self.storage.shard.prepared(),
-            is_resting: self.raft_deadline().is_none(),
-            is_receiving_snapshot: false,
-            elections_won: self.elections_won,
-            followers: followers.collect(),
-        }
-    }
-
-    pub(super) fn has_pins(&self) -> bool {
-        self.storage.shard.has_pins()
-    }
-
-    pub(super) fn digest(&self) -> Result<u64, Error> {
-        self.storage.shard.digest()
     }
 
     /// Returns whether this copy is the only member of the latest configuration.

@@ -1,0 +1,71 @@
+//! Read-only views of an open copy, for routing, status and tests.
+
+use ringwood_types::NodeId;
+
+use super::super::interface::{CopyState, FollowerStatus, Status};
+use super::Replica;
+use crate::log::{self, Member};
+use crate::model::Error;
+
+impl Replica {
+    /// Returns the leader's node, unless it has been silent for too long.
+    pub(in super::super) fn leader(&self) -> Option<NodeId> {
+        let is_present = self.leadership.is_some() || self.leader_heard.is_some();
+        let leader = self.raft.leader().filter(|_| is_present);
+        leader.map(|leader| leader.node)
+    }
+
+    pub(in super::super) fn peers(&self) -> Vec<NodeId> {
+        let members = self.raft.members().all();
+        let mut nodes: Vec<_> = members.into_iter().map(|member| member.node).collect();
+        nodes.dedup();
+        nodes.retain(|&node| node != self.record().member.node);
+        nodes
+    }
+
+    pub(in super::super) fn status(&self) -> Status {
+        let (hard, members, last) = (self.hard_state(), self.raft.members(), self.raft.last());
+        let (voters, learners): (Vec<_>, Vec<_>) =
+            (members.all().into_iter()).partition(|&member| members.has_voter(member));
+        let followers = self.raft.followers().map(|follower| FollowerStatus {
+            member: follower.id.host(),
+            lag: last.beyond(follower.matched.max(self.record().floor.index)),
+            is_active: follower.is_active,
+            is_receiving_snapshot: (self.leadership.as_ref())
+                .is_some_and(|one| one.snapshots.contains_key(&follower.id)),
+        });
+        Status {
+            state: CopyState::Running,
+            generation: self.record().generation,
+            role: Some(self.raft.role()),
+            term: hard.term.get(),
+            leader: self.leader(),
+            voters: voters.into_iter().map(Member::host).collect(),
+            voter_sets: ([members.voters(), members.outgoing()].into_iter())
+                .filter(|set| !set.is_empty())
+                .map(|set| set.iter().map(|voter| voter.host()).collect())
+                .collect(),
+            learners: learners.into_iter().map(Member::host).collect(),
+            last_term: self.raft.term_at(last).unwrap_or_default().get(),
+            last: log::revision(last),
+            commit: log::revision(hard.commit),
+            applied: self.storage.shard.applied(),
+            floor: log::revision(self.record().floor.index),
+            history_len: self.storage.history_len(),
+            usage: self.storage.shard.usage(),
+            prepared: self.storage.shard.prepared(),
+            is_resting: self.raft_deadline().is_none(),
+            is_receiving_snapshot: false,
+            elections_won: self.elections_won,
+            followers: followers.collect(),
+        }
+    }
+
+    pub(in super::super) fn has_pins(&self) -> bool {
+        self.storage.shard.has_pins()
+    }
+
+    pub(in super::super) fn digest(&self) -> Result<u64, Error> {
+        self.storage.shard.digest()
+    }
+}
