@@ -68,12 +68,14 @@ impl Node {
         match &request {
             Request::Get { key, .. } => {
                 check_key(key)?;
+                self.shared.counters.keys_read.add(1);
                 self.observe_key(namespace, key, Access::Read);
             }
             Request::Transact(transaction) => self.check_transaction(namespace, transaction)?,
             Request::Lock(lock) => {
                 check_key(&lock.key)?;
                 self.check_value(namespace, &lock.value)?;
+                self.shared.counters.keys_put.add(1);
             }
             _ => {}
         }
@@ -127,11 +129,19 @@ impl Node {
         for operation in transaction.operations() {
             self.check_strong_operation(namespace, operation)?;
         }
+        let counters = &self.shared.counters;
         for operation in &transaction.then {
-            let access = match operation {
-                Operation::Get { .. } => Access::Read,
-                _ => Access::Write,
+            let (access, keys) = match operation {
+                Operation::Get { .. } => (Access::Read, &counters.keys_read),
+                Operation::Put { .. } | Operation::Increment { .. } | Operation::Lock { .. } => {
+                    (Access::Write, &counters.keys_put)
+                }
+                Operation::Delete { .. } | Operation::DeleteRange { .. } => {
+                    (Access::Write, &counters.keys_deleted)
+                }
+                _ => continue,
             };
+            keys.add(1);
             if let Some(key) = operation.key() {
                 self.observe_key(namespace, key, access);
             }
