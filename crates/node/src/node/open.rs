@@ -138,6 +138,10 @@ fn check_keyspaces(db: &Db, path: &Path) -> Result<(), OpenError> {
     if db.keyspaces().iter().all(ours) {
         return Ok(());
     }
+    // A later release may add keyspaces. Report its format instead of a foreign store.
+    if let Ok(system) = db.keyspace(SYSTEM) {
+        Identity::load(&system, path)?;
+    }
     Err(OpenError::NotANode {
         path: path.to_owned(),
     })
