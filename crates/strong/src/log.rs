@@ -27,7 +27,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use ringwood_lsm::{Batch, Db, Iter, Keyspace, KeyspaceOptions, ReadOptions, ValueLogOptions};
+use ringwood_lsm::{
+    Batch, Compression, Db, Iter, Keyspace, KeyspaceOptions, ReadOptions, ValueLogOptions,
+};
 use ringwood_protocol::raft::{self, Index};
 use ringwood_wire::Encoded;
 
@@ -55,13 +57,17 @@ pub(crate) type Entry = raft::Entry<Member>;
 ///
 /// Entries are written and dropped in order, and are read only by scans. Filters would be useless.
 /// All but the smallest entries go to value logs, so that compactions do not rewrite them.
+/// Compression would cost more CPU than it saves in writes, for data that lives a few minutes.
 #[must_use]
 pub fn keyspace_options() -> KeyspaceOptions {
     KeyspaceOptions {
+        compression: Compression::None,
+        bottom_compression: Compression::None,
         filter_bits_per_key: 0,
         value_log: Some(ValueLogOptions {
             value_len_min: 512,
-            ..ValueLogOptions::default()
+            // A value log that is partly garbage soon becomes garbage as a whole.
+            garbage_percent: 60,
         }),
         ..KeyspaceOptions::default()
     }
