@@ -45,6 +45,23 @@ impl Slot {
         [&self.prefix()[..], &[table as u8], key].concat()
     }
 
+    /// Calls `access` with the engine [key](Self::key) of a row. A short key needs no allocation.
+    pub(crate) fn with_key<T>(
+        self,
+        table: Table,
+        key: &[u8],
+        access: impl FnOnce(&[u8]) -> T,
+    ) -> T {
+        let mut buffer = [0; 128];
+        let Some(short) = buffer.get_mut(..Table::PREFIX_LEN + key.len()) else {
+            return access(&self.key(table, key));
+        };
+        short[..Self::LEN].copy_from_slice(&self.prefix());
+        short[Self::LEN] = table as u8;
+        short[Table::PREFIX_LEN..].copy_from_slice(key);
+        access(short)
+    }
+
     /// Returns the engine key that follows all rows of `table`.
     pub(crate) fn end_of(self, table: Table) -> Vec<u8> {
         [&self.prefix()[..], &[table as u8 + 1]].concat()

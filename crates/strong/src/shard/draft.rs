@@ -93,7 +93,8 @@ pub(super) struct Draft<'a> {
     pub(super) environment: Environment,
     /// The changes that are not derived from `keys` and `leases`.
     pub(super) changes: Changes,
-    keys: BTreeMap<Bytes, KeyChange>,
+    /// The boxes keep a node of the map small, so that a draft with one key allocates little.
+    keys: BTreeMap<Bytes, Box<KeyChange>>,
     leases: BTreeMap<LeaseId, Option<LeaseRow>>,
     locks: LockSet,
     overdue: Vec<Bytes>,
@@ -347,7 +348,8 @@ impl<'a> Draft<'a> {
         self.changes.is_write = true;
         self.changes.effects.usage += change;
         let before = self.keys.get(key).map_or(before, |earlier| earlier.before);
-        self.keys.insert(key.clone(), KeyChange { before, after });
+        self.keys
+            .insert(key.clone(), Box::new(KeyChange { before, after }));
     }
 
     fn attach(&mut self, key: &[u8], lease: Option<LeaseId>) -> Result<(), Halt> {
@@ -380,7 +382,9 @@ impl<'a> Draft<'a> {
     fn take_changes(&mut self) -> Result<Changes, Limit> {
         let mut changes = std::mem::take(&mut self.changes);
         let effects = &mut changes.effects;
-        for (key, KeyChange { before, after }) in std::mem::take(&mut self.keys) {
+        effects.changes.reserve_exact(self.keys.len());
+        for (key, change) in std::mem::take(&mut self.keys) {
+            let KeyChange { before, after } = *change;
             update_indexes(effects, &key, before, after.as_ref().ok().map(Into::into));
             match after {
                 Ok(record) => effects.changes.push(Effect::Put { key, record }),

@@ -88,10 +88,11 @@ impl Overlay {
     /// Removes a row, unless an entry after `revision` has changed it again.
     pub(super) fn remove_through(&mut self, table: Table, key: &[u8], revision: Revision) {
         let rows = &mut self.tables[table.index()];
-        if rows.get(key).is_some_and(|row| row.revision <= revision)
-            && let Some(removed) = rows.remove(key)
-        {
-            self.size -= removed.size(key.len());
+        // A row is rarely newer, so removing it first usually saves a lookup.
+        match rows.remove_entry(key) {
+            Some((key, newer)) if newer.revision > revision => drop(rows.insert(key, newer)),
+            Some((key, removed)) => self.size -= removed.size(key.len()),
+            None => {}
         }
     }
 

@@ -230,15 +230,15 @@ impl State {
         key: &[u8],
         row: &Row,
     ) -> ringwood_lsm::Result<()> {
-        let (keyspace, key) = (self.store.keyspace.id(), self.slot.key(table, key));
-        match row {
-            Row::Deleted => batch.delete(keyspace, &key),
+        let keyspace = self.store.keyspace.id();
+        self.slot.with_key(table, key, |key| match row {
+            Row::Deleted => batch.delete(keyspace, key),
             Row::Record(record) => {
                 let parts = [&record_header(record)[..], &record.value];
-                batch.put_parts(keyspace, &key, &parts, None)
+                batch.put_parts(keyspace, key, &parts, None)
             }
-            Row::Encoded(value) => batch.put(keyspace, &key, value),
-        }
+            Row::Encoded(value) => batch.put(keyspace, key, value),
+        })
     }
 
     pub(super) fn mark_written(&mut self) {

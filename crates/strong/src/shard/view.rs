@@ -265,8 +265,8 @@ impl<'a> View<'a> {
     }
 
     fn stored(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Halt> {
-        let key = self.slot.key(table, key);
-        let entry = self.keyspace.get_with(&key, &self.options)?;
+        let get = |key: &[u8]| self.keyspace.get_with(key, &self.options);
+        let entry = self.slot.with_key(table, key, get)?;
         Ok(entry.map(|entry| Bytes::from_owner(entry.value)))
     }
 
