@@ -54,7 +54,7 @@ fn items(now: &Reading, figures: &Figures) -> Vec<Item> {
     let memory = now.memory();
     let held: u64 = memory.iter().map(|(_, bytes)| bytes).sum();
     let mut items = vec![
-        item("data", data(now, tables)),
+        item("data", data(now)),
         item(
             "disk",
             format!(
@@ -83,6 +83,16 @@ fn items(now: &Reading, figures: &Figures) -> Vec<Item> {
             ),
         ),
     ];
+    // The cluster section describes the shards of a member.
+    let shards = now.cluster.summary.shards.count as u64;
+    if shards > 0 && now.members.is_empty() {
+        let text = format!(
+            "{} strong {}",
+            human::count(shards),
+            plural(shards, "shard")
+        );
+        items.insert(1, item("shards", text));
+    }
     if let Some(checkpoint) = &now.node.checkpoint {
         let text = format!(
             "{} of {} copied",
@@ -119,9 +129,9 @@ fn backups(status: &BackupStatus) -> impl Iterator<Item = Item> {
     })
 }
 
-fn data(now: &Reading, tables: u64) -> String {
-    let keys = now.of_data("ringwood_table_entries") + now.of_data("ringwood_memtable_entries");
-    let bytes = tables + now.of_data("ringwood_memtable_bytes");
+fn data(now: &Reading) -> String {
+    let keys = now.of_keys("ringwood_table_entries") + now.of_keys("ringwood_memtable_entries");
+    let bytes = now.of_keys("ringwood_table_bytes") + now.of_keys("ringwood_memtable_bytes");
     let names = match now.namespaces.as_slice() {
         [] => String::new(),
         [one] => format!(", in namespace {one}"),

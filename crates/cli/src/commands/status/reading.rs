@@ -14,6 +14,11 @@ use crate::client::{Client, ClientError};
 /// Maximum number of namespaces fetched, which bounds the cost of each refresh.
 pub(super) const NAMESPACES_MAX: usize = 10_000;
 
+/// The engine's keyspaces with the keys of eventual namespaces and of strong ones.
+const KEY_SPACES: [&str; 2] = ["data", "strong"];
+/// The keyspaces that grow with the users' data: those with keys, and the logs of shards.
+const DATA_SPACES: [&str; 3] = ["data", "strong", "strong-log"];
+
 /// A snapshot of a server. Its serialized form is the output of `status -o json`.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Reading {
@@ -61,7 +66,7 @@ pub(super) struct Kind {
 }
 
 /// The rows of the request table. Monitoring requests are not counted.
-pub(super) const KINDS: [Kind; 6] = [
+pub(super) const KINDS: [Kind; 11] = [
     Kind {
         name: "get",
         operations: &["raw_get", "get"],
@@ -81,6 +86,31 @@ pub(super) const KINDS: [Kind; 6] = [
     Kind {
         name: "batch",
         operations: &["batch"],
+    },
+    Kind {
+        name: "counter",
+        operations: &["counter_get", "counter_count", "counter_delete"],
+    },
+    Kind {
+        name: "set",
+        operations: &["set_get", "set_change"],
+    },
+    Kind {
+        name: "txn",
+        operations: &["txn"],
+    },
+    Kind {
+        name: "lease",
+        operations: &[
+            "lease_grant",
+            "lease_get",
+            "lease_keep_alive",
+            "lease_revoke",
+        ],
+    },
+    Kind {
+        name: "lock",
+        operations: &["lock_acquire", "lock_release"],
     },
     Kind {
         name: "namespaces",
@@ -196,19 +226,32 @@ impl Reading {
         samples(&self.metrics, name).filter(move |(labels, _)| has(labels, &wanted))
     }
 
-    /// Returns a gauge of the `data` keyspace.
-    pub(super) fn of_data(&self, name: &str) -> u64 {
-        let found = self.labelled(name, "keyspace", "data").next();
-        crate::ui::human::round(found.map_or(0.0, |(_, value)| value))
+    /// Returns the samples of a gauge for the given keyspaces, as integers.
+    fn of_keyspaces(&self, name: &str, keyspaces: &[&str]) -> impl Iterator<Item = (&str, u64)> {
+        let found = (keyspaces.iter()).flat_map(move |one| self.labelled(name, "keyspace", one));
+        found.map(|(labels, value)| (labels, crate::ui::human::round(value)))
     }
 
-    /// Returns the table count and size of each level of the `data` keyspace.
+    /// Sums a gauge over the keyspaces that hold the users' keys.
+    pub(super) fn of_keys(&self, name: &str) -> u64 {
+        (self.of_keyspaces(name, &KEY_SPACES).map(|(_, value)| value)).sum()
+    }
+
+    /// Sums a gauge over the keyspaces that grow with the users' data.
+    pub(super) fn of_data(&self, name: &str) -> u64 {
+        (self
+            .of_keyspaces(name, &DATA_SPACES)
+            .map(|(_, value)| value))
+        .sum()
+    }
+
+    /// Returns the table count and size of each level, summed like [`Self::of_data`].
     pub(super) fn levels(&self) -> Vec<(u64, u64)> {
         let of = |name, level: usize| {
             let wanted = format!("level=\"{level}\"");
-            self.labelled(name, "keyspace", "data")
-                .find(|(labels, _)| has(labels, &wanted))
-                .map(|(_, value)| crate::ui::human::round(value))
+            self.of_keyspaces(name, &DATA_SPACES)
+                .filter_map(|(labels, value)| has(labels, &wanted).then_some(value))
+                .reduce(|sum, value| sum + value)
         };
         (0..)
             .map_while(|level| {
@@ -297,12 +340,16 @@ impl Reading {
     }
 }
 
-/// Fetches the cluster summary and members. Both are empty for a standalone node, and for an older
-/// server without the cluster API.
+/// Fetches the cluster summary and members. Both are empty for an older server without the cluster
+/// API. A standalone node has only the summary of its shards.
 fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<NodeRow>), ClientError> {
     let summary = match client.get_json::<ClusterReply>("/v1/cluster") {
         Ok(summary) if summary.cluster.is_some() => summary,
-        Ok(_) => return Ok(Default::default()),
+        Ok(standalone) => {
+            let mut cluster = Cluster::default();
+            cluster.summary.shards = standalone.shards;
+            return Ok((cluster, Vec::new()));
+        }
         Err(ClientError::Rejected(problem)) => {
             let cluster = Cluster {
                 error: (problem.status != 404).then_some(problem.detail),

@@ -133,6 +133,31 @@ Latencies and hit rate are measured since the server started.";
 }
 
 #[test]
+fn strong_keys_count_as_data_and_their_logs_only_as_disk_space() {
+    let metrics = r#"
+ringwood_http_requests_total{operation="txn",status="2xx"} 77
+ringwood_table_entries{keyspace="strong"} 500
+ringwood_table_entries{keyspace="strong-log"} 900
+ringwood_tables{keyspace="strong",level="0"} 1
+ringwood_tables{keyspace="strong-log",level="0"} 2
+ringwood_table_bytes{keyspace="strong",level="0"} 1048576
+ringwood_table_bytes{keyspace="strong-log",level="0"} 2097152
+"#;
+    let mut now = reading(NodeState::Ready, metrics);
+    now.cluster.summary.shards.count = 7;
+    let page = text(&now, None, 80);
+    for expected in [
+        "shards 7 strong shards",
+        "txn – – – 0 77",
+        "at most 500 keys, 1.0 MiB",
+        "3.0 MiB of tables",
+        "L0 3.0 MiB in 3 tables",
+    ] {
+        assert!(page.contains(expected), "{expected} is missing in {page}");
+    }
+}
+
+#[test]
 fn a_wide_terminal_is_used() {
     let lines = page(&reading(NodeState::Ready, BUSY), None, 120);
     assert!(
