@@ -276,12 +276,6 @@ impl Group {
         self.replica()?.leader()
     }
 
-    /// Returns the other nodes of the copy's configuration, in ascending order.
-    #[must_use]
-    pub fn peers(&self) -> Vec<NodeId> {
-        self.replica().map(Replica::peers).unwrap_or_default()
-    }
-
     /// Returns whether the shard has pinned a snapshot, which a change of the leader would lose.
     #[must_use]
     pub fn has_pins(&self) -> bool {

@@ -200,21 +200,32 @@ impl Encoded for ReadId {
     }
 }
 
-impl<M: MemberId + Encoded> Encoded for Entry<M> {
-    fn write(&self, to: &mut Writer) {
+impl<M: MemberId + Encoded> Entry<M> {
+    /// Writes the start of the encoding, and returns the rest. The rest is the entry's command, which
+    /// the caller can thus store without copying it.
+    pub fn write_head(&self, to: &mut Writer) -> &[u8] {
         self.index.write(to);
         self.term.write(to);
         match &self.payload {
             Payload::Empty => to.u8(0),
             Payload::Data(data) => {
                 to.u8(1);
-                to.bytes(data);
+                to.count(data.len());
+                return data;
             }
             Payload::Change(members) => {
                 to.u8(2);
                 members.write(to);
             }
         }
+        &[]
+    }
+}
+
+impl<M: MemberId + Encoded> Encoded for Entry<M> {
+    fn write(&self, to: &mut Writer) {
+        let rest = self.write_head(to);
+        to.put(rest);
     }
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {

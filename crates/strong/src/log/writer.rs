@@ -8,9 +8,9 @@ use std::mem;
 
 use ringwood_lsm::Batch;
 use ringwood_protocol::raft::{Message, Persist};
-use ringwood_wire::{Encoded, Writer};
+use ringwood_wire::Writer;
 
-use super::command::entry_len;
+use super::command::{ENTRY_OVERHEAD, entry_len};
 use super::record::{Applied, CopyRecord, Member, Position};
 use super::{Entry, Store, entry_key, fits, unreadable};
 use crate::model::Error;
@@ -117,10 +117,11 @@ impl LogWriter {
                 }
                 let slot = record.slot;
                 store.delete_entries(batch, slot, entry.index.previous(), record.last.index);
-                let (key, mut row) = (entry_key(slot, entry.index), Writer::new());
-                row.reserve(entry_len(entry));
-                entry.write(&mut row);
-                (batch.put(store.log.id(), &key, &row.into_vec())).map_err(unreadable)?;
+                let (key, mut head) = (entry_key(slot, entry.index), Writer::new());
+                head.reserve(ENTRY_OVERHEAD);
+                let command = entry.write_head(&mut head);
+                let parts = [&head.into_vec()[..], command];
+                (batch.put_parts(store.log.id(), &key, &parts, None)).map_err(unreadable)?;
                 record.last = Position::of(entry);
                 self.is_changed = true;
                 self.taken += 1;

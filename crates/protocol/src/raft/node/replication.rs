@@ -138,12 +138,10 @@ impl<M: MemberId> RaftNode<M> {
         if self.role != RoleState::Leader {
             return;
         }
-        // The new commit index is the match index of some member, so only those are candidates.
-        let ends = self
-            .members()
-            .all()
-            .into_iter()
-            .map(|node| self.match_index(node));
+        // The new commit index is the match index of some voter, so only those are candidates.
+        let members = self.members();
+        let voters = members.voters().iter().chain(members.outgoing());
+        let ends = voters.map(|&node| self.match_index(node));
         let held = ends.filter(|&end| end > self.hard.commit && self.is_held_by_majority(end));
         let Some(reached) = held.max() else {
             return;

@@ -15,14 +15,6 @@ impl Replica {
         leader.map(|leader| leader.node)
     }
 
-    pub(in super::super) fn peers(&self) -> Vec<NodeId> {
-        let members = self.raft.members().all();
-        let mut nodes: Vec<_> = members.into_iter().map(|member| member.node).collect();
-        nodes.dedup();
-        nodes.retain(|&node| node != self.record().member.node);
-        nodes
-    }
-
     pub(in super::super) fn status(&self) -> Status {
         let (hard, members, last) = (self.hard_state(), self.raft.members(), self.raft.last());
         let (voters, learners): (Vec<_>, Vec<_>) =
