@@ -128,7 +128,8 @@ async fn check_known(server: &Running, method: &str, path: &str) {
         assert_ne!(body["code"], "ROUTE_NOT_FOUND", "{method} {path}");
         let detail = body["detail"].as_str().unwrap();
         assert!(
-            !detail.contains("is not supported by this route"),
+            !detail.contains("is not supported by this route")
+                && !detail.contains("in a strong namespace"),
             "{method} {path}: {detail}"
         );
     }

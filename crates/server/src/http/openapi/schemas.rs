@@ -76,6 +76,8 @@ pub(super) fn components() -> Components {
     schemas.require_fields::<json::ClusterReply>();
     schemas.require_fields::<json::NodeRow>();
     schemas.require_fields::<json::Progress>();
+    schemas.require_fields::<json::ShardsSummary>();
+    schemas.require_fields::<json::ShardRow>();
     schemas.require_fields::<json::Policy>();
     schemas.complete_problem();
     let scheme = HttpBuilder::new()

@@ -90,9 +90,20 @@ impl<'a> Query<'a> {
     pub(crate) fn finish(&self) -> Result<()> {
         match self.pairs.first() {
             None => Ok(()),
-            Some((name, _)) => Err(invalid_parameter(name, "is not supported by this route")),
+            Some((name, _)) => Err(unsupported(name)),
         }
     }
+}
+
+fn unsupported(name: &str) -> Box<Problem> {
+    let requests = match name {
+        "read" | "max_stale_ms" | "min_revision" => "gets and scans",
+        "snapshot" => "scans",
+        "lease" => "puts",
+        _ => return invalid_parameter(name, "is not supported by this route"),
+    };
+    let why = format!("applies only to {requests} in a strong namespace");
+    invalid_parameter(name, &why)
 }
 
 /// Decodes percent-encoding. Returns `None` if a `%` is not followed by two hexadecimal digits.

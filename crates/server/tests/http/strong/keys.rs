@@ -158,6 +158,7 @@ async fn eventual_namespace_rejects_the_operations_of_strong_ones() {
     assert_eq!(eventual.get("/watch").await.code(), "OTHER_KIND");
     let stale = eventual.get("/raw/a?read=stale").await;
     assert_eq!(stale.code(), "PARAMETER_INVALID");
+    assert!(text(&stale.json()["detail"]).contains("in a strong namespace"));
     let mut missing = Strong::connect(server.address, "none").await;
     assert_refused(&missing.txn(json!({})).await, 404, "NAMESPACE_NOT_FOUND");
 }

@@ -138,7 +138,10 @@ impl Strong<'_> {
         match verdict.results[..] {
             [OpResult::Locked { token }] => Ok(token),
             [OpResult::Busy { token }] => {
-                let detail = format!("the lock is held with the token {token}; wait and try again");
+                let detail = format!(
+                    "the lock is held with the token {token}; wait and try again, or delete the key \
+                     if it is an ordinary one without a lease"
+                );
                 Err(ServiceError::new(Code::LockHeld, detail))
             }
             _ => Err(ServiceError::unexpected_write_reply()),

@@ -273,7 +273,7 @@ fn precondition_failed(check: &Check) -> ServiceError {
         Check::Revision {
             is: Comparison::Equal,
             revision,
-        } => format!("the key's revision is not {revision}; read the key again"),
+        } => format!("the key has changed since revision {revision}, or is missing; read it again"),
         Check::Revision {
             is: Comparison::NotEqual,
             revision,
