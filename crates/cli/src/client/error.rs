@@ -153,7 +153,8 @@ impl ClientError {
                 404 if !self.is(Code::RouteNotFound) => Outcome::NotFound,
                 409 | 410 | 412 => Outcome::Precondition,
                 408 | 429 | 503 | 504 | 507 => Outcome::Unavailable,
-                _ if self.is(Code::ConditionUnsupported) => Outcome::Precondition,
+                // The code 4 would tell a script that another client has written first.
+                _ if self.is(Code::ConditionUnsupported) => Outcome::Error,
                 // The request is invalid on any server, or its token is missing or wrong.
                 400 | 401 | 413 | 414 | 416 | 422 | 431 => Outcome::Usage,
                 _ => Outcome::Error,
@@ -253,7 +254,7 @@ mod tests {
         };
         assert_eq!(outcome(404, "KEY_NOT_FOUND"), Outcome::NotFound);
         assert_eq!(outcome(409, "NAMESPACE_EXISTS"), Outcome::Precondition);
-        assert_eq!(outcome(422, "CONDITION_UNSUPPORTED"), Outcome::Precondition);
+        assert_eq!(outcome(422, "CONDITION_UNSUPPORTED"), Outcome::Error);
         assert_eq!(outcome(422, "TTL_INVALID"), Outcome::Usage);
         assert_eq!(outcome(401, "UNAUTHORIZED"), Outcome::Usage);
         assert_eq!(outcome(404, "ROUTE_NOT_FOUND"), Outcome::Error);

@@ -78,9 +78,9 @@ impl Lock {
     /// If the lock cannot be acquired or the program cannot be started.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let interrupts = Interrupts::listen()?;
-        let mut lease = match KeptLease::grant(client, &self.key, self.ttl()) {
+        let mut lease = match KeptLease::grant(client, &self.key, self.ttl()).context(NOT_RUN) {
             Ok(lease) => lease,
-            Err(error) => return fail_without_code_4(error.into(), format),
+            Err(error) => return fail_without_code_4(error, format),
         };
         let end = self
             .acquire(client, &mut lease, &interrupts, format)

@@ -81,7 +81,7 @@ fn conditional_writes_exit_with_4_and_change_nothing() {
     assert_eq!(strong.run(&["counter", "add", "k", "5"]).out, "7\n");
     let eventual = strong.server.run(&["put", "k", "1", "--if-absent"]);
     assert!(
-        eventual.code == 4 && eventual.err.contains("--mode strong"),
+        eventual.code == 1 && eventual.err.contains("--mode strong"),
         "{eventual:?}"
     );
 }
@@ -200,6 +200,15 @@ fn lock_takes_a_new_lease_if_the_first_one_ends_during_the_wait() {
     let mut grants = proxy.take_requests();
     grants.retain(|request| request.head.contains("/leases HTTP"));
     assert_eq!(grants.len(), 2);
+}
+
+#[test]
+fn lock_asks_the_next_server_if_the_response_to_its_grant_is_lost() {
+    let strong = Strong::start("1");
+    let silent = Proxy::start(|_| Vec::new());
+    let urls = format!("{},{}", silent.url, strong.server.url);
+    let ran = strong.run(&["--url", &urls, "lock", "l", "--ttl", "15m", "--", "true"]);
+    assert_eq!((ran.code, silent.take_requests().len()), (0, 1), "{ran:?}");
 }
 
 #[test]

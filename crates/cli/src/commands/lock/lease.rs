@@ -27,8 +27,17 @@ pub(super) struct KeptLease {
 impl KeptLease {
     /// Grants a lease for `key` and starts to keep it alive.
     pub(super) fn grant(client: &Client, key: &str, ttl: Duration) -> Result<Self, ClientError> {
-        let sent = Instant::now();
-        let id = client.grant(key, ttl.as_secs())?;
+        let mut servers_left = client.bases().len();
+        let (sent, id) = loop {
+            let sent = Instant::now();
+            servers_left -= 1;
+            match client.grant(key, ttl.as_secs()) {
+                // The client does not repeat a write that may have been applied. An unused lease is
+                // harmless, so this write can go to the next server.
+                Err(error) if error.is_transient() && servers_left > 0 => {}
+                granted => break (sent, granted?),
+            }
+        };
         let valid_until = Arc::new(Mutex::new(sent + ttl));
         let (_stop, stopped) = mpsc::channel();
         let renewer = Renewer {
