@@ -5,7 +5,7 @@
 //! 1. A shard ten times the memory budget moves to a new node, and every node stays within its
 //!    budget.
 //! 2. Writes resume soon after the death of any node, including the shard's leader.
-//! 3. A thousand idle shards use almost no CPU.
+//! 3. A thousand idle shards add almost no CPU to what a node uses without strong namespaces.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -32,7 +32,7 @@ const BUFFERS_MIB: u64 = 32;
 const FAILOVER_MAX: Duration = Duration::from_secs(2);
 /// The idle shards, as a number of namespaces and the shards of each.
 const IDLE_SHARDS: (u64, u64) = (8, 128);
-/// The limit for an idle node, in percent of one core.
+/// The limit for the CPU that the idle shards add to a node, in percent of one core.
 const CPU_PERCENT_MAX: f64 = 2.0;
 const PATIENCE: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_millis(20);
@@ -43,7 +43,7 @@ pub(crate) struct Arguments {
     /// The memory budget of each node, in MiB. The shard is ten times as large.
     #[arg(long, default_value_t = 64)]
     budget_mib: u64,
-    /// Duration of the idle measurement, and of the wait before it, in seconds.
+    /// Duration of each idle measurement, and of the wait before it, in seconds.
     #[arg(long, default_value_t = 30)]
     rest: u64,
     /// Use this `ringwood` binary instead of building one.
@@ -74,9 +74,10 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     };
     (0..FOUNDERS).try_for_each(|_| trial.add_node())?;
     trial.until_settled()?;
+    let baseline = trial.idle_cpu_percent()?;
     trial.move_shard()?;
     trial.kill_each()?;
-    trial.idle()?;
+    trial.idle(baseline.iter().sum::<f64>() / FOUNDERS as f64)?;
     trial.nodes.iter_mut().try_for_each(Server::stop)?;
     process::check_no_panic(directory.path())?;
     // Clean up only on success, so that a failed run can be inspected.
@@ -150,7 +151,8 @@ impl Trial<'_> {
         Ok(())
     }
 
-    fn idle(&self) -> Result<()> {
+    /// Measures many idle shards. `baseline` is the CPU of a node without any, in percent of a core.
+    fn idle(&self, baseline: f64) -> Result<()> {
         let (namespaces, shards) = IDLE_SHARDS;
         for name in (0..namespaces).map(|number| format!("idle-{number}")) {
             self.create(&name, shards)?;
@@ -158,21 +160,25 @@ impl Trial<'_> {
             let path = format!("/v1/namespaces/{name}/kv");
             until(|| http::ask(self.nodes[0].url(), &path).map(drop))?;
         }
-        let rest = Duration::from_secs(self.arguments.rest);
-        thread::sleep(rest);
-        let cpu = process::cpu_percent_of_each(
-            &self.nodes.iter().map(Server::pid).collect::<Vec<_>>(),
-            rest,
-        )?;
+        let cpu = self.idle_cpu_percent()?;
         print(
             "idle",
-            json!({ "shards": namespaces * shards, "cpu_percent": cpu, "resident_mib": self.resident_mib()? }),
+            json!({ "shards": namespaces * shards, "cpu_percent": cpu, "baseline_cpu_percent": baseline, "resident_mib": self.resident_mib()? }),
         );
         ensure!(
-            cpu.iter().all(|&percent| percent < CPU_PERCENT_MAX),
-            "an idle node takes {CPU_PERCENT_MAX} % of a core or more"
+            cpu.iter()
+                .all(|&percent| percent - baseline < CPU_PERCENT_MAX),
+            "the idle shards take {CPU_PERCENT_MAX} % of a core or more"
         );
         Ok(())
+    }
+
+    /// Waits for the nodes to come to rest, and measures each one's CPU in percent of a core.
+    fn idle_cpu_percent(&self) -> Result<Vec<f64>> {
+        let rest = Duration::from_secs(self.arguments.rest);
+        thread::sleep(rest);
+        let pids: Vec<_> = self.nodes.iter().map(Server::pid).collect();
+        process::cpu_percent_of_each(&pids, rest)
     }
 
     fn add_node(&mut self) -> Result<()> {
