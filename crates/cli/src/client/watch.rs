@@ -1,7 +1,7 @@
 //! Reads the stream of a watch, and continues it from its cursor on a new connection.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ringwood_api::json::WatchLine;
@@ -14,7 +14,9 @@ use super::{Client, ClientError, Expected, Reply, Request, Result, connection};
 
 /// The lifetime of one connection. The HTTP library cannot limit the time between two lines, so
 /// this is how a watch leaves a server that has stopped responding.
-const CONNECTION_TIME: Duration = Duration::from_secs(20);
+const CONNECTION_TIME: Duration = Duration::from_secs(15);
+/// A server sends a line every five seconds. After this long without one, it counts as down.
+const SILENCE_MAX: Duration = Duration::from_secs(7);
 
 /// The keys to watch.
 #[derive(Clone, Copy, Debug)]
@@ -66,7 +68,11 @@ impl Watch {
     /// [`ClientError`]. After a transient error, another call continues without a gap.
     pub(crate) fn next_line(&mut self) -> Result<Reply<WatchLine>> {
         if let Some(stream) = self.stream.take() {
+            let started = Instant::now();
             match self.read_line(stream) {
+                Err(ClientError::Lost { .. }) if started.elapsed() > SILENCE_MAX => {
+                    self.client.servers.skip(self.client.base());
+                }
                 Err(ClientError::Lost { .. }) => {}
                 line => return line,
             }
