@@ -220,7 +220,8 @@ pub struct Status {
 pub struct FollowerStatus {
     /// The member.
     pub member: GroupMember,
-    /// The number of entries of the leader's log that the member has not confirmed.
+    /// The number of entries of the leader's log that the member has not confirmed. If it has not
+    /// responded to this leader, only the entries of the leader's term count.
     pub lag: u64,
     /// Whether the member responded within the election timeout, not counting time at rest.
     pub is_active: bool,

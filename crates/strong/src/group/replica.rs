@@ -350,7 +350,7 @@ impl Replica {
         }
         self.clock.wake(turn.time());
         self.reads.reset(term.is_some());
-        self.leadership = term.map(Leadership::new);
+        self.leadership = term.map(|term| Leadership::new(term, self.raft.last().previous()));
         self.elections_won += u64::from(term.is_some());
     }
 

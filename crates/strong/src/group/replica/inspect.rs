@@ -1,5 +1,6 @@
 //! Read-only views of an open copy, for routing, status and tests.
 
+use ringwood_protocol::raft::Index;
 use ringwood_types::NodeId;
 
 use super::super::interface::{CopyState, FollowerStatus, Status};
@@ -19,9 +20,13 @@ impl Replica {
         let (hard, members, last) = (self.hard_state(), self.raft.members(), self.raft.last());
         let (voters, learners): (Vec<_>, Vec<_>) =
             (members.all().into_iter()).partition(|&member| members.has_voter(member));
+        let confirmed = |matched: Index| match &self.leadership {
+            Some(leadership) if matched == Index::ZERO => leadership.inherited,
+            _ => matched,
+        };
         let followers = self.raft.followers().map(|follower| FollowerStatus {
             member: follower.id.host(),
-            lag: last.beyond(follower.matched.max(self.record().floor.index)),
+            lag: last.beyond(confirmed(follower.matched)),
             is_active: follower.is_active,
             is_receiving_snapshot: (self.leadership.as_ref())
                 .is_some_and(|one| one.snapshots.contains_key(&follower.id)),

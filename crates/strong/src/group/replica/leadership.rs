@@ -32,6 +32,8 @@ const KEPT_APPENDS: usize = 4;
 #[derive(Debug, Default)]
 pub(super) struct Leadership {
     pub(super) term: Term,
+    /// The last entry of the earlier terms.
+    pub(super) inherited: Index,
     /// Whether the shard evaluates requests.
     pub(super) is_serving: bool,
     /// The requests that wait until the leader accepts writes.
@@ -68,9 +70,10 @@ pub(super) struct Pause {
 }
 
 impl Leadership {
-    pub(super) fn new(term: Term) -> Self {
+    pub(super) fn new(term: Term, inherited: Index) -> Self {
         Self {
             term,
+            inherited,
             ..Self::default()
         }
     }

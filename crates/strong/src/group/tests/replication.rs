@@ -53,6 +53,9 @@ fn a_resting_group_is_silent_and_survives_its_leader() {
     let value = value_of(cluster.call_leader(get("a", ReadMode::Leader)));
     assert_eq!(value.unwrap(), "1");
     assert!(cluster.now.since(crashed) < 2 * SECOND, "in simulated time");
+    let leader = cluster.leader();
+    let dead = cluster.status(leader).followers[0];
+    assert_eq!(dead.lag, 1, "it lacks only the first entry of the term");
     cluster.run_until(is_resting);
     cluster.start(0);
     cluster.converge();
