@@ -150,6 +150,7 @@ impl Driver {
                 kind,
                 payload,
             } => self.receive(from, kind, &payload),
+            Input::Disconnected(node) => self.peers.suspect(node),
             Input::Written(result) => {
                 let progress = self.writer.finish(self.now, &self.db, result);
                 self.on_write_progress(progress);

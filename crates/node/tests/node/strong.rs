@@ -110,6 +110,16 @@ fn writes_resume_within_two_seconds_when_a_resting_leader_falls_silent() {
 }
 
 #[test]
+fn write_waits_for_the_successor_of_a_leader_whose_connection_has_ended() {
+    let (mut world, leader) = resting_shard();
+    let other = (leader + 1) % 3;
+    world.isolated.insert(leader);
+    world.run_for(10);
+    world.input(other, Input::Disconnected(world.cluster.id(leader)));
+    world.call(other, put("a", "2")).unwrap();
+}
+
+#[test]
 fn restart_of_a_resting_leader_keeps_its_data_and_its_group_available() {
     let (mut world, leader) = resting_shard();
     world.restart(leader);

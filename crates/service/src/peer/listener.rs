@@ -69,6 +69,11 @@ pub trait RpcHandler: Send + Sync + 'static {
         let _ = (from, kind, payload);
     }
 
+    /// Handles the end of a connection from the member `from`. Must not block.
+    fn handle_disconnect(&self, from: NodeId) {
+        let _ = from;
+    }
+
     /// Like [`Self::handle_request`], for the [`Kind::Join`] request of a new node.
     fn handle_join(
         &self,
@@ -221,11 +226,13 @@ async fn serve_connection<O: RpcHandler>(
     // Memory is bounded by the permits that responses hold, and by the channel's capacity for those
     // without one.
     let (responses, pending) = mpsc::channel(PENDING_RESPONSES_MAX);
-    tokio::select! {
+    let why = tokio::select! {
         why = receive(&mut incoming, (node, &peer), (handler, generations), &responses) => why,
         why = send_responses(&mut write, pending) => why,
         why = watch_idle(&received) => why,
-    }
+    };
+    handler.handle_disconnect(node);
+    why
 }
 
 /// Returns the node id of a cluster member, or `None` for a new node.

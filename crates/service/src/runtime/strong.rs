@@ -158,6 +158,11 @@ impl StrongRuntime {
         }));
     }
 
+    /// Tells the driver that a connection from a peer has ended.
+    pub(super) fn disconnected(&self, from: NodeId) {
+        self.send(Message::Input(Input::Disconnected(from)));
+    }
+
     /// Queues a message. Returns `false` if the queue is full.
     fn send(&self, message: Message) -> bool {
         let messages = self.messages.get_or_init(|| {

@@ -71,6 +71,9 @@ pub enum Input {
         /// Its body.
         payload: Vec<u8>,
     },
+    /// A connection from this peer has ended, so its process may have died. Requests for it wait
+    /// until its next frame.
+    Disconnected(NodeId),
     /// The ticket of the latest [`Effect::Write`] has completed.
     Written(Result<(), ringwood_lsm::Error>),
     /// The job of an [`Effect::Run`] has ended.

@@ -141,6 +141,13 @@ impl Peers {
         link.is_reachable()
     }
 
+    /// Makes `node` unreachable until its next frame, as if it had been silent for a while.
+    pub(super) fn suspect(&mut self, node: NodeId) {
+        if let Some(link) = self.links.get_mut(&node) {
+            link.silent_ticks = link.silent_ticks.max(FRESH_TICKS + 1);
+        }
+    }
+
     /// Makes this node look restarted to its peers, so that they wake the groups that it led.
     /// This ends all sessions. Returns the peers, which will not answer the requests in flight.
     pub(super) fn announce_restart(&mut self) -> Vec<NodeId> {

@@ -164,6 +164,10 @@ impl RpcHandler for MemberRpcHandler {
         }
     }
 
+    fn handle_disconnect(&self, from: NodeId) {
+        self.driver.strong.disconnected(from);
+    }
+
     fn partitions(&self) -> Option<PartitionCount> {
         Some(self.node.identity().ring.partitions())
     }

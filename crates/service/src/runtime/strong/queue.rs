@@ -35,8 +35,8 @@ impl Message {
         match self {
             Self::Request(request, _) => MESSAGE_OVERHEAD + request.size(),
             Self::Input(Input::Frame { payload, .. }) => MESSAGE_OVERHEAD + payload.len(),
-            Self::Inspect(_) | Self::Refresh => MESSAGE_OVERHEAD,
-            Self::Input(_) => 0,
+            Self::Input(Input::Cancel(_) | Input::Drain) => 0,
+            _ => MESSAGE_OVERHEAD,
         }
     }
 }
