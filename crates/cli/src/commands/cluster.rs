@@ -171,6 +171,12 @@ impl Cluster {
                     output::info(format, "nothing was changed");
                     return Ok(Outcome::Error);
                 }
+                if cluster.shards.stuck > 0 {
+                    let listed: ShardsReply = client.get_json("/v1/cluster/shards")?;
+                    if let Some(warning) = rows::lost_shards(&listed.shards) {
+                        output::warn(format, &warning);
+                    }
+                }
                 change("accept-loss", wait.wait).run(client, &empty, format)?;
             }
             Self::Repair => repair(client, format)?,

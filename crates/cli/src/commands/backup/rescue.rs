@@ -91,13 +91,21 @@ fn report(rescued: &Rescued, format: Format) -> Result<()> {
         );
         output::warn(format, &warning);
     }
-    if shards_missing + shards_below_quorum > 0 {
-        let warning = format!(
-            "{shards_missing} shards of strong namespaces have no copy in these directories, and \
-             {shards_below_quorum} have too few, so the backup may lack acknowledged writes and \
-             contain partial transactions"
-        );
-        output::warn(format, &warning);
+    for (count, copies, consequence) in [
+        (shards_missing, "no copy", "lacks their keys"),
+        (
+            shards_below_quorum,
+            "too few copies",
+            "may lack acknowledged writes",
+        ),
+    ] {
+        if *count > 0 {
+            let warning = format!(
+                "{count} shards of strong namespaces have {copies} in these directories, so the \
+                 backup {consequence} and may contain partial transactions"
+            );
+            output::warn(format, &warning);
+        }
     }
     let json = json!({
         "backup": backup,

@@ -69,6 +69,20 @@ pub(super) fn stuck(cluster: &ClusterReply) -> String {
     }
 }
 
+/// Returns the warning that names the stuck shards, if there are any.
+pub(super) fn lost_shards(shards: &[ShardRow]) -> Option<String> {
+    let mut stuck = BTreeMap::<&str, Vec<String>>::new();
+    for row in shards.iter().filter(|row| row.state == "stuck") {
+        (stuck.entry(&row.namespace).or_default()).push(row.shard.to_string());
+    }
+    let names = stuck.iter().map(|(namespace, numbers)| {
+        let namespace = output::printable(namespace.as_bytes());
+        format!("{namespace} ({})", numbers.join(", "))
+    });
+    let names = Vec::from_iter(names).join(", ");
+    (!stuck.is_empty()).then(|| format!("these shards may lack acknowledged writes: {names}"))
+}
+
 /// Builds the table of the shards of strong namespaces.
 pub(super) fn shards(shards: &[ShardRow]) -> Vec<Vec<String>> {
     let text = |text: &str| output::printable(text.as_bytes());
@@ -189,8 +203,10 @@ pub(super) fn holders(found: &WhereReply) -> Vec<Vec<String>> {
         };
         vec![replica.node.clone(), state, last]
     });
-    let last = found.shard.map_or("VERSION", |_| "SHARD");
-    let last = format!("{last} (PARTITION {})", found.partition);
+    let last = match found.shard {
+        Some(_) => "SHARD".to_owned(),
+        None => format!("VERSION (PARTITION {})", found.partition),
+    };
     let head = titles(&["NODE", "STATE", &last]);
     [head].into_iter().chain(holders).collect()
 }
