@@ -118,6 +118,7 @@ pub use node::traffic::{HotKey, HotKeysReport, HotKeysRequest, KeyRate, Routed, 
 pub use offline::force_new_cluster::{OfflineMember, mark_lost_revisions};
 pub use offline::reset_clock::{expiry_filters, reset_clock};
 pub use offline::stopped_cluster::{Copies, StoppedCluster, StoppedClusterError};
+pub use offline::time_in_use::TimeInUse;
 pub use offline::user_key::{UserKey, UserKeys};
 pub use replica_acks::ReplicaAcks;
 pub use request::limits::KEY_LEN_MAX;

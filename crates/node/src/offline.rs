@@ -4,4 +4,5 @@
 pub(crate) mod force_new_cluster;
 pub(crate) mod reset_clock;
 pub(crate) mod stopped_cluster;
+pub(crate) mod time_in_use;
 pub(crate) mod user_key;

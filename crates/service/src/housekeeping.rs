@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use ringwood_node::TimeInUse;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::MissedTickBehavior;
 
@@ -31,6 +32,7 @@ async fn sweep(backend: &Backend) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut reclaiming: Option<JoinHandle<()>> = None;
+    let mut time_in_use = TimeInUse::default();
     loop {
         ticks.tick().await;
         // Sampling the state records when it changed, even if no client asks for it.
@@ -47,9 +49,11 @@ async fn sweep(backend: &Backend) {
         let sweep = move || {
             node.engine().check_directory();
             node.maintenance().sweep(node.now());
+            time_in_use.refresh(&node);
+            time_in_use
         };
         // The only possible error is a panic, which the panic hook has already reported.
-        let _ = spawn_blocking(sweep).await;
+        time_in_use = spawn_blocking(sweep).await.unwrap_or_default();
         if reclaiming.as_ref().is_none_or(JoinHandle::is_finished) {
             let node = backend.node.clone();
             reclaiming = Some(spawn_blocking(move || node.maintenance().reclaim_space()));

@@ -32,6 +32,7 @@ use crate::metadata::Metadata;
 use crate::namespace::Namespace;
 use crate::node::{DATA, SYSTEM};
 use crate::offline::reset_clock::expiry_filters;
+use crate::offline::time_in_use::TimeInUse;
 use crate::request::{Page, PageEntry};
 use crate::storage::catalog::Catalog;
 use crate::storage::{PREFIX_LEN, StoredKey, partition_range, time_reached};
@@ -133,7 +134,9 @@ impl StoppedCluster {
     /// the oldest one. `None` if no directory has recorded a time.
     #[must_use]
     pub fn stopped_at(&self) -> Option<UnixMillis> {
-        self.nodes.iter().filter_map(|node| node.time_reached).min()
+        let times = self.nodes.iter().filter_map(|node| node.time_reached);
+        // A node that has never written has the time 0.
+        times.filter(|&time| time > 0).min()
     }
 
     /// Returns the newest topology, or `None` for a standalone node.
@@ -301,7 +304,7 @@ impl StoppedNode {
             shards: open_shards(&db)?,
             identity: Identity::load(&system, &path)?.ok_or_else(not_a_node)?,
             catalog: Catalog::load(&system)?,
-            time_reached: time_reached(&system)?,
+            time_reached: time_reached(&system)?.max(TimeInUse::load(&system)?),
             topology: Metadata::replay(system)?,
             path,
             db,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringwood_lsm::Options;
-use ringwood_node::{Node, PartitionCount};
+use ringwood_node::{Node, PartitionCount, StoppedCluster, TimeInUse};
 use ringwood_server::ServerConfig;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -138,9 +138,13 @@ async fn rescued_directory_restores_into_a_node_with_fewer_partitions_than_shard
         transfer(&mut client, step).await;
     }
     let expected = accounts(&mut client, "bank").await;
+    let written_at = server.node.now();
+    TimeInUse::default().refresh(&server.node);
     let checkpoint = target.path().join("checkpoint");
     server.node.engine().checkpoint(&checkpoint).unwrap();
     let directories = [Options::new(checkpoint)];
+    let stopped_at = StoppedCluster::open(&directories).unwrap().stopped_at();
+    assert!(stopped_at >= Some(written_at - 60_000), "{stopped_at:?}");
     let rescued = ringwood_service::backup::rescue(&directories, &url, false, |_, _| ());
     assert_eq!(rescued.await.unwrap().shards_missing, 0);
 
