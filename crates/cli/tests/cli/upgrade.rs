@@ -8,6 +8,10 @@
 //! `fixtures/make-intents.sh` wrote a second fixture with release 0.5.0. It has node format 2, eight
 //! partitions and a namespace with default consistency levels. Only `n1` was running for the last
 //! write of each key, and it was killed while it held these writes as hints and intents.
+//!
+//! `fixtures/make-strong.sh` wrote a third fixture with release 0.6.0. It has node format 3, and a
+//! strong namespace with two shards that grew from one voter to three. `n3` missed the last
+//! transaction, and `n2` was killed.
 
 use std::path::Path;
 use std::process::Command;
@@ -56,6 +60,49 @@ fn a_cluster_of_release_0_5_0_keeps_its_default_levels_and_delivers_its_intents(
         assert_eq!(policy["write_consistency"], "all");
         assert_eq!(stdout(node, &["get", "-n", "levels", "ada"]), "token");
     }
+}
+
+#[test]
+fn a_cluster_of_release_0_6_0_keeps_the_keys_leases_and_history_of_its_shards() {
+    let directory = tempfile::tempdir().unwrap();
+    let nodes = start_fixture("strong-0.6.0.tar.gz", directory.path());
+    wait_until("all shards have a leader, and a key has expired", || {
+        let shards = get_json(&nodes[2], "/v1/cluster")["shards"].take();
+        (shards["count"] == 3 && shards["leaderless"] == 0)
+            && nodes[2].run(&["get", "-n", "bank", "expired"]).code == 3
+    });
+    let bank = |node, path: &str| get_json(node, &format!("/v1/namespaces/bank/{path}"));
+    let cursor = stdout(&nodes[0], &["get", "-n", "brief", "cursor"]);
+    for node in &nodes {
+        // A follower read shows this node's own copy.
+        let page = bank(node, "kv?prefix=account/&encoding=utf8&read=follower");
+        let items = page["items"].as_array().unwrap().iter();
+        let balances: Vec<_> = items.map(|item| &item["value"]).collect();
+        assert_eq!(balances, [&["85"][..], &["101"; 15]].concat());
+
+        let watch = ["watch", "-n", "bank", "--prefix", "job/", "--limit", "3"];
+        let changes = stdout(node, &[&watch[..], &["--cursor", &cursor]].concat());
+        let ends = changes.lines().map(|line| line.split_whitespace().last());
+        assert!(ends.flatten().eq(["queued", "running", "requested"]));
+    }
+    let session = bank(&nodes[2], "kv/session");
+    assert!(session["content_type"] == "text/plain" && !session["expires_at"].is_null());
+    let lock = bank(&nodes[2], "kv/lock");
+    let lease = bank(
+        &nodes[2],
+        &format!("leases/{}", lock["lease"].as_str().unwrap()),
+    );
+    assert!(lease["ttl"] == 3600 && lease["keys"] == 1, "{lease}");
+
+    // Revisions continue from the stored ones.
+    let revision = |entry: &Value| entry["revision"].as_str().unwrap().to_owned();
+    let old = revision(&lock);
+    stdout(
+        &nodes[1],
+        &["put", "-n", "bank", "lock", "x", "--if-revision", &old],
+    );
+    let new = revision(&bank(&nodes[0], "kv/lock"));
+    assert!(new.parse::<u64>().unwrap() > old.parse().unwrap());
 }
 
 /// Unpacks a fixture, and starts its nodes on new addresses.
