@@ -13,6 +13,14 @@ import httpx
 
 from nodes import node
 
+CONFIG = """
+# The default hooks only format the generated code.
+post_hooks: []
+# The generator does not support the stream of a watch. Each line of it is JSON.
+content_type_overrides:
+  application/x-ndjson: application/json
+"""
+
 
 def generate(binary: Path, package: Path) -> None:
     with node(binary) as url:
@@ -21,8 +29,7 @@ def generate(binary: Path, package: Path) -> None:
     package.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as folder:
         Path(folder, "openapi.json").write_bytes(document)
-        # The default hooks only format the generated code.
-        Path(folder, "config.yaml").write_text("post_hooks: []\n")
+        Path(folder, "config.yaml").write_text(CONFIG)
         # A warning means that the generator left out an operation or a schema.
         command = ["openapi-python-client", "generate", "--fail-on-warning", "--meta", "none"]
         command += ["--path", "openapi.json", "--config", "config.yaml"]
