@@ -1,6 +1,7 @@
 """Uses the operations of a strong namespace through the generated client."""
 
 import json
+from functools import partial
 from io import BytesIO
 
 from ringwood_client import Client, models
@@ -41,8 +42,11 @@ def use_strong(client: Client, contract: Contract) -> None:
 
 def compare_and_set(client: Client) -> str:
     put = raw_put_put_v_1_namespaces_ns_raw_key.sync_detailed
-    stored = put(NS, "a", client=client, body=File(BytesIO(b"1")), if_none_match="*")
-    again = put(NS, "a", client=client, body=File(BytesIO(b"2")), if_none_match="*")
+    # With an idempotency key, a node repeats a write that an election has interrupted.
+    claim = partial(put, NS, "a", client=client, if_none_match="*")
+    stored = claim(body=File(BytesIO(b"1")), idempotency_key="first")
+    assert stored.status_code == 204, stored.parsed
+    again = claim(body=File(BytesIO(b"2")), idempotency_key="second")
     expect_problem("PRECONDITION_FAILED", again.parsed)
     get = raw_get_get_v_1_namespaces_ns_raw_key.sync_detailed
     assert get(NS, "a", client=client, read="follower").headers["ETag"] == stored.headers["ETag"]
@@ -83,7 +87,7 @@ def watch(client: Client, contract: Contract, cursor: str) -> None:
 
 def lock(client: Client) -> None:
     grant = lease_grant_post_v_1_namespaces_ns_leases.sync
-    granted = grant(NS, client=client, body=models.LeaseBody(ttl=600))
+    granted = grant(NS, client=client, body=models.LeaseBody(ttl=600), idempotency_key="grant")
     lease = expect(models.LeaseReply, granted).lease
     acquire = lock_acquire_post_v_1_namespaces_ns_locks_key.sync
     acquired = acquire(NS, "l", client=client, body=models.LockBody(lease))
@@ -94,6 +98,8 @@ def lock(client: Client) -> None:
     ):
         assert expect(models.LeaseReply, describe(NS, lease, client=client)).keys == 1
     release = lock_release_delete_v_1_namespaces_ns_locks_key.sync
-    expect(models.LockReply, release(NS, "l", client=client, token=token))
-    revoked = lease_revoke_delete_v_1_namespaces_ns_leases_id.sync(NS, lease, client=client)
+    released = release(NS, "l", client=client, token=token, idempotency_key="release")
+    expect(models.LockReply, released)
+    revoke = lease_revoke_delete_v_1_namespaces_ns_leases_id.sync
+    revoked = revoke(NS, lease, client=client, idempotency_key="revoke")
     assert expect(models.RevokeReply, revoked).deleted == 0
