@@ -196,8 +196,10 @@ impl Task {
     fn perform(&mut self, effect: Effect) {
         match effect {
             Effect::Reply { id, outcome } => {
-                // The caller may have just stopped waiting.
-                let _ = self.replies.remove(&id).map(|reply| reply.send(outcome));
+                if let Some(reply) = self.replies.remove(&id) {
+                    // The caller may have just stopped waiting.
+                    let _ = reply.send(outcome);
+                }
             }
             Effect::Send(frame) => {
                 if let Some(cluster) = self.cluster.get() {
