@@ -162,7 +162,9 @@ fn outlives_the_engine_of_its_resting_leader() -> bool {
     let written = (node.engine()).write(&unrelated_batch(node, 1), Durability::Synced);
     assert!(written.is_err());
     world.run_until(|world| world.hosts[leader].statuses().is_empty());
-    world.call(leader, put("a", "2")).is_ok()
+    // A request would wake the followers too, so none is sent.
+    world.run_for(3000);
+    world.hosts.iter().any(|host| host.leads() > 0)
 }
 
 #[test]
