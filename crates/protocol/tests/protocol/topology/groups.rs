@@ -258,6 +258,7 @@ fn groups_3_restore_and_recovery_start_above_every_known_generation() {
 
 /// `RINGWOOD_WRITE_FIXTURE=1` writes the fixture if it does not exist.
 #[test]
+#[allow(clippy::disallowed_methods)] // The fixture is a real file.
 fn format_4_is_stable_and_begins_with_the_raise_to_protocol_5() {
     let path = format!(
         "{}/tests/fixtures/topology-4.snapshot",
