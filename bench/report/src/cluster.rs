@@ -64,18 +64,23 @@ pub struct Run {
 /// A line of the table of targets: its name, its goal, and the figure that one build reached.
 type Target = (&'static str, &'static str, Option<f64>);
 
+/// Computes the lines of one table of targets for a build.
+type Targets = fn(&Run, &str) -> Vec<Target>;
+
+fn ratio(over: Option<f64>, under: Option<f64>) -> Option<f64> {
+    Some(over? / under?)
+}
+
 impl Run {
     /// Computes the targets for one build. A figure is missing if one of its loads did not run.
-    fn targets(&self, build: &str) -> [Target; 18] {
+    fn targets(&self, build: &str) -> Vec<Target> {
         let own = |load, nodes, figure| self.median(build, nodes, load, figure);
         let etcd = |load| self.median(ETCD, 3, load, RATE);
         let baseline = |load| self.median(self.builds.get(1)?, 3, load, CPU);
-        let ratio = |a: Option<f64>, b: Option<f64>| Some(a? / b?);
         let put = |nodes| own("put", nodes, CPU);
         let cpu = |load| own(load, 3, CPU);
         let against_etcd = |load| ratio(own(load, 3, RATE), etcd(load));
-        let p99_against_etcd = |load| ratio(own(load, 3, P99), self.median(ETCD, 3, load, P99));
-        [
+        vec![
             (
                 "CPU of a put, 3 nodes / 1 node",
                 "≤ 3",
@@ -123,6 +128,17 @@ impl Run {
                 "< 10",
                 own("half-put", 3, P99),
             ),
+        ]
+    }
+
+    /// Computes the targets of strong namespaces for one build.
+    fn strong_targets(&self, build: &str) -> Vec<Target> {
+        let own = |load, nodes, figure| self.median(build, nodes, load, figure);
+        let against =
+            |load, figure| ratio(own(load, 3, figure), self.median(ETCD, 3, load, figure));
+        let against_etcd = |load| against(load, RATE);
+        let p99_against_etcd = |load| against(load, P99);
+        vec![
             (
                 "Strong puts per second / etcd",
                 "≥ 3",
@@ -168,11 +184,11 @@ impl Run {
     }
 
     /// Renders the targets for which the run has figures. Returns nothing if there are none.
-    fn table_of_targets(&self) -> String {
+    fn table_of_targets(&self, targets: Targets) -> String {
         let columns: Vec<_> = self
             .builds
             .iter()
-            .map(|build| self.targets(build))
+            .map(|build| targets(self, build))
             .collect();
         let mut lines = String::new();
         for (line, (name, goal, reached)) in columns.first().into_iter().flatten().enumerate() {
@@ -197,7 +213,7 @@ impl Results for Run {
     const NAME: &'static str = "cluster";
 
     fn page(&self) -> String {
-        self.page_titled("Clusters")
+        self.page_of("Clusters", Self::targets)
     }
 }
 
@@ -211,12 +227,12 @@ impl Results for StrongRun {
     const NAME: &'static str = "strong";
 
     fn page(&self) -> String {
-        self.0.page_titled("Strong namespaces")
+        self.0.page_of("Strong namespaces", Run::strong_targets)
     }
 }
 
 impl Run {
-    fn page_titled(&self, title: &str) -> String {
+    fn page_of(&self, title: &str, targets: Targets) -> String {
         let mut text = format!(
             "# {title}\n\nMedians of {} rounds of {} s, with {} connections and {} keys; {}.\n\n{}\
              | Load | System | Nodes | Per second | CPU µs each | p50 ms | p99 ms | Failed |\n\
@@ -226,7 +242,7 @@ impl Run {
             self.connections,
             self.keys,
             self.machine,
-            self.table_of_targets()
+            self.table_of_targets(targets)
         );
         for row in &self.rows {
             let figures = [RATE, CPU, P50, P99].map(|figure| number(row.median(figure)));

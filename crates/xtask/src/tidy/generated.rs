@@ -87,7 +87,8 @@ mod tests {
                 "docs/benchmarks/engines.json",
                 "docs/benchmarks/http.json",
                 "docs/benchmarks/counts.json",
-                "docs/benchmarks/cluster.json"
+                "docs/benchmarks/cluster.json",
+                "docs/benchmarks/strong.json"
             ]
         );
     }
