@@ -21,7 +21,7 @@ use super::routes::Action;
 
 /// Runs the handler for the route of `call`.
 pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
-    if let Some(namespace) = call.strong_namespace() {
+    if let Some(namespace) = call.strong_namespace()? {
         return Box::pin(strong::dispatch(call, namespace)).await;
     }
     if !call.is_read() {

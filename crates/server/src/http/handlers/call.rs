@@ -70,13 +70,14 @@ impl<'a> Call<'a> {
 
     /// Returns the namespace if it is strong, and the route has a handler for that mode. The default
     /// namespace is always eventual.
-    pub(super) fn strong_namespace(&mut self) -> Option<Arc<Namespace>> {
+    ///
+    /// A failed lookup is an error, because the mode decides which parameters and headers are valid.
+    pub(super) fn strong_namespace(&mut self) -> Result<Option<Arc<Namespace>>> {
         if self.route.namespace.is_none() || !self.route.action.depends_on_mode() {
-            return None;
+            return Ok(None);
         }
-        // The handler of eventual namespaces repeats a failed lookup, and reports its error.
-        self.resolved = self.namespace().ok();
-        self.resolved.take_if(|found| found.policy().is_strong())
+        self.resolved = Some(self.namespace()?);
+        Ok(self.resolved.take_if(|found| found.policy().is_strong()))
     }
 
     pub(super) fn is_read(&self) -> bool {

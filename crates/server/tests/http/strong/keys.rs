@@ -159,8 +159,16 @@ async fn eventual_namespace_rejects_the_operations_of_strong_ones() {
     let stale = eventual.get("/raw/a?read=stale").await;
     assert_eq!(stale.code(), "PARAMETER_INVALID");
     assert!(text(&stale.json()["detail"]).contains("in a strong namespace"));
+}
+
+#[tokio::test]
+async fn unknown_namespace_is_not_treated_as_eventual() {
+    let server = Running::start().await;
     let mut missing = Strong::connect(server.address, "none").await;
     assert_refused(&missing.txn(json!({})).await, 404, "NAMESPACE_NOT_FOUND");
+    for path in ["/raw/a?read=leader", "/kv?snapshot=true"] {
+        assert_eq!(missing.get(path).await.code(), "NAMESPACE_NOT_FOUND");
+    }
 }
 
 #[tokio::test]
