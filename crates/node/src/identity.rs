@@ -22,6 +22,9 @@ use crate::config::{ClusterParams, NodeConfig};
 use crate::cursor::Secret;
 use crate::error::OpenError;
 
+/// The system key with the id of the data directory in which this node last had strong namespaces.
+pub(crate) const DIRECTORY_KEY: &[u8] = b"strong-directory";
+
 const KEY: &[u8] = b"identity";
 
 /// The format version of a node's store. A store has the lowest one that describes its contents.

@@ -29,11 +29,11 @@ use ringwood_strong::driver::{Configuration, Driver, Effect, Input, NamespaceOpt
 use ringwood_strong::model::Now;
 use ringwood_wire::Reader;
 
+use crate::identity::DIRECTORY_KEY;
 use crate::identity::watermark::DurableWatermark;
 use crate::namespace::Namespace;
 use crate::node::Node;
 
-pub(crate) const DIRECTORY_KEY: &[u8] = b"strong-directory";
 /// The size of the watermark at the end of a frame, in bytes.
 const WATERMARK_LEN: usize = 16;
 /// How often a busy driver checks whether a namespace has reached or left its quota.

@@ -11,6 +11,7 @@ mod control;
 mod deadline;
 mod gauge_guard;
 mod limits;
+mod stage;
 mod waiters;
 
 pub use budget::{Budget, Reservation};
@@ -19,5 +20,6 @@ pub use control::RequestPermit;
 pub use deadline::Deadline;
 pub use gauge_guard::GaugeGuard;
 pub use limits::Limits;
+pub use stage::Stage;
 pub use waiters::WaiterPermit;
 pub(crate) use waiters::Waiters;

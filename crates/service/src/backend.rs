@@ -21,24 +21,13 @@ use ringwood_types::Epoch;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::admission::{Admission, Deadline, Limits};
+use crate::admission::{Admission, Deadline, Limits, Stage};
 use crate::error::{Result, ServiceError};
 use crate::runtime::{DiskJobError, Member, ReplicationDriver};
 use crate::telemetry::Health;
 
 /// How often to check whether this node has applied a topology.
 const EPOCH_POLL_INTERVAL: Duration = Duration::from_millis(2);
-
-/// The shutdown stage of a server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
-    /// Connections accept new requests.
-    Serving,
-    /// Connections finish their requests in flight and then close.
-    Draining,
-    /// Connections close immediately.
-    Closed,
-}
 
 /// The node and the runtime that executes its requests.
 pub(crate) struct Backend {

@@ -76,7 +76,7 @@ impl ServiceError {
         Self::new(Code::Internal, DETAIL)
     }
 
-    /// Like [`ServiceError::unexpected_reply`], for a write that may have been applied.
+    /// Like `ServiceError::unexpected_reply`, for a write that may have been applied.
     #[must_use]
     pub fn unexpected_write_reply() -> Self {
         Self::unexpected_reply().with_outcome(Outcome::Unknown)

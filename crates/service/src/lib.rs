@@ -33,7 +33,7 @@ pub mod runtime;
 mod service;
 pub mod telemetry;
 
-pub use backend::Stage;
+pub use admission::Stage;
 pub use context::RequestContext;
 pub use error::{Result, ServiceError};
 pub use service::Service;

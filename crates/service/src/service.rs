@@ -12,9 +12,10 @@ use tokio::sync::watch;
 use crate::admin::{
     ClusterControl, ClusterView, LatestPlan, Maintenance, MaintenanceSlot, Namespaces, Status,
 };
+use crate::admission::Stage;
 use crate::admission::{Limits, RequestPermit, WaiterPermit, Waiters};
 use crate::auth::{self, Credentials, Principal, TokenStore};
-use crate::backend::{Backend, Stage};
+use crate::backend::Backend;
 use crate::backup::{BackupRuntime, Backups};
 use crate::data::{Counters, Kv, Sets, Strong};
 use crate::error::Result;

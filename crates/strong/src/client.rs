@@ -11,6 +11,7 @@
 mod batch;
 mod cursor;
 mod cut;
+mod layout;
 mod lock;
 mod request;
 mod scan;
@@ -30,9 +31,8 @@ use scan::MergedScan;
 use watch::Watch;
 
 pub use cursor::{RangeToken, ScanCursor, WatchCursor, fuzz_cursors};
-pub use request::{
-    Layout, LockRequest, Request, Response, ScanPage, ScanRequest, WatchPage, WatchRequest,
-};
+pub use layout::Layout;
+pub use request::{LockRequest, Request, Response, ScanPage, ScanRequest, WatchPage, WatchRequest};
 
 /// A request to one shard. A client has at most one unanswered call to each shard.
 #[derive(Clone, Debug, PartialEq, Eq)]

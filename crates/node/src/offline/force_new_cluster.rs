@@ -25,11 +25,10 @@ use crate::bootstrap_state::BootstrapState;
 use crate::error::OpenError;
 use crate::identity::boot_ids::BootIds;
 use crate::identity::watermark::Watermarks;
-use crate::identity::{Identity, new_cluster_id};
+use crate::identity::{DIRECTORY_KEY, Identity, new_cluster_id};
 use crate::metadata::Metadata;
 use crate::node::SYSTEM;
 use crate::offline::reset_clock::expiry_filters;
-use crate::strong::DIRECTORY_KEY;
 
 const LOST_ENTRIES: &[u8] = b"lost entries";
 

@@ -8,7 +8,7 @@ use core::fmt;
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
 
 use super::feature::Feature;
-use super::group::{GROUPS_MAX, Generation, GroupId, GroupMember};
+use super::group::{GROUPS_MAX, Generation, Group, GroupId, GroupMember};
 use super::model::{REPLICAS_MAX, Settings};
 
 /// Uniquely identifies a command, so that a duplicate is applied only once.
@@ -362,7 +362,7 @@ pub enum Command {
         /// The requested generation. See [`Generation::for_new_namespace`].
         generation: Generation,
     },
-    /// Reports the voters of a group. See [`Group::report`](super::Group::report).
+    /// Reports the voters of a group. See [`Group::report`].
     GroupMembers {
         /// The group.
         group: GroupId,
@@ -760,3 +760,25 @@ impl fmt::Display for Refused {
 }
 
 impl core::error::Error for Refused {}
+
+impl Group {
+    /// Returns the command that reports a configuration, or `None` if the topology has nothing to
+    /// learn from it. The configuration must be committed and not joint. `index` is its position in
+    /// the log, and `epoch` is the [target epoch](Self::target_since) that it carries.
+    #[must_use]
+    pub fn report(
+        &self,
+        generation: Generation,
+        index: u64,
+        epoch: Epoch,
+        voters: &[GroupMember],
+    ) -> Option<Command> {
+        (self.learns_from(generation, index, epoch, voters)).then(|| Command::GroupMembers {
+            group: self.id,
+            generation,
+            index,
+            epoch,
+            voters: voters.to_vec(),
+        })
+    }
+}

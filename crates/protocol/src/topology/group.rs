@@ -19,8 +19,6 @@ use core::fmt;
 
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
 
-use super::command::Command;
-
 /// The maximum number of groups in a cluster.
 pub const GROUPS_MAX: usize = 4096;
 
@@ -155,26 +153,6 @@ impl Group {
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.reported_epoch >= self.target_since && same_members(&self.voters, &self.target)
-    }
-
-    /// Returns the command that reports a configuration, or `None` if the topology has nothing to
-    /// learn from it. The configuration must be committed and not joint. `index` is its position in
-    /// the log, and `epoch` is the [target epoch](Self::target_since) that it carries.
-    #[must_use]
-    pub fn report(
-        &self,
-        generation: Generation,
-        index: u64,
-        epoch: Epoch,
-        voters: &[GroupMember],
-    ) -> Option<Command> {
-        (self.learns_from(generation, index, epoch, voters)).then(|| Command::GroupMembers {
-            group: self.id,
-            generation,
-            index,
-            epoch,
-            voters: voters.to_vec(),
-        })
     }
 
     pub(super) fn learns_from(

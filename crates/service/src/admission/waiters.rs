@@ -10,7 +10,7 @@ use ringwood_api::error::Code;
 use tokio::sync::watch;
 
 use super::budget::{Budget, Reservation};
-use crate::backend::Stage;
+use super::stage::Stage;
 use crate::error::{Result, ServiceError};
 
 /// Counts the waiting requests, and ends them at shutdown.

@@ -25,7 +25,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::model::{Condition, Error, KeyRange, RangeState, Revision, Scan, ShardId};
 
-use super::request::Layout;
+use super::layout::Layout;
 
 /// The namespace that a text was issued for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,7 +10,8 @@ use ringwood_protocol::Time;
 use crate::model::{Error, KeyRange, OpResult, Operation, ShardId, Transaction, Verdict};
 use crate::shard::{ShardRequest, ShardResponse};
 
-use super::request::{Layout, LockRequest, Response, end_of_wait, millis_until};
+use super::layout::Layout;
+use super::request::{LockRequest, Response, end_of_wait, millis_until};
 use super::{Call, Outcome};
 
 /// The longest time between two attempts. It bounds how late a waiter learns that its own lease has

@@ -4,43 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_protocol::Time;
-use ringwood_types::NamespaceId;
 
 use crate::model::{
-    Event, Item, KeyRange, Lease, LeaseId, ReadMode, Record, Revision, Scan, ShardId, Sharding,
-    Transaction, Verdict,
+    Event, Item, KeyRange, Lease, LeaseId, ReadMode, Record, Revision, Scan, Transaction, Verdict,
 };
 
 use super::cursor::{RangeToken, ScanCursor, WatchCursor};
 
 /// The time that a waiting request reserves before its deadline, for its last call.
 const WAIT_MARGIN: Duration = Duration::from_millis(250);
-
-/// A strong namespace and its division into shards.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Layout {
-    /// The namespace.
-    pub namespace: NamespaceId,
-    /// The mapping from keys to shards.
-    pub sharding: Sharding,
-}
-
-impl Layout {
-    /// Returns the shards that can have keys in `range`, in order.
-    pub(super) fn shards_of(&self, range: &KeyRange) -> Vec<ShardId> {
-        let KeyRange { start, end } = range;
-        let only = if *range == KeyRange::key(start.clone()) {
-            Some(self.sharding.of_key(start))
-        } else if *range == KeyRange::prefix(start.clone()) {
-            self.sharding.of_prefix(start)
-        } else {
-            let pairs = start.iter().zip(end.iter().flatten());
-            let common = pairs.take_while(|(a, b)| a == b).count();
-            self.sharding.of_prefix(&start[..common])
-        };
-        only.map_or_else(|| self.sharding.shards().collect(), |shard| vec![shard])
-    }
-}
 
 /// A request to a strong namespace.
 #[derive(Clone, Debug)]

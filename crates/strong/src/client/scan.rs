@@ -15,7 +15,8 @@ use crate::shard::{ShardRequest, ShardResponse};
 use super::Call;
 use super::cursor::{RangeToken, ScanCursor, WatchCursor};
 use super::cut::Cut;
-use super::request::{Layout, ScanPage, ScanRequest};
+use super::layout::Layout;
+use super::request::{ScanPage, ScanRequest};
 
 /// Each shard is asked for twice its even share of the page, plus this many items. With hashed keys
 /// the merged page is then nearly always full.

@@ -19,7 +19,8 @@ use crate::model::{Change, Error, Event, KeyRange, Revision, ShardId};
 use crate::shard::{ShardRequest, ShardResponse};
 
 use super::cursor::WatchCursor;
-use super::request::{Layout, Response, WatchPage, WatchRequest, end_of_wait, millis_until};
+use super::layout::Layout;
+use super::request::{Response, WatchPage, WatchRequest, end_of_wait, millis_until};
 use super::{Call, Outcome};
 
 /// How long events wait for the backlog of a shard that does not respond.

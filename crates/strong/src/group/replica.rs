@@ -153,7 +153,7 @@ impl Replica {
         self.resign(now.monotonic, out);
         self.barriers.expire(end, out);
         self.redirect_reads(end, out);
-        self.watchers.redirect(true, out);
+        self.watchers.redirect(true, &mut out.responses);
         self.record().clone()
     }
 
@@ -262,7 +262,9 @@ impl Replica {
                 None => {}
             },
             Done::Backlog { id, result } => {
-                self.watchers.on_backlog(turn.time(), id, result, turn.out);
+                let now = turn.time();
+                self.watchers
+                    .on_backlog(now, id, result, &mut turn.out.responses);
             }
             Done::Chunk { to, read } => self.on_chunk_read(to, read, turn),
         }

@@ -10,7 +10,6 @@ use std::collections::BTreeMap;
 
 use ringwood_protocol::Time;
 
-use super::interface::Output;
 use crate::format::{Effects, Slot};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log::{self, Command, Entry, Store};
@@ -21,6 +20,9 @@ use crate::shard::{RequestId, ShardResponse};
 const SCAN_LEN_MAX: usize = 4 << 20;
 /// The bytes that an event counts in addition to its key and value.
 const EVENT_OVERHEAD: usize = 32;
+
+/// The list to which finished polls are added.
+type Responses = Vec<(RequestId, Result<ShardResponse, Error>)>;
 
 /// The polls that wait on one replica.
 #[derive(Debug, Default)]
@@ -173,23 +175,23 @@ impl Watchers {
         now: Time,
         id: RequestId,
         result: Result<Backlog, Error>,
-        out: &mut Output,
+        responses: &mut Responses,
     ) {
         let Some(mut poll) = self.polls.remove(&id) else {
             return;
         };
         let mut backlog = match result {
             Ok(Backlog(backlog)) => backlog,
-            Err(error) => return out.responses.push((id, Err(error))),
+            Err(error) => return responses.push((id, Err(error))),
         };
         let reaches_live_events = poll.backlog_end.take() == Some(backlog.through);
         if !reaches_live_events || backlog.is_full() {
-            return out.responses.push((id, Ok(backlog.into_response())));
+            return responses.push((id, Ok(backlog.into_response())));
         }
         backlog.events.append(&mut poll.events.events);
         poll.events.events = backlog.events;
         if poll.is_ready(now) {
-            out.responses.push((id, Ok(poll.events.into_response())));
+            responses.push((id, Ok(poll.events.into_response())));
         } else {
             self.make_due(poll.until);
             self.polls.insert(id, poll);
@@ -208,7 +210,7 @@ impl Watchers {
     }
 
     /// Ends a turn. Answers the polls that have events or have waited long enough.
-    pub(super) fn answer(&mut self, now: Time, out: &mut Output) {
+    pub(super) fn answer(&mut self, now: Time, responses: &mut Responses) {
         if let Some((events, through)) = self.applied.take() {
             let mut by_key = Vec::from_iter(0..events.len());
             by_key.sort_unstable_by_key(|&at| &events[at].key);
@@ -223,7 +225,7 @@ impl Watchers {
             return;
         }
         for (id, poll) in self.polls.extract_if(.., |_, poll| poll.is_ready(now)) {
-            out.responses.push((id, Ok(poll.events.into_response())));
+            responses.push((id, Ok(poll.events.into_response())));
         }
         let waiting = self.polls.values().filter(|one| one.backlog_end.is_none());
         self.due = waiting.map(|poll| poll.until).min();
@@ -231,10 +233,10 @@ impl Watchers {
 
     /// Sends the polls to other replicas, because this one receives no entries. With `all` unset, a
     /// poll that has events or is reading its backlog stays.
-    pub(super) fn redirect(&mut self, all: bool, out: &mut Output) {
+    pub(super) fn redirect(&mut self, all: bool, responses: &mut Responses) {
         let is_idle = |poll: &Poll| poll.backlog_end.is_none() && poll.events.events.is_empty();
         for (id, _) in self.polls.extract_if(.., |_, poll| all || is_idle(poll)) {
-            out.responses.push((id, Err(Error::NotLeader)));
+            responses.push((id, Err(Error::NotLeader)));
         }
     }
 

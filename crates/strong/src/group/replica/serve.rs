@@ -87,9 +87,9 @@ impl Replica {
             self.handle(Input::Read { id }, turn);
         }
         self.redirect_reads(turn.time(), turn.out);
-        self.watchers.answer(turn.time(), turn.out);
+        self.watchers.answer(turn.time(), &mut turn.out.responses);
         if self.leader().is_none() {
-            self.watchers.redirect(false, turn.out);
+            self.watchers.redirect(false, &mut turn.out.responses);
         }
     }
 

@@ -96,7 +96,8 @@ fn trial(mut nodes: Nodes, arguments: &Arguments, seed: u64) -> Result<Value> {
     let mut seeds = Draw(!seed);
     let mut draw = || Draw(seeds.below(u64::MAX));
     let mut own = Requests::new(urls.clone(), draw());
-    account::open_all(&mut own, &mut draw())?;
+    let keys = bank::keys().chain([counter::KEY.to_owned()]);
+    account::open_all(&mut own, &mut draw(), keys)?;
     let mut watcher = Watcher::start(&mut own, urls.clone(), draw())?;
     let mut spawn = |act: Act| -> Vec<_> {
         let writer = |_| Writer {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::super::cluster::{PATIENCE, POLL};
 use super::super::requests::{Outcome, Reply, Requests, Told};
-use super::{NAMESPACE, bank, counter};
+use super::NAMESPACE;
 use crate::draw::Draw;
 
 /// The balance with which every account is opened.
@@ -67,13 +67,16 @@ impl fmt::Display for Account {
     }
 }
 
-/// Creates all accounts and the counter in one transaction.
-pub(super) fn open_all(requests: &mut Requests, draw: &mut Draw) -> Result<()> {
+/// Opens the accounts with `keys` in one transaction.
+pub(super) fn open_all(
+    requests: &mut Requests,
+    draw: &mut Draw,
+    keys: impl Iterator<Item = String>,
+) -> Result<()> {
     let account = Account {
         writes: 0,
         balance: OPENING_BALANCE,
     };
-    let keys = bank::keys().chain([counter::KEY.to_owned()]);
     let puts: Vec<_> = keys.map(|key| account.put(&key)).collect();
     while !transact(requests, draw, &json!({ "then": puts }))? {
         thread::sleep(POLL);

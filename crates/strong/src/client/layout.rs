@@ -1,0 +1,31 @@
+//! The division of a strong namespace into shards.
+
+use ringwood_types::NamespaceId;
+
+use crate::model::{KeyRange, ShardId, Sharding};
+
+/// A strong namespace and its division into shards.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Layout {
+    /// The namespace.
+    pub namespace: NamespaceId,
+    /// The mapping from keys to shards.
+    pub sharding: Sharding,
+}
+
+impl Layout {
+    /// Returns the shards that can have keys in `range`, in order.
+    pub(super) fn shards_of(&self, range: &KeyRange) -> Vec<ShardId> {
+        let KeyRange { start, end } = range;
+        let only = if *range == KeyRange::key(start.clone()) {
+            Some(self.sharding.of_key(start))
+        } else if *range == KeyRange::prefix(start.clone()) {
+            self.sharding.of_prefix(start)
+        } else {
+            let pairs = start.iter().zip(end.iter().flatten());
+            let common = pairs.take_while(|(a, b)| a == b).count();
+            self.sharding.of_prefix(&start[..common])
+        };
+        only.map_or_else(|| self.sharding.shards().collect(), |shard| vec![shard])
+    }
+}
