@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 
 use crate::{binary, cargo, process};
 
-/// The latest release, 0.5.0.
-pub(crate) const LATEST: &str = "c4b7991";
+/// The latest release, 0.6.0.
+pub(crate) const LATEST: &str = "24b08e3";
 
 /// The crates whose API is a promise to users.
 const PUBLIC_LIBRARIES: [&str; 2] = ["ringwood-env", "ringwood-lsm"];

@@ -48,10 +48,17 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     ("ringwood-api", &[]),
+    ("ringwood-proto", &[]),
+    ("ringwood-client", &["ringwood-api", "ringwood-types"]),
+    (
+        "ringwood-redis",
+        &["ringwood-strong", "ringwood-wire", "ringwood-env"],
+    ),
     (
         "ringwood-service",
         &[
             "ringwood-backup",
+            "ringwood-redis",
             "ringwood-api",
             "ringwood-node",
             "ringwood-strong",
@@ -66,6 +73,8 @@ const MAY_USE: &[(&str, &[&str])] = &[
         "ringwood-server",
         &[
             "ringwood-service",
+            "ringwood-proto",
+            "ringwood-redis",
             "ringwood-api",
             "ringwood-node",
             "ringwood-strong",
@@ -79,6 +88,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "ringwood",
         &[
+            "ringwood-client",
             "ringwood-server",
             "ringwood-service",
             "ringwood-api",
@@ -113,13 +123,18 @@ const ONLY_IN: &[(&str, &[&str], &str)] = &[
     ),
     (
         "tokio",
-        &["ringwood-service", "ringwood-server", "ringwood"],
-        "only the service layer, the server and the binary are asynchronous",
+        &[
+            "ringwood-service",
+            "ringwood-server",
+            "ringwood-client",
+            "ringwood",
+        ],
+        "only the service layer, the server, the client and the binary are asynchronous",
     ),
     (
         "hyper",
-        &["ringwood-server", "ringwood"],
-        "only the server and the binary speak HTTP",
+        &["ringwood-server", "ringwood-client", "ringwood"],
+        "only the server, the client and the binary speak HTTP",
     ),
     ("rand", &[], "randomness comes in through env::Random"),
 ];

@@ -1,0 +1,3 @@
+//! Generates the Rust code.
+
+fn main() {}

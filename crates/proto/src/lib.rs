@@ -1,0 +1,1 @@
+//! The messages and services of the gRPC package `ringwood.v1`.
