@@ -1,1 +1,3 @@
 //! The Redis protocol and its commands, without I/O.
+
+pub mod resp;
