@@ -388,7 +388,7 @@ impl Cluster {
         let cx = &mut self.cx;
         cx.health.detector.handle(now, members);
         cx.outbox.push(Effect::Addresses);
-        self.feature_gate.on_topology(cx);
+        FeatureGate::on_topology(cx);
         self.registration.tick(cx, now);
         self.clock_skew.tick(cx, now);
         self.view_publisher.stage(cx);

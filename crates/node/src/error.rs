@@ -10,6 +10,7 @@ use std::time::Duration;
 use ringwood_lsm as lsm;
 use ringwood_protocol::intents::OwnerlessFailure;
 use ringwood_protocol::quorum::{Failure, read, write};
+use ringwood_protocol::topology::{Feature, Refused};
 use ringwood_strong::model as strong;
 use ringwood_types::{ContextError, PartitionCount, PartitionId, RecordError};
 
@@ -200,6 +201,13 @@ pub enum NodeError {
     /// another node.
     #[error("this node has not heard from its cluster yet; retry shortly or use another node")]
     NoView,
+
+    /// A member of the cluster runs a release that cannot handle the request.
+    #[error("{}", Refused::NotUpgraded { feature: *feature })]
+    NotUpgraded {
+        /// The feature that the request needs.
+        feature: Feature,
+    },
 
     /// The request needs replicas on other nodes, and the caller cannot reach other nodes.
     #[error("the key has replicas on other nodes, so this node cannot complete the request alone")]

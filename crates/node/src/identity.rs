@@ -12,6 +12,8 @@ pub(crate) mod boot_ids;
 pub(crate) mod watermark;
 
 use std::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, PoisonError};
 
 use ringwood_env::Random;
 use ringwood_lsm::{Batch, Db, Durability, Keyspace};
@@ -28,20 +30,57 @@ pub(crate) const DIRECTORY_KEY: &[u8] = b"strong-directory";
 const KEY: &[u8] = b"identity";
 
 /// The format version of a node's store. A store has the lowest one that describes its contents.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeFormat {
     /// Every release reads the store.
-    #[default]
     Baseline = 1,
     /// The store has a recorded protocol version, intents, or a policy with default consistency
     /// levels. It needs release 0.5.0.
     RecordedProtocol = 2,
     /// The store has a strong namespace, or metadata that can describe one. It needs release 0.6.0.
     StrongNamespaces = 3,
+    /// The store may have collections, the log entries of programs, or a namespace that the Redis
+    /// listener created. It needs release 0.7.0.
+    Programs = 4,
+}
+
+/// Raises the format of an open store.
+#[derive(Debug, Default)]
+pub(crate) struct FormatUpgrades {
+    /// A format that the store is known to have reached, or 0.
+    reached: AtomicU32,
+    /// Serialises upgrades, so that a lower format never overwrites a higher one.
+    lock: Mutex<()>,
+}
+
+impl FormatUpgrades {
+    /// Durably raises the format of the store to at least `format`, so that earlier releases refuse
+    /// the store. Only the first call for a format can wait for the disk.
+    pub(crate) fn raise(
+        &self,
+        identity: &Identity,
+        db: &Db,
+        system: &Keyspace,
+        format: NodeFormat,
+    ) -> ringwood_lsm::Result<()> {
+        if self.reached.load(Ordering::Acquire) >= format as u32 {
+            return Ok(());
+        }
+        let _guard = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let stored = system.get(KEY)?;
+        let stored = stored.and_then(|json| serde_json::from_slice::<StoredFormat>(&json).ok());
+        if stored.map_or(FIRST_FORMAT, |stored| stored.format) < format as u32 {
+            let mut batch = Batch::new().allow_on_full_disk();
+            batch.put(system.id(), KEY, &identity.to_json(format as u32))?;
+            db.write(&batch, Durability::Synced)?;
+        }
+        self.reached.fetch_max(format as u32, Ordering::Release);
+        Ok(())
+    }
 }
 
 const FIRST_FORMAT: u32 = NodeFormat::Baseline as u32;
-const FORMAT: u32 = NodeFormat::StrongNamespaces as u32;
+const FORMAT: u32 = NodeFormat::Programs as u32;
 
 /// A node's identity, and the parameters that were fixed when its cluster was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -143,25 +182,6 @@ impl Identity {
     /// Adds the identity to the batch that initializes a new store.
     pub(crate) fn store(&self, system: &Keyspace, batch: &mut Batch) -> ringwood_lsm::Result<()> {
         batch.put(system.id(), KEY, &self.to_json(FIRST_FORMAT))
-    }
-
-    /// Durably raises the format of the store to at least `format`, so that earlier releases refuse
-    /// the store.
-    pub(crate) fn upgrade_format(
-        &self,
-        db: &Db,
-        system: &Keyspace,
-        format: NodeFormat,
-    ) -> ringwood_lsm::Result<()> {
-        let stored = system.get(KEY)?;
-        let stored = stored.and_then(|json| serde_json::from_slice::<StoredFormat>(&json).ok());
-        if stored.map_or(FIRST_FORMAT, |stored| stored.format) >= format as u32 {
-            return Ok(());
-        }
-        let json = self.to_json(format as u32);
-        let mut batch = Batch::new().allow_on_full_disk();
-        batch.put(system.id(), KEY, &json)?;
-        db.write(&batch, Durability::Synced).map(drop)
     }
 
     fn to_json(self, format: u32) -> Vec<u8> {

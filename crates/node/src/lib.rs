@@ -106,7 +106,7 @@ pub use metadata::{
     Effect as MetadataEffect, Input as MetadataInput, Metadata, MetadataLog, ProposalResult,
 };
 pub use namespace::{
-    ConflictPolicy, DefaultLevel, Mode, Namespace, Policy, PolicyChange, TTL_SECONDS_MAX,
+    ConflictPolicy, Creator, DefaultLevel, Mode, Namespace, Policy, PolicyChange, TTL_SECONDS_MAX,
 };
 pub use node::Node;
 pub use node::maintenance::Maintenance;

@@ -15,7 +15,9 @@ use ringwood_types::NamespaceId;
 
 use crate::error::NodeError;
 
-pub use policy::{ConflictPolicy, DefaultLevel, Mode, Policy, PolicyChange, TTL_SECONDS_MAX};
+pub use policy::{
+    ConflictPolicy, Creator, DefaultLevel, Mode, Policy, PolicyChange, TTL_SECONDS_MAX,
+};
 use quota::{RateShare, SizeEstimate, TokenBucket};
 
 /// A namespace with the policy that it had when it was looked up.

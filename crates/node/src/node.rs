@@ -4,6 +4,7 @@
 //! other job belongs to a small role type that borrows the shared state. The roles for placement,
 //! namespace administration and maintenance are child modules of this one.
 
+mod features;
 mod idle;
 mod intent_state;
 pub(crate) mod maintenance;
@@ -31,9 +32,9 @@ use ringwood_protocol::topology::View;
 use ringwood_types::{Hlc, NodeId, PartitionId};
 
 use crate::error::NodeError;
-use crate::identity::Identity;
 use crate::identity::boot_ids::BootIds;
 use crate::identity::watermark::Watermarks;
+use crate::identity::{FormatUpgrades, Identity};
 use crate::namespace::Namespace;
 use crate::request::limits::Limits;
 use crate::scan::ScanCache;
@@ -112,6 +113,7 @@ pub(crate) struct NodeInner {
     pub(crate) counters: Counters,
     traffic: Traffic,
     pub(crate) identity: Identity,
+    format: FormatUpgrades,
     idle: IdleTracker,
     on_idle: fn(),
     pub(crate) limits: Limits,

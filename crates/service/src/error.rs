@@ -131,6 +131,7 @@ fn code_of(error: &NodeError) -> Code {
         NodeError::RateLimited { .. } => Code::RateLimited,
         NodeError::QuotaExceeded { .. } => Code::QuotaExceeded,
         NodeError::NoView => Code::Unavailable,
+        NodeError::NotUpgraded { .. } => Code::UpgradeRequired,
         NodeError::HasReplicas | NodeError::TooFewReplicas => Code::InsufficientReplicas,
         NodeError::Replicas(error) => code_of_replicas(error.why),
         NodeError::DamagedRecord { .. } => Code::CorruptData,

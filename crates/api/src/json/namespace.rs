@@ -96,6 +96,10 @@ pub struct Policy {
     pub requests_per_second: Option<u64>,
     /// The approximate storage quota, in bytes. Puts are rejected once it is reached.
     pub bytes_max: Option<u64>,
+    /// `redis` if the Redis listener created the namespace, which `FLUSHALL` then clears. The field
+    /// is read-only, and is ignored in a request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub created_by: Option<String>,
 }
 
 /// A change to the policy of a namespace. Omitted fields keep their values.

@@ -38,8 +38,6 @@ pub(super) struct FeatureGate {
     /// Each report with the time of its request.
     reports: BTreeMap<NodeId, (Time, VersionReport)>,
     next_poll: Time,
-    /// The format that the data directory is known to have reached.
-    format: NodeFormat,
 }
 
 impl FeatureGate {
@@ -104,22 +102,18 @@ impl FeatureGate {
 
     /// INVARIANT gate-2: upgrades the node format once the topology records a version. An earlier
     /// release then reports a newer directory, instead of damaged cluster metadata.
-    pub(super) fn on_topology(&mut self, cx: &Context) {
+    pub(super) fn on_topology(cx: &Context) {
         let format = match cx.metadata.topology() {
+            Some(one) if one.supports(Feature::Programs) => NodeFormat::Programs,
             Some(one) if one.supports(Feature::StrongNamespaces) => NodeFormat::StrongNamespaces,
             Some(one) if one.protocol() > BASELINE_PROTOCOL => NodeFormat::RecordedProtocol,
-            _ => NodeFormat::Baseline,
+            _ => return,
         };
-        if format <= self.format {
-            return;
-        }
-        let store = &cx.node.shared.store;
-        match (cx.node.identity()).upgrade_format(store.db(), store.system(), format) {
-            Ok(()) => self.format = format,
-            Err(error) => tracing::warn!(
+        if let Err(error) = cx.node.shared.upgrade_format(format) {
+            tracing::warn!(
                 %error,
                 "cannot upgrade the format of the data directory; retrying at the next topology change"
-            ),
+            );
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Namespace policies: consistency mode, conflict resolution, routing, TTL, durability and quotas.
 //!
 //! The JSON form of these types is both the HTTP representation and the stored format. Releases
-//! before 0.5.0 reject a policy with the fields for default consistency levels, and releases before
-//! 0.6.0 reject those for strong namespaces. These fields are therefore omitted while they are unset.
+//! before 0.5.0 reject a policy with the fields for default consistency levels, releases before 0.6.0
+//! reject those for strong namespaces, and releases before 0.7.0 reject `created_by`. These fields
+//! are therefore omitted while they are unset.
 
 use std::time::Duration;
 
@@ -111,6 +112,15 @@ impl From<DefaultLevel> for Level {
     }
 }
 
+/// The part of the server that has created a namespace on first use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Creator {
+    /// The Redis listener. `FLUSHALL` clears only these namespaces.
+    Redis,
+}
+
 /// The policy of a namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -153,6 +163,9 @@ pub struct Policy {
     pub requests_per_second: Option<u64>,
     /// Approximate stored size in bytes at which puts are rejected. `None`: unlimited.
     pub bytes_max: Option<u64>,
+    /// The part of the server that created the namespace. Clients can neither set nor change it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub created_by: Option<Creator>,
 }
 
 impl Default for Policy {
@@ -172,6 +185,7 @@ impl Default for Policy {
             value_len_max: None,
             requests_per_second: None,
             bytes_max: None,
+            created_by: None,
         }
     }
 }

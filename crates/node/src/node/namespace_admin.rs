@@ -189,12 +189,12 @@ impl NamespaceAdmin<'_> {
     /// reports a newer directory, instead of a damaged catalog.
     fn upgrade_format_for(self, policy: &Policy) -> Result<(), NodeError> {
         let format = match (policy.read_consistency, policy.write_consistency) {
+            _ if policy.created_by.is_some() => NodeFormat::Programs,
             _ if policy.is_strong() => NodeFormat::StrongNamespaces,
             (None, None) => return Ok(()),
             _ => NodeFormat::RecordedProtocol,
         };
-        let store = &self.shared.store;
-        Ok((self.shared.identity).upgrade_format(store.db(), store.system(), format)?)
+        Ok(self.shared.upgrade_format(format)?)
     }
 
     /// Drops a namespace with all its keys.

@@ -23,9 +23,9 @@ use super::{DATA, HINTS, Node, NodeInner, SYSTEM};
 use crate::bootstrap_state::BootstrapState;
 use crate::config::{ClusterParams, NodeConfig};
 use crate::error::OpenError;
-use crate::identity::Identity;
 use crate::identity::boot_ids::BootIds;
 use crate::identity::watermark::Watermarks;
+use crate::identity::{FormatUpgrades, Identity};
 use crate::request::limits::Limits;
 use crate::scan::ScanCache;
 use crate::storage::catalog::Catalog;
@@ -106,6 +106,7 @@ impl Node {
                 counters: Counters::default(),
                 traffic: Traffic::default(),
                 identity,
+                format: FormatUpgrades::default(),
                 idle: IdleTracker::default(),
                 on_idle: config.on_idle,
                 limits: Limits::of(&config),

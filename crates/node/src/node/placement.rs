@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Release;
 use std::sync::{Arc, PoisonError};
 
 use ringwood_protocol::quorum::{Health, Nodes, Replica, ReplicaSet, ReplicaTargets, Stage};
-use ringwood_protocol::topology::{Feature, NodeRole, NodeState, View, ViewNode};
+use ringwood_protocol::topology::{NodeRole, NodeState, View, ViewNode};
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
 use super::slow_peers::OpClass;
@@ -29,26 +29,9 @@ impl Node {
     pub fn placement(&self) -> PlacementView<'_> {
         self.shared.placement()
     }
-
-    /// Returns whether every member of the cluster supports `feature`. This is true on a standalone
-    /// node, and false on a member that has no view yet.
-    ///
-    /// In a cluster, a feature that is supported stays supported.
-    #[must_use]
-    pub fn supports(&self, feature: Feature) -> bool {
-        self.shared.supports(feature)
-    }
 }
 
 impl NodeInner {
-    /// See [`Node::supports`].
-    pub(crate) fn supports(&self, feature: Feature) -> bool {
-        match self.view.load().as_deref() {
-            Some(view) => view.supports(feature),
-            None => self.is_standalone(),
-        }
-    }
-
     pub(crate) fn placement(&self) -> PlacementView<'_> {
         PlacementView { shared: self }
     }

@@ -11,9 +11,9 @@
 //! Format 3 adds the commands that record a protocol version and control automatic rebalancing.
 //! Its snapshots end with `registers | protocol u16 | auto-rebalance u8`. Format 4 adds the commands
 //! for groups, and appends `groups | highest generation u16` to a snapshot. It begins with the command
-//! that records protocol 5, which a release with an earlier protocol must not be able to apply. Each
-//! command and snapshot is written in the lowest format that can hold it, so that earlier releases
-//! can read it.
+//! that records protocol 5, which a release with an earlier protocol must not be able to apply.
+//! Format 5 has the fields of format 4, and only does the same for protocol 6. Each command and
+//! snapshot is written in the lowest format that can hold it, so that earlier releases can read it.
 //!
 //! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
 //! count (u32), an optional value with a byte 0 or 1, and text or opaque bytes with their length
@@ -49,6 +49,7 @@ const FORMAT: u8 = 1;
 const FORMAT_WITH_REGISTERS: u8 = 2;
 const FORMAT_WITH_PROTOCOL: u8 = 3;
 const FORMAT_WITH_GROUPS: u8 = 4;
+const FORMAT_WITH_PROGRAMS: u8 = 5;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +67,7 @@ impl fmt::Display for Unreadable {
             Self::Format(found) => {
                 write!(
                     f,
-                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_GROUPS}"
+                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_PROGRAMS}"
                 )
             }
             Self::Malformed => f.write_str("the cluster metadata is corrupt"),
@@ -104,6 +105,9 @@ impl Command {
     fn format(&self) -> u8 {
         match self {
             Self::SetRegister { .. } => FORMAT_WITH_REGISTERS,
+            Self::RaiseProtocol { version } if *version >= Feature::Programs.protocol() => {
+                FORMAT_WITH_PROGRAMS
+            }
             Self::RaiseProtocol { version } if *version >= Feature::StrongNamespaces.protocol() => {
                 FORMAT_WITH_GROUPS
             }
@@ -181,7 +185,9 @@ impl Topology {
     }
 
     fn format(&self) -> u8 {
-        if self.supports(Feature::StrongNamespaces) {
+        if self.supports(Feature::Programs) {
+            FORMAT_WITH_PROGRAMS
+        } else if self.supports(Feature::StrongNamespaces) {
             FORMAT_WITH_GROUPS
         } else if self.protocol >= FIRST_RECORDED_PROTOCOL {
             FORMAT_WITH_PROTOCOL
@@ -230,7 +236,7 @@ impl Topology {
                 _ => AutoRebalance::Off,
             },
             groups: Arc::new(match format {
-                FORMAT_WITH_GROUPS => Groups {
+                FORMAT_WITH_GROUPS.. => Groups {
                     by_id: read_by_id(from, |group: &Group| group.id)?,
                     highest_generation: Encoded::read(from)?,
                 },
@@ -244,7 +250,7 @@ impl Topology {
 /// Checks the format byte, and returns it with the bytes after it.
 fn checked(bytes: &[u8]) -> Result<(u8, &[u8]), Unreadable> {
     match bytes.split_first() {
-        Some((&format @ (FORMAT..=FORMAT_WITH_GROUPS), rest)) => Ok((format, rest)),
+        Some((&format @ (FORMAT..=FORMAT_WITH_PROGRAMS), rest)) => Ok((format, rest)),
         Some((&other, _)) => Err(Unreadable::Format(other)),
         None => Err(Unreadable::Malformed),
     }
@@ -377,6 +383,7 @@ encoded_variants!(Feature {
     3 => CoordinatorRole {},
     4 => AutoRebalance {},
     5 => StrongNamespaces {},
+    6 => Programs {},
 });
 
 encoded_variants!(AutoRebalance {
@@ -562,7 +569,7 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[5, 0]), Err(Unreadable::Format(5)));
+        assert_eq!(Request::from_bytes(&[6, 0]), Err(Unreadable::Format(6)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
             Topology::from_snapshot(&[9]).err(),

@@ -28,6 +28,9 @@ pub enum Feature {
     AutoRebalance,
     /// A namespace is replicated by Raft groups and is strictly serializable.
     StrongNamespaces,
+    /// The leader of a shard runs programs, and a shard stores collections. Redis commands in a
+    /// strong namespace need both.
+    Programs,
 }
 
 impl Feature {
@@ -40,6 +43,7 @@ impl Feature {
             | Self::CoordinatorRole
             | Self::AutoRebalance => 4,
             Self::StrongNamespaces => 5,
+            Self::Programs => 6,
         }
     }
 
@@ -52,6 +56,7 @@ impl Feature {
             | Self::CoordinatorRole
             | Self::AutoRebalance => "0.5.0",
             Self::StrongNamespaces => "0.6.0",
+            Self::Programs => "0.7.0",
         }
     }
 }
@@ -64,6 +69,7 @@ impl fmt::Display for Feature {
             Self::CoordinatorRole => "the coordinator role",
             Self::AutoRebalance => "automatic rebalancing",
             Self::StrongNamespaces => "a strong namespace",
+            Self::Programs => "Redis data in a strong namespace",
         })
     }
 }

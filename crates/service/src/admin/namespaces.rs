@@ -3,7 +3,8 @@
 //! A standalone node changes its local catalog. In a cluster, the metadata Raft group commits the
 //! change, and the operation then waits briefly until the other nodes have applied it.
 //!
-//! Counters and sets each have a built-in namespace, which this module creates on first use.
+//! Counters, sets and the databases of the Redis protocol have built-in namespaces, which this
+//! module creates on first use.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,10 +12,10 @@ use std::time::Duration;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{NamespaceList, NamespaceReply};
 use ringwood_node::{
-    Cluster, ConflictPolicy, DEFAULT_NAMESPACE, DefaultLevel, Namespace, NodeError, Policy,
-    PolicyChange,
+    Cluster, ConflictPolicy, Creator, DEFAULT_NAMESPACE, DefaultLevel, Mode, Namespace, NodeError,
+    Policy, PolicyChange,
 };
-use ringwood_protocol::topology::{Command, Feature, Generation, Refused, Settings};
+use ringwood_protocol::topology::{Command, Feature, Generation, Settings};
 use tokio::time::{Instant, sleep};
 
 use super::commit::{commit, wait_for_namespace, wait_for_peers};
@@ -104,6 +105,8 @@ impl<'a> Namespaces<'a> {
         requested_replicas: Option<u8>,
     ) -> Result<NamespaceReply<Policy>> {
         self.check_default_levels([policy.read_consistency, policy.write_consistency])?;
+        // A client may have copied the policy of a built-in namespace.
+        policy.created_by = None;
         let replicas = self.replication_factor().await;
         if let Some(requested) = requested_replicas {
             check_replicas(requested, replicas, self.backend.member().is_none())?;
@@ -172,14 +175,30 @@ impl<'a> Namespaces<'a> {
     /// Rejects default consistency levels while a member may be unable to decode them. That member
     /// would ignore the whole policy.
     pub(crate) fn check_default_levels(self, levels: [Option<DefaultLevel>; 2]) -> Result<()> {
-        let (node, feature) = (&self.backend.node, Feature::DefaultLevels);
-        if levels == [None; 2] || node.supports(feature) {
-            return Ok(());
+        if levels != [None; 2] {
+            self.backend.node.require(Feature::DefaultLevels)?;
         }
-        if !node.placement().is_known() {
-            return Err(NodeError::NoView.into());
+        Ok(())
+    }
+
+    /// Resolves the namespace of a Redis database. If none has this name, it creates a strong
+    /// namespace with one shard, and marks it as created by the Redis listener.
+    pub(crate) async fn for_redis_database(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+    ) -> Result<Arc<Namespace>> {
+        match self.backend.node.namespace(name) {
+            Err(NodeError::NoSuchNamespace { .. }) => {}
+            found => return Ok(found?),
         }
-        Err(Refused::NotUpgraded { feature }.into())
+        self.backend.node.require(Feature::Programs)?;
+        let policy = Policy {
+            mode: Mode::Strong,
+            created_by: Some(Creator::Redis),
+            ..Policy::default()
+        };
+        self.add_built_in(context, name, policy).await
     }
 
     /// Resolves the namespace for a read of `data_type`. Returns `None` if the node is standalone
@@ -215,7 +234,11 @@ impl<'a> Namespaces<'a> {
             Some(_) => self.resolve(context, name)?,
             None => match self.backend.node.namespace(data_type.name) {
                 Err(NodeError::NoSuchNamespace { .. }) => {
-                    self.add_built_in(context, data_type).await?
+                    let policy = Policy {
+                        conflicts: data_type.conflicts,
+                        ..Policy::default()
+                    };
+                    self.add_built_in(context, data_type.name, policy).await?
                 }
                 found => found?,
             },
@@ -235,20 +258,16 @@ impl<'a> Namespaces<'a> {
     async fn add_built_in(
         self,
         context: &RequestContext<'_>,
-        data_type: DataType,
+        name: &str,
+        policy: Policy,
     ) -> Result<Arc<Namespace>> {
-        let policy = Policy {
-            conflicts: data_type.conflicts,
-            ..Policy::default()
-        };
-        let name = data_type.name.to_owned();
-        match self.add(context, name, policy, Generation::FIRST).await {
+        match (self.add(context, name.to_owned(), policy, Generation::FIRST)).await {
             Err(error) if error.code() == Code::NamespaceExists => {}
             created => return created,
         }
         // A concurrent request created the namespace. Wait until it reaches the local catalog.
         while Instant::now() < context.deadline.expires_at() {
-            match self.backend.node.namespace(data_type.name) {
+            match self.backend.node.namespace(name) {
                 Err(NodeError::NoSuchNamespace { .. }) => sleep(POLL_INTERVAL).await,
                 found => return Ok(found?),
             }

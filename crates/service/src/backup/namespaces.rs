@@ -68,6 +68,9 @@ impl<'a> RestoredNamespaces<'a> {
             self.backend.node.namespace_admin().check(name, &policy)?;
             let levels = [policy.read_consistency, policy.write_consistency];
             Namespaces::new(self.backend).check_default_levels(levels)?;
+            if policy.created_by.is_some() {
+                self.backend.node.require(Feature::Programs)?;
+            }
             if policy.is_strong() {
                 target.generation = Some(self.generation(target, request)?.get());
             }
@@ -124,10 +127,7 @@ impl<'a> RestoredNamespaces<'a> {
 
     /// Returns the lowest generation of a restored strong namespace, if this cluster can have one.
     fn generation(&self, target: &RestoreTarget, request: &RestoreBody) -> Result<Generation> {
-        let feature = Feature::StrongNamespaces;
-        if !self.backend.node.supports(feature) {
-            return Err(Refused::NotUpgraded { feature }.into());
-        }
+        self.backend.node.require(Feature::StrongNamespaces)?;
         let margin = (request.generation_margin).unwrap_or(Generation::DEFAULT_MARGIN);
         let entry = self.entry(target);
         let generation = entry.and_then(|entry| entry.restored_generation(margin));
@@ -263,14 +263,20 @@ impl<'a> RestoredNamespaces<'a> {
     }
 
     /// Returns the policy in the backup, with no more shards than this cluster has partitions.
+    ///
+    /// A copy under another name counts as created by the user, so `FLUSHALL` leaves it alone.
     fn policy(&self, target: &RestoreTarget) -> Result<Policy> {
-        let policy = self.entry(target).map(|one| one.policy.clone());
+        let entry = self.entry(target);
+        let policy = entry.map(|one| one.policy.clone());
         let mut policy: Policy =
             serde_json::from_value(policy.unwrap_or_default()).map_err(|cause| {
                 self.unreadable(&format!("the policy of {:?}", target.name), &cause)
             })?;
         let partitions = self.backend.node.identity().ring.partitions().get();
         policy.shards = policy.shards.map(|shards| shards.min(partitions));
+        if entry.is_some_and(|one| one.name != target.name) {
+            policy.created_by = None;
+        }
         Ok(policy)
     }
 

@@ -93,6 +93,26 @@ fn format_3_is_stable() {
 }
 
 #[test]
+fn format_5_begins_with_the_raise_to_protocol_6() {
+    let old = &include_bytes!("../../fixtures/topology-4.snapshot")[..];
+    let mut topology = Topology::from_snapshot(old).unwrap();
+    assert!(!topology.supports(Feature::Programs));
+
+    let (proposer, number) = (node(0x77), 1);
+    let id = CommandId { proposer, number };
+    let command = Command::RaiseProtocol { version: 6 };
+    let raise = Request { id, command };
+    assert_eq!(raise.to_bytes(), b"\x05\x77\0\0\0\0\0\0\0\x01\x29\x06\0");
+    topology.apply(&raise).unwrap();
+
+    let snapshot = topology.to_snapshot();
+    let stored = Topology::from_snapshot(&snapshot).unwrap();
+    assert_eq!(snapshot[0], 5);
+    assert!(stored.supports(Feature::Programs));
+    assert_eq!(stored.groups(), topology.groups());
+}
+
+#[test]
 fn join_makes_one_rebalance_due_and_a_manual_plan_stays_valid() {
     let mut cluster = Cluster::new(4);
     cluster.must(add_coordinator(9));

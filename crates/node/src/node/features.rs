@@ -1,0 +1,64 @@
+//! Keeps the features of this release away from earlier releases.
+//!
+//! A cluster uses a feature only after it has recorded that every member supports it. A node also
+//! raises the format of its data directory before it stores data that an earlier release would
+//! misread. A member does so when its cluster records a version, and a standalone node when it
+//! first needs the feature.
+
+use ringwood_protocol::topology::Feature;
+
+use super::{Node, NodeInner};
+use crate::error::NodeError;
+use crate::identity::NodeFormat;
+
+impl Node {
+    /// Returns whether every member of the cluster supports `feature`. This is true on a standalone
+    /// node, and false on a member that has no view yet.
+    ///
+    /// In a cluster, a feature that is supported stays supported.
+    #[must_use]
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.shared.supports(feature)
+    }
+
+    /// Checks that every member of the cluster supports `feature`.
+    ///
+    /// # Errors
+    /// [`NodeError::NotUpgraded`], or [`NodeError::NoView`] if this node cannot know yet.
+    pub fn require(&self, feature: Feature) -> Result<(), NodeError> {
+        match self.supports(feature) {
+            true => Ok(()),
+            false if self.placement().is_known() => Err(NodeError::NotUpgraded { feature }),
+            false => Err(NodeError::NoView),
+        }
+    }
+
+    /// Prepares the node for a request that writes with a program or stores elements. Earlier
+    /// releases refuse the data directory afterwards.
+    ///
+    /// The first call after a start reads the disk, and the first call on a directory syncs one
+    /// write. Later calls cost two atomic loads.
+    ///
+    /// # Errors
+    /// As [`require`](Self::require), or the errors of a synced write.
+    pub fn enable_programs(&self) -> Result<(), NodeError> {
+        self.require(Feature::Programs)?;
+        Ok(self.shared.upgrade_format(NodeFormat::Programs)?)
+    }
+}
+
+impl NodeInner {
+    /// See [`Node::supports`].
+    pub(crate) fn supports(&self, feature: Feature) -> bool {
+        match self.view.load().as_deref() {
+            Some(view) => view.supports(feature),
+            None => self.is_standalone(),
+        }
+    }
+
+    /// Durably raises the format of the data directory to at least `format`.
+    pub(crate) fn upgrade_format(&self, format: NodeFormat) -> ringwood_lsm::Result<()> {
+        let (db, system) = (self.store.db(), self.store.system());
+        self.format.raise(&self.identity, db, system, format)
+    }
+}
