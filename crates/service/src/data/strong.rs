@@ -5,8 +5,9 @@
 //! into an error where the caller has no other way to report it.
 //!
 //! `reads` has gets, scans and watches, `writes` has the writes of one key, batches and
-//! transactions, and `leases` has leases and locks.
+//! transactions, and `leases` has leases and locks. `increments` explains a failed increment.
 
+mod increments;
 mod leases;
 mod reads;
 mod writes;

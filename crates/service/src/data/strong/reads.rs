@@ -20,6 +20,8 @@ use crate::error::{Result, ServiceError};
 
 /// The size of the keys and values, in bytes, after which a step of a watch ends.
 const EVENTS_LEN: u32 = 256 << 10;
+/// The number of bytes of a key that an error message shows.
+const KEY_IN_MESSAGE_LEN: usize = 200;
 
 /// The client's choice of replica and freshness for a read.
 #[derive(Clone, Copy, Debug, Default)]
@@ -34,6 +36,7 @@ pub struct ReadOptions {
 /// The result of reading a key.
 #[derive(Clone, Debug)]
 pub struct KeyState {
+    key: Bytes,
     /// The value and its metadata, if the key exists.
     pub record: Option<Record>,
     /// The revision of the key's shard at the time of the read.
@@ -51,11 +54,24 @@ impl KeyState {
         let parse = |record: &Record| {
             let text = std::str::from_utf8(&record.value).ok();
             text.and_then(|text| text.parse().ok()).ok_or_else(|| {
-                let detail = "the value is not a decimal 64-bit integer; read it as a key";
+                let detail = format!(
+                    "the value of key {} is not a decimal 64-bit integer; read it as a key",
+                    key_in_message(&self.key)
+                );
                 ServiceError::new(Code::NotAnInteger, detail)
             })
         };
         self.record.as_ref().map(parse).transpose()
+    }
+}
+
+/// Quotes and escapes a key for an error message, and shortens a long one.
+pub(super) fn key_in_message(key: &[u8]) -> String {
+    let shown = &key[..key.len().min(KEY_IN_MESSAGE_LEN)];
+    let more = if shown.len() < key.len() { "…" } else { "" };
+    match std::str::from_utf8(shown) {
+        Ok(text) => format!("{text:?}{more}"),
+        Err(_) => format!("\"{}\"{more}", shown.escape_ascii()),
     }
 }
 
@@ -71,9 +87,13 @@ impl Strong<'_> {
         options: ReadOptions,
     ) -> Result<KeyState> {
         let mode = self.read_mode(options);
-        let request = Request::Get { key, mode };
+        let request = Request::Get {
+            key: key.clone(),
+            mode,
+        };
         match self.call(request, &context.deadline).await? {
             Response::Record { record, revision } => Ok(KeyState {
+                key,
                 record,
                 revision,
                 is_stale: matches!(mode, ReadMode::Stale { .. }),

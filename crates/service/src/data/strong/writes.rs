@@ -12,6 +12,7 @@ use ringwood_strong::model::{
 };
 
 use super::Strong;
+use super::increments::incremented_keys;
 use crate::admission::Admission;
 use crate::context::RequestContext;
 use crate::data::WriteOptions;
@@ -236,14 +237,19 @@ impl Strong<'_> {
         if let Some(key) = write.idempotency_key {
             transaction = transaction.with_idempotency_key(key);
         }
+        let incremented = incremented_keys(&transaction);
         let (request, durability) = (Request::Transact(transaction), write.options.durability);
         let backend = self.backend;
         match backend
             .strong(self.namespace, request, durability, &deadline)
-            .await?
+            .await
         {
-            Response::Verdict(verdict) => Ok(verdict),
-            _ => Err(ServiceError::unexpected_write_reply()),
+            Ok(Response::Verdict(verdict)) => Ok(verdict),
+            Ok(_) => Err(ServiceError::unexpected_write_reply()),
+            Err(error) => {
+                // The box keeps this rare path out of the future of every write.
+                Err(Box::pin(self.name_non_integer(context, &incremented, error.into())).await)
+            }
         }
     }
 }
