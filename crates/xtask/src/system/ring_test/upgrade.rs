@@ -3,6 +3,9 @@
 //! The clients of the ring test work throughout and check every response against their own
 //! history. After each node the cluster runs with mixed versions for a while, and a node of each
 //! version is killed and restarted, so that hints and repair cross the version boundary too.
+//! `commands` checks each release's command line against the other release's servers.
+
+mod commands;
 
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -60,6 +63,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     urls.set(nodes.iter().map(|node| node.url().to_owned()).collect());
     urls.until_whole()?;
     urls.create_siblings_namespace()?;
+    commands::check(&new, nodes[0].url(), directory.path(), "new-client")?;
 
     let shared = Shared::default();
     let mut clients: Vec<_> = (0..CLIENTS)
@@ -75,6 +79,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let checked = clients.iter_mut().map(Client::check);
     let checked = checked.sum::<Result<usize>>()?;
     check_replicas(&urls, &clients)?;
+    commands::check(&old, nodes[0].url(), directory.path(), "old-client")?;
     nodes.iter_mut().try_for_each(Server::stop)?;
     let answers = total_counts(&clients).to_json();
     println!(
