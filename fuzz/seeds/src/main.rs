@@ -59,11 +59,19 @@ const CONVERSATIONS: &[&str] = &[
     "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0",
 ];
 
+/// The first byte selects the limit and the size of a read.
+const RESP_REQUESTS: &[&str] = &[
+    "\x00*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$2\r\nhi\r\n*0\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\n",
+    "\x05AUTH \"a\\x41\\n\" 'b\\'c'\r\n\r\nPING\n",
+    "\x08POST / HTTP/1.1\r\nHost: localhost\r\n\r\nFLUSHALL\r\n",
+];
+
 fn main() -> Result<()> {
     let corpus = PathBuf::from(std::env::args_os().nth(1).ok_or("where to?")?);
     texts(&corpus, "http_target", TARGETS)?;
     texts(&corpus, "http_body", BODIES)?;
     texts(&corpus, "http_connection", CONVERSATIONS)?;
+    texts(&corpus, "resp_requests", RESP_REQUESTS)?;
     small_values(&corpus)?;
     peers(&corpus)?;
     topology(&corpus)?;

@@ -1,0 +1,118 @@
+//! [`Output`]: the encoded replies that a connection has not sent yet.
+
+use std::collections::VecDeque;
+use std::io::IoSlice;
+
+use bytes::{Buf, Bytes, BytesMut};
+
+use super::reply::{Protocol, Reply};
+
+/// Encoded replies of at least this size are queued without a copy.
+const SHARE_LEN_MIN: usize = 4 << 10;
+
+/// A queue of encoded replies. It is a [`Buf`], so one vectored write can send all of them.
+#[derive(Debug, Default)]
+pub struct Output {
+    /// The older bytes. No chunk is empty.
+    chunks: VecDeque<Bytes>,
+    chunks_len: usize,
+    /// The newest bytes, to which small replies are appended.
+    tail: BytesMut,
+}
+
+impl Output {
+    /// Appends a reply.
+    pub fn push(&mut self, reply: Reply, protocol: Protocol) {
+        match reply {
+            Reply::Encoded(bytes) if bytes.len() >= SHARE_LEN_MIN => {
+                self.seal_tail();
+                self.push_chunk(bytes);
+            }
+            reply => reply.encode(protocol, &mut self.tail),
+        }
+        // A large tail is freed once it is sent, instead of staying with the connection.
+        if self.tail.len() >= SHARE_LEN_MIN {
+            let tail = std::mem::take(&mut self.tail);
+            self.push_chunk(tail.freeze());
+        }
+    }
+
+    fn seal_tail(&mut self) {
+        if !self.tail.is_empty() {
+            let tail = self.tail.split();
+            self.push_chunk(tail.freeze());
+        }
+    }
+
+    fn push_chunk(&mut self, chunk: Bytes) {
+        self.chunks_len += chunk.len();
+        self.chunks.push_back(chunk);
+    }
+}
+
+impl Buf for Output {
+    fn remaining(&self) -> usize {
+        self.chunks_len + self.tail.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        self.chunks.front().map_or(&self.tail[..], |chunk| chunk)
+    }
+
+    fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
+        let chunks = self.chunks.iter().map(|chunk| &chunk[..]);
+        let chunks = chunks.chain((!self.tail.is_empty()).then_some(&self.tail[..]));
+        let mut count = 0;
+        for (slice, chunk) in slices.iter_mut().zip(chunks) {
+            *slice = IoSlice::new(chunk);
+            count += 1;
+        }
+        count
+    }
+
+    fn advance(&mut self, mut len: usize) {
+        while let Some(chunk) = self.chunks.front_mut() {
+            let taken = len.min(chunk.len());
+            chunk.advance(taken);
+            self.chunks_len -= taken;
+            len -= taken;
+            if !chunk.is_empty() {
+                return;
+            }
+            self.chunks.pop_front();
+        }
+        match len == self.tail.len() {
+            // Unlike `advance`, this keeps the whole capacity.
+            true => self.tail.clear(),
+            false => self.tail.advance(len),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partial_writes_yield_the_replies_in_order() {
+        let large = Reply::bulk(vec![b'x'; SHARE_LEN_MIN]);
+        let shared = Reply::Encoded(large.to_bytes(Protocol::Resp2));
+        let replies = [Reply::OK, shared, 1.into(), large, Reply::Null];
+        let expected = replies.clone().map(|one| one.to_bytes(Protocol::Resp2));
+        for write_len in [1, 7, 5000, usize::MAX] {
+            let (mut output, mut sent) = (Output::default(), Vec::new());
+            for reply in replies.clone() {
+                output.push(reply, Protocol::Resp2);
+            }
+            while output.has_remaining() {
+                let mut slices = [IoSlice::new(&[]); 3];
+                let count = output.chunks_vectored(&mut slices);
+                let offered = slices[..count].iter().flat_map(|slice| slice.iter());
+                let before = sent.len();
+                sent.extend(offered.take(write_len).copied());
+                output.advance(sent.len() - before);
+            }
+            assert_eq!(sent, expected.concat());
+        }
+    }
+}
