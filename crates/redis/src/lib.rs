@@ -1,3 +1,4 @@
 //! The Redis protocol and its commands, without I/O.
 
+pub mod command;
 pub mod resp;

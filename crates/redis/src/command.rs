@@ -1,0 +1,195 @@
+//! The table of commands, and the parts of a command that are needed before it runs.
+//!
+//! [`Command::parse`] makes the checks that Redis makes before it queues a command in a
+//! transaction: the name and the number of arguments. All other errors are results of running it.
+
+pub mod args;
+mod blocking;
+mod glob;
+mod scan;
+mod spec;
+mod table;
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+pub(crate) use self::blocking::{End, MultiPop, timeout};
+pub use self::glob::Glob;
+pub use self::scan::ScanOptions;
+pub use self::spec::{Group, KeyPositions, Scope, Spec};
+pub use self::table::Id;
+use crate::resp::ErrorReply;
+
+/// The number of bytes of a client's text that an error quotes.
+const QUOTED_LEN_MAX: usize = 128;
+
+/// The size of the longest name in the table is below this number of bytes.
+const NAME_LEN_MAX: usize = 32;
+
+/// A known command with an acceptable number of arguments.
+#[derive(Clone, Debug)]
+pub struct Command {
+    spec: &'static Spec,
+    args: Vec<Bytes>,
+}
+
+impl Spec {
+    /// Returns the supported commands and subcommands, family by family.
+    pub fn supported() -> impl Iterator<Item = &'static Self> + Clone {
+        table::SUPPORTED.iter()
+    }
+
+    /// Returns the row for `name`, in any letter case. The command may be unsupported.
+    #[must_use]
+    pub fn find(name: &[u8]) -> Option<&'static Self> {
+        static BY_NAME: LazyLock<Vec<&Spec>> = LazyLock::new(|| {
+            let mut specs: Vec<_> = Spec::supported().chain(table::UNSUPPORTED).collect();
+            specs.sort_unstable_by_key(|spec| (spec.name.len(), spec.name));
+            specs
+        });
+        let mut buffer = [0; NAME_LEN_MAX];
+        let lower = buffer.get_mut(..name.len())?;
+        lower.copy_from_slice(name);
+        lower.make_ascii_lowercase();
+        let at = BY_NAME.binary_search_by_key(&(lower.len(), &*lower), |spec| {
+            (spec.name.len(), spec.name.as_bytes())
+        });
+        Some(BY_NAME[at.ok()?])
+    }
+
+    /// Returns the error for a wrong number of arguments.
+    #[must_use]
+    pub fn arity_error(&self) -> ErrorReply {
+        let name = self.name;
+        ErrorReply::new(format!(
+            "ERR wrong number of arguments for '{name}' command"
+        ))
+    }
+}
+
+impl Command {
+    /// Looks up the command that `args` starts with.
+    ///
+    /// # Errors
+    /// If the command is unknown or unsupported, or has the wrong number of arguments.
+    pub fn parse(args: Vec<Bytes>) -> Result<Self, ErrorReply> {
+        let name = args.first().filter(|name| !name.contains(&b'|'));
+        let found = name.and_then(|name| Spec::find(name));
+        let mut spec = found.ok_or_else(|| unknown(&args))?;
+        if spec.scope == Scope::Unsupported {
+            return Err(unsupported(spec));
+        }
+        if spec.flags & spec::CONTAINER != 0
+            && let Some(subcommand) = args.get(1)
+        {
+            let name = [spec.name.as_bytes(), b"|", subcommand].concat();
+            spec = Spec::find(&name).ok_or_else(|| {
+                let subcommand = quoted(subcommand, QUOTED_LEN_MAX);
+                let container = spec.name.to_uppercase();
+                ErrorReply::new(format!(
+                    "ERR unknown subcommand '{subcommand}' of {container}"
+                ))
+            })?;
+        }
+        match spec.accepts(args.len()) {
+            true => Ok(Self { spec, args }),
+            false => Err(spec.arity_error()),
+        }
+    }
+
+    /// Returns the command's row of the table.
+    #[must_use]
+    pub const fn spec(&self) -> &'static Spec {
+        self.spec
+    }
+
+    /// Returns all arguments. The first is the name of the command.
+    #[must_use]
+    pub fn args(&self) -> &[Bytes] {
+        &self.args
+    }
+
+    /// Returns the keys that the command may read or write. A key can occur more than once. If the
+    /// number of keys is invalid, the command fails when it runs, and this omits those keys.
+    pub fn keys(&self) -> impl Iterator<Item = &Bytes> + Clone {
+        let args = &self.args[..];
+        let (single, many, step) = match self.spec.keys {
+            KeyPositions::None => (None, None, 1),
+            KeyPositions::Range { first, last, step } => {
+                let from_end = args.len().saturating_sub(last.unsigned_abs().into());
+                let last = usize::try_from(last).unwrap_or(from_end);
+                (None, args.get(first.into()..=last), step.into())
+            }
+            KeyPositions::Counted {
+                count_at,
+                has_destination,
+            } => {
+                let rest = &args[usize::from(count_at)..];
+                let count = args::integer(&rest[0]).ok();
+                let keys = count.and_then(|count| rest.get(1..=usize::try_from(count).ok()?));
+                (has_destination.then(|| &args[1]), keys, 1)
+            }
+            KeyPositions::Sort => (Some(&args[1]), sort_destination(&args[2..]), 1),
+        };
+        (single.into_iter()).chain(many.unwrap_or_default().iter().step_by(step))
+    }
+
+    /// Returns how long a blocking command may wait, or `None` for any other command. A duration
+    /// of zero means that there is no limit.
+    ///
+    /// A program makes one attempt of a blocking command, and returns a null if there is no
+    /// element. The inner error is the one that such an attempt would return.
+    #[must_use]
+    pub fn blocking(&self) -> Option<Result<Duration, ErrorReply>> {
+        (self.spec.blocks()).then(|| blocking::limit(self.spec.id, &self.args))
+    }
+}
+
+/// Returns the argument of the last `STORE` among the options of `SORT`.
+fn sort_destination(mut options: &[Bytes]) -> Option<&[Bytes]> {
+    let mut destination = None;
+    while let Some((option, rest)) = options.split_first() {
+        let (values, rest) = match &*args::Keyword::new(option) {
+            b"limit" => rest.split_at_checked(2)?,
+            b"by" | b"get" | b"store" => rest.split_at_checked(1)?,
+            _ => rest.split_at(0),
+        };
+        if option.eq_ignore_ascii_case(b"store") {
+            destination = Some(values);
+        }
+        options = rest;
+    }
+    destination
+}
+
+fn unknown(args: &[Bytes]) -> ErrorReply {
+    let name = quoted(args.first().map_or(&[], |name| name), QUOTED_LEN_MAX);
+    let mut list = String::new();
+    for arg in args.iter().skip(1) {
+        if list.len() >= QUOTED_LEN_MAX {
+            break;
+        }
+        list += &format!("'{}' ", quoted(arg, QUOTED_LEN_MAX - list.len()));
+    }
+    ErrorReply::new(format!(
+        "ERR unknown command '{name}', with args beginning with: {list}"
+    ))
+}
+
+fn unsupported(spec: &Spec) -> ErrorReply {
+    let name = spec.name.to_uppercase();
+    ErrorReply::new(match spec.group {
+        Group::Generic | Group::Server => format!("ERR Ringwood does not support {name}"),
+        group => format!(
+            "ERR Ringwood does not support {}, so {name} is not available",
+            group.title()
+        ),
+    })
+}
+
+/// Returns up to `len_max` bytes of a client's text, for an error.
+pub(crate) fn quoted(text: &[u8], len_max: usize) -> String {
+    String::from_utf8_lossy(&text[..text.len().min(len_max)]).into_owned()
+}

@@ -1,0 +1,291 @@
+//! The command table: every command that the Redis listener recognises.
+//!
+//! A row gives the name, the arity, the scope, the positions of the keys, the flags, a summary and,
+//! after a slash, the intended differences from Redis 7.2. `docs/reference/redis-commands.md` is
+//! generated from the table.
+
+use super::spec::{BLOCKING, CONTAINER, EVENTUAL, FAST, Group, KeyPositions, Scope, Spec, WRITE};
+
+const NONE: KeyPositions = KeyPositions::None;
+const ONE: KeyPositions = range(1, 1, 1);
+const TWO: KeyPositions = range(1, 2, 1);
+const ALL: KeyPositions = range(1, -1, 1);
+const SORT: KeyPositions = KeyPositions::Sort;
+const STORE_COUNTED: KeyPositions = KeyPositions::Counted {
+    count_at: 2,
+    has_destination: true,
+};
+
+const fn range(first: u8, last: i8, step: u8) -> KeyPositions {
+    KeyPositions::Range { first, last, step }
+}
+
+const fn counted(count_at: u8) -> KeyPositions {
+    KeyPositions::Counted {
+        count_at,
+        has_destination: false,
+    }
+}
+
+macro_rules! commands {
+    ($($group:ident {$(
+        $id:ident $name:literal $arity:literal $scope:ident $keys:expr, [$($flag:ident)*]
+        $summary:literal $(/ $differences:literal)?;
+    )*})*) => {
+        /// Identifies a supported command.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Id {
+            $($(#[doc = $summary] $id,)*)*
+            /// Any command with [`Scope::Unsupported`].
+            Unsupported,
+        }
+
+        pub(super) static SUPPORTED: &[Spec] = &[$($(Spec {
+            id: Id::$id,
+            name: $name,
+            arity: $arity,
+            group: Group::$group,
+            scope: Scope::$scope,
+            keys: $keys,
+            summary: $summary,
+            differences: concat!($($differences)?),
+            flags: 0 $(| $flag)*,
+        },)*)*];
+    };
+}
+
+macro_rules! unsupported {
+    ($($group:ident: $($name:literal)*;)*) => {
+        pub(super) static UNSUPPORTED: &[Spec] = &[$($(Spec {
+            id: Id::Unsupported,
+            name: $name,
+            arity: -1,
+            group: Group::$group,
+            scope: Scope::Unsupported,
+            keys: NONE,
+            summary: "",
+            differences: "",
+            flags: 0,
+        },)*)*];
+    };
+}
+
+commands! {
+    String {
+        Append "append" 3 Keys ONE, [WRITE FAST] "Appends bytes to a string.";
+        Decr "decr" 2 Keys ONE, [WRITE FAST] "Subtracts 1 from an integer.";
+        DecrBy "decrby" 3 Keys ONE, [WRITE FAST] "Subtracts a number from an integer.";
+        Get "get" 2 Keys ONE, [FAST EVENTUAL] "Returns a string.";
+        GetDel "getdel" 2 Keys ONE, [WRITE FAST] "Returns a string and deletes it.";
+        GetEx "getex" -2 Keys ONE, [WRITE FAST] "Returns a string and changes its expiry.";
+        GetRange "getrange" 4 Keys ONE, [EVENTUAL] "Returns a part of a string.";
+        GetSet "getset" 3 Keys ONE, [WRITE FAST] "Replaces a string and returns the old one.";
+        Incr "incr" 2 Keys ONE, [WRITE FAST] "Adds 1 to an integer.";
+        IncrBy "incrby" 3 Keys ONE, [WRITE FAST] "Adds a number to an integer.";
+        IncrByFloat "incrbyfloat" 3 Keys ONE, [WRITE FAST] "Adds a number to a decimal fraction."
+            / "The sum is exact to 17 decimal places if the numbers are below 10^20, and is a 64-bit float otherwise. Redis uses the platform's `long double`, so the last digits can differ.";
+        Lcs "lcs" -3 Keys TWO, [] "Finds the longest common subsequence of two strings."
+            / "The product of the two lengths is limited to 16 million.";
+        MGet "mget" -2 Keys ALL, [FAST EVENTUAL] "Returns several strings.";
+        MSet "mset" -3 Keys range(1, -1, 2), [WRITE EVENTUAL] "Sets several strings.";
+        MSetNx "msetnx" -3 Keys range(1, -1, 2), [WRITE] "Sets several strings if none of the keys exists.";
+        PSetEx "psetex" 4 Keys ONE, [WRITE EVENTUAL] "Sets a string that expires after some milliseconds.";
+        Set "set" -3 Keys ONE, [WRITE EVENTUAL] "Sets a string.";
+        SetEx "setex" 4 Keys ONE, [WRITE EVENTUAL] "Sets a string that expires after some seconds.";
+        SetNx "setnx" 3 Keys ONE, [WRITE FAST] "Sets a string if the key does not exist.";
+        SetRange "setrange" 4 Keys ONE, [WRITE] "Overwrites a part of a string.";
+        StrLen "strlen" 2 Keys ONE, [FAST EVENTUAL] "Returns the size of a string.";
+        SubStr "substr" 4 Keys ONE, [EVENTUAL] "Is another name for `GETRANGE`.";
+    }
+    Bitmap {
+        BitCount "bitcount" -2 Keys ONE, [] "Counts the bits of a string that are 1.";
+        BitField "bitfield" -2 Keys ONE, [WRITE] "Reads and changes integers at bit offsets of a string.";
+        BitFieldRo "bitfield_ro" -2 Keys ONE, [FAST] "Reads integers at bit offsets of a string.";
+        BitOp "bitop" -4 Keys range(2, -1, 1), [WRITE] "Combines strings bit by bit and stores the result.";
+        BitPos "bitpos" -3 Keys ONE, [] "Finds the first bit with a given value.";
+        GetBit "getbit" 3 Keys ONE, [FAST] "Returns one bit of a string.";
+        SetBit "setbit" 4 Keys ONE, [WRITE] "Changes one bit of a string.";
+    }
+    Hash {
+        HDel "hdel" -3 Keys ONE, [WRITE FAST] "Deletes fields.";
+        HExists "hexists" 3 Keys ONE, [FAST] "Tests whether a field exists.";
+        HGet "hget" 3 Keys ONE, [FAST] "Returns the value of a field.";
+        HGetAll "hgetall" 2 Keys ONE, [] "Returns all fields with their values.";
+        HIncrBy "hincrby" 4 Keys ONE, [WRITE FAST] "Adds a number to the integer in a field.";
+        HIncrByFloat "hincrbyfloat" 4 Keys ONE, [WRITE FAST] "Adds a number to the decimal fraction in a field."
+            / "The precision is that of `INCRBYFLOAT`.";
+        HKeys "hkeys" 2 Keys ONE, [] "Returns all fields.";
+        HLen "hlen" 2 Keys ONE, [FAST] "Returns the number of fields.";
+        HMGet "hmget" -3 Keys ONE, [FAST] "Returns the values of several fields.";
+        HMSet "hmset" -4 Keys ONE, [WRITE FAST] "Sets fields and returns `OK`.";
+        HRandField "hrandfield" -2 Keys ONE, [] "Returns random fields.";
+        HScan "hscan" -3 Keys ONE, [] "Returns a page of fields with their values.";
+        HSet "hset" -4 Keys ONE, [WRITE FAST] "Sets fields and returns the number of new ones.";
+        HSetNx "hsetnx" 4 Keys ONE, [WRITE FAST] "Sets a field if it does not exist.";
+        HStrLen "hstrlen" 3 Keys ONE, [FAST] "Returns the size of a field's value.";
+        HVals "hvals" 2 Keys ONE, [] "Returns the values of all fields.";
+    }
+    List {
+        BLMove "blmove" 6 Keys TWO, [WRITE BLOCKING] "Waits until `LMOVE` finds an element.";
+        BLMPop "blmpop" -5 Keys counted(2), [WRITE BLOCKING] "Waits until `LMPOP` finds an element.";
+        BLPop "blpop" -3 Keys range(1, -2, 1), [WRITE BLOCKING] "Waits for the first element of one of several lists, and removes it.";
+        BRPop "brpop" -3 Keys range(1, -2, 1), [WRITE BLOCKING] "Waits for the last element of one of several lists, and removes it.";
+        BRPopLPush "brpoplpush" 4 Keys TWO, [WRITE BLOCKING] "Waits until `RPOPLPUSH` finds an element.";
+        LIndex "lindex" 3 Keys ONE, [] "Returns the element at an index.";
+        LInsert "linsert" 5 Keys ONE, [WRITE] "Inserts an element next to another one.";
+        LLen "llen" 2 Keys ONE, [FAST] "Returns the number of elements.";
+        LMove "lmove" 5 Keys TWO, [WRITE] "Moves an element from an end of one list to an end of another.";
+        LMPop "lmpop" -4 Keys counted(1), [WRITE] "Removes elements from the first of several lists that has any.";
+        LPop "lpop" -2 Keys ONE, [WRITE FAST] "Removes and returns the first elements.";
+        LPos "lpos" -3 Keys ONE, [] "Returns the indexes at which an element occurs.";
+        LPush "lpush" -3 Keys ONE, [WRITE FAST] "Adds elements at the start.";
+        LPushX "lpushx" -3 Keys ONE, [WRITE FAST] "Adds elements at the start if the list exists.";
+        LRange "lrange" 4 Keys ONE, [] "Returns the elements in a range of indexes.";
+        LRem "lrem" 4 Keys ONE, [WRITE] "Removes occurrences of an element.";
+        LSet "lset" 4 Keys ONE, [WRITE] "Replaces the element at an index.";
+        LTrim "ltrim" 4 Keys ONE, [WRITE] "Removes the elements outside a range of indexes.";
+        RPop "rpop" -2 Keys ONE, [WRITE FAST] "Removes and returns the last elements.";
+        RPopLPush "rpoplpush" 3 Keys TWO, [WRITE] "Moves the last element of one list to the start of another.";
+        RPush "rpush" -3 Keys ONE, [WRITE FAST] "Adds elements at the end.";
+        RPushX "rpushx" -3 Keys ONE, [WRITE FAST] "Adds elements at the end if the list exists.";
+    }
+    Set {
+        SAdd "sadd" -3 Keys ONE, [WRITE FAST] "Adds members.";
+        SCard "scard" 2 Keys ONE, [FAST] "Returns the number of members.";
+        SDiff "sdiff" -2 Keys ALL, [] "Returns the members of the first set that no other set has.";
+        SDiffStore "sdiffstore" -3 Keys ALL, [WRITE] "Stores the result of `SDIFF`.";
+        SInter "sinter" -2 Keys ALL, [] "Returns the members that all sets have.";
+        SInterCard "sintercard" -3 Keys counted(1), [] "Counts the members that all sets have.";
+        SInterStore "sinterstore" -3 Keys ALL, [WRITE] "Stores the result of `SINTER`.";
+        SIsMember "sismember" 3 Keys ONE, [FAST] "Tests whether a member exists.";
+        SMembers "smembers" 2 Keys ONE, [] "Returns all members.";
+        SMIsMember "smismember" -3 Keys ONE, [FAST] "Tests for each of several members whether it exists.";
+        SMove "smove" 4 Keys TWO, [WRITE FAST] "Moves a member to another set.";
+        SPop "spop" -2 Keys ONE, [WRITE FAST] "Removes and returns random members.";
+        SRandMember "srandmember" -2 Keys ONE, [] "Returns random members.";
+        SRem "srem" -3 Keys ONE, [WRITE FAST] "Removes members.";
+        SScan "sscan" -3 Keys ONE, [] "Returns a page of members.";
+        SUnion "sunion" -2 Keys ALL, [] "Returns the members that any of the sets has.";
+        SUnionStore "sunionstore" -3 Keys ALL, [WRITE] "Stores the result of `SUNION`.";
+    }
+    SortedSet {
+        BZMPop "bzmpop" -5 Keys counted(2), [WRITE BLOCKING] "Waits until `ZMPOP` finds a member.";
+        BZPopMax "bzpopmax" -3 Keys range(1, -2, 1), [WRITE BLOCKING FAST] "Waits for the last member of one of several sorted sets, and removes it.";
+        BZPopMin "bzpopmin" -3 Keys range(1, -2, 1), [WRITE BLOCKING FAST] "Waits for the first member of one of several sorted sets, and removes it.";
+        ZAdd "zadd" -4 Keys ONE, [WRITE FAST] "Adds members or changes their scores.";
+        ZCard "zcard" 2 Keys ONE, [FAST] "Returns the number of members.";
+        ZCount "zcount" 4 Keys ONE, [FAST] "Counts the members in a range of scores.";
+        ZDiff "zdiff" -3 Keys counted(1), [] "Returns the members of the first set that no other set has.";
+        ZDiffStore "zdiffstore" -4 Keys STORE_COUNTED, [WRITE] "Stores the result of `ZDIFF`.";
+        ZIncrBy "zincrby" 4 Keys ONE, [WRITE FAST] "Adds a number to the score of a member.";
+        ZInter "zinter" -3 Keys counted(1), [] "Returns the members that all sets have.";
+        ZInterCard "zintercard" -3 Keys counted(1), [] "Counts the members that all sets have.";
+        ZInterStore "zinterstore" -4 Keys STORE_COUNTED, [WRITE] "Stores the result of `ZINTER`.";
+        ZLexCount "zlexcount" 4 Keys ONE, [FAST] "Counts the members in a range of names.";
+        ZMPop "zmpop" -4 Keys counted(1), [WRITE] "Removes members from the first of several sorted sets that has any.";
+        ZMScore "zmscore" -3 Keys ONE, [FAST] "Returns the scores of several members.";
+        ZPopMax "zpopmax" -2 Keys ONE, [WRITE FAST] "Removes and returns the members with the highest scores.";
+        ZPopMin "zpopmin" -2 Keys ONE, [WRITE FAST] "Removes and returns the members with the lowest scores.";
+        ZRandMember "zrandmember" -2 Keys ONE, [] "Returns random members.";
+        ZRange "zrange" -4 Keys ONE, [] "Returns the members in a range of ranks, scores or names.";
+        ZRangeByLex "zrangebylex" -4 Keys ONE, [] "Returns the members in a range of names.";
+        ZRangeByScore "zrangebyscore" -4 Keys ONE, [] "Returns the members in a range of scores.";
+        ZRangeStore "zrangestore" -5 Keys TWO, [WRITE] "Stores the result of `ZRANGE`.";
+        ZRank "zrank" -3 Keys ONE, [FAST] "Returns the position of a member, counted from the lowest score.";
+        ZRem "zrem" -3 Keys ONE, [WRITE FAST] "Removes members.";
+        ZRemRangeByLex "zremrangebylex" 4 Keys ONE, [WRITE] "Removes the members in a range of names.";
+        ZRemRangeByRank "zremrangebyrank" 4 Keys ONE, [WRITE] "Removes the members in a range of ranks.";
+        ZRemRangeByScore "zremrangebyscore" 4 Keys ONE, [WRITE] "Removes the members in a range of scores.";
+        ZRevRange "zrevrange" -4 Keys ONE, [] "Returns the members in a range of ranks, in descending order.";
+        ZRevRangeByLex "zrevrangebylex" -4 Keys ONE, [] "Returns the members in a range of names, in descending order.";
+        ZRevRangeByScore "zrevrangebyscore" -4 Keys ONE, [] "Returns the members in a range of scores, in descending order.";
+        ZRevRank "zrevrank" -3 Keys ONE, [FAST] "Returns the position of a member, counted from the highest score.";
+        ZScan "zscan" -3 Keys ONE, [] "Returns a page of members with their scores.";
+        ZScore "zscore" 3 Keys ONE, [FAST] "Returns the score of a member.";
+        ZUnion "zunion" -3 Keys counted(1), [] "Returns the members that any of the sets has.";
+        ZUnionStore "zunionstore" -4 Keys STORE_COUNTED, [WRITE] "Stores the result of `ZUNION`.";
+    }
+    Generic {
+        Copy "copy" -3 Keys TWO, [WRITE] "Copies a key."
+            / "The option `DB` is not supported.";
+        Del "del" -2 Keys ALL, [WRITE EVENTUAL] "Deletes keys."
+            / "The cost does not depend on the size of a collection.";
+        Exists "exists" -2 Keys ALL, [FAST EVENTUAL] "Counts how many of the keys exist.";
+        Expire "expire" -3 Keys ONE, [WRITE FAST] "Makes a key expire after some seconds.";
+        ExpireAt "expireat" -3 Keys ONE, [WRITE FAST] "Makes a key expire at a Unix time in seconds.";
+        ExpireTime "expiretime" 2 Keys ONE, [FAST EVENTUAL] "Returns the Unix time in seconds at which a key expires.";
+        Keys "keys" 2 Database NONE, [] "Returns all keys that match a pattern."
+            / "Fails if it must examine more than about a million keys. A pattern that starts with fixed text examines only the keys with that prefix.";
+        Object "object" -2 Keys NONE, [CONTAINER] "Inspects a key."
+            / "`ENCODING` is the only subcommand.";
+        ObjectEncoding "object|encoding" 3 Keys range(2, 2, 1), [] "Returns the name of a key's encoding."
+            / "The name depends only on the type and the size of the key. It does not describe how Ringwood stores the key.";
+        Persist "persist" 2 Keys ONE, [WRITE FAST] "Removes the expiry of a key.";
+        PExpire "pexpire" -3 Keys ONE, [WRITE FAST] "Makes a key expire after some milliseconds.";
+        PExpireAt "pexpireat" -3 Keys ONE, [WRITE FAST] "Makes a key expire at a Unix time in milliseconds.";
+        PExpireTime "pexpiretime" 2 Keys ONE, [FAST EVENTUAL] "Returns the Unix time in milliseconds at which a key expires.";
+        PTtl "pttl" 2 Keys ONE, [FAST EVENTUAL] "Returns the milliseconds until a key expires.";
+        RandomKey "randomkey" 1 Database NONE, [] "Returns a random key."
+            / "The keys are not equally likely.";
+        Rename "rename" 3 Keys TWO, [WRITE] "Renames a key.";
+        RenameNx "renamenx" 3 Keys TWO, [WRITE FAST] "Renames a key if the new name is free.";
+        Scan "scan" -2 Connection NONE, [EVENTUAL] "Returns a page of keys.";
+        Sort "sort" -2 Keys SORT, [WRITE] "Returns or stores the elements of a list, set or sorted set in order."
+            / "The patterns of `BY` and `GET` cannot name other keys, so only `BY nosort` and `GET #` are useful. `ALPHA` compares bytes.";
+        SortRo "sort_ro" -2 Keys ONE, [] "Is `SORT` without the option `STORE`.";
+        Touch "touch" -2 Keys ALL, [FAST EVENTUAL] "Counts how many of the keys exist."
+            / "Ringwood evicts no keys, so it records no access time.";
+        Ttl "ttl" 2 Keys ONE, [FAST EVENTUAL] "Returns the seconds until a key expires.";
+        Type "type" 2 Keys ONE, [FAST EVENTUAL] "Returns the type of a key.";
+        Unlink "unlink" -2 Keys ALL, [WRITE FAST EVENTUAL] "Is another name for `DEL`.";
+    }
+    Transactions {
+        Discard "discard" 1 Connection NONE, [FAST] "Drops the commands that are queued since `MULTI`.";
+        Exec "exec" 1 Connection NONE, [] "Runs the queued commands as one transaction.";
+        Multi "multi" 1 Connection NONE, [FAST] "Starts to queue commands for a transaction.";
+        Unwatch "unwatch" 1 Connection NONE, [FAST] "Stops watching all keys.";
+        Watch "watch" -2 Connection ALL, [FAST] "Makes the next `EXEC` fail if one of the keys changes.";
+    }
+    Connection {
+        Auth "auth" -2 Connection NONE, [FAST EVENTUAL] "Authenticates the connection with a token.";
+        Client "client" -2 Connection NONE, [EVENTUAL] "Reads and sets the properties of the connection.";
+        Echo "echo" 2 Connection NONE, [FAST EVENTUAL] "Returns its argument.";
+        Hello "hello" -1 Connection NONE, [FAST EVENTUAL] "Chooses the protocol version and describes the server.";
+        Ping "ping" -1 Connection NONE, [FAST EVENTUAL] "Returns `PONG` or its argument.";
+        Quit "quit" -1 Connection NONE, [FAST EVENTUAL] "Closes the connection.";
+        Reset "reset" 1 Connection NONE, [FAST EVENTUAL] "Returns the connection to its initial state.";
+        Select "select" 2 Connection NONE, [FAST EVENTUAL] "Chooses the database."
+            / "Also accepts the name of a namespace.";
+    }
+    Server {
+        Command "command" -1 Connection NONE, [EVENTUAL] "Describes the commands.";
+        Config "config" -2 Connection NONE, [EVENTUAL] "Returns the settings that tools ask for.";
+        DbSize "dbsize" 1 Database NONE, [FAST] "Returns the number of keys.";
+        FlushAll "flushall" -1 Connection NONE, [WRITE] "Deletes the keys of all databases."
+            / "Clears only the namespaces that the Redis listener created.";
+        FlushDb "flushdb" -1 Database NONE, [WRITE] "Deletes all keys of the database."
+            / "`SYNC` and `ASYNC` have the same effect.";
+        Info "info" -1 Connection NONE, [EVENTUAL] "Returns facts about the server.";
+        Memory "memory" -2 Keys NONE, [CONTAINER] "Reports sizes."
+            / "`USAGE` is the only subcommand.";
+        MemoryUsage "memory|usage" -3 Keys range(2, 2, 1), [] "Returns the size of a key in bytes."
+            / "Returns the stored size before compression. `SAMPLES` has no effect.";
+        Time "time" 1 Connection NONE, [FAST EVENTUAL] "Returns the time of the node.";
+    }
+}
+
+unsupported! {
+    Generic: "dump" "migrate" "move" "restore" "wait" "waitaof";
+    Server: "acl" "bgrewriteaof" "bgsave" "debug" "failover" "lastsave" "latency" "lolwut" "monitor"
+        "psync" "replconf" "replicaof" "role" "save" "shutdown" "slaveof" "slowlog" "swapdb" "sync";
+    Scripting: "eval" "eval_ro" "evalsha" "evalsha_ro" "fcall" "fcall_ro" "function" "script";
+    PubSub: "psubscribe" "publish" "pubsub" "punsubscribe" "spublish" "ssubscribe" "subscribe"
+        "sunsubscribe" "unsubscribe";
+    Stream: "xack" "xadd" "xautoclaim" "xclaim" "xdel" "xgroup" "xinfo" "xlen" "xpending" "xrange"
+        "xread" "xreadgroup" "xrevrange" "xsetid" "xtrim";
+    Geo: "geoadd" "geodist" "geohash" "geopos" "georadius" "georadius_ro" "georadiusbymember"
+        "georadiusbymember_ro" "geosearch" "geosearchstore";
+    HyperLogLog: "pfadd" "pfcount" "pfmerge";
+    Cluster: "asking" "cluster" "readonly" "readwrite";
+    Module: "module";
+}
