@@ -13,6 +13,7 @@ mod batch;
 mod cluster;
 mod cluster_change;
 mod cluster_shards;
+mod collection;
 mod compat;
 mod crdt;
 mod encoding;
@@ -39,6 +40,7 @@ pub use cluster_change::{
     Seconds, SettingsBody, SettingsReply,
 };
 pub use cluster_shards::{ShardRow, ShardsReply, ShardsSummary};
+pub use collection::{CollectionBody, CollectionReply, CollectionType, Element};
 pub use compat::{BatchEntry, CompatBatchBody, CompatDeleteReply, CompatNotFound, CompatPageReply};
 pub use crdt::{CountBody, CounterReply, SetBody, SetReply};
 pub use encoding::{Encoding, KeyText, base64_decode};

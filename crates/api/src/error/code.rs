@@ -120,6 +120,8 @@ codes! {
         "The value or the change does not fit in a signed 64-bit integer.";
     NotAnInteger 409 "NOT_AN_INTEGER" false "The value is not an integer"
         "A counter operation in a strong namespace found a value that is not a decimal 64-bit integer.";
+    WrongType 409 "WRONG_TYPE" false "The key has another type"
+        "The request needs a value but the key is a hash, set, list or sorted set, or the request needs a collection of another type.";
     LockHeld 409 "LOCK_HELD" true "The lock is held"
         "Another lease held the lock until the end of the wait, or the key is an ordinary key.";
     LeaseExists 409 "LEASE_EXISTS" false "Lease already exists"

@@ -11,6 +11,7 @@ use utoipa::openapi::schema::{OneOfBuilder, Schema, Type};
 use utoipa::openapi::{ObjectBuilder, RefOr};
 use utoipa::{PartialSchema, ToSchema};
 
+use super::collection::CollectionType;
 use super::encoding::{Encoding, KeyText, base64_decode};
 
 /// A value to store under a key.
@@ -113,6 +114,9 @@ pub struct EntryReply<T = String> {
     /// The key in base64url, if it is not UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key64: Option<String>,
+    /// The type, if the key is a collection. The entry then has no value.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    pub collection: Option<CollectionType>,
     /// The value, in the given encoding.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -164,6 +168,7 @@ impl<T> Default for EntryReply<T> {
         Self {
             key: None,
             key64: None,
+            collection: None,
             value: None,
             encoding: None,
             content_type: None,

@@ -314,9 +314,14 @@ impl Policy {
             ],
             Mode::Strong => &[
                 (
-                    !shards.is_power_of_two() || usize::from(shards) > GROUPS_MAX,
+                    usize::from(shards) > GROUPS_MAX,
                     "shards",
-                    "must be a power of two from 1 to 4096",
+                    "must not exceed the number of partitions, and never 4096",
+                ),
+                (
+                    !shards.is_power_of_two(),
+                    "shards",
+                    "must be a power of two (1, 2, 4, 8, ...), up to the number of partitions",
                 ),
                 (
                     self.history().as_secs() > HISTORY_SECONDS_MAX,
