@@ -1,1 +1,13 @@
 //! The messages and services of the gRPC package `ringwood.v1`.
+//!
+//! The code is generated from the files in `proto/ringwood/v1`. Those files are a public contract:
+//! a field, an enum value or a method may be added, but none is ever removed, renamed or renumbered.
+
+/// The package `ringwood.v1`.
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)] // generated code
+pub mod v1 {
+    include!(concat!(env!("OUT_DIR"), "/ringwood.v1.rs"));
+}
+
+/// The package as an encoded `FileDescriptorSet` with its comments, for the reflection service.
+pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
