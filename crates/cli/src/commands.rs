@@ -15,7 +15,8 @@
 //! | `repl` | Run the other commands from an interactive prompt |
 //! | `config` | Print the effective configuration |
 //!
-//! `retry` is not a command. It holds the backoff that several commands share.
+//! `retry` and `idempotency` are not commands. They hold the backoff and the `--idempotency-key`
+//! option that several commands share.
 
 pub(crate) mod backup;
 pub(crate) mod bench;
@@ -23,6 +24,7 @@ pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod counters;
 pub(crate) mod demo;
+mod idempotency;
 pub(crate) mod import_export;
 pub(crate) mod kv;
 pub(crate) mod lock;

@@ -2,7 +2,7 @@
 
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 use ringwood_api::error::Code;
-use ringwood_api::json::{EntryReply, NamespaceReply, PageReply};
+use ringwood_api::json::{EntryReply, NamespaceReply, PageReply, WriteReply};
 use serde::Deserialize;
 use ureq::http::header::{CONTENT_TYPE, EXPECT, IF_MATCH, IF_NONE_MATCH};
 use ureq::http::{HeaderMap, HeaderName, HeaderValue, Method};
@@ -23,6 +23,7 @@ const EXPECT_CONTINUE_LEN: usize = 256 << 10;
 const NAMESPACES_PAGE: usize = 1000;
 /// The header that carries the causal context.
 const CONTEXT: HeaderName = HeaderName::from_static("ringwood-context");
+pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 impl Client {
     /// Stores a value and returns its version once the server has acknowledged the write.
@@ -41,6 +42,7 @@ impl Client {
         let headers = &mut request.headers;
         add_header(headers, CONTENT_TYPE, options.content_type.as_deref())?;
         add_header(headers, CONTEXT, options.context.as_deref())?;
+        add_header(headers, IDEMPOTENCY_KEY, options.idempotency_key.as_deref())?;
         add_precondition(headers, options.precondition)?;
         if value.len() > EXPECT_CONTINUE_LEN {
             // If the server rejects the value, its error arrives before the upload starts.
@@ -88,12 +90,22 @@ impl Client {
         key: &[u8],
         context: Option<&str>,
         precondition: Option<Precondition>,
+        idempotency_key: Option<&str>,
     ) -> Result<()> {
         let path = self.for_write(self.raw_path(key));
         let mut request = Request::new(Method::DELETE, &path, Expected::Acknowledgement);
         add_header(&mut request.headers, CONTEXT, context)?;
         add_precondition(&mut request.headers, precondition)?;
+        add_header(&mut request.headers, IDEMPOTENCY_KEY, idempotency_key)?;
         self.send(&request).map(drop)
+    }
+
+    /// Deletes a counter; a missing counter is not an error.
+    pub(crate) fn delete_counter(&self, key: &[u8], idempotency_key: Option<&str>) -> Result<()> {
+        let path = self.for_write(self.path_of("counters", key));
+        let mut request = Request::new(Method::DELETE, &path, Expected::Json);
+        add_header(&mut request.headers, IDEMPOTENCY_KEY, idempotency_key)?;
+        self.send(&request)?.json::<WriteReply>().map(drop)
     }
 
     /// Reads one page of a range, from its start or from `cursor`. The page size is capped at the

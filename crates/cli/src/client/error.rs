@@ -197,9 +197,11 @@ impl ClientError {
                     "`ringwood namespace create NAME --mode strong` creates a namespace that \
                      supports conditions; select it with --namespace",
                 ),
-                Code::NoLeader | Code::WriteUnconfirmed => {
-                    Some("`ringwood status` shows which nodes are down")
-                }
+                Code::NoLeader => Some("`ringwood status` shows which nodes are down"),
+                Code::WriteUnconfirmed => Some(
+                    "`ringwood status` shows which nodes are down; a write is safe to repeat if \
+                     every attempt has the same --idempotency-key",
+                ),
                 Code::DiskFull => {
                     Some("free space on the server's disk; writes resume without a restart")
                 }

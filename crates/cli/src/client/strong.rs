@@ -6,12 +6,10 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_encode, utf8_percent_encode};
 use ringwood_api::json::{
     LeaseBody, LeaseReply, LockBody, LockReply, NamespaceReply, RevokeReply, TxnBody, TxnReply,
 };
-use ureq::http::{HeaderName, Method};
+use ureq::http::Method;
 
-use super::data::add_header;
+use super::data::{IDEMPOTENCY_KEY, add_header};
 use super::{Client, Expected, Reply, Request, Result};
-
-const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// Returns an idempotency key that no other request has.
 pub(crate) fn new_idempotency_key() -> String {

@@ -31,6 +31,8 @@ pub(crate) struct PutOptions {
     pub(crate) precondition: Option<Precondition>,
     /// The lease whose end deletes the key.
     pub(crate) lease: Option<u64>,
+    /// Makes a strong namespace apply a repeated put only once.
+    pub(crate) idempotency_key: Option<String>,
 }
 
 /// The state that a key of a strong namespace must have for a write to take effect.

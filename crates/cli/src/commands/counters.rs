@@ -5,11 +5,13 @@ use std::io;
 
 use anyhow::Result;
 use clap::Subcommand;
+use clap::builder::NonEmptyStringValueParser;
 use ringwood_api::error::Code;
-use ringwood_api::json::{CountBody, CounterReply, SetBody, SetReply, WriteReply};
+use ringwood_api::json::{CountBody, CounterReply, SetBody, SetReply};
 use serde_json::json;
 
 use crate::client::{Client, ClientError, Reply};
+use crate::commands::idempotency::IdempotencyArgs;
 use crate::outcome::Outcome;
 use crate::ui::output::{self, Format};
 
@@ -31,12 +33,18 @@ pub(crate) enum Counter {
         /// Amount to add. A negative amount decrements the counter.
         #[arg(default_value_t = 1, allow_negative_numbers = true)]
         by: i64,
+        /// Count only once, even if the command is repeated with this key within ten minutes. In an
+        /// eventual namespace, this requires that the counter's replicas do not change.
+        #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+        idempotency_key: Option<String>,
     },
     /// Delete a counter.
     #[command(visible_alias = "del")]
     Delete {
         /// Key of the counter.
         key: String,
+        #[command(flatten)]
+        idempotency: IdempotencyArgs,
     },
 }
 
@@ -81,19 +89,24 @@ impl Counter {
     /// # Errors
     /// If the request fails. After a lost connection, an increment may have been applied.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let (Self::Get { key } | Self::Add { key, .. } | Self::Delete { key }) = &self;
+        let (Self::Get { key } | Self::Add { key, .. } | Self::Delete { key, .. }) = &self;
         let path = client.path_of("counters", key.as_bytes());
         let counter: CounterReply = match self {
             Self::Get { .. } => client.get_json(&path)?,
-            Self::Add { by, .. } => {
+            Self::Add {
+                by,
+                idempotency_key,
+                ..
+            } => {
                 let body = CountBody {
                     by,
+                    id: idempotency_key,
                     ..CountBody::default()
                 };
                 client.post(&client.for_write(path), &body)?
             }
-            Self::Delete { key } => {
-                client.delete_json::<WriteReply>(&client.for_write(path))?;
+            Self::Delete { key, idempotency } => {
+                client.delete_counter(key.as_bytes(), idempotency.key(client)?)?;
                 if format == Format::Json {
                     let deleted = json!({ "key": key, "status": "deleted" });
                     output::json(&mut io::stdout(), &deleted)?;

@@ -22,6 +22,7 @@ use ringwood_api::json::EntryReply;
 use serde_json::json;
 
 use crate::client::{Client, ClientError, Precondition, PutOptions, split_siblings};
+use crate::commands::idempotency::IdempotencyArgs;
 use crate::config::units::Seconds;
 use crate::outcome::{Outcome, UsageError, unreadable};
 use crate::ui::human;
@@ -77,6 +78,8 @@ pub(crate) struct Put {
     /// Delete the key when this lease ends. Needs a strong namespace.
     #[arg(long, value_name = "ID")]
     lease: Option<u64>,
+    #[command(flatten)]
+    idempotency: IdempotencyArgs,
 }
 
 /// The value of `--ttl`.
@@ -150,6 +153,7 @@ impl Put {
         let options = PutOptions {
             precondition: self.if_revision.map(Precondition::Revision).or(absent),
             lease: self.lease,
+            idempotency_key: self.idempotency.key(client)?.map(str::to_owned),
             ttl: self.ttl.map(Ttl::to_parameter),
             content_type: self.content_type,
             buffered: self.buffered,

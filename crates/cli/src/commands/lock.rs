@@ -3,7 +3,10 @@
 //! The lock is held under a lease, so it is released even if this process dies. If the lease cannot
 //! be renewed, the program is stopped before another client can acquire the lock. That does not help
 //! if this process is paused or killed, so the program also gets the lock's fencing token.
+//!
+//! `lease` keeps the lease alive, and `key_check` detects that the lock's key was deleted.
 
+mod key_check;
 mod lease;
 
 use std::ffi::OsString;
@@ -12,7 +15,7 @@ use std::process::{self, Child, Command, ExitStatus};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 use ringwood_api::error::Code;
 use ringwood_api::json::{Encoding, LockBody};
@@ -26,6 +29,7 @@ use crate::interrupt::Interrupts;
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::output::{self, Format};
 
+use key_check::KeyCheck;
 use lease::KeptLease;
 
 /// The longest wait of one request for the lock. A signal is noticed between two requests.
@@ -41,7 +45,8 @@ const NOT_RUN: &str = "the program was not run";
 /// The command waits for the lock, runs the program, releases the lock, and exits with the program's
 /// exit code. The program finds the lock's fencing token in RINGWOOD_FENCING_TOKEN, and the id of its
 /// lease in RINGWOOD_LEASE. If the lease cannot be renewed, the program gets SIGTERM, then SIGKILL
-/// before the lease can expire, and the command exits with 5.
+/// before the lease can expire, and the command exits with 5. If the lock's key is deleted, the
+/// program is killed at once, and the command also exits with 5.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -69,6 +74,8 @@ enum End {
     Exited(ExitStatus),
     /// The lease ended, or was about to end, while the program was running.
     LeaseLost,
+    /// The lock's key was deleted before the command released the lock.
+    KeyDeleted,
 }
 
 impl Lock {
@@ -84,26 +91,30 @@ impl Lock {
         };
         let end = self
             .acquire(client, &mut lease, &interrupts, format)
-            .and_then(|token| self.start(&lease, &token))
-            .and_then(|child| self.supervise(child, &lease, &interrupts));
+            .and_then(|token| {
+                let key = KeyCheck::start(client, &self.key, &token);
+                self.supervise(self.start(&lease, &token)?, &lease, &key, &interrupts)
+            });
         let is_lost = matches!(end, Ok(End::LeaseLost));
         if !is_lost {
             self.release(client, &lease, format);
         }
-        match end? {
-            End::Exited(status) if status.success() => Ok(Outcome::Done),
+        let cause = match end? {
+            End::Exited(status) if status.success() => return Ok(Outcome::Done),
             // Shells report a program that a signal killed in the same way.
             End::Exited(status) => {
                 let by_signal = status.signal().map(|signal| 128 + signal);
                 process::exit(status.code().or(by_signal).unwrap_or(1))
             }
-            End::LeaseLost => {
-                let message = "lost the lock while the program was running, because its lease \
-                               ended or could not be renewed; the program may not have finished";
-                output::error(format, &anyhow::anyhow!(message));
-                Ok(Outcome::Unavailable)
-            }
-        }
+            End::LeaseLost => "its lease ended or could not be renewed",
+            End::KeyDeleted => "its key was deleted or its lease was revoked",
+        };
+        let error = anyhow!(
+            "lost the lock while the program was running, because {cause}; the program may not \
+             have finished"
+        );
+        output::error(format, &error);
+        Ok(Outcome::Unavailable)
     }
 
     fn ttl(&self) -> Duration {
@@ -175,19 +186,24 @@ impl Lock {
         &self,
         mut child: Child,
         lease: &KeptLease,
+        key: &KeyCheck,
         interrupts: &Interrupts,
     ) -> Result<End> {
         let (mut is_stopping, mut is_lost) = (false, false);
         loop {
             if let Some(status) = child.try_wait()? {
-                return Ok(match is_lost || lease.remaining().is_zero() {
-                    true => End::LeaseLost,
+                if is_lost || lease.remaining().is_zero() {
+                    return Ok(End::LeaseLost);
+                }
+                key.refresh();
+                return Ok(match key.is_deleted() {
+                    true => End::KeyDeleted,
                     false => End::Exited(status),
                 });
             }
             let remaining = lease.remaining();
             is_lost |= remaining <= self.notice();
-            if remaining <= self.notice() / 4 {
+            if remaining <= self.notice() / 4 || key.is_deleted() {
                 child.kill()?;
             } else if !is_stopping && (is_lost || interrupts.wait(Duration::ZERO)) {
                 is_stopping = true;

@@ -132,6 +132,71 @@ fn txn_whose_response_is_lost_is_applied_once() {
 }
 
 #[test]
+fn write_that_is_repeated_with_its_idempotency_key_is_applied_once() {
+    let strong = Strong::start("1");
+    for (number, line) in ["put k 1", "delete k", "counter add k", "counter delete k"]
+        .into_iter()
+        .enumerate()
+    {
+        let line = format!("{line} --idempotency-key id-{number}");
+        let arguments: Vec<&str> = line.split(' ').collect();
+        let first = strong.run(&arguments);
+        assert_eq!(first.code, 0, "{line}: {first:?}");
+        assert_eq!(strong.run(&["put", "k", "50"]).code, 0);
+        let second = strong.run(&arguments);
+        assert_eq!((second.code, second.out), (0, first.out), "{line}");
+        assert_eq!(strong.run(&["get", "k"]).out, "50", "{line}");
+    }
+    let several = strong.run(&["delete", "k", "l", "--idempotency-key", "id"]);
+    assert_eq!(several.code, 2, "{several:?}");
+    assert_eq!(strong.run(&["get", "k"]).out, "50");
+}
+
+#[test]
+fn idempotency_key_is_refused_where_the_server_would_ignore_it() {
+    let Strong { server, .. } = &Strong::start("1");
+    assert_eq!(server.run(&["put", "k", "before"]).code, 0);
+    // An increment has an idempotency key in an eventual namespace too.
+    let add = ["counter", "add", "k", "--idempotency-key", "id"];
+    assert_eq!([server.run(&add).out, server.run(&add).out], ["1\n"; 2]);
+    for line in ["put k after", "delete k", "counter delete k"] {
+        let line = format!("{line} --idempotency-key id");
+        let ran = server.run(&line.split(' ').collect::<Vec<_>>());
+        assert!(ran.code == 1 && ran.err.contains("strong"), "{ran:?}");
+    }
+    assert_eq!(server.run(&["get", "k"]).out, "before");
+    assert_eq!(server.run(&["counter", "get", "k"]).out, "1\n");
+}
+
+#[test]
+fn value_that_is_not_an_integer_is_reported_with_its_key() {
+    let strong = Strong::start("4");
+    assert_eq!(strong.run(&["put", "word", "five"]).code, 0);
+    let increments = ["a", "word", "z"].map(|key| json!({ "op": "increment", "key": key }));
+    let file = strong.file("txn.json", json!({ "then": increments }).to_string());
+    for arguments in [
+        &["counter", "add", "word"][..],
+        &["counter", "get", "word"],
+        &["txn", &file],
+    ] {
+        let ran = strong.run(arguments);
+        assert!(ran.err.contains("key \"word\" is not a decimal"), "{ran:?}");
+    }
+}
+
+#[test]
+fn invalid_number_of_shards_is_reported_with_the_limit_that_applies() {
+    let Strong { server, .. } = &Strong::start("1");
+    for shards in ["3", "512", "8192"] {
+        let line = format!("namespace create t --mode strong --shards {shards}");
+        let ran = server.run(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(ran.code, 2, "{ran:?}");
+        assert!(ran.err.contains("number of partitions"), "{ran:?}");
+        assert_eq!(ran.err.contains("power of two"), shards == "3", "{ran:?}");
+    }
+}
+
+#[test]
 fn watch_continues_without_a_gap_after_the_server_is_killed() {
     let mut strong = Strong::start("1");
     let mut watch = strong.spawn(&["watch", "--prefix", "p/", "--limit", "2", "-o", "json"]);
@@ -231,6 +296,22 @@ fn lock_stops_its_program_when_the_lease_cannot_be_renewed() {
         ran.code == 5 && ran.err.contains("lost the lock"),
         "{ran:?}"
     );
+}
+
+#[test]
+fn lock_fails_when_its_key_is_deleted() {
+    let strong = Strong::start("1");
+    // The first program must be stopped. The second one ends by itself right after the delete.
+    for script in [
+        "echo started; exec sleep 600",
+        "echo started; read line; true",
+    ] {
+        let mut holder = strong.spawn(&["lock", "l", "--ttl", "15m", "--", "sh", "-c", script]);
+        read_line(&mut BufReader::new(holder.stdout.take().unwrap()));
+        assert_eq!(strong.run(&["delete", "l"]).code, 0);
+        let ran = Ran::from(holder.wait_with_output().unwrap());
+        assert!(ran.code == 5 && ran.err.contains("was deleted"), "{ran:?}");
+    }
 }
 
 #[test]

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use super::display::{namespace_label, quoted, warn_of_pattern};
 use super::scan;
 use crate::client::{Client, ClientError, Precondition, batch_capacity, len_in_batch};
+use crate::commands::idempotency::IdempotencyArgs;
 use crate::interrupt::Interrupts;
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::output::{self, Format};
@@ -56,6 +57,8 @@ pub(crate) struct Delete {
     /// 4. Needs a strong namespace.
     #[arg(long, value_name = "REVISION", conflicts_with_all = ["prefix", "all"])]
     if_revision: Option<u64>,
+    #[command(flatten)]
+    idempotency: IdempotencyArgs,
 }
 
 impl Delete {
@@ -64,6 +67,12 @@ impl Delete {
     /// # Errors
     /// If a request fails. The named keys before the failed one are deleted.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        if self.idempotency.is_given() && self.keys.len() != 1 {
+            let usage =
+                UsageError::new("--idempotency-key applies to one key; nothing was deleted");
+            let help = "use `ringwood txn` to delete several keys only once";
+            return Err(usage.with_help(help).into());
+        }
         match self.prefix.as_deref() {
             // An unset variable in a script must not select the whole namespace.
             Some("") => Err(UsageError::new("the prefix is empty; nothing was deleted")
@@ -82,8 +91,9 @@ impl Delete {
             return Err(usage.with_help(help).into());
         }
         let precondition = self.if_revision.map(Precondition::Revision);
+        let (context, idempotency_key) = (self.context.as_deref(), self.idempotency.key(client)?);
         for key in &self.keys {
-            client.delete(key.as_bytes(), self.context.as_deref(), precondition)?;
+            client.delete(key.as_bytes(), context, precondition, idempotency_key)?;
             let (name, namespace) = (quoted(key.as_bytes()), namespace_label(client));
             output::note(format, format_args!("deleted {name} in {namespace}"));
             if format == Format::Json {

@@ -1,0 +1,47 @@
+//! The `--idempotency-key` option of the commands that put or delete one key.
+
+use anyhow::{Result, bail};
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+
+use crate::client::Client;
+
+/// The `--idempotency-key` option.
+#[derive(Args, Debug)]
+pub(crate) struct IdempotencyArgs {
+    /// Apply the write only once, even if the command is repeated with this key within ten minutes.
+    /// Needs a strong namespace.
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    idempotency_key: Option<String>,
+}
+
+impl IdempotencyArgs {
+    /// Returns whether the option was given.
+    pub(crate) fn is_given(&self) -> bool {
+        self.idempotency_key.is_some()
+    }
+
+    /// Returns the key to send, if one was given.
+    ///
+    /// # Errors
+    /// If the namespace is eventual, because the server would ignore the key and apply a repeated
+    /// write again.
+    pub(crate) fn key(&self, client: &Client) -> Result<Option<&str>> {
+        let Some(key) = &self.idempotency_key else {
+            return Ok(None);
+        };
+        match client.is_strong() {
+            Ok(true) => Ok(Some(key)),
+            Ok(false) => bail!(
+                "--idempotency-key needs a strong namespace, but {:?} is eventual; nothing was \
+                 changed. Omit the option, or select a strong namespace with --namespace",
+                client.namespace()
+            ),
+            Err(error) => {
+                let context =
+                    "cannot check that the namespace is strong, so the write was not sent";
+                Err(anyhow::Error::from(error).context(context))
+            }
+        }
+    }
+}
