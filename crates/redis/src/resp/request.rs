@@ -221,7 +221,10 @@ fn find_argument(
 }
 
 /// Parses a line such as `$12\r\n`, if it is complete. Returns its number and its size.
-fn length_line(input: &[u8], invalid: ProtocolError) -> Result<Option<(i64, usize)>, ProtocolError> {
+fn length_line(
+    input: &[u8],
+    invalid: ProtocolError,
+) -> Result<Option<(i64, usize)>, ProtocolError> {
     let window = &input[..input.len().min(LENGTH_LINE_MAX)];
     let Some(end) = window.iter().position(|&byte| byte == b'\n') else {
         return match window.len() {

@@ -1,0 +1,218 @@
+//! [`Session`]: the state of one connection, and the commands that concern it.
+//!
+//! The session holds the protocol version, the token, the selected database and the queue of a
+//! transaction. It performs no I/O. It answers a command itself where it can, and otherwise returns
+//! a [`Step`] that tells the caller what to do.
+//!
+//! # Invariants
+//! - `session-1`: until the caller reports that the client is authenticated, only `AUTH`, `HELLO`,
+//!   `RESET` and `QUIT` have an effect.
+
+mod catalog;
+mod client;
+mod database;
+mod handshake;
+mod server;
+#[cfg(test)]
+mod tests;
+mod transaction;
+
+use bytes::Bytes;
+
+use crate::command::{Command, Id, Scope};
+use crate::resp::{ErrorReply, Protocol, Reply};
+
+pub use client::ClientInfo;
+pub use database::Database;
+pub use server::{DatabaseSize, Host, ServerFacts, info, info_lists_databases};
+use transaction::Queue;
+
+/// The error for a client without a valid token.
+pub const NOT_AUTHENTICATED: ErrorReply = ErrorReply::constant("NOAUTH Authentication required.");
+
+/// A request after the lookup of its command.
+pub type Request = Result<Command, ErrorReply>;
+
+/// The work that remains after [`Session::handle`].
+#[derive(Debug)]
+pub enum Step {
+    /// Send the reply.
+    Reply(Reply),
+    /// Forget the watched keys, and send the reply.
+    Unwatch(Reply),
+    /// Run a command that needs the store, and send its reply.
+    Run(Command),
+    /// Run the commands as one transaction, unless a watched key has changed. Forget the watched
+    /// keys.
+    Exec(Vec<Command>),
+    /// Send `OK` and close the connection.
+    Quit,
+}
+
+/// The state of one connection.
+#[derive(Debug)]
+pub struct Session {
+    client: ClientInfo,
+    token: Option<Bytes>,
+    /// The commands since `MULTI`.
+    queue: Option<Queue>,
+    queue_len_max: usize,
+}
+
+impl Session {
+    /// Creates the session of a new connection. A transaction may queue `queue_len_max` bytes.
+    #[must_use]
+    pub fn new(client: ClientInfo, queue_len_max: usize) -> Self {
+        Self {
+            client,
+            token: None,
+            queue: None,
+            queue_len_max,
+        }
+    }
+
+    /// Returns the properties that `CLIENT LIST` shows.
+    #[must_use]
+    pub fn client(&self) -> &ClientInfo {
+        &self.client
+    }
+
+    /// Returns the protocol version for replies.
+    #[must_use]
+    pub fn protocol(&self) -> Protocol {
+        self.client.protocol
+    }
+
+    /// Returns the selected database.
+    #[must_use]
+    pub fn database(&self) -> &Database {
+        &self.client.database
+    }
+
+    /// Selects a database.
+    pub fn select(&mut self, database: Database) {
+        self.client.database = database;
+    }
+
+    /// Returns the token of the last successful `AUTH`. It may have been revoked since.
+    #[must_use]
+    pub fn token(&self) -> Option<&[u8]> {
+        self.token.as_deref()
+    }
+
+    /// Returns the memory of the queued commands, in bytes.
+    #[must_use]
+    pub fn queued_len(&self) -> usize {
+        self.queue.as_ref().map_or(0, Queue::len)
+    }
+
+    /// Returns whether `request` only needs data and does not wait. Consecutive requests of this
+    /// kind from an authenticated client can run together, without [`Session::handle`].
+    #[must_use]
+    pub fn can_pipeline(&self, request: &Request) -> bool {
+        let is_plain = |command: &Command| {
+            command.spec().scope != Scope::Connection && !command.spec().blocks()
+        };
+        self.queue.is_none() && request.as_ref().is_ok_and(is_plain)
+    }
+
+    /// Handles one request.
+    pub fn handle(&mut self, request: Request, is_authenticated: bool, host: &impl Host) -> Step {
+        let command = match request {
+            Ok(command) => command,
+            Err(error) => return self.reject(error),
+        };
+        let refuse = |text| Step::Reply(Reply::error(text));
+        match (command.spec().id, &mut self.queue) {
+            (Id::Quit, _) => Step::Quit,
+            (Id::Reset, _) => {
+                self.client.reset();
+                (self.token, self.queue) = (None, None);
+                Step::Unwatch(Reply::Status("RESET"))
+            }
+            (Id::Auth, None) => Step::Reply(or_error(self.auth(command.args(), host))),
+            (Id::Hello, None) => {
+                Step::Reply(or_error(self.hello(command.args(), is_authenticated, host)))
+            }
+            // INVARIANT session-1
+            _ if !is_authenticated => self.reject(NOT_AUTHENTICATED),
+            (Id::Multi, None) => {
+                self.queue = Some(Queue::new(self.queue_len_max));
+                Step::Reply(Reply::OK)
+            }
+            (Id::Exec, None) => refuse("ERR EXEC without MULTI"),
+            (Id::Discard, None) => refuse("ERR DISCARD without MULTI"),
+            (Id::Unwatch, None) => Step::Unwatch(Reply::OK),
+            (_, None) => match self.answer(&command, host) {
+                Some(reply) => Step::Reply(reply),
+                None => Step::Run(command),
+            },
+            (Id::Multi, Some(_)) => refuse("ERR MULTI calls can not be nested"),
+            (Id::Watch, Some(_)) => refuse("ERR WATCH inside MULTI is not allowed"),
+            (Id::Discard, Some(_)) => {
+                self.queue = None;
+                Step::Unwatch(Reply::OK)
+            }
+            (Id::Exec, Some(queue)) => {
+                let commands = queue.take();
+                self.queue = None;
+                commands.map_or_else(|error| Step::Unwatch(error.into()), Step::Exec)
+            }
+            (_, Some(queue)) => Step::Reply(or_error(queue.push(&command, &self.client.database))),
+        }
+    }
+
+    /// Runs a command that needs no store, also as a part of a transaction. Returns `None` for any
+    /// other command.
+    pub fn answer(&mut self, command: &Command, host: &impl Host) -> Option<Reply> {
+        let copy = |text: &Bytes| Ok(Reply::Bulk(text.clone()));
+        Some(or_error(match (command.spec().id, &command.args()[1..]) {
+            (Id::Ping, []) => Ok(Reply::Status("PONG")),
+            (Id::Ping | Id::Echo, [text]) => copy(text),
+            (Id::Ping, _) => Err(command.spec().arity_error()),
+            (Id::Unwatch, _) => Ok(Reply::OK),
+            (Id::Time, _) => Ok(server::time(host.now())),
+            (Id::Client, args) => self.client.command(args, host),
+            (Id::Command, args) => catalog::command(args),
+            (Id::Config, args) => server::config(args, &host.facts()),
+            _ => return None,
+        }))
+    }
+
+    /// Returns an error for a request that is not run. Inside `MULTI`, it dooms the transaction.
+    fn reject(&mut self, error: ErrorReply) -> Step {
+        if let Some(queue) = &mut self.queue {
+            queue.abort();
+        }
+        Step::Reply(error.into())
+    }
+}
+
+fn or_error(result: Result<Reply, ErrorReply>) -> Reply {
+    result.unwrap_or_else(Reply::Error)
+}
+
+/// Returns the error for a subcommand of `container` that is unknown or has wrong arguments.
+/// `known` lists the subcommands that exist.
+fn subcommand_error(container: &str, subcommand: &[u8], known: &[&str]) -> ErrorReply {
+    let is_given = |name: &&&str| name.as_bytes().eq_ignore_ascii_case(subcommand);
+    ErrorReply::new(match known.iter().find(is_given) {
+        Some(name) => format!("ERR wrong number of arguments for '{container}|{name}' command"),
+        None => format!(
+            "ERR unknown subcommand '{}'. Try {} HELP.",
+            crate::command::quoted(subcommand, 128),
+            container.to_uppercase()
+        ),
+    })
+}
+
+/// Returns the reply to the subcommand `HELP` of `container`.
+fn help(container: &str, known: &[&str]) -> Reply {
+    let line = |name| Reply::bulk(format!("{container} {name}").to_uppercase());
+    known.iter().map(line).collect()
+}
+
+/// Returns a map whose keys are constant.
+fn map<const N: usize>(entries: [(&'static str, Reply); N]) -> Reply {
+    Reply::Map(entries.map(|(key, value)| (Reply::bulk(key), value)).into())
+}

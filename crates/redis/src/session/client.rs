@@ -1,0 +1,156 @@
+//! [`ClientInfo`], the properties of a connection, and the command `CLIENT`.
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+
+use super::database::Database;
+use super::{Host, help, subcommand_error};
+use crate::command::args::{self, Keyword, SYNTAX};
+use crate::command::quoted;
+use crate::resp::{ErrorReply, Protocol, Reply};
+
+const SUBCOMMANDS: &[&str] = &[
+    "getname", "help", "id", "info", "list", "no-evict", "no-touch", "setinfo", "setname",
+];
+/// The maximum size of the name of a client or of its library, in bytes.
+const LABEL_LEN_MAX: usize = 512;
+
+/// The properties of a connection that `CLIENT LIST` shows.
+#[derive(Clone, Debug, Default)]
+pub struct ClientInfo {
+    id: u64,
+    address: String,
+    connected_at: UnixMillis,
+    pub(super) name: String,
+    library_name: String,
+    library_version: String,
+    pub(super) protocol: Protocol,
+    pub(super) database: Database,
+}
+
+impl ClientInfo {
+    /// Describes a new connection from `address`.
+    #[must_use]
+    pub fn new(id: u64, address: String, connected_at: UnixMillis) -> Self {
+        Self {
+            id,
+            address,
+            connected_at,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the id, which is unique on this node until it restarts.
+    #[must_use]
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    pub(super) fn protocol_version(&self) -> i64 {
+        match self.protocol {
+            Protocol::Resp2 => 2,
+            Protocol::Resp3 => 3,
+        }
+    }
+
+    pub(super) fn reset(&mut self) {
+        (self.name, self.protocol, self.database) = Default::default();
+    }
+
+    /// Runs `CLIENT`. `args` starts with the subcommand.
+    pub(super) fn command(
+        &mut self,
+        args: &[Bytes],
+        host: &impl Host,
+    ) -> Result<Reply, ErrorReply> {
+        match (&*Keyword::new(&args[0]), &args[1..]) {
+            (b"id", []) => return Ok(Reply::count(self.id)),
+            (b"getname", []) if self.name.is_empty() => return Ok(Reply::Null),
+            (b"getname", []) => return Ok(Reply::bulk(self.name.clone())),
+            (b"info", []) => return Ok(Reply::Text(self.line(host.now()))),
+            (b"list", filter) => return list(filter, host),
+            (b"help", []) => return Ok(help("client", SUBCOMMANDS)),
+            (b"setname", [name]) => self.name = parse_name(name)?,
+            (b"setinfo", [attribute, value]) => self.set_info(attribute, value)?,
+            // Ringwood evicts neither clients nor keys, so these switches have no effect.
+            (b"no-evict" | b"no-touch", [switch]) => match &*Keyword::new(switch) {
+                b"on" | b"off" => {}
+                _ => return Err(SYNTAX),
+            },
+            (b"tracking" | b"caching", _) => {
+                let text = "ERR Ringwood does not support client-side caching";
+                return Err(ErrorReply::constant(text));
+            }
+            _ => return Err(subcommand_error("client", &args[0], SUBCOMMANDS)),
+        }
+        Ok(Reply::OK)
+    }
+
+    fn set_info(&mut self, attribute: &[u8], value: &[u8]) -> Result<(), ErrorReply> {
+        let name = quoted(attribute, 128);
+        let field = match &*Keyword::new(attribute) {
+            b"lib-name" => &mut self.library_name,
+            b"lib-ver" => &mut self.library_version,
+            _ => return Err(ErrorReply::new(format!("ERR Unrecognized option '{name}'"))),
+        };
+        *field = parse_label(value, &name)?;
+        Ok(())
+    }
+
+    /// Returns the line for `CLIENT LIST`. The constant fields are those that client libraries
+    /// require.
+    fn line(&self, now: UnixMillis) -> String {
+        format!(
+            "id={} addr={} name={} age={} idle=0 flags=N db={} sub=0 psub=0 multi=-1 qbuf=0 \
+             qbuf-free=0 argv-mem=0 obl=0 oll=0 omem=0 tot-mem=0 user=default resp={} lib-name={} \
+             lib-ver={}\n",
+            self.id,
+            self.address,
+            self.name,
+            now.saturating_sub(self.connected_at) / 1000,
+            self.database.number().unwrap_or(-1),
+            self.protocol_version(),
+            self.library_name,
+            self.library_version,
+        )
+    }
+}
+
+pub(super) fn parse_name(name: &[u8]) -> Result<String, ErrorReply> {
+    parse_label(name, "Client names")
+}
+
+/// Checks that `label` can be a field of a line of `CLIENT LIST`.
+fn parse_label(label: &[u8], subject: &str) -> Result<String, ErrorReply> {
+    let problem = match label.iter().all(u8::is_ascii_graphic) {
+        false => "contain spaces, newlines or special characters.".to_owned(),
+        true if label.len() > LABEL_LEN_MAX => format!("be longer than {LABEL_LEN_MAX} bytes."),
+        true => return Ok(String::from_utf8_lossy(label).into_owned()),
+    };
+    Err(ErrorReply::new(format!("ERR {subject} cannot {problem}")))
+}
+
+fn list(filter: &[Bytes], host: &impl Host) -> Result<Reply, ErrorReply> {
+    let mut clients = host.clients();
+    match filter {
+        [] => {}
+        [option, kind] if option.eq_ignore_ascii_case(b"type") => match &*Keyword::new(kind) {
+            b"normal" => {}
+            b"master" | b"replica" | b"slave" | b"pubsub" => clients.clear(),
+            _ => {
+                let text = format!("ERR Unknown client type '{}'", quoted(kind, 128));
+                return Err(ErrorReply::new(text));
+            }
+        },
+        [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
+            let ids = ids.iter().map(|id| args::integer(id).ok()?.try_into().ok());
+            let ids: Option<std::collections::BTreeSet<u64>> = ids.collect();
+            let ids = ids.ok_or(ErrorReply::constant("ERR Invalid client ID"))?;
+            clients.retain(|client| ids.contains(&client.id));
+        }
+        _ => return Err(SYNTAX),
+    }
+    let now = host.now();
+    let lines = clients.iter().map(|client| client.line(now));
+    Ok(Reply::Text(lines.collect()))
+}

@@ -1,0 +1,90 @@
+//! [`Queue`]: the commands between `MULTI` and `EXEC`.
+
+use bytes::Bytes;
+
+use super::database::Database;
+use crate::command::{Command, Id};
+use crate::resp::{ErrorReply, Reply};
+
+/// The memory of an argument apart from its bytes.
+const ARGUMENT_OVERHEAD: usize = size_of::<Bytes>();
+
+/// The queued commands of a transaction.
+#[derive(Debug)]
+pub(super) struct Queue {
+    commands: Vec<Command>,
+    len: usize,
+    len_max: usize,
+    /// A command was rejected, so `EXEC` fails.
+    is_aborted: bool,
+}
+
+impl Queue {
+    pub(super) fn new(len_max: usize) -> Self {
+        Self {
+            commands: Vec::new(),
+            len: 0,
+            len_max,
+            is_aborted: false,
+        }
+    }
+
+    /// Returns the memory of the commands, in bytes.
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Queues a command for `database`, or aborts the transaction if it cannot contain the command.
+    pub(super) fn push(
+        &mut self,
+        command: &Command,
+        database: &Database,
+    ) -> Result<Reply, ErrorReply> {
+        let sizes = command
+            .args()
+            .iter()
+            .map(|arg| arg.len() + ARGUMENT_OVERHEAD);
+        let len = self.len + sizes.sum::<usize>();
+        (self.check(command, database, len)).inspect_err(|_| self.abort())?;
+        if !self.is_aborted {
+            // An argument is a slice of the connection's input buffer, and would keep all of it.
+            let args = command.args().iter().map(|arg| Bytes::copy_from_slice(arg));
+            self.commands.push(Command::parse(args.collect())?);
+            self.len = len;
+        }
+        Ok(Reply::Status("QUEUED"))
+    }
+
+    /// Drops the commands, and makes `EXEC` fail.
+    pub(super) fn abort(&mut self) {
+        (self.commands, self.len, self.is_aborted) = (Vec::new(), 0, true);
+    }
+
+    /// Returns the commands for `EXEC`.
+    pub(super) fn take(&mut self) -> Result<Vec<Command>, ErrorReply> {
+        match self.is_aborted {
+            true => Err(ErrorReply::constant(
+                "EXECABORT Transaction discarded because of previous errors.",
+            )),
+            false => Ok(std::mem::take(&mut self.commands)),
+        }
+    }
+
+    fn check(&self, command: &Command, database: &Database, len: usize) -> Result<(), ErrorReply> {
+        match command.spec().id {
+            Id::Select if Database::parse(&command.args()[1]).as_ref() != Ok(database) => {
+                Err(ErrorReply::constant(
+                    "ERR a transaction uses one database; send SELECT before MULTI",
+                ))
+            }
+            Id::Auth | Id::Hello | Id::FlushAll | Id::Scan => Err(ErrorReply::constant(
+                "ERR Command not allowed inside a transaction",
+            )),
+            _ if len > self.len_max => Err(ErrorReply::new(format!(
+                "ERR the transaction is larger than {} bytes; split it",
+                self.len_max
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
