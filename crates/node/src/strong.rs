@@ -26,6 +26,7 @@ use ringwood_lsm::Durability;
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::View;
 use ringwood_strong::driver::{Configuration, Driver, Effect, Input, NamespaceOptions, Settings};
+use ringwood_strong::group::DirectReads;
 use ringwood_strong::model::Now;
 use ringwood_wire::Reader;
 
@@ -106,12 +107,16 @@ impl Strong {
         &self.driver
     }
 
+    /// See [`Driver::offer_reads`].
+    pub fn offer_reads(&mut self, reads: DirectReads) {
+        self.driver.offer_reads(reads);
+    }
+
     /// Adds the node's wall clock to the monotonic time of a turn.
     #[must_use]
     pub fn now(&self, monotonic: Time) -> Now {
-        let peer_time = self.node.shared.store.peer_time();
         Now {
-            wall: peer_time.correct_if_behind(self.node.now()),
+            wall: self.node.strong_time(),
             monotonic,
         }
     }

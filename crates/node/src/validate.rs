@@ -121,6 +121,15 @@ impl<'a> Validator<'a> {
     /// Checks the size of a value against the limits of the namespace and the node.
     #[inline]
     pub(crate) fn check_value(self, value: &[u8]) -> Result<(), NodeError> {
+        let limit = self.value_len_max();
+        match value.len() {
+            len if len > limit => Err(NodeError::ValueTooLarge { len, limit }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the size of the largest value that the namespace accepts, in bytes.
+    pub(crate) fn value_len_max(self) -> usize {
         let policy = self.namespace.policy();
         let namespace_limit = policy
             .value_len_max
@@ -128,13 +137,9 @@ impl<'a> Validator<'a> {
         let limit = namespace_limit
             .unwrap_or(usize::MAX)
             .min(self.shared.limits.value_len_max);
-        let limit = match policy.conflicts.keeps_siblings() {
+        match policy.conflicts.keeps_siblings() {
             true => limit.min(storage::SIBLINGS_LEN_MAX),
             false => limit,
-        };
-        match value.len() {
-            len if len > limit => Err(NodeError::ValueTooLarge { len, limit }),
-            _ => Ok(()),
         }
     }
 

@@ -37,7 +37,7 @@ use ringwood_lsm::{Db, KeyspaceOptions};
 use ringwood_protocol::Time;
 use ringwood_types::NodeId;
 
-use crate::group::Group;
+use crate::group::{DirectReads, Group};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Error, Now};
 use crate::shard::RequestId;
@@ -60,6 +60,7 @@ pub use interface::{
 #[derive(Debug)]
 pub struct Driver {
     me: NodeId,
+    boot: u64,
     db: Db,
     settings: Settings,
     /// The time of the current input or turn.
@@ -95,6 +96,7 @@ impl Driver {
     ) -> Self {
         Self {
             me,
+            boot,
             hosted: Hosted::new(db.clone(), state_options, me, boot, settings),
             db,
             settings,
@@ -112,6 +114,12 @@ impl Driver {
             dispatching: Vec::new(),
             effects: VecDeque::new(),
         }
+    }
+
+    /// Makes the sole members on this node offer their rows to `reads`. Call this before the first
+    /// [`configure`](Self::configure).
+    pub fn offer_reads(&mut self, reads: DirectReads) {
+        self.hosted.direct_reads = reads;
     }
 
     /// Opens, configures and deletes groups to match `configuration`. This may wait for the disk.

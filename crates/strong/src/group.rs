@@ -21,8 +21,11 @@
 //!   the group has reported a configuration without it.
 //! - `group-5`: revisions never repeat or decrease, even if entries were lost.
 //! - `group-6`: a response to a watch has every event between its two revisions, in order.
+//! - `group-7`: a copy offers direct reads only while the engine has the rows of every entry whose
+//!   commit is known outside the driver, and none of these entries holds locks.
 
 mod barriers;
+mod direct;
 mod founding;
 mod interface;
 mod job;
@@ -53,6 +56,7 @@ use crate::shard::RequestId;
 use lifecycle::{Copy, Receiving};
 use replica::{Replica, Turn};
 
+pub use direct::DirectReads;
 pub use interface::{Config, CopyState, FollowerStatus, Host, Output, Request, Settings, Status};
 pub use job::{Job, JobResult};
 pub use message::GroupMessage;

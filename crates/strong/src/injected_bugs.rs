@@ -88,6 +88,14 @@ pub enum Plant {
     EventLostAtFloor,
     /// A watch drops the events that do not fit into the buffer of a slow watcher.
     SlowWatcherLosesEvents,
+
+    // Programs
+    /// The elements of a collection stay when its head is deleted or replaced.
+    ElementsSurviveHead,
+    /// The leader does not note deleted keys, so a key that was created and deleted seems unchanged.
+    DeletionUnnoticed,
+    /// Clearing a shard does not wait for the locks of prepared transactions.
+    ClearIgnoresLocks,
 }
 
 #[cfg(feature = "plant")]

@@ -10,6 +10,7 @@
 //! | [`message`] | The frames between the drivers of two nodes |
 //! | [`group`] | One Raft group on one node: elections, reads, resting, changes of members |
 //! | [`shard`] | Evaluates requests and applies log entries |
+//! | [`program`] | The interface between a shard and the interpreter of programs |
 //! | [`commit`] | Two-phase commit across shards, and its locks |
 //! | [`log`], `snapshot` | The Raft logs in the engine, and the transfer of whole copies |
 //!
@@ -27,6 +28,7 @@ pub mod group;
 pub mod log;
 pub mod message;
 pub mod model;
+pub mod program;
 pub mod salvage;
 pub mod shard;
 mod snapshot;

@@ -7,12 +7,14 @@
 //! The types that travel between nodes or are stored implement [`ringwood_wire::Encoded`]. A tag
 //! in these encodings never changes its meaning.
 
+mod collection;
 mod condition;
 mod error;
 mod event;
 mod id;
 pub mod limits;
 mod operation;
+mod program;
 mod range;
 mod read;
 mod record;
@@ -20,15 +22,19 @@ mod transaction;
 mod validate;
 mod verdict;
 
+pub use collection::{Collection, CollectionId, Kind};
 pub use condition::{Check, Comparison, Condition};
 pub use error::{Error, Limit};
 pub use event::{Change, DeleteCause, Event};
 pub use id::{LeaseId, Revision, ShardId, Sharding};
 pub use operation::{Expiry, NewLease, Operation, Put};
+pub use program::Program;
+pub(crate) use program::parts_len;
 pub use range::{KeyRange, RangeState};
 pub use read::{Page, ReadMode, Scan};
 pub use record::{Item, Lease, Record, Usage};
 pub use transaction::{Idempotency, Transaction};
+pub(crate) use validate::validate_key;
 pub use verdict::{OpResult, Verdict};
 
 use ringwood_env::UnixMillis;

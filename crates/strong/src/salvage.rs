@@ -110,6 +110,7 @@ impl Replay {
             keys: ShardKeys {
                 stored: rows(Table::Keys)?,
                 changed: BTreeMap::new(),
+                is_cleared: false,
             },
             prepared: read_all(rows(Table::Prepared)?)?,
             decisions: read_all(rows(Table::Decisions)?)?,
@@ -129,6 +130,13 @@ impl Replay {
                     (self.keys.changed).insert(key, Some(record.written_at(revision)));
                 }
                 Effect::Delete { key, .. } => drop(self.keys.changed.insert(key, None)),
+                Effect::Truncate {
+                    table: Table::Keys, ..
+                } => {
+                    self.keys.changed.clear();
+                    self.keys.is_cleared = true;
+                }
+                Effect::Truncate { .. } | Effect::DropElements { .. } => {}
                 Effect::Row { table, key, value } => {
                     let rows = match table {
                         Table::Prepared => &mut self.prepared,
@@ -160,6 +168,8 @@ impl Replay {
 #[derive(Debug)]
 struct ShardKeys {
     stored: Iter,
+    /// Whether an entry has deleted all stored keys.
+    is_cleared: bool,
     /// `None` deletes the key.
     changed: BTreeMap<Bytes, Option<Record>>,
 }
@@ -167,7 +177,7 @@ struct ShardKeys {
 impl ShardKeys {
     fn next(&mut self) -> Result<Option<(Bytes, Record)>, Error> {
         loop {
-            let stored = self.stored.valid().then(|| row_key(&self.stored));
+            let stored = (self.stored.valid() && !self.is_cleared).then(|| row_key(&self.stored));
             let is_first = |key: &Bytes| stored.as_ref().is_none_or(|stored| key <= stored);
             let Some(change) = self.changed.first_entry().filter(|one| is_first(one.key())) else {
                 return stored.map(|key| Ok((key, self.take_stored()?))).transpose();

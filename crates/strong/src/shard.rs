@@ -13,7 +13,8 @@
 //! | `state`, `overlay`, `view` | The rows, in the engine and on their way there |
 //! | `draft`, `evaluate`, `expiry`, `idempotency` | From a request to its result and effects |
 //! | `serve`, `tasks`, `job` | Running requests, and waiting for locks and for the disk |
-//! | `turn`, `timers`, `pins` | The leader's log and memory; the host of [`commit`](crate::commit) |
+//! | `direct` | Read-only programs on other threads |
+//! | `turn`, `timers`, `pins`, `deletions` | The leader's log and memory; the host of [`commit`](crate::commit) |
 //!
 //! # Invariants
 //! - `shard-1`: no response leaves before every entry that it depends on is committed. A response
@@ -24,7 +25,11 @@
 //! - `shard-4`: a key or a lease exists until an entry deletes it. No replica hides one by its own
 //!   clock, so an expiry that a client has seen is never undone.
 //! - `shard-5`: replicas with the same applied revision have the same state.
+//! - `shard-6`: the elements of a collection exist only while exactly one head names its id, and no
+//!   id is used twice.
 
+mod deletions;
+mod direct;
 mod draft;
 mod evaluate;
 mod expiry;
@@ -43,6 +48,7 @@ mod timers;
 mod turn;
 mod view;
 
+pub(crate) use direct::DirectReader;
 pub use interface::{Barrier, Context, Output, RequestId, StateStore};
 pub use job::{Job, JobResult};
 pub use request::{ShardRequest, ShardResponse};
@@ -55,12 +61,14 @@ use crate::commit::{Committer, Message};
 use crate::format::{DecisionRow, LeaseRow, PreparedRow, Slot, Table, lease_of_key};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Error, Now, Revision, ShardId, Sharding, Usage};
+use crate::program::{Halt, Interpreter};
 
+use deletions::Deletions;
 use serve::Server;
 use state::{State, Through};
 use tasks::Tasks;
 use turn::{Tenure, Turn};
-use view::{Halt, malformed};
+use view::malformed;
 
 /// One replica's copy of a shard.
 #[derive(Debug)]
@@ -266,10 +274,23 @@ impl Shard {
         self.state.digest().map_err(Halt::into_error)
     }
 
+    /// Returns a reader of the rows that the engine holds.
+    pub(crate) fn direct_reader(&self, interpreter: &'static dyn Interpreter) -> DirectReader {
+        DirectReader {
+            store: self.state.store().clone(),
+            slot: self.state.slot(),
+            shard: self.id,
+            sharding: self.sharding,
+            interpreter,
+        }
+    }
+
     /// Rebuilds the memory of a leader from the applied state.
     fn restore(&mut self, now: Now) -> Result<Committer<RequestId>, Halt> {
         // The applied entry is of this leader's term, so no other leader starts at this revision.
         let mut committer = Committer::new(self.id, self.sharding, self.state.applied());
+        self.tenure.began = self.state.applied();
+        self.state.deletions = Deletions::new(self.tenure.began, &self.sharding);
         let view = self.state.view(Through::Applied, ReadTier::Disk);
         for (key, row) in view.rows::<PreparedRow>(Table::Prepared)? {
             let index =
@@ -296,6 +317,8 @@ impl Shard {
     ) {
         let mut server = Server {
             turn: Turn {
+                shard: self.id,
+                sharding: &self.sharding,
                 state: &mut self.state,
                 tenure: &mut self.tenure,
                 context,
@@ -305,7 +328,6 @@ impl Shard {
             },
             tasks: &mut self.tasks,
             committer: self.committer.as_mut(),
-            sharding: &self.sharding,
         };
         call(&mut server);
         server.settle();

@@ -3,8 +3,10 @@
 //! These checks run on the caller's thread, so the driver spends no time on them. The driver checks
 //! the fixed limits, and the leader of a shard enforces the storage quota.
 
+use ringwood_env::UnixMillis;
 use ringwood_lsm::Durability;
 use ringwood_protocol::Time;
+use ringwood_protocol::topology::Feature;
 use ringwood_strong::client::{Layout, Request};
 use ringwood_strong::driver::{ClientId, ClientRequest};
 use ringwood_strong::model::{Error, Operation, Sharding, Transaction};
@@ -30,6 +32,22 @@ impl Node {
         }
     }
 
+    /// Returns the wall-clock time by which the keys of strong namespaces expire.
+    #[must_use]
+    pub fn strong_time(&self) -> UnixMillis {
+        self.shared.store.peer_time().correct_if_behind(self.now())
+    }
+
+    /// Counts a key that a program reads or writes, for the node's counters and its hot keys.
+    pub fn count_strong_key(&self, namespace: &Namespace, key: &[u8], is_write: bool) {
+        let (access, keys) = match is_write {
+            true => (Access::Write, &self.shared.counters.keys_put),
+            false => (Access::Read, &self.shared.counters.keys_read),
+        };
+        keys.add(1);
+        self.observe_key(namespace, key, access);
+    }
+
     /// Validates a request and charges it to the namespace's rate limit. The result is an input for
     /// [`Strong`](crate::Strong), whose reply carries `id` and comes by about `deadline`.
     ///
@@ -37,12 +55,12 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the namespace is not strong or was dropped, the node has no view, the rate limit is
-    /// reached, or a key or a value is invalid.
+    /// reached, a key or a value is invalid, or some member cannot run a program of the request.
     pub fn prepare_strong(
         &self,
         id: ClientId,
         namespace: &Namespace,
-        request: Request,
+        mut request: Request,
         durability: Option<Durability>,
         deadline: Time,
     ) -> Result<ClientRequest, NodeError> {
@@ -57,13 +75,24 @@ impl Node {
             return Err(NodeError::NoView);
         }
         let cost = match &request {
-            Request::Transact(transaction) => transaction.then.len().max(1) as u64,
+            Request::Transact(transaction) => {
+                let cost = |operation: &Operation| match operation {
+                    Operation::Run { program } => u64::from(program.commands),
+                    _ => 1,
+                };
+                transaction.then.iter().map(cost).sum::<u64>().max(1)
+            }
             // One watch makes many polls.
             Request::Watch(_) => 0,
             _ => 1,
         };
         if cost > 0 {
             Validator::new(&self.shared, namespace).admit(cost)?;
+        }
+        if let Request::Transact(transaction) = &mut request
+            && transaction.needs_programs()
+        {
+            self.prepare_programs(namespace, transaction)?;
         }
         match &request {
             Request::Get { key, .. } => {
@@ -119,6 +148,31 @@ impl Node {
             (Err(dropped), Error::NoLeader | Error::TimedOut) => dropped,
             _ => NodeError::Strong(error),
         }
+    }
+
+    /// Checks that the cluster supports programs, and gives them the namespace's policy.
+    fn prepare_programs(
+        &self,
+        namespace: &Namespace,
+        transaction: &mut Transaction,
+    ) -> Result<(), NodeError> {
+        match transaction.is_read_only() {
+            true => self.require(Feature::Programs)?,
+            false => self.enable_programs()?,
+        }
+        let value_len_max = Validator::new(&self.shared, namespace).value_len_max();
+        let default_ttl = namespace.policy().default_ttl;
+        for operation in transaction
+            .then
+            .iter_mut()
+            .chain(&mut transaction.otherwise)
+        {
+            if let Operation::Run { program } = operation {
+                program.value_len_max = value_len_max as u64;
+                program.default_ttl_ms = default_ttl.map(|seconds| seconds.saturating_mul(1000));
+            }
+        }
+        Ok(())
     }
 
     fn check_transaction(

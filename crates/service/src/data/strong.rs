@@ -5,10 +5,11 @@
 //! into an error where the caller has no other way to report it.
 //!
 //! `reads` has gets, scans and watches, `writes` has the writes of one key, batches and
-//! transactions, and `leases` has leases and locks. `increments` explains a failed increment.
+//! transactions, `leases` has leases and locks, and `programs` runs programs. `increments` explains a failed increment.
 
 mod increments;
 mod leases;
+mod programs;
 mod reads;
 mod writes;
 
@@ -24,6 +25,7 @@ use crate::backend::Backend;
 use crate::error::{Result, ServiceError};
 
 pub use leases::{LOCK_WAIT_MAX, LeaseState, LeaseTarget};
+pub use programs::{Ran, Watched};
 pub use reads::{KeyState, ReadOptions};
 pub use writes::{Committed, Requirement, StrongBatch, StrongWrite};
 

@@ -20,15 +20,20 @@ pub(super) const fn code_of(error: &Error) -> Code {
         Error::Invalid { .. } => Code::TransactionInvalid,
         Error::OverLimit { limit } => match limit {
             Limit::KeyLen => Code::KeyTooLarge,
+            Limit::ValueLen { .. } => Code::ValueTooLarge,
             Limit::LeaseKeys | Limit::Leases => Code::LeaseLimitReached,
             Limit::Operations
             | Limit::TransactionLen
             | Limit::EntryLen { .. }
             | Limit::ResultsLen
+            | Limit::OutputLen
+            | Limit::KeysVisited
+            | Limit::ReadLen
             | Limit::RangeKeys => Code::TransactionTooLarge,
         },
         Error::FutureRevision { .. } => Code::FutureRevision,
         Error::NotAnInteger => Code::NotAnInteger,
+        Error::WrongKind => Code::WrongType,
         Error::Overflow => Code::CounterOverflow,
         Error::LeaseNotFound { .. } => Code::LeaseNotFound,
         Error::LeaseExists { .. } => Code::LeaseExists,

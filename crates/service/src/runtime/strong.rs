@@ -3,7 +3,8 @@
 //! The task owns the [`Strong`] state machine, so groups and requests need no locks. Other tasks
 //! send it commands through one queue, and it handles all queued commands in one turn. A request
 //! thus costs one queue entry and one reply channel. Its engine batch, its frames and its timer are
-//! shared with the other requests of the turn.
+//! shared with the other requests of the turn. A read-only program on a sole voter usually does
+//! not reach the task at all.
 
 mod queue;
 mod task;
@@ -18,8 +19,9 @@ use ringwood_node::{Durability, Namespace, Node, NodeError, ShardsReport, Strong
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::Command;
 use ringwood_strong::client::{Request, Response};
-use ringwood_strong::driver::{ClientId, Input};
-use ringwood_strong::model::Error;
+use ringwood_strong::driver::{ClientId, ClientRequest, Input};
+use ringwood_strong::group::DirectReads;
+use ringwood_strong::model::{Error, OpResult, Operation, Verdict};
 use ringwood_types::NodeId;
 use ringwood_wire::Kind;
 use tokio::sync::oneshot;
@@ -45,6 +47,7 @@ pub struct StrongRuntime {
     node: Node,
     messages: OnceLock<queue::Sender>,
     cluster: Arc<OnceLock<ClusterLink>>,
+    direct_reads: DirectReads,
     last_id: AtomicU64,
     /// The origin of the [`Time`] values that the driver uses.
     started: Instant,
@@ -63,6 +66,7 @@ impl StrongRuntime {
             node,
             messages: OnceLock::new(),
             cluster: Arc::default(),
+            direct_reads: DirectReads::default(),
             last_id: AtomicU64::new(0),
             started: Instant::now(),
         }
@@ -84,6 +88,9 @@ impl StrongRuntime {
         let until = deadline.expires_at() - DEADLINE_MARGIN.min(deadline.timeout() / 8);
         let until = Time::ZERO.after(until.saturating_duration_since(self.started));
         let request = (self.node).prepare_strong(id, namespace, request, durability, until)?;
+        if let Some(response) = self.read_directly(&request) {
+            return Ok(response);
+        }
         let unanswered = match request.is_write() {
             true => Error::OutcomeUnknown,
             false => Error::TimedOut,
@@ -163,12 +170,30 @@ impl StrongRuntime {
         self.send(Message::Input(Input::Disconnected(from)));
     }
 
+    /// Runs a request that is one read-only program on this thread, if its shard allows that.
+    fn read_directly(&self, request: &ClientRequest) -> Option<Response> {
+        let Request::Transact(transaction) = &request.request else {
+            return None;
+        };
+        let ([], [Operation::Run { program }]) = (&*transaction.conditions, &*transaction.then)
+        else {
+            return None;
+        };
+        let (namespace, now) = (request.layout.namespace, || self.node.strong_time());
+        let output = self.direct_reads.run(namespace, program, now, request.id)?;
+        Some(Response::Verdict(Verdict {
+            results: vec![OpResult::Ran { output }],
+            ..Verdict::default()
+        }))
+    }
+
     /// Queues a message. Returns `false` if the queue is full.
     fn send(&self, message: Message) -> bool {
         let messages = self.messages.get_or_init(|| {
             let (sender, receiver) = queue::queue();
             let cluster = Arc::clone(&self.cluster);
-            tokio::spawn(Task::new(receiver, cluster, self.started).run(self.node.clone()));
+            let task = Task::new(receiver, cluster, self.started);
+            tokio::spawn(task.run(self.node.clone(), self.direct_reads.clone()));
             sender
         });
         messages.send(message)

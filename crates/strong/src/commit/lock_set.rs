@@ -49,6 +49,12 @@ impl LockSet {
         self.ranges.push(range);
     }
 
+    /// Adds an exclusive lock on all keys and leases of the shard. It is stored as the lock on the
+    /// empty key, which is not a valid key.
+    pub fn lock_shard(&mut self) {
+        self.lock_key(Bytes::new(), LockMode::Exclusive);
+    }
+
     /// Adds a lock on `lease`, which need not exist.
     pub fn lock_lease(&mut self, lease: LeaseId, mode: LockMode) {
         lock(&mut self.leases, lease, mode);
@@ -68,6 +74,12 @@ impl LockSet {
             || points_conflict(&self.leases, &other.leases)
             || self.ranges.iter().any(|range| other.writes_in(range))
             || other.ranges.iter().any(|range| self.writes_in(range))
+            || self.has_shard() && *other != Self::default()
+            || other.has_shard() && *self != Self::default()
+    }
+
+    fn has_shard(&self) -> bool {
+        self.keys.get(&[][..]) == Some(&LockMode::Exclusive)
     }
 
     /// Returns whether the set has an exclusive lock on a key in `range`.

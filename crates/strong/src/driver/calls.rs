@@ -22,6 +22,7 @@ use std::collections::btree_map::Entry;
 use std::mem;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ringwood_lsm::Durability;
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::GroupId;
@@ -31,7 +32,7 @@ use ringwood_wire::Writer;
 use super::interface::ClientId;
 use crate::group;
 use crate::message::{Item, RequestHead};
-use crate::model::Error;
+use crate::model::{Error, Idempotency};
 use crate::shard::{RequestId, ShardRequest, ShardResponse};
 
 /// The pause before calls that found no leader are tried again.
@@ -182,6 +183,25 @@ impl Calls {
     pub(super) fn may_forward(&self, call: &Call, to: NodeId) -> bool {
         (self.forwarded.get(&to))
             .is_none_or(|&len| len < FORWARDED_LEN_MAX || call.large_len() == 0)
+    }
+
+    /// Gives a program that writes an idempotency key from `unique`, and returns the call. A program
+    /// that is forwarded can then be sent again if its leader dies.
+    pub(super) fn make_repeatable(
+        &mut self,
+        key: CallKey,
+        unique: impl FnOnce() -> Bytes,
+    ) -> Option<&Call> {
+        let call = self.calls.get_mut(&key)?;
+        if !call.request.is_repeatable()
+            && let ShardRequest::Transact { transaction } = &mut call.request
+            && transaction.has_programs()
+        {
+            // No other request has this key, so it needs no fingerprint.
+            let (key, fingerprint) = (unique(), 0);
+            transaction.idempotency = Some(Idempotency { key, fingerprint });
+        }
+        Some(call)
     }
 
     /// Records that a call was sent to `to`. `may_be_lost` means that it crosses the network.

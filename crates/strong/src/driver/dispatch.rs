@@ -148,7 +148,11 @@ impl Driver {
             self.calls.begin(self.now, key, (id, me), false);
             self.serve(group, request);
         } else if self.calls.may_forward(call, to) {
-            call.write(id, self.now, self.peers.frame_to(to));
+            // The first byte keeps this key apart from those of clients, which are text.
+            let unique = || (0_u8, (me, (self.boot, id))).to_vec().into();
+            if let Some(call) = self.calls.make_repeatable(key, unique) {
+                call.write(id, self.now, self.peers.frame_to(to));
+            }
             self.calls.begin(self.now, key, (id, to), true);
         } else {
             self.calls.park(self.now, key, Error::Overloaded);

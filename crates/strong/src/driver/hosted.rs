@@ -16,7 +16,7 @@ use ringwood_types::NodeId;
 
 use super::interface::{Configuration, Job, JobResult, Settings};
 use crate::commit;
-use crate::group::{self, Group, GroupMessage, Host};
+use crate::group::{self, DirectReads, Group, GroupMessage, Host};
 use crate::model::{Error, Now};
 use crate::shard::{RequestId, ShardResponse};
 
@@ -29,6 +29,7 @@ pub(super) struct Hosted {
     settings: Settings,
     /// `None` until this node has a group, because only then does it create the keyspaces.
     host: Option<Arc<Host>>,
+    pub(super) direct_reads: DirectReads,
     /// Why this node cannot host any group.
     problem: Option<Error>,
     /// Whether the engine has failed, so that the problem lasts until a restart.
@@ -90,6 +91,7 @@ impl Hosted {
             state_options,
             settings,
             host: None,
+            direct_reads: DirectReads::default(),
             problem: None,
             has_failed: false,
             last_seed: seed,

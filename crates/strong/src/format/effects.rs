@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ringwood_wire::{Encoded, Reader, Writer, encoded_variants};
 
 use super::table::Table;
-use crate::model::{Change, DeleteCause, Event, KeyRange, Record, Revision, Usage};
+use crate::model::{Change, CollectionId, DeleteCause, Event, KeyRange, Record, Revision, Usage};
 
 /// The format of a log entry.
 const FORMAT: u8 = 1;
@@ -25,7 +25,7 @@ pub struct Effects {
     pub usage: Usage,
 }
 
-/// The change of one row.
+/// The change of one row, or the deletion of a range of rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs)] // Each variant describes its fields.
 pub enum Effect {
@@ -39,21 +39,28 @@ pub enum Effect {
         key: Bytes,
         value: Option<Bytes>,
     },
+    /// Deletes all elements of the collection `id`, which has no head after this entry.
+    DropElements { id: CollectionId },
+    /// Deletes the rows of `table` from the key `from` on. It precedes the entry's other effects.
+    Truncate { table: Table, from: Bytes },
 }
 
 encoded_variants!(Effect {
     1 => Put { key, record },
     2 => Delete { key, cause },
     3 => Row { table, key, value },
+    4 => DropElements { id },
+    5 => Truncate { table, from },
 });
 
 impl Effect {
-    /// Returns the table and the key of the row that changes.
+    /// Returns the table and the key of the row that changes, or `None` for a range.
     #[must_use]
-    pub const fn row(&self) -> (Table, &Bytes) {
+    pub const fn row(&self) -> Option<(Table, &Bytes)> {
         match self {
-            Self::Put { key, .. } | Self::Delete { key, .. } => (Table::Keys, key),
-            Self::Row { table, key, .. } => (*table, key),
+            Self::Put { key, .. } | Self::Delete { key, .. } => Some((Table::Keys, key)),
+            Self::Row { table, key, .. } => Some((*table, key)),
+            Self::DropElements { .. } | Self::Truncate { .. } => None,
         }
     }
 }
@@ -83,12 +90,26 @@ impl Effects {
         let sizes = self.changes.iter().map(|change| match change {
             Effect::Put { key, record } => {
                 let content_type = record.content_type.as_ref().map_or(0, String::len);
-                key.len() + record.value.len() + content_type + 64
+                key.len() + record.value.len() + content_type + record.collection.map_or(64, |_| 89)
             }
             Effect::Delete { key, .. } => key.len() + 6,
             Effect::Row { key, value, .. } => key.len() + value.as_ref().map_or(0, Bytes::len) + 11,
+            Effect::DropElements { .. } => 15,
+            Effect::Truncate { from, .. } => from.len() + 6,
         });
         sizes.sum::<usize>() + 25
+    }
+
+    /// Returns whether the effects delete all keys. They have no events for these keys.
+    #[must_use]
+    pub fn clears(&self) -> bool {
+        matches!(
+            self.changes.first(),
+            Some(Effect::Truncate {
+                table: Table::Keys,
+                ..
+            })
+        )
     }
 
     /// Returns the events in `range` of the entry with these effects at `revision`.
@@ -100,7 +121,7 @@ impl Effects {
                     (key, Change::Put { record })
                 }
                 Effect::Delete { key, cause } => (key, Change::Delete { cause }),
-                Effect::Row { .. } => return None,
+                _ => return None,
             };
             range.contains(&key).then_some(Event {
                 revision,

@@ -1,7 +1,7 @@
 //! The keys and values of the rows of a shard.
 //!
 //! Numbers in row keys are big-endian, so that they sort. Every value starts with a type or format
-//! byte, except the empty values of the two index tables and the usage.
+//! byte, except the empty values of the two index tables, the usage and the elements.
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
@@ -10,10 +10,11 @@ use ringwood_wire::{Encoded, Reader, Writer};
 use super::effects::Effects;
 use super::table::{Slot, Table};
 use crate::commit::{AttemptId, Decision, LockSet};
-use crate::model::{Error, LeaseId, Record, Revision, Usage, Verdict};
+use crate::model::{CollectionId, Error, LeaseId, Record, Revision, Usage, Verdict};
 
-/// The type of a key that holds one value. Other numbers are reserved for collections.
+/// The types of the rows of the keys table.
 const PLAIN_VALUE: u8 = 1;
+const COLLECTION_HEAD: u8 = 2;
 
 /// The format of the rows of leases, idempotency records, prepared transactions and decisions.
 const FORMAT: u8 = 1;
@@ -39,6 +40,7 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
         }
         Table::Requests => RequestRow::decode(value).is_ok(),
         Table::Usage => key.is_empty() && Usage::decode(value).is_ok(),
+        Table::Elements => CollectionId::of_row_key(key).is_some(),
     }
 }
 
@@ -46,13 +48,8 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
 pub(crate) fn record_header(record: &Record) -> Vec<u8> {
     let mut to = Writer::new();
     to.reserve(64);
-    to.u8(PLAIN_VALUE);
-    record.revision.write(&mut to);
-    record.created.write(&mut to);
-    record.version.write(&mut to);
-    record.lease.write(&mut to);
-    record.expires_at.write(&mut to);
-    record.content_type.write(&mut to);
+    to.u8(row_type(record));
+    record.write_metadata(&mut to);
     to.into_vec()
 }
 
@@ -60,16 +57,17 @@ pub(crate) fn record_header(record: &Record) -> Vec<u8> {
 /// the caller decides whether to copy, share or omit it.
 pub(crate) fn decode_record(row: &[u8], value: impl FnOnce(&[u8]) -> Bytes) -> Option<Record> {
     let from = &mut Reader(row);
-    from.u8().filter(|&kind| kind == PLAIN_VALUE)?;
-    Some(Record {
-        revision: Encoded::read(from)?,
-        created: Encoded::read(from)?,
-        version: Encoded::read(from)?,
-        lease: Encoded::read(from)?,
-        expires_at: Encoded::read(from)?,
-        content_type: Encoded::read(from)?,
-        value: value(from.0),
-    })
+    let stored_type = from.u8()?;
+    let mut record = Record::read_metadata(from).filter(|one| row_type(one) == stored_type)?;
+    record.value = value(from.0);
+    Some(record)
+}
+
+const fn row_type(record: &Record) -> u8 {
+    match record.collection {
+        Some(_) => COLLECTION_HEAD,
+        None => PLAIN_VALUE,
+    }
 }
 
 /// The kind of row that a deadline deletes.

@@ -4,6 +4,8 @@ use std::fmt;
 
 use ringwood_wire::{Encoded, Reader, Writer};
 
+use crate::model::KeyRange;
+
 /// The name of the keyspace that holds the state of all shards.
 pub const STATE_KEYSPACE: &str = "strong";
 
@@ -62,6 +64,15 @@ impl Slot {
         access(short)
     }
 
+    /// Returns the first engine key of the rows in `range`, and the key that follows them.
+    pub(crate) fn bounds(self, table: Table, range: &KeyRange) -> (Vec<u8>, Vec<u8>) {
+        let end = match &range.end {
+            Some(end) => self.key(table, end),
+            None => self.end_of(table),
+        };
+        (self.key(table, &range.start), end)
+    }
+
     /// Returns the engine key that follows all rows of `table`.
     pub(crate) fn end_of(self, table: Table) -> Vec<u8> {
         [&self.prefix()[..], &[table as u8 + 1]].concat()
@@ -86,7 +97,7 @@ impl Encoded for Slot {
 
 /// A kind of row in the state of a shard. The numbers are stored.
 ///
-/// The numbers 9 and 10 are reserved for the elements of collections and for past records.
+/// The number 10 is reserved for past records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Table {
@@ -106,11 +117,13 @@ pub enum Table {
     Requests = 7,
     /// One row with the shard's [`Usage`](crate::model::Usage).
     Usage = 8,
+    /// The elements of collections, by the id of their collection.
+    Elements = 9,
 }
 
 impl Table {
     /// All tables, in the order of their keys.
-    pub const ALL: [Self; 8] = [
+    pub const ALL: [Self; 9] = [
         Self::Keys,
         Self::Deadlines,
         Self::Leases,
@@ -119,6 +132,7 @@ impl Table {
         Self::Decisions,
         Self::Requests,
         Self::Usage,
+        Self::Elements,
     ];
 
     /// The number of bytes that precede the row key in an engine key.

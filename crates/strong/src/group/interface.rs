@@ -10,11 +10,13 @@ use ringwood_protocol::raft::{Role, Tuning};
 use ringwood_protocol::topology::{self, Command, Generation, GroupMember};
 use ringwood_types::NodeId;
 
+use super::direct::DirectReads;
 use super::job::Job;
 use super::message::GroupMessage;
 use crate::commit;
 use crate::log::Store;
 use crate::model::{Error, Revision, ShardId, Sharding, Usage, limits};
+use crate::program::{Interpreter, NoInterpreter};
 use crate::shard::{RequestId, ShardRequest, ShardResponse};
 use crate::snapshot::Permits;
 
@@ -27,18 +29,21 @@ pub struct Host {
     pub(super) receiving: Permits,
     /// The size of the entries that wait to be written or applied in all groups, in bytes.
     pub(super) backlog_len: AtomicUsize,
+    pub(super) direct_reads: DirectReads,
 }
 
 impl Host {
-    /// Creates the resources for the groups in `store`.
+    /// Creates the resources for the groups in `store`. Sole members offer their rows to
+    /// `direct_reads`.
     #[must_use]
-    pub fn new(store: Store, settings: Settings) -> Arc<Self> {
+    pub fn new(store: Store, settings: Settings, direct_reads: DirectReads) -> Arc<Self> {
         Arc::new(Self {
             store,
             sending: Permits::new(settings.snapshots_max),
             receiving: Permits::new(settings.snapshots_max),
             backlog_len: AtomicUsize::new(0),
             settings,
+            direct_reads,
         })
     }
 }
@@ -71,6 +76,8 @@ pub struct Settings {
     pub history_len_max: u64,
     /// The number of snapshots that a node sends at once, and that it receives at once. Default: 4.
     pub snapshots_max: usize,
+    /// Runs programs on a leader. The default refuses them.
+    pub interpreter: &'static dyn Interpreter,
 }
 
 impl Default for Settings {
@@ -86,6 +93,7 @@ impl Default for Settings {
             history_min: Duration::from_secs(2),
             history_len_max: 256 << 20,
             snapshots_max: 4,
+            interpreter: &NoInterpreter,
         }
     }
 }

@@ -22,6 +22,7 @@ use ringwood_protocol::raft::{
 use ringwood_types::NodeId;
 
 use super::barriers::Barriers;
+use super::direct::Offer;
 use super::founding::open_shard;
 use super::interface::{Config, Host, Output};
 use super::job::{Done, Job, JobResult};
@@ -80,6 +81,7 @@ pub(super) struct Replica {
     reads: Reads,
     watchers: Watchers,
     watched_at: Option<Time>,
+    offer: Option<Offer>,
     /// A buffer for the outputs of the shard.
     outputs: Vec<shard::Output>,
 
@@ -138,6 +140,7 @@ impl Replica {
             reads: Reads::new(mix(seed, 2)),
             watchers: Watchers::default(),
             watched_at: None,
+            offer: None,
             outputs: Vec::new(),
             elections_won: 0,
             snapshots_started: 0,
@@ -199,6 +202,7 @@ impl Replica {
             self.storage.trim(turn.now, retention);
         }
         self.rest_if_idle(turn);
+        self.review_direct_reads();
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
@@ -363,7 +367,7 @@ impl Replica {
             let Some(entry) = self.check(applied).flatten() else {
                 break;
             };
-            let watched = self.watchers.on_applied(&entry);
+            let watched = self.watchers.on_applied(&entry, &mut turn.out.responses);
             self.check(watched);
             if let Some(leadership) = &mut self.leadership {
                 leadership.on_applied(&entry);

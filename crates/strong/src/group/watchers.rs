@@ -5,6 +5,9 @@
 //!
 //! The events of one turn are sorted by key, so that each poll finds its events with one binary
 //! search per turn, however many entries the turn has applied.
+//!
+//! An entry that clears the shard does not list the keys that it deletes. A poll that meets one fails
+//! as if the history had been compacted up to it.
 
 use std::collections::BTreeMap;
 
@@ -90,7 +93,9 @@ impl Collector {
         };
         for entry in &entries {
             if !self.is_full() {
-                self.add(log::revision(entry.index), &events_of(entry)?);
+                let floor = log::revision(entry.index);
+                let events = events_of(entry)?.ok_or(Error::HistoryCompacted { floor })?;
+                self.add(floor, &events);
             }
         }
         if is_planted(Plant::ProgressBeforeEvents) {
@@ -199,13 +204,27 @@ impl Watchers {
     }
 
     /// Keeps the events of the next applied entry until the end of the turn.
-    pub(super) fn on_applied(&mut self, entry: &Entry) -> Result<(), Error> {
-        if !self.polls.is_empty() {
-            let mut new = events_of(entry)?;
-            let (events, through) = self.applied.get_or_insert_default();
-            events.append(&mut new);
-            *through = log::revision(entry.index);
+    pub(super) fn on_applied(
+        &mut self,
+        entry: &Entry,
+        responses: &mut Responses,
+    ) -> Result<(), Error> {
+        if self.polls.is_empty() {
+            return Ok(());
         }
+        let floor = log::revision(entry.index);
+        let Some(mut new) = events_of(entry)? else {
+            for (id, _) in self
+                .polls
+                .extract_if(.., |_, poll| poll.events.through < floor)
+            {
+                responses.push((id, Err(Error::HistoryCompacted { floor })));
+            }
+            return Ok(());
+        };
+        let (events, through) = self.applied.get_or_insert_default();
+        events.append(&mut new);
+        *through = floor;
         Ok(())
     }
 
@@ -264,11 +283,12 @@ impl Poll {
     }
 }
 
-fn events_of(entry: &Entry) -> Result<Vec<Event>, Error> {
+/// Returns the events of an entry, or `None` if it clears the shard.
+fn events_of(entry: &Entry) -> Result<Option<Vec<Event>>, Error> {
     let Some(effects) = Command::effects_of(entry)? else {
-        return Ok(Vec::new());
+        return Ok(Some(Vec::new()));
     };
     let effects: Effects = log::decode("log entry", effects)?;
     let revision = log::revision(entry.index);
-    Ok(effects.into_events(revision, &KeyRange::ALL).collect())
+    Ok((!effects.clears()).then(|| effects.into_events(revision, &KeyRange::ALL).collect()))
 }

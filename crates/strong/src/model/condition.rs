@@ -8,6 +8,7 @@ use ringwood_wire::encoded_variants;
 use super::error::Error;
 use super::id::{LeaseId, Revision, ShardId, Sharding};
 use super::range::{KeyRange, RangeState};
+use super::record::Record;
 use super::validate::{validate_key, validate_range};
 
 /// A requirement on the state before a transaction.
@@ -83,10 +84,13 @@ pub enum Check {
     Created { is: Comparison, revision: Revision },
     /// The key's version count compares to `version`.
     Version { is: Comparison, version: u64 },
-    /// The key's value compares bytewise to `value`.
+    /// The key's value compares bytewise to `value`. A collection fails this check.
     Value { is: Comparison, value: Bytes },
     /// The key is attached to `lease`.
     Lease { lease: LeaseId },
+    /// The key, which was absent at `revision`, has not been created since. The check also fails
+    /// if the leader cannot know that, as after an election.
+    AbsentSince { revision: Revision },
 }
 
 encoded_variants!(Check {
@@ -96,6 +100,7 @@ encoded_variants!(Check {
     4 => Version { is, version },
     5 => Value { is, value },
     6 => Lease { lease },
+    7 => AbsentSince { revision },
 });
 
 impl Check {
@@ -105,6 +110,16 @@ impl Check {
         Self::Revision {
             is: Comparison::Equal,
             revision,
+        }
+    }
+
+    /// Returns the check that a key has not been written, deleted or created since a read returned
+    /// `record` at the shard's `revision`.
+    #[must_use]
+    pub const fn unchanged(record: Option<&Record>, revision: Revision) -> Self {
+        match record {
+            Some(record) => Self::revision(record.revision),
+            None => Self::AbsentSince { revision },
         }
     }
 

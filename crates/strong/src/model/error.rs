@@ -110,6 +110,11 @@ pub enum Error {
         /// The mistake and its correction.
         why: String,
     },
+    /// An operation on a plain value found a collection, or the reverse.
+    #[error(
+        "the key holds another type of data than the operation needs; use another key, or delete this one first"
+    )]
+    WrongKind,
 }
 
 encoded_variants!(Error {
@@ -134,6 +139,7 @@ encoded_variants!(Error {
     19 => NotLeader {},
     20 => PinLost {},
     21 => BadCursor { why },
+    22 => WrongKind {},
 });
 
 impl Error {
@@ -190,6 +196,17 @@ pub enum Limit {
         /// The limit in bytes.
         max: u64,
     },
+    /// The size of a value that a program writes.
+    ValueLen {
+        /// The limit in bytes.
+        max: u64,
+    },
+    /// [`limits::OUTPUT_LEN_MAX`].
+    OutputLen,
+    /// [`limits::KEYS_VISITED_MAX`].
+    KeysVisited,
+    /// [`limits::READ_LEN_MAX`].
+    ReadLen,
 }
 
 encoded_variants!(Limit {
@@ -201,6 +218,10 @@ encoded_variants!(Limit {
     6 => LeaseKeys {},
     7 => Leases {},
     8 => EntryLen { max },
+    9 => ValueLen { max },
+    10 => OutputLen {},
+    11 => KeysVisited {},
+    12 => ReadLen {},
 });
 
 /// Describes a request that exceeds the limit.
@@ -236,6 +257,22 @@ impl fmt::Display for Limit {
             Self::EntryLen { max } => write!(
                 f,
                 "the changes do not fit into one log entry of {max} bytes; write fewer or smaller keys and values at once"
+            ),
+            Self::ValueLen { max } => write!(f, "the value would be larger than {max} bytes"),
+            Self::OutputLen => write!(
+                f,
+                "the reply would be larger than {} MiB; read less at once",
+                limits::OUTPUT_LEN_MAX >> 20
+            ),
+            Self::KeysVisited => write!(
+                f,
+                "the command would pass over more than {} present or recently deleted keys; scan the keys in pages",
+                limits::KEYS_VISITED_MAX
+            ),
+            Self::ReadLen => write!(
+                f,
+                "the command would read more than {} MiB; work on smaller parts of the data",
+                limits::READ_LEN_MAX >> 20
             ),
             Self::Leases => write!(
                 f,

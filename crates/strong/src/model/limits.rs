@@ -23,6 +23,19 @@ pub const RESULTS_LEN_MAX: usize = 8 << 20;
 /// The maximum number of keys in one shard that the ranges of a transaction may cover in total.
 pub const RANGE_KEYS_MAX: usize = 10_000;
 
+/// The maximum size of the output of a program. It has room for the largest value.
+pub const OUTPUT_LEN_MAX: usize = 16 << 20;
+
+/// The maximum size of the output of programs in an idempotency record. After a larger output, the
+/// outcome of a retry is unknown.
+pub const RECORDED_OUTPUT_LEN_MAX: usize = 4 << 10;
+
+/// The maximum size of the heads and elements that one program may read.
+pub const READ_LEN_MAX: usize = 256 << 20;
+
+/// The maximum number of keys that one program may pass over, including deleted ones.
+pub const KEYS_VISITED_MAX: usize = 1_000_000;
+
 /// The maximum number of keys attached to one lease. One log entry deletes them all.
 pub const LEASE_KEYS_MAX: usize = 10_000;
 

@@ -7,6 +7,7 @@ use ringwood_wire::{encoded_fields, encoded_variants};
 use super::error::Error;
 use super::id::{LeaseId, ShardId, Sharding};
 use super::limits;
+use super::program::{Program, parts_len};
 use super::range::KeyRange;
 use super::validate::{validate_key, validate_range};
 
@@ -39,6 +40,8 @@ pub enum Operation {
     /// Takes a shared lock on all keys of every shard, and makes each leader keep a snapshot for
     /// later scans. The snapshots form one cut, which contains no part of a transaction.
     Pin,
+    /// Runs `program` with the interpreter of the shard's leader.
+    Run { program: Program },
 }
 
 encoded_variants!(Operation {
@@ -51,6 +54,7 @@ encoded_variants!(Operation {
     7 => Revoke { lease },
     8 => Lock { key, lease, value },
     9 => Pin {},
+    10 => Run { program },
 });
 
 impl Operation {
@@ -76,7 +80,21 @@ impl Operation {
             | Self::Delete { key }
             | Self::Increment { key, .. }
             | Self::Lock { key, .. } => Some(key),
-            Self::DeleteRange { .. } | Self::Grant { .. } | Self::Revoke { .. } | Self::Pin => None,
+            Self::DeleteRange { .. }
+            | Self::Grant { .. }
+            | Self::Revoke { .. }
+            | Self::Pin
+            | Self::Run { .. } => None,
+        }
+    }
+
+    /// Returns whether the operation cannot change a key or a lease.
+    #[must_use]
+    pub const fn is_read_only(&self) -> bool {
+        match self {
+            Self::Get { .. } | Self::Pin => true,
+            Self::Run { program } => program.is_read_only,
+            _ => false,
         }
     }
 
@@ -99,6 +117,7 @@ impl Operation {
             }),
             Self::Grant { lease, .. } => Some(sharding.at(lease.position())),
             Self::Revoke { lease } => Some(sharding.of_lease(*lease)),
+            Self::Run { program } => Some(program.shard),
             _ => self.key().map(|key| sharding.of_key(key)),
         }
     }
@@ -108,6 +127,7 @@ impl Operation {
             Self::Put { put } => put.value.len() + put.content_type.as_ref().map_or(0, String::len),
             Self::Lock { value, .. } => value.len(),
             Self::DeleteRange { range } => range.size(),
+            Self::Run { program } => parts_len(&program.code),
             _ => 0,
         };
         self.key().map_or(0, Bytes::len) + rest
@@ -124,6 +144,10 @@ impl Operation {
         }
         match self {
             Self::DeleteRange { range } => validate_range(range),
+            Self::Run { program } if u32::from(program.shard.get()) >= sharding.count() => {
+                let why = format!("the namespace has no shard {}", program.shard);
+                Err(Error::invalid(why))
+            }
             Self::Grant { ttl_seconds, .. }
                 if !(1..=limits::LEASE_SECONDS_MAX).contains(ttl_seconds) =>
             {

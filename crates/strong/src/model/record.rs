@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_wire::encoded_fields;
+use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 
+use super::collection::{Collection, Kind};
 use super::id::{LeaseId, Revision};
 
 /// The value of a key, with its metadata.
@@ -21,21 +22,76 @@ pub struct Record {
     pub expires_at: Option<UnixMillis>,
     /// The media type of the value.
     pub content_type: Option<String>,
-    /// The value.
+    /// The value, or the header of a collection.
     pub value: Bytes,
+    /// Set if the key is the head of a collection. A collection has no media type.
+    pub collection: Option<Collection>,
 }
 
-encoded_fields!(Record {
-    revision,
-    created,
-    version,
-    lease,
-    expires_at,
-    content_type,
-    value
-});
+/// The tags of the field that holds either the media type or the collection.
+const UNTYPED: u8 = 0;
+const MEDIA_TYPE: u8 = 1;
+const COLLECTION: u8 = 2;
+
+impl Encoded for Record {
+    fn write(&self, to: &mut Writer) {
+        self.write_metadata(to);
+        self.value.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let mut record = Self::read_metadata(from)?;
+        record.value = Encoded::read(from)?;
+        Some(record)
+    }
+}
 
 impl Record {
+    /// Returns the type of the key.
+    #[must_use]
+    pub fn kind(&self) -> Kind {
+        self.collection.map_or(Kind::PLAIN, |one| one.kind)
+    }
+
+    /// Encodes everything but the value.
+    pub(crate) fn write_metadata(&self, to: &mut Writer) {
+        self.revision.write(to);
+        self.created.write(to);
+        self.version.write(to);
+        self.lease.write(to);
+        self.expires_at.write(to);
+        match (&self.collection, &self.content_type) {
+            (Some(collection), _) => {
+                to.u8(COLLECTION);
+                collection.write(to);
+            }
+            (None, Some(media_type)) => {
+                to.u8(MEDIA_TYPE);
+                media_type.write(to);
+            }
+            (None, None) => to.u8(UNTYPED),
+        }
+    }
+
+    /// Decodes everything but the value, which stays empty.
+    pub(crate) fn read_metadata(from: &mut Reader<'_>) -> Option<Self> {
+        let mut record = Self {
+            revision: Encoded::read(from)?,
+            created: Encoded::read(from)?,
+            version: Encoded::read(from)?,
+            lease: Encoded::read(from)?,
+            expires_at: Encoded::read(from)?,
+            ..Self::default()
+        };
+        match from.u8()? {
+            UNTYPED => {}
+            MEDIA_TYPE => record.content_type = Some(Encoded::read(from)?),
+            COLLECTION => record.collection = Some(Encoded::read(from)?),
+            _ => return None,
+        }
+        Some(record)
+    }
+
     /// Returns whether the key's time to live has passed. The key exists until the leader has
     /// logged its deletion.
     #[must_use]
@@ -85,7 +141,7 @@ encoded_fields!(Lease {
 pub struct Usage {
     /// The number of keys.
     pub keys: i64,
-    /// The size of the keys and values in bytes, before compression and replication.
+    /// The size of the keys, values and elements in bytes, before compression and replication.
     pub bytes: i64,
 }
 
@@ -95,5 +151,12 @@ impl std::ops::AddAssign for Usage {
     fn add_assign(&mut self, change: Self) {
         self.keys = self.keys.saturating_add(change.keys);
         self.bytes = self.bytes.saturating_add(change.bytes);
+    }
+}
+
+impl std::ops::SubAssign for Usage {
+    fn sub_assign(&mut self, change: Self) {
+        self.keys = self.keys.saturating_sub(change.keys);
+        self.bytes = self.bytes.saturating_sub(change.bytes);
     }
 }

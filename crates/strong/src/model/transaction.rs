@@ -77,8 +77,28 @@ impl Transaction {
     /// Returns whether no operation can change a key or a lease.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
-        self.operations()
-            .all(|operation| matches!(operation, Operation::Get { .. } | Operation::Pin))
+        self.operations().all(Operation::is_read_only)
+    }
+
+    /// Returns whether only a leader that supports programs understands the transaction.
+    #[must_use]
+    pub fn needs_programs(&self) -> bool {
+        let is_new = |condition: &Condition| {
+            matches!(
+                condition,
+                Condition::Key {
+                    check: Check::AbsentSince { .. },
+                    ..
+                }
+            )
+        };
+        self.has_programs() || self.conditions.iter().any(is_new)
+    }
+
+    /// Returns whether any operation runs a program.
+    #[must_use]
+    pub fn has_programs(&self) -> bool {
+        (self.operations()).any(|operation| matches!(operation, Operation::Run { .. }))
     }
 
     /// Returns an estimate of the transaction's size in bytes, in memory or encoded.
@@ -108,6 +128,9 @@ impl Transaction {
                 "an idempotency key must have 1 to {} bytes",
                 limits::IDEMPOTENCY_KEY_LEN_MAX
             )));
+        }
+        if self.independent && self.has_programs() {
+            return Err(Error::invalid("a batch cannot contain a program"));
         }
         for condition in &self.conditions {
             condition.validate(sharding)?;

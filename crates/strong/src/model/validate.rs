@@ -4,7 +4,7 @@ use super::error::{Error, Limit};
 use super::limits;
 use super::range::KeyRange;
 
-pub(super) fn validate_key(key: &[u8]) -> Result<(), Error> {
+pub(crate) fn validate_key(key: &[u8]) -> Result<(), Error> {
     match key.len() {
         0 => Err(Error::invalid("a key must not be empty")),
         1..=limits::KEY_LEN_MAX => Ok(()),

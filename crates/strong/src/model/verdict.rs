@@ -1,10 +1,12 @@
 //! The results of transactions and of their operations.
 
+use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_wire::{encoded_fields, encoded_variants};
 
 use super::error::Error;
 use super::id::Revision;
+use super::program::parts_len;
 use super::record::{Lease, Record};
 
 /// The result of a transaction that was evaluated to its end.
@@ -91,6 +93,11 @@ pub enum OpResult {
         /// The revisions of the snapshots, in the order of the shards.
         revisions: Vec<Revision>,
     },
+    /// The result of a program.
+    Ran {
+        /// The output of the interpreter.
+        output: Vec<Bytes>,
+    },
 }
 
 encoded_variants!(OpResult {
@@ -103,15 +110,17 @@ encoded_variants!(OpResult {
     7 => Busy { token },
     8 => Failed { error },
     9 => Pinned { revisions },
+    10 => Ran { output },
 });
 
 impl OpResult {
-    /// Returns the size in bytes of the stored value that the result contains.
+    /// Returns the size in bytes of the stored value or the output that the result contains.
     pub(crate) fn value_len(&self) -> usize {
         match self {
             Self::Got {
                 record: Some(record),
             } => record.value.len(),
+            Self::Ran { output } => parts_len(output),
             _ => 0,
         }
     }

@@ -1,25 +1,37 @@
 //! [`Draft`]: the reads and writes of one evaluation, before anything is logged.
 //!
-//! A draft shows an evaluation its own writes, and notes the locks that it would need. At the end it
-//! turns the net change of each key into effects, together with the changes of the deadline index,
-//! of the key's lease and of the usage. No operation has to maintain those itself.
+//! A draft shows an evaluation its own writes, and notes the locks that it would need. At the end
+//! `writes` turns the net change of each key into effects. `store` presents a draft to a program, and
+//! `undo` takes the writes of one of its commands back.
 //!
 //! A draft never hides an overdue key. It reports the key, and the leader logs the key's deletion
 //! and evaluates again (`shard-4`).
 
-use std::collections::BTreeMap;
+mod store;
+mod undo;
+mod writes;
+
+use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_wire::Encoded;
 
-use super::view::{Halt, View};
+use super::deletions::Deleted;
+use super::view::View;
 use crate::commit::{LockMode, LockSet};
-use crate::format::{
-    Deadline, Effect, Effects, Expiring, LeaseRow, Table, lease_key, lease_member_key,
+use crate::format::{Effects, LeaseRow, Table, lease_key};
+use crate::model::{
+    DeleteCause, Error, KeyRange, LeaseId, Limit, Record, Revision, ShardId, Sharding, Usage,
+    limits,
 };
-use crate::model::{DeleteCause, Error, KeyRange, LeaseId, Limit, Record, Revision, Usage, limits};
+use crate::program::{Halt, Interpreter};
+
+use undo::{Undo, UndoLog};
+use writes::{Footprint, KeyChange, Writes, usage_change};
+
+/// An upper bound on the size of the effect that changes the row of a lease, in bytes.
+const LEASE_EFFECT_LEN: usize = 48;
 
 /// Everything besides the rows that an evaluation depends on.
 #[derive(Clone, Copy, Debug)]
@@ -37,6 +49,13 @@ pub(super) struct Environment {
     pub(super) entry_len_max: usize,
     /// Whether to collect locks. They are not needed while no transaction is prepared.
     pub(super) needs_locks: bool,
+    pub(super) shard: ShardId,
+    pub(super) sharding: Sharding,
+    pub(super) interpreter: &'static dyn Interpreter,
+    /// Differs between requests, and stays the same when one is evaluated again.
+    pub(super) seed: u64,
+    /// Whether this is a [direct read](super::direct).
+    pub(super) is_direct: bool,
 }
 
 impl Environment {
@@ -52,7 +71,7 @@ impl Environment {
 }
 
 /// Returns an upper bound on the size of an entry that deletes `keys` keys of `keys_len` bytes in
-/// total. Each key has up to two index rows, and changes the row of its lease.
+/// total. Each key has up to two index rows, changes the row of its lease and drops its elements.
 pub(super) const fn deletion_size(keys: usize, keys_len: usize) -> usize {
     3 * keys_len + 100 * (keys + 1)
 }
@@ -81,6 +100,7 @@ pub(super) struct Changes {
     pub(super) grows: bool,
     /// Whether to keep a snapshot of the state before the effects.
     pub(super) pins: bool,
+    pub(super) deleted: Deleted,
 }
 
 /// The evaluation needs data that is not in memory.
@@ -91,41 +111,29 @@ pub(super) struct WouldBlock;
 pub(super) struct Draft<'a> {
     pub(super) view: &'a View<'a>,
     pub(super) environment: Environment,
-    /// The changes that are not derived from `keys` and `leases`.
+    /// The changes that are not derived from `writes` and `tally`.
     pub(super) changes: Changes,
-    /// The boxes keep a node of the map small, so that a draft with one key allocates little.
-    keys: BTreeMap<Bytes, Box<KeyChange>>,
-    leases: BTreeMap<LeaseId, Option<LeaseRow>>,
+    writes: Writes,
+    tally: Tally,
+    undo: UndoLog,
     locks: LockSet,
     overdue: Vec<Bytes>,
-    /// The key that the latest condition has read. A compare-and-set reads it again for its write.
-    checked: Option<(Bytes, Option<Record>)>,
+    /// The stored record that a condition or a program has read last. A write usually follows.
+    kept: Option<(Bytes, Option<Record>)>,
     /// The number of keys that range reads have returned.
     range_keys: usize,
+    /// The number of collection ids that this draft has used.
+    collections: u32,
 }
 
-#[derive(Debug)]
-struct KeyChange {
-    before: Option<Footprint>,
-    after: Result<Record, DeleteCause>,
-}
-
-/// The parts of a record that other rows and the usage depend on.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Footprint {
-    value_len: usize,
-    lease: Option<LeaseId>,
-    expires_at: Option<UnixMillis>,
-}
-
-impl From<&Record> for Footprint {
-    fn from(record: &Record) -> Self {
-        Self {
-            value_len: record.value.len(),
-            lease: record.lease,
-            expires_at: record.expires_at,
-        }
-    }
+/// The totals of a draft's writes.
+#[derive(Clone, Copy, Debug, Default)]
+struct Tally {
+    usage: Usage,
+    /// An upper bound on the size of the effects, in bytes.
+    len: usize,
+    is_write: bool,
+    grows: bool,
 }
 
 impl<'a> Draft<'a> {
@@ -139,12 +147,14 @@ impl<'a> Draft<'a> {
             view,
             environment,
             changes: Changes::default(),
-            keys: BTreeMap::new(),
-            leases: BTreeMap::new(),
+            writes: Writes::default(),
+            tally: Tally::default(),
+            undo: UndoLog::default(),
             locks: LockSet::default(),
             overdue: Vec::new(),
-            checked: None,
+            kept: None,
             range_keys: 0,
+            collections: 0,
         };
         let result = body(&mut draft).and_then(|value| Ok((value, draft.take_changes()?)));
         let (result, changes) = match result {
@@ -161,65 +171,43 @@ impl<'a> Draft<'a> {
         })
     }
 
+    /// Returns whether the draft has written anything, even if the writes cancel each other out.
+    pub(super) const fn is_write(&self) -> bool {
+        self.tally.is_write
+    }
+
     /// Reads a key. The revisions that this draft assigns are [`Revision::NONE`].
     pub(super) fn get(&mut self, key: &Bytes) -> Result<Option<Record>, Halt> {
-        if let Some(change) = self.keys.get(key) {
-            return Ok(change.after.clone().ok());
+        if let Some(own) = self.written(key) {
+            return Ok(own.cloned());
         }
-        if let Some((_, record)) = self.checked.take_if(|(checked, _)| checked == key) {
-            return Ok(record);
+        match self.kept.take_if(|(kept, _)| kept == key) {
+            Some((_, record)) => Ok(record),
+            None => self.read(key),
         }
-        self.lock_key(key, LockMode::Shared);
-        let record = self.view.record(key)?;
-        let now = self.environment.now;
-        if record.as_ref().is_some_and(|record| record.is_overdue(now)) {
-            self.overdue.push(key.clone());
-        }
-        Ok(record)
     }
 
-    /// Reads a key for a condition, and returns whether it `passes`.
-    pub(super) fn check(
-        &mut self,
-        key: &Bytes,
-        passes: impl FnOnce(Option<&Record>) -> bool,
-    ) -> Result<bool, Halt> {
-        let record = self.get(key)?;
-        let holds = passes(record.as_ref());
-        self.checked = Some((key.clone(), record));
-        Ok(holds)
+    /// Like [`get`](Self::get), for a key that is likely to be read again.
+    pub(super) fn get_and_keep(&mut self, key: &Bytes) -> Result<Option<Record>, Halt> {
+        if let Some(own) = self.written(key) {
+            return Ok(own.cloned());
+        }
+        if self.kept.as_ref().is_none_or(|(kept, _)| kept != key) {
+            self.kept = Some((key.clone(), self.read(key)?));
+        }
+        Ok(self.kept.as_ref().and_then(|(_, record)| record.clone()))
     }
 
-    /// Returns the keys in `range`, in no particular order, with their revisions and footprints.
-    pub(super) fn list(
-        &mut self,
-        range: &KeyRange,
-    ) -> Result<Vec<(Bytes, Revision, Footprint)>, Halt> {
-        self.lock_range(range);
-        let mut listed = Vec::new();
-        for (key, change) in self.keys.range::<[u8], _>(range.bounds()) {
-            let record = change.after.iter();
-            listed.extend(record.map(|record| (key.clone(), record.revision, record.into())));
-        }
-        let mut keys_len = 0;
-        self.view.visit(Table::Keys, range, false, |key, found| {
-            let mut stored_len = 0;
-            let record = found.record(|value| {
-                stored_len = value.len();
-                Bytes::new()
-            })?;
-            let Some(record) = record.filter(|_| !self.keys.contains_key(key)) else {
-                return Ok(ControlFlow::Continue(()));
-            };
-            let key = Bytes::copy_from_slice(key);
-            if record.is_overdue(self.environment.now) {
-                self.overdue.push(key.clone());
+    /// Returns the keys in `range`, in ascending order.
+    pub(super) fn list(&mut self, range: &KeyRange) -> Result<Vec<(Bytes, Footprint)>, Halt> {
+        let (mut listed, mut keys_len) = (Vec::new(), 0);
+        let earlier = self.range_keys;
+        self.visit(range, |key, found| {
+            if let Some(footprint) = found {
+                keys_len += key.len();
+                listed.push((Bytes::copy_from_slice(key), footprint));
             }
-            let mut footprint = Footprint::from(&record);
-            footprint.value_len += stored_len;
-            keys_len += key.len();
-            listed.push((key, record.revision, footprint));
-            if self.range_keys + listed.len() > limits::RANGE_KEYS_MAX {
+            if earlier + listed.len() > limits::RANGE_KEYS_MAX {
                 return Err(Limit::RangeKeys.into());
             }
             match keys_len > limits::RESULTS_LEN_MAX {
@@ -231,8 +219,50 @@ impl<'a> Draft<'a> {
         Ok(listed)
     }
 
+    /// Calls `visit` for the keys in `range`, in ascending order, until it breaks. Some deleted keys
+    /// are visited too, without a footprint.
+    fn visit(
+        &mut self,
+        range: &KeyRange,
+        mut visit: impl FnMut(&[u8], Option<Footprint>) -> Result<ControlFlow<()>, Halt>,
+    ) -> Result<(), Halt> {
+        self.lock_range(range);
+        let own = self.writes.keys.range::<[u8], _>(range.bounds());
+        let own = own.map(|(key, change)| (&key[..], change.after.as_ref().ok().map(Into::into)));
+        let (mut own, mut flow) = (own.peekable(), ControlFlow::Continue(()));
+        let (now, overdue) = (self.environment.now, &mut self.overdue);
+        if self.writes.cleared.is_none() {
+            self.view.visit(Table::Keys, range, false, |key, found| {
+                while let Some((own_key, footprint)) = own.next_if(|&(own_key, _)| own_key <= key) {
+                    flow = visit(own_key, footprint)?;
+                    if flow.is_break() || own_key == key {
+                        return Ok(flow);
+                    }
+                }
+                let mut stored_len = 0;
+                let record = found.record(|value| {
+                    stored_len = value.len();
+                    Bytes::new()
+                })?;
+                if record.as_ref().is_some_and(|record| record.is_overdue(now)) {
+                    overdue.push(Bytes::copy_from_slice(key));
+                }
+                let mut footprint = record.as_ref().map(Footprint::from);
+                (footprint.iter_mut()).for_each(|footprint| footprint.value_len += stored_len);
+                flow = visit(key, footprint)?;
+                Ok(flow)
+            })?;
+        }
+        while flow.is_continue()
+            && let Some((key, footprint)) = own.next()
+        {
+            flow = visit(key, footprint)?;
+        }
+        Ok(())
+    }
+
     /// Replaces `current`, which [`get`](Self::get) has returned for `key`, with the value, media
-    /// type, expiry and lease of `record`. If the write is refused, the draft is unchanged.
+    /// type, collection, expiry and lease of `record`. If the write is refused, the draft is unchanged.
     pub(super) fn put(
         &mut self,
         key: &Bytes,
@@ -252,7 +282,7 @@ impl<'a> Draft<'a> {
             Some(current) => (current.created, current.version + 1),
             None => (Revision::NONE, 1),
         };
-        self.changes.grows = true;
+        self.tally.grows = true;
         self.set(key, before, Ok(record), change);
         Ok(())
     }
@@ -275,7 +305,7 @@ impl<'a> Draft<'a> {
         if self.environment.is_disk_full {
             return Err(Error::DiskFull);
         }
-        let grows = growth > 0 && self.changes.effects.usage.bytes + growth > 0;
+        let grows = growth > 0 && self.tally.usage.bytes + growth > 0;
         match grows && self.environment.is_quota_reached {
             true => Err(Error::QuotaExceeded),
             false => Ok(()),
@@ -283,7 +313,7 @@ impl<'a> Draft<'a> {
     }
 
     pub(super) fn lease(&mut self, lease: LeaseId) -> Result<Option<LeaseRow>, Halt> {
-        if let Some(&row) = self.leases.get(&lease) {
+        if let Some(&row) = self.writes.leases.get(&lease) {
             return Ok(row);
         }
         if self.environment.needs_locks {
@@ -294,7 +324,7 @@ impl<'a> Draft<'a> {
 
     /// Returns whether this draft has created, changed or ended `lease`.
     pub(super) fn has_written_lease(&self, lease: LeaseId) -> bool {
-        self.leases.contains_key(&lease)
+        self.writes.leases.contains_key(&lease)
     }
 
     /// Writes the row of a lease. Attaching or detaching a key does so too, so the exclusive lock on
@@ -303,8 +333,10 @@ impl<'a> Draft<'a> {
         if self.environment.needs_locks {
             self.locks.lock_lease(lease, LockMode::Exclusive);
         }
-        self.changes.is_write = true;
-        self.leases.insert(lease, row);
+        self.tally.is_write = true;
+        let replaced = self.writes.leases.insert(lease, row);
+        self.tally.len += replaced.map_or(LEASE_EFFECT_LEN, |_| 0);
+        self.undo.push(|| Undo::Lease(lease, replaced));
     }
 
     /// Returns every key that is attached to `lease`, and perhaps some that this draft has detached.
@@ -319,7 +351,7 @@ impl<'a> Draft<'a> {
                 Ok(ControlFlow::Continue(()))
             })?;
         let is_attached = |record: &Record| record.lease == Some(lease);
-        let own = self.keys.iter();
+        let own = self.writes.keys.iter();
         let own = own.filter(|(_, change)| change.after.as_ref().is_ok_and(is_attached));
         keys.extend(own.map(|(key, _)| key.clone()));
         Ok(keys)
@@ -329,6 +361,24 @@ impl<'a> Draft<'a> {
         if self.environment.needs_locks {
             self.locks.lock_range(range.clone());
         }
+    }
+
+    /// Returns the state of `key` if this draft's writes determine it.
+    fn written(&self, key: &[u8]) -> Option<Option<&Record>> {
+        match self.writes.keys.get(key) {
+            Some(change) => Some(change.after.as_ref().ok()),
+            None => self.writes.cleared.map(|_| None),
+        }
+    }
+
+    fn read(&mut self, key: &Bytes) -> Result<Option<Record>, Halt> {
+        self.lock_key(key, LockMode::Shared);
+        let record = self.view.record(key)?;
+        let now = self.environment.now;
+        if record.as_ref().is_some_and(|record| record.is_overdue(now)) {
+            self.overdue.push(key.clone());
+        }
+        Ok(record)
     }
 
     fn lock_key(&mut self, key: &Bytes, mode: LockMode) {
@@ -345,11 +395,21 @@ impl<'a> Draft<'a> {
         change: Usage,
     ) {
         self.lock_key(key, LockMode::Exclusive);
-        self.changes.is_write = true;
-        self.changes.effects.usage += change;
-        let before = self.keys.get(key).map_or(before, |earlier| earlier.before);
-        self.keys
-            .insert(key.clone(), Box::new(KeyChange { before, after }));
+        self.tally.is_write = true;
+        self.tally.usage += change;
+        let mut new = Box::new(KeyChange { before, after });
+        let replaced = match self.writes.keys.entry(key.clone()) {
+            Entry::Vacant(entry) => {
+                self.tally.len += entry.insert(new).size(key);
+                None
+            }
+            Entry::Occupied(mut entry) => {
+                new.before = entry.get().before;
+                self.tally.len = self.tally.len + new.size(key) - entry.get().size(key);
+                Some(entry.insert(new))
+            }
+        };
+        self.undo.push(|| Undo::Key(key.clone(), replaced));
     }
 
     fn attach(&mut self, key: &[u8], lease: Option<LeaseId>) -> Result<(), Halt> {
@@ -381,65 +441,12 @@ impl<'a> Draft<'a> {
 
     fn take_changes(&mut self) -> Result<Changes, Limit> {
         let mut changes = std::mem::take(&mut self.changes);
-        let effects = &mut changes.effects;
-        effects.changes.reserve_exact(self.keys.len());
-        for (key, change) in std::mem::take(&mut self.keys) {
-            let KeyChange { before, after } = *change;
-            update_indexes(effects, &key, before, after.as_ref().ok().map(Into::into));
-            match after {
-                Ok(record) => effects.changes.push(Effect::Put { key, record }),
-                Err(cause) if before.is_some() => {
-                    effects.changes.push(Effect::Delete { key, cause });
-                }
-                Err(_) => {}
-            }
-        }
-        for (&lease, row) in &self.leases {
-            match row {
-                Some(row) => effects.put_row(Table::Leases, lease_key(lease), row.to_vec().into()),
-                None => effects.delete_row(Table::Leases, lease_key(lease)),
-            }
-        }
-        self.environment.check_entry(effects.size())?;
+        let writes = std::mem::take(&mut self.writes);
+        changes.deleted = writes.finish(&self.environment, &mut changes.effects);
+        changes.effects.usage = self.tally.usage;
+        changes.is_write = self.tally.is_write;
+        changes.grows |= self.tally.grows;
+        self.environment.check_entry(changes.effects.size())?;
         Ok(changes)
-    }
-}
-
-fn usage_change(key: &[u8], before: Option<Footprint>, after: Option<Footprint>) -> Usage {
-    let bytes = |state: Option<Footprint>| {
-        let len = state.map_or(0, |state| key.len() + state.value_len);
-        i64::try_from(len).unwrap_or(i64::MAX)
-    };
-    Usage {
-        keys: i64::from(after.is_some()) - i64::from(before.is_some()),
-        bytes: bytes(after) - bytes(before),
-    }
-}
-
-/// Moves `key` within the deadline index and between leases.
-fn update_indexes(
-    effects: &mut Effects,
-    key: &Bytes,
-    before: Option<Footprint>,
-    after: Option<Footprint>,
-) {
-    let deadline = |state: Option<Footprint>| {
-        let (time, kind, key) = (state?.expires_at?, Expiring::Key, key.clone());
-        Some(Deadline { time, kind, key }.row_key())
-    };
-    let member = |state: Option<Footprint>| Some(lease_member_key(state?.lease?, key));
-    for (table, old, new) in [
-        (Table::Deadlines, deadline(before), deadline(after)),
-        (Table::LeaseKeys, member(before), member(after)),
-    ] {
-        if old == new {
-            continue;
-        }
-        if let Some(old) = old {
-            effects.delete_row(table, old);
-        }
-        if let Some(new) = new {
-            effects.put_row(table, new, Bytes::new());
-        }
     }
 }

@@ -5,13 +5,14 @@ use ringwood_wire::Encoded;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::draft::Draft;
-use super::view::Halt;
 use crate::format::LeaseRow;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{
     Check, Comparison, Condition, DeleteCause, Error, Expiry, KeyRange, Lease, LeaseId, Limit,
     NewLease, OpResult, Operation, Put, RangeState, Record, Revision, Transaction, Verdict, limits,
+    parts_len,
 };
+use crate::program::Halt;
 
 /// Checks the conditions of `transaction`, and runs one of its branches.
 pub(super) fn transact(draft: &mut Draft<'_>, transaction: &Transaction) -> Result<Verdict, Halt> {
@@ -43,7 +44,7 @@ pub(super) fn transact(draft: &mut Draft<'_>, transaction: &Transaction) -> Resu
     Ok(Verdict {
         failed,
         results,
-        revision: match draft.changes.is_write || revision == Revision::NONE {
+        revision: match draft.is_write() || revision == Revision::NONE {
             true => revision,
             false => draft.view.revision(),
         },
@@ -95,12 +96,22 @@ fn holds(draft: &mut Draft<'_>, condition: &Condition) -> Result<bool, Halt> {
             {
                 check_reached(draft, revision)?;
             }
-            draft.check(key, |record| passes(record, check))
+            let record = draft.get_and_keep(key)?;
+            match *check {
+                Check::AbsentSince { revision } if record.is_none() => {
+                    check_reached(draft, revision)?;
+                    // The deletion may be uncommitted.
+                    draft.view.observe(draft.environment.last);
+                    let deletions = draft.view.deletions;
+                    Ok(deletions.is_none_or(|known| !known.may_include(key, revision)))
+                }
+                _ => Ok(passes(record.as_ref(), check)),
+            }
         }
         Condition::Range { range, state, .. } => {
             let mut found = RangeState::default();
-            for (_, revision, _) in draft.list(range)? {
-                found.add(revision);
+            for (_, footprint) in draft.list(range)? {
+                found.add(footprint.revision);
             }
             Ok(found == *state)
         }
@@ -115,8 +126,11 @@ fn passes(record: Option<&Record>, check: &Check) -> bool {
         Check::Revision { is, revision } => is.holds(&stored.revision, revision),
         Check::Created { is, revision } => is.holds(&stored.created, revision),
         Check::Version { is, version } => is.holds(&stored.version, version),
-        Check::Value { is, value } => record.is_some() && is.holds(&stored.value, value),
+        Check::Value { is, value } => {
+            record.is_some() && stored.collection.is_none() && is.holds(&stored.value, value)
+        }
         Check::Lease { lease } => stored.lease == Some(*lease),
+        Check::AbsentSince { .. } => record.is_none(),
     }
 }
 
@@ -138,7 +152,7 @@ fn run(
         }
         Operation::DeleteRange { range } => {
             let listed = draft.list(range)?;
-            for (key, _, footprint) in &listed {
+            for (key, footprint) in &listed {
                 draft.delete(key, *footprint, DeleteCause::Requested)?;
             }
             let keys = listed.len() as u64;
@@ -148,6 +162,11 @@ fn run(
         Operation::Grant { lease, ttl_seconds } => grant(draft, *lease, *ttl_seconds),
         Operation::Revoke { lease } => revoke(draft, *lease).map(|keys| OpResult::Deleted { keys }),
         Operation::Lock { key, lease, value } => lock(draft, key, *lease, value),
+        Operation::Run { program } => {
+            let output = draft.run(program)?;
+            count_result(parts_len(&output), results_len)?;
+            Ok(OpResult::Ran { output })
+        }
         Operation::Pin => {
             let last = draft.environment.last;
             draft.lock_range(&KeyRange::ALL);
@@ -162,12 +181,17 @@ fn run(
 fn get(draft: &mut Draft<'_>, key: &Bytes, results_len: &mut usize) -> Result<OpResult, Halt> {
     let record = draft.get(key)?;
     let len = record.as_ref().map_or(0, |record| record.value.len());
-    if len > 0 && *results_len > 0 && *results_len + len > limits::RESULTS_LEN_MAX {
-        return Err(Limit::ResultsLen.into());
-    }
-    *results_len += len;
+    count_result(len, results_len)?;
     let record = record.map(|record| record.written_at(draft.environment.revision));
     Ok(OpResult::Got { record })
+}
+
+const fn count_result(len: usize, results_len: &mut usize) -> Result<(), Limit> {
+    if len > 0 && *results_len > 0 && *results_len + len > limits::RESULTS_LEN_MAX {
+        return Err(Limit::ResultsLen);
+    }
+    *results_len += len;
+    Ok(())
 }
 
 fn put(draft: &mut Draft<'_>, put: &Put) -> Result<OpResult, Halt> {
@@ -202,6 +226,9 @@ fn increment(
         value: Bytes::from_static(b"0"),
         ..Record::default()
     });
+    if record.collection.is_some() {
+        return Err(Error::WrongKind.into());
+    }
     let text = str::from_utf8(&record.value).map_err(|_| Error::NotAnInteger)?;
     let total: i64 = text.parse().map_err(|_| Error::NotAnInteger)?;
     let value = total.checked_add(by).ok_or(Error::Overflow)?;

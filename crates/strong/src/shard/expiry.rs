@@ -9,9 +9,10 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::draft::{Draft, deletion_size};
-use super::view::{Halt, malformed};
+use super::view::malformed;
 use crate::format::{Deadline, Expiring, Table};
 use crate::model::{DeleteCause, KeyRange};
+use crate::program::Halt;
 
 /// The maximum number of index rows that one sweep visits, including deleted ones.
 const SWEEP_ROWS_MAX: usize = 1000;
@@ -61,7 +62,13 @@ pub(super) fn sweep(draft: &mut Draft<'_>, from: &Bytes) -> Result<Option<Bytes>
         })?;
     for deadline in due {
         match deadline.kind {
-            Expiring::Key => expire(draft, &[deadline.key])?,
+            Expiring::Key => match draft.get(&deadline.key)? {
+                Some(record) if record.expires_at == Some(deadline.time) => {
+                    draft.delete(&deadline.key, (&record).into(), DeleteCause::Expired)?;
+                }
+                // Clearing the shard has left this row behind.
+                _ => (draft.changes.effects).delete_row(Table::Deadlines, deadline.row_key()),
+            },
             Expiring::Request => {
                 let effects = &mut draft.changes.effects;
                 effects.delete_row(Table::Deadlines, deadline.row_key());

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use ringwood_wire::Encoded;
 
 use super::draft::Environment;
-use super::view::{Halt, View};
+use super::view::View;
 use crate::format::{Deadline, Effects, Expiring, RequestRow, Table};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{Error, Idempotency, Verdict, limits};
+use crate::model::{Error, Idempotency, OpResult, Verdict, limits};
+use crate::program::Halt;
 
 /// Returns the recorded result of an earlier attempt of the request.
 pub(super) fn replay(
@@ -47,13 +48,26 @@ pub(super) fn record(
         return Ok(());
     }
     // A full disk still takes small records, so that a delete can have an idempotency key.
-    let mut results = result.iter().flat_map(|verdict| &verdict.results);
-    if environment.is_disk_full && results.any(|result| result.value_len() > 0) {
+    let is_output = |result: &OpResult| matches!(result, OpResult::Ran { .. });
+    let results = result.iter().flat_map(|verdict| &verdict.results);
+    if environment.is_disk_full
+        && results
+            .clone()
+            .any(|one| !is_output(one) && one.value_len() > 0)
+    {
         return Err(Error::DiskFull);
     }
+    let output_len: usize = results
+        .filter(|one| is_output(one))
+        .map(OpResult::value_len)
+        .sum();
     let row = RequestRow {
         fingerprint: request.fingerprint,
-        result: result.clone(),
+        // Such a record still keeps a retry from running again.
+        result: match output_len > limits::RECORDED_OUTPUT_LEN_MAX {
+            true => Err(Error::OutcomeUnknown),
+            false => result.clone(),
+        },
     };
     let deadline = Deadline {
         time: environment

@@ -6,6 +6,7 @@ use super::job::Job;
 use super::request::ShardResponse;
 use crate::commit::Message;
 use crate::model::{Error, Now, Revision, ShardId, limits};
+use crate::program::{Interpreter, NoInterpreter};
 
 /// The engine, and its keyspace [`STATE_KEYSPACE`](crate::format::STATE_KEYSPACE).
 #[derive(Clone, Debug)]
@@ -34,6 +35,8 @@ pub struct Context {
     /// The size of the largest entry that the log can store, in bytes. The leader appends no larger
     /// one. A value above [`limits::TRANSACTION_LEN_MAX`] has no effect.
     pub entry_len_max: usize,
+    /// Runs the programs.
+    pub interpreter: &'static dyn Interpreter,
 }
 
 impl Default for Context {
@@ -44,6 +47,7 @@ impl Default for Context {
             is_disk_full: false,
             is_quota_reached: false,
             entry_len_max: limits::TRANSACTION_LEN_MAX,
+            interpreter: &NoInterpreter,
         }
     }
 }

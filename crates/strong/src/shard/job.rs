@@ -11,9 +11,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::view::{Frozen, Halt, View};
+use super::view::{Frozen, View};
 use crate::format::{Slot, Table};
 use crate::model::{Error, Item, Page, Scan, limits};
+use crate::program::Halt;
 
 /// The maximum number of deleted keys that one page skips.
 const SKIPS_MAX: usize = 10_000;

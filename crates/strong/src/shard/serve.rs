@@ -18,11 +18,12 @@ use super::request::{ShardRequest, ShardResponse};
 use super::state::Through;
 use super::tasks::{ScanWork, Task, Tasks, Wait, Work};
 use super::turn::Turn;
-use super::view::{Extent, Halt};
+use super::view::Extent;
 use super::{evaluate, expiry, idempotency};
 use crate::commit::{self, Committer, LockSet};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{Error, Revision, Sharding, Transaction};
+use crate::model::{Error, Revision, Transaction};
+use crate::program::Halt;
 
 /// The maximum number of entries that one request appends to delete overdue keys. Beyond them the
 /// request sees the keys, which exist until a sweep reaches them.
@@ -34,7 +35,6 @@ pub(super) struct Server<'a> {
     pub(super) tasks: &'a mut Tasks,
     /// `None` unless this replica leads.
     pub(super) committer: Option<&'a mut Committer<RequestId>>,
-    pub(super) sharding: &'a Sharding,
 }
 
 /// One run of a task.
@@ -131,7 +131,8 @@ impl Server<'_> {
 
     fn load(&mut self, task: &Task) {
         let work = task.work.clone();
-        let environment = self.turn.environment(false);
+        let mut environment = self.turn.environment(false);
+        environment.seed ^= task.ticket;
         let sweep_from = self.turn.tenure.timers.sweep_from();
         let state = self
             .turn
@@ -149,7 +150,7 @@ impl Server<'_> {
             return Ok(());
         }
         let now = self.turn.context.now;
-        if commit::spans_shards(transaction, self.sharding)
+        if commit::spans_shards(transaction, self.turn.sharding)
             && let (Some(committer), Some((id, deadline))) = (&mut self.committer, run.caller)
         {
             let transaction = std::mem::take(transaction);
@@ -243,7 +244,8 @@ impl Server<'_> {
         body: impl FnOnce(&mut Draft<'_>) -> Result<T, Halt>,
     ) -> Result<Evaluated<T>, Wait> {
         let view = self.turn.state.view(self.through(), run.tier);
-        let environment = self.turn.environment(!self.is_unlocked());
+        let mut environment = self.turn.environment(!self.is_unlocked());
+        environment.seed ^= run.ticket;
         Draft::evaluate(&view, environment, body).map_err(|_| Wait::Load)
     }
 

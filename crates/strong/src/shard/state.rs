@@ -17,13 +17,15 @@ use ringwood_lsm::{Batch, ReadTier};
 use ringwood_wire::Encoded;
 use xxhash_rust::xxh3::Xxh3;
 
+use super::deletions::Deletions;
 use super::interface::StateStore;
-use super::overlay::{Overlay, Row, Version};
-use super::view::{Extent, Frozen, Halt, View, malformed};
+use super::overlay::{Overlay, Row, Truncation};
+use super::view::{Extent, Frozen, View, malformed};
 use crate::commit::LockSet;
 use crate::format::{Effect, Effects, PreparedRow, Slot, Table, record_header};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::model::{Error, KeyRange, Revision, Usage};
+use crate::model::{CollectionId, Error, KeyRange, Revision, Usage};
+use crate::program::Halt;
 
 #[derive(Debug)]
 pub(super) struct State {
@@ -40,10 +42,14 @@ pub(super) struct State {
     written: Revision,
     /// The usage at `applied`.
     usage: Usage,
+    /// The change of the usage by `proposals`.
+    proposed_usage: Usage,
     /// The usage at `writing`.
     stored_usage: Usage,
     /// The locks of the transactions that are prepared at `applied`, by the key of their row.
     locks: BTreeMap<Bytes, LockSet>,
+    /// Empty unless this replica leads.
+    pub(super) deletions: Deletions,
 }
 
 /// Which entries a view includes.
@@ -69,8 +75,14 @@ impl State {
             writing: applied,
             written: applied,
             usage,
+            proposed_usage: Usage::default(),
             stored_usage: usage,
+            deletions: Deletions::default(),
         })
+    }
+
+    pub(super) const fn store(&self) -> &StateStore {
+        &self.store
     }
 
     pub(super) const fn slot(&self) -> Slot {
@@ -85,7 +97,7 @@ impl State {
         self.usage
     }
 
-    pub(super) const fn unwritten_len(&self) -> usize {
+    pub(super) fn unwritten_len(&self) -> usize {
         self.unwritten.size()
     }
 
@@ -97,13 +109,16 @@ impl State {
     pub(super) fn view(&self, through: Through, tier: ReadTier) -> View<'_> {
         let proposed = (through == Through::Proposed).then_some(&self.proposed);
         let overlays = [proposed, Some(&self.unwritten)];
-        View::new(
+        let mut view = View::new(
             &self.store.keyspace,
             self.slot,
             tier,
             overlays,
             self.applied,
-        )
+        );
+        (view.usage, view.deletions) = (self.usage, Some(&self.deletions));
+        view.usage += self.proposed_usage;
+        view
     }
 
     /// Freezes the keys in `extent`, at `revision` or later.
@@ -121,15 +136,16 @@ impl State {
     /// Makes the entry that the leader has appended visible to its later evaluations.
     pub(super) fn propose(&mut self, revision: Revision, effects: Effects) {
         for effect in &effects.changes {
-            let (table, key, version) = Version::of(effect.clone(), revision);
-            self.proposed.insert(table, key, version);
+            self.proposed.apply(effect.clone(), revision);
         }
+        self.proposed_usage += effects.usage;
         self.proposals.push_back((revision, effects));
     }
 
     /// Forgets the uncommitted entries, which another leader may replace (`shard-2`).
     pub(super) fn drop_proposals(&mut self) {
         self.proposals.clear();
+        (self.proposed_usage, self.deletions) = Default::default();
         if !is_planted(Plant::OverlayKept) {
             self.proposed = Overlay::default();
         }
@@ -138,7 +154,10 @@ impl State {
     pub(super) fn apply(&mut self, revision: Revision, entry: Option<&[u8]>) -> Result<(), Error> {
         let own = self.proposals.pop_front_if(|(next, _)| *next == revision);
         let effects = match (own, entry) {
-            (Some((_, effects)), _) => effects,
+            (Some((_, effects)), _) => {
+                self.proposed_usage -= effects.usage;
+                effects
+            }
             (None, Some(entry)) => Effects::decode(entry).map_err(|error| Error::Storage {
                 why: format!("its log entry {revision} has {error}"),
             })?,
@@ -146,10 +165,9 @@ impl State {
         };
         self.apply_locks(&effects)?;
         for effect in effects.changes {
-            let (table, key, version) = Version::of(effect, revision);
-            self.proposed.remove_through(table, &key, revision);
+            self.proposed.release(&effect, revision);
             if revision > self.written {
-                self.unwritten.insert(table, key, version);
+                self.unwritten.apply(effect, revision);
             }
         }
         self.usage += effects.usage;
@@ -178,11 +196,7 @@ impl State {
 
     pub(super) fn write(&mut self, batch: &mut Batch, up_to: Revision) -> ringwood_lsm::Result<()> {
         debug_assert!(up_to >= self.applied, "older states are not kept");
-        for table in Table::ALL {
-            for (key, version) in self.unwritten.range(table, &KeyRange::ALL) {
-                self.write_row(batch, table, key, &version.row)?;
-            }
-        }
+        self.write_overlay(batch, &self.unwritten)?;
         let mut usage = self.usage;
         let proposals = self.proposals.iter();
         for (revision, effects) in proposals.take_while(|(revision, _)| *revision <= up_to) {
@@ -208,16 +222,38 @@ impl State {
         up_to: Revision,
     ) -> ringwood_lsm::Result<()> {
         for effect in &effects.changes {
-            let (table, key) = effect.row();
-            match self.proposed.get(table, key) {
-                Some(newest) if newest.revision == revision => {
+            let row = effect.row();
+            match row.and_then(|(table, key)| Some((table, key, self.proposed.get(table, key)?))) {
+                Some((table, key, newest)) if newest.revision == revision => {
                     self.write_row(batch, table, key, &newest.row)?;
                 }
-                Some(newest) if newest.revision <= up_to => {}
+                Some((.., newest)) if newest.revision <= up_to => {}
                 _ => {
-                    let (.., version) = Version::of(effect.clone(), revision);
-                    self.write_row(batch, table, key, &version.row)?;
+                    let mut alone = Overlay::default();
+                    alone.apply(effect.clone(), revision);
+                    self.write_overlay(batch, &alone)?;
                 }
+            }
+        }
+        Ok(())
+    }
+
+    fn write_overlay(&self, batch: &mut Batch, overlay: &Overlay) -> ringwood_lsm::Result<()> {
+        let keyspace = self.store.keyspace.id();
+        let mut delete = |table, range: KeyRange| {
+            let (start, end) = self.slot.bounds(table, &range);
+            batch.delete_range(keyspace, &start, &end)
+        };
+        for Truncation { table, from, .. } in overlay.truncations() {
+            let (start, end) = (from.clone(), None);
+            delete(*table, KeyRange { start, end })?;
+        }
+        for id in overlay.dropped().keys() {
+            delete(Table::Elements, id.rows())?;
+        }
+        for table in Table::ALL {
+            for (key, version) in overlay.range(table, &KeyRange::ALL) {
+                self.write_row(batch, table, key, &version.row)?;
             }
         }
         Ok(())
@@ -260,6 +296,7 @@ impl State {
                     Table::Keys => found
                         .record(Bytes::copy_from_slice)?
                         .map(|row| row.to_vec()),
+                    Table::Elements if self.is_dropped(key) => None,
                     _ => found.encoded().map(<[u8]>::to_vec),
                 };
                 if let Some(row) = row {
@@ -271,5 +308,11 @@ impl State {
             })?;
         }
         Ok(hash.digest())
+    }
+
+    /// Returns whether the stored element `row_key` awaits the deletion of its collection.
+    fn is_dropped(&self, row_key: &[u8]) -> bool {
+        let dropped = self.unwritten.dropped();
+        CollectionId::of_row_key(row_key).is_some_and(|(id, _)| dropped.contains_key(&id))
     }
 }

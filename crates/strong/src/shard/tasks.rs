@@ -8,10 +8,10 @@ use ringwood_protocol::Time;
 
 use super::draft::Draft;
 use super::interface::RequestId;
-use super::view::Halt;
 use super::{evaluate, expiry, idempotency};
 use crate::commit::AttemptId;
 use crate::model::{LeaseId, ReadMode, Scan, Transaction};
+use crate::program::Halt;
 
 /// The maximum number of tasks that wait in one shard before it refuses requests.
 const WAITING_MAX: usize = 16_384;

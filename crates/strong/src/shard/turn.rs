@@ -16,7 +16,7 @@ use super::view::Extent;
 use super::{evaluate, idempotency};
 use crate::commit::{AttemptId, Decision, Evaluation, Host, LockSet, Message, Release};
 use crate::format::{DecisionRow, Effects, PreparedRow, Table};
-use crate::model::{Error, Idempotency, Revision, ShardId, Transaction, Verdict, limits};
+use crate::model::{Error, Idempotency, Revision, ShardId, Sharding, Transaction, Verdict, limits};
 
 /// The maximum number of decisions that one entry deletes.
 const FORGET_MAX: usize = 1000;
@@ -24,6 +24,8 @@ const FORGET_MAX: usize = 1000;
 /// The memory of a leader, apart from its lock table. It is empty on other replicas.
 #[derive(Debug, Default)]
 pub(super) struct Tenure {
+    /// The revision at which the leader began.
+    pub(super) began: Revision,
     pub(super) timers: Timers,
     pub(super) pins: Pins,
     /// The effects of the prepared transactions, by the revision of their prepare entry.
@@ -32,6 +34,8 @@ pub(super) struct Tenure {
 
 #[derive(Debug)]
 pub(super) struct Turn<'a> {
+    pub(super) shard: ShardId,
+    pub(super) sharding: &'a Sharding,
     pub(super) state: &'a mut State,
     pub(super) tenure: &'a mut Tenure,
     /// Its `last_index` advances with every appended entry.
@@ -55,6 +59,11 @@ impl Turn<'_> {
             is_quota_reached: self.context.is_quota_reached,
             entry_len_max: self.context.entry_len_max.min(limits::TRANSACTION_LEN_MAX),
             needs_locks,
+            shard: self.shard,
+            sharding: *self.sharding,
+            interpreter: self.context.interpreter,
+            seed: self.tenure.began.get().rotate_left(u32::BITS),
+            is_direct: false,
         }
     }
 
@@ -64,6 +73,7 @@ impl Turn<'_> {
         if changes.pins {
             self.pin();
         }
+        self.state.deletions.add(changes.deleted);
         let needs_entry = changes.is_write || !changes.effects.is_empty();
         needs_entry.then(|| self.append(changes.effects, changes.grows))
     }
@@ -123,10 +133,9 @@ impl Host for Turn<'_> {
             true => ReadTier::Disk,
             false => ReadTier::Memory,
         };
-        let environment = Environment {
-            revision: Revision::NONE,
-            ..self.environment(true)
-        };
+        let mut environment = self.environment(true);
+        environment.revision = Revision::NONE;
+        environment.seed ^= !attempt.sequence;
         let view = self.state.view(Through::Proposed, tier);
         let evaluated =
             Draft::evaluate(&view, environment, |draft| evaluate::transact(draft, part));
@@ -166,6 +175,8 @@ impl Host for Turn<'_> {
         if changes.pins {
             self.pin();
         }
+        // The locks keep readers out until the resolve, so the deletions can be noted early.
+        self.state.deletions.add(changes.deleted);
         let index = self.append(effects, changes.grows);
         self.tenure.prepared.insert(index, row.effects);
         Ok(index)

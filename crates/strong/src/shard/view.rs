@@ -12,53 +12,14 @@ use bytes::Bytes;
 use ringwood_lsm::{Iter, Keyspace, ReadOptions, ReadTier, Snapshot};
 use ringwood_wire::Encoded;
 
+use super::deletions::Deletions;
 use super::overlay::{Overlay, Row, Version};
 use crate::format::{Slot, Table, decode_record};
-use crate::model::{Error, KeyRange, Limit, Record, Revision, Scan};
+use crate::model::{Error, KeyRange, Record, Revision, Scan, Usage};
+use crate::program::Halt;
 
-/// The reason why an evaluation stopped early.
-#[derive(Debug)]
-pub(super) enum Halt {
-    /// The data is not in memory, and the view may not wait for the disk.
-    WouldBlock,
-    Failed(Error),
-}
-
-impl Halt {
-    /// Returns the error of a view that may wait for the disk.
-    pub(super) fn into_error(self) -> Error {
-        match self {
-            Self::WouldBlock => storage_error(&ringwood_lsm::Error::WouldBlock),
-            Self::Failed(error) => error,
-        }
-    }
-}
-
-impl From<Error> for Halt {
-    fn from(error: Error) -> Self {
-        Self::Failed(error)
-    }
-}
-
-impl From<Limit> for Halt {
-    fn from(limit: Limit) -> Self {
-        Self::Failed(limit.into())
-    }
-}
-
-impl From<ringwood_lsm::Error> for Halt {
-    fn from(error: ringwood_lsm::Error) -> Self {
-        match error {
-            ringwood_lsm::Error::WouldBlock => Self::WouldBlock,
-            error => Self::Failed(storage_error(&error)),
-        }
-    }
-}
-
-fn storage_error(error: &ringwood_lsm::Error) -> Error {
-    let why = error.to_string();
-    Error::Storage { why }
-}
+/// The state of a row that a truncation hides.
+static TRUNCATED: Row = Row::Deleted;
 
 /// Returns the error for a row of `table` that cannot be decoded.
 pub(super) fn malformed(table: Table) -> Error {
@@ -76,6 +37,10 @@ pub(super) struct View<'a> {
     overlays: [Option<&'a Overlay>; 2],
     /// See [`View::revision`].
     revision: Cell<Revision>,
+    /// The usage after the leader's last entry. Only the leader's view of the live state has it.
+    pub(super) usage: Usage,
+    /// The leader's memory of deleted keys, with the same restriction.
+    pub(super) deletions: Option<&'a Deletions>,
 }
 
 /// The keys that a [`Frozen`] state shows correctly.
@@ -85,6 +50,7 @@ pub(super) enum Extent<'a> {
     Engine,
     /// The keys of the first page of a scan.
     Page(&'a Scan),
+    /// All keys and their elements.
     All,
 }
 
@@ -113,7 +79,15 @@ impl<'a> View<'a> {
             },
             overlays,
             revision: Cell::new(committed),
+            usage: Usage::default(),
+            deletions: None,
         }
+    }
+
+    /// Makes the view read the engine at `snapshot`.
+    pub(super) const fn at(mut self, snapshot: &'a Snapshot) -> Self {
+        self.options.snapshot = Some(snapshot);
+        self
     }
 
     /// Returns a revision at which all reads so far would have had the same results. It is
@@ -150,6 +124,15 @@ impl<'a> View<'a> {
         }
     }
 
+    /// Reads a row of a table other than [`Table::Keys`] without decoding it.
+    pub(super) fn bytes(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Halt> {
+        match self.changed(table, key) {
+            Some(Row::Encoded(row)) => Ok(Some(row.clone())),
+            Some(_) => Ok(None),
+            None => self.stored(table, key),
+        }
+    }
+
     /// Reads all rows of a small `table`, with their keys.
     pub(super) fn rows<T: Encoded>(&self, table: Table) -> Result<Vec<(Bytes, T)>, Halt> {
         let mut rows = Vec::new();
@@ -175,7 +158,7 @@ impl<'a> View<'a> {
             return Ok(());
         }
         let mut changed = self.changed_in(table, range, reverse).peekable();
-        let mut stored = self.seek(table, range, reverse)?;
+        let mut stored = self.seek(table, &self.below(2, table, range), reverse)?;
         loop {
             let stored_key = stored.valid().then(|| &stored.key()[Table::PREFIX_LEN..]);
             let next_changed = changed.next_if(|&(key, _)| {
@@ -210,6 +193,22 @@ impl<'a> View<'a> {
             Extent::All => (&all, false, u64::MAX),
         };
         let mut overlay = Overlay::default();
+        if !matches!(extent, Extent::Engine) {
+            for truncation in self
+                .overlays
+                .iter()
+                .flatten()
+                .flat_map(|one| one.truncations())
+            {
+                self.observe(truncation.revision);
+                overlay.truncate(truncation.clone());
+            }
+        }
+        if matches!(extent, Extent::All) {
+            for (key, version) in self.changed_in(Table::Elements, &all, false) {
+                overlay.insert(Table::Elements, key.clone(), version.clone());
+            }
+        }
         let mut changed = self.changed_in(Table::Keys, range, reverse);
         while records_left > 0
             && let Some((key, version)) = changed.next()
@@ -228,10 +227,32 @@ impl<'a> View<'a> {
     }
 
     fn changed(&self, table: Table, key: &[u8]) -> Option<&'a Row> {
-        let mut overlays = self.overlays.into_iter().flatten();
-        let version = overlays.find_map(|overlay| overlay.get(table, key))?;
-        self.observe(version.revision);
-        Some(&version.row)
+        self.overlays.into_iter().flatten().find_map(|overlay| {
+            let (revision, row) = match overlay.get(table, key) {
+                Some(version) => (version.revision, &version.row),
+                None => {
+                    let mut truncations = overlay.truncations().iter();
+                    let hiding = truncations.find(|one| one.table == table && *one.from <= *key)?;
+                    (hiding.revision, &TRUNCATED)
+                }
+            };
+            self.observe(revision);
+            Some(row)
+        })
+    }
+
+    /// Returns the part of `range` that the newest `count` overlays have not truncated.
+    fn below(&self, count: usize, table: Table, range: &KeyRange) -> KeyRange {
+        let mut range = range.clone();
+        let overlays = self.overlays[..count].iter().flatten();
+        for truncation in overlays.flat_map(|overlay| overlay.truncations()) {
+            if truncation.table == table {
+                self.observe(truncation.revision);
+                let end = (&truncation.from).max(&range.start).clone();
+                range = range.intersection(&KeyRange::before(end));
+            }
+        }
+        range
     }
 
     /// Merges the rows of the overlays in `range`. The caller observes the versions that it uses.
@@ -241,8 +262,9 @@ impl<'a> View<'a> {
         range: &KeyRange,
         reverse: bool,
     ) -> impl Iterator<Item = (&'a Bytes, &'a Version)> + use<'a> {
-        let [mut newer, mut older] = self.overlays.map(|overlay| {
-            let mut rows = overlay.map(|overlay| overlay.range(table, range));
+        let [mut newer, mut older] = [0, 1].map(|layer| {
+            let range = self.below(layer, table, range);
+            let mut rows = self.overlays[layer].map(|overlay| overlay.range(table, &range));
             let next = move || match reverse {
                 true => rows.as_mut()?.next_back(),
                 false => rows.as_mut()?.next(),
@@ -271,11 +293,7 @@ impl<'a> View<'a> {
     }
 
     fn seek(&self, table: Table, range: &KeyRange, reverse: bool) -> Result<Iter, Halt> {
-        let start = self.slot.key(table, &range.start);
-        let end = match &range.end {
-            Some(end) => self.slot.key(table, end),
-            None => self.slot.end_of(table),
-        };
+        let (start, end) = self.slot.bounds(table, range);
         let bounds = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
         let mut iter = self
             .keyspace
@@ -344,14 +362,13 @@ impl Frozen {
     /// Returns a view that may wait for the disk.
     pub(super) fn view(&self) -> View<'_> {
         let overlays = [Some(&self.overlay), None];
-        let mut view = View::new(
+        let view = View::new(
             &self.keyspace,
             self.slot,
             ReadTier::Disk,
             overlays,
             self.revision,
         );
-        view.options.snapshot = Some(&self.snapshot);
-        view
+        view.at(&self.snapshot)
     }
 }

@@ -17,6 +17,7 @@ use ringwood_node::{Node, Strong};
 use ringwood_protocol::Time;
 use ringwood_strong::client::Outcome;
 use ringwood_strong::driver::{ClientId, Effect, Input, JobResult, Settings};
+use ringwood_strong::group::DirectReads;
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinSet, spawn_blocking, yield_now};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
@@ -76,11 +77,13 @@ impl Task {
     }
 
     /// Runs a driver until the handle is dropped, and replaces it after a panic.
-    pub(super) async fn run(mut self, node: Node) {
+    pub(super) async fn run(mut self, node: Node, direct_reads: DirectReads) {
         let mut pause = RESTART_PAUSE_MIN;
         loop {
             let began = Instant::now();
-            let Err(end) = self.drive(Strong::new(&node, Settings::default())).await;
+            let mut strong = Strong::new(&node, Settings::default());
+            strong.offer_reads(direct_reads.clone());
+            let Err(end) = self.drive(strong).await;
             if end == End::Closed {
                 return;
             }

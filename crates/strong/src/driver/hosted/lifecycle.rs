@@ -81,7 +81,7 @@ impl Hosted {
         if is_rolled_back {
             mark_rolled_back(&store)?;
         }
-        let host = Host::new(store, self.settings.group);
+        let host = Host::new(store, self.settings.group, self.direct_reads.clone());
         for group in Group::stored(&host, self.next_seed())? {
             self.insert(group);
         }

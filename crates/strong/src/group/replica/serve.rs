@@ -93,6 +93,22 @@ impl Replica {
         }
     }
 
+    /// Offers or withdraws direct reads (INVARIANT group-7).
+    pub(super) fn review_direct_reads(&mut self) {
+        let (commit, shard) = (self.hard_state().commit, &self.storage.shard);
+        let is_current = self.is_serving()
+            && self.is_alone()
+            && self.storage.stored() >= commit
+            && shard.applied() >= log::revision(commit)
+            && shard.prepared() == 0;
+        if !is_current {
+            self.offer = None;
+        } else if self.offer.is_none() {
+            let reader = shard.direct_reader(self.host.settings.interpreter);
+            self.offer = Some(self.host.direct_reads.offer(self.record().group, reader));
+        }
+    }
+
     /// Takes the oldest delayed request, if it can be served or has expired.
     fn next_delayed(&mut self, now: Time) -> Option<Request> {
         let may_serve = self.accepts_writes(now);
@@ -207,6 +223,7 @@ impl Replica {
             is_disk_full: self.host.store.db.is_disk_full() || self.is_quorum_full(),
             is_quota_reached: turn.is_quota_reached,
             entry_len_max: self.host.settings.entry_len_max,
+            interpreter: self.host.settings.interpreter,
         };
         let mut outputs = mem::take(&mut self.outputs);
         let result = call(&mut self.storage.shard, context, &mut outputs);

@@ -15,7 +15,9 @@ use ringwood_types::{
 };
 use ringwood_wire::{Encoded, Writer};
 
-use super::super::{Config, Group, GroupMessage, Host, Job, Output, Request, Settings, Status};
+use super::super::{
+    Config, DirectReads, Group, GroupMessage, Host, Job, Output, Request, Settings, Status,
+};
 use super::{Response, SECOND};
 use crate::format::STATE_KEYSPACE;
 use crate::log::{LOG_KEYSPACE, Store};
@@ -194,7 +196,7 @@ impl Cluster {
         };
         let store = Store::open(db.clone(), keyspace(STATE_KEYSPACE), keyspace(LOG_KEYSPACE));
         let (store, seed) = (store.unwrap(), self.random.below(u64::MAX));
-        let host = Host::new(store.clone(), self.settings);
+        let host = Host::new(store.clone(), self.settings, DirectReads::default());
         let stored = Group::stored(&host, seed).unwrap().pop();
         self.nodes[node].process = Some(Process {
             group: stored.unwrap_or_else(|| Group::new(&host, GROUP, seed)),

@@ -16,13 +16,14 @@ use super::{Run, Server};
 use crate::commit::LockSet;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Error, KeyRange, LeaseId, Page, ReadMode, Revision, Scan};
+use crate::program::Halt;
 use crate::shard::draft::{Draft, Evaluated};
 use crate::shard::evaluate;
 use crate::shard::interface::{Barrier, Output, RequestId};
 use crate::shard::job::Job;
 use crate::shard::request::ShardResponse;
 use crate::shard::tasks::{ScanWork, Task, Wait, Work};
-use crate::shard::view::{Extent, Halt};
+use crate::shard::view::Extent;
 
 impl Server<'_> {
     pub(super) fn get(&mut self, run: Run, key: &Bytes, mode: ReadMode) -> Result<(), Wait> {

@@ -1,0 +1,186 @@
+//! Programs in a strong namespace, the keys that guard them, and waiting for a key to change.
+//!
+//! The service keeps nothing between calls. A [`Watched`] key is a condition that its caller stores,
+//! and a wait starts from a revision that a program has returned.
+
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_node::NodeError;
+use ringwood_strong::client::{Request, Response, WatchCursor, WatchRequest};
+use ringwood_strong::model::{
+    Check, Condition, Error, KeyRange, OpResult, Operation, Program, ReadMode, Revision, Sharding,
+    Transaction, Verdict,
+};
+
+use super::Strong;
+use crate::admission::{Admission, Deadline};
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+
+/// The state of a key at one moment. Programs that are guarded by it run only if the key has not been
+/// written, deleted or created since.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Watched {
+    /// The key.
+    pub key: Bytes,
+    /// The check that the key is unchanged.
+    pub check: Check,
+}
+
+/// The result of one program.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ran {
+    /// The output, or `None` if a watched key has changed and the program did not run.
+    pub output: Option<Vec<Bytes>>,
+    /// The revision of the shard after the program. It may be [`Revision::NONE`] if the program is
+    /// read-only, or if a watched key is in another shard.
+    pub revision: Revision,
+}
+
+impl Strong<'_> {
+    /// Returns the mapping from the namespace's keys to its shards.
+    #[must_use]
+    pub fn sharding(self) -> Sharding {
+        self.layout().sharding
+    }
+
+    /// Counts a key of a program towards the node's counters and hot keys.
+    pub fn count_key(self, key: &[u8], is_write: bool) {
+        (self.backend.node).count_strong_key(self.namespace, key, is_write);
+    }
+
+    /// Runs a program atomically, unless one of the `watched` keys has changed.
+    ///
+    /// # Errors
+    /// The error of the program, `UPGRADE_REQUIRED`, or the error of an unavailable shard.
+    pub async fn run(
+        self,
+        context: &RequestContext<'_>,
+        program: Program,
+        watched: &[Watched],
+    ) -> Result<Ran> {
+        let then = vec![Operation::Run { program }];
+        let mut verdict = self.run_guarded(context, then, watched).await?;
+        Ok(Ran {
+            output: verdict.results.pop().map(output_of).transpose()?,
+            revision: verdict.revision,
+        })
+    }
+
+    /// Runs programs on any shards in one transaction, and returns their outputs. Returns `None` if
+    /// one of the `watched` keys has changed.
+    ///
+    /// # Errors
+    /// As for [`run`](Self::run). If one program fails, none has an effect.
+    pub async fn run_all(
+        self,
+        context: &RequestContext<'_>,
+        programs: Vec<Program>,
+        watched: &[Watched],
+    ) -> Result<Option<Vec<Vec<Bytes>>>> {
+        let then = programs.into_iter();
+        let then = then.map(|program| Operation::Run { program }).collect();
+        let verdict = self.run_guarded(context, then, watched).await?;
+        let outputs = |verdict: Verdict| verdict.results.into_iter().map(output_of).collect();
+        verdict.succeeded().then(|| outputs(verdict)).transpose()
+    }
+
+    /// Reads the present state of `key`, to guard later programs with it.
+    ///
+    /// # Errors
+    /// Fails if the key is invalid, or its shard is unavailable.
+    pub async fn watch_key(self, context: &RequestContext<'_>, key: Bytes) -> Result<Watched> {
+        let request = Request::Get {
+            key: key.clone(),
+            mode: ReadMode::Leader,
+        };
+        let Response::Record { record, revision } = self.call(request, &context.deadline).await?
+        else {
+            return Err(ServiceError::unexpected_reply());
+        };
+        let check = Check::unchanged(record.as_ref(), revision);
+        Ok(Watched { key, check })
+    }
+
+    /// Waits up to `wait` until one of `keys` has changed after the given revision of its shard. It
+    /// may also return early without a change, so the caller must check the keys again.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if the server stops, or the error of an unavailable shard.
+    pub async fn changed(
+        self,
+        context: &RequestContext<'_>,
+        keys: &[(Bytes, Revision)],
+        wait: Duration,
+    ) -> Result<()> {
+        let deadline = context.deadline.extended(wait);
+        let watches = keys.iter();
+        let watches = watches.map(|(key, after)| self.key_changed(key, *after, wait, &deadline));
+        let mut watches: Vec<_> = watches.map(Box::pin).collect();
+        let first = poll_fn(|context| {
+            let mut polls = watches.iter_mut().map(|watch| watch.as_mut().poll(context));
+            match polls.find(Poll::is_ready) {
+                None if keys.is_empty() => Poll::Ready(Ok(())),
+                ready => ready.unwrap_or(Poll::Pending),
+            }
+        });
+        self.waiters.unless_stopping(first).await?
+    }
+
+    async fn run_guarded(
+        self,
+        context: &RequestContext<'_>,
+        then: Vec<Operation>,
+        watched: &[Watched],
+    ) -> Result<Verdict> {
+        let conditions = watched.iter().cloned();
+        let conditions = conditions.map(|Watched { key, check }| Condition::Key { key, check });
+        let transaction = Transaction {
+            conditions: conditions.collect(),
+            then,
+            ..Transaction::default()
+        };
+        let mut deadline = context.deadline;
+        if !transaction.is_read_only() {
+            Admission::throttle_write(&self.backend.node, &mut deadline).await;
+        }
+        match self.call(Request::Transact(transaction), &deadline).await? {
+            Response::Verdict(verdict) => Ok(verdict),
+            _ => Err(ServiceError::unexpected_write_reply()),
+        }
+    }
+
+    async fn key_changed(
+        self,
+        key: &Bytes,
+        after: Revision,
+        wait: Duration,
+        deadline: &Deadline,
+    ) -> Result<()> {
+        let layout = self.layout();
+        let position = (layout.sharding.of_key(key), after);
+        let request = Request::Watch(WatchRequest {
+            range: KeyRange::key(key.clone()),
+            cursor: Some(WatchCursor::new(&layout, [position])),
+            len_max: 1,
+            wait,
+        });
+        let events = self.backend.strong(self.namespace, request, None, deadline);
+        match events.await {
+            // The key may have changed. A shard without history keeps some once it has been
+            // watched, so the caller's next wait works.
+            Ok(_) | Err(NodeError::Strong(Error::HistoryCompacted { .. })) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+fn output_of(result: OpResult) -> Result<Vec<Bytes>> {
+    match result {
+        OpResult::Ran { output } => Ok(output),
+        _ => Err(ServiceError::unexpected_reply()),
+    }
+}

@@ -1,0 +1,80 @@
+//! Collections: keys whose data is spread over a head and any number of element rows.
+
+use bytes::Bytes;
+use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
+
+use super::id::Revision;
+use super::range::KeyRange;
+
+/// The type of a key. The interpreter assigns the numbers from 1 to its types of collections.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Kind(pub u8);
+
+impl Kind {
+    /// A key that holds one value.
+    pub const PLAIN: Self = Self(0);
+}
+
+impl Encoded for Kind {
+    fn write(&self, to: &mut Writer) {
+        to.u8(self.0);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        from.u8().map(Self)
+    }
+}
+
+/// Names the elements of one collection within its shard. An id is never reused, so the elements of
+/// a deleted collection are unreachable as soon as its head is gone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CollectionId {
+    /// The entry that created the collection, or that prepared its creation.
+    pub revision: Revision,
+    /// The number of collections that this entry created earlier.
+    pub number: u32,
+}
+
+encoded_fields!(CollectionId { revision, number });
+
+impl CollectionId {
+    /// Returns the key of the element `row` in the elements table. The empty row gives the prefix of
+    /// all elements.
+    #[must_use]
+    pub fn row_key(self, row: &[u8]) -> Bytes {
+        let (revision, number) = (self.revision.get().to_be_bytes(), self.number.to_be_bytes());
+        [&revision[..], &number, row].concat().into()
+    }
+
+    /// Returns the keys of all elements in the elements table.
+    #[must_use]
+    pub fn rows(self) -> KeyRange {
+        KeyRange::prefix(self.row_key(&[]))
+    }
+
+    /// Splits a key of the elements table into the id and the element's row.
+    #[must_use]
+    pub fn of_row_key(row_key: &[u8]) -> Option<(Self, &[u8])> {
+        let mut from = Reader(row_key);
+        let revision = Revision::new(u64::from_be_bytes(from.array()?));
+        let number = u32::from_be_bytes(from.array()?);
+        Some((Self { revision, number }, from.0))
+    }
+}
+
+/// The part of a [`Record`](super::Record) that makes it the head of a collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Collection {
+    /// The type, which is not [`Kind::PLAIN`].
+    pub kind: Kind,
+    /// The id.
+    pub id: CollectionId,
+    /// The size of the element rows with their keys, in bytes. It is 0 only if there are none.
+    pub elements_len: u64,
+}
+
+encoded_fields!(Collection {
+    kind,
+    id,
+    elements_len
+});

@@ -1,0 +1,198 @@
+//! Programs: commands that the leader of a shard runs without understanding them.
+//!
+//! A [`Program`](crate::model::Program) is an operation of a transaction. The leader passes its code
+//! to the node's [`Interpreter`], which reads and writes the shard through a [`Store`]. Only the
+//! resulting effects are logged, so followers never run a program.
+//!
+//! A key has a [`Head`]. It holds either a plain value, or the header of a collection whose
+//! *elements* are separate rows. The interpreter defines the meaning of headers and elements. The
+//! store frees the elements when their head is replaced, deleted or expired.
+//!
+//! The leader may discard a run and start it again, for example after a read has missed the cache.
+//! An interpreter must therefore have no effects outside of the store.
+
+mod memory;
+
+use std::fmt::Debug;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+
+use crate::model::{Error, KeyRange, Kind, Limit, Record};
+
+pub use memory::MemoryStore;
+
+/// Runs the code of programs.
+pub trait Interpreter: Debug + Send + Sync {
+    /// Runs `code`, and returns its output. The output may have up to
+    /// [`OUTPUT_LEN_MAX`](crate::model::limits::OUTPUT_LEN_MAX) bytes.
+    ///
+    /// # Errors
+    /// Any error discards all writes of the program.
+    fn run(&self, code: &[Bytes], store: &mut dyn Store) -> Result<Vec<Bytes>, Halt>;
+}
+
+/// The interpreter of a node that runs no programs.
+#[derive(Clone, Copy, Debug)]
+pub struct NoInterpreter;
+
+impl Interpreter for NoInterpreter {
+    fn run(&self, _: &[Bytes], _: &mut dyn Store) -> Result<Vec<Bytes>, Halt> {
+        Err(Error::invalid("this node has no interpreter for programs").into())
+    }
+}
+
+/// The keys of one shard, as a program sees them. Reads see the program's own writes.
+///
+/// Every method that returns a [`Halt`] may fail because of a read. A write is also
+/// [refused](Halt::refusal) if the key is invalid or belongs to another shard, if a limit or the quota
+/// is reached, or if the program is read-only. A refused write may be incomplete, so the interpreter
+/// must then fail or call [`undo`](Self::undo).
+#[allow(clippy::missing_errors_doc)] // The errors are the same for all methods.
+pub trait Store {
+    /// Returns the leader's wall-clock time, which is constant during a run.
+    fn now(&self) -> UnixMillis;
+
+    /// Returns a seed for the random choices of this run.
+    fn seed(&self) -> u64;
+
+    /// Returns the maximum size of a plain value, in bytes. Headers and elements are limited only by
+    /// the size of a log entry.
+    fn value_len_max(&self) -> usize;
+
+    /// Reads the head of `key`. The leader deletes an expired key before the run that counts, but a
+    /// head whose time has passed can still appear while it is locked or many keys expire at once.
+    fn get(&mut self, key: &Bytes) -> Result<Option<Head>, Halt>;
+
+    /// Replaces `key`, including its elements, lease and media type. A new collection has no
+    /// elements. A head without an expiry time gets the namespace's default, and a time that has
+    /// passed deletes the key.
+    fn put(&mut self, key: &Bytes, head: Head) -> Result<(), Halt>;
+
+    /// Replaces the value or the header of `key` and keeps everything else. Returns whether the key
+    /// exists.
+    fn update(&mut self, key: &Bytes, value: Bytes) -> Result<bool, Halt>;
+
+    /// Sets or removes the expiry time of `key`. A time that has passed deletes the key. Returns
+    /// whether the key existed.
+    fn set_expiry(&mut self, key: &Bytes, time: Option<UnixMillis>) -> Result<bool, Halt>;
+
+    /// Deletes `key` with its elements, in constant time. Returns whether it existed.
+    fn delete(&mut self, key: &Bytes) -> Result<bool, Halt>;
+
+    /// Moves `from` with everything that it has to `to`, which is replaced. Takes constant time.
+    /// Returns whether `from` existed.
+    fn rename(&mut self, from: &Bytes, to: &Bytes) -> Result<bool, Halt>;
+
+    /// Reads the element `row` of `key`. Only a collection has elements.
+    fn element(&mut self, key: &Bytes, row: &[u8]) -> Result<Option<Bytes>, Halt>;
+
+    /// Sets the element `row` of the collection `key`, or deletes it if `value` is `None`. This counts
+    /// as a write of the key. It is refused unless the key is a collection.
+    fn set_element(&mut self, key: &Bytes, row: &[u8], value: Option<Bytes>) -> Result<(), Halt>;
+
+    /// Calls `visit` for the keys in `range`, in ascending order, until it breaks.
+    ///
+    /// It is refused with [`Limit::KeysVisited`] once the program has passed over too many keys,
+    /// counting deleted ones that have not been compacted.
+    fn keys(&mut self, range: &KeyRange, visit: &mut KeyVisitor<'_>) -> Result<(), Halt>;
+
+    /// Returns the number of keys in the shard, in constant time.
+    fn key_count(&mut self) -> Result<u64, Halt>;
+
+    /// Deletes all keys of the shard. The time does not depend on their number. Leases stay, and
+    /// watches of the shard must read their keys again.
+    fn clear(&mut self) -> Result<(), Halt>;
+
+    /// Sets the point to which [`undo`](Self::undo) returns.
+    fn mark(&mut self);
+
+    /// Discards the writes since the latest [`mark`](Self::mark). Without a mark it does nothing.
+    fn undo(&mut self);
+
+    /// Returns whether the program has done enough work for one run. A program that consists of
+    /// independent commands should then stop, and report how far it got.
+    fn is_spent(&self) -> bool;
+}
+
+/// Receives a key and its kind, and returns whether to continue.
+pub type KeyVisitor<'a> = dyn FnMut(&[u8], Kind) -> ControlFlow<()> + 'a;
+
+/// The part of a key's record that a program sees.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Head {
+    /// Whether the key is a plain value or a collection, and of which type.
+    pub kind: Kind,
+    /// The plain value, or the header of the collection.
+    pub value: Bytes,
+    /// The time at which the key expires.
+    pub expires_at: Option<UnixMillis>,
+}
+
+impl From<Record> for Head {
+    fn from(record: Record) -> Self {
+        Self {
+            kind: record.kind(),
+            value: record.value,
+            expires_at: record.expires_at,
+        }
+    }
+}
+
+/// The reason why an evaluation stopped early.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Halt {
+    /// The data is not in memory. The evaluation is discarded, and runs again later.
+    WouldBlock,
+    /// A read failed, or a request was refused.
+    Failed(Error),
+}
+
+impl Halt {
+    /// Returns the error if it concerns only the present command, so that the program may
+    /// [undo](Store::undo) the command and continue.
+    ///
+    /// # Errors
+    /// The halt itself if it must end the run.
+    pub fn refusal(self) -> Result<Error, Self> {
+        match self {
+            Self::WouldBlock | Self::Failed(Error::Storage { .. }) => Err(self),
+            Self::Failed(error) => Ok(error),
+        }
+    }
+
+    /// Returns the error of a read that may wait for the disk.
+    pub(crate) fn into_error(self) -> Error {
+        match self {
+            Self::WouldBlock => storage_error(&ringwood_lsm::Error::WouldBlock),
+            Self::Failed(error) => error,
+        }
+    }
+}
+
+impl From<Error> for Halt {
+    fn from(error: Error) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<Limit> for Halt {
+    fn from(limit: Limit) -> Self {
+        Self::Failed(limit.into())
+    }
+}
+
+impl From<ringwood_lsm::Error> for Halt {
+    fn from(error: ringwood_lsm::Error) -> Self {
+        match error {
+            ringwood_lsm::Error::WouldBlock => Self::WouldBlock,
+            error => Self::Failed(storage_error(&error)),
+        }
+    }
+}
+
+fn storage_error(error: &ringwood_lsm::Error) -> Error {
+    let why = error.to_string();
+    Error::Storage { why }
+}

@@ -1,0 +1,54 @@
+//! [`DirectReader`]: runs read-only programs on the engine's rows, on any thread.
+//!
+//! The group decides when those rows are current. A run that needs anything else, such as the disk or
+//! the deletion of an overdue key, is given up and left to the leader.
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_lsm::ReadTier;
+
+use super::draft::{Draft, Environment};
+use super::interface::StateStore;
+use super::view::View;
+use crate::format::Slot;
+use crate::model::{Program, Revision, ShardId, Sharding};
+use crate::program::Interpreter;
+
+/// Reads the stored state of one copy of a shard.
+#[derive(Debug)]
+pub(crate) struct DirectReader {
+    pub(super) store: StateStore,
+    pub(super) slot: Slot,
+    pub(super) shard: ShardId,
+    pub(super) sharding: Sharding,
+    pub(super) interpreter: &'static dyn Interpreter,
+}
+
+impl DirectReader {
+    /// Returns the output of the read-only `program`, or `None` if the leader must run it.
+    pub(crate) fn run(&self, program: &Program, now: UnixMillis, seed: u64) -> Option<Vec<Bytes>> {
+        let snapshot = self.store.db.snapshot();
+        let (keyspace, tier) = (&self.store.keyspace, ReadTier::Memory);
+        let view = View::new(keyspace, self.slot, tier, [None; 2], Revision::NONE).at(&snapshot);
+        let environment = Environment {
+            now,
+            last: Revision::NONE,
+            revision: Revision::NONE,
+            leases: 0,
+            is_disk_full: false,
+            is_quota_reached: false,
+            entry_len_max: usize::MAX,
+            needs_locks: false,
+            shard: self.shard,
+            sharding: self.sharding,
+            interpreter: self.interpreter,
+            seed,
+            is_direct: true,
+        };
+        let evaluated = Draft::evaluate(&view, environment, |draft| draft.run(program)).ok()?;
+        evaluated
+            .result
+            .ok()
+            .filter(|_| evaluated.overdue.is_empty())
+    }
+}

@@ -1,0 +1,352 @@
+//! The [`Store`] of a program on a shard: a draft, and the limits of one run.
+
+use std::mem;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_wire::Encoded;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::undo::{Undo, UndoLog};
+use super::{Draft, Writes};
+use crate::format::{LeaseRow, Table, lease_of_key};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::{
+    Collection, CollectionId, DeleteCause, Error, KeyRange, Kind, LeaseId, Limit, Program, Record,
+    Usage, limits, parts_len, validate_key,
+};
+use crate::program::{Halt, Head, KeyVisitor, Store};
+use crate::shard::view::malformed;
+
+/// A program is spent once it has read or written this many bytes.
+const SPENT_LEN: usize = 2 << 20;
+/// The bytes that a read or the write of an element counts in addition to its data.
+const ROW_OVERHEAD: usize = 32;
+/// The part of a log entry that is kept free for the program's idempotency record, in bytes.
+const RESERVED_LEN: usize = limits::RECORDED_OUTPUT_LEN_MAX + 1024;
+
+impl Draft<'_> {
+    /// Runs `program`, and returns its output.
+    pub(in crate::shard) fn run(&mut self, program: &Program) -> Result<Vec<Bytes>, Halt> {
+        let interpreter = self.environment.interpreter;
+        let mut store = ShardStore {
+            draft: self,
+            program,
+            read_len: 0,
+            keys_visited: 0,
+        };
+        let output = interpreter.run(&program.code, &mut store)?;
+        self.undo = UndoLog::default();
+        match parts_len(&output) > limits::OUTPUT_LEN_MAX {
+            true => Err(Limit::OutputLen.into()),
+            false => Ok(output),
+        }
+    }
+}
+
+struct ShardStore<'r, 'a> {
+    draft: &'r mut Draft<'a>,
+    program: &'r Program,
+    read_len: usize,
+    keys_visited: usize,
+}
+
+impl Store for ShardStore<'_, '_> {
+    fn now(&self) -> UnixMillis {
+        self.draft.environment.now
+    }
+
+    fn seed(&self) -> u64 {
+        xxh3_64(&self.draft.environment.seed.to_le_bytes())
+    }
+
+    fn value_len_max(&self) -> usize {
+        let len_max = usize::try_from(self.program.value_len_max).unwrap_or(usize::MAX);
+        len_max.min(limits::TRANSACTION_LEN_MAX)
+    }
+
+    fn get(&mut self, key: &Bytes) -> Result<Option<Head>, Halt> {
+        let head = self.record(key)?.map(Head::from);
+        self.count_read(head.as_ref().map(|head| &head.value))?;
+        Ok(head)
+    }
+
+    fn put(&mut self, key: &Bytes, head: Head) -> Result<(), Halt> {
+        validate_key(key)?;
+        self.check_value(head.kind, &head.value)?;
+        let default = (self.program.default_ttl_ms).map(|ttl| self.now().saturating_add(ttl));
+        let record = Record {
+            collection: (head.kind != Kind::PLAIN).then(|| self.new_collection(head.kind)),
+            expires_at: head.expires_at.or(default),
+            value: head.value,
+            ..Record::default()
+        };
+        let current = self.record(key)?;
+        self.write(key, current.as_ref(), record)
+    }
+
+    fn update(&mut self, key: &Bytes, value: Bytes) -> Result<bool, Halt> {
+        let Some(current) = self.record(key)? else {
+            return Ok(false);
+        };
+        self.check_value(current.kind(), &value)?;
+        let record = Record {
+            value,
+            ..current.clone()
+        };
+        self.keep(key, Some(&current), record).map(|()| true)
+    }
+
+    fn set_expiry(&mut self, key: &Bytes, time: Option<UnixMillis>) -> Result<bool, Halt> {
+        let Some(current) = self.record(key)? else {
+            return Ok(false);
+        };
+        let record = Record {
+            expires_at: time,
+            ..current.clone()
+        };
+        self.write(key, Some(&current), record).map(|()| true)
+    }
+
+    fn delete(&mut self, key: &Bytes) -> Result<bool, Halt> {
+        let Some(current) = self.record(key)? else {
+            return Ok(false);
+        };
+        self.remove(key, &current).map(|()| true)
+    }
+
+    fn rename(&mut self, from: &Bytes, to: &Bytes) -> Result<bool, Halt> {
+        validate_key(to)?;
+        let Some(record) = self.record(from)? else {
+            return Ok(false);
+        };
+        if from != to {
+            self.remove(from, &record)?;
+            let replaced = self.record(to)?;
+            self.keep(to, replaced.as_ref(), record)?;
+        }
+        Ok(true)
+    }
+
+    fn element(&mut self, key: &Bytes, row: &[u8]) -> Result<Option<Bytes>, Halt> {
+        let collection = self.record(key)?.and_then(|record| record.collection);
+        let value = match collection.filter(|_| row.len() <= limits::KEY_LEN_MAX) {
+            Some(collection) => self.read_element(collection, &collection.id.row_key(row))?,
+            None => None,
+        };
+        self.count_read(value.as_ref())?;
+        Ok(value)
+    }
+
+    fn set_element(&mut self, key: &Bytes, row: &[u8], value: Option<Bytes>) -> Result<(), Halt> {
+        if row.len() > limits::KEY_LEN_MAX {
+            return Err(Limit::KeyLen.into());
+        }
+        let current = self.record(key)?.ok_or(Error::WrongKind)?;
+        let mut collection = current.collection.ok_or(Error::WrongKind)?;
+        let row_key = collection.id.row_key(row);
+        let row_len = |value: Option<&Bytes>| value.map_or(0, |value| row_key.len() + value.len());
+        let old_len = row_len(self.read_element(collection, &row_key)?.as_ref());
+        let new_len = row_len(value.as_ref());
+        collection.elements_len =
+            (collection.elements_len + new_len as u64).saturating_sub(old_len as u64);
+        let record = Record {
+            collection: Some(collection),
+            ..current.clone()
+        };
+        self.keep(key, Some(&current), record)?;
+
+        let size = |value: &Option<Bytes>| {
+            ROW_OVERHEAD + row_key.len() + value.as_ref().map_or(0, Bytes::len)
+        };
+        let draft = &mut *self.draft;
+        draft.tally.len += size(&value);
+        let replaced = draft.writes.elements.insert(row_key.clone(), value);
+        draft.tally.len -= replaced.as_ref().map_or(0, size);
+        draft.undo.push(|| Undo::Element(row_key, replaced));
+        self.check_len()
+    }
+
+    fn keys(&mut self, range: &KeyRange, visit: &mut KeyVisitor<'_>) -> Result<(), Halt> {
+        self.leave_to_leader()?;
+        let (visited, read_len) = (&mut self.keys_visited, &mut self.read_len);
+        self.draft.visit(range, |key, found| {
+            *visited += 1;
+            *read_len += ROW_OVERHEAD + key.len();
+            match found {
+                _ if *visited > limits::KEYS_VISITED_MAX => Err(Limit::KeysVisited.into()),
+                Some(found) => Ok(visit(key, found.kind())),
+                None => Ok(ControlFlow::Continue(())),
+            }
+        })
+    }
+
+    fn key_count(&mut self) -> Result<u64, Halt> {
+        self.leave_to_leader()?;
+        self.draft.lock_range(&KeyRange::ALL);
+        let keys = self.stored_usage().keys + self.draft.tally.usage.keys;
+        Ok(keys.try_into().unwrap_or(0))
+    }
+
+    fn clear(&mut self) -> Result<(), Halt> {
+        self.check_writable()?;
+        let mut usage = Usage::default();
+        usage -= self.stored_usage();
+        let leases = self.leases_with_keys()?;
+        let draft = &mut *self.draft;
+        if draft.environment.needs_locks && !is_planted(Plant::ClearIgnoresLocks) {
+            draft.locks.lock_shard();
+        }
+        let last = draft.environment.last;
+        let written = match draft.writes.keys.is_empty() {
+            true => last,
+            false => last.next(),
+        };
+        let cleared = Writes {
+            cleared: draft.writes.cleared.max(Some(written)),
+            leases: draft.writes.leases.clone(),
+            ..Writes::default()
+        };
+        let earlier = mem::replace(&mut draft.writes, cleared);
+        draft.undo.push(|| Undo::All(Box::new(earlier)));
+        (draft.tally.usage, draft.tally.is_write) = (usage, true);
+        for (lease, mut row) in leases {
+            (row.keys, row.keys_len) = (0, 0);
+            draft.set_lease(lease, Some(row));
+        }
+        self.check_len()
+    }
+
+    fn mark(&mut self) {
+        self.draft.mark();
+    }
+
+    fn undo(&mut self) {
+        self.draft.undo();
+    }
+
+    fn is_spent(&self) -> bool {
+        let len = self.draft.tally.len;
+        self.read_len.max(len) >= SPENT_LEN || len >= self.draft.environment.entry_len_max / 4
+    }
+}
+
+impl ShardStore<'_, '_> {
+    /// Reads the record of `key`. An invalid key does not exist.
+    fn record(&mut self, key: &Bytes) -> Result<Option<Record>, Halt> {
+        let environment = &self.draft.environment;
+        if !(1..=limits::KEY_LEN_MAX).contains(&key.len()) {
+            return Ok(None);
+        }
+        if environment.sharding.of_key(key) != environment.shard {
+            return Err(Error::invalid("the program used a key of another shard").into());
+        }
+        self.draft.get_and_keep(key)
+    }
+
+    fn read_element(&self, collection: Collection, row_key: &Bytes) -> Result<Option<Bytes>, Halt> {
+        match self.draft.writes.elements.get(row_key) {
+            Some(own) => Ok(own.clone()),
+            None if collection.elements_len == 0 => Ok(None),
+            None => self.draft.view.bytes(Table::Elements, row_key),
+        }
+    }
+
+    /// Stores `record`, or deletes the key if the record's time has passed.
+    fn write(&mut self, key: &Bytes, current: Option<&Record>, record: Record) -> Result<(), Halt> {
+        match (record.is_overdue(self.now()), current) {
+            (false, _) => self.keep(key, current, record),
+            (true, Some(current)) => self.remove(key, current),
+            (true, None) => self.check_writable(),
+        }
+    }
+
+    fn keep(&mut self, key: &Bytes, current: Option<&Record>, record: Record) -> Result<(), Halt> {
+        self.check_writable()?;
+        self.draft.put(key, current, record)?;
+        self.check_len()
+    }
+
+    fn remove(&mut self, key: &Bytes, current: &Record) -> Result<(), Halt> {
+        self.check_writable()?;
+        (self.draft).delete(key, current.into(), DeleteCause::Requested)?;
+        self.check_len()
+    }
+
+    /// The entry after `last` holds or prepares the effects of this draft, so the id is unique.
+    const fn new_collection(&mut self, kind: Kind) -> Collection {
+        let id = CollectionId {
+            revision: self.draft.environment.last.next(),
+            number: self.draft.collections,
+        };
+        self.draft.collections += 1;
+        Collection {
+            kind,
+            id,
+            elements_len: 0,
+        }
+    }
+
+    /// Returns the usage before this draft, which depends on every entry.
+    fn stored_usage(&self) -> Usage {
+        self.draft.view.observe(self.draft.environment.last);
+        self.draft.view.usage
+    }
+
+    fn leases_with_keys(&self) -> Result<Vec<(LeaseId, LeaseRow)>, Halt> {
+        let mut leases = self.draft.writes.leases.clone();
+        if self.draft.environment.leases > 0 {
+            (self.draft.view).visit(Table::Leases, &KeyRange::ALL, false, |key, found| {
+                if let Some(row) = found.encoded() {
+                    let stored = lease_of_key(key).zip(LeaseRow::decode(row).ok());
+                    let (lease, row) = stored.ok_or_else(|| malformed(Table::Leases))?;
+                    leases.entry(lease).or_insert(Some(row));
+                }
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        let live = leases.into_iter().filter_map(|(id, row)| Some((id, row?)));
+        Ok(live.filter(|(_, row)| row.keys > 0).collect())
+    }
+
+    fn count_read(&mut self, value: Option<&Bytes>) -> Result<(), Halt> {
+        self.read_len += ROW_OVERHEAD + value.map_or(0, Bytes::len);
+        if self.read_len > 2 * SPENT_LEN {
+            self.leave_to_leader()?;
+        }
+        match self.read_len > limits::READ_LEN_MAX {
+            true => Err(Limit::ReadLen.into()),
+            false => Ok(()),
+        }
+    }
+
+    /// Ends a direct read, which must be short and lacks the leader's memory.
+    const fn leave_to_leader(&self) -> Result<(), Halt> {
+        match self.draft.environment.is_direct {
+            true => Err(Halt::WouldBlock),
+            false => Ok(()),
+        }
+    }
+
+    fn check_writable(&self) -> Result<(), Halt> {
+        match self.program.is_read_only {
+            true => Err(Error::invalid("a read-only program tried to write").into()),
+            false => Ok(()),
+        }
+    }
+
+    fn check_value(&self, kind: Kind, value: &[u8]) -> Result<(), Limit> {
+        let max = self.value_len_max() as u64;
+        match kind == Kind::PLAIN && value.len() as u64 > max {
+            true => Err(Limit::ValueLen { max }),
+            false => Ok(()),
+        }
+    }
+
+    fn check_len(&self) -> Result<(), Halt> {
+        let environment = &self.draft.environment;
+        let reserved = RESERVED_LEN.min(environment.entry_len_max / 4);
+        Ok(environment.check_entry(self.draft.tally.len + reserved)?)
+    }
+}

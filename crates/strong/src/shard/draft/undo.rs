@@ -1,0 +1,64 @@
+//! The undo log of a draft, with which a program discards the writes of one command.
+//!
+//! Locks are not undone. The command's error may depend on what it has read.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::{Draft, KeyChange, Tally, Writes};
+use crate::format::LeaseRow;
+use crate::model::LeaseId;
+
+/// The way back to a mark.
+#[derive(Debug, Default)]
+pub(super) struct UndoLog {
+    /// The tally at the mark. Nothing is logged without one.
+    mark: Option<Tally>,
+    steps: Vec<Undo>,
+}
+
+/// What one write has replaced in the draft.
+#[derive(Debug)]
+pub(super) enum Undo {
+    Key(Bytes, Option<Box<KeyChange>>),
+    Element(Bytes, Option<Option<Bytes>>),
+    Lease(LeaseId, Option<Option<LeaseRow>>),
+    All(Box<Writes>),
+}
+
+impl UndoLog {
+    pub(super) fn push(&mut self, step: impl FnOnce() -> Undo) {
+        if self.mark.is_some() {
+            self.steps.push(step());
+        }
+    }
+}
+
+impl Draft<'_> {
+    pub(super) fn mark(&mut self) {
+        self.undo.mark = Some(self.tally);
+        self.undo.steps.clear();
+    }
+
+    pub(super) fn undo(&mut self) {
+        let Some(tally) = self.undo.mark else { return };
+        self.tally = tally;
+        let writes = &mut self.writes;
+        for step in self.undo.steps.drain(..).rev() {
+            match step {
+                Undo::Key(key, change) => restore(&mut writes.keys, key, change),
+                Undo::Element(row_key, value) => restore(&mut writes.elements, row_key, value),
+                Undo::Lease(lease, row) => restore(&mut writes.leases, lease, row),
+                Undo::All(earlier) => *writes = *earlier,
+            }
+        }
+    }
+}
+
+fn restore<K: Ord, V>(map: &mut BTreeMap<K, V>, key: K, value: Option<V>) {
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
+}

@@ -1,0 +1,191 @@
+//! [`Writes`]: the net changes of a draft, and the effects that follow from them.
+//!
+//! The deadline index, the keys of leases and the deletion of elements are all derived from the state
+//! of each key before and after the draft. No operation maintains them itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_wire::Encoded;
+
+use super::Environment;
+use crate::format::{
+    Deadline, Effect, Effects, Expiring, LeaseRow, Table, lease_key, lease_member_key,
+};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::model::{
+    Collection, CollectionId, DeleteCause, Kind, LeaseId, Record, Revision, Usage, limits,
+};
+use crate::shard::deletions::Deleted;
+
+#[derive(Debug, Default)]
+pub(super) struct Writes {
+    /// Set if the shard is cleared before the other changes. No write of a key that this deletes
+    /// follows the revision.
+    pub(super) cleared: Option<Revision>,
+    /// The boxes keep a node of the map small, so that a draft with one key allocates little.
+    pub(super) keys: BTreeMap<Bytes, Box<KeyChange>>,
+    /// The rows of the elements table. The heads of their collections are among `keys`.
+    pub(super) elements: BTreeMap<Bytes, Option<Bytes>>,
+    pub(super) leases: BTreeMap<LeaseId, Option<LeaseRow>>,
+}
+
+#[derive(Debug)]
+pub(super) struct KeyChange {
+    pub(super) before: Option<Footprint>,
+    pub(super) after: Result<Record, DeleteCause>,
+}
+
+/// The parts of a record that other rows and the usage depend on.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::shard) struct Footprint {
+    pub(in crate::shard) revision: Revision,
+    pub(super) value_len: usize,
+    pub(super) lease: Option<LeaseId>,
+    expires_at: Option<UnixMillis>,
+    collection: Option<Collection>,
+}
+
+impl From<&Record> for Footprint {
+    fn from(record: &Record) -> Self {
+        Self {
+            revision: record.revision,
+            value_len: record.value.len(),
+            lease: record.lease,
+            expires_at: record.expires_at,
+            collection: record.collection,
+        }
+    }
+}
+
+impl Footprint {
+    pub(super) fn kind(self) -> Kind {
+        self.collection.map_or(Kind::PLAIN, |one| one.kind)
+    }
+}
+
+impl KeyChange {
+    /// Returns an upper bound on the size of the effects of this change of `key`, in bytes.
+    pub(super) fn size(&self, key: &[u8]) -> usize {
+        let after = self.after.as_ref().ok();
+        let index_rows = |state: Footprint| {
+            usize::from(state.expires_at.is_some()) + usize::from(state.lease.is_some())
+        };
+        let states = self.before.into_iter().chain(after.map(Into::into));
+        let rows = 1 + states.map(index_rows).sum::<usize>();
+        let content_type = after.and_then(|record| record.content_type.as_ref());
+        let value_len = after.map_or(0, |record| record.value.len());
+        rows * (key.len() + 20) + value_len + content_type.map_or(0, String::len) + 90
+    }
+}
+
+impl Writes {
+    /// Adds the changes to `effects`, and returns the keys that they delete.
+    pub(super) fn finish(self, environment: &Environment, effects: &mut Effects) -> Deleted {
+        let mut deleted = Deleted::default();
+        deleted.all_through = self.cleared;
+        if self.cleared.is_some() {
+            clear(effects, environment.now);
+        }
+        (effects.changes).reserve_exact(self.keys.len() + self.elements.len());
+        // A renamed collection leaves one key and stays in another.
+        let (mut left, mut kept) = (Vec::new(), BTreeSet::new());
+        for (key, change) in self.keys {
+            let KeyChange { before, after } = *change;
+            update_indexes(effects, &key, before, after.as_ref().ok().map(Into::into));
+            let stored = before.and_then(|before| before.collection);
+            left.extend(stored.filter(|one| one.elements_len > 0).map(|one| one.id));
+            match (after, before) {
+                (Ok(record), _) => {
+                    kept.extend(record.collection.map(|one| one.id));
+                    effects.changes.push(Effect::Put { key, record });
+                }
+                (Err(cause), Some(before)) => {
+                    deleted.push(&key, before.revision);
+                    effects.changes.push(Effect::Delete { key, cause });
+                }
+                (Err(_), None) => deleted.push(&key, environment.last.next()),
+            }
+        }
+        left.retain(|id| !kept.contains(id) && !is_planted(Plant::ElementsSurviveHead));
+        (effects.changes).extend(left.into_iter().map(|id| Effect::DropElements { id }));
+        for (key, value) in self.elements {
+            if CollectionId::of_row_key(&key).is_some_and(|(id, _)| kept.contains(&id)) {
+                let table = Table::Elements;
+                effects.changes.push(Effect::Row { table, key, value });
+            }
+        }
+        for (lease, row) in self.leases {
+            match row {
+                Some(row) => effects.put_row(Table::Leases, lease_key(lease), row.to_vec().into()),
+                None => effects.delete_row(Table::Leases, lease_key(lease)),
+            }
+        }
+        deleted
+    }
+}
+
+pub(super) fn usage_change(
+    key: &[u8],
+    before: Option<Footprint>,
+    after: Option<Footprint>,
+) -> Usage {
+    let bytes = |state: Option<Footprint>| {
+        let len = state.map_or(0, |state| {
+            let elements_len = state.collection.map_or(0, |one| one.elements_len);
+            elements_len.saturating_add((key.len() + state.value_len) as u64)
+        });
+        i64::try_from(len).unwrap_or(i64::MAX)
+    };
+    Usage {
+        keys: i64::from(after.is_some()) - i64::from(before.is_some()),
+        bytes: bytes(after) - bytes(before),
+    }
+}
+
+/// Deletes all keys with their elements and index rows.
+///
+/// The deadline index also has the rows of idempotency records, which must stay. The rows that are
+/// due soon are therefore left to the sweep. The margin allows for the clocks of earlier leaders.
+fn clear(effects: &mut Effects, now: UnixMillis) {
+    let soon = now.saturating_add(2 * limits::IDEMPOTENCY_WINDOW.as_secs() * 1000);
+    let truncations = [
+        (Table::Keys, Bytes::new()),
+        (Table::Elements, Bytes::new()),
+        (Table::LeaseKeys, Bytes::new()),
+        (
+            Table::Deadlines,
+            Bytes::copy_from_slice(&soon.to_be_bytes()),
+        ),
+    ];
+    (effects.changes).extend(truncations.map(|(table, from)| Effect::Truncate { table, from }));
+}
+
+/// Moves `key` within the deadline index and between leases.
+fn update_indexes(
+    effects: &mut Effects,
+    key: &Bytes,
+    before: Option<Footprint>,
+    after: Option<Footprint>,
+) {
+    let deadline = |state: Option<Footprint>| {
+        let (time, kind, key) = (state?.expires_at?, Expiring::Key, key.clone());
+        Some(Deadline { time, kind, key }.row_key())
+    };
+    let member = |state: Option<Footprint>| Some(lease_member_key(state?.lease?, key));
+    for (table, old, new) in [
+        (Table::Deadlines, deadline(before), deadline(after)),
+        (Table::LeaseKeys, member(before), member(after)),
+    ] {
+        if old == new {
+            continue;
+        }
+        if let Some(old) = old {
+            effects.delete_row(table, old);
+        }
+        if let Some(new) = new {
+            effects.put_row(table, new, Bytes::new());
+        }
+    }
+}
