@@ -11,6 +11,7 @@
 //! | Runs on | Component | Job |
 //! |---|---|---|
 //! | every node | `registration`, `rollback_check` | registers this boot; detects a stale directory |
+//! | a sole voter | `sole_voter` | isolates peers that may belong to a later history |
 //! | every node | `clock_skew` | compares this node's clock with those of its peers |
 //! | every node | `view_publisher` | passes the committed topology to the data path |
 //! | every node | `moves` | advances the moves and rebuilds in which this node takes part |
@@ -49,6 +50,7 @@ mod registration;
 mod report;
 mod rollback_check;
 mod shards;
+mod sole_voter;
 mod status;
 mod view_publisher;
 mod voters;
@@ -174,6 +176,9 @@ impl Cluster {
             }
             Input::Change(change) => cx.metadata.handle(now, metadata::Input::Change(change)),
         }
+        if self.cx.outbox.has_stopped() {
+            return;
+        }
         self.fire_timers(now);
         self.run_until_idle(now);
         if !self.cx.outbox.has_stopped() {
@@ -287,8 +292,10 @@ impl Cluster {
     fn on_message(&mut self, now: Time, from: NodeId, message: Message) {
         let cx = &mut self.cx;
         match message {
-            Message::Raft(_) if self.registration.suspends_raft(cx) => {}
             Message::Raft(message) => {
+                if !self.registration.on_raft_message(cx, now, from, &message) {
+                    return;
+                }
                 // Only a leader's message proves membership: peers also answer the vote requests
                 // of a removed node.
                 if message.is_of_leader() {
@@ -307,6 +314,7 @@ impl Cluster {
     fn on_metadata_effect(&mut self, now: Time, effect: metadata::Effect) {
         let cx = &mut self.cx;
         match effect {
+            metadata::Effect::Send { to, .. } if !self.registration.admits(cx, to) => {}
             metadata::Effect::Send { to, message } => {
                 let message = Message::Raft(message);
                 cx.outbox.push(Effect::Send { to, message });
@@ -424,8 +432,8 @@ impl Cluster {
         ProposeRequest(request): ProposeRequest,
     ) {
         let cx = &mut self.cx;
-        // A peer may propose only under its own id.
-        if request.id.proposer != from {
+        // A peer may propose only under its own id, and only in the history to which it belongs.
+        if request.id.proposer != from || !self.registration.admits(cx, from) {
             let answer = ProposeResponse::NotLeader(None);
             return cx.outbox.push(Effect::ReplyToPropose { call_id, answer });
         }

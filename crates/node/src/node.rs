@@ -29,7 +29,7 @@ use ringwood_env::{Clock, Random, UnixMillis};
 use ringwood_lsm::Db;
 use ringwood_protocol::quorum::Health;
 use ringwood_protocol::topology::View;
-use ringwood_types::{Hlc, NodeId, PartitionId};
+use ringwood_types::{Epoch, Hlc, NodeId, PartitionId};
 
 use crate::error::NodeError;
 use crate::identity::boot_ids::BootIds;
@@ -99,6 +99,11 @@ pub(crate) struct NodeInner {
     pub(crate) intents: IntentState,
     /// The latest known topology. `None` without a cluster, or until the first view arrives.
     pub(crate) view: ArcSwapOption<View>,
+    /// The epoch and the active members of the latest committed topology. The control plane sets
+    /// them before the node may serve, so they can be ahead of `view`.
+    pub(crate) active_members: ArcSwap<(Epoch, Vec<NodeId>)>,
+    /// The only peers that may reach this node's data, or `None` for all. See [`Node::admits_peer`].
+    pub(crate) admitted_peers: ArcSwapOption<Vec<NodeId>>,
     /// Serialises changes of `view`.
     view_lock: Mutex<()>,
     /// Whether this node is the only replica of every partition. Requests then skip the view.
@@ -136,6 +141,14 @@ impl Node {
     pub fn now(&self) -> UnixMillis {
         let store = &self.shared.store;
         store.peer_time().correct_if_ahead(store.db().now())
+    }
+
+    /// Returns whether this node may exchange data with `peer`. A sole voter refuses the peers that
+    /// may belong to a later history of its cluster (`sole-voter-1`).
+    #[must_use]
+    pub fn admits_peer(&self, peer: NodeId) -> bool {
+        let admitted = self.shared.admitted_peers.load();
+        admitted.as_deref().is_none_or(|all| all.contains(&peer))
     }
 
     /// Returns the latest hybrid timestamp that this node knows of.

@@ -35,6 +35,8 @@
 //! - `raft-5`: a read observes every entry committed before the read began, without relying on
 //!   clocks.
 //! - `raft-6`: a proposal is applied at most once. Its reported outcome is correct or "unknown".
+//! - `raft-7`: no message causes a panic or truncates committed entries, even if its sender has lost
+//!   durable state.
 
 mod config;
 mod encode;

@@ -53,6 +53,9 @@ pub(crate) struct Member {
     pub(crate) disk_stalled_until: Moment,
     /// The settings of the node's driver, in a run with a strong namespace.
     pub(crate) strong_settings: Option<driver::Settings>,
+    /// Whether the disk is an image in which the node is the only voter, and the node has not been
+    /// readmitted yet. It may run a history of its own, which clients, operators and checks avoid.
+    pub(crate) is_outgrown: bool,
     /// Whether bits were flipped in its SSTables.
     pub(crate) is_rotten: bool,
     /// Whether the disk returns I/O errors until the machine is rebooted.
@@ -84,6 +87,8 @@ pub(crate) struct Member {
     disk: FaultyDisk,
     /// An earlier copy of the disk, for rollback faults.
     copy: Option<FaultyDisk>,
+    /// Whether the node was the only voter when `copy` was taken.
+    copy_votes_alone: bool,
     clock: Arc<ManualClock>,
     /// The constant offset of the wall clock from the correct time, in milliseconds.
     skew_ms: u64,
@@ -174,6 +179,7 @@ impl Member {
             disk_is_slow,
             disk_stalled_until: 0,
             strong_settings: None,
+            is_outgrown: false,
             is_rotten: false,
             disk_fails: false,
             may_fail: false,
@@ -189,6 +195,7 @@ impl Member {
             disk_is_busy: false,
             disk,
             copy: None,
+            copy_votes_alone: false,
             clock,
             skew_ms,
             shown: 0,
@@ -310,7 +317,7 @@ impl Member {
             let copy = self.disk.image(seed);
             copy.set_capacity(None);
             copy.crash(CrashMode::LoseAll);
-            self.copy = Some(copy);
+            (self.copy, self.copy_votes_alone) = (Some(copy), self.votes_alone());
         }
     }
 
@@ -320,13 +327,14 @@ impl Member {
         self.crash(CrashMode::LoseAll);
         if let Some(copy) = self.copy.take() {
             self.use_disk(by_files.map_or_else(|| copy.clone(), |seed| copy.copied(seed)));
+            self.is_outgrown = self.copy_votes_alone;
         }
     }
 
     fn use_disk(&mut self, disk: FaultyDisk) {
         self.config.engine.disk = Arc::new(disk.clone());
         self.disk = disk;
-        self.is_rotten = false;
+        (self.is_rotten, self.is_outgrown) = (false, false);
         self.said.clear();
         self.minted_up_to = Hlc::ZERO;
         self.on_other_disks = self.generations.len();
@@ -404,10 +412,15 @@ impl Member {
         self.up.is_some()
     }
 
+    /// Returns the running node, unless it may run a history of its own.
+    pub(crate) fn in_cluster(&self) -> Option<&Up> {
+        self.up.as_ref().filter(|_| !self.is_outgrown)
+    }
+
     /// Returns the node if it can serve clients: it is up and listed in its own view of the
     /// cluster.
     pub(crate) fn serving(&self) -> Option<&Node> {
-        let node = &self.up.as_ref()?.node;
+        let node = &self.in_cluster()?.node;
         let me = node.identity().node;
         let view = node.view()?;
         view.node(me).is_some().then_some(node)

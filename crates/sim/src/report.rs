@@ -31,6 +31,8 @@ pub struct Report {
     pub wiped: u64,
     /// Disks that were rolled back to an earlier copy.
     pub restored: u64,
+    /// Restored nodes that ran as the only voter, and stopped when they reached the cluster.
+    pub diverged: u64,
     /// Disks that were full for a while.
     pub filled: u64,
     /// Replica responses that reported a failed disk.

@@ -433,6 +433,7 @@ impl World {
             let founding = (!self.mix.auto_rebalance).then(|| self.prepare_old_cluster());
             self.come_up(0, founding);
         }
+        self.image_founder();
         if self.mix.ownerless {
             self.start_intent_tasks();
         }

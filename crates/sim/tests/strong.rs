@@ -41,6 +41,19 @@ fn accept_loss_keeps_every_write_if_one_of_two_voters_loses_its_disk() {
 }
 
 #[test]
+fn cluster_survives_a_founder_that_runs_alone_from_an_old_image() {
+    let diverges = |seed| {
+        let mut mix = Mix::draw(seed).without_faults().with_strong();
+        (mix.members, mix.faults_for) = (3, 10 * SECOND);
+        let strong = mix.strong.as_mut().unwrap();
+        (strong.rolls_back_founder, strong.leader_fault_every) = (true, 0);
+        strong.pause_max = SECOND;
+        World::new(mix).live().unwrap().diverged > 0
+    };
+    assert!((0..50).any(diverges));
+}
+
+#[test]
 fn seed_determines_the_run() {
     assert_eq!(run(3), run(3));
 }

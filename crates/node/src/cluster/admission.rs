@@ -172,6 +172,10 @@ pub(super) fn on_join_request(
         return cx.outbox.reply_to_join(call_id, response);
     }
     let node = newcomer.id;
+    // INVARIANT sole-voter-1
+    if registration.isolates(cx, node) {
+        return cx.outbox.reply_to_join(call_id, JoinResponse::RetryLater);
+    }
     let record = cx.member(node);
     match record.map(|member| (member.state, member.start == newcomer.start)) {
         None => {

@@ -30,6 +30,7 @@ use super::proposals::Proposals;
 use super::reconciler::Reconciler;
 use super::registration::Registration;
 use super::rollback_check::RollbackCheck;
+use super::sole_voter::SoleVoter;
 use super::view_publisher::ViewPublisher;
 use super::{Cluster, TICK};
 use crate::anti_entropy::scheduler::Scheduler;
@@ -169,10 +170,13 @@ impl Cluster {
         let boot_ids = BootIds::begin(db, system, random, node.shared.clock.wall())?;
         let generation = boot_ids.generation();
         node.shared.disk_marks.set_own(boot_ids.disk());
-        let check = RollbackCheck::begin(now, boot_ids.is_copied(db));
-        let (db, system, seed) = (db.clone(), system.clone(), random.next_u64());
-        let metadata = Metadata::open(db, system, me, seed, now, Tuning::default())?;
+        let (is_copied, seed) = (boot_ids.is_copied(db), random.next_u64());
+        let metadata =
+            Metadata::open(db.clone(), system.clone(), me, seed, now, Tuning::default())?;
         let metadata = metadata.expect("the log exists or was just created");
+        let sole_voter = SoleVoter::open(system, &metadata, me, is_copied)?;
+        let restarts_alone = sole_voter.as_ref().is_some_and(|sole| !sole.is_acting());
+        let check = RollbackCheck::begin(now, is_copied, restarts_alone);
         let topology = metadata.topology();
         let settings = topology.map_or_else(Settings::default, |topology| *topology.settings());
         let is_member = topology.is_some_and(|topology| topology.node(me).is_some());
@@ -190,7 +194,7 @@ impl Cluster {
                 peers: Peers::new(now, me, bootstrap),
                 outbox: Outbox::new(node.clone(), Proposals::new(me, generation)),
             },
-            registration: Registration::new(boot_ids, check, is_member),
+            registration: Registration::new(boot_ids, check, sole_voter, is_member),
             clock_skew: ClockSkew::new(now),
             view_publisher: ViewPublisher::default(),
             moves: Moves::new(node),

@@ -54,8 +54,7 @@ impl Context {
 
     /// Returns whether this node is the only voter of the metadata group.
     pub(super) fn is_sole_voter(&self) -> bool {
-        let members = self.metadata.status().members;
-        !members.is_joint() && members.voters().iter().eq([&self.me])
+        self.metadata.is_sole_voter()
     }
 
     /// Chooses the node to which a proposal or a join request is sent.

@@ -317,6 +317,9 @@ pub enum StopReason {
     /// The data directory is or may be stale, and no other voter exists that could readmit the
     /// node.
     StaleSoleVoter,
+    /// The node has run as the only voter from a stale data directory, and its cluster has another
+    /// history.
+    Diverged,
     /// The node was started with another role than the one with which it joined.
     RoleChanged {
         /// The role with which the node joined.
@@ -357,10 +360,18 @@ impl fmt::Display for StopReason {
             ),
             Self::StaleSoleVoter => f.write_str(
                 "the data directory is a copy that is or may be stale, and this node was the only \
-                 voter, so no other node can readmit it. If the copy was taken after the node last \
+                 voter, so no other node has readmitted it. If the cluster has gained voters since, \
+                 start them and restart this node. If the copy was taken after the node last \
                  stopped, run `ringwood vouch DIR`. Otherwise stop the node that has all the data, \
                  run `ringwood recover` there to start a new cluster, and join this node to it with \
                  an empty data directory",
+            ),
+            Self::Diverged => f.write_str(
+                "this node ran as the only voter from a stale data directory while the other members \
+                 were unreachable, so the directory cannot rejoin the cluster. Writes that the node \
+                 accepted in that time may exist only here: keep the directory if you need them, and \
+                 join the node with an empty one. If the cluster has no other voter, first run \
+                 `ringwood recover` on the node that has all the data",
             ),
         }
     }

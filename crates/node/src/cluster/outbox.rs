@@ -176,6 +176,24 @@ impl Outbox {
         });
     }
 
+    /// Sends a request of the rollback check to `peer`, unless one is in flight.
+    pub(super) fn request_rollback_status(
+        &mut self,
+        peer: NodeId,
+        disk: u64,
+        partitions: impl IntoIterator<Item = PartitionId>,
+    ) {
+        let is_in_flight = |rpc: &PendingRpc| match *rpc {
+            PendingRpc::Status {
+                purpose, peer: to, ..
+            } => to == peer && matches!(purpose, StatusPurpose::RollbackCheck { .. }),
+            _ => false,
+        };
+        if !self.pending_rpcs().any(is_in_flight) {
+            self.request_status(StatusPurpose::RollbackCheck { disk }, peer, partitions);
+        }
+    }
+
     pub(super) fn reply_to_join(&mut self, call_id: u64, answer: JoinResponse) {
         self.push(Effect::ReplyToJoin { call_id, answer });
     }

@@ -10,11 +10,13 @@
 //!
 //! If a step shows that the directory is stale, the node stops taking part in Raft and asks the
 //! leader to readmit it with new incarnations (`admission`). It then rebuilds its replicas.
+//!
+//! A sole voter commits step 2 by itself, so it remains wary of its peers afterwards (`sole_voter`).
 
 use std::time::Duration;
 
 use ringwood_protocol::Time;
-use ringwood_protocol::raft::Role;
+use ringwood_protocol::raft::{Message, Role};
 use ringwood_protocol::topology::{Command, NodeRole, NodeState, Refused};
 use ringwood_types::NodeId;
 
@@ -23,6 +25,7 @@ use super::interface::{Effect, StopReason};
 use super::message::{JoinRequest, JoinResponse};
 use super::outbox::{PendingRpc, Purpose};
 use super::rollback_check::{self, RollbackCheck, StartupBlocker};
+use super::sole_voter::SoleVoter;
 use crate::anti_entropy::streaming::StatusResponse;
 use crate::coverage::sometimes;
 use crate::identity::boot_ids::BootIds;
@@ -39,6 +42,8 @@ pub(super) struct Registration {
     /// if the node needs readmission, and `None` once this boot is registered.
     candidates: Option<Vec<u64>>,
     check: RollbackCheck,
+    /// Present from a start as the sole voter until the node stops being one.
+    sole_voter: Option<SoleVoter>,
     /// When a stale sole voter stops waiting for readmission.
     sole_voter_deadline: Option<Time>,
     /// Whether the node was readmitted and has not completed its registration yet.
@@ -47,7 +52,12 @@ pub(super) struct Registration {
 
 impl Registration {
     /// `is_member` is whether the stored topology lists this node.
-    pub(super) fn new(boot_ids: BootIds, check: RollbackCheck, is_member: bool) -> Self {
+    pub(super) fn new(
+        boot_ids: BootIds,
+        check: RollbackCheck,
+        sole_voter: Option<SoleVoter>,
+        is_member: bool,
+    ) -> Self {
         // INVARIANT older-2: a disk that is marked as stale stays out of Raft, unless readmission
         // has already replaced its log and it is waiting for the topology.
         let candidates = match boot_ids.is_stale() && is_member {
@@ -58,6 +68,7 @@ impl Registration {
             boot_ids,
             candidates: Some(candidates),
             check,
+            sole_voter,
             sole_voter_deadline: None,
             was_readmitted: false,
         }
@@ -84,9 +95,47 @@ impl Registration {
     /// lost votes or log entries.
     pub(super) fn suspends_raft(&self, cx: &Context) -> bool {
         let is_member = cx.member(cx.me).is_some();
-        let must_check = !cx.is_sole_voter() || self.check.is_copied();
-        let may_be_stale = is_member && !self.check.is_finished() && must_check;
-        !self.is_registered() && (self.needs_readmission() || may_be_stale)
+        let is_checking = match &self.sole_voter {
+            Some(sole) => !sole.is_acting(),
+            None => !self.check.is_finished(),
+        };
+        !self.is_registered() && (self.needs_readmission() || is_member && is_checking)
+    }
+
+    /// INVARIANT sole-voter-1: returns whether Raft messages may pass between this node and `peer`,
+    /// and whether this node may commit the proposals of `peer`.
+    pub(super) fn admits(&self, cx: &Context, peer: NodeId) -> bool {
+        (self.sole_voter.as_ref()).is_none_or(|sole| sole.admits(cx, peer))
+    }
+
+    /// Returns whether `node` is a member that this node does not [admit](Self::admits) yet.
+    pub(super) fn isolates(&self, cx: &Context, node: NodeId) -> bool {
+        cx.member(node).is_some() && !self.admits(cx, node)
+    }
+
+    /// Looks for proof of a stale directory in a Raft message. Returns whether Raft may process it.
+    pub(super) fn on_raft_message(
+        &mut self,
+        cx: &mut Context,
+        now: Time,
+        from: NodeId,
+        message: &Message,
+    ) -> bool {
+        if let Some(sole) = &mut self.sole_voter
+            && cx.is_sole_voter()
+            && sole.is_behind_leader(cx, from, message)
+        {
+            if sole.has_acted_alone() {
+                sole.stop_diverged(cx);
+            } else if !self.boot_ids.is_stale() {
+                // The sender shows that other voters exist, so the node need not give up on them.
+                self.sole_voter_deadline = None;
+                cx.set_leader_hint(cx.addresses().into_iter().find(|(node, _)| *node == from));
+                self.store_stale(cx, now);
+            }
+            return false;
+        }
+        !self.suspends_raft(cx) && self.admits(cx, from)
     }
 
     /// Returns the condition that keeps this node from serving, if it may need an operator.
@@ -102,6 +151,10 @@ impl Registration {
     /// Advances the registration. Once the boot is registered, reverses a permanent failure of this
     /// node and publishes changes of its addresses.
     pub(super) fn tick(&mut self, cx: &mut Context, now: Time) {
+        self.tick_sole_voter(cx, now);
+        if cx.outbox.has_stopped() {
+            return;
+        }
         if self.is_leader(cx) {
             cx.peers.on_leader_contact(now);
         }
@@ -145,14 +198,28 @@ impl Registration {
         peer: NodeId,
         response: Option<&StatusResponse>,
     ) {
-        if self.check.is_finished() {
-            return;
-        }
         let Some(response) = response else {
             return self.check.on_timeout(peer);
         };
-        let is_stale =
-            !self.is_registered() && rollback_check::proves_stale(cx, &self.boot_ids, response);
+        let is_checking = !self.is_registered() && !self.check.is_finished();
+        let mut is_stale =
+            is_checking && rollback_check::proves_stale(cx, &self.boot_ids, response);
+        if let Some(sole) = self.sole_voter.as_mut().filter(|_| cx.is_sole_voter()) {
+            is_stale |= sole.is_behind_epoch(peer, response.active_members.0);
+            match is_stale {
+                true if sole.has_acted_alone() => return sole.stop_diverged(cx),
+                true => {}
+                false => sole.confirm(cx, peer),
+            }
+            sole.publish(cx);
+        }
+        if !is_checking {
+            // The check can end while a response is in flight.
+            if is_stale && !self.needs_readmission() {
+                self.mark_stale(cx, now);
+            }
+            return;
+        }
         self.check.on_response(cx, peer, response, is_stale);
         match is_stale {
             true => self.mark_stale(cx, now),
@@ -208,6 +275,7 @@ impl Registration {
                     return;
                 }
                 self.check.on_readmitted();
+                self.tick_sole_voter(cx, now);
                 self.sole_voter_deadline = None;
                 self.was_readmitted = true;
                 self.candidates = Some(vec![self.boot_ids.current()]);
@@ -237,6 +305,24 @@ impl Registration {
         self.candidates.as_ref().is_some_and(Vec::is_empty)
     }
 
+    /// Asks the isolated peers for their status, or ends the precautions of a former sole voter.
+    fn tick_sole_voter(&mut self, cx: &mut Context, now: Time) {
+        let Some(sole) = &mut self.sole_voter else {
+            return;
+        };
+        if sole.has_diverged() {
+            cx.outbox.stop(StopReason::Diverged);
+        } else if cx.is_sole_voter() {
+            sole.publish(cx);
+            for peer in sole.take_due(cx, now) {
+                (cx.outbox).request_rollback_status(peer, self.boot_ids.disk(), []);
+            }
+        } else if sole.release(cx) {
+            cx.node.shared.admitted_peers.store(None);
+            self.sole_voter = None;
+        }
+    }
+
     /// Takes the next step while the topology shows a boot id other than the current one.
     fn register(&mut self, cx: &mut Context, now: Time) {
         if self.is_registered() {
@@ -253,7 +339,11 @@ impl Registration {
             return;
         }
         if !self.check.is_inconclusive() {
-            return self.propose_boot_id(cx, now);
+            let has_responded = |peer| self.check.has_responded(peer);
+            if (self.sole_voter.as_mut()).is_none_or(|sole| sole.isolate(cx, has_responded)) {
+                self.propose_boot_id(cx, now);
+            }
+            return;
         }
         if cx.is_sole_voter() {
             return self.look_for_other_voters(cx, now);
@@ -308,11 +398,16 @@ impl Registration {
         true
     }
 
-    /// Records on disk that the directory is stale, and requests readmission.
+    /// Requests the readmission of a directory that has proved to be stale.
     fn mark_stale(&mut self, cx: &mut Context, now: Time) {
-        if cx.is_sole_voter() {
-            return self.look_for_other_voters(cx, now);
+        match cx.is_sole_voter() {
+            true => self.look_for_other_voters(cx, now),
+            false => self.store_stale(cx, now),
         }
+    }
+
+    /// Records on disk that the directory is stale, and requests readmission.
+    fn store_stale(&mut self, cx: &mut Context, now: Time) {
         let shared = &cx.node.shared;
         let (db, system) = (shared.store.db(), shared.store.system());
         if let Err(error) = self.boot_ids.mark_stale(db, system, &*shared.random) {

@@ -16,7 +16,8 @@
 //!   reported, and none may have lost its watermarks. Otherwise the node is readmitted once there
 //!   are enough other voters, and it discards nothing before that.
 //! - `older-2`: until then the node neither votes nor replicates the Raft log, because it may have
-//!   lost votes or entries. A sole voter is exempt, unless its directory is a copy.
+//!   lost votes or entries. Only the founder of a new cluster is exempt. A sole voter that no peer
+//!   has answered goes on after a timeout, with the precautions of `sole_voter`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,7 +28,6 @@ use ringwood_protocol::topology::{Partition, Replica, Stage};
 use ringwood_types::{DotSet, Epoch, NodeId, PartitionId};
 
 use super::context::Context;
-use super::outbox::{PendingRpc, StatusPurpose};
 use crate::anti_entropy::scheduler::shared_partitions;
 use crate::anti_entropy::streaming::{ReplicaStatus, StatusResponse};
 use crate::bootstrap_state::FIRST_EPOCH;
@@ -35,7 +35,8 @@ use crate::identity::boot_ids::BootIds;
 
 /// The number of requests to an unresponsive peer, counted while other peers respond.
 const ATTEMPTS: u32 = 2;
-/// How long a copy that knows no peers waits to be contacted. It may predate all other members.
+/// How long a copy or a sole voter waits for the first response. Its directory may predate all other
+/// members, which try to connect at least every two seconds.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The condition that keeps a node from serving data, although it can reach peers.
@@ -73,6 +74,8 @@ pub(super) struct RollbackCheck {
     began: Time,
     /// Whether the directory was copied after the last registered boot.
     is_copied: bool,
+    /// Whether the node waits to be contacted by members that it does not know.
+    awaits_discovery: bool,
     /// Whether the directory is a copy, and a peer has lost its watermark for this disk.
     is_inconclusive: bool,
     /// Whether all required peers have responded, or the directory was found to be stale.
@@ -90,7 +93,8 @@ pub(super) struct RollbackCheck {
 }
 
 impl RollbackCheck {
-    pub(super) fn begin(now: Time, is_copied: bool) -> Self {
+    /// `restarts_alone` is whether the node is the sole voter of a cluster that has run before.
+    pub(super) fn begin(now: Time, is_copied: bool, restarts_alone: bool) -> Self {
         if is_copied {
             tracing::warn!(
                 "the data directory is a copy; this node will not serve data until all other \
@@ -102,6 +106,7 @@ impl RollbackCheck {
         Self {
             began: now,
             is_copied,
+            awaits_discovery: is_copied || restarts_alone,
             ..Self::default()
         }
     }
@@ -116,6 +121,10 @@ impl RollbackCheck {
 
     pub(super) const fn is_finished(&self) -> bool {
         self.is_finished
+    }
+
+    pub(super) fn has_responded(&self, peer: NodeId) -> bool {
+        self.responded.contains(&peer)
     }
 
     /// Ends the check early, because the directory is treated as stale.
@@ -136,22 +145,13 @@ impl RollbackCheck {
             return true;
         }
         let outstanding = self.outstanding(cx);
-        for &target in &outstanding {
-            let is_in_flight = |rpc: &PendingRpc| match *rpc {
-                PendingRpc::Status { purpose, peer, .. } => {
-                    peer == target && matches!(purpose, StatusPurpose::RollbackCheck { .. })
-                }
-                _ => false,
-            };
-            if !cx.outbox.pending_rpcs().any(is_in_flight) {
-                let partitions = shared_partitions(cx.metadata.topology(), cx.me, Some(target));
-                let purpose = StatusPurpose::RollbackCheck { disk };
-                cx.outbox.request_status(purpose, target, partitions);
-            }
+        for &peer in &outstanding {
+            let partitions = shared_partitions(cx.metadata.topology(), cx.me, Some(peer));
+            cx.outbox.request_rollback_status(peer, disk, partitions);
         }
         let is_discovered =
             !self.responded.is_empty() || now.since(self.began) >= DISCOVERY_TIMEOUT;
-        self.is_finished = outstanding.is_empty() && (is_discovered || !self.is_copied);
+        self.is_finished = outstanding.is_empty() && (is_discovered || !self.awaits_discovery);
         self.is_finished
     }
 

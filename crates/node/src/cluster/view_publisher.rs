@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ringwood_protocol::topology::{Topology, View};
+use ringwood_protocol::topology::View;
 use ringwood_types::{Epoch, NamespaceId};
 
 use super::context::Context;
@@ -25,7 +25,14 @@ pub(super) struct ViewPublisher {
 impl ViewPublisher {
     /// Allows the current topology to be published. All components must have processed it.
     pub(super) fn stage(&mut self, cx: &Context) {
-        self.staged = cx.metadata.topology().map(Topology::epoch);
+        let Some(topology) = cx.metadata.topology() else {
+            return;
+        };
+        self.staged = Some(topology.epoch());
+        // The rollback checks of peers need these facts even while this node does not serve.
+        let active = topology.nodes().filter(|node| node.state.is_active());
+        let active = (topology.epoch(), active.map(|node| node.id).collect());
+        cx.node.shared.active_members.store(Arc::new(active));
     }
 
     /// Publishes the current topology, if it is staged.

@@ -272,6 +272,12 @@ impl Metadata {
         self.raft.status()
     }
 
+    /// Returns whether this member can elect itself and commit without any other node.
+    #[must_use]
+    pub fn is_sole_voter(&self) -> bool {
+        self.raft.is_sole_voter()
+    }
+
     /// Returns the latest committed topology that this member has applied.
     #[must_use]
     pub const fn topology(&self) -> Option<&Topology> {

@@ -100,6 +100,8 @@ impl Node {
                 slow_peers: SlowPeers::default(),
                 read_rounds: ReadRounds::default(),
                 disk_marks,
+                admitted_peers: Default::default(),
+                active_members: Default::default(),
                 view_lock: Mutex::default(),
                 catalog,
                 parked: ScanCache::new(config.parked_scans_len, config.parked_scans_time),

@@ -5,6 +5,7 @@ mod auto_rebalance;
 mod coordinators;
 mod empty_disks;
 mod feature_gate;
+mod sole_voter;
 
 use std::ops::Bound::Unbounded;
 use std::time::Duration;

@@ -2,12 +2,14 @@
 //!
 //! Each input is handled as one step. Handlers record their changes and outgoing messages in
 //! `Step`, and `emit_effects` turns them into effects in a safe order. The child modules implement
-//! elections, log replication, snapshots, entries on disk, reads and configuration changes.
+//! elections, log replication, snapshots, entries on disk, reads, configuration changes and the
+//! rejection of illegitimate messages.
 
 mod change;
 mod election;
 mod fetch;
 mod inspect;
+mod legitimacy;
 mod reads;
 mod replication;
 mod snapshot;
@@ -295,6 +297,10 @@ impl<M: MemberId> RaftNode<M> {
     }
 
     fn received(&mut self, from: M, message: Message<M>) {
+        // INVARIANT raft-7
+        if message.term >= self.hard.term && self.is_illegitimate(&message) {
+            return;
+        }
         let Message { term, body } = message;
         let unasked = matches!(body, Body::Vote { force: false, .. });
         // Ignore vote requests while the current leader is known to be alive.

@@ -35,6 +35,7 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
         tiny_limits: false,
         compares_every_turn: false,
         forces_generation: false,
+        rolls_back_founder: false,
     };
     match bug {
         Bug::FailureWithoutReadIndex => {
@@ -47,6 +48,8 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
         }
         Bug::AppliedIndexSeparate | Bug::SoleVoterAnswersEarly => {
             (mix.members, strong.compares_every_turn) = (1, true);
+            // After each restart, the node waits three seconds for peers.
+            mix.faults_for = 20 * SECOND;
             strike(&mut strong, LeaderFault::Restart);
         }
         Bug::StalledLeaderStays => strike(&mut strong, LeaderFault::StallDisk),

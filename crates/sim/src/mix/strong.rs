@@ -48,6 +48,8 @@ pub struct StrongMix {
     pub compares_every_turn: bool,
     /// Whether the operator forces a new generation of a shard after the faults.
     pub forces_generation: bool,
+    /// Whether the first node is restored from an image in which it is the only voter.
+    pub rolls_back_founder: bool,
 }
 
 /// A fault that strikes the current leader of a shard.
@@ -106,6 +108,7 @@ impl Mix {
             compares_every_turn: false,
             forces_generation: random.chance(0.2),
             has_stubborn_node: random.chance(0.25),
+            rolls_back_founder: members >= 3 && random.chance(0.3),
         };
         Self {
             strong: Some(strong),

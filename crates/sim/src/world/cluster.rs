@@ -126,7 +126,10 @@ impl World {
         {
             self.carry_out_one(at, effect);
         }
-        let life = self.members[at].life;
+        let member = &mut self.members[at];
+        // A readmission replaces the log in which the node is the only voter.
+        member.is_outgrown = member.is_outgrown && (!member.is_up() || member.votes_alone());
+        let life = member.life;
         if let Some(up) = &mut self.members[at].up
             && let Some(deadline) = up.cluster.next_deadline()
         {
@@ -513,7 +516,8 @@ impl World {
         let to = address.unwrap_or_else(anywhere);
         let join = JoinRequest(member.site.to_new_node(newcomer.id, newcomer.start));
         self.tell(|| format!("n{at} asks n{to} to be let in"));
-        self.inquire(at, Some(to), About::Welcome(newcomer), Question::Join(join));
+        let to = Some(to).filter(|&to| !self.members[to].is_outgrown);
+        self.inquire(at, to, About::Welcome(newcomer), Question::Join(join));
     }
 
     fn welcomed(&mut self, at: usize, newcomer: Newcomer, answer: JoinResponse) {
@@ -589,6 +593,15 @@ impl World {
                 self.queue
                     .push(self.now + SECOND, Event::Start { member: at });
             }
+            // The operator also follows the advice of these two messages.
+            StopReason::Diverged if self.members[at].is_outgrown => {
+                self.report.diverged += 1;
+                self.begin_anew(at);
+            }
+            StopReason::StaleSoleVoter if self.members[at].is_outgrown => {
+                self.queue
+                    .push(self.now + SECOND, Event::Start { member: at });
+            }
             why => self.broken = Some((20, format!("{at} stops: {why}"))),
         }
     }
@@ -630,6 +643,9 @@ impl World {
 
     /// Proposes a topology command on one node, which retries it for `patience`.
     pub(super) fn propose_at(&mut self, at: usize, command: Command, patience: Duration) {
+        if self.members[at].is_outgrown {
+            return;
+        }
         let until = self.time().after(patience);
         let propose = Input::Propose {
             tag: 0,

@@ -29,8 +29,7 @@ impl World {
     /// Checks the topology of member `at`, if it is newer than the last one checked.
     pub(super) fn check_decided(&mut self, at: usize) {
         let known = self.members[at]
-            .up
-            .as_ref()
+            .in_cluster()
             .and_then(|up| up.cluster.topology());
         let last = self.epochs.last.as_ref().map(Topology::epoch);
         let Some(topology) = known.filter(|known| Some(known.epoch()) > last).cloned() else {

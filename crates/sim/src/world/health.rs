@@ -11,7 +11,7 @@ use crate::member::Member;
 impl World {
     /// Returns the most recent topology known to any running node.
     pub(super) fn topology(&self) -> Option<&Topology> {
-        let up = self.members.iter().filter_map(|member| member.up.as_ref());
+        let up = self.members.iter().filter_map(Member::in_cluster);
         let known = up.filter_map(|up| up.cluster.topology());
         known.max_by_key(|topology| topology.epoch())
     }
@@ -118,7 +118,7 @@ impl World {
 
     /// Returns the status of the metadata leader with the highest term.
     fn leader(&self) -> Option<Status> {
-        let up = self.members.iter().filter_map(|member| member.up.as_ref());
+        let up = self.members.iter().filter_map(Member::in_cluster);
         let statuses = up.map(|up| up.cluster.status());
         let leaders = statuses.filter(|status| status.role == Role::Leader);
         leaders.max_by_key(|status| status.term)

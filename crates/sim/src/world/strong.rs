@@ -71,6 +71,8 @@ enum Step {
     GiveUp { id: ClientId },
     /// A fault strikes a leader.
     StrikeLeader,
+    /// The founder's disk is rolled back to the time when it was the only voter.
+    RollBackFounder,
     /// All copies are inspected, and the operator continues the groups that have lost their majority.
     Inspect,
 }
@@ -80,6 +82,9 @@ impl World {
     pub(super) fn live_strong(&mut self, strong: StrongMix) -> Result<Report, Broken> {
         self.form()?;
         self.foresee_leader_fault();
+        if strong.rolls_back_founder {
+            self.schedule_strong(self.random.below(3 * SECOND), Step::RollBackFounder);
+        }
         self.pass(self.mix.faults_for)?;
 
         self.heal();
@@ -159,6 +164,7 @@ impl World {
             Step::Arrive { id } => self.accept_request(id),
             Step::GiveUp { id } => self.abandon_request(id),
             Step::StrikeLeader => self.strike_leader(),
+            Step::RollBackFounder => self.roll_back_founder(),
             Step::Inspect => {
                 self.inspect();
                 self.accept_loss();

@@ -46,7 +46,8 @@ pub struct StatusResponse {
     /// The highest watermark that the responder has received from the requested disk: 0 if it has
     /// received none, and `None` if it may have lost that knowledge.
     pub peer_watermark: Option<u64>,
-    /// The epoch of the responder's topology, and the active members in it.
+    /// The epoch of the responder's committed topology, and the active members in it. Release 0.6.0
+    /// reports epoch 0 until it serves.
     pub active_members: (Epoch, Vec<NodeId>),
 }
 
@@ -169,17 +170,14 @@ impl Streaming<'_> {
         statuses: Vec<ReplicaStatus>,
         hint_free_epoch: Epoch,
     ) -> StatusResponse {
-        let active_members = self.node.view().map_or_else(Default::default, |view| {
-            let active_members = view.nodes().iter().filter(|node| node.state.is_active());
-            (view.epoch(), active_members.map(|node| node.id).collect())
-        });
+        let active_members = self.node.shared.active_members.load();
         StatusResponse {
             statuses,
             hint_free_epoch,
             time: Hlc::at(self.node.engine().now()),
             watermark: self.node.replica().watermark(),
             peer_watermark: self.node.shared.disk_marks.highest(request.disk),
-            active_members,
+            active_members: (active_members.0, active_members.1.clone()),
         }
     }
 }

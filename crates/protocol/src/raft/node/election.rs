@@ -57,11 +57,6 @@ impl<M: MemberId> RaftNode<M> {
     }
 
     pub(super) fn on_leader_contact(&mut self, from: M) {
-        assert_ne!(
-            self.role,
-            RoleState::Leader,
-            "raft-1: {from:?} leads the same term"
-        );
         if self.role != RoleState::Follower || self.leader != Some(from) {
             self.become_follower(self.hard.term, Some(from));
         }

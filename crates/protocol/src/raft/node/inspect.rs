@@ -70,6 +70,13 @@ impl<M: MemberId> RaftNode<M> {
         self.configurations.newest().1
     }
 
+    /// Returns whether this node can elect itself and commit without any other member. A new member
+    /// that replays an old configuration of its own cannot.
+    #[must_use]
+    pub fn is_sole_voter(&self) -> bool {
+        self.members().is_quorum(|node| node == self.id) && self.may_campaign()
+    }
+
     /// On the leader, returns the progress of the other members in ascending order of their ids.
     /// Elsewhere it returns nothing.
     pub fn followers(&self) -> impl Iterator<Item = Follower<M>> {

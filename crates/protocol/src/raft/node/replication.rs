@@ -240,7 +240,7 @@ impl<M: MemberId> RaftNode<M> {
             return;
         }
         if index <= self.log.last() {
-            assert!(index > self.hard.commit, "raft-2: {index:?} is committed");
+            // INVARIANT raft-2: an append that conflicts with a committed entry was dropped.
             self.log.truncate(index);
             self.durable = self.durable.min(index.previous());
             // A later leader may restore a truncated entry. The batch that first wrote that entry

@@ -99,6 +99,38 @@ fn raft_4_no_change_before_a_commit_of_the_term() {
     assert_eq!(change_before_commit(None), None);
 }
 
+/// Node 3 has lost its log, and has elected itself under an old configuration.
+#[test]
+fn raft_7_messages_of_a_stale_leader_change_nothing() {
+    let mut small = Small::new(3, 3, true, None);
+    small.elect(1, &[2]);
+    small.propose(1, 7);
+    small.talk(&[1, 2]);
+    small.wake(1);
+    small.talk(&[1, 2]);
+    small.lose_all();
+    let state = |small: &Small| [1, 2].map(|id| (small.role(id), small.term(id), small.last(id)));
+    let before = state(&small);
+    for (to, term) in [(1, 2), (1, 9), (2, 9)] {
+        let term = Term::new(term);
+        let entry = ringwood_protocol::raft::Entry {
+            index: Index::new(2),
+            term,
+            payload: ringwood_protocol::raft::Payload::Empty,
+        };
+        let body = Body::Append {
+            prev: Index::new(1),
+            prev_term: Term::new(1),
+            entries: vec![entry],
+            commit: Index::new(2),
+            round: Round::default(),
+        };
+        small.net.push((3, to, Message { term, body }));
+        assert!(small.pass_one(3, to, |_| true));
+        assert_eq!((state(&small), small.net.len()), (before, 0));
+    }
+}
+
 #[test]
 fn a_crashed_sole_voter_does_not_contradict_its_learner() {
     let mut small = Small::new(2, 1, false, None);

@@ -58,6 +58,15 @@ impl RpcHandler for MemberRpcHandler {
 
     async fn handle_request(&self, from: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
         match kind {
+            Kind::Replica
+            | Kind::ReplicaBatch
+            | Kind::Pull
+            | Kind::ScrubRequest
+            | Kind::HandOver
+                if !self.node.admits_peer(from) =>
+            {
+                None
+            }
             Kind::Replica => {
                 let request = PeerRequest::decode(&payload).ok()?;
                 let until = Instant::now() + REPLICA_DEADLINE;

@@ -137,7 +137,8 @@ impl World {
         self.tell(|| format!("c{client} sends #{id} to n{member}: {request:?}"));
         let pause = self.members[member].paused_until.saturating_sub(self.now);
         let deadline = self.time().after(Duration::from_micros(pause + timeout));
-        let prepared = self.node(member).and_then(|node| {
+        let is_outgrown = self.members[member].is_outgrown;
+        let prepared = self.node(member).filter(|_| !is_outgrown).and_then(|node| {
             let namespace = node.namespace(NAMESPACE).ok()?;
             node.prepare_strong(id, &namespace, request, None, deadline)
                 .ok()

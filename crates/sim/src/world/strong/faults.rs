@@ -1,10 +1,12 @@
-//! The faults that strike the current leader of a shard, and the forcing of a new generation.
+//! The faults that strike the current leader of a shard, the rollback of the founder, and the
+//! forcing of a new generation.
 //!
 //! Faults at random nodes seldom depose a leader in the middle of a transaction.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ringwood_env::Random;
 use ringwood_node::{CopyCondition, CopyReport, GroupSurvey};
 use ringwood_protocol::raft::Role;
 use ringwood_protocol::topology::Command;
@@ -12,7 +14,7 @@ use ringwood_protocol::topology::Command;
 use super::super::{Event, World};
 use super::Step;
 use crate::mix::LeaderFault;
-use crate::queue::{MILLI, SECOND};
+use crate::queue::{MILLI, Moment, SECOND};
 use crate::strong::Broken;
 
 impl World {
@@ -42,17 +44,7 @@ impl World {
         let lasts = (500 * MILLI + self.random.below(4 * SECOND)).min(remaining);
         self.tell(|| format!("the leader n{member} suffers {fault:?}, for {lasts} µs"));
         match fault {
-            LeaderFault::Isolate => {
-                let others = (0..self.members.len()).filter(|&other| other != member);
-                let cut = others.flat_map(|other| [(member, other), (other, member)]);
-                self.queue.push(
-                    self.now,
-                    Event::Cut {
-                        cut: cut.collect(),
-                        lasts,
-                    },
-                );
-            }
+            LeaderFault::Isolate => self.isolate(member, lasts),
             LeaderFault::Restart => self.crash(member, self.random.below(300 * MILLI)),
             LeaderFault::Pause => self.queue.push(self.now, Event::Pause { member, lasts }),
             LeaderFault::StallDisk => {
@@ -60,6 +52,36 @@ impl World {
                 *until = (*until).max(self.now + lasts);
             }
         }
+    }
+
+    /// Takes an image of the founder's disk while it is the only voter, if the run restores one.
+    pub(in crate::world) fn image_founder(&mut self) {
+        if self.mix.strong.is_some_and(|mix| mix.rolls_back_founder) {
+            self.live_until(self.now + self.random.below(100 * MILLI));
+            self.members[0].copy_disk(self.random.next_u64());
+        }
+    }
+
+    /// Restores that image as soon as the cluster can lose the founder's data. In half of the cases
+    /// the founder is cut off for so long that it elects itself.
+    pub(super) fn roll_back_founder(&mut self) {
+        if self.healing || !self.members[0].is_copied() {
+            return;
+        }
+        if !self.can_lose(0) {
+            return self.schedule_strong(SECOND / 2, Step::RollBackFounder);
+        }
+        if self.random.chance(0.5) {
+            self.isolate(0, 4 * SECOND + self.random.below(4 * SECOND));
+        }
+        self.restore(0);
+    }
+
+    fn isolate(&mut self, member: usize, lasts: Moment) {
+        let others = (0..self.members.len()).filter(|&other| other != member);
+        let cut = others.flat_map(|other| [(member, other), (other, member)]);
+        let cut = cut.collect();
+        self.queue.push(self.now, Event::Cut { cut, lasts });
     }
 
     /// Runs `accept-loss` for the groups that have lost the disk of one of their two voters.
@@ -82,7 +104,7 @@ impl World {
             if member.is_spare {
                 continue;
             }
-            let up = member.up.as_ref()?;
+            let up = member.in_cluster()?;
             let node = topology.node(up.cluster.id())?;
             let report = up.strong.as_ref()?.strong.report()?;
             let is_damaged = |copy: &CopyReport| copy.condition == CopyCondition::Damaged;

@@ -151,8 +151,12 @@ impl World {
     }
 
     fn copies_on(&self, member: usize) -> impl Iterator<Item = Replica<'_>> {
-        let hosts = self.members[member].up.iter().flat_map(|up| &up.strong);
-        let groups = hosts.flat_map(|host| host.strong.driver().groups());
+        let hosts = self.members[member]
+            .in_cluster()
+            .and_then(|up| up.strong.as_ref());
+        let groups = hosts
+            .into_iter()
+            .flat_map(|host| host.strong.driver().groups());
         let copies = groups.map(move |group| Replica {
             member,
             id: group.id(),

@@ -1,0 +1,103 @@
+//! A node that is restored from a volume image in which it was the only voter.
+
+use ringwood_env::faulty::FaultyDisk;
+use ringwood_node::{PeerReply, ReplicaRequest, StopReason};
+use ringwood_protocol::topology::Command;
+
+use super::{must_decide, put_back, write_at_both};
+use crate::cluster_world::World;
+
+/// Takes an image of the first of `count` nodes, and then grows the cluster to three voters.
+fn outgrown(seed: u64, count: usize) -> (World, FaultyDisk) {
+    let mut world = World::of(seed, count);
+    let image = world.machines[0].disk.image(5);
+    world.grow(3);
+    world.steps(4000, World::is_complete);
+    (world, image)
+}
+
+/// Starts the first node while its peers are down, and waits until it serves.
+fn start_alone(world: &mut World) {
+    for machine in &mut world.machines {
+        machine.up = None;
+    }
+    world.start(0, None);
+    world.steps(2000, |world| world.serves(0));
+}
+
+fn create_namespace(world: &mut World, at: usize, name: String) {
+    let policy = b"{}".to_vec().into();
+    let command = Command::CreateNamespace { name, policy };
+    world.propose(at, command).unwrap().unwrap();
+}
+
+fn has_namespace(world: &World, at: usize, name: &str) -> bool {
+    let mut namespaces = world.topology(at).unwrap().namespaces();
+    namespaces.any(|namespace| namespace.name == name)
+}
+
+/// The other voters have elected a leader in the term that the image would choose next.
+#[test]
+fn older_2_former_sole_voter_is_readmitted_without_an_election() {
+    for count in [1, 2] {
+        let (mut world, image) = outgrown(31, count);
+        let written = write_at_both(&world, 1, 2);
+        put_back(&mut world, 0, image);
+        world.run_for(4);
+        world.start(0, None);
+        let (_, cluster) = world.machines[0].up.as_ref().unwrap();
+        let (me, term) = (cluster.id(), cluster.status().term);
+        world.steps(8000, |world| {
+            let status = world.machines[0].up.as_ref().unwrap().1.status();
+            assert!(status.leader != Some(me) || status.term > term.next());
+            let read = || world.asked_by(1, 0, "key", ReplicaRequest::Read);
+            world.serves(0)
+                && matches!(read(), PeerReply::Found(found) if found.as_ref() == Some(&written))
+        });
+        assert_eq!(world.machines[0].stopped, None);
+    }
+}
+
+/// The second history gets a later term and more entries than the real one.
+#[test]
+fn sole_voter_2_diverged_node_stops_and_leaves_the_cluster_intact() {
+    for count in [1, 2] {
+        let (mut world, image) = outgrown(32, count);
+        create_namespace(&mut world, 1, "real".into());
+        put_back(&mut world, 0, image);
+        (0..3).for_each(|_| start_alone(&mut world));
+        (0..600).for_each(|n| create_namespace(&mut world, 0, format!("other-{n}")));
+        world.start(1, None);
+        world.start(2, None);
+        world.steps(4000, |world| world.machines[0].stopped.is_some());
+        assert_eq!(world.machines[0].stopped.take(), Some(StopReason::Diverged));
+        world.restart(0);
+        assert_eq!(world.machines[0].stopped.take(), Some(StopReason::Diverged));
+
+        world.machines[0].up = None;
+        world.steps(4000, |world| world.serves(1) && world.serves(2));
+        world.machines[0].disk = FaultyDisk::new(7);
+        world.join(0, 1).unwrap();
+        world.steps(8000, |world| world.serves(0));
+        for at in 0..3 {
+            assert!(has_namespace(&world, at, "real") && !has_namespace(&world, at, "other-0"));
+            assert_eq!(world.machines[at].stopped, None);
+        }
+    }
+}
+
+#[test]
+fn sole_voter_1_peer_that_missed_several_starts_catches_up() {
+    let mut world = World::of(33, 2);
+    (0..2).for_each(|_| start_alone(&mut world));
+    create_namespace(&mut world, 0, "missed".into());
+    for _ in 0..2 {
+        world.restart(1);
+        world.steps(2000, |world| world.serves(1));
+        assert!(has_namespace(&world, 1, "missed"));
+        world.restart(0);
+        world.steps(2000, |world| world.serves(0));
+    }
+    must_decide(&mut world, 1);
+    assert!(world.machines.iter().all(|one| one.stopped.is_none()));
+}
