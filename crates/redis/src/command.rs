@@ -6,6 +6,8 @@
 pub mod args;
 mod blocking;
 mod glob;
+#[cfg(test)]
+mod reference;
 mod scan;
 mod spec;
 mod table;
@@ -75,28 +77,7 @@ impl Command {
     /// # Errors
     /// If the command is unknown or unsupported, or has the wrong number of arguments.
     pub fn parse(args: Vec<Bytes>) -> Result<Self, ErrorReply> {
-        let name = args.first().filter(|name| !name.contains(&b'|'));
-        let found = name.and_then(|name| Spec::find(name));
-        let mut spec = found.ok_or_else(|| unknown(&args))?;
-        if spec.scope == Scope::Unsupported {
-            return Err(unsupported(spec));
-        }
-        if spec.flags & spec::CONTAINER != 0
-            && let Some(subcommand) = args.get(1)
-        {
-            let name = [spec.name.as_bytes(), b"|", subcommand].concat();
-            spec = Spec::find(&name).ok_or_else(|| {
-                let subcommand = quoted(subcommand, QUOTED_LEN_MAX);
-                let container = spec.name.to_uppercase();
-                ErrorReply::new(format!(
-                    "ERR unknown subcommand '{subcommand}' of {container}"
-                ))
-            })?;
-        }
-        match spec.accepts(args.len()) {
-            true => Ok(Self { spec, args }),
-            false => Err(spec.arity_error()),
-        }
+        resolve(&args).map(|spec| Self { spec, args })
     }
 
     /// Returns the command's row of the table.
@@ -144,6 +125,32 @@ impl Command {
     #[must_use]
     pub fn blocking(&self) -> Option<Result<Duration, ErrorReply>> {
         (self.spec.blocks()).then(|| blocking::limit(self.spec.id, &self.args))
+    }
+}
+
+/// Returns the row for the command that `args` starts with. See [`Command::parse`].
+pub(crate) fn resolve(args: &[Bytes]) -> Result<&'static Spec, ErrorReply> {
+    let name = args.first().filter(|name| !name.contains(&b'|'));
+    let found = name.and_then(|name| Spec::find(name));
+    let mut spec = found.ok_or_else(|| unknown(args))?;
+    if spec.scope == Scope::Unsupported {
+        return Err(unsupported(spec));
+    }
+    if spec.flags & spec::CONTAINER != 0
+        && let Some(subcommand) = args.get(1)
+    {
+        let name = [spec.name.as_bytes(), b"|", subcommand].concat();
+        spec = Spec::find(&name).ok_or_else(|| {
+            let subcommand = quoted(subcommand, QUOTED_LEN_MAX);
+            let container = spec.name.to_uppercase();
+            ErrorReply::new(format!(
+                "ERR unknown subcommand '{subcommand}' of {container}"
+            ))
+        })?;
+    }
+    match spec.accepts(args.len()) {
+        true => Ok(spec),
+        false => Err(spec.arity_error()),
     }
 }
 

@@ -269,7 +269,7 @@ commands! {
         Memory "memory" -2 Keys NONE, [CONTAINER] "Reports sizes."
             / "`USAGE` is the only subcommand.";
         MemoryUsage "memory|usage" -3 Keys range(2, 2, 1), [] "Returns the size of a key in bytes."
-            / "Returns the stored size before compression. `SAMPLES` has no effect.";
+            / "Estimates the stored size before compression. `SAMPLES` has no effect.";
         Time "time" 1 Connection NONE, [FAST EVENTUAL] "Returns the time of the node.";
     }
 }

@@ -1,0 +1,419 @@
+//! Hashes, sets, lists and sorted sets, stored as a head and element rows.
+//!
+//! Every collection is a counted B+tree, and a sorted set is two. The roots are part of the head,
+//! so a small collection has no rows. The other nodes and the large values are rows that are read
+//! by their number. No operation scans a range of rows, so deleted rows never slow a read down.
+//!
+//! | Tree | Key | Value |
+//! |---|---|---|
+//! | Hash | Hash of the field (4 bytes), field | The field's value |
+//! | Set | Hash of the member (4 bytes), member | Empty |
+//! | List | Empty | The element |
+//! | Sorted set, by member | Hash of the member (4 bytes), member | Score (8 bytes) |
+//! | Sorted set, by score | Score (8 bytes), member | Empty |
+//!
+//! The hash of a member serves as the cursor of a scan. A head is a format byte, the number of the
+//! next new row as a varint, and the roots. `docs/internals/collections.md` has the details.
+
+mod node;
+mod rows;
+mod tree;
+
+#[cfg(test)]
+mod tests;
+
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use ringwood_strong::model::Kind;
+use ringwood_wire::{Reader, Writer};
+
+use self::node::{Entry, LEN_MAX, Node, Value};
+use self::rows::Pages;
+pub use self::rows::{Damaged, Rows};
+use self::tree::Tree;
+
+/// The format of a head and its rows.
+const FORMAT: u8 = 1;
+
+const HASH_LEN: usize = 4;
+const SCORE_LEN: usize = 8;
+
+/// The type of a collection. The numbers are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shape {
+    /// Fields with values.
+    Hash = 1,
+    /// Distinct members.
+    Set = 2,
+    /// A sequence of elements.
+    List = 3,
+    /// Distinct members, ordered by score and then by member.
+    SortedSet = 4,
+}
+
+/// One element of a collection.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Element {
+    /// The field of a hash, the member of a set or sorted set, or the element of a list.
+    pub member: Bytes,
+    /// The value of a field. Empty in the other types.
+    pub value: Bytes,
+    /// The score of a member of a sorted set, which is never NaN. Zero in the other types.
+    pub score: f64,
+}
+
+/// An open collection. Changes are complete only after [`save`](Self::save).
+#[derive(Debug)]
+pub struct Collection<R> {
+    shape: Shape,
+    pages: Pages<R>,
+    /// The elements of a list by index, or of any other type by the hash of the member.
+    members: Tree,
+    /// The members of a sorted set by score. Empty in the other types.
+    scores: Tree,
+}
+
+impl Shape {
+    const ALL: [Self; 4] = [Self::Hash, Self::Set, Self::List, Self::SortedSet];
+
+    /// Returns the type of a key with `kind`, or `None` if it is a string or of an unknown type.
+    #[must_use]
+    pub fn of(kind: Kind) -> Option<Self> {
+        Self::ALL.into_iter().find(|shape| shape.kind() == kind)
+    }
+
+    /// Returns the number that a head stores.
+    #[must_use]
+    pub const fn kind(self) -> Kind {
+        Kind(self as u8)
+    }
+
+    /// Returns the name that `TYPE` replies with.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Hash => "hash",
+            Self::Set => "set",
+            Self::List => "list",
+            Self::SortedSet => "zset",
+        }
+    }
+}
+
+impl Element {
+    /// Returns an element of a list or a set.
+    #[must_use]
+    pub fn new(member: Bytes) -> Self {
+        Self::scored(member, 0.0)
+    }
+
+    /// Returns an element of a sorted set.
+    #[must_use]
+    pub const fn scored(member: Bytes, score: f64) -> Self {
+        let value = Bytes::new();
+        Self {
+            member,
+            value,
+            score,
+        }
+    }
+
+    /// Returns an element of a hash.
+    #[must_use]
+    pub fn field(member: Bytes, value: Bytes) -> Self {
+        Self {
+            value,
+            ..Self::new(member)
+        }
+    }
+}
+
+impl<R: Rows> Collection<R> {
+    /// Creates an empty collection. `rows` must be empty too.
+    pub const fn new(shape: Shape, rows: R) -> Self {
+        Self {
+            shape,
+            pages: Pages { rows, next_row: 0 },
+            members: Tree { root: Node::EMPTY },
+            scores: Tree { root: Node::EMPTY },
+        }
+    }
+
+    /// Opens the collection with `head`.
+    ///
+    /// # Errors
+    /// If the head is malformed.
+    pub fn open(shape: Shape, head: &Bytes, rows: R) -> Result<Self, Damaged> {
+        let mut opened = Self::new(shape, rows);
+        let mut from = Reader(head);
+        let mut read = || {
+            from.u8().filter(|&format| format == FORMAT)?;
+            opened.pages.next_row = from.varint().filter(|&row| row < 1 << 62)?;
+            opened.members.root = Node::decode(head, &mut from)?;
+            if shape == Shape::SortedSet {
+                let root = Node::decode(head, &mut from);
+                opened.scores.root = root.filter(|root| root.len() == opened.len())?;
+            }
+            (from.is_empty() && opened.len() <= LEN_MAX).then_some(())
+        };
+        read().ok_or(Damaged)?;
+        Ok(opened)
+    }
+
+    /// Writes the changed rows and returns the new head, or `None` if the collection is empty.
+    ///
+    /// # Errors
+    /// If a row cannot be written.
+    pub fn save(&mut self) -> Result<Option<Bytes>, R::Error> {
+        if self.is_empty() {
+            return Ok(None);
+        }
+        let mut head = Writer::new();
+        head.u8(FORMAT);
+        head.varint(self.pages.next_row);
+        for tree in [&mut self.members, &mut self.scores] {
+            if tree.root.len() > 0 {
+                self.pages.save(&mut tree.root)?;
+                tree.root.encode(&mut head);
+            }
+        }
+        Ok(Some(head.into_vec().into()))
+    }
+
+    /// Returns the type.
+    pub const fn shape(&self) -> Shape {
+        self.shape
+    }
+
+    /// Returns the access to the rows.
+    pub const fn rows(&mut self) -> &mut R {
+        &mut self.pages.rows
+    }
+
+    /// Returns the number of elements.
+    pub fn len(&self) -> u64 {
+        self.members.root.len()
+    }
+
+    /// Returns whether there is no element.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Appends `element` to a list. In the other types, adds it or replaces the element with the
+    /// same member. Returns whether the collection has grown.
+    ///
+    /// # Errors
+    /// If a row is damaged or cannot be accessed.
+    pub fn add(&mut self, element: Element) -> Result<bool, R::Error> {
+        if self.shape == Shape::List {
+            return self.put_at(self.len(), element.member, false).and(Ok(true));
+        }
+        let key = member_key(&element.member);
+        let (rank, old) = self.members.find(&mut self.pages, &key)?;
+        let old = old.map(|entry| entry.value.clone());
+        let value = match self.shape {
+            Shape::Set if old.is_some() => return Ok(false),
+            Shape::SortedSet => {
+                if let Some(old) = &old {
+                    self.remove_score(old, &element.member)?;
+                }
+                let key = score_key(element.score, &element.member);
+                let (rank, _) = self.scores.find(&mut self.pages, &key)?;
+                let (score, value) = (key.slice(..SCORE_LEN), Value::Inline(Bytes::new()));
+                (self.scores).put(&mut self.pages, rank, Entry { key, value }, false)?;
+                Value::Inline(score)
+            }
+            _ => self.pages.store(element.value)?,
+        };
+        (self.members).put(&mut self.pages, rank, Entry { key, value }, old.is_some())?;
+        Ok(old.is_none())
+    }
+
+    /// Returns the elements with `ranks`. The order is by index in a list, by score in a sorted
+    /// set, and by the hash of the member otherwise.
+    ///
+    /// # Errors
+    /// If a row is damaged or cannot be read.
+    pub fn range(&mut self, ranks: Range<u64>) -> Result<Vec<Element>, R::Error> {
+        let mut elements = Vec::new();
+        self.visit(ranks, false, |element| {
+            elements.push(element);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(elements)
+    }
+
+    /// Passes the elements of a [range](Self::range) to `visitor`, until it breaks.
+    ///
+    /// # Errors
+    /// If a row is damaged or cannot be read, or if `visitor` fails.
+    pub fn visit(
+        &mut self,
+        ranks: Range<u64>,
+        reverse: bool,
+        mut visitor: impl FnMut(Element) -> Result<ControlFlow<()>, R::Error>,
+    ) -> Result<(), R::Error> {
+        let (shape, pages) = (self.shape, &mut self.pages);
+        match shape {
+            Shape::SortedSet => self.scores.visit(pages, ranks, reverse, &mut |_, entry| {
+                let score = decode_score(&entry.key)?;
+                visitor(Element::scored(entry.key.slice(SCORE_LEN..), score))
+            }),
+            _ => (self.members).visit(pages, ranks, reverse, &mut |pages, entry| {
+                visitor(element(shape, pages, entry)?)
+            }),
+        }
+    }
+
+    /// Returns the element with `member`. Not for lists.
+    pub(crate) fn get(&mut self, member: &[u8]) -> Result<Option<Element>, R::Error> {
+        let (_, entry) = self.members.find(&mut self.pages, &member_key(member))?;
+        (entry.map(|entry| element(self.shape, &mut self.pages, entry))).transpose()
+    }
+
+    /// Removes the element with `member`, and returns whether it existed. Not for lists.
+    pub(crate) fn remove(&mut self, member: &[u8]) -> Result<bool, R::Error> {
+        let (rank, Some(entry)) = self.members.find(&mut self.pages, &member_key(member))? else {
+            return Ok(false);
+        };
+        if self.shape == Shape::SortedSet {
+            let score = entry.value.clone();
+            self.remove_score(&score, member)?;
+        }
+        self.members.remove(&mut self.pages, rank..rank + 1)?;
+        Ok(true)
+    }
+
+    /// Removes the elements of a [range](Self::range).
+    pub(crate) fn remove_range(&mut self, ranks: Range<u64>) -> Result<(), R::Error> {
+        if self.shape != Shape::SortedSet {
+            return self.members.remove(&mut self.pages, ranks);
+        }
+        for element in self.range(ranks)? {
+            self.remove(&element.member)?.then_some(()).ok_or(Damaged)?;
+        }
+        Ok(())
+    }
+
+    /// Inserts an element of a list at `index`, or replaces the element there.
+    pub(crate) fn put_at(
+        &mut self,
+        index: u64,
+        element: Bytes,
+        replaces: bool,
+    ) -> Result<(), R::Error> {
+        let (key, value) = (Bytes::new(), self.pages.store(element)?);
+        (self.members).put(&mut self.pages, index, Entry { key, value }, replaces)
+    }
+
+    /// Returns the number of elements of a sorted set that precede `score` with `member`.
+    pub(crate) fn rank(&mut self, score: f64, member: &[u8]) -> Result<u64, R::Error> {
+        let key = score_key(score, member);
+        Ok(self.scores.find(&mut self.pages, &key)?.0)
+    }
+
+    /// Returns about `count` elements from `cursor` on, and the next cursor, or 0 at the end.
+    /// Members with equal hashes are never split between two pages. Not for lists.
+    pub(crate) fn scan(
+        &mut self,
+        cursor: u64,
+        count: u64,
+    ) -> Result<(u64, Vec<Element>), R::Error> {
+        let (mut next, mut elements) = (0, Vec::new());
+        let Ok(mut hash) = u32::try_from(cursor) else {
+            return Ok((next, elements));
+        };
+        let (shape, pages) = (self.shape, &mut self.pages);
+        let (start, _) = self.members.find(pages, &hash.to_be_bytes())?;
+        (self.members).visit(pages, start..u64::MAX, false, &mut |pages, entry| {
+            let previous = hash;
+            hash = u32::from_be_bytes(*entry.key.first_chunk().ok_or(Damaged)?);
+            if elements.len() as u64 >= count && hash != previous {
+                next = hash.into();
+                return Ok(ControlFlow::Break(()));
+            }
+            elements.push(element(shape, pages, entry)?);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok((next, elements))
+    }
+
+    /// Returns the memory of the decoded roots, in bytes.
+    pub(crate) fn root_memory(&self) -> usize {
+        self.members.root.memory() + self.scores.root.memory()
+    }
+
+    /// Estimates the size of the rows from a few evenly spaced elements, in bytes.
+    pub(crate) fn estimate_rows_len(&mut self) -> Result<u64, R::Error> {
+        const SAMPLES: u64 = 16;
+        if self.pages.next_row == 0 {
+            return Ok(0);
+        }
+        let (len, mut sampled) = (self.len(), 0);
+        for rank in (0..SAMPLES).map(|sample| sample * len / SAMPLES) {
+            let element = self.range(rank..rank + 1)?.pop().unwrap_or_default();
+            sampled += match self.shape {
+                Shape::List => element.member.len() + 2,
+                Shape::Hash | Shape::Set => {
+                    HASH_LEN + element.member.len() + element.value.len() + 2
+                }
+                Shape::SortedSet => HASH_LEN + 2 * (SCORE_LEN + element.member.len() + 2),
+            } as u64;
+        }
+        Ok((sampled / SAMPLES).saturating_mul(len))
+    }
+
+    fn remove_score(&mut self, score: &Value, member: &[u8]) -> Result<(), R::Error> {
+        let key = [&self.pages.value(score)?[..], member].concat();
+        let (rank, entry) = self.scores.find(&mut self.pages, &key)?;
+        entry.ok_or(Damaged)?;
+        self.scores.remove(&mut self.pages, rank..rank + 1)
+    }
+}
+
+/// Decodes an entry of the tree of members.
+fn element<R: Rows>(
+    shape: Shape,
+    pages: &mut Pages<R>,
+    entry: &Entry,
+) -> Result<Element, R::Error> {
+    let value = pages.value(&entry.value)?;
+    let member = || match entry.key.len() {
+        HASH_LEN.. => Ok(entry.key.slice(HASH_LEN..)),
+        _ => Err(Damaged),
+    };
+    Ok(match shape {
+        Shape::List => Element::new(value),
+        Shape::Hash | Shape::Set => Element::field(member()?, value),
+        Shape::SortedSet => Element::scored(member()?, decode_score(&value)?),
+    })
+}
+
+fn member_key(member: &[u8]) -> Bytes {
+    let hash = xxhash_rust::xxh3::xxh3_64(member).to_be_bytes();
+    [&hash[..HASH_LEN], member].concat().into()
+}
+
+/// Encodes the score so that the order of the bytes is the order of the numbers.
+fn score_key(score: f64, member: &[u8]) -> Bytes {
+    // Adding zero turns -0 into 0, because the two are equal scores.
+    let bits = (score + 0.0).to_bits();
+    let ordered = if bits >> 63 == 0 {
+        bits | 1 << 63
+    } else {
+        !bits
+    };
+    [&ordered.to_be_bytes(), member].concat().into()
+}
+
+fn decode_score(key: &[u8]) -> Result<f64, Damaged> {
+    let ordered = u64::from_be_bytes(*key.first_chunk().ok_or(Damaged)?);
+    let bits = if ordered >> 63 == 1 {
+        ordered ^ 1 << 63
+    } else {
+        !ordered
+    };
+    (Some(f64::from_bits(bits)).filter(|score| !score.is_nan())).ok_or(Damaged)
+}

@@ -1,0 +1,74 @@
+//! Generates `docs/reference/redis-commands.md` from the command table and checks that it is current.
+
+use std::fmt::Write;
+use std::path::Path;
+
+use super::table::{SUPPORTED, UNSUPPORTED};
+
+const INTRODUCTION: &str = "\
+<!-- Generated from crates/redis/src/command/table.rs. Update it with `RINGWOOD_UPDATE_DOCS=1 cargo test -p ringwood-redis reference`. -->
+
+# Redis commands
+
+The commands on this page have the options, replies and errors of Redis 7.2, apart from the differences that it lists.
+All of them work in a strong namespace. The column *Eventual* marks those that also work in an eventual namespace.
+
+## Differences in all commands
+
+- **Keys** have 1 byte to 64 KiB. Writing the empty key is an error.
+- **Strings and elements** are limited to the namespace's maximum value size, which is 1 MiB by default.
+- **Work is bounded.** A command or transaction writes up to 15 MiB, replies with up to 16 MiB, and reads up to a few million
+  small elements. A command beyond a [limit](limits.md) returns an error and changes nothing.
+- **Order.** Hashes and sets return their elements in the order of a hash function, even when they are small. `HSCAN`, `SSCAN`
+  and `ZSCAN` follow `COUNT` for small collections too, up to 10,000.
+- **Patterns** have up to 255 characters after their first wildcard.
+- **Numbers** are decimal. Hexadecimal floats such as `0x1p3` are rejected, and a score of `-0` is stored as `0`.
+  A score is shown with the fewest digits that identify it. Redis uses more digits for a few numbers.
+- **Ranges of names** (`BYLEX`) need equal scores, as in Redis. Otherwise they cover only the members with the lowest score.
+- **Errors** show control characters from the request as spaces.
+";
+
+fn render() -> String {
+    let mut page = INTRODUCTION.to_owned();
+    for family in SUPPORTED.chunk_by(|a, b| a.group == b.group) {
+        let (initial, rest) = family[0].group.title().split_at(1);
+        writeln!(page, "\n## {}{rest}\n", initial.to_uppercase()).unwrap();
+        page += "| Command | Effect | Eventual | Differences |\n|---|---|---|---|\n";
+        for spec in family {
+            let name = spec.name.to_uppercase().replace('|', " ");
+            let eventual = if spec.works_in_eventual() { "Yes" } else { "" };
+            let (summary, differences) = (spec.summary, spec.differences);
+            writeln!(
+                page,
+                "| `{name}` | {summary} | {eventual} | {differences} |"
+            )
+            .unwrap();
+        }
+    }
+    page += "\n## Unsupported commands\n\nThese commands return an error that says so.\n\n";
+    page += "| Family | Commands |\n|---|---|\n";
+    for family in UNSUPPORTED.chunk_by(|a, b| a.group == b.group) {
+        let names: Vec<_> = family.iter().map(|spec| spec.name.to_uppercase()).collect();
+        writeln!(
+            page,
+            "| {} | `{}` |",
+            family[0].group.title(),
+            names.join("`, `")
+        )
+        .unwrap();
+    }
+    page
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "the page is a source file")]
+fn command_reference_matches_the_table() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/redis-commands.md");
+    if std::env::var_os("RINGWOOD_UPDATE_DOCS").is_some_and(|value| value == "1") {
+        std::fs::write(&path, render()).unwrap();
+    }
+    assert!(
+        std::fs::read_to_string(&path).unwrap() == render(),
+        "docs/reference/redis-commands.md is stale; run this test with RINGWOOD_UPDATE_DOCS=1"
+    );
+}

@@ -1,0 +1,130 @@
+//! Runs the data commands of Redis against the [`Store`] of a shard.
+//!
+//! Replies, error texts and the order of checks follow Redis 7.2. The command table lists the
+//! intended differences, and `cargo xtask redis-test` looks for others.
+//!
+//! # Invariants
+//!
+//! - **interpreter-1.** A command that replies with an error changes nothing. The other commands
+//!   of its program still run.
+//! - **interpreter-2.** The data that a program reads, and the replies that it returns, are bounded.
+
+mod algebra;
+mod bits;
+mod db;
+mod expiry;
+mod hashes;
+mod keys;
+mod lcs;
+mod lists;
+mod members;
+mod numbers;
+mod ranges;
+mod sets;
+mod sort;
+mod sorted_sets;
+mod strings;
+
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
+use ringwood_strong::model::{Error, Limit};
+use ringwood_strong::program::{Halt, Interpreter, Store};
+
+use self::db::{Db, Failure, Outcome, fail};
+use crate::command::{self, Command, Group, Id, Scope, Spec};
+use crate::program::{Batch, Code};
+use crate::resp::Reply;
+
+/// The part of the output that is kept free for each remaining command of a transaction, in bytes.
+/// It holds the error that replaces a reply that does not fit.
+const ERROR_LEN_MAX: usize = 128;
+
+/// The interpreter of the programs that [`pack`](crate::program::pack) builds.
+#[derive(Clone, Copy, Debug)]
+pub struct Redis;
+
+impl Interpreter for Redis {
+    fn run(&self, code: &[Bytes], store: &mut dyn Store) -> Result<Vec<Bytes>, Halt> {
+        let code = Code::unpack(code).ok_or_else(|| Error::invalid("the program is malformed"))?;
+        let db = Db::new(store);
+        let (mut output, mut room) = (Vec::with_capacity(code.commands.len()), OUTPUT_LEN_MAX);
+        for (at, args) in code.commands.iter().enumerate() {
+            let may_stop = code.batch == Batch::Pipeline && at > 0;
+            if may_stop && db.is_spent() {
+                break;
+            }
+            let reserved = match code.batch {
+                Batch::Pipeline => 0,
+                Batch::Transaction => (code.commands.len() - at - 1) * ERROR_LEN_MAX,
+            };
+            let reply = match attempt(&db, args, room.saturating_sub(reserved)) {
+                Ok(reply) => reply,
+                // The earlier commands may have used up a limit, so this one gets its own program.
+                Err(Failure::Halt(Halt::Failed(_))) if may_stop => break,
+                Err(failure) => failure.into_reply()?,
+            };
+            let mut encoded = Vec::with_capacity(size(&reply));
+            reply.encode(code.protocol, &mut encoded);
+            room = room.saturating_sub(size_of::<u32>() + encoded.len());
+            output.push(encoded.into());
+        }
+        Ok(output)
+    }
+}
+
+/// Runs one command. A blocking command makes one attempt.
+///
+/// # Errors
+/// If a read of the store fails or would block. Any other failure is a [`Reply::Error`].
+pub fn execute(store: &mut dyn Store, command: &Command) -> Result<Reply, Halt> {
+    attempt(&Db::new(store), command.args(), OUTPUT_LEN_MAX).or_else(Failure::into_reply)
+}
+
+/// Runs a command, and undoes it if it fails or its reply exceeds `room` bytes.
+fn attempt(db: &Db<'_>, args: &[Bytes], room: usize) -> Outcome {
+    let spec = command::resolve(args)?;
+    db.store().mark();
+    let outcome = dispatch(db, spec, args).and_then(|reply| match size(&reply) <= room {
+        true => Ok(reply),
+        false => Err(Halt::from(Limit::OutputLen).into()),
+    });
+    outcome.inspect_err(|_| db.store().undo())
+}
+
+fn dispatch(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
+    match spec.group {
+        _ if spec.scope == Scope::Connection => misplaced(spec),
+        Group::String if spec.id == Id::Lcs => lcs::run(db, args),
+        Group::String => strings::run(db, spec, args),
+        Group::Bitmap => bits::run(db, spec, args),
+        Group::Hash => hashes::run(db, spec, args),
+        Group::List => lists::run(db, spec, args),
+        Group::Set => sets::run(db, spec, args),
+        Group::SortedSet => sorted_sets::run(db, spec, args),
+        _ => keys::run(db, spec, args),
+    }
+}
+
+/// Returns the error for a command that is not a data command.
+fn misplaced(spec: &Spec) -> Outcome {
+    fail(format!("ERR '{}' cannot run on a shard", spec.name))
+}
+
+/// Returns an upper bound on the bytes that `reply` adds to the output.
+fn size(reply: &Reply) -> usize {
+    16 + match reply {
+        Reply::Bulk(bytes) | Reply::Encoded(bytes) => bytes.len() + 2,
+        Reply::Status(text) => text.len(),
+        Reply::Error(error) => error.text().len(),
+        Reply::Text(text) => text.len() + 8,
+        Reply::Integer(_) | Reply::Double(_) => 24,
+        Reply::Null | Reply::NullArray => 0,
+        Reply::Array(items) | Reply::Set(items) => items.iter().map(size).sum(),
+        Reply::Map(pairs) | Reply::Pairs(pairs) => {
+            pairs.iter().map(|(a, b)| size(a) + size(b)).sum()
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Unions, intersections and differences of sets and sorted sets.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::db::{Db, Open, Outcome, fail};
+use super::members;
+use super::numbers::index;
+use crate::collection::{Element, Shape};
+use crate::command::args::{self, Keyword, Options, SYNTAX};
+use crate::command::{Id, Spec};
+use crate::resp::{ErrorReply, Reply};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operator {
+    Union,
+    Intersection,
+    Difference,
+}
+
+/// An operation on collections, with its options.
+struct Combination<'a> {
+    operator: Operator,
+    /// The collections, each with the factor for its scores.
+    inputs: Vec<(Open<'a>, f64)>,
+    aggregate: fn(f64, f64) -> f64,
+    /// The number of members after which an intersection stops. 0 is no limit.
+    limit: u64,
+    with_scores: bool,
+}
+
+pub(super) fn set_reply(elements: Vec<Element>) -> Reply {
+    Reply::Set(
+        elements
+            .into_iter()
+            .map(|element| element.member.into())
+            .collect(),
+    )
+}
+
+/// Runs a command that combines sets.
+pub(super) fn of_sets(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
+    let operator = match spec.id {
+        Id::SUnion | Id::SUnionStore => Operator::Union,
+        Id::SInter | Id::SInterStore | Id::SInterCard => Operator::Intersection,
+        Id::SDiff | Id::SDiffStore => Operator::Difference,
+        _ => return super::misplaced(spec),
+    };
+    let mut combination = Combination::new(operator);
+    let mut keys = &args[1 + usize::from(spec.writes())..];
+    if spec.id == Id::SInterCard {
+        let count = args::count(
+            &args[1],
+            1..=u64::MAX,
+            "ERR numkeys should be greater than 0",
+        )?;
+        let Some((counted, options)) = args[2..].split_at_checked(index(count)) else {
+            return fail("ERR Number of keys can't be greater than number of args");
+        };
+        combination.parse(spec, Options(options))?;
+        keys = counted;
+    }
+    for key in keys {
+        combination.inputs.push((db.open(key, Shape::Set)?, 1.0));
+    }
+    let elements = combination.evaluate()?;
+    match spec.id {
+        Id::SInterCard => Ok(Reply::count(elements.len())),
+        _ if spec.writes() => db.replace(&args[1], Shape::Set, elements),
+        _ => Ok(set_reply(elements)),
+    }
+}
+
+/// Runs a command that combines sorted sets. It also accepts sets, whose members have the score 1.
+pub(super) fn of_sorted_sets(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
+    let operator = match spec.id {
+        Id::ZUnion | Id::ZUnionStore => Operator::Union,
+        Id::ZInter | Id::ZInterStore | Id::ZInterCard => Operator::Intersection,
+        Id::ZDiff | Id::ZDiffStore => Operator::Difference,
+        _ => return super::misplaced(spec),
+    };
+    let mut options = Options(&args[1 + usize::from(spec.writes())..]);
+    let count @ 1.. = args::integer(options.value()?)? else {
+        let name = spec.name;
+        return fail(format!(
+            "ERR at least 1 input key is needed for '{name}' command"
+        ));
+    };
+    let mut combination = Combination::new(operator);
+    for key in options.values(index(count.unsigned_abs()))? {
+        let is_set = db
+            .head(key)?
+            .is_some_and(|head| head.shape == Some(Shape::Set));
+        let shape = if is_set { Shape::Set } else { Shape::SortedSet };
+        combination.inputs.push((db.open(key, shape)?, 1.0));
+    }
+    combination.parse(spec, options)?;
+    let mut elements = combination.evaluate()?;
+    // The sort is stable, and the elements are in the order of their members.
+    elements.sort_by(|a, b| (a.score + 0.0).total_cmp(&(b.score + 0.0)));
+    match spec.id {
+        Id::ZInterCard => Ok(Reply::count(elements.len())),
+        _ if spec.writes() => db.replace(&args[1], Shape::SortedSet, elements),
+        _ => Ok(members::reply(
+            Shape::SortedSet,
+            elements,
+            combination.with_scores,
+        )),
+    }
+}
+
+impl Combination<'_> {
+    fn new(operator: Operator) -> Self {
+        Self {
+            operator,
+            inputs: Vec::new(),
+            aggregate: sum,
+            limit: 0,
+            with_scores: false,
+        }
+    }
+
+    fn parse(&mut self, spec: &Spec, mut options: Options<'_>) -> Outcome<()> {
+        let counts = matches!(spec.id, Id::SInterCard | Id::ZInterCard);
+        let combines_scores = !counts && self.operator != Operator::Difference;
+        while let Some(option) = options.keyword() {
+            match &*option {
+                b"weights" if combines_scores => {
+                    let weights = options.values(self.inputs.len())?;
+                    let error = ErrorReply::constant("ERR weight value is not a float");
+                    for (input, weight) in self.inputs.iter_mut().zip(weights) {
+                        input.1 = args::float(weight).map_err(|_| error.clone())?;
+                    }
+                }
+                b"aggregate" if combines_scores => {
+                    self.aggregate = match &*Keyword::new(options.value()?) {
+                        b"sum" => sum,
+                        b"min" => f64::min,
+                        b"max" => f64::max,
+                        _ => return Err(SYNTAX.into()),
+                    };
+                }
+                b"withscores" if !counts && !spec.writes() => self.with_scores = true,
+                b"limit" if counts => {
+                    let error = "ERR LIMIT can't be negative";
+                    self.limit = args::count(options.value()?, 0..=u64::MAX, error)?;
+                }
+                _ => return Err(SYNTAX.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the resulting elements in the order of their members.
+    fn evaluate(&mut self) -> Outcome<Vec<Element>> {
+        if self.operator != Operator::Difference {
+            // An intersection then costs as much as its smallest input.
+            self.inputs.sort_by_key(|(input, _)| input.len());
+        }
+        let scores = match self.operator {
+            Operator::Union => self.unite()?,
+            Operator::Intersection | Operator::Difference => self.filter_first()?,
+        };
+        let elements = scores.into_iter();
+        Ok(elements
+            .map(|(member, score)| Element::scored(member, score))
+            .collect())
+    }
+
+    fn unite(&mut self) -> Outcome<BTreeMap<Bytes, f64>> {
+        let mut scores = BTreeMap::new();
+        for (input, weight) in &mut self.inputs {
+            for element in input.all()? {
+                let score = or_zero(weighted(input.shape(), &element, *weight));
+                let combine = |old: &mut f64| *old = (self.aggregate)(*old, score);
+                scores
+                    .entry(element.member)
+                    .and_modify(combine)
+                    .or_insert(score);
+            }
+        }
+        Ok(scores)
+    }
+
+    /// Keeps the members of the first input that all others have, or that all others lack.
+    fn filter_first(&mut self) -> Outcome<BTreeMap<Bytes, f64>> {
+        let mut scores = BTreeMap::new();
+        let ((first, weight), others) = self.inputs.split_first_mut().ok_or(SYNTAX)?;
+        let (shape, intersects) = (first.shape(), self.operator == Operator::Intersection);
+        first.visit(0..u64::MAX, false, |element| {
+            let mut score = or_zero(weighted(shape, &element, *weight));
+            for (other, weight) in &mut *others {
+                match (other.probe(&element.member)?, intersects) {
+                    (Some(found), true) => {
+                        score = (self.aggregate)(score, weighted(other.shape(), &found, *weight));
+                    }
+                    (None, false) => {}
+                    _ => return Ok(ControlFlow::Continue(())),
+                }
+            }
+            scores.insert(element.member, score);
+            Ok(match scores.len() as u64 == self.limit {
+                true => ControlFlow::Break(()),
+                false => ControlFlow::Continue(()),
+            })
+        })?;
+        Ok(scores)
+    }
+}
+
+fn weighted(shape: Shape, element: &Element, weight: f64) -> f64 {
+    weight
+        * if shape == Shape::Set {
+            1.0
+        } else {
+            element.score
+        }
+}
+
+fn sum(a: f64, b: f64) -> f64 {
+    or_zero(a + b)
+}
+
+/// Replaces NaN, which results from infinite scores, with 0.
+fn or_zero(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}

@@ -1,0 +1,260 @@
+//! The commands that treat a string as an array of bits. Bit 0 is the highest bit of byte 0.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::db::{Db, Expiry, Outcome, fail};
+use super::numbers::index;
+use super::strings::offsets;
+use crate::command::args::{self, Keyword, Options, SYNTAX};
+use crate::command::{Id, Spec};
+use crate::resp::Reply;
+
+const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
+
+/// The largest offset that Redis accepts. A write must also respect the maximum size of a value.
+const OFFSET_MAX: u64 = (1 << 32) - 1;
+
+pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
+    let offset = || args::count(&args[2], 0..=OFFSET_MAX, BAD_OFFSET);
+    match spec.id {
+        Id::GetBit => {
+            let offset = offset()?;
+            Ok(bit(&db.string(&args[1])?.unwrap_or_default(), offset).into())
+        }
+        Id::SetBit => {
+            let offset = offset()?;
+            let new = args::count(&args[3], 0..=1, "ERR bit is not an integer or out of range")?;
+            let old = db.string(&args[1])?.unwrap_or_default();
+            let mut value = db.padded(&old, offset / 8 + 1)?;
+            set_bit(&mut value, offset, new == 1);
+            if value != old {
+                db.set_string(&args[1], value.into(), Expiry::Keep)?;
+            }
+            Ok(bit(&old, offset).into())
+        }
+        Id::BitCount => count(db, &args[1], &args[2..]),
+        Id::BitPos => position(db, args),
+        Id::BitOp => combine(db, &args[1], &args[2], &args[3..]),
+        Id::BitField | Id::BitFieldRo => fields(db, spec, &args[1], &Field::parse(&args[2..])?),
+        _ => super::misplaced(spec),
+    }
+}
+
+fn bit(value: &[u8], offset: u64) -> bool {
+    (value.get(index(offset / 8))).is_some_and(|byte| byte & (0x80 >> (offset % 8)) != 0)
+}
+
+fn set_bit(value: &mut [u8], offset: u64, is_set: bool) {
+    let (byte, mask) = (&mut value[index(offset / 8)], 0x80 >> (offset % 8));
+    *byte = if is_set { *byte | mask } else { *byte & !mask };
+}
+
+/// Converts inclusive offsets in `unit`, which is `BYTE` or `BIT`, to a range of bits.
+fn bit_range(value: &[u8], start: i64, end: i64, unit: Option<&Bytes>) -> Outcome<Range<u64>> {
+    let width = match unit.map(|unit| Keyword::new(unit)).as_deref() {
+        None | Some(b"byte") => 8,
+        Some(b"bit") => 1,
+        Some(_) => return Err(SYNTAX.into()),
+    };
+    let units = offsets(start, end, value.len() as u64 * 8 / width);
+    Ok(units.start * width..units.end * width)
+}
+
+/// Returns the offset of each byte that overlaps `bits`, and a mask of its bits that are in the
+/// range and equal to `wanted`.
+fn masks(value: &[u8], bits: Range<u64>, wanted: bool) -> impl Iterator<Item = (u64, u8)> {
+    (bits.start / 8..bits.end.div_ceil(8)).map(move |at| {
+        let byte = if wanted {
+            value[index(at)]
+        } else {
+            !value[index(at)]
+        };
+        let before = bits.start.saturating_sub(at * 8);
+        let after = (at * 8 + 8).saturating_sub(bits.end);
+        (at * 8, byte & (0xff >> before) & (0xff << after))
+    })
+}
+
+fn count(db: &Db<'_>, key: &Bytes, range: &[Bytes]) -> Outcome {
+    let Some(value) = db.string(key)? else {
+        return Ok(Reply::Integer(0));
+    };
+    let (start, end) = match range {
+        [] => (0, -1),
+        [start, end] | [start, end, _] => (args::integer(start)?, args::integer(end)?),
+        _ => return Err(SYNTAX.into()),
+    };
+    if start < 0 && start > end {
+        return Ok(Reply::Integer(0));
+    }
+    let masks = masks(&value, bit_range(&value, start, end, range.get(2))?, true);
+    Ok(Reply::Integer(
+        masks.map(|(_, mask)| i64::from(mask.count_ones())).sum(),
+    ))
+}
+
+fn position(db: &Db<'_>, args: &[Bytes]) -> Outcome {
+    let wanted = match args::integer(&args[2])? {
+        bit @ (0 | 1) => bit == 1,
+        _ => return fail("ERR The bit argument must be 1 or 0."),
+    };
+    let Some(value) = db.string(&args[1])? else {
+        return Ok(Reply::Integer(-i64::from(wanted)));
+    };
+    if args.len() > 6 {
+        return Err(SYNTAX.into());
+    }
+    let start = args.get(3).map_or(Ok(0), |start| args::integer(start))?;
+    // An invalid unit is reported before an invalid end.
+    let end = args.get(4).map_or(Ok(-1), |end| args::integer(end));
+    let bits = bit_range(&value, start, end.clone().unwrap_or(0), args.get(5))?;
+    end?;
+    let found = masks(&value, bits.clone(), wanted).find(|&(_, mask)| mask != 0);
+    Ok(match found {
+        Some((offset, mask)) => Reply::count(offset + u64::from(mask.leading_zeros())),
+        // Without an end, the string counts as followed by zeros.
+        None if !wanted && args.len() < 5 && !bits.is_empty() => Reply::count(bits.end),
+        None => Reply::Integer(-1),
+    })
+}
+
+fn combine(db: &Db<'_>, operator: &[u8], destination: &Bytes, sources: &[Bytes]) -> Outcome {
+    let operator = Keyword::new(operator);
+    let apply: fn(u8, u8) -> u8 = match &*operator {
+        b"and" => |a, b| a & b,
+        b"or" => |a, b| a | b,
+        b"xor" => |a, b| a ^ b,
+        b"not" if sources.len() == 1 => |a, _| a,
+        b"not" => return fail("ERR BITOP NOT must be called with a single source key."),
+        _ => return Err(SYNTAX.into()),
+    };
+    let mut result = db.string(&sources[0])?.unwrap_or_default().to_vec();
+    if *operator == *b"not" {
+        result.iter_mut().for_each(|byte| *byte = !*byte);
+    }
+    for source in &sources[1..] {
+        let source = db.string(source)?.unwrap_or_default();
+        db.charge(result.len())?;
+        result.resize(result.len().max(source.len()), 0);
+        for (at, byte) in result.iter_mut().enumerate() {
+            *byte = apply(*byte, source.get(at).copied().unwrap_or(0));
+        }
+    }
+    let len = Reply::count(result.len());
+    match result.is_empty() {
+        true => drop(db.delete(destination)?),
+        false => db.set_string(destination, result.into(), Expiry::Never)?,
+    }
+    Ok(len)
+}
+
+/// One operation of `BITFIELD`.
+#[derive(Debug)]
+struct Field {
+    bits: Range<u64>,
+    is_signed: bool,
+    change: Option<Change>,
+    overflow: Overflow,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Change {
+    Set(i64),
+    Add(i64),
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Overflow {
+    Wrap,
+    Saturate,
+    Fail,
+}
+
+impl Field {
+    fn parse(options: &[Bytes]) -> Outcome<Vec<Self>> {
+        let (mut options, mut overflow, mut fields) = (Options(options), Overflow::Wrap, vec![]);
+        while let Some(operation) = options.keyword() {
+            let (values, change): (_, Option<fn(i64) -> Change>) = match &*operation {
+                b"get" => (options.values(2)?, None),
+                b"set" => (options.values(3)?, Some(Change::Set)),
+                b"incrby" => (options.values(3)?, Some(Change::Add)),
+                b"overflow" => {
+                    overflow = match &*Keyword::new(options.value()?) {
+                        b"wrap" => Overflow::Wrap,
+                        b"sat" => Overflow::Saturate,
+                        b"fail" => Overflow::Fail,
+                        _ => return fail("ERR Invalid OVERFLOW type specified"),
+                    };
+                    continue;
+                }
+                _ => return Err(SYNTAX.into()),
+            };
+            let (is_signed, bits) = Self::place(&values[0], &values[1])?;
+            let change = change.map(|change| args::integer(&values[2]).map(change));
+            fields.push(Self {
+                bits,
+                is_signed,
+                change: change.transpose()?,
+                overflow,
+            });
+        }
+        Ok(fields)
+    }
+
+    /// Parses a type such as `i8`, and an offset such as `16` or `#2`.
+    fn place(kind: &[u8], offset: &[u8]) -> Outcome<(bool, Range<u64>)> {
+        let error = "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not \
+                     supported but i64 is.";
+        let (is_signed, width) = match kind {
+            [b'i', width @ ..] => (true, args::count(width, 1..=64, error)?),
+            [b'u', width @ ..] => (false, args::count(width, 1..=63, error)?),
+            _ => return fail(error),
+        };
+        let start = match offset.strip_prefix(b"#") {
+            Some(fields) => width * args::count(fields, 0..=OFFSET_MAX / width, BAD_OFFSET)?,
+            None => args::count(offset, 0..=OFFSET_MAX, BAD_OFFSET)?,
+        };
+        Ok((is_signed, start..start + width))
+    }
+
+    /// Runs the operation. Returns `None` if it overflows and must not.
+    fn apply(&self, value: &mut [u8]) -> Option<i64> {
+        let span = 1_i128 << (self.bits.end - self.bits.start);
+        let min = if self.is_signed { -span / 2 } else { 0 };
+        let wrap = |number: i128| (number - min).rem_euclid(span) + min;
+        let old = wrap((self.bits.clone()).fold(0, |sum, at| 2 * sum + i128::from(bit(value, at))));
+        let exact = match self.change {
+            None => return old.try_into().ok(),
+            Some(Change::Set(new)) if self.is_signed => new.into(),
+            Some(Change::Set(new)) => new.cast_unsigned().into(),
+            Some(Change::Add(change)) => old + i128::from(change),
+        };
+        let new = match self.overflow {
+            Overflow::Wrap => wrap(exact),
+            Overflow::Saturate => exact.clamp(min, min + span - 1),
+            Overflow::Fail => Some(exact).filter(|&exact| exact == wrap(exact))?,
+        };
+        for (shift, at) in self.bits.clone().rev().enumerate() {
+            set_bit(value, at, (new >> shift) & 1 == 1);
+        }
+        let is_set = matches!(self.change, Some(Change::Set(_)));
+        if is_set { old } else { new }.try_into().ok()
+    }
+}
+
+fn fields(db: &Db<'_>, spec: &Spec, key: &Bytes, fields: &[Field]) -> Outcome {
+    let writes = fields.iter().filter(|field| field.change.is_some());
+    let len = writes.map(|field| field.bits.end.div_ceil(8)).max();
+    if len.is_some() && !spec.writes() {
+        return fail("ERR BITFIELD_RO only supports the GET subcommand");
+    }
+    let old = db.string(key)?.unwrap_or_default();
+    let mut value = db.padded(&old, len.unwrap_or(0))?;
+    let results = fields.iter().map(|field| field.apply(&mut value)).collect();
+    if value != old {
+        db.set_string(key, value.into(), Expiry::Keep)?;
+    }
+    Ok(results)
+}

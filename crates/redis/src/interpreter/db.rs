@@ -1,0 +1,394 @@
+//! [`Db`]: the store of a shard, in the terms of Redis: typed keys, strings and collections.
+
+use std::borrow::Cow;
+use std::cell::{Cell, RefCell, RefMut};
+
+use bytes::Bytes;
+use ringwood_strong::model::{Error, Kind};
+use ringwood_strong::program::{self, Halt, Store};
+
+use super::numbers::index;
+use crate::collection::{Collection, Damaged, Element, Rows, Shape};
+use crate::command::End;
+use crate::command::args::WRONG_TYPE;
+use crate::resp::{ErrorReply, Reply};
+
+/// The bytes that one program may read or allocate. This bounds its memory and its time.
+const BUDGET: usize = 256 << 20;
+
+/// A pipeline stops after the command that reaches this part of the budget.
+const PIPELINE_BUDGET: usize = 8 << 20;
+
+/// The part of the budget that one lookup uses in addition to the bytes that it reads.
+const LOOKUP_COST: usize = 64;
+
+pub(super) type Outcome<T = Reply> = Result<T, Failure>;
+
+/// The reason why a command did not complete.
+#[derive(Debug)]
+pub(super) enum Failure {
+    Reply(ErrorReply),
+    Halt(Halt),
+}
+
+/// The store during one program. Several open collections share it.
+pub(super) struct Db<'a> {
+    store: RefCell<&'a mut dyn Store>,
+    used: Cell<usize>,
+    draws: Cell<u64>,
+}
+
+/// The type, value and expiry of a key.
+#[derive(Debug)]
+pub(super) struct Head {
+    /// `None` for a string.
+    pub(super) shape: Option<Shape>,
+    pub(super) value: Bytes,
+    /// A Unix time in milliseconds.
+    pub(super) expires_at: Option<i64>,
+}
+
+/// The expiry of a string that is written.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Expiry {
+    Never,
+    Keep,
+    /// A Unix time in milliseconds.
+    At(i64),
+}
+
+/// An open collection. A missing key is an empty collection.
+pub(super) type Open<'d> = Collection<KeyRows<'d>>;
+
+/// The rows of one key.
+pub(super) struct KeyRows<'d> {
+    db: &'d dyn Shared,
+    key: Bytes,
+    kind: Kind,
+    /// Whether the store has a head of this kind, without which it accepts no rows.
+    exists: bool,
+}
+
+/// The view of a [`Db`] that an open collection needs. It hides the lifetime of the store.
+trait Shared {
+    fn store(&self) -> RefMut<'_, dyn Store + '_>;
+    fn charge(&self, bytes: usize) -> Outcome<()>;
+}
+
+pub(super) fn fail<T>(text: impl Into<Cow<'static, str>>) -> Outcome<T> {
+    Err(ErrorReply::new(text).into())
+}
+
+impl<'a> Db<'a> {
+    pub(super) fn new(store: &'a mut dyn Store) -> Self {
+        Self {
+            store: RefCell::new(store),
+            used: Cell::new(0),
+            draws: Cell::new(0),
+        }
+    }
+
+    pub(super) fn store(&self) -> RefMut<'_, dyn Store + 'a> {
+        RefMut::map(self.store.borrow_mut(), |store| &mut **store)
+    }
+
+    /// Returns the Unix time in milliseconds.
+    pub(super) fn now(&self) -> i64 {
+        self.store().now().try_into().unwrap_or(i64::MAX)
+    }
+
+    /// Returns a random number below `bound`, which is not 0.
+    pub(super) fn random_below(&self, bound: u64) -> u64 {
+        let draw = self.draws.replace(self.draws.get() + 1);
+        xxhash_rust::xxh3::xxh3_64_with_seed(&draw.to_le_bytes(), self.store().seed()) % bound
+    }
+
+    /// Uses `bytes` of the program's budget.
+    pub(super) fn charge(&self, bytes: usize) -> Outcome<()> {
+        let used = self.used.get().saturating_add(bytes);
+        if used > BUDGET {
+            return fail(
+                "ERR the command needs more than 256 MiB of memory, so it was not applied; work \
+                 on fewer elements at once",
+            );
+        }
+        self.used.set(used);
+        Ok(())
+    }
+
+    /// Returns whether a pipeline should continue in another program.
+    pub(super) fn is_spent(&self) -> bool {
+        self.used.get() > PIPELINE_BUDGET || self.store().is_spent()
+    }
+
+    /// Checks that a string of `len` bytes can be stored.
+    pub(super) fn check_len(&self, len: u64) -> Outcome<()> {
+        check_len(&*self.store(), len)
+    }
+
+    /// Returns a copy of `value`, with zeros appended up to `len` bytes.
+    pub(super) fn padded(&self, value: &[u8], len: u64) -> Outcome<Vec<u8>> {
+        self.check_len(len)?;
+        self.charge(index(len))?;
+        let mut padded = vec![0; value.len().max(index(len))];
+        padded[..value.len()].copy_from_slice(value);
+        Ok(padded)
+    }
+
+    pub(super) fn head(&self, key: &Bytes) -> Outcome<Option<Head>> {
+        let Some(head) = self.store().get(key)? else {
+            return Ok(None);
+        };
+        let shape = (head.kind != Kind::PLAIN).then(|| Shape::of(head.kind).ok_or(Damaged));
+        Ok(Some(Head {
+            shape: shape.transpose()?,
+            value: head.value,
+            expires_at: (head.expires_at).map(|time| time.try_into().unwrap_or(i64::MAX)),
+        }))
+    }
+
+    pub(super) fn string(&self, key: &Bytes) -> Outcome<Option<Bytes>> {
+        let value = self.head(key)?.map(Head::string).transpose()?;
+        self.charge(value.as_ref().map_or(0, Bytes::len))?;
+        Ok(value)
+    }
+
+    /// Sets `key` to a string, whatever type it has.
+    pub(super) fn set_string(&self, key: &Bytes, value: Bytes, expiry: Expiry) -> Outcome<()> {
+        self.check_len(value.len() as u64)?;
+        let expires_at = match expiry {
+            Expiry::Never => None,
+            Expiry::At(time) => Some(time),
+            Expiry::Keep => match self.head(key)? {
+                // This also keeps the lease and the media type.
+                Some(Head { shape: None, .. }) => {
+                    return Ok(self.store().update(key, value).map(drop)?);
+                }
+                head => head.and_then(|head| head.expires_at),
+            },
+        };
+        let head = program::Head {
+            kind: Kind::PLAIN,
+            value,
+            expires_at: expires_at.map(unsigned),
+        };
+        Ok(self.store().put(key, head)?)
+    }
+
+    /// Sets or removes the expiry of `key`. A time that has passed deletes the key.
+    pub(super) fn set_expiry(&self, key: &Bytes, time: Option<i64>) -> Outcome<()> {
+        Ok(self.store().set_expiry(key, time.map(unsigned)).map(drop)?)
+    }
+
+    pub(super) fn delete(&self, key: &Bytes) -> Outcome<bool> {
+        Ok(self.store().delete(key)?)
+    }
+
+    pub(super) fn open(&self, key: &Bytes, shape: Shape) -> Outcome<Open<'_>> {
+        match self.head(key)? {
+            None => Ok(Collection::new(shape, self.rows(key, shape, false))),
+            Some(head) if head.shape == Some(shape) && head.value.is_empty() => fail(
+                "ERR the key is still being restored or imported; try again later, or delete it",
+            ),
+            Some(head) if head.shape == Some(shape) => {
+                let opened = Collection::open(shape, &head.value, self.rows(key, shape, true))?;
+                self.charge(head.value.len() + opened.root_memory())?;
+                Ok(opened)
+            }
+            Some(_) => Err(WRONG_TYPE.into()),
+        }
+    }
+
+    /// Replaces `key` with a new collection, or deletes it if there are no `elements`. Returns
+    /// their number.
+    pub(super) fn replace(
+        &self,
+        key: &Bytes,
+        shape: Shape,
+        elements: impl IntoIterator<Item = Element>,
+    ) -> Outcome {
+        self.delete(key)?;
+        let mut collection = Collection::new(shape, self.rows(key, shape, false));
+        collection.extend(elements)?;
+        collection.commit().and(Ok(Reply::count(collection.len())))
+    }
+
+    /// Removes up to `count` elements from the first of `keys` that exists.
+    pub(super) fn pop_first(
+        &self,
+        keys: &[Bytes],
+        shape: Shape,
+        end: End,
+        count: u64,
+    ) -> Outcome<Option<(Bytes, Vec<Element>)>> {
+        for key in keys {
+            let mut collection = self.open(key, shape)?;
+            if !collection.is_empty() {
+                let elements = collection.pop(end, count)?;
+                collection.commit_if(count > 0)?;
+                return Ok(Some((key.clone(), elements)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn rows(&self, key: &Bytes, shape: Shape, exists: bool) -> KeyRows<'_> {
+        KeyRows {
+            db: self,
+            key: key.clone(),
+            kind: shape.kind(),
+            exists,
+        }
+    }
+}
+
+impl Shared for Db<'_> {
+    fn store(&self) -> RefMut<'_, dyn Store + '_> {
+        RefMut::map(self.store.borrow_mut(), |store| {
+            &mut **store as &mut dyn Store
+        })
+    }
+
+    fn charge(&self, bytes: usize) -> Outcome<()> {
+        Db::charge(self, bytes)
+    }
+}
+
+impl Head {
+    pub(super) fn string(self) -> Result<Bytes, ErrorReply> {
+        self.shape.is_none().then_some(self.value).ok_or(WRONG_TYPE)
+    }
+}
+
+impl Open<'_> {
+    pub(super) fn all(&mut self) -> Outcome<Vec<Element>> {
+        self.range(0..self.len())
+    }
+
+    /// Like [`get`](Self::get), for a lookup that is repeated for each element of another key.
+    pub(super) fn probe(&mut self, member: &[u8]) -> Outcome<Option<Element>> {
+        self.rows().reserve(LOOKUP_COST + member.len())?;
+        self.get(member)
+    }
+
+    /// [Adds](Self::add) elements, and returns by how many the collection has grown.
+    pub(super) fn extend(&mut self, elements: impl IntoIterator<Item = Element>) -> Outcome<u64> {
+        let len = self.len();
+        for element in elements {
+            let longest = element.member.len().max(element.value.len());
+            check_len(&*self.rows().db.store(), longest as u64)?;
+            self.add(element)?;
+        }
+        Ok(self.len() - len)
+    }
+
+    /// Removes up to `count` elements, and returns them from `end` inwards.
+    pub(super) fn pop(&mut self, end: End, count: u64) -> Outcome<Vec<Element>> {
+        let ranks = match end {
+            End::First => 0..count,
+            End::Last => self.len().saturating_sub(count)..self.len(),
+        };
+        let mut elements = self.range(ranks.clone())?;
+        self.remove_range(ranks)?;
+        if end == End::Last {
+            elements.reverse();
+        }
+        Ok(elements)
+    }
+
+    /// Writes the changes to the store. An empty collection deletes its key.
+    pub(super) fn commit(&mut self) -> Outcome<()> {
+        let head = self.save()?;
+        let rows = self.rows();
+        match (head, rows.exists) {
+            (Some(head), false) => rows.create(head)?,
+            (Some(head), true) => drop(rows.db.store().update(&rows.key, head)?),
+            (None, true) => drop(rows.db.store().delete(&rows.key)?),
+            (None, false) => {}
+        }
+        Ok(())
+    }
+
+    /// Commits only if something has changed, because every write makes a `WATCH` of the key fail.
+    pub(super) fn commit_if(&mut self, has_changed: bool) -> Outcome<()> {
+        if has_changed { self.commit() } else { Ok(()) }
+    }
+}
+
+impl KeyRows<'_> {
+    fn create(&mut self, value: Bytes) -> Outcome<()> {
+        self.exists = true;
+        let head = program::Head {
+            kind: self.kind,
+            value,
+            expires_at: None,
+        };
+        Ok(self.db.store().put(&self.key, head)?)
+    }
+}
+
+impl Rows for KeyRows<'_> {
+    type Error = Failure;
+
+    fn get(&mut self, row: &[u8]) -> Outcome<Option<Bytes>> {
+        let value = self.db.store().element(&self.key, row)?;
+        self.reserve(LOOKUP_COST + value.as_ref().map_or(0, Bytes::len))?;
+        Ok(value)
+    }
+
+    fn set(&mut self, row: &[u8], value: Option<Bytes>) -> Outcome<()> {
+        if !self.exists {
+            self.create(Bytes::new())?;
+        }
+        Ok(self.db.store().set_element(&self.key, row, value)?)
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Outcome<()> {
+        self.db.charge(bytes)
+    }
+}
+
+impl Failure {
+    /// Returns the reply of the command, or the halt if it must end the whole program.
+    pub(super) fn into_reply(self) -> Result<Reply, Halt> {
+        Ok(match self {
+            Self::Reply(error) => error.into(),
+            Self::Halt(halt) => match halt.refusal()? {
+                Error::WrongKind => WRONG_TYPE.into(),
+                error => Reply::error(format!("ERR {error}")),
+            },
+        })
+    }
+}
+
+impl From<ErrorReply> for Failure {
+    fn from(error: ErrorReply) -> Self {
+        Self::Reply(error)
+    }
+}
+
+impl From<Halt> for Failure {
+    fn from(halt: Halt) -> Self {
+        Self::Halt(halt)
+    }
+}
+
+impl From<Damaged> for Failure {
+    fn from(damaged: Damaged) -> Self {
+        let text = format!("ERR {damaged}; delete the key, or restore it from a backup");
+        Self::Reply(ErrorReply::new(text))
+    }
+}
+
+fn check_len(store: &dyn Store, len: u64) -> Outcome<()> {
+    match store.value_len_max() {
+        max if len <= max as u64 => Ok(()),
+        max => fail(format!(
+            "ERR string exceeds maximum allowed size ({max} bytes)"
+        )),
+    }
+}
+
+fn unsigned(time: i64) -> u64 {
+    time.try_into().unwrap_or(0)
+}

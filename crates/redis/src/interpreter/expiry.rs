@@ -1,0 +1,97 @@
+//! The commands that read and change the expiry of a key.
+
+use bytes::Bytes;
+
+use super::db::{Db, Outcome, fail};
+use crate::command::args::{self, Keyword};
+use crate::command::{Id, Spec, quoted};
+use crate::resp::{ErrorReply, Reply};
+
+/// The meaning of a number that gives an expiry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unit {
+    Seconds,
+    Millis,
+    UnixSeconds,
+    UnixMillis,
+}
+
+impl Unit {
+    /// Returns the unit of an option of `SET` or `GETEX`.
+    pub(super) fn of_option(option: &[u8]) -> Option<Self> {
+        match option {
+            b"ex" => Some(Self::Seconds),
+            b"px" => Some(Self::Millis),
+            b"exat" => Some(Self::UnixSeconds),
+            b"pxat" => Some(Self::UnixMillis),
+            _ => None,
+        }
+    }
+
+    /// Converts `arg`, which must be at least `min`, to a Unix time in milliseconds.
+    pub(super) fn time(self, db: &Db<'_>, spec: &Spec, arg: &[u8], min: i64) -> Outcome<i64> {
+        let (factor, base) = match self {
+            Self::Seconds => (1000, db.now()),
+            Self::Millis => (1, db.now()),
+            Self::UnixSeconds => (1000, 0),
+            Self::UnixMillis => (1, 0),
+        };
+        let number = Some(args::integer(arg)?).filter(|&number| number >= min);
+        let time = number.and_then(|number| number.checked_mul(factor)?.checked_add(base));
+        let error = || format!("ERR invalid expire time in '{}' command", spec.name);
+        Ok(time.ok_or_else(|| ErrorReply::new(error()))?)
+    }
+}
+
+/// Runs `EXPIRE` or one of its variants.
+pub(super) fn expire(db: &Db<'_>, spec: &Spec, args: &[Bytes], unit: Unit) -> Outcome {
+    let [mut nx, mut xx, mut gt, mut lt] = [false; 4];
+    for option in &args[3..] {
+        match &*Keyword::new(option) {
+            b"nx" => nx = true,
+            b"xx" => xx = true,
+            b"gt" => gt = true,
+            b"lt" => lt = true,
+            _ => return fail(format!("ERR Unsupported option {}", quoted(option, 128))),
+        }
+    }
+    if nx && (xx || gt || lt) {
+        return fail("ERR NX and XX, GT or LT options at the same time are not compatible");
+    }
+    if gt && lt {
+        return fail("ERR GT and LT options at the same time are not compatible");
+    }
+    let time = unit.time(db, spec, &args[2], i64::MIN)?;
+    let applies = db
+        .head(&args[1])?
+        .is_some_and(|head| match head.expires_at {
+            None => !xx && !gt,
+            Some(old) => !(nx || (gt && time <= old) || (lt && time >= old)),
+        });
+    if applies {
+        db.set_expiry(&args[1], Some(time))?;
+    }
+    Ok(applies.into())
+}
+
+pub(super) fn persist(db: &Db<'_>, key: &Bytes) -> Outcome {
+    let expires = db.head(key)?.is_some_and(|head| head.expires_at.is_some());
+    if expires {
+        db.set_expiry(key, None)?;
+    }
+    Ok(expires.into())
+}
+
+/// Runs `TTL`, `PTTL`, `EXPIRETIME` or `PEXPIRETIME`.
+pub(super) fn report(db: &Db<'_>, id: Id, key: &Bytes) -> Outcome {
+    let seconds = |millis: i64| millis / 1000 + i64::from(millis % 1000 >= 500);
+    let expires_at = db.head(key)?.map(|head| head.expires_at);
+    Ok(Reply::Integer(match (expires_at, id) {
+        (None, _) => -2,
+        (Some(None), _) => -1,
+        (Some(Some(time)), Id::Ttl) => seconds((time - db.now()).max(0)),
+        (Some(Some(time)), Id::PTtl) => (time - db.now()).max(0),
+        (Some(Some(time)), Id::ExpireTime) => seconds(time),
+        (Some(Some(time)), _) => time,
+    }))
+}

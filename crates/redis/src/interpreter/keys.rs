@@ -1,0 +1,171 @@
+//! The commands for keys of any type, and for the whole database.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use ringwood_strong::model::KeyRange;
+
+use super::db::{Db, Expiry, Head, Outcome, fail};
+use super::expiry::{self, Unit};
+use super::numbers::index;
+use super::sort;
+use crate::collection::Shape;
+use crate::command::args::{self, Keyword, Options, SYNTAX};
+use crate::command::{Glob, Id, Spec};
+use crate::resp::Reply;
+
+/// `RANDOMKEY` makes this many seeks, and reads this many keys after each.
+const RANDOM_STEPS: usize = 16;
+
+pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
+    let count = |test: &dyn Fn(&Bytes) -> Outcome<bool>| {
+        let flags = args[1..].iter().map(|key| test(key).map(i64::from));
+        flags.sum::<Outcome<_>>().map(Reply::Integer)
+    };
+    match spec.id {
+        Id::Del | Id::Unlink => count(&|key| db.delete(key)),
+        Id::Exists | Id::Touch => count(&|key| Ok(db.head(key)?.is_some())),
+        Id::Type => Ok(Reply::Status(match db.head(&args[1])? {
+            Some(head) => head.shape.map_or("string", Shape::name),
+            None => "none",
+        })),
+        Id::Rename | Id::RenameNx => rename(db, &args[1], &args[2], spec.id == Id::Rename),
+        Id::Copy => copy(db, &args[1], &args[2], Options(&args[3..])),
+        Id::Expire => expiry::expire(db, spec, args, Unit::Seconds),
+        Id::PExpire => expiry::expire(db, spec, args, Unit::Millis),
+        Id::ExpireAt => expiry::expire(db, spec, args, Unit::UnixSeconds),
+        Id::PExpireAt => expiry::expire(db, spec, args, Unit::UnixMillis),
+        Id::Persist => expiry::persist(db, &args[1]),
+        Id::Ttl | Id::PTtl | Id::ExpireTime | Id::PExpireTime => {
+            expiry::report(db, spec.id, &args[1])
+        }
+        Id::Sort | Id::SortRo => sort::run(db, spec, args),
+        Id::Keys => matching(db, &Glob::new(&args[1])?),
+        Id::RandomKey => random(db),
+        Id::DbSize => Ok(Reply::count(db.store().key_count()?)),
+        Id::FlushDb => match args.get(1).map(|mode| Keyword::new(mode)).as_deref() {
+            None | Some(b"sync" | b"async") if args.len() <= 2 => {
+                db.store().clear()?;
+                Ok(Reply::OK)
+            }
+            _ => Err(SYNTAX.into()),
+        },
+        Id::ObjectEncoding => encoding(db, &args[2]),
+        Id::MemoryUsage => usage(db, &args[2], Options(&args[3..])),
+        _ => super::misplaced(spec),
+    }
+}
+
+fn rename(db: &Db<'_>, from: &Bytes, to: &Bytes, replaces: bool) -> Outcome {
+    if db.head(from)?.is_none() {
+        return fail("ERR no such key");
+    }
+    let moves = from != to && (replaces || db.head(to)?.is_none());
+    if moves {
+        db.store().rename(from, to)?;
+    }
+    Ok(if replaces { Reply::OK } else { moves.into() })
+}
+
+fn copy(db: &Db<'_>, from: &Bytes, to: &Bytes, mut options: Options<'_>) -> Outcome {
+    let mut replaces = false;
+    while let Some(option) = options.keyword() {
+        match &*option {
+            b"replace" => replaces = true,
+            b"db" => return fail("ERR Ringwood does not support COPY between databases"),
+            _ => return Err(SYNTAX.into()),
+        }
+    }
+    if from == to {
+        return fail("ERR source and destination objects are the same");
+    }
+    let Some(head) = db.head(from)? else {
+        return Ok(false.into());
+    };
+    if !replaces && db.head(to)?.is_some() {
+        return Ok(false.into());
+    }
+    match head.shape {
+        None => db.set_string(to, head.value, Expiry::Never)?,
+        Some(shape) => drop(db.replace(to, shape, db.open(from, shape)?.all()?)?),
+    }
+    if head.expires_at.is_some() {
+        db.set_expiry(to, head.expires_at)?;
+    }
+    Ok(true.into())
+}
+
+fn matching(db: &Db<'_>, pattern: &Glob) -> Outcome {
+    let range = KeyRange::prefix(Bytes::copy_from_slice(pattern.prefix()));
+    let (mut keys, mut charged) = (Vec::new(), Ok(()));
+    db.store().keys(&range, &mut |key, _| {
+        charged = db.charge(key.len() + size_of::<Reply>());
+        if charged.is_err() {
+            return ControlFlow::Break(());
+        }
+        if pattern.matches(key) {
+            keys.push(Bytes::copy_from_slice(key).into());
+        }
+        ControlFlow::Continue(())
+    })?;
+    charged.and(Ok(Reply::Array(keys)))
+}
+
+/// Keys have no ranks, so this takes a random walk: it picks one of a few keys, and seeks to a
+/// prefix of that key with a slightly larger last byte.
+fn random(db: &Db<'_>) -> Outcome {
+    let below = |bound: usize| index(db.random_below(bound as u64));
+    let (mut range, mut chosen) = (KeyRange::ALL, None);
+    for _ in 0..RANDOM_STEPS {
+        let mut keys = Vec::new();
+        db.store().keys(&range, &mut |key, _| {
+            keys.push(key.to_vec());
+            match keys.len() {
+                RANDOM_STEPS => ControlFlow::Break(()),
+                _ => ControlFlow::Continue(()),
+            }
+        })?;
+        if !keys.is_empty() {
+            chosen = Some(keys.swap_remove(below(keys.len())));
+        }
+        let Some(key) = &chosen else { break };
+        let mut start = key[..below(key.len() + 1)].to_vec();
+        if let Some(last) = start.last_mut() {
+            *last = last.saturating_add(u8::try_from(below(10)).unwrap_or(0));
+        }
+        range.start = start.into();
+    }
+    Ok(chosen.map(Bytes::from).into())
+}
+
+/// Returns the encoding that Redis typically has for a key of this type and size.
+fn encoding(db: &Db<'_>, key: &Bytes) -> Outcome {
+    let Some(Head { shape, value, .. }) = db.head(key)? else {
+        return Ok(Reply::Null);
+    };
+    Ok(Reply::bulk(match shape {
+        None if args::integer(&value).is_ok() => "int",
+        None if value.len() <= 44 => "embstr",
+        None => "raw",
+        Some(shape) if db.open(key, shape)?.len() <= 128 => "listpack",
+        Some(Shape::Hash | Shape::Set) => "hashtable",
+        Some(Shape::List) => "quicklist",
+        Some(Shape::SortedSet) => "skiplist",
+    }))
+}
+
+fn usage(db: &Db<'_>, key: &Bytes, mut options: Options<'_>) -> Outcome {
+    while let Some(option) = options.keyword() {
+        if *option != *b"samples" || args::integer(options.value()?)? < 0 {
+            return Err(SYNTAX.into());
+        }
+    }
+    let Some(head) = db.head(key)? else {
+        return Ok(Reply::Null);
+    };
+    let mut size = (key.len() + head.value.len()) as u64;
+    if let Some(shape) = head.shape {
+        size += db.open(key, shape)?.estimate_rows_len()?;
+    }
+    Ok(Reply::count(size))
+}

@@ -1,0 +1,228 @@
+//! Tests of what the differential test cannot compare: time, limits, programs and differences.
+
+use ringwood_strong::model::{Kind, ShardId};
+use ringwood_strong::program::{Head, MemoryStore};
+
+use super::*;
+use crate::program::pack;
+use crate::resp::Protocol;
+
+fn parse(line: &str) -> Command {
+    Command::parse(line.split(' ').map(|arg| arg.to_owned().into()).collect()).unwrap()
+}
+
+/// Runs `lines` as one program, and returns the replies in RESP2 with spaces for line breaks.
+fn run(store: &mut MemoryStore, batch: Batch, lines: &[&str]) -> Vec<String> {
+    let commands: Vec<_> = lines.iter().map(|line| parse(line)).collect();
+    let program = pack(ShardId::default(), &commands, Protocol::Resp2, batch);
+    let text = |reply: &Bytes| {
+        String::from_utf8_lossy(reply)
+            .trim_end()
+            .replace("\r\n", " ")
+    };
+    Redis
+        .run(&program.code, store)
+        .unwrap()
+        .iter()
+        .map(text)
+        .collect()
+}
+
+/// Checks the start of the reply of each command.
+#[track_caller]
+fn check(store: &mut MemoryStore, steps: &[(&str, &str)]) {
+    for (line, expected) in steps {
+        let reply = run(store, Batch::Pipeline, &[line]).remove(0);
+        assert!(reply.starts_with(expected), "{line}: {reply:.200}");
+    }
+}
+
+#[test]
+fn every_data_command_is_implemented_and_survives_odd_arguments() {
+    let data = |spec: &&Spec| matches!(spec.scope, Scope::Keys | Scope::Database);
+    for spec in Spec::supported().filter(data) {
+        for arg in [
+            "1",
+            "0",
+            "-1",
+            "",
+            "9223372036854775807",
+            "-9223372036854775808",
+        ] {
+            for len in 0..7 {
+                let mut args: Vec<Bytes> = spec.name.split('|').map(Bytes::from).collect();
+                args.extend(std::iter::repeat_n(Bytes::from(arg), len));
+                let Ok(command) = Command::parse(args) else {
+                    continue;
+                };
+                assert!(command.keys().count() <= len);
+                assert_eq!(command.blocking().is_some(), spec.blocks());
+                let reply = execute(&mut MemoryStore::new(1), &command).unwrap();
+                assert_ne!(
+                    Some(reply),
+                    misplaced(spec).or_else(Failure::into_reply).ok()
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn keys_of_a_command_are_found_at_all_kinds_of_positions() {
+    for (line, keys) in [
+        ("mset a 1 b 2", &["a", "b"][..]),
+        ("blpop a b 0", &["a", "b"]),
+        ("zunionstore d 2 a b weights 1 2", &["d", "a", "b"]),
+        ("lmpop 9 a left", &[]),
+        ("sort a get store store d", &["a", "d"]),
+        ("OBJECT Encoding a", &["a"]),
+    ] {
+        assert_eq!(
+            parse(line).keys().cloned().collect::<Vec<_>>(),
+            keys,
+            "{line}"
+        );
+    }
+}
+
+#[test]
+fn changes_keep_the_expiry_and_replacements_drop_it() {
+    let store = &mut MemoryStore::new(1_000);
+    check(
+        store,
+        &[
+            ("set n 1 px 1500", "+OK"),
+            ("incr n", ":2"),
+            ("ttl n", ":2"),
+        ],
+    );
+    check(
+        store,
+        &[
+            ("rpush l a", ":1"),
+            ("pexpire l 900", ":1"),
+            ("rpush l b", ":2"),
+        ],
+    );
+    check(
+        store,
+        &[
+            ("copy l m", ":1"),
+            ("sort l alpha store l", ":2"),
+            ("pttl l", ":-1"),
+        ],
+    );
+    store.set_time(1_900);
+    check(
+        store,
+        &[
+            ("exists m", ":0"),
+            ("pttl n", ":600"),
+            ("expire n -1", ":1"),
+        ],
+    );
+    check(store, &[("keys *", "*1 $1 l")]);
+}
+
+#[test]
+fn decimal_sums_have_no_binary_rounding() {
+    let steps = [
+        ("incrbyfloat f 0.1", "$3 0.1"),
+        ("incrbyfloat f .2", "$3 0.3"),
+        ("incrbyfloat f -5e3", "$7 -4999.7"),
+        ("incrbyfloat f 4999.7", "$1 0"),
+        ("incrbyfloat f 1e21", "$22 1000000000000000000000"),
+    ];
+    check(&mut MemoryStore::new(1), &steps);
+}
+
+#[test]
+fn interpreter_1_failed_command_changes_nothing_and_the_others_run() {
+    let store = &mut MemoryStore::new(1);
+    store.value_len_max = 4;
+    let lines = [
+        "set a 1",
+        "mset a 2 b 12345",
+        "lpush a x",
+        "set  x",
+        "mget a b",
+    ];
+    let replies = run(store, Batch::Transaction, &lines);
+    assert_eq!(
+        replies[1],
+        "-ERR string exceeds maximum allowed size (4 bytes)"
+    );
+    assert!(replies[2].starts_with("-WRONGTYPE") && replies[3].starts_with("-ERR"));
+    assert_eq!(replies[4], "*2 $1 1 $-1");
+}
+
+#[test]
+fn interpreter_2_huge_requests_are_refused_and_large_ones_work() {
+    let store = &mut MemoryStore::new(1);
+    let members: Vec<_> = (0..100_000).map(|n| n.to_string()).collect();
+    check(
+        store,
+        &[(&format!("rpush l {}", members.join(" ")), ":100000")],
+    );
+    let steps = [
+        ("lrange l 0 -1", "*100000 $1 0 $1 1"),
+        ("setrange s 9223372036854775807 x", "-ERR string exceeds"),
+        ("setbit s 4294967295 1", "-ERR string exceeds"),
+        ("sadd t a", ":1"),
+        (
+            "srandmember t -9999999999",
+            "-ERR the command needs more than",
+        ),
+        ("setrange s 6000000 x", ":6000001"),
+        ("lcs s s", "-ERR the product"),
+        ("mget s s s", "-ERR"),
+    ];
+    check(store, &steps);
+    let lines = ["get s", "get s", "getdel s", "exists s"];
+    assert_eq!(run(store, Batch::Pipeline, &lines).len(), 2);
+    let replies = run(store, Batch::Transaction, &lines);
+    assert!(replies[2].starts_with("-ERR") && replies[3] == ":1");
+}
+
+#[test]
+fn damaged_collection_gives_an_error_and_can_be_deleted() {
+    let store = &mut MemoryStore::new(1);
+    let head = Head {
+        kind: Kind(1),
+        value: "junk".into(),
+        expires_at: None,
+    };
+    store.put(&"h".into(), head).unwrap();
+    check(
+        store,
+        &[("hget h a", "-ERR the head or a row"), ("del h", ":1")],
+    );
+}
+
+#[test]
+fn malformed_code_is_refused() {
+    for header in [
+        &b""[..],
+        b"\x02\x02\0\x01",
+        b"\x01\x02\0\x02",
+        b"\x01\x02\0",
+    ] {
+        let code = [Bytes::from(header), Bytes::from("dbsize")];
+        assert!(Redis.run(&code, &mut MemoryStore::new(1)).is_err());
+    }
+}
+
+#[test]
+fn keys_can_be_inspected_and_flushed() {
+    let steps = [
+        ("randomkey", "$-1"),
+        ("set a 12", "+OK"),
+        ("object encoding a", "$3 int"),
+        ("memory usage a samples 0", ":3"),
+        ("randomkey", "$1 a"),
+        ("flushdb now", "-ERR syntax"),
+        ("flushdb async", "+OK"),
+        ("dbsize", ":0"),
+    ];
+    check(&mut MemoryStore::new(1), &steps);
+}
