@@ -18,6 +18,7 @@ mod mutants;
 mod package;
 mod probe;
 mod process;
+mod redis_test;
 mod release;
 mod scale;
 mod screens;
@@ -78,6 +79,8 @@ enum Chore {
     RingTest(system::ring_test::Arguments),
     /// Inject the faults of the ring test while clients transfer, compare-and-set and watch.
     StrongTest(system::ring_test::strong::Arguments),
+    /// Send random commands to Ringwood and to Valkey, and compare the replies.
+    RedisTest(redis_test::Arguments),
     /// Move a shard ten times the memory budget, time failovers, and measure 1,024 idle shards.
     ShardTest(system::shard_test::Arguments),
     /// Upgrade a cluster of the latest release to this build, one node at a time, under load.
@@ -136,6 +139,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::KillTest(arguments) => system::kill_test::run(&root(), &arguments),
         Chore::RingTest(arguments) => system::ring_test::run(&root(), &arguments),
         Chore::StrongTest(arguments) => system::ring_test::strong::run(&root(), &arguments),
+        Chore::RedisTest(arguments) => redis_test::run(&root(), &arguments),
         Chore::ShardTest(arguments) => system::shard_test::run(&root(), &arguments),
         Chore::TreeTest(arguments) => system::tree_test::run(&root(), &arguments),
         Chore::HealTest(arguments) => system::heal_test::run(&root(), &arguments),

@@ -3,6 +3,7 @@
 //! The demo can already kill nodes and partition the network. Using it also tests its commands.
 
 use std::fs::{self, File};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -28,11 +29,22 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Starts a cluster of `count` nodes.
     pub(crate) fn start(binary: &Path, directory: &Path, count: u16) -> Result<Self> {
-        let base_port = process::free_ports(PORTS)?;
+        Self::start_with(binary, directory, count, false)
+    }
+
+    /// Like [`Self::start`], optionally with Redis listeners.
+    pub(crate) fn start_with(
+        binary: &Path,
+        directory: &Path,
+        count: u16,
+        has_resp: bool,
+    ) -> Result<Self> {
+        let base_port = process::free_ports(PORTS + if has_resp { count + 1 } else { 0 })?;
         let log = File::create(directory.join("demo.log"))?;
         let demo = Command::new(binary)
             .args(["demo", "--nodes", &count.to_string()])
             .args(["--base-port", &base_port.to_string()])
+            .args(has_resp.then_some("--resp"))
             .arg("--dir")
             .arg(directory)
             .stdout(log.try_clone()?)
@@ -64,6 +76,11 @@ impl Nodes {
 
     pub(crate) fn urls(&self) -> &Urls {
         &self.urls
+    }
+
+    /// Returns the address of the first node's Redis listener.
+    pub(crate) fn resp_address(&self) -> SocketAddr {
+        SocketAddr::from(([127, 0, 0, 1], self.base_port + PORTS + 1))
     }
 
     pub(crate) fn names(&self) -> &[String] {

@@ -1,0 +1,234 @@
+//! `cargo xtask redis-test`: sends the same seeded random commands to Ringwood and to Valkey, and
+//! compares the replies.
+//!
+//! Commands go out in pipelined batches, which alternate between RESP2 and RESP3. After each batch
+//! the test checks one random choice and one scan. A failure prints the first difference, with the
+//! latest commands that named the same keys. Redis 7.2 can take the place of Valkey.
+
+mod compare;
+mod connection;
+mod generate;
+mod unspecified;
+
+use std::fmt::Write;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use serde_json::json;
+
+use self::connection::{Connection, Value};
+use self::generate::Generator;
+use crate::server::Server;
+use crate::system::ring_test::Nodes;
+use crate::{binary, http, process};
+
+/// The number of commands in a batch.
+const BATCH_LEN: usize = 200;
+
+/// The number of earlier commands that a failure shows.
+const HISTORY_LEN: usize = 25;
+
+/// The namespace that the test creates if it needs several shards.
+const SHARDED: &str = "sharded";
+
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// Number of commands.
+    #[arg(long, default_value_t = 200_000)]
+    commands: usize,
+    /// Seed of the commands.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Number of shards of the namespace, a power of two.
+    #[arg(long, default_value_t = 1)]
+    shards: u32,
+    /// Number of nodes.
+    #[arg(long, default_value_t = 1)]
+    nodes: u16,
+    /// The reference server: Valkey, or Redis 7.2.
+    #[arg(long, default_value = "valkey-server")]
+    valkey: PathBuf,
+    /// Test this binary instead of building one.
+    #[arg(long)]
+    binary: Option<PathBuf>,
+    /// Cargo profile of the binary.
+    #[arg(long, default_value = "release")]
+    profile: String,
+}
+
+/// The reference server, which is killed when this is dropped.
+struct Reference(Child);
+
+/// The connections to both servers, and the commands that they have received.
+struct Comparison {
+    ours: Connection,
+    theirs: Connection,
+    is_valkey: bool,
+    history: Vec<Vec<String>>,
+}
+
+pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
+    let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
+    let directory = tempfile::tempdir()?;
+    let (_reference, mut theirs) = Reference::start(&arguments.valkey, directory.path())?;
+    // The guards keep the processes running.
+    let (_server, _nodes, url, address) = if arguments.nodes == 1 {
+        let address = process::free_address()?;
+        let settings = [format!("resp_listen={address}")];
+        let server = Server::start_with(&binary, directory.path(), &settings)?;
+        let url = server.url().to_owned();
+        (Some(server), None, url, address)
+    } else {
+        let nodes = Nodes::start_with(&binary, directory.path(), arguments.nodes, true)?;
+        let (url, address) = (nodes.urls().get().remove(0), nodes.resp_address());
+        (None, Some(nodes), url, address)
+    };
+    let mut ours = connect(address)?;
+    if arguments.shards > 1 {
+        let policy = json!({ "mode": "strong", "shards": arguments.shards });
+        let namespace = json!({ "name": SHARDED, "policy": policy }).to_string();
+        let created = http::agent()
+            .post(format!("{url}/v1/namespaces"))
+            .send(namespace)?;
+        ensure!(
+            created.status().is_success(),
+            "cannot create the namespace: {created:?}"
+        );
+        let selected = ours.call(&["select", SHARDED])?;
+        ensure!(
+            !selected.is_error(),
+            "cannot select the namespace: {selected:?}"
+        );
+    }
+    let mut comparison = Comparison {
+        is_valkey: theirs
+            .call(&["info", "server"])?
+            .text()
+            .contains("valkey_version"),
+        ours,
+        theirs,
+        history: Vec::new(),
+    };
+    let seed = arguments.seed;
+    (comparison.run(seed, arguments.commands)).with_context(|| format!("seed {seed}"))?;
+    process::check_no_panic(directory.path())?;
+    println!(
+        "{} commands with seed {seed}: no difference",
+        comparison.history.len()
+    );
+    Ok(())
+}
+
+impl Comparison {
+    fn run(&mut self, seed: u64, commands: usize) -> Result<()> {
+        let mut random = Generator::new(seed);
+        while self.history.len() < commands {
+            let hello = random.fill("hello 2|3");
+            for server in [&mut self.ours, &mut self.theirs] {
+                ensure!(!server.call(&hello)?.is_error(), "{hello:?} failed");
+            }
+            let mut batch = random.batch(BATCH_LEN);
+            if random.below(100) == 0 {
+                batch.push(random.fill("flushdb [sync|async]"));
+            }
+            self.compare(batch)?;
+            unspecified::check(&mut random, &mut self.ours, &mut self.theirs)?;
+        }
+        Ok(())
+    }
+
+    fn compare(&mut self, batch: Vec<Vec<String>>) -> Result<()> {
+        let (ours, theirs) = (self.ours.pipeline(&batch)?, self.theirs.pipeline(&batch)?);
+        let mut queued = Vec::new();
+        for (command, (ours, theirs)) in batch.into_iter().zip(ours.iter().zip(&theirs)) {
+            let len = theirs.items().len();
+            if command == ["exec"] && len > 0 && len == ours.items().len() {
+                for (command, at) in queued.drain(..).zip(0..len) {
+                    self.check(command, &ours.items()[at], &theirs.items()[at])?;
+                }
+            } else if command == ["multi"] {
+                queued.clear();
+            } else if *theirs == Value::Line(b'+', "QUEUED".to_owned()) && ours == theirs {
+                queued.push(command);
+            } else {
+                self.check(command, ours, theirs)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check(&mut self, command: Vec<String>, ours: &Value, theirs: &Value) -> Result<()> {
+        if compare::agrees(&command, ours, theirs)
+            || (self.is_valkey && compare::is_valkey_change(&command, ours, theirs))
+        {
+            self.history.push(command);
+            return Ok(());
+        }
+        let is_related = |earlier: &&Vec<String>| {
+            let shares_key = |arg: &String| generate::is_key(arg) && earlier.contains(arg);
+            command == ["exec"] || command.iter().any(shares_key)
+        };
+        let related: Vec<_> = self
+            .history
+            .iter()
+            .rev()
+            .filter(is_related)
+            .take(HISTORY_LEN)
+            .collect();
+        let mut history = String::new();
+        for earlier in related.iter().rev() {
+            writeln!(history, "  {:.200}", format!("{earlier:?}"))?;
+        }
+        bail!(
+            "command {} differs: {:.2000}\nRingwood:  {:.2000}\nreference: {:.2000}\nafter:\n{history}",
+            self.history.len(),
+            format!("{command:?}"),
+            format!("{ours:?}"),
+            format!("{theirs:?}"),
+        )
+    }
+}
+
+impl Reference {
+    fn start(binary: &Path, directory: &Path) -> Result<(Self, Connection)> {
+        let address = process::free_address()?;
+        let child = Command::new(binary)
+            .args(["--bind", "127.0.0.1", "--port", &address.port().to_string()])
+            .args(["--save", "", "--dir"])
+            .arg(directory)
+            // `SORT ALPHA` follows the locale.
+            .env("LC_ALL", "C")
+            .stdout(Stdio::null())
+            .spawn();
+        let advice = || {
+            format!(
+                "cannot start {}; install Valkey or pass --valkey",
+                binary.display()
+            )
+        };
+        Ok((Self(child.with_context(advice)?), connect(address)?))
+    }
+}
+
+impl Drop for Reference {
+    fn drop(&mut self) {
+        // The process may already have exited, so ignore errors.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Connects to a server that may still be starting.
+fn connect(address: SocketAddr) -> Result<Connection> {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        match Connection::open(address) {
+            Err(_) if Instant::now() < deadline => thread::sleep(Duration::from_millis(20)),
+            result => return result.with_context(|| format!("no server listens on {address}")),
+        }
+    }
+}
