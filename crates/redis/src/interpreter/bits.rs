@@ -176,10 +176,10 @@ impl Field {
     fn parse(options: &[Bytes]) -> Outcome<Vec<Self>> {
         let (mut options, mut overflow, mut fields) = (Options(options), Overflow::Wrap, vec![]);
         while let Some(operation) = options.keyword() {
-            let (values, change): (_, Option<fn(i64) -> Change>) = match &*operation {
+            let (values, change) = match &*operation {
                 b"get" => (options.values(2)?, None),
-                b"set" => (options.values(3)?, Some(Change::Set)),
-                b"incrby" => (options.values(3)?, Some(Change::Add)),
+                b"set" => (options.values(3)?, Some(Change::Set as fn(_) -> _)),
+                b"incrby" => (options.values(3)?, Some(Change::Add as fn(_) -> _)),
                 b"overflow" => {
                     overflow = match &*Keyword::new(options.value()?) {
                         b"wrap" => Overflow::Wrap,

@@ -54,12 +54,18 @@ impl By {
     }
 
     fn parse(self, min: &[u8], max: &[u8]) -> Outcome<Bounds> {
-        let (cut, error): (fn(&[u8], bool) -> Option<Cut>, _) = match self {
+        let (cuts, error) = match self {
             Self::Rank => return Ok(Bounds::Ranks(args::integer(min)?, args::integer(max)?)),
-            Self::Score => (Cut::of_score, "ERR min or max is not a float"),
-            Self::Name => (Cut::of_name, "ERR min or max not valid string range item"),
+            Self::Score => (
+                (Cut::of_score(min, false), Cut::of_score(max, true)),
+                "ERR min or max is not a float",
+            ),
+            Self::Name => (
+                (Cut::of_name(min, false), Cut::of_name(max, true)),
+                "ERR min or max not valid string range item",
+            ),
         };
-        match (cut(min, false), cut(max, true)) {
+        match cuts {
             (Some(min), Some(max)) => Ok(Bounds::Cuts(min, max)),
             _ => fail(error),
         }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use ringwood_lsm::Ticket;
 use ringwood_node::{Node, Strong};
 use ringwood_protocol::Time;
+use ringwood_redis::interpreter::Redis;
 use ringwood_strong::client::Outcome;
 use ringwood_strong::driver::{ClientId, Effect, Input, JobResult, Settings};
 use ringwood_strong::group::DirectReads;
@@ -81,7 +82,9 @@ impl Task {
         let mut pause = RESTART_PAUSE_MIN;
         loop {
             let began = Instant::now();
-            let mut strong = Strong::new(&node, Settings::default());
+            let mut settings = Settings::default();
+            settings.group.interpreter = &Redis;
+            let mut strong = Strong::new(&node, settings);
             strong.offer_reads(direct_reads.clone());
             let Err(end) = self.drive(strong).await;
             if end == End::Closed {
