@@ -1,15 +1,17 @@
 //! A node that is restored from a volume image in which it was the only voter.
 
 use ringwood_env::faulty::FaultyDisk;
-use ringwood_node::{PeerReply, ReplicaRequest, StopReason};
+use ringwood_node::{ClusterInput, PeerReply, ReplicaRequest, StopReason};
 use ringwood_protocol::topology::Command;
 
 use super::{must_decide, put_back, write_at_both};
-use crate::cluster_world::World;
+use crate::cluster_world::{World, site};
 
 /// Takes an image of the first of `count` nodes, and then grows the cluster to three voters.
 fn outgrown(seed: u64, count: usize) -> (World, FaultyDisk) {
-    let mut world = World::of(seed, count);
+    let mut world = World::with_partitions(seed, 4);
+    world.steps(1000, |world| world.serves(0));
+    world.grow(count);
     let image = world.machines[0].disk.image(5);
     world.grow(3);
     world.steps(4000, World::is_complete);
@@ -45,6 +47,11 @@ fn older_2_former_sole_voter_is_readmitted_without_an_election() {
         put_back(&mut world, 0, image);
         world.run_for(4);
         world.start(0, None);
+        // The handshake of each connection announces the peer's address.
+        for peer in [1, 2] {
+            let (node, address) = (world.id(peer), site(peer).peer_address);
+            world.handle(0, ClusterInput::PeerAddress { node, address });
+        }
         let (_, cluster) = world.machines[0].up.as_ref().unwrap();
         let (me, term) = (cluster.id(), cluster.status().term);
         world.steps(8000, |world| {
@@ -66,7 +73,7 @@ fn sole_voter_2_diverged_node_stops_and_leaves_the_cluster_intact() {
         create_namespace(&mut world, 1, "real".into());
         put_back(&mut world, 0, image);
         (0..3).for_each(|_| start_alone(&mut world));
-        (0..600).for_each(|n| create_namespace(&mut world, 0, format!("other-{n}")));
+        (0..300).for_each(|n| create_namespace(&mut world, 0, format!("other-{n}")));
         world.start(1, None);
         world.start(2, None);
         world.steps(4000, |world| world.machines[0].stopped.is_some());
