@@ -28,6 +28,7 @@ pub mod bootstrap;
 mod checks;
 mod client;
 mod history;
+mod interpreter;
 mod kept;
 mod layout;
 mod lifetimes;

@@ -6,10 +6,12 @@
 //! [`History`], which is checked at the end of the run.
 //!
 //! - `transactions`, `expiry`, `leases` and `watches` are the clients.
+//! - `collections` has the transactions that run programs.
 //! - `requests` sends the requests that several clients share, and records their results.
 //! - `keys` names the keys, and `history` tracks their versions.
 //! - `serializability` searches the history for a cycle.
 
+mod collections;
 mod expiry;
 mod history;
 mod keys;
@@ -84,6 +86,9 @@ impl Workload {
         (0..mix.lockers).for_each(|_| workload.spawn(leases::run));
         (0..mix.watchers).for_each(|_| workload.spawn(watches::run));
         workload.spawn(requests::read_final_state);
+        if mix.programs > 0.0 {
+            workload.spawn(collections::read_final_state);
+        }
         workload
     }
 

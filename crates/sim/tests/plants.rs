@@ -119,6 +119,8 @@ fn bugs_in_strong_namespaces_are_detected() {
         (Strong::ResumeGoesBackwards, &[33], 30, 0),
         (Strong::EventLostAtFloor, &[33], 30, 0),
         (Strong::SlowWatcherLosesEvents, &[33], 30, 0),
+        (Strong::ElementsSurviveHead, &[30], 30, 0),
+        (Strong::DeletionUnnoticed, &[17], 30, 0),
     ];
     assert_detected(Plant::Strong, cases);
 }

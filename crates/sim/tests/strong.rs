@@ -20,6 +20,7 @@ fn histories_are_strictly_serializable_under_all_faults() {
     if seeds >= 40 {
         // The runs must reach the situations that they are meant to test.
         assert!(reached(|counts| counts.cross_shard.min(counts.cuts)));
+        assert!(reached(|counts| counts.programs));
         assert!(reached(|counts| counts.unknown.min(counts.replayed)));
         assert!(reached(|counts| counts.expired) && reached(|counts| counts.locks));
         assert!(reached(|counts| counts.events.min(counts.compacted)));

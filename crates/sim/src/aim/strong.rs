@@ -29,6 +29,7 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
         watchers: 0,
         pause_max: 30 * MILLI,
         idempotent: 0.5,
+        programs: 0.0,
         leader_fault_every: 0,
         leader_fault: None,
         has_stubborn_node: false,
@@ -68,6 +69,9 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
         }
         Bug::EventLostAtFloor => {
             (strong.history_seconds, strong.tiny_limits, strong.watchers) = (0, true, 2);
+        }
+        Bug::ElementsSurviveHead | Bug::DeletionUnnoticed => {
+            (strong.programs, mix.faults_for) = (1.0, 2 * SECOND);
         }
         _ => return Mix::draw(seed).with_strong(),
     }

@@ -9,6 +9,7 @@ use ringwood_env::SeededRandom;
 use ringwood_strong::driver::Settings;
 
 use super::Mix;
+use crate::interpreter::ListInterpreter;
 use crate::queue::{MILLI, Moment, SECOND};
 
 /// The strong namespace of a run, its clients, and the faults that concern only its shards.
@@ -34,6 +35,8 @@ pub struct StrongMix {
     pub pause_max: Moment,
     /// Probability that a write has an idempotency key.
     pub idempotent: f64,
+    /// The share of transactions that run programs on collections.
+    pub programs: f64,
     /// Mean time between faults that strike the leader of a shard; 0 for none.
     pub leader_fault_every: Moment,
     /// The only fault that strikes leaders. `None` draws among all.
@@ -109,6 +112,7 @@ impl Mix {
             forces_generation: random.chance(0.2),
             has_stubborn_node: random.chance(0.25),
             rolls_back_founder: members >= 3 && random.chance(0.3),
+            programs: *random.pick(&[0.0, 0.3, 0.6]),
         };
         Self {
             strong: Some(strong),
@@ -134,6 +138,7 @@ impl StrongMix {
     /// Returns the settings of the driver of the node with the index `member`.
     pub(crate) fn settings(&self, member: usize) -> Settings {
         let mut settings = Settings::default();
+        settings.group.interpreter = &ListInterpreter;
         if self.has_stubborn_node && member == 0 {
             settings.group.election *= 5;
         }

@@ -40,6 +40,8 @@ pub struct Counts {
     pub committed: u64,
     /// Those of them that spanned several shards.
     pub cross_shard: u64,
+    /// Programs that wrote a collection and were acknowledged.
+    pub programs: u64,
     /// Transactions whose outcome stayed unknown to the client.
     pub unknown: u64,
     /// Responses that replayed the result of an earlier request.
@@ -65,6 +67,7 @@ pub(super) struct Write {
     pub(super) assumes: Vec<(Key, u64)>,
     /// The lists to which it appends its id, with the versions that this creates.
     pub(super) appends: Vec<(Key, u64)>,
+    /// The counters and collections whose version it raises by one, from any version.
     pub(super) increments: Vec<Key>,
     pub(super) fate: Fate,
 }
@@ -107,7 +110,7 @@ impl History {
         let (value, version) = (&record.value, record.version);
         let longest = &mut self.versions.entry(key).or_default().longest;
         let fits = match key {
-            Key::List(_) => {
+            Key::List(_) | Key::Collection(_) => {
                 if value.len() > longest.len() && value.starts_with(longest) {
                     *longest = value.clone();
                 }

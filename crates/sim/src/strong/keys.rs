@@ -14,6 +14,10 @@ pub(crate) enum Key {
     List(u32),
     /// A counter that requests increment by one, with no condition on its value.
     Counter(u32),
+    /// A list that programs keep as a collection. It is stored under one of two [`Self::Head`]s.
+    Collection(u32),
+    /// The head of a collection.
+    Head(u32),
     /// A key that is written once with a TTL. Its expiry or deletion counts as version 2.
     Expiring(u32),
     /// A key that is put and deleted at random, so that a condition on it can fail and later hold.
@@ -37,6 +41,7 @@ impl Key {
                 "list" => Self::List,
                 "counter" => Self::Counter,
                 "expiring" => Self::Expiring,
+                "head" => Self::Head,
                 "gate" => Self::Gate,
                 "lock" => Self::Lock,
                 "leased" => Self::Leased,
@@ -53,6 +58,8 @@ impl fmt::Display for Key {
         match self {
             Self::List(number) => write!(f, "list-{number}"),
             Self::Counter(number) => write!(f, "counter-{number}"),
+            Self::Collection(number) => write!(f, "collection-{number}"),
+            Self::Head(number) => write!(f, "head-{number}"),
             Self::Expiring(number) => write!(f, "expiring-{number}"),
             Self::Gate(number) => write!(f, "gate-{number}"),
             Self::Lock(number) => write!(f, "lock-{number}"),

@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 
 use ringwood_strong::client::{Request, Response, ScanPage, ScanRequest};
 use ringwood_strong::model::{
-    Check, Comparison, Condition, KeyRange, OpResult, Operation, ReadMode, Record, Revision, Scan,
-    Transaction, Verdict,
+    Check, Comparison, Condition, KeyRange, OpResult, Operation, Program, ReadMode, Record,
+    Revision, Scan, Transaction, Verdict,
 };
 
 use super::Broken;
-use super::history::{Fate, Write};
+use super::history::{Fate, History, Write};
 use super::invariant::{EXPIRY, IDEMPOTENCY, LEASES, TRUE_OUTCOMES};
 use super::keys::Key;
 use super::serializability::Access;
 use super::session::{Phase, Session};
+use crate::interpreter::{Action, Command, Output, decode};
 use crate::queue::{MILLI, Moment};
 
 /// How often a client sends a request with an idempotency key before it gives up.
@@ -43,6 +44,11 @@ impl Draft {
             write,
             compared: BTreeMap::new(),
         }
+    }
+
+    /// Returns the number of the request.
+    pub(super) const fn id(&self) -> u32 {
+        self.write.id
     }
 
     /// Adds the condition that a list is still as it was read. A missing list is the default record.
@@ -87,6 +93,12 @@ impl Draft {
     pub(super) fn increment(&mut self, key: Key) {
         self.write.increments.push(key);
         self.add(increment(key));
+    }
+
+    /// Adds a program that reads the collection `key`, or appends to it.
+    pub(super) fn run(&mut self, key: Key, program: Program) {
+        (self.write.increments).extend((!program.is_read_only).then_some(key));
+        self.add(Operation::Run { program });
     }
 
     /// Adds a get of a list or a counter, or an operation that the history does not model.
@@ -154,7 +166,7 @@ pub(super) fn increment(key: Key) -> Operation {
     }
 }
 
-/// Returns the access that the result of a get or an increment reveals.
+/// Returns the access that the result of a get, an increment or a program reveals.
 pub(super) fn access_of(
     session: &Session,
     operation: &Operation,
@@ -174,12 +186,38 @@ pub(super) fn access_of(
             history.observe_revision(key, version, revision)?;
             Ok(Some(Access::Wrote(key, version)))
         }
+        (Operation::Run { program }, OpResult::Ran { output }) => {
+            let decoded = decode(&program.code).and_then(|code| Ok((code, decode(output)?)));
+            let (command, output) = decoded.map_err(|_| mismatched(&(operation, result)))?;
+            access_of_program(&mut history, &command, output).map(Some)
+        }
         (Operation::Put { .. }, OpResult::Stored { .. })
         | (Operation::Delete { .. } | Operation::DeleteRange { .. }, OpResult::Deleted { .. }) => {
             Ok(None)
         }
         _ => Err(mismatched(&(operation, result))),
     }
+}
+
+fn access_of_program(
+    history: &mut History,
+    command: &Command,
+    output: Output,
+) -> Result<Access, Broken> {
+    let (key, version) = (Key::Collection(command.list), u64::from(output.before.len));
+    if !command.action.is_read_only() {
+        history.counts.programs += 1;
+        return Ok(Access::Wrote(key, version + 1));
+    }
+    if command.action == Action::Read {
+        let record = Record {
+            version,
+            value: output.elements,
+            ..Record::default()
+        };
+        history.observe(key, Some(&record))?;
+    }
+    Ok(Access::Read(key, version))
 }
 
 /// Sends a transaction, and repeats it after errors if it has an idempotency key. Without a

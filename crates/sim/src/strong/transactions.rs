@@ -9,17 +9,22 @@ use bytes::Bytes;
 use ringwood_strong::client::{Request, Response};
 use ringwood_strong::model::{Check, KeyRange, OpResult, Operation, ReadMode, Transaction};
 
-use super::Broken;
 use super::history::{Fate, Write};
 use super::keys::{Key, LISTS};
 use super::requests::{self, Draft, access_of, draw_mode, mismatched};
 use super::session::Session;
+use super::{Broken, collections};
 
 const GATE: Key = Key::Gate(0);
 
 pub(super) async fn run(session: Session) -> Result<(), Broken> {
     while session.is_working() {
         match session.random().below(20) {
+            _ if session.mix().programs > 0.0
+                && session.random().chance(session.mix().programs) =>
+            {
+                collections::transact(&session).await?;
+            }
             0..=6 => append(&session).await?,
             7..=10 => read_one(&session).await?,
             11 | 12 => read_several(&session).await?,

@@ -120,8 +120,10 @@ impl Mirror {
                     session.history().observe(key, Some(record))?;
                 }
                 self.records.insert(event.key.clone(), record.clone());
+                // A program may rename or recreate a collection, so its versions have no such order.
+                let next = before.as_ref().map_or(0, |before| before.version) + 1;
                 record.revision == event.revision
-                    && record.version == before.as_ref().map_or(0, |before| before.version) + 1
+                    && (record.version == next || record.collection.is_some())
             }
         };
         match follows {

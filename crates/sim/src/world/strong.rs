@@ -6,12 +6,13 @@
 //! - `driver` runs the turns of each node's driver, and performs its effects.
 //! - `clients` carries requests from the clients to the nodes.
 //! - `faults` strikes the leaders of shards, and forces new generations.
-//! - `replicas` inspects the copies of the shards.
+//! - `replicas` inspects the copies of the shards, and `rows` their stored rows.
 
 mod clients;
 mod driver;
 mod faults;
 mod replicas;
+mod rows;
 
 use std::time::Duration;
 
@@ -109,6 +110,7 @@ impl World {
         self.until(Self::awake_copy)?;
         self.inspect();
         self.broken.take().map_or(Ok(()), Err)?;
+        self.check_rows()?;
 
         Ok(Report {
             lived: self.now,

@@ -55,7 +55,7 @@ pub(crate) fn record_header(record: &Record) -> Vec<u8> {
 
 /// Decodes a row of the keys table. `value` receives the tail of the row that holds the value, so
 /// the caller decides whether to copy, share or omit it.
-pub(crate) fn decode_record(row: &[u8], value: impl FnOnce(&[u8]) -> Bytes) -> Option<Record> {
+pub fn decode_record(row: &[u8], value: impl FnOnce(&[u8]) -> Bytes) -> Option<Record> {
     let from = &mut Reader(row);
     let stored_type = from.u8()?;
     let mut record = Record::read_metadata(from).filter(|one| row_type(one) == stored_type)?;
