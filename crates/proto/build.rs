@@ -21,6 +21,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     fs::write(descriptors, compiler.encode_file_descriptor_set())?;
 
     tonic_prost_build::configure()
+        // The server dispatches calls itself (decision 86). Its tests use the generated clients.
+        .build_server(false)
         .build_transport(false)
         .bytes(".")
         .btree_map(".")

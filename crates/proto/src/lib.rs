@@ -1,4 +1,4 @@
-//! The messages and services of the gRPC package `ringwood.v1`.
+//! The messages and clients of the gRPC package `ringwood.v1`.
 //!
 //! The code is generated from the files in `proto/ringwood/v1`. Those files are a public contract:
 //! a field, an enum value or a method may be added, but none is ever removed, renamed or renumbered.

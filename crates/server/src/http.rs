@@ -7,7 +7,8 @@
 //! 3. One of the `handlers` decodes it with the helpers in `request` and calls the service.
 //! 4. `response` encodes the result or the error, and `router` records it in `metrics`.
 //!
-//! `app` is the state that all connections share. `openapi` describes the routes.
+//! `app` is the state that all connections share. `reservations` sets memory aside for large
+//! responses, and `openapi` describes the routes.
 
 pub(crate) mod app;
 pub(crate) mod handlers;
@@ -15,6 +16,7 @@ pub(crate) mod limits;
 mod metrics;
 mod openapi;
 pub(crate) mod request;
+pub(crate) mod reservations;
 pub(crate) mod response;
 pub(crate) mod router;
 pub(crate) mod routes;

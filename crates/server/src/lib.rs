@@ -1,4 +1,4 @@
-//! The protocol adapters of a Ringwood node. The only protocol at present is HTTP.
+//! The protocol adapters of a Ringwood node.
 //!
 //! This crate decodes requests, calls [`ringwood_service::Service`] and encodes the results. The
 //! operations themselves are implemented in the service.
@@ -6,6 +6,7 @@
 //! - `net` binds the listener, accepts and limits connections, and shuts down gracefully. Its entry
 //!   point is [`Server`].
 //! - `http` serves HTTP/1.1 and HTTP/2 on a connection: routing, decoding, handlers and OpenAPI.
+//! - `grpc` serves the gRPC calls that arrive on those connections.
 //!
 //! The server uses `hyper` without a web framework (decision 6). Keys are arbitrary bytes in the
 //! path, which routers treat as text, and a cached read must complete without allocating a future.
@@ -13,6 +14,7 @@
 #[cfg(fuzzing)]
 #[doc(hidden)]
 pub mod fuzz;
+mod grpc;
 mod http;
 mod net;
 

@@ -65,7 +65,9 @@ impl ServiceError {
         self.retry_after
     }
 
-    pub(crate) fn with_outcome(self, outcome: Outcome) -> Self {
+    /// Replaces the outcome.
+    #[must_use]
+    pub fn with_outcome(self, outcome: Outcome) -> Self {
         Self { outcome, ..self }
     }
 

@@ -103,6 +103,14 @@ impl Service {
         self.waiters.admit()
     }
 
+    /// Waits for `work`. A long-lived request uses this method, so that it does not delay a shutdown.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` once the server begins to stop.
+    pub async fn unless_stopping<T>(&self, work: impl Future<Output = T>) -> Result<T> {
+        self.waiters.unless_stopping(work).await
+    }
+
     /// Returns the number of open watches and of requests for locks.
     #[must_use]
     pub fn waiter_count(&self) -> usize {

@@ -58,6 +58,8 @@ codes! {
         "A header such as `Ringwood-Consistency` or `Content-Type` has an invalid value.";
     JsonInvalid 400 "JSON_INVALID" false "Invalid JSON body"
         "The body is not the JSON object that this route expects.";
+    MessageInvalid 400 "MESSAGE_INVALID" false "Invalid gRPC message"
+        "A gRPC request is not exactly one message of the type that its method expects.";
     Base64Invalid 400 "BASE64_INVALID" false "Invalid base64"
         "A value is not valid base64; send text with the encoding `utf8`.";
     PathInvalid 400 "PATH_INVALID" false "Invalid checkpoint path"
@@ -88,6 +90,8 @@ codes! {
         "The request comes from a web page of another origin.";
     RouteNotFound 404 "ROUTE_NOT_FOUND" false "Route not found"
         "No route matches the path; `/openapi.json` lists all routes.";
+    ServiceNotFound 404 "SERVICE_NOT_FOUND" false "gRPC service not found"
+        "A gRPC health check or reflection request names a service, symbol or file that the server does not have.";
     KeyNotFound 404 "KEY_NOT_FOUND" false "Key not found"
         "The key was never written, was deleted or has expired.";
     NodeNotFound 404 "NODE_NOT_FOUND" false "Node not found"
@@ -173,7 +177,7 @@ codes! {
     ValueTooLarge 413 "VALUE_TOO_LARGE" false "The value is too large"
         "The value exceeds the size limit of the node or the namespace.";
     BodyTooLarge 413 "BODY_TOO_LARGE" false "The body is too large"
-        "The JSON body exceeds the size limit for batches.";
+        "The JSON body or the gRPC message exceeds the size limit for batches.";
     BatchTooLarge 413 "BATCH_TOO_LARGE" false "The batch is too large"
         "The batch has too many items or too many bytes.";
     TransactionTooLarge 413 "TRANSACTION_TOO_LARGE" false "The transaction is too large"

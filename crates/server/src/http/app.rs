@@ -1,12 +1,15 @@
-//! The state that all HTTP connections of a server share.
+//! The state that all connections of the HTTP port share, and the checks that HTTP requests and
+//! gRPC calls have in common.
 
 use std::mem::take;
 use std::sync::Arc;
 
+use hyper::{Uri, Version};
 use ringwood_api::error::Code;
 use ringwood_env::{Clock, SystemClock};
 use ringwood_node::Node;
-use ringwood_service::admission::{Budget, WaiterPermit};
+use ringwood_service::admission::{Budget, RequestPermit, WaiterPermit};
+use ringwood_service::auth::Principal;
 use ringwood_service::telemetry::LogLimiter;
 use ringwood_service::{Service, Stage};
 use tokio::sync::watch;
@@ -15,10 +18,12 @@ use tokio::time::Instant;
 use super::limits::Limits;
 use super::metrics::Metrics;
 use super::request::allowed_hosts::AllowedHosts;
+use super::request::headers::KnownHeaders;
 use super::request::request_id::RequestIds;
-use super::request::tokens::Tokens;
+use super::request::tokens::{self, Tokens};
 use super::response::FullResponse;
 use super::response::problem::{Problem, Result};
+use super::routes::Action;
 use super::transport::response_body::ResponseBody;
 use super::transport::response_budget::ResponseBudget;
 
@@ -55,6 +60,29 @@ impl App {
             limits,
             hosts,
             responses,
+        }
+    }
+
+    /// Checks the host, the origin and the token of a request, in that order.
+    pub(crate) fn identify(
+        &self,
+        version: Version,
+        uri: &Uri,
+        headers: &KnownHeaders<'_>,
+    ) -> Result<Principal> {
+        let host = self.hosts.check(version, uri, headers)?;
+        check_origin(headers, host)?;
+        // INVARIANT token-1
+        let principal = self.service.authenticate(tokens::credentials(headers));
+        principal.map_err(|error| tokens::challenge(&error))
+    }
+
+    /// Counts a request as in flight, unless its action is exempt from that limit.
+    pub(crate) fn admit(&self, action: Action) -> Result<Option<RequestPermit<'_>>> {
+        match action.needs_permit() {
+            false => Ok(None),
+            true if self.responses.is_full() => Err(response_memory_exhausted()),
+            true => Ok(Some(self.service.admit()?)),
         }
     }
 
@@ -102,6 +130,21 @@ impl App {
         reservation
             .map(|reservation| body.hold(reservation))
             .is_some()
+    }
+}
+
+/// Rejects cross-origin requests. Otherwise any web page that the user opens could write to a
+/// server on the same machine that has no tokens.
+fn check_origin(headers: &KnownHeaders<'_>, host: &[u8]) -> Result<()> {
+    let Some(origin) = headers.origin else {
+        return Ok(());
+    };
+    match origin.as_bytes().strip_prefix(b"http://") {
+        Some(from) if from == host => Ok(()),
+        _ => Err(Problem::new(
+            Code::OriginForbidden,
+            "requests from web pages of other origins are not allowed",
+        )),
     }
 }
 

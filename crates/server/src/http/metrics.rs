@@ -1,4 +1,5 @@
-//! The Prometheus metrics of HTTP requests, errors and connections.
+//! The Prometheus metrics of HTTP requests, errors and connections. A gRPC call counts as the
+//! HTTP request that does the same work.
 //!
 //! Counters are striped by thread, so that recording a request is an uncontended addition. A scrape
 //! sums the stripes.
@@ -16,6 +17,7 @@ const ACTIONS: usize = Action::ALL.len();
 const CODES: usize = Code::ALL.len();
 /// 2xx, 3xx, 4xx, 5xx.
 const CLASSES: usize = 4;
+const GRPC_CODES: usize = tonic::Code::Unauthenticated as usize + 1;
 
 /// The counters of one server.
 #[derive(Debug, Default)]
@@ -30,6 +32,7 @@ struct Stripe {
     requests: [[AtomicU64; CLASSES]; ACTIONS],
     latency: [Histogram; ACTIONS],
     errors: [AtomicU64; CODES],
+    grpc_calls: [AtomicU64; GRPC_CODES],
 }
 
 impl Default for Stripe {
@@ -38,6 +41,7 @@ impl Default for Stripe {
             requests: [const { [const { AtomicU64::new(0) }; CLASSES] }; ACTIONS],
             latency: std::array::from_fn(|_| Histogram::default()),
             errors: [const { AtomicU64::new(0) }; CODES],
+            grpc_calls: [const { AtomicU64::new(0) }; GRPC_CODES],
         }
     }
 }
@@ -54,6 +58,11 @@ impl Metrics {
     /// Records an error response.
     pub(crate) fn record_error(&self, code: Code) {
         self.stripes.own().errors[code as usize].fetch_add(1, Relaxed);
+    }
+
+    /// Records the status with which a gRPC call ended.
+    pub(crate) fn record_grpc_status(&self, code: tonic::Code) {
+        self.stripes.own().grpc_calls[code as usize].fetch_add(1, Relaxed);
     }
 
     /// Returns the number of error responses with `code`.
@@ -75,7 +84,7 @@ impl Metrics {
         page.family(
             "ringwood_http_requests_total",
             "counter",
-            "HTTP requests completed, by operation and status class.",
+            "HTTP requests and gRPC calls completed, by operation and status class.",
         );
         for action in Action::ALL {
             for class in 0..CLASSES {
@@ -122,6 +131,21 @@ impl Metrics {
             "Client connections refused because the connection limit was reached.",
             self.connections_refused.load(Relaxed),
         );
+        self.render_grpc(page);
+    }
+
+    fn render_grpc(&self, page: &mut Page) {
+        page.family(
+            "ringwood_grpc_calls_total",
+            "counter",
+            "gRPC calls that the server ended, by status code.",
+        );
+        for (index, code) in (0..GRPC_CODES).zip((0..).map(tonic::Code::from_i32)) {
+            let count = self.sum(|stripe| &stripe.grpc_calls[index]);
+            if count > 0 || code == tonic::Code::Ok {
+                page.sample("", &format!("code=\"{code:?}\""), count);
+            }
+        }
     }
 }
 

@@ -24,7 +24,7 @@ use ringwood_service::{RequestContext, Stage};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::app::{App, response_memory_exhausted};
+use super::app::App;
 use super::handlers::call::{Call, is_read};
 use super::handlers::{self, raw};
 use super::limits::Limits;
@@ -225,37 +225,12 @@ fn admit<'a>(
 ) -> Result<(Route<'a>, Principal, Option<RequestPermit<'a>>)> {
     let principal = match &route {
         Ok(route) if route.action.is_health_check() => Principal::Anonymous,
-        _ => {
-            let host = app.hosts.check(parts.version, &parts.uri, headers)?;
-            check_origin(headers, host)?;
-            // INVARIANT token-1
-            let principal = app.service.authenticate(tokens::credentials(headers));
-            principal.map_err(|error| tokens::challenge(&error))?
-        }
+        _ => app.identify(parts.version, &parts.uri, headers)?,
     };
     check_transfer_encoding(headers)?;
     let route = route.map_err(no_route)?;
-    let permit = match route.action.needs_permit() {
-        false => None,
-        true if app.responses.is_full() => return Err(response_memory_exhausted()),
-        true => Some(app.service.admit()?),
-    };
+    let permit = app.admit(route.action)?;
     Ok((route, principal, permit))
-}
-
-/// Rejects cross-origin requests. Otherwise any web page that the user opens could write to a
-/// server on the same machine that has no tokens.
-fn check_origin(headers: &KnownHeaders<'_>, host: &[u8]) -> Result<()> {
-    let Some(origin) = headers.origin else {
-        return Ok(());
-    };
-    match origin.as_bytes().strip_prefix(b"http://") {
-        Some(from) if from == host => Ok(()),
-        _ => Err(Problem::new(
-            Code::OriginForbidden,
-            "requests from web pages of other origins are not allowed",
-        )),
-    }
 }
 
 /// Rejects transfer codings other than `chunked` (RFC 9112, section 6.1). `hyper` does not decode
@@ -386,7 +361,7 @@ impl ResponseFuture {
     }
 
     #[inline]
-    fn boxed(future: impl Future<Output = FullResponse> + Send + 'static) -> Self {
+    pub(crate) fn boxed(future: impl Future<Output = FullResponse> + Send + 'static) -> Self {
         Self::Pending(Box::pin(future))
     }
 }

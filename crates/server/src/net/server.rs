@@ -21,9 +21,9 @@ use tokio::time::timeout;
 
 use super::config::ServerConfig;
 use super::listener::{BindError, BoundListener, validate};
+use crate::grpc::Dispatcher;
 use crate::http::app::App;
 use crate::http::response::problem::Problem;
-use crate::http::router::Router;
 use crate::http::transport::connection;
 use crate::http::transport::response_budget::ResponseBudget;
 
@@ -169,7 +169,7 @@ impl Server {
         tokio::spawn(async move {
             let _permit = permit;
             let _counted = GaugeGuard::below(&app.metrics.connections, usize::MAX);
-            let router = Router(Arc::clone(&app));
+            let router = Dispatcher::new(Arc::clone(&app));
             connection::serve(stream, router, &app.limits, &app.responses, stage).await;
         });
     }

@@ -254,5 +254,5 @@ async fn an_http2_connection_has_few_streams() {
         .unwrap();
     let (_, settings) = frame(&mut stream).await.unwrap();
     let streams = settings.chunks(6).find_map(|one| one.strip_prefix(&[0, 3]));
-    assert_eq!(streams, Some(&32_u32.to_be_bytes()[..]));
+    assert_eq!(streams, Some(&128_u32.to_be_bytes()[..]));
 }

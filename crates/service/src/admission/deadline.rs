@@ -21,6 +21,7 @@ pub struct Deadline {
     started_at: Instant,
     timeout: Duration,
     is_polled_periodically: bool,
+    is_fixed: bool,
 }
 
 impl Deadline {
@@ -31,6 +32,7 @@ impl Deadline {
             started_at,
             timeout,
             is_polled_periodically: false,
+            is_fixed: false,
         }
     }
 
@@ -50,18 +52,36 @@ impl Deadline {
         }
     }
 
-    /// Returns a deadline with the same timeout, measured from now.
+    /// Declares that the client has set this deadline, so that the server never postpones it.
+    #[must_use]
+    pub fn fixed(self) -> Self {
+        Self {
+            is_fixed: true,
+            ..self
+        }
+    }
+
+    /// Returns a deadline with the same timeout, measured from now. A fixed deadline is unchanged.
     #[must_use]
     pub fn restarted(self) -> Self {
+        if self.is_fixed {
+            return self;
+        }
         Self {
             started_at: Instant::now(),
             ..self
         }
     }
 
-    /// Returns a deadline that also allows for `wait`. It always has a timer of its own.
+    /// Returns a deadline that also allows for `wait`, unless it is fixed. It always has a timer of
+    /// its own.
     pub(crate) fn extended(self, wait: Duration) -> Self {
-        Self::new(self.started_at, self.timeout + wait)
+        let wait = if self.is_fixed { Duration::ZERO } else { wait };
+        Self {
+            timeout: self.timeout + wait,
+            is_polled_periodically: false,
+            ..self
+        }
     }
 
     /// Returns the time at which the deadline expires.

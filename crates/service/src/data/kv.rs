@@ -202,6 +202,12 @@ impl<'a> Kv<'a> {
             .await
     }
 
+    /// Returns the maximum number of items in a batch.
+    #[must_use]
+    pub fn batch_items_max(self) -> usize {
+        self.backend.node.batch_items_max()
+    }
+
     /// Returns the maximum number of entries in a page.
     #[must_use]
     pub fn page_entries_max(self) -> usize {

@@ -12,18 +12,16 @@ use ringwood_node::{BatchItem, Put};
 use ringwood_service::ServiceError;
 use ringwood_service::admission::Reservation;
 use ringwood_service::data::{BatchResults, ItemResult, Lookup};
-use tokio::time::Instant;
 
 use super::call::Call;
-use crate::http::app::{App, response_memory_exhausted};
 use crate::http::request::body::Received;
 use crate::http::request::json::{decode_key, decode_value, invalid, parse};
 use crate::http::request::params;
+use crate::http::reservations::reserve_response;
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, entries};
 use crate::http::routes::Dialect;
-use crate::http::transport::response_budget::SMALL_LEN_MAX;
 
 pub(super) async fn run(mut call: Call<'_>) -> Result<FullResponse> {
     let options = call.write_options()?;
@@ -116,25 +114,6 @@ fn apply_encoding(body: &mut BatchBody, encoding: Encoding) {
     for item in body.items.iter_mut().filter(with_value) {
         item.encoding.get_or_insert(encoding);
     }
-}
-
-/// Reserves response memory before a batch or a transaction runs, because the request cannot be
-/// rejected once its writes are applied. Of its `items`, `gets` return a value.
-pub(super) async fn reserve_response(
-    app: &App,
-    (gets, items): (usize, usize),
-    body_len: usize,
-) -> Result<Option<Reservation>> {
-    let values = gets.saturating_mul(app.limits.value_len);
-    let values = values.min(app.service.kv().page_len_max() + app.limits.value_len);
-    // The response repeats every key, and the unprocessed items in full.
-    let len = entries::memory_for(values, items) + body_len;
-    if len <= SMALL_LEN_MAX {
-        return Ok(None);
-    }
-    let until = Instant::now() + app.limits.answer_wait;
-    let reservation = app.responses.large.take(len, until).await;
-    reservation.map(Some).ok_or_else(response_memory_exhausted)
 }
 
 /// Decodes and validates one item.

@@ -14,25 +14,17 @@ use ringwood_service::data::{Lookup, Missing, ScanPage, Written};
 use serde::Deserialize;
 
 use super::call::Call;
-use crate::http::app::App;
 use crate::http::request::body::Received;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::request::json::{decode_value, parse};
 use crate::http::request::params;
 use crate::http::request::preconditions::{self, Etag, Verdict};
+pub(super) use crate::http::reservations::reserve_page;
 use crate::http::response::entries::{self, ENTRY_OVERHEAD};
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, empty};
 use crate::http::routes::Dialect;
-use crate::http::transport::response_budget::SMALL_LEN_MAX;
-
-/// A page may have this many bytes for each requested entry, but at least [`PAGE_LEN_MIN`].
-const BYTES_PER_ENTRY: usize = 16 << 10;
-const PAGE_LEN_MIN: usize = 256 << 10;
-/// The most entries for which a page reserves memory. The node rejects a larger limit or ends the
-/// page at its size limit.
-const RESERVED_ENTRIES_MAX: usize = 10_000;
 
 pub(super) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
     let key = call.key()?;
@@ -263,22 +255,6 @@ pub(super) fn page_response(
         response.body_mut().hold(reservation);
     }
     response
-}
-
-/// Reserves response memory for a page before it is read. If none is free, it shrinks the page to a
-/// size that needs no reservation.
-pub(super) fn reserve_page(app: &App, scan: &mut Scan) -> Option<Reservation> {
-    let len_max = scan.limit.saturating_mul(BYTES_PER_ENTRY).max(PAGE_LEN_MIN);
-    let len_max = len_max.min(app.service.kv().page_len_max());
-    let memory = entries::memory_for(len_max, scan.limit.min(RESERVED_ENTRIES_MAX));
-    let reservation = app.responses.large.try_take(memory);
-    if reservation.is_some() {
-        scan.len_max = Some(len_max);
-    } else {
-        scan.len_max = Some(SMALL_LEN_MAX / 4);
-        scan.limit = scan.limit.min(SMALL_LEN_MAX / 2 / ENTRY_OVERHEAD);
-    }
-    reservation
 }
 
 #[cfg(test)]

@@ -38,6 +38,12 @@ impl From<ServiceError> for Box<Problem> {
     }
 }
 
+impl From<Box<Problem>> for ServiceError {
+    fn from(problem: Box<Problem>) -> Self {
+        problem.error
+    }
+}
+
 impl Problem {
     pub(crate) fn new(code: Code, detail: impl Into<Cow<'static, str>>) -> Box<Self> {
         ServiceError::new(code, detail).into()

@@ -68,8 +68,10 @@ impl<S> Application for S where
 const LINGER_LEN: usize = 1 << 20;
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
-/// The HTTP/2 limit on concurrent streams, and the flow control windows for unread request bodies.
-const STREAMS: u32 = 32;
+/// The HTTP/2 limit on concurrent streams. A gRPC channel has one connection, which its watches
+/// share with all its other calls.
+const STREAMS: u32 = 128;
+/// The HTTP/2 flow control windows for unread request bodies.
 const CONNECTION_WINDOW: u32 = 256 << 10;
 const STREAM_WINDOW: u32 = 128 << 10;
 

@@ -5,7 +5,6 @@
 
 mod stream;
 
-use std::convert::Infallible;
 use std::mem::{replace, take};
 use std::ops::Deref;
 use std::pin::Pin;
@@ -13,6 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
+use hyper::HeaderMap;
 use hyper::body::{Body, Frame, SizeHint};
 use ringwood_lsm::Slice;
 
@@ -28,7 +28,14 @@ use stream::Rest;
 pub struct ResponseBody {
     bytes: Content,
     hold: Hold,
-    rest: Option<Box<Rest>>,
+    tail: Option<Box<Tail>>,
+}
+
+/// The part of a response that follows its bytes.
+#[derive(Debug)]
+enum Tail {
+    Stream(Rest),
+    Trailers(HeaderMap),
 }
 
 /// The bytes of a response.
@@ -94,7 +101,7 @@ impl From<Content> for ResponseBody {
         Self {
             bytes,
             hold: Hold::default(),
-            rest: None,
+            tail: None,
         }
     }
 }
@@ -138,8 +145,14 @@ impl ResponseBody {
         Self {
             bytes: Content::Made(bytes),
             hold: self.hold,
-            rest: Some(Box::new(rest)),
+            tail: Some(Box::new(Tail::Stream(rest))),
         }
+    }
+
+    /// Ends this body, which may be empty, with `trailers`.
+    pub(crate) fn with_trailers(mut self, trailers: HeaderMap) -> Self {
+        self.tail = Some(Box::new(Tail::Trailers(trailers)));
+        self
     }
 
     /// Registers the body as unsent on a connection.
@@ -149,9 +162,9 @@ impl ResponseBody {
             return;
         }
         let is_large = self.hold.reservation.is_some();
-        if let Some(rest) = &mut self.rest {
+        if let Some(Tail::Stream(rest)) = self.tail.as_deref_mut() {
             rest.track(monitor);
-        } else if !is_large && monitor.is_multiplexed() {
+        } else if self.tail.is_none() && !is_large && monitor.is_multiplexed() {
             // Copy the value, because a stream that the client does not read would pin its block or
             // memtable.
             self.bytes = Content::Made(Bytes::copy_from_slice(&self.bytes));
@@ -166,29 +179,35 @@ impl ResponseBody {
 
 impl Body for ResponseBody {
     type Data = Chunk;
-    type Error = Infallible;
+    /// Resets a stream that the client does not read.
+    type Error = h2::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Chunk>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Chunk>, h2::Error>>> {
         let this = &mut *self;
-        if let Some(rest) = &mut this.rest
+        if let Some(Tail::Stream(rest)) = this.tail.as_deref_mut()
             && this.bytes.is_empty()
         {
-            *this = ready!(rest.poll_next(context));
+            *this = ready!(rest.poll_next(context))?;
+        }
+        if this.bytes.is_empty() {
+            return Poll::Ready(match this.tail.take().map(|tail| *tail) {
+                Some(Tail::Trailers(trailers)) => Some(Ok(Frame::trailers(trailers))),
+                _ => None,
+            });
         }
         let (bytes, hold) = (take(&mut this.bytes), take(&mut this.hold));
-        let frame = (!bytes.is_empty()).then(|| Ok(Frame::data(Chunk { bytes, hold })));
-        Poll::Ready(frame)
+        Poll::Ready(Some(Ok(Frame::data(Chunk { bytes, hold }))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.is_none() && self.bytes.is_empty()
+        self.tail.is_none() && self.bytes.is_empty()
     }
 
     fn size_hint(&self) -> SizeHint {
-        match self.rest {
+        match self.tail {
             None => SizeHint::with_exact(self.bytes.len() as u64),
             Some(_) => SizeHint::new(),
         }

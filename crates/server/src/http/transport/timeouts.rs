@@ -3,6 +3,10 @@
 //! A connection is closed if a request head takes too long, if it is idle for too long, or if the
 //! client reads responses too slowly. The minimum read rate applies to the connection as a whole
 //! and to each large response, so that one flowing HTTP/2 stream cannot keep stalled streams alive.
+//!
+//! Closing an HTTP/2 connection would also end the requests that share it with a stalled stream. A
+//! connection with streamed responses therefore gets a short grace period, in which the stalled
+//! ones reset themselves (see `response_body::stream`).
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -22,6 +26,8 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const CONTENDED_SLACK: Duration = Duration::from_secs(3);
 /// The check interval for a connection with unsent responses.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long stalled HTTP/2 streams have to reset themselves before their connection is closed.
+const RESET_GRACE: Duration = Duration::from_secs(2);
 
 /// The recent activity of a connection. Times are milliseconds since its start plus one; 0 means
 /// unset.
@@ -53,6 +59,10 @@ pub(crate) struct ConnectionMonitor {
     sent: AtomicU64,
     /// For each large response, the time at which it would be fully sent at the minimum rate.
     due: Mutex<Vec<Option<u64>>>,
+    /// The number of streamed responses.
+    streams: AtomicU32,
+    /// When the grace period for stalled streams began.
+    overdue_since: AtomicU64,
 }
 
 /// The result of checking a connection.
@@ -85,6 +95,8 @@ impl ConnectionMonitor {
             unsent_since: AtomicU64::new(0),
             sent: AtomicU64::new(0),
             due: Mutex::default(),
+            streams: AtomicU32::new(0),
+            overdue_since: AtomicU64::new(0),
         }
     }
 
@@ -174,9 +186,25 @@ impl ConnectionMonitor {
     }
 
     /// Counts the rest of a streamed response as a request in flight, until
-    /// [`request_ends`](Self::request_ends).
+    /// [`stream_ends`](Self::stream_ends).
     pub(crate) fn stream_continues(&self) {
         self.in_flight.fetch_add(1, Relaxed);
+        self.streams.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn stream_ends(&self) {
+        self.streams.fetch_sub(1, Relaxed);
+        self.request_ends();
+    }
+
+    /// Returns whether the connection will be closed unless its stalled streams are reset.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.overdue_since.load(Relaxed) != 0
+    }
+
+    /// Measures the read rate afresh, so that other responses do not pay for a reset stream.
+    pub(crate) fn stream_was_reset(&self) {
+        self.unsent_since.store(0, Relaxed);
     }
 
     pub(crate) fn request_ends(&self) {
@@ -237,6 +265,14 @@ impl ConnectionMonitor {
             .fold(flowing, |due, &one| due.min(one))
     }
 
+    /// Begins the grace period for stalled streams, unless it is running. Returns its start.
+    fn begin_grace(&self, now: u64) -> u64 {
+        if !self.is_overdue() {
+            self.overdue_since.store(now, Relaxed);
+        }
+        self.overdue_since.load(Relaxed)
+    }
+
     /// Decides whether the connection may continue.
     pub(crate) fn verdict(&self, limits: &Limits) -> Verdict {
         let now = self.now();
@@ -253,12 +289,18 @@ impl ConnectionMonitor {
                 self.sent.store(0, Relaxed);
             }
         }
+        let mut is_overdue = false;
         let left = if has_unsent {
             let slack = match self.responses.large.waiting() > 0 {
                 true => limits.write_timeout.min(CONTENDED_SLACK),
                 false => limits.write_timeout,
             };
-            time_left(self.due(), slack)
+            let left = time_left(self.due(), slack);
+            is_overdue = left.is_none() && self.is_multiplexed() && self.streams.load(Relaxed) > 0;
+            match is_overdue {
+                true => time_left(self.begin_grace(now), RESET_GRACE),
+                false => left,
+            }
         } else if blocked != 0 {
             time_left(blocked, limits.write_timeout)
         } else if self.in_flight.load(Relaxed) > 0 {
@@ -271,6 +313,9 @@ impl ConnectionMonitor {
                 left => left,
             }
         };
+        if !is_overdue {
+            self.overdue_since.store(0, Relaxed);
+        }
         // On HTTP/2 the head timeout also applies while other streams are active. It is suspended
         // while the socket is full, because the server does not read then either.
         let left = match head != 0 && self.is_multiplexed() && blocked == 0 {

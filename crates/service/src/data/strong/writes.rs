@@ -82,6 +82,26 @@ impl Strong<'_> {
         Ok(Operation::Put { put })
     }
 
+    /// Builds the operation that deletes a range. An unset variable in a script must not select all
+    /// keys, so an empty prefix is an error.
+    ///
+    /// # Errors
+    /// `PARAMETER_INVALID` if the range has no bound, or `RANGE_INVERTED`.
+    pub fn delete_range_operation(
+        prefix: Option<Bytes>,
+        start: Option<Bytes>,
+        end: Option<Bytes>,
+    ) -> Result<Operation> {
+        let is_bounded = prefix.is_some() || start.is_some() || end.is_some();
+        if !is_bounded || prefix.as_ref().is_some_and(Bytes::is_empty) {
+            let detail = "delete_range needs a prefix that is not empty, a start or an end; an \
+                          empty start selects all keys";
+            return Err(ServiceError::new(Code::ParameterInvalid, detail));
+        }
+        let range = Self::range(prefix, start, end)?;
+        Ok(Operation::DeleteRange { range })
+    }
+
     /// Rejects a causal context. Ignoring it would replace a value that the client has not read.
     ///
     /// # Errors
@@ -284,7 +304,10 @@ fn precondition_failed(check: &Check) -> ServiceError {
             is: Comparison::NotEqual,
             revision,
         } => format!("the key's revision is still {revision}"),
-        Check::Created { revision, .. } => {
+        Check::Created {
+            is: Comparison::Equal,
+            revision,
+        } => {
             format!(
                 "the lock is not held with the token {revision}; it was released or has expired"
             )

@@ -3,7 +3,6 @@
 //! Decoding is strict. A field that does not belong to its condition or operation is an error,
 //! because ignoring it could turn a guarded write into an unconditional one.
 
-use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_api::json::{
     self as api, Encoding, EntryReply, TxnBody, TxnCondition, TxnOp, TxnOperation, TxnReply,
@@ -13,13 +12,13 @@ use ringwood_env::UnixMillis;
 use ringwood_node::Put;
 use ringwood_service::ServiceError;
 use ringwood_service::data::{Requirement, Strong};
-use ringwood_strong::model::{Check, Comparison, KeyRange, OpResult, Operation};
+use ringwood_strong::model::{Check, Comparison, OpResult, Operation};
 
 use super::{options, records};
-use crate::http::handlers::batch::reserve_response;
 use crate::http::handlers::call::Call;
 use crate::http::request::json::{decode_key, decode_optional_key, decode_value, parse};
 use crate::http::request::params;
+use crate::http::reservations::reserve_response;
 use crate::http::response::FullResponse;
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
@@ -146,9 +145,7 @@ fn operation(strong: Strong<'_>, given: &TxnOperation, encoding: Encoding) -> Re
     Ok(match given.op {
         TxnOp::Get => Operation::Get { key: key()? },
         TxnOp::Delete => Operation::Delete { key: key()? },
-        TxnOp::DeleteRange => Operation::DeleteRange {
-            range: range(given)?,
-        },
+        TxnOp::DeleteRange => delete_range(given)?,
         TxnOp::Increment => Operation::Increment {
             key: key()?,
             by: given.by.unwrap_or(1),
@@ -201,23 +198,14 @@ fn reject_foreign_fields(given: &TxnOperation) -> Result<()> {
     }
 }
 
-/// Decodes the range of a `delete_range`. An unset variable in a script must not select all keys, so
-/// an empty prefix is an error.
-fn range(given: &TxnOperation) -> Result<KeyRange> {
+fn delete_range(given: &TxnOperation) -> Result<Operation> {
     let bound = |name, text: &Option<String>, base64: &Option<String>| {
         decode_optional_key(name, text.as_deref(), base64.as_deref())
     };
     let prefix = bound("prefix", &given.prefix, &given.prefix64)?;
     let start = bound("start", &given.start, &given.start64)?;
     let end = bound("end", &given.end, &given.end64)?;
-    let is_bounded = prefix.is_some() || start.is_some() || end.is_some();
-    if !is_bounded || prefix.as_ref().is_some_and(Bytes::is_empty) {
-        return Err(invalid(
-            "delete_range needs a prefix that is not empty, a start or an end; an empty start \
-             selects all keys",
-        ));
-    }
-    Ok(Strong::range(prefix, start, end)?)
+    Ok(Strong::delete_range_operation(prefix, start, end)?)
 }
 
 fn invalid(detail: impl Into<std::borrow::Cow<'static, str>>) -> Box<Problem> {

@@ -1,0 +1,289 @@
+//! [`Call`]: one gRPC call from its head to its status, with its principal and its deadline.
+
+use std::mem::take;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use hyper::body::Incoming;
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::{Response, Version};
+use prost::Message;
+use ringwood_api::error::{Code, Outcome};
+use ringwood_node::Namespace;
+use ringwood_service::admission::{Deadline, Reservation};
+use ringwood_service::auth::Principal;
+use ringwood_service::data::Strong;
+use ringwood_service::{RequestContext, Result, ServiceError};
+use ringwood_strong::model::limits;
+use tokio::time::Instant;
+
+use super::{message, status};
+use crate::http::app::App;
+use crate::http::request::body::{Received, RequestBody};
+use crate::http::request::headers::KnownHeaders;
+use crate::http::request::request_id::{REQUEST_ID, RequestId};
+use crate::http::request::tokens;
+use crate::http::reservations;
+use crate::http::response::FullResponse;
+use crate::http::routes::Action;
+use crate::http::transport::response_body::ResponseBody;
+
+const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+/// The size limit of a request that has keys and cursors, but no values.
+const KEYS_LEN_MAX: usize = 512 << 10;
+/// The size limit of a health check, which needs no token and no permit.
+const HEALTH_CHECK_LEN_MAX: usize = 1 << 10;
+
+/// The state of one call.
+pub(super) struct Call {
+    pub(super) app: Arc<App>,
+    /// The HTTP operation that does the same work. It decides the admission and the metric labels.
+    /// `None` for an unknown method.
+    action: Option<Action>,
+    id: RequestId,
+    started_at: Instant,
+    /// The time at which the client stops waiting.
+    client_deadline: Option<Instant>,
+    /// The deadline of a unary call, or of the current step of a stream.
+    deadline: Deadline,
+    principal: Principal,
+    authorization: Option<HeaderValue>,
+    request_len: usize,
+    response_memory: OnceLock<Reservation>,
+}
+
+impl Call {
+    pub(super) fn new(app: &Arc<App>, action: Option<Action>, headers: &KnownHeaders<'_>) -> Self {
+        let started_at = Instant::now();
+        Self {
+            app: Arc::clone(app),
+            action,
+            id: app.request_ids.of(headers),
+            started_at,
+            client_deadline: None,
+            deadline: Deadline::new(started_at, app.limits.request_timeout),
+            principal: Principal::Anonymous,
+            authorization: headers.authorization.cloned(),
+            request_len: 0,
+            response_memory: OnceLock::new(),
+        }
+    }
+
+    /// Checks the host, the token, the message format and the deadline, in that order.
+    pub(super) fn check_head(&mut self, parts: &Parts, headers: &KnownHeaders<'_>) -> Result<()> {
+        if !self.is_health_check() {
+            self.principal = self.app.identify(parts.version, &parts.uri, headers)?;
+        }
+        message::check_headers(&parts.headers)?;
+        if let Some(timeout) = parts.headers.get(TIMEOUT) {
+            let timeout = parse_timeout(timeout.as_bytes()).ok_or_else(|| {
+                let detail = "grpc-timeout must be up to 8 digits and one of H, M, S, m, u and n";
+                ServiceError::new(Code::HeaderInvalid, detail)
+            })?;
+            self.client_deadline = self.started_at.checked_add(timeout);
+        }
+        self.start_step(self.started_at)
+    }
+
+    /// Reads and decodes the request. The second result holds the request's memory reservation.
+    pub(super) async fn receive<M: Message + Default>(
+        &mut self,
+        body: Incoming,
+    ) -> Result<(M, Received)> {
+        let (app, limit) = (&self.app, self.request_len_max() + message::PREFIX_LEN);
+        let mut body = RequestBody::new(body, Version::HTTP_2, &KnownHeaders::default());
+        let read = body.read(limit, Code::BodyTooLarge, &app.limits, &app.bodies);
+        let mut received = read.await?;
+        // A transaction has three lists, and each is checked against its own limit later.
+        let items_max = (app.service.kv().batch_items_max()).max(limits::OPERATIONS_MAX);
+        self.request_len = received.bytes.len();
+        let request = message::decode(&take(&mut received.bytes), items_max.saturating_mul(4))?;
+        if received.was_awaited {
+            self.start_step(Instant::now())?;
+        }
+        Ok((request, received))
+    }
+
+    fn request_len_max(&self) -> usize {
+        let limits = &self.app.limits;
+        match self.action {
+            _ if self.is_health_check() => HEALTH_CHECK_LEN_MAX,
+            Some(action) if action.is_write() => {
+                (limits.batch_len).max(limits.value_len.saturating_add(KEYS_LEN_MAX))
+            }
+            _ => KEYS_LEN_MAX,
+        }
+    }
+
+    /// Sets the deadline for work that starts at `now`: the request timeout, or the client's
+    /// deadline if that is earlier. Fails if the client's deadline has passed.
+    pub(super) fn start_step(&mut self, now: Instant) -> Result<()> {
+        let timeout = self.app.limits.request_timeout;
+        let left = self.client_deadline.map(|at| at.duration_since(now));
+        self.deadline = match left {
+            Some(Duration::ZERO) => {
+                let detail = "the deadline of the call has passed";
+                return Err(ServiceError::new(Code::DeadlineExceeded, detail));
+            }
+            Some(left) if left < timeout => Deadline::new(now, left).fixed(),
+            _ => Deadline::new(now, timeout),
+        };
+        Ok(())
+    }
+
+    /// Checks the token again, so that a stream does not outlive it.
+    pub(super) fn reauthenticate(&mut self) -> Result<()> {
+        let headers = KnownHeaders {
+            authorization: self.authorization.as_ref(),
+            ..KnownHeaders::default()
+        };
+        if !self.is_health_check() {
+            let credentials = tokens::credentials(&headers);
+            self.principal = self.app.service.authenticate(credentials)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn context(&self) -> RequestContext<'_> {
+        RequestContext {
+            principal: self.principal,
+            deadline: self.deadline,
+            request_id: self.id.as_str(),
+        }
+    }
+
+    /// Looks up a namespace. An empty name means the default namespace.
+    pub(super) fn namespace(&self, name: &str) -> Result<Arc<Namespace>> {
+        let name = Some(name).filter(|name| !name.is_empty());
+        self.app.service.namespaces().resolve(&self.context(), name)
+    }
+
+    /// Returns the operations on `namespace` if it is strong.
+    pub(super) fn if_strong<'a>(&'a self, namespace: &'a Arc<Namespace>) -> Option<Strong<'a>> {
+        let strong = || self.app.service.strong(namespace).ok();
+        namespace.policy().is_strong().then(strong).flatten()
+    }
+
+    /// Reserves memory for the response to a write with `items`, of which `gets` return a value.
+    pub(super) async fn reserve_response(&self, gets: usize, items: usize) -> Result<()> {
+        let reserved = reservations::reserve_response(&self.app, (gets, items), self.request_len);
+        if let Some(reservation) = reserved.await? {
+            self.response_memory.get_or_init(|| reservation);
+        }
+        Ok(())
+    }
+
+    /// Ends a unary call with its encoded response or its error.
+    pub(super) async fn finish(mut self, result: Result<ResponseBody>) -> FullResponse {
+        let mut body = match result {
+            Ok(body) => body,
+            Err(error) => return self.fail(&error),
+        };
+        if let Some(reservation) = self.response_memory.take() {
+            body.hold(reservation);
+        }
+        if body.needs_reservation() {
+            body = match Box::pin(self.app.reserve_body(body)).await {
+                Ok(body) => body,
+                Err(problem) => return self.fail(&problem.error.with_outcome(Outcome::Applied)),
+            };
+        }
+        let mut response = self.head(None);
+        *response.body_mut() = body.with_trailers(self.trailers(None));
+        response
+    }
+
+    /// Ends a call that has sent no message. gRPC then expects the status in the head.
+    pub(super) fn fail(&self, error: &ServiceError) -> FullResponse {
+        let mut response = self.head(Some(error.code()));
+        response.headers_mut().extend(self.trailers(Some(error)));
+        response
+    }
+
+    /// Returns the response without a body, and records the call in the metrics and the log.
+    pub(super) fn head(&self, error: Option<Code>) -> FullResponse {
+        let (app, took) = (&self.app, self.started_at.elapsed());
+        let http_status = error.map_or(200, Code::status);
+        if let Some(action) = self.action {
+            app.metrics.record_request(action, http_status, took);
+        }
+        let (operation, code) = (self.action.map(Action::name), error.map(Code::as_str));
+        let id = || self.id.as_str();
+        if http_status < 500 {
+            tracing::debug!(operation, code, ?took, id = id(), "gRPC call");
+        } else if let Some(more) = app.failure_log.allow(self.started_at) {
+            tracing::warn!(operation, code, ?took, id = id(), more, "gRPC call failed");
+        }
+        // HPACK does not index a sensitive value, so the unique ids evict no other header.
+        let mut id = self.id.clone().into_header();
+        id.set_sensitive(true);
+        let mut response = Response::new(ResponseBody::default());
+        let content_type = const { HeaderValue::from_static(message::CONTENT_TYPE) };
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, content_type);
+        headers.insert(REQUEST_ID, id);
+        response
+    }
+
+    /// Returns the status of the call, and records it in the metrics.
+    pub(super) fn trailers(&self, error: Option<&ServiceError>) -> HeaderMap {
+        let (mut trailers, metrics) = (HeaderMap::with_capacity(1), &self.app.metrics);
+        let Some(error) = error else {
+            status::add_ok(&mut trailers);
+            metrics.record_grpc_status(tonic::Code::Ok);
+            return trailers;
+        };
+        let is_write = self.action.is_some_and(Action::is_write);
+        let code = status::add_error(&mut trailers, error, is_write, self.id.as_str());
+        metrics.record_grpc_status(code);
+        metrics.record_error(error.code());
+        trailers
+    }
+
+    fn is_health_check(&self) -> bool {
+        self.action.is_some_and(Action::is_health_check)
+    }
+}
+
+/// Parses the header `grpc-timeout`: up to 8 digits and a unit.
+fn parse_timeout(text: &[u8]) -> Option<Duration> {
+    let (unit, digits) = text.split_last()?;
+    if !(1..=8).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    let count: u64 = std::str::from_utf8(digits).ok()?.parse().ok()?;
+    Some(match unit {
+        b'H' => Duration::from_secs(count * 3600),
+        b'M' => Duration::from_secs(count * 60),
+        b'S' => Duration::from_secs(count),
+        b'm' => Duration::from_millis(count),
+        b'u' => Duration::from_micros(count),
+        b'n' => Duration::from_nanos(count),
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeout_has_up_to_eight_digits_and_a_unit() {
+        for (text, nanos) in [
+            ("0n", 0),
+            ("99999999n", 99_999_999),
+            ("3u", 3_000),
+            ("3m", 3_000_000),
+            ("3S", 3_000_000_000),
+            ("1M", 60_000_000_000),
+            ("1H", 3_600_000_000_000),
+        ] {
+            let expected = Some(Duration::from_nanos(nanos));
+            assert_eq!(parse_timeout(text.as_bytes()), expected, "{text}");
+        }
+        for bad in ["", "S", "5", "5s", "+5S", "-5S", "1.5S", "123456789n"] {
+            assert_eq!(parse_timeout(bad.as_bytes()), None, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Handlers for `ClusterService`.
+
+use ringwood_api::json::{ClusterReply, NodeRow, ShardsSummary};
+use ringwood_proto::v1 as pb;
+use ringwood_service::Result;
+
+use super::values::count;
+use crate::grpc::call::Call;
+
+pub(in crate::grpc) async fn status(
+    call: &Call,
+    _: pb::GetClusterStatusRequest,
+) -> Result<pb::GetClusterStatusResponse> {
+    let view = call.app.service.cluster_view();
+    let summary = view.summary(&call.context()).await?;
+    let states = summary.nodes.iter().filter(|(_, nodes)| **nodes > 0);
+    let nodes = states.map(|(state, &nodes)| pb::NodeCount {
+        state: node_state(state).into(),
+        count: count(nodes),
+    });
+    Ok(pb::GetClusterStatusResponse {
+        nodes: nodes.collect(),
+        partitions: Some(partitions(&summary)),
+        repair: Some(repair(&summary)),
+        shards: Some(shards(summary.shards)),
+        cluster_id: summary.cluster,
+        epoch: summary.epoch,
+        leader: summary.leader,
+        replicas: summary.replicas.into(),
+        peer_protocol: summary.peer_protocol.into(),
+        upgrade_blocked_by: summary.upgrade_blocked_by,
+        waiting_for: summary.awaits,
+        failure_guard: summary.brake,
+    })
+}
+
+pub(in crate::grpc) async fn nodes(
+    call: &Call,
+    _: pb::ListNodesRequest,
+) -> Result<pb::ListNodesResponse> {
+    let view = call.app.service.cluster_view();
+    let rows = view.nodes(&call.context()).await?.nodes;
+    let nodes = rows.into_iter().map(node).collect();
+    Ok(pb::ListNodesResponse { nodes })
+}
+
+fn partitions(summary: &ClusterReply) -> pb::PartitionSummary {
+    pb::PartitionSummary {
+        count: count(summary.partitions),
+        under_replicated: count(summary.partitions_under_replicated),
+        unavailable: count(summary.partitions_unavailable),
+        stuck: count(summary.partitions_stuck),
+        moving: count(summary.moves),
+        rebuilding_replicas: count(summary.rebuilding),
+        rebalance_pending: summary.rebalance_pending,
+    }
+}
+
+fn repair(summary: &ClusterReply) -> pb::RepairSummary {
+    pb::RepairSummary {
+        nodes_reporting: count(summary.nodes_heard),
+        hints_waiting: summary.hints_waiting,
+        hint_bytes: summary.hint_bytes,
+        hint_age_seconds: summary.hint_age_seconds,
+        hints_dropped: summary.hints_dropped,
+        repair_age_seconds: summary.repair_age_seconds,
+        scrub_age_seconds: summary.scrub_age_seconds,
+        keys_disputed: summary.keys_disputed,
+    }
+}
+
+fn shards(summary: ShardsSummary) -> pb::ShardSummary {
+    let leaders = summary.leaders.into_iter();
+    pb::ShardSummary {
+        count: count(summary.count),
+        leaderless: count(summary.leaderless),
+        stuck: count(summary.stuck),
+        moving: count(summary.moving),
+        lag_max: summary.lag_max,
+        leaders: leaders.map(|(node, led)| (node, count(led))).collect(),
+    }
+}
+
+fn node(row: NodeRow) -> pb::Node {
+    let role = pb::NodeRole::from_str_name(&format!("NODE_ROLE_{}", row.role.to_uppercase()));
+    pb::Node {
+        name: row.name,
+        id: row.id,
+        client_address: row.client_address,
+        peer_address: row.peer_address,
+        state: node_state(&row.state).into(),
+        state_reason: row.why,
+        state_since_ms: row.since,
+        problem: row.trouble,
+        leaving: row.leaving,
+        voter: row.votes,
+        role: role.unwrap_or_default().into(),
+        zone: row.zone,
+        weight: row.weight,
+        partitions: count(row.partitions),
+        primary_partitions: count(row.primary),
+        hints_waiting: row.hints_waiting,
+    }
+}
+
+fn node_state(name: &str) -> pb::NodeState {
+    pb::NodeState::from_str_name(&format!("NODE_STATE_{}", name.to_uppercase())).unwrap_or_default()
+}

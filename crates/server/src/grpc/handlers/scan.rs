@@ -1,0 +1,126 @@
+//! Handler for `KvService.Scan`: reads one page for each message of the stream.
+//!
+//! Each page is admitted as a request of its own, so a stream whose client reads slowly holds no
+//! permit between its pages.
+
+use std::sync::Arc;
+
+use ringwood_node::{Namespace, PageEntry, Scan};
+use ringwood_proto::v1 as pb;
+use ringwood_service::Result;
+use ringwood_strong::model::Item;
+
+use super::options::{self, non_empty};
+use super::values;
+use crate::grpc::call::Call;
+use crate::grpc::message;
+use crate::grpc::stream::Source;
+use crate::http::reservations::reserve_page;
+use crate::http::routes::Action;
+use crate::http::transport::response_body::ResponseBody;
+
+/// The size of the keys and values after which a page ends. By default, clients reject a message
+/// beyond 4 MiB.
+const PAGE_LEN: usize = 1 << 20;
+
+/// The state of a scan between two pages.
+pub(in crate::grpc) struct Scanner {
+    namespace: Arc<Namespace>,
+    /// The request for the next page.
+    scan: Scan,
+    options: Option<pb::ReadOptions>,
+    snapshot: bool,
+    /// The number of entries that the stream may still send.
+    remaining: usize,
+}
+
+pub(in crate::grpc) fn open(call: &Call, request: pb::ScanRequest) -> Result<Scanner> {
+    let page_size_max = call.app.service.kv().page_entries_max();
+    Ok(Scanner {
+        namespace: call.namespace(&request.namespace)?,
+        scan: Scan {
+            start: Some(request.start).filter(|start| !start.is_empty()),
+            end: request.end,
+            prefix: Some(request.prefix).filter(|prefix| !prefix.is_empty()),
+            limit: options::page_size(request.page_size, page_size_max),
+            reverse: request.reverse,
+            keys_only: request.keys_only,
+            len_max: Some(PAGE_LEN),
+            until: None,
+            cursor: non_empty(request.cursor),
+        },
+        options: request.options,
+        snapshot: request.snapshot,
+        remaining: match request.limit {
+            0 => usize::MAX,
+            limit => usize::try_from(limit).unwrap_or(usize::MAX),
+        },
+    })
+}
+
+impl Source for Scanner {
+    async fn next(&mut self, call: &Call) -> Result<Option<ResponseBody>> {
+        if self.remaining == 0 {
+            return Ok(None);
+        }
+        let _permit = call.app.admit(Action::Scan)?;
+        let mut scan = self.scan.clone();
+        scan.limit = scan.limit.min(self.remaining);
+        let reservation = reserve_page(&call.app, &mut scan);
+        let page = self.read(call, scan);
+        let page = call.app.service.unless_stopping(page).await??;
+        self.remaining = match page.cursor {
+            Some(_) => self.remaining.saturating_sub(page.entries.len()),
+            None => 0,
+        };
+        let mut message = message::encode(&page);
+        self.scan.cursor = page.cursor;
+        if let Some(reservation) = reservation {
+            message.hold(reservation);
+        }
+        Ok(Some(message))
+    }
+}
+
+impl Scanner {
+    async fn read(&self, call: &Call, scan: Scan) -> Result<pb::ScanResponse> {
+        let context = call.context();
+        if let Some(strong) = call.if_strong(&self.namespace) {
+            let options = options::strong_read(self.options)?;
+            let page = strong.scan(&context, scan, options, self.snapshot).await?;
+            return Ok(pb::ScanResponse {
+                entries: page.items.into_iter().map(strong_entry).collect(),
+                cursor: page.cursor.map(|cursor| cursor.to_string()),
+                range_token: page.token.to_string(),
+                watch_cursor: page.watch.to_string(),
+            });
+        }
+        options::reject_strong_only(&[("snapshot", self.snapshot)])?;
+        let consistency = options::eventual_read(self.options)?;
+        let (kv, namespace) = (call.app.service.kv(), Arc::clone(&self.namespace));
+        let page = kv.scan(&context, namespace, scan, consistency).await?.page;
+        Ok(pb::ScanResponse {
+            entries: page.entries.into_iter().map(eventual_entry).collect(),
+            cursor: page.cursor,
+            ..pb::ScanResponse::default()
+        })
+    }
+}
+
+fn eventual_entry(found: PageEntry) -> pb::Entry {
+    let context = values::context(found.entry.as_ref());
+    let entries = found.entry.into_iter().chain(found.siblings);
+    pb::Entry {
+        key: found.key,
+        values: entries.map(values::of_entry).collect(),
+        context,
+    }
+}
+
+fn strong_entry(Item { key, record }: Item) -> pb::Entry {
+    pb::Entry {
+        key,
+        values: vec![values::of_record(record)],
+        context: String::new(),
+    }
+}

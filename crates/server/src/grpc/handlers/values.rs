@@ -1,0 +1,119 @@
+//! Encodes the results that several responses share: values, reads and acknowledged writes.
+
+use bytes::Bytes;
+use ringwood_node::{Entry, ReplicaAcks};
+use ringwood_proto::v1 as pb;
+use ringwood_service::data::{Committed, Lookup, Written};
+use ringwood_service::{Result, ServiceError};
+use ringwood_strong::model::{LeaseId, OpResult, Record};
+
+/// Converts a count of nodes, partitions or items, none of which can exceed 32 bits.
+pub(super) fn count(count: usize) -> u32 {
+    u32::try_from(count).unwrap_or(u32::MAX)
+}
+
+/// Describes a value of an eventual namespace.
+pub(super) fn of_entry(entry: Entry) -> pb::Value {
+    pb::Value {
+        content_type: entry.content_type().unwrap_or_default().to_owned(),
+        version: entry.version().to_string(),
+        expires_at_ms: entry.deadline(),
+        data: Bytes::from_owner(entry.into_value()),
+        ..pb::Value::default()
+    }
+}
+
+/// Describes a value of a strong namespace.
+pub(super) fn of_record(record: Record) -> pb::Value {
+    pb::Value {
+        data: record.value,
+        content_type: record.content_type.unwrap_or_default(),
+        version: record.revision.to_string(),
+        expires_at_ms: record.expires_at,
+        revision: record.revision.get(),
+        create_revision: record.created.get(),
+        lease_id: record.lease.map(LeaseId::get),
+        collection: 0,
+    }
+}
+
+/// Returns the causal context that covers `entry` and all its siblings.
+pub(super) fn context(entry: Option<&Entry>) -> String {
+    entry.map_or_else(String::new, |entry| entry.context().as_str().to_owned())
+}
+
+pub(super) fn replicas(acks: &ReplicaAcks) -> pb::ReplicaReport {
+    let (responded, total) = acks.counts();
+    pb::ReplicaReport {
+        responded: count(responded),
+        total: count(total),
+        nodes: acks.names().unwrap_or_default().to_vec(),
+        hints: count(acks.hints()),
+    }
+}
+
+pub(super) fn eventual_get(lookup: Lookup) -> pb::GetResponse {
+    let entries = match lookup {
+        Lookup::Found(entry) => vec![entry],
+        Lookup::Siblings(entries) => entries,
+        Lookup::Missing(missing) => {
+            let context = missing.context.map(|token| token.as_str().to_owned());
+            return pb::GetResponse {
+                context: context.unwrap_or_default(),
+                replicas: Some(replicas(&missing.acks)),
+                ..pb::GetResponse::default()
+            };
+        }
+    };
+    pb::GetResponse {
+        context: context(entries.first()),
+        replicas: entries.first().map(|entry| replicas(entry.answered())),
+        values: entries.into_iter().map(of_entry).collect(),
+        ..pb::GetResponse::default()
+    }
+}
+
+pub(super) fn eventual_put(written: &Written) -> pb::PutResponse {
+    pb::PutResponse {
+        version: written.version.to_string(),
+        expires_at_ms: written.expires_at,
+        context: written.context.as_str().to_owned(),
+        replicas: Some(replicas(&written.acks)),
+        ..pb::PutResponse::default()
+    }
+}
+
+pub(super) fn eventual_delete(written: &Written) -> pb::DeleteResponse {
+    pb::DeleteResponse {
+        version: written.version.to_string(),
+        context: written.context.as_str().to_owned(),
+        replicas: Some(replicas(&written.acks)),
+        ..pb::DeleteResponse::default()
+    }
+}
+
+pub(super) fn strong_put(done: &Committed<OpResult>) -> Result<pb::PutResponse> {
+    let OpResult::Stored {
+        revision,
+        expires_at,
+    } = done.result
+    else {
+        return Err(ServiceError::unexpected_write_reply());
+    };
+    Ok(pb::PutResponse {
+        version: revision.to_string(),
+        expires_at_ms: expires_at,
+        revision: revision.get(),
+        replayed: done.replayed,
+        ..pb::PutResponse::default()
+    })
+}
+
+pub(super) fn strong_delete(done: &Committed<OpResult>) -> pb::DeleteResponse {
+    pb::DeleteResponse {
+        shard_revision: done.revision.get(),
+        existed: Some(matches!(done.result, OpResult::Deleted { keys: 1.. })),
+        replayed: done.replayed,
+        ..pb::DeleteResponse::default()
+    }
+}

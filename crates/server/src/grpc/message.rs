@@ -1,0 +1,105 @@
+//! Encodes and decodes gRPC messages.
+//!
+//! *Format*: a compression flag (1 byte), the length (4 bytes, big-endian), then the Protocol
+//! Buffers message. Compression is not supported.
+
+use bytes::{BufMut, Bytes};
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
+use prost::Message;
+use prost::encoding::{DecodeContext, decode_key, skip_field};
+use ringwood_api::error::Code;
+use ringwood_service::{Result, ServiceError};
+
+use crate::http::transport::response_body::ResponseBody;
+
+pub(super) const CONTENT_TYPE: &str = "application/grpc";
+pub(super) const PREFIX_LEN: usize = 5;
+const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+
+/// Returns the message format that a content type names, or `None` if the type is not gRPC.
+pub(super) fn format(content_type: &HeaderValue) -> Option<&[u8]> {
+    let media_type = content_type.as_bytes().split(|&byte| byte == b';').next()?;
+    match media_type
+        .trim_ascii()
+        .strip_prefix(CONTENT_TYPE.as_bytes())?
+    {
+        [] => Some(b"proto"),
+        [b'+', format @ ..] => Some(format),
+        _ => None,
+    }
+}
+
+/// Rejects a call whose messages are compressed, or are not Protocol Buffers.
+pub(super) fn check_headers(headers: &HeaderMap) -> Result<()> {
+    if headers.get(header::CONTENT_TYPE).and_then(format) != Some(b"proto") {
+        let detail = "the server accepts only Protocol Buffers; send application/grpc";
+        return Err(ServiceError::new(Code::EncodingUnsupported, detail));
+    }
+    match headers.get(ENCODING) {
+        Some(encoding) if encoding != "identity" => Err(compressed()),
+        _ => Ok(()),
+    }
+}
+
+/// Decodes the body of a call that has one request message, with at most `fields_max` fields.
+///
+/// The keys and values are copies. A slice of the body would keep the whole body in memory for as
+/// long as a stream or the node holds a key.
+pub(super) fn decode<M: Message + Default>(body: &[u8], fields_max: usize) -> Result<M> {
+    let Some(([flag, len @ ..], message)) = body.split_first_chunk::<PREFIX_LEN>() else {
+        return Err(malformed("the call has no request message"));
+    };
+    match flag {
+        0 => {}
+        1 => return Err(compressed()),
+        _ => return Err(malformed("the compression flag is neither 0 nor 1")),
+    }
+    let len = u32::from_be_bytes(*len);
+    if u32::try_from(message.len()) != Ok(len) {
+        return Err(malformed(format_args!(
+            "its prefix announces {len} bytes, and {} bytes follow",
+            message.len()
+        )));
+    }
+    check_field_count(message, fields_max)?;
+    M::decode(message).map_err(malformed)
+}
+
+/// Bounds the memory of the decoded message. An empty element of a repeated field takes two bytes on
+/// the wire, and a hundred times as many in memory. Only the top level of a request has repeated
+/// fields.
+fn check_field_count(mut message: &[u8], fields_max: usize) -> Result<()> {
+    if message.len() / 2 <= fields_max {
+        return Ok(());
+    }
+    for _ in 0..fields_max {
+        let (tag, wire_type) = decode_key(&mut message).map_err(malformed)?;
+        skip_field(wire_type, tag, &mut message, DecodeContext::default()).map_err(malformed)?;
+        if message.is_empty() {
+            return Ok(());
+        }
+    }
+    let detail =
+        format!("the request has more than {fields_max} items; send them in several calls");
+    Err(ServiceError::new(Code::BatchTooLarge, detail))
+}
+
+/// Encodes a response message into a buffer of its exact size.
+pub(super) fn encode(message: &impl Message) -> ResponseBody {
+    let len = message.encoded_len();
+    let mut buffer = Vec::with_capacity(PREFIX_LEN + len);
+    buffer.put_u8(0);
+    buffer.put_u32(u32::try_from(len).expect("the node limits results to far less than 4 GiB"));
+    message.encode_raw(&mut buffer);
+    Bytes::from(buffer).into()
+}
+
+fn compressed() -> ServiceError {
+    let detail = "the server does not accept compressed messages; turn compression off";
+    ServiceError::new(Code::EncodingUnsupported, detail)
+}
+
+fn malformed(cause: impl std::fmt::Display) -> ServiceError {
+    let detail = format!("the request message is malformed: {cause}");
+    ServiceError::new(Code::MessageInvalid, detail)
+}

@@ -1,0 +1,134 @@
+//! The table of gRPC methods.
+//!
+//! Each method has its own future, so a call allocates only as much as its own handler needs.
+
+use std::sync::Arc;
+
+use hyper::Request;
+use hyper::body::Incoming;
+use ringwood_api::error::Code;
+use ringwood_service::{Result, ServiceError};
+
+use super::call::Call;
+use super::handlers::{
+    batch, cluster, counters, health, kv, leases, namespaces, reflection, scan, sets, transactions,
+    watch,
+};
+use super::{message, stream};
+use crate::http::app::App;
+use crate::http::request::headers::KnownHeaders;
+use crate::http::router::ResponseFuture;
+use crate::http::routes::Action;
+
+type Handler = fn(Call, Action, Incoming) -> ResponseFuture;
+
+/// Starts a call.
+pub(super) fn dispatch(app: &Arc<App>, request: Request<Incoming>) -> ResponseFuture {
+    let (parts, body) = request.into_parts();
+    let headers = KnownHeaders::of(&parts.headers);
+    let method = find(parts.uri.path());
+    let mut call = Call::new(app, method.map(|(action, _)| action), &headers);
+    let checked = call.check_head(&parts, &headers);
+    match checked.and_then(|()| method.ok_or_else(unknown_method)) {
+        Ok((action, handler)) => handler(call, action, body),
+        Err(error) => ResponseFuture::Ready(Some(call.fail(&error))),
+    }
+}
+
+fn unknown_method() -> ServiceError {
+    let detail = "the server has no such gRPC method; reflection lists all methods";
+    ServiceError::new(Code::RouteNotFound, detail)
+}
+
+/// Makes a [`Handler`] from a function that takes a request and returns a response.
+macro_rules! unary {
+    ($handler:path) => {
+        |mut call, action, body| {
+            ResponseFuture::boxed(async move {
+                let app = Arc::clone(&call.app);
+                let result: Result<_> = async {
+                    // A request for a lock counts as a waiter, and needs no other permit.
+                    let is_lock = action == Action::LockAcquire;
+                    let _waiter = is_lock.then(|| app.admit_waiter()).transpose()?;
+                    let _permit = app.admit(action)?;
+                    let (request, _received) = call.receive(body).await?;
+                    Ok(message::encode(&$handler(&call, request).await?))
+                }
+                .await;
+                call.finish(result).await
+            })
+        }
+    };
+}
+
+/// Makes a [`Handler`] from a function that takes a request and returns a [`stream::Source`].
+macro_rules! streaming {
+    ($open:path) => {
+        |mut call, _, body| {
+            ResponseFuture::boxed(async move {
+                let received = call.receive(body).await;
+                let source = received.and_then(|(request, _)| $open(&call, request));
+                stream::respond(call, source).await
+            })
+        }
+    };
+}
+
+/// Makes a [`Handler`] from a function that takes a stream of requests and returns a source.
+macro_rules! bidirectional {
+    ($open:path) => {
+        |call, _, body| {
+            ResponseFuture::boxed(async move {
+                let source = $open(&call, body).await;
+                stream::respond(call, source).await
+            })
+        }
+    };
+}
+
+/// Defines `find` from rows of path, [`Action`] and handler.
+macro_rules! methods {
+    ($($path:literal $action:ident $kind:ident $handler:path;)*) => {
+        fn find(path: &str) -> Option<(Action, Handler)> {
+            match path {
+                $($path => {
+                    let handler: Handler = $kind!($handler);
+                    Some((Action::$action, handler))
+                })*
+                _ => None,
+            }
+        }
+    };
+}
+
+methods! {
+    "/ringwood.v1.KvService/Get" JsonGet unary kv::get;
+    "/ringwood.v1.KvService/Put" JsonPut unary kv::put;
+    "/ringwood.v1.KvService/Delete" JsonDelete unary kv::delete;
+    "/ringwood.v1.KvService/Batch" Batch unary batch::run;
+    "/ringwood.v1.KvService/Scan" Scan streaming scan::open;
+    "/ringwood.v1.CounterService/GetCounter" CounterGet unary counters::get;
+    "/ringwood.v1.CounterService/IncrementCounter" CounterIncrement unary counters::increment;
+    "/ringwood.v1.CounterService/DeleteCounter" CounterDelete unary counters::delete;
+    "/ringwood.v1.SetService/GetSet" SetGet unary sets::get;
+    "/ringwood.v1.SetService/UpdateSet" SetChange unary sets::update;
+    "/ringwood.v1.TransactionService/Transact" Txn unary transactions::run;
+    "/ringwood.v1.WatchService/Watch" Watch streaming watch::open;
+    "/ringwood.v1.LeaseService/GrantLease" LeaseGrant unary leases::grant;
+    "/ringwood.v1.LeaseService/GetLease" LeaseGet unary leases::get;
+    "/ringwood.v1.LeaseService/KeepLeaseAlive" LeaseKeepAlive unary leases::keep_alive;
+    "/ringwood.v1.LeaseService/RevokeLease" LeaseRevoke unary leases::revoke;
+    "/ringwood.v1.LockService/AcquireLock" LockAcquire unary leases::lock;
+    "/ringwood.v1.LockService/ReleaseLock" LockRelease unary leases::unlock;
+    "/ringwood.v1.NamespaceService/CreateNamespace" NamespaceCreate unary namespaces::create;
+    "/ringwood.v1.NamespaceService/GetNamespace" NamespaceGet unary namespaces::get;
+    "/ringwood.v1.NamespaceService/ListNamespaces" NamespaceList unary namespaces::list;
+    "/ringwood.v1.NamespaceService/UpdateNamespace" NamespaceSet unary namespaces::update;
+    "/ringwood.v1.NamespaceService/DeleteNamespace" NamespaceDrop unary namespaces::delete;
+    "/ringwood.v1.ClusterService/GetClusterStatus" ClusterGet unary cluster::status;
+    "/ringwood.v1.ClusterService/ListNodes" ClusterNodes unary cluster::nodes;
+    "/grpc.health.v1.Health/Check" Ready unary health::check;
+    "/grpc.health.v1.Health/Watch" Ready streaming health::watch;
+    "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo" OpenApi bidirectional reflection::v1;
+    "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo" OpenApi bidirectional reflection::v1alpha;
+}

@@ -1,0 +1,58 @@
+//! Streamed responses: asks a [`Source`] for one message after another.
+//!
+//! The next message is produced only after the previous one has been sent, so a client that stops
+//! reading holds one message of memory. Each message has its own request timeout, and is sent only
+//! while the client's token is valid.
+
+use ringwood_service::Result;
+use tokio::time::Instant;
+
+use super::call::Call;
+use crate::http::response::FullResponse;
+use crate::http::transport::response_body::{NextPart, ResponseBody};
+
+/// The producer of a stream's messages.
+pub(super) trait Source: Send + 'static {
+    /// Returns the next encoded message, or `None` at the end of the stream.
+    fn next(&mut self, call: &Call) -> impl Future<Output = Result<Option<ResponseBody>>> + Send;
+}
+
+/// Waits for the first message of `source`, and returns the response that streams all of them.
+pub(super) async fn respond(mut call: Call, source: Result<impl Source>) -> FullResponse {
+    let mut source = match source {
+        Ok(source) => source,
+        Err(error) => return call.fail(&error),
+    };
+    let first = match advance(&mut call, &mut source).await {
+        Ok(first) => first,
+        Err(error) => return call.fail(&error),
+    };
+    let response = call.head(None);
+    response.map(|_| chain(call, source, Ok(first)))
+}
+
+/// Links a message to the rest of the stream, or ends the stream with its status.
+fn chain(call: Call, source: impl Source, step: Result<Option<ResponseBody>>) -> ResponseBody {
+    match step {
+        Ok(Some(message)) => message.followed_by(rest(call, source)),
+        end => ResponseBody::default().with_trailers(call.trailers(end.err().as_ref())),
+    }
+}
+
+fn rest(mut call: Call, mut source: impl Source) -> NextPart {
+    Box::pin(async move {
+        let step = advance(&mut call, &mut source).await;
+        chain(call, source, step)
+    })
+}
+
+async fn advance(call: &mut Call, source: &mut impl Source) -> Result<Option<ResponseBody>> {
+    call.start_step(Instant::now())?;
+    call.reauthenticate()?;
+    let Some(message) = source.next(call).await? else {
+        return Ok(None);
+    };
+    // The token may have been removed during the wait.
+    call.reauthenticate()?;
+    Ok(Some(call.app.reserve_body(message).await?))
+}
