@@ -20,7 +20,7 @@ fn node_on(disk: &FaultyDisk) -> Node {
     Node::open(settings).unwrap()
 }
 
-fn serving(disk: &FaultyDisk, config: ServerConfig) -> Running {
+pub(crate) fn serving(disk: &FaultyDisk, config: ServerConfig) -> Running {
     Running::over(node_on(disk), tempfile::tempdir().unwrap(), config)
 }
 
@@ -121,7 +121,7 @@ async fn after_a_failed_sync_nothing_is_promised_and_reads_go_on() {
 }
 
 /// Delays every matching disk call by the given time.
-fn slow(disk: &FaultyDisk, on: Class, by: Duration) {
+pub(crate) fn slow(disk: &FaultyDisk, on: Class, by: Duration) {
     disk.on_delay(std::thread::sleep);
     disk.set_plan(FaultPlan {
         delays: vec![Delay {

@@ -14,6 +14,7 @@ mod connections;
 mod data;
 mod default_levels;
 mod disk;
+mod grpc;
 mod json_bodies;
 mod members;
 mod metrics_reference;

@@ -1,0 +1,265 @@
+//! Keys, batches, scans, counters and sets in eventual namespaces, and the administrative services.
+
+use pb::batch_item::{self, Operation};
+use pb::batch_result::Result as Reply;
+use pb::cluster_service_client::ClusterServiceClient;
+use pb::counter_service_client::CounterServiceClient;
+use pb::set_service_client::SetServiceClient;
+
+use super::*;
+use crate::Running;
+
+#[tokio::test]
+async fn keys_are_the_same_as_over_http() {
+    let server = Running::start().await;
+    let channel = Channel::connect(server.address).await;
+    let mut request = put("", "a", "one");
+    request.content_type = "text/plain".into();
+    let kind = Some(pb::ttl::Kind::Seconds(600));
+    request.ttl = Some(pb::Ttl { kind });
+    let stored = channel.put(request).await.unwrap();
+    assert_eq!(stored.replicas.unwrap().responded, 1);
+
+    let mut http = Client::connect(server.address).await;
+    let read = http.get("/v1/kv/a?encoding=utf8").await.json();
+    assert_eq!(read["value"], "one");
+    assert_eq!(read["version"], stored.version);
+    let found = channel.get("default", "a").await.unwrap();
+    assert_eq!(read["context"], found.context);
+    assert_eq!(found.values[0].content_type, "text/plain");
+    assert_eq!(found.values[0].expires_at_ms, read["expires_at"].as_u64());
+
+    let large = vec![7; 300_000];
+    assert_eq!(http.put("/kv/large", &large).await.status, 204);
+    assert_eq!(channel.data("", "large").await, [large]);
+    let delete = pb::DeleteRequest {
+        key: bytes("a"),
+        ..Default::default()
+    };
+    channel.kv().delete(delete).await.unwrap();
+    assert!(channel.data("", "a").await.is_empty());
+    wait_for_metric(server.address, r#"ringwood_grpc_calls_total{code="Ok"} 5"#).await;
+}
+
+#[tokio::test]
+async fn context_of_a_get_replaces_all_siblings() {
+    let server = Running::start().await;
+    let channel = Channel::connect(server.address).await;
+    let mut policy = pb::NamespacePolicy::default();
+    policy.set_conflicts(pb::ConflictPolicy::Siblings);
+    channel.create("carts", policy).await;
+    for value in ["one", "two"] {
+        channel.put(put("carts", "a", value)).await.unwrap();
+    }
+    assert_eq!(channel.data("carts", "a").await, ["two", "one"]);
+    let mut merged = put("carts", "a", "both");
+    merged.context = channel.get("carts", "a").await.unwrap().context;
+    channel.put(merged).await.unwrap();
+    assert_eq!(channel.data("carts", "a").await, ["both"]);
+}
+
+#[tokio::test]
+async fn invalid_batch_item_fails_alone_in_both_modes() {
+    let server = Running::start().await;
+    let channel = Channel::connect(server.address).await;
+    channel.create_strong().await;
+    let put = |key| {
+        Some(Operation::Put(batch_item::Put {
+            key: bytes(key),
+            value: bytes("v"),
+            ..Default::default()
+        }))
+    };
+    let get = Some(Operation::Get(batch_item::Get { key: bytes("old") }));
+    let delete = Some(Operation::Delete(batch_item::Delete {
+        key: bytes("gone"),
+        ..Default::default()
+    }));
+    let operations = [None, put("a"), put(""), get, delete];
+    for namespace in ["default", "s"] {
+        channel
+            .put(super::put(namespace, "old", "x"))
+            .await
+            .unwrap();
+        let items = operations.iter().cloned();
+        let request = pb::BatchRequest {
+            namespace: namespace.into(),
+            items: items.map(|operation| pb::BatchItem { operation }).collect(),
+            options: None,
+        };
+        let response = channel.kv().batch(request).await.unwrap().into_inner();
+        let replies = Vec::from_iter(response.results.into_iter().flat_map(|one| one.result));
+        let [
+            Reply::Error(undecoded),
+            Reply::Put(_),
+            Reply::Error(empty),
+            Reply::Get(found),
+            Reply::Delete(_),
+        ] = &replies[..]
+        else {
+            panic!("{replies:?}");
+        };
+        assert_eq!(
+            (response.failed, &*undecoded.code),
+            (2, "PARAMETER_INVALID")
+        );
+        assert_eq!(empty.code, "KEY_EMPTY");
+        assert_eq!(empty.outcome(), pb::Outcome::NotApplied);
+        assert_eq!(found.values[0].data, "x");
+        assert_eq!(channel.data(namespace, "a").await, ["v"]);
+    }
+}
+
+#[tokio::test]
+async fn scan_resumes_from_the_cursor_of_any_page_in_both_modes() {
+    let server = Running::start().await;
+    let channel = Channel::connect(server.address).await;
+    channel.create_strong().await;
+    let keys = |pages: &[pb::ScanResponse]| {
+        let entries = pages.iter().flat_map(|page| &page.entries);
+        Vec::from_iter(entries.map(|entry| entry.key.clone()))
+    };
+    for namespace in ["default", "s"] {
+        for key in ["a", "k1", "k2", "k3", "k4", "k5", "z"] {
+            channel.put(put(namespace, key, key)).await.unwrap();
+        }
+        let mut request = pb::ScanRequest {
+            namespace: namespace.into(),
+            prefix: bytes("k"),
+            page_size: 2,
+            ..Default::default()
+        };
+        let pages = channel.scan(request.clone()).await;
+        assert_eq!(keys(&pages), ["k1", "k2", "k3", "k4", "k5"]);
+        assert_eq!(pages[0].entries[1].values[0].data, "k2");
+        assert_eq!(pages.last().unwrap().cursor, None);
+
+        (request.limit, request.reverse, request.keys_only) = (3, true, true);
+        let pages = channel.scan(request.clone()).await;
+        assert_eq!(keys(&pages), ["k5", "k4", "k3"]);
+        let values = &pages[0].entries[0].values;
+        assert!(values.iter().all(|value| value.data.is_empty()));
+        request.cursor = pages.last().unwrap().cursor.clone().unwrap();
+        assert_eq!(keys(&channel.scan(request).await), ["k2", "k1"]);
+    }
+}
+
+#[tokio::test]
+async fn repeated_increment_counts_once_in_both_modes() {
+    let server = Running::start().await;
+    let channel = Channel::connect(server.address).await;
+    channel.create_strong().await;
+    let mut counters = CounterServiceClient::new(channel);
+    for namespace in ["", "s"] {
+        for (id, delta, total) in [("1", Some(5), 5), ("1", Some(5), 5), ("2", None, 6)] {
+            let request = pb::IncrementCounterRequest {
+                namespace: namespace.into(),
+                key: bytes("n"),
+                delta,
+                options: idempotent(id),
+                ..Default::default()
+            };
+            let response = counters.increment_counter(request).await.unwrap();
+            assert_eq!(response.into_inner().counter.unwrap().value, total);
+        }
+        let get = pb::GetCounterRequest {
+            namespace: namespace.into(),
+            key: bytes("n"),
+            options: None,
+        };
+        let found = counters.get_counter(get.clone()).await.unwrap();
+        assert_eq!(found.into_inner().counter.unwrap().value, 6);
+        let delete = pb::DeleteCounterRequest {
+            namespace: namespace.into(),
+            key: bytes("n"),
+            ..Default::default()
+        };
+        counters.delete_counter(delete).await.unwrap();
+        let found = counters.get_counter(get).await.unwrap();
+        assert_eq!(found.into_inner().counter, None);
+    }
+}
+
+#[tokio::test]
+async fn set_update_adds_and_removes_elements() {
+    let server = Running::start().await;
+    let mut sets = SetServiceClient::new(Channel::connect(server.address).await);
+    let mut update = pb::UpdateSetRequest {
+        key: bytes("tags"),
+        add: vec!["b".into(), "a".into(), "c".into()],
+        return_page: true,
+        ..Default::default()
+    };
+    let added = sets.update_set(update.clone()).await.unwrap().into_inner();
+    let page = added.page.unwrap();
+    assert_eq!(page.elements, ["a", "b", "c"]);
+    (update.add, update.remove) = (Vec::new(), vec!["b".into()]);
+    (update.context, update.return_page) = (page.context.unwrap(), false);
+    sets.update_set(update).await.unwrap();
+    for (key, elements) in [("tags", &["a", "c"][..]), ("missing", &[])] {
+        let get = pb::GetSetRequest {
+            key: bytes(key),
+            ..Default::default()
+        };
+        let found = sets.get_set(get).await.unwrap().into_inner();
+        assert_eq!(found.page.unwrap().elements, elements);
+    }
+}
+
+#[tokio::test]
+async fn namespace_update_sets_and_clears_only_the_named_fields() {
+    let server = Running::start().await;
+    let channel = Channel::connect(server.address).await;
+    let mut policy = pb::NamespacePolicy {
+        routing: "braces".into(),
+        default_ttl_seconds: Some(60),
+        bytes_max: Some(1 << 30),
+        ..Default::default()
+    };
+    let mut expected = channel.create("n", policy.clone()).await;
+    let mut namespaces = NamespaceServiceClient::new(channel.clone());
+    let update = |policy: &pb::NamespacePolicy| pb::UpdateNamespaceRequest {
+        name: "n".into(),
+        policy: Some(policy.clone()),
+        clear_fields: vec!["default_ttl_seconds".into()],
+    };
+    for mistake in ["a fixed field", "a field that is set and cleared"] {
+        let updated = namespaces.update_namespace(update(&policy)).await;
+        assert!(updated.is_err(), "{mistake}");
+        refused(updated, Code::InvalidArgument, "PARAMETER_INVALID");
+        policy.routing.clear();
+    }
+    let mut change = pb::NamespacePolicy::default();
+    change.set_read_consistency(pb::ConsistencyLevel::One);
+    namespaces.update_namespace(update(&change)).await.unwrap();
+    let policy = expected.policy.as_mut().unwrap();
+    assert_eq!(policy.routing, "braces");
+    assert_eq!(policy.default_ttl_seconds.take(), Some(60));
+    policy.set_read_consistency(pb::ConsistencyLevel::One);
+    let list = namespaces.list_namespaces(pb::ListNamespacesRequest::default());
+    assert_eq!(list.await.unwrap().into_inner().namespaces[1], expected);
+
+    let delete = |name: &str| pb::DeleteNamespaceRequest { name: name.into() };
+    assert!(namespaces.delete_namespace(delete("")).await.is_err());
+    namespaces.delete_namespace(delete("n")).await.unwrap();
+    let get = namespaces.get_namespace(pb::GetNamespaceRequest { name: "n".into() });
+    assert_eq!(
+        fails(get.await, Code::NotFound, "NAMESPACE_NOT_FOUND"),
+        None
+    );
+}
+
+#[tokio::test]
+async fn standalone_node_reports_itself_as_a_cluster_of_one() {
+    let server = Running::start().await;
+    let mut cluster = ClusterServiceClient::new(Channel::connect(server.address).await);
+    let status = cluster.get_cluster_status(pb::GetClusterStatusRequest {});
+    let status = status.await.unwrap().into_inner();
+    let states = Vec::from_iter(status.nodes.iter().map(|one| (one.state(), one.count)));
+    assert_eq!(states, [(pb::NodeState::Healthy, 1)]);
+    assert_eq!(status.cluster_id, None);
+    let nodes = cluster.list_nodes(pb::ListNodesRequest {}).await.unwrap();
+    let node = &nodes.get_ref().nodes[0];
+    assert_eq!(node.role(), pb::NodeRole::Data);
+    assert_eq!(node.partitions, status.partitions.unwrap().count);
+}
