@@ -2,6 +2,7 @@
 //!
 //! The code is generated from the files in `proto/ringwood/v1`. Those files are a public contract:
 //! a field, an enum value or a method may be added, but none is ever removed, renamed or renumbered.
+//! Only the top level of a request may have repeated fields (decision 86).
 
 /// The package `ringwood.v1`.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)] // generated code
