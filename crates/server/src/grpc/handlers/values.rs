@@ -26,7 +26,10 @@ pub(super) fn of_entry(entry: Entry) -> pb::Value {
 /// Describes a value of a strong namespace.
 pub(super) fn of_record(record: Record) -> pb::Value {
     pb::Value {
-        data: record.value,
+        data: match record.collection {
+            None => record.value,
+            Some(_) => Bytes::new(),
+        },
         content_type: record.content_type.unwrap_or_default(),
         version: record.revision.to_string(),
         expires_at_ms: record.expires_at,
