@@ -15,6 +15,7 @@ fn outgrown(seed: u64, count: usize) -> (World, FaultyDisk) {
     let image = world.machines[0].disk.image(5);
     world.grow(3);
     world.steps(4000, World::is_complete);
+    world.run_for(1);
     (world, image)
 }
 
