@@ -6,13 +6,9 @@
 pub mod args;
 mod blocking;
 mod glob;
-#[cfg(test)]
-mod reference;
 mod scan;
 mod spec;
-mod table;
 
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,55 +16,17 @@ use bytes::Bytes;
 pub(crate) use self::blocking::{End, MultiPop, timeout};
 pub use self::glob::Glob;
 pub use self::scan::ScanOptions;
-pub use self::spec::{Group, KeyPositions, Scope, Spec};
-pub use self::table::Id;
+pub use self::spec::{Group, Id, KeyPositions, Scope, Spec};
 use crate::resp::ErrorReply;
 
 /// The number of bytes of a client's text that an error quotes.
 const QUOTED_LEN_MAX: usize = 128;
-
-/// The size of the longest name in the table is below this number of bytes.
-const NAME_LEN_MAX: usize = 32;
 
 /// A known command with an acceptable number of arguments.
 #[derive(Clone, Debug)]
 pub struct Command {
     spec: &'static Spec,
     args: Vec<Bytes>,
-}
-
-impl Spec {
-    /// Returns the supported commands and subcommands, family by family.
-    pub fn supported() -> impl Iterator<Item = &'static Self> + Clone {
-        table::SUPPORTED.iter()
-    }
-
-    /// Returns the row for `name`, in any letter case. The command may be unsupported.
-    #[must_use]
-    pub fn find(name: &[u8]) -> Option<&'static Self> {
-        static BY_NAME: LazyLock<Vec<&Spec>> = LazyLock::new(|| {
-            let mut specs: Vec<_> = Spec::supported().chain(table::UNSUPPORTED).collect();
-            specs.sort_unstable_by_key(|spec| (spec.name.len(), spec.name));
-            specs
-        });
-        let mut buffer = [0; NAME_LEN_MAX];
-        let lower = buffer.get_mut(..name.len())?;
-        lower.copy_from_slice(name);
-        lower.make_ascii_lowercase();
-        let at = BY_NAME.binary_search_by_key(&(lower.len(), &*lower), |spec| {
-            (spec.name.len(), spec.name.as_bytes())
-        });
-        Some(BY_NAME[at.ok()?])
-    }
-
-    /// Returns the error for a wrong number of arguments.
-    #[must_use]
-    pub fn arity_error(&self) -> ErrorReply {
-        let name = self.name;
-        ErrorReply::new(format!(
-            "ERR wrong number of arguments for '{name}' command"
-        ))
-    }
 }
 
 impl Command {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::args::{self, Keyword, Options, SYNTAX};
-use super::table::Id;
+use super::spec::Id;
 use crate::resp::ErrorReply;
 
 /// One end of a list or a sorted set.

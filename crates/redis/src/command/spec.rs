@@ -1,6 +1,16 @@
 //! [`Spec`]: the properties of a command that routing, `COMMAND` and the manual need.
 
-use super::table::Id;
+#[cfg(test)]
+mod reference;
+mod table;
+
+use std::sync::LazyLock;
+
+pub use self::table::Id;
+use crate::resp::ErrorReply;
+
+/// The size of the longest name in the table is below this number of bytes.
+const NAME_LEN_MAX: usize = 32;
 
 /// One row of the command table.
 #[derive(Debug)]
@@ -97,6 +107,38 @@ pub enum Group {
 }
 
 impl Spec {
+    /// Returns the supported commands and subcommands, family by family.
+    pub fn supported() -> impl Iterator<Item = &'static Self> + Clone {
+        table::SUPPORTED.iter()
+    }
+
+    /// Returns the row for `name`, in any letter case. The command may be unsupported.
+    #[must_use]
+    pub fn find(name: &[u8]) -> Option<&'static Self> {
+        static BY_NAME: LazyLock<Vec<&Spec>> = LazyLock::new(|| {
+            let mut specs: Vec<_> = Spec::supported().chain(table::UNSUPPORTED).collect();
+            specs.sort_unstable_by_key(|spec| (spec.name.len(), spec.name));
+            specs
+        });
+        let mut buffer = [0; NAME_LEN_MAX];
+        let lower = buffer.get_mut(..name.len())?;
+        lower.copy_from_slice(name);
+        lower.make_ascii_lowercase();
+        let at = BY_NAME.binary_search_by_key(&(lower.len(), &*lower), |spec| {
+            (spec.name.len(), spec.name.as_bytes())
+        });
+        Some(BY_NAME[at.ok()?])
+    }
+
+    /// Returns the error for a wrong number of arguments.
+    #[must_use]
+    pub fn arity_error(&self) -> ErrorReply {
+        let name = self.name;
+        ErrorReply::new(format!(
+            "ERR wrong number of arguments for '{name}' command"
+        ))
+    }
+
     /// Returns whether the command may change data.
     #[must_use]
     pub const fn writes(&self) -> bool {

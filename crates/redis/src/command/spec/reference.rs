@@ -6,7 +6,7 @@ use std::path::Path;
 use super::table::{SUPPORTED, UNSUPPORTED};
 
 const INTRODUCTION: &str = "\
-<!-- Generated from crates/redis/src/command/table.rs. Update it with `RINGWOOD_UPDATE_DOCS=1 cargo test -p ringwood-redis reference`. -->
+<!-- Generated from crates/redis/src/command/spec/table.rs. Update it with `RINGWOOD_UPDATE_DOCS=1 cargo test -p ringwood-redis reference`. -->
 
 # Redis commands
 

@@ -4,7 +4,7 @@
 //! after a slash, the intended differences from Redis 7.2. `docs/reference/redis-commands.md` is
 //! generated from the table.
 
-use super::spec::{BLOCKING, CONTAINER, EVENTUAL, FAST, Group, KeyPositions, Scope, Spec, WRITE};
+use super::{BLOCKING, CONTAINER, EVENTUAL, FAST, Group, KeyPositions, Scope, Spec, WRITE};
 
 const NONE: KeyPositions = KeyPositions::None;
 const ONE: KeyPositions = range(1, 1, 1);
