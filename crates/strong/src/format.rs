@@ -16,9 +16,9 @@ mod rows;
 mod table;
 
 pub use effects::{Effect, Effects};
-pub use rows::{decode_record, is_valid_row};
 pub(crate) use rows::{
     Deadline, DecisionRow, Expiring, LeaseRow, PreparedRow, RequestRow, lease_key,
     lease_member_key, lease_of_key, record_header,
 };
+pub use rows::{decode_record, is_valid_row};
 pub use table::{STATE_KEYSPACE, Slot, Table};

@@ -84,3 +84,19 @@ pub(super) fn is_valkey_change(command: &[String], ours: &Value, theirs: &Value)
         _ => false,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unspecified_order_is_ignored() {
+        let list =
+            |text: &str| Value::List(b'*', text.bytes().map(|b| Value::Bulk(vec![b])).collect());
+        let same =
+            |name: &str, ours, theirs| agrees(&[name.to_owned()], &list(ours), &list(theirs));
+        assert!(same("smembers", "ab", "ba") && same("hgetall", "a1b2", "b2a1"));
+        assert!(!same("smembers", "ab", "abb") && !same("hgetall", "a1b2", "a2b1"));
+        assert!(!same("lrange", "ab", "ba") && !same("zrange", "a1", "a2"));
+    }
+}
