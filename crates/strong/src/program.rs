@@ -12,6 +12,8 @@
 //! An interpreter must therefore have no effects outside of the store.
 
 mod memory;
+#[cfg(test)]
+mod script;
 
 use std::fmt::Debug;
 use std::ops::ControlFlow;
@@ -22,6 +24,8 @@ use ringwood_env::UnixMillis;
 use crate::model::{Error, KeyRange, Kind, Limit, Record};
 
 pub use memory::MemoryStore;
+#[cfg(test)]
+pub(crate) use script::Script;
 
 /// Runs the code of programs.
 pub trait Interpreter: Debug + Send + Sync {

@@ -7,6 +7,7 @@ mod faults;
 mod injected_bugs;
 mod limits;
 mod members;
+mod programs;
 mod replication;
 mod sole;
 

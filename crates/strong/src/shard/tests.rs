@@ -4,6 +4,7 @@ mod commit;
 mod expiry;
 mod model;
 mod operations;
+mod programs;
 mod replication;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use ringwood_wire::Encoded;
 use super::*;
 use crate::format::{Effects, STATE_KEYSPACE};
 use crate::model::*;
+use crate::program::Script;
 
 type Response = Result<ShardResponse, Error>;
 
@@ -61,7 +63,10 @@ impl Replicas {
             store,
             id,
             sharding,
-            context: Context::default(),
+            context: Context {
+                interpreter: &Script,
+                ..Context::default()
+            },
             log: Vec::new(),
             next_id: 0,
             responses: Vec::new(),

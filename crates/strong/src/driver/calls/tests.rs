@@ -1,7 +1,7 @@
 //! Tests of the outcomes, repetitions and flow control of calls.
 
 use super::*;
-use crate::model::{Operation, ReadMode, Transaction};
+use crate::model::{Operation, Program, ReadMode, ShardId, Transaction};
 
 const GROUP: GroupId = GroupId {
     namespace: NamespaceId::new(2),
@@ -96,5 +96,31 @@ fn only_a_repeatable_request_is_sent_again() {
             resent += calls.wake(at).len();
         }
         assert_eq!(resent, expected);
+    }
+}
+
+#[test]
+fn only_a_program_that_writes_is_given_an_idempotency_key() {
+    let run = |is_read_only| {
+        let program = Program::new(ShardId::new(0), Vec::new(), is_read_only);
+        let transaction = Transaction::of(Operation::Run { program });
+        ShardRequest::Transact { transaction }
+    };
+    for (request, changes) in [(run(false), true), (run(true), false), (put(None), false)] {
+        let mut calls = Calls::default();
+        calls.add(KEY.0, GROUP, request.clone(), Durability::Synced, DEADLINE);
+        let first = calls
+            .make_repeatable(KEY, || "first".into())
+            .unwrap()
+            .request
+            .clone();
+        assert_eq!(first != request, changes);
+        assert_eq!(
+            calls
+                .make_repeatable(KEY, || "second".into())
+                .unwrap()
+                .request,
+            first
+        );
     }
 }

@@ -62,6 +62,7 @@ pub(super) struct Node {
 pub(super) struct Process {
     pub(super) group: Group,
     pub(super) store: Store,
+    pub(super) direct_reads: DirectReads,
     pub(super) batches: usize,
     in_flight: Option<(Batch, Durability)>,
     jobs: Vec<Job>,
@@ -147,6 +148,7 @@ impl Cluster {
                 batch_len_max: 16 << 10,
                 message_len_max: 2 << 10,
                 backlog_len_max: 64 << 10,
+                interpreter: &crate::program::Script,
                 ..Settings::default()
             },
             history: 300 * SECOND,
@@ -196,11 +198,13 @@ impl Cluster {
         };
         let store = Store::open(db.clone(), keyspace(STATE_KEYSPACE), keyspace(LOG_KEYSPACE));
         let (store, seed) = (store.unwrap(), self.random.below(u64::MAX));
-        let host = Host::new(store.clone(), self.settings, DirectReads::default());
+        let direct_reads = DirectReads::default();
+        let host = Host::new(store.clone(), self.settings, direct_reads.clone());
         let stored = Group::stored(&host, seed).unwrap().pop();
         self.nodes[node].process = Some(Process {
             group: stored.unwrap_or_else(|| Group::new(&host, GROUP, seed)),
             store,
+            direct_reads,
             batches: 0,
             in_flight: None,
             jobs: Vec::new(),

@@ -151,3 +151,57 @@ fn idempotency_key_of_a_running_transaction_cannot_be_reused() {
     pair.exchange();
     assert_eq!(pair.home.get(&pair.home_key).unwrap().value, "-5");
 }
+
+#[test]
+fn programs_on_two_shards_commit_together_and_survive_a_new_leader() {
+    let mut pair = Pair::new();
+    let run = |shard: &Replicas, key: &str| {
+        let mut program = Script::program(&[&format!("clear, put {key} 1 h, set {key} 0 x")]);
+        program.shard = shard.id;
+        Operation::Run { program }
+    };
+    let runs = [
+        run(&pair.home, &pair.home_key),
+        run(&pair.other, &pair.other_key),
+    ];
+    let transaction = all(runs);
+    let id = pair
+        .home
+        .submit(true, ShardRequest::Transact { transaction });
+    deliver(&mut pair.home, &mut pair.other);
+    pair.other.restart();
+    // The prepared clear locks the whole shard, even keys that it has not seen.
+    let unrelated = pair.other.submit(true, get("unrelated", ReadMode::Leader));
+    assert!(pair.other.response(unrelated).is_none());
+    pair.exchange();
+    assert_eq!(
+        verdict(pair.home.response(id).unwrap().0)
+            .unwrap()
+            .results
+            .len(),
+        2
+    );
+    assert!(pair.other.response(unrelated).is_some());
+    let (own, foreign) = (
+        format!("row {} 0", pair.other_key),
+        format!("get {}", pair.home_key),
+    );
+    let replies = pair.other.script(&[&own, &foreign]);
+    assert!(replies[0] == "x" && replies[1].starts_with(b"Invalid"));
+}
+
+#[test]
+fn shard_3_clear_waits_for_a_prepared_transaction() {
+    let mut pair = Pair::new();
+    pair.prepare();
+    let mut program = Script::program(&["clear"]);
+    program.shard = pair.other.id;
+    let transaction = all([Operation::Run { program }]);
+    let clear = pair
+        .other
+        .submit(true, ShardRequest::Transact { transaction });
+    assert!(pair.other.response(clear).is_none());
+    pair.exchange();
+    assert!(pair.other.response(clear).is_some());
+    assert_eq!(pair.other.get(&pair.other_key), None);
+}

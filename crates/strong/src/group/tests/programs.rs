@@ -1,0 +1,94 @@
+//! Programs in a group: direct reads, watches of a cleared shard, and collections in snapshots.
+
+use super::*;
+use crate::program::Script;
+
+fn script(line: &str) -> ShardRequest {
+    let program = Script::program(&[line]);
+    transact(Operation::Run { program })
+}
+
+fn read_directly(cluster: &Cluster, line: &str) -> Option<Bytes> {
+    let mut program = Script::program(&[line]);
+    program.is_read_only = true;
+    let namespace = cluster.process(0).group.id().namespace;
+    let now = || cluster.now.micros() / 1000;
+    let reads = &cluster.process(0).direct_reads;
+    reads.run(namespace, &program, now, 0)?.pop()
+}
+
+#[test]
+fn group_7_direct_read_sees_acknowledged_writes_and_no_unstored_ones() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    cluster.converge();
+    cluster.run_for(SECOND);
+    revision_of(cluster.call(0, script("put k 1 h, set k 0 old")));
+    cluster.nodes[0].is_stalled = true;
+    let write = cluster.send(0, script("set k 0 new"));
+    cluster.step();
+    assert_eq!(read_directly(&cluster, "row k 0").unwrap(), "old");
+    cluster.nodes[0].is_stalled = false;
+    revision_of(cluster.wait_for(write));
+    assert_eq!(read_directly(&cluster, "row k 0").unwrap(), "new");
+    assert_eq!(read_directly(&cluster, "count"), None);
+
+    // The rows of a burst are stored after its entries.
+    let value = "x".repeat(5000);
+    let burst =
+        Vec::from_iter((0..9).map(|n| cluster.send(0, script(&format!("put {n} 0 {value}")))));
+    for (n, id) in burst.into_iter().enumerate() {
+        revision_of(cluster.wait_for(id));
+        let read = read_directly(&cluster, &format!("get {n}"));
+        assert!(read.is_none_or(|read| read == value));
+    }
+}
+
+#[test]
+fn group_7_only_a_sole_member_offers_direct_reads() {
+    let mut cluster = Cluster::new(1, 3, 1);
+    revision_of(cluster.call_leader(script("put k 0 v")));
+    cluster.run_for(SECOND);
+    assert_eq!(read_directly(&cluster, "get k").unwrap(), "v");
+    cluster.retarget(&[0, 1, 2]);
+    cluster.converge();
+    assert_eq!(read_directly(&cluster, "get k"), None);
+}
+
+#[test]
+fn clear_ends_waiting_and_resuming_watches() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    let before = revision_of(cluster.call_leader(script("put k 0 v")));
+    let poll = cluster.send(0, events_after(before, 5000));
+    let floor = revision_of(cluster.call(0, script("clear")));
+    let compacted = Err(Error::HistoryCompacted { floor });
+    assert_eq!(cluster.wait_for(poll), compacted);
+    assert_eq!(cluster.call(0, events_after(before, 0)), compacted);
+    revision_of(cluster.call(0, script("put k 0 v")));
+    assert_eq!(
+        events_of(cluster.call(0, events_after(floor, 0))).0.len(),
+        1
+    );
+}
+
+#[test]
+fn collections_survive_a_move_and_a_crash() {
+    let mut cluster = Cluster::new(1, 2, 1);
+    for line in [
+        "put a 1 h, set a 0 x",
+        "clear",
+        "put b 1 h, set b 0 y",
+        "rename b c",
+    ] {
+        revision_of(cluster.call_leader(script(line)));
+    }
+    cluster.retarget(&[1]);
+    cluster.converge();
+    cluster.crash(1);
+    cluster.start(1);
+    let Ok(ShardResponse::Verdict { verdict }) = cluster.call_leader(script("count, row c 0"))
+    else {
+        panic!("no verdict");
+    };
+    let output = vec!["1,y".into()];
+    assert_eq!(verdict.results, [OpResult::Ran { output }]);
+}
