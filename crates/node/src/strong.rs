@@ -191,6 +191,10 @@ impl Strong {
     /// Handles one input. Its effects appear after [`turn`](Self::turn).
     pub fn handle(&mut self, now: Now, mut input: Input) {
         if let Input::Frame { from, payload, .. } = &mut input {
+            // INVARIANT sole-voter-1
+            if !self.node.admits_peer(*from) {
+                return;
+            }
             let Some(watermark) = take_watermark(payload) else {
                 return tracing::warn!(%from, "dropping a truncated frame of strong namespaces");
             };
@@ -207,7 +211,11 @@ impl Strong {
 
     /// Returns the next effect to perform.
     pub fn poll_effect(&mut self) -> Option<Effect> {
-        let mut effect = self.driver.poll_effect()?;
+        let is_admitted = |effect: &Effect| match effect {
+            Effect::Send(frame) => self.node.admits_peer(frame.to),
+            _ => true,
+        };
+        let mut effect = std::iter::from_fn(|| self.driver.poll_effect()).find(is_admitted)?;
         if let Effect::Send(frame) = &mut effect {
             let DurableWatermark { disk, change } = self.node.replica().watermark();
             frame.payload.extend(disk.to_le_bytes());

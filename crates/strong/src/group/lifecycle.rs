@@ -121,6 +121,10 @@ impl Group {
                 } else {
                     self.seed = mix(self.seed, 0);
                     let replica = Replica::open(&self.host, config, record, self.seed, now)?;
+                    if replica.is_rolled_back(config) {
+                        let why = "the copy was restored from an earlier state and lacks committed entries";
+                        return Err(Error::Storage { why: why.into() });
+                    }
                     Copy::Running(Box::new(replica))
                 }
             }

@@ -3,7 +3,7 @@
 use ringwood_protocol::raft::Index;
 use ringwood_types::NodeId;
 
-use super::super::interface::{CopyState, FollowerStatus, Status};
+use super::super::interface::{Config, CopyState, FollowerStatus, Status};
 use super::Replica;
 use crate::log::{self, Member};
 use crate::model::Error;
@@ -14,6 +14,12 @@ impl Replica {
         let is_present = self.leadership.is_some() || self.leader_heard.is_some();
         let leader = self.raft.leader().filter(|_| is_present);
         leader.map(|leader| leader.node)
+    }
+
+    /// Returns whether the copy could elect itself although it lacks an entry that the group has
+    /// reported. A sole voter has every committed entry, so such a copy is from an old disk image.
+    pub(in super::super) fn is_rolled_back(&self, config: &Config) -> bool {
+        self.raft.is_sole_voter() && self.raft.last().get() < config.group.reported_index
     }
 
     pub(in super::super) fn status(&self) -> Status {
