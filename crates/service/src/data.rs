@@ -1,5 +1,6 @@
 //! The operations on user data: keys ([`Kv`]), counters ([`Counters`]) and sets ([`Sets`]) in
-//! eventual namespaces, and all operations of strong namespaces ([`Strong`]).
+//! eventual namespaces, and all operations of strong namespaces ([`Strong`]). [`redis`] runs the
+//! commands of the Redis protocol on top of them.
 //!
 //! Counters and sets are conflict-free replicated data types (CRDTs) that are built on the key
 //! operations. Their writes pass through `Kv`, which applies write backpressure.
@@ -7,6 +8,7 @@
 mod consistency;
 mod counters;
 mod kv;
+pub mod redis;
 mod results;
 mod sets;
 mod strong;

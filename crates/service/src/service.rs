@@ -17,6 +17,7 @@ use crate::admission::{Limits, RequestPermit, WaiterPermit, Waiters};
 use crate::auth::{self, Credentials, Principal, TokenStore};
 use crate::backend::Backend;
 use crate::backup::{BackupRuntime, Backups};
+use crate::data::redis::{Redis, RedisState};
 use crate::data::{Counters, Kv, Sets, Strong};
 use crate::error::Result;
 use crate::housekeeping;
@@ -29,6 +30,7 @@ pub struct Service {
     waiters: Waiters,
     /// `None` disables authentication.
     tokens: Option<TokenStore>,
+    redis: RedisState,
     latest_plan: LatestPlan,
     maintenance_slot: MaintenanceSlot,
 }
@@ -52,6 +54,7 @@ impl Service {
             backend,
             waiters,
             tokens,
+            redis: RedisState::default(),
             latest_plan: LatestPlan::default(),
             maintenance_slot: MaintenanceSlot::default(),
         }
@@ -141,6 +144,17 @@ impl Service {
     #[must_use]
     pub fn sets(&self) -> Sets<'_> {
         Sets::new(&self.backend)
+    }
+
+    /// Returns the entry point for connections of the Redis protocol.
+    #[must_use]
+    pub fn redis(&self) -> Redis<'_> {
+        Redis {
+            backend: &self.backend,
+            waiters: &self.waiters,
+            tokens: self.tokens.as_ref(),
+            state: &self.redis,
+        }
     }
 
     /// Returns the operations on namespaces.

@@ -1,0 +1,101 @@
+//! The commands of the Redis protocol, between a client's connection and the namespaces.
+//!
+//! The adapter opens a [`Connection`] for each client and passes it the parsed requests.
+//!
+//! | Module | Subject |
+//! |---|---|
+//! | `connection` | Takes the steps of a session: pipelines, transactions, `SELECT`, `FLUSHALL` |
+//! | `database` | Runs commands in one namespace, usually as one program on the leader of a shard |
+//! | `eventual`, `sharded` | Commands in eventual namespaces, and commands that span shards |
+//! | `blocking` | Commands that wait for an element |
+//! | `scan` | `SCAN` and its cursors |
+//! | `clients` | The open connections, and the metrics |
+//! | `errors` | The Redis form of a [`ServiceError`](crate::ServiceError) |
+
+mod blocking;
+mod clients;
+mod connection;
+mod database;
+mod errors;
+mod eventual;
+mod scan;
+mod sharded;
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use ringwood_env::UnixMillis;
+use ringwood_redis::session::{ClientInfo, Host, ServerFacts};
+
+use crate::admission::Waiters;
+use crate::auth::{self, Credentials, TokenStore};
+use crate::backend::Backend;
+use crate::telemetry::Page;
+
+pub use blocking::Blocked;
+pub use connection::{Connection, Flow};
+
+/// The state that the Redis connections of a node share.
+#[derive(Default)]
+pub(crate) struct RedisState {
+    clients: clients::Clients,
+    queues: blocking::Queues,
+    cursors: scan::Cursors,
+}
+
+/// The entry point of the Redis listener.
+#[derive(Clone, Copy)]
+pub struct Redis<'a> {
+    pub(crate) backend: &'a Backend,
+    pub(crate) waiters: &'a Waiters,
+    pub(crate) tokens: Option<&'a TokenStore>,
+    pub(crate) state: &'a RedisState,
+}
+
+impl<'a> Redis<'a> {
+    /// Registers the connection of the client at `address`. A transaction may queue
+    /// `transaction_len_max` bytes.
+    #[must_use]
+    pub fn connect(self, address: String, transaction_len_max: usize) -> Connection<'a> {
+        let client = self.state.clients.register(address, self.now());
+        Connection::new(self, client, transaction_len_max)
+    }
+
+    /// Counts a connection that the connection limit kept out.
+    pub fn count_refused_connection(self) {
+        self.state.clients.refused.fetch_add(1, Relaxed);
+    }
+
+    /// Counts a connection that was closed for breaking the protocol or a limit.
+    pub fn count_dropped_connection(self) {
+        self.state.clients.dropped.fetch_add(1, Relaxed);
+    }
+
+    /// Appends the metrics of the Redis listener to `page`.
+    pub fn render_metrics(self, page: &mut Page) {
+        self.state.clients.render(page);
+    }
+}
+
+impl Host for Redis<'_> {
+    fn accepts(&self, token: Option<&[u8]>) -> bool {
+        let credentials = token.map_or(Credentials::Missing, Credentials::Token);
+        auth::authenticate(self.tokens, credentials).is_ok()
+    }
+
+    fn now(&self) -> UnixMillis {
+        self.backend.node.now()
+    }
+
+    fn clients(&self) -> Vec<ClientInfo> {
+        self.state.clients.list()
+    }
+
+    fn facts(&self) -> ServerFacts {
+        ServerFacts {
+            process_id: std::process::id(),
+            uptime_seconds: self.now().saturating_sub(self.backend.started_at()) / 1000,
+            value_len_max: self.backend.admission.limits.value_len,
+            ..self.state.clients.facts()
+        }
+    }
+}

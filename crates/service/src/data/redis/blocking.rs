@@ -1,0 +1,230 @@
+//! Commands that wait for an element, such as `BLPOP`.
+//!
+//! A program never waits. The node that has the client's connection attempts the command, waits
+//! until one of its keys changes, and attempts it again. The shard holds no claim on an element, so
+//! a client that disconnects while it waits takes nothing.
+//!
+//! The waiters for a key on one node form a queue, and only the first one watches the key. A push
+//! therefore causes one attempt per node, and a node serves its clients in the order of arrival.
+//! When the first waiter leaves, the next one makes an attempt of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use ringwood_redis::command::{Command, Id};
+use ringwood_redis::resp::{Protocol, Reply};
+use ringwood_types::NamespaceId;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until};
+
+use super::database::{Database, Position};
+use crate::admission::{Deadline, GaugeGuard, WaiterPermit};
+use crate::auth::Principal;
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+
+/// The result of the first attempt of a command.
+pub(super) enum Attempt<'a> {
+    Done(Reply),
+    Blocked(Box<Blocked<'a>>),
+}
+
+/// A command that waits for an element. Dropping it ends the wait.
+pub struct Blocked<'a> {
+    database: Database<'a>,
+    command: Command,
+    protocol: Protocol,
+    principal: Principal,
+    deadline: Deadline,
+    /// The end of the wait. `None` waits for ever.
+    until: Option<Instant>,
+    place: Place<'a>,
+    /// The keys that this waiter watches, and their state before the last attempt.
+    watched: Position,
+    /// The reason why the keys cannot be watched.
+    failure: Option<ServiceError>,
+    _permit: WaiterPermit,
+    _counted: Option<GaugeGuard<'a>>,
+}
+
+impl<'a> Blocked<'a> {
+    /// Attempts a blocking command, and joins the queues of its keys if it finds no element.
+    pub(super) async fn attempt(
+        database: Database<'a>,
+        context: &RequestContext<'_>,
+        command: &Command,
+        protocol: Protocol,
+    ) -> Result<Attempt<'a>> {
+        let started = Instant::now();
+        let reply = database.run(context, command, protocol).await?;
+        let Some(Ok(timeout)) = command.blocking().filter(|_| is_null(&reply)) else {
+            return Ok(Attempt::Done(reply));
+        };
+        let redis = database.redis;
+        // The second key of a move is its destination.
+        let is_move = matches!(command.spec().id, Id::BLMove | Id::BRPopLPush);
+        let sources = command.keys().take(if is_move { 1 } else { usize::MAX });
+        Ok(Attempt::Blocked(Box::new(Self {
+            _permit: redis.waiters.admit()?,
+            _counted: GaugeGuard::below(&redis.state.clients.blocked, usize::MAX),
+            place: redis.state.queues.join(database.namespace.id(), sources),
+            until: started.checked_add(timeout).filter(|_| !timeout.is_zero()),
+            database,
+            command: command.clone(),
+            protocol,
+            principal: context.principal,
+            deadline: context.deadline,
+            watched: Position::new(),
+            failure: None,
+        })))
+    }
+
+    /// Waits until another attempt may succeed, or the command must end. It takes no element, so
+    /// the caller may drop the future at any time.
+    pub async fn changed(&mut self) {
+        let context = RequestContext {
+            principal: self.principal,
+            deadline: self.deadline,
+            request_id: "redis",
+        };
+        let timeout = async {
+            match self.until {
+                Some(until) => sleep_until(until).await,
+                None => pending().await,
+            }
+        };
+        self.failure = tokio::select! {
+            () = timeout => None,
+            () = self.place.promoted.notified() => None,
+            changed = self.database.changed(&context, &self.watched) => changed.err(),
+        };
+    }
+
+    /// Makes another attempt. Returns `None` if the command keeps waiting.
+    pub(super) async fn retry(&mut self, context: &RequestContext<'_>) -> Result<Option<Reply>> {
+        if self.until.is_some_and(|until| until <= Instant::now()) {
+            return Ok(Some(Reply::NullArray));
+        }
+        if let Some(failure) = self.failure.take() {
+            return Err(failure);
+        }
+        // ORDER: take the position first, so that a push after the attempt counts as a change.
+        self.watched = self.database.position(context, self.place.led()).await?;
+        let reply = (self.database.run(context, &self.command, self.protocol)).await?;
+        Ok((!is_null(&reply)).then_some(reply))
+    }
+}
+
+fn is_null(reply: &Reply) -> bool {
+    match reply {
+        Reply::Encoded(bytes) => matches!(&bytes[..], b"*-1\r\n" | b"$-1\r\n" | b"_\r\n"),
+        reply => matches!(reply, Reply::Null | Reply::NullArray),
+    }
+}
+
+/// The waiters for one key, by ticket.
+type Queue = BTreeMap<u64, Arc<Notify>>;
+
+/// The queues of all keys that have waiters on this node.
+#[derive(Default)]
+pub(super) struct Queues {
+    by_key: Mutex<BTreeMap<(NamespaceId, Bytes), Queue>>,
+    last_ticket: AtomicU64,
+}
+
+/// One waiter's place in the queues of its keys.
+struct Place<'a> {
+    queues: &'a Queues,
+    ticket: u64,
+    keys: BTreeSet<(NamespaceId, Bytes)>,
+    /// Signals that the waiter has become the first of a queue.
+    promoted: Arc<Notify>,
+}
+
+impl Queues {
+    fn join<'a, 'k>(
+        &'a self,
+        namespace: NamespaceId,
+        keys: impl Iterator<Item = &'k Bytes>,
+    ) -> Place<'a> {
+        // A queue outlives the input buffer that the keys are slices of.
+        let keys = keys.map(|key| (namespace, Bytes::copy_from_slice(key)));
+        let (keys, promoted) = (BTreeSet::from_iter(keys), Arc::new(Notify::new()));
+        let mut by_key = self.lock();
+        let ticket = self.last_ticket.fetch_add(1, Relaxed);
+        for key in &keys {
+            let queue = by_key.entry(key.clone()).or_default();
+            if queue.is_empty() {
+                promoted.notify_one();
+            }
+            queue.insert(ticket, Arc::clone(&promoted));
+        }
+        Place {
+            queues: self,
+            ticket,
+            keys,
+            promoted,
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(NamespaceId, Bytes), Queue>> {
+        self.by_key.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Place<'_> {
+    /// Returns the keys for which this waiter is the first.
+    fn led(&self) -> Vec<Bytes> {
+        let by_key = self.queues.lock();
+        let is_first = |key: &&_| by_key[*key].keys().next() == Some(&self.ticket);
+        let led = self.keys.iter().filter(is_first);
+        led.map(|(_, key)| key.clone()).collect()
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        let mut by_key = self.queues.lock();
+        for key in &self.keys {
+            let Some(queue) = by_key.get_mut(key) else {
+                continue;
+            };
+            queue.remove(&self.ticket);
+            match queue.first_key_value() {
+                Some((ticket, next)) if *ticket > self.ticket => next.notify_one(),
+                Some(_) => {}
+                None => drop(by_key.remove(key)),
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn next_waiter_is_promoted_when_the_first_leaves() {
+        let (queues, keys) = (Queues::default(), ["a", "b"].map(Bytes::from));
+        let join = |keys: &[Bytes]| queues.join(NamespaceId::new(1), keys.iter());
+        let is_promoted = |place: &Place<'_>| place.promoted.notified().now_or_never().is_some();
+        let (first, second, third) = (join(&keys[..1]), join(&keys), join(&keys));
+        assert_eq!(
+            [&first, &second, &third].map(is_promoted),
+            [true, true, false]
+        );
+        assert_eq!(second.led(), ["b"]);
+        drop(first);
+        assert_eq!([&second, &third].map(is_promoted), [true, false]);
+        assert_eq!(second.led(), keys);
+        drop(third);
+        assert!(!is_promoted(&second));
+        drop(second);
+        assert!(queues.lock().is_empty());
+    }
+}

@@ -1,0 +1,138 @@
+//! The open Redis connections of a node, and the metrics of the listener.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ringwood_api::error::Code;
+use ringwood_env::{Striped, UnixMillis};
+use ringwood_redis::session::{ClientInfo, ServerFacts};
+
+use crate::telemetry::{Histogram, Page};
+
+/// The registry of connections, and their counters.
+#[derive(Default)]
+pub(super) struct Clients {
+    open: Mutex<BTreeMap<u64, ClientInfo>>,
+    accepted: AtomicU64,
+    pub(super) refused: AtomicU64,
+    pub(super) dropped: AtomicU64,
+    pub(super) blocked: AtomicUsize,
+    stripes: Striped<Stripe>,
+    errors: Mutex<BTreeMap<&'static str, u64>>,
+}
+
+#[derive(Default)]
+struct Stripe {
+    commands: AtomicU64,
+    /// Indexed by whether the batch is a pipeline of data commands.
+    latency: [Histogram; 2],
+}
+
+impl Clients {
+    /// Adds a connection with a new id.
+    pub(super) fn register(&self, address: String, now: UnixMillis) -> ClientInfo {
+        let client = ClientInfo::new(self.accepted.fetch_add(1, Relaxed) + 1, address, now);
+        self.update(&client);
+        client
+    }
+
+    pub(super) fn update(&self, client: &ClientInfo) {
+        lock(&self.open).insert(client.id(), client.clone());
+    }
+
+    pub(super) fn remove(&self, client: &ClientInfo) {
+        lock(&self.open).remove(&client.id());
+    }
+
+    pub(super) fn list(&self) -> Vec<ClientInfo> {
+        lock(&self.open).values().cloned().collect()
+    }
+
+    /// Records a batch of `commands` that ran together.
+    pub(super) fn count_batch(&self, commands: usize, is_data: bool, took: Duration) {
+        let stripe = self.stripes.own();
+        stripe.commands.fetch_add(commands as u64, Relaxed);
+        stripe.latency[usize::from(is_data)].add(took);
+    }
+
+    /// Records a request that the store or the admission control failed.
+    pub(super) fn count_error(&self, code: Code) {
+        *lock(&self.errors).entry(code.as_str()).or_default() += 1;
+    }
+
+    /// Returns the figures that this registry knows.
+    pub(super) fn facts(&self) -> ServerFacts {
+        let commands = self.stripes.all().map(|one| one.commands.load(Relaxed));
+        ServerFacts {
+            clients: lock(&self.open).len(),
+            blocked_clients: self.blocked.load(Relaxed),
+            connections: self.accepted.load(Relaxed),
+            refused_connections: self.refused.load(Relaxed),
+            commands: commands.into_iter().sum(),
+            ..ServerFacts::default()
+        }
+    }
+
+    pub(super) fn render(&self, page: &mut Page) {
+        let facts = self.facts();
+        page.single(
+            "ringwood_resp_connections",
+            "gauge",
+            "Open connections of Redis clients.",
+            facts.clients,
+        );
+        page.single(
+            "ringwood_resp_connections_blocked",
+            "gauge",
+            "Redis connections that wait in a blocking command.",
+            facts.blocked_clients,
+        );
+        page.single(
+            "ringwood_resp_connections_refused_total",
+            "counter",
+            "Redis connections refused because the connection limit was reached.",
+            facts.refused_connections,
+        );
+        page.single(
+            "ringwood_resp_connections_dropped_total",
+            "counter",
+            "Redis connections closed for a protocol error, a timeout or a lack of memory.",
+            self.dropped.load(Relaxed),
+        );
+        page.single(
+            "ringwood_resp_commands_total",
+            "counter",
+            "Redis commands received.",
+            facts.commands,
+        );
+        self.render_requests(page);
+    }
+
+    fn render_requests(&self, page: &mut Page) {
+        page.family(
+            "ringwood_resp_batch_duration_seconds",
+            "histogram",
+            "Time to run the Redis data commands that share a program (data), or one other \
+             command (other). The wait of a blocking command is not included.",
+        );
+        for (at, labels) in ["kind=\"other\"", "kind=\"data\""].into_iter().enumerate() {
+            let parts = self.stripes.all().map(|stripe| &stripe.latency[at]);
+            Histogram::render(&parts, labels, page);
+        }
+        page.family(
+            "ringwood_resp_errors_total",
+            "counter",
+            "Redis commands or batches that the store failed, by error code. Errors of a command \
+             itself, such as WRONGTYPE, are not counted.",
+        );
+        for (code, count) in lock(&self.errors).iter() {
+            page.sample("", &format!("code=\"{code}\""), count);
+        }
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

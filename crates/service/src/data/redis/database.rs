@@ -1,0 +1,322 @@
+//! [`Database`]: runs Redis commands in one namespace.
+//!
+//! Commands whose keys are all in one shard of a strong namespace run as a program on that shard's
+//! leader. Commands that span shards go to `sharded`, and an eventual namespace goes to `eventual`.
+//!
+//! A connection opens its database anew for every batch. It therefore follows changes of the
+//! policy, and a numbered database that was dropped is created again.
+
+use std::collections::BTreeMap;
+use std::slice;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_api::error::Code;
+use ringwood_node::Namespace;
+use ringwood_redis::command::{Command, Scope};
+use ringwood_redis::program::{Batch, pack};
+use ringwood_redis::resp::{Output, Protocol, Reply};
+use ringwood_redis::session;
+use ringwood_strong::model::{ReadMode, Revision, ShardId, Sharding, limits};
+use ringwood_types::NamespaceId;
+
+use super::{Redis, eventual, sharded};
+use crate::admin::Namespaces;
+use crate::context::RequestContext;
+use crate::data::strong::{ReadOptions, Strong, Watched};
+use crate::error::{Result, ServiceError};
+
+/// A pipeline is split into programs of about this many bytes.
+const PROGRAM_LEN: usize = 1 << 20;
+/// The estimated memory of a watched key apart from its bytes.
+const WATCH_OVERHEAD: usize = 128;
+/// The duration of one request that waits for a change.
+const CHANGE_WAIT: Duration = Duration::from_secs(30);
+
+/// The namespace in which a batch of commands runs.
+pub(super) struct Database<'a> {
+    pub(super) redis: Redis<'a>,
+    pub(super) namespace: Arc<Namespace>,
+}
+
+/// The keys that a connection has named in `WATCH`.
+#[derive(Default)]
+pub(super) struct Watches {
+    /// The namespace of the keys, and its name.
+    namespace: Option<(NamespaceId, String)>,
+    keys: Vec<Watched>,
+    len: usize,
+    /// The next transaction fails, because a key that the client has named is not watched.
+    pub(super) is_broken: bool,
+}
+
+impl Watches {
+    /// Returns the memory of the keys, in bytes.
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Returns whether the next transaction is unconditional.
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.is_empty() && !self.is_broken
+    }
+}
+
+/// Keys, each with a revision of its shard.
+pub(super) type Position = Vec<(Bytes, Revision)>;
+
+impl<'a> Database<'a> {
+    /// Resolves a database, and creates it if it is numbered and does not exist.
+    pub(super) async fn open(
+        redis: Redis<'a>,
+        context: &RequestContext<'_>,
+        database: &session::Database,
+    ) -> Result<Self> {
+        let (namespaces, name) = (Namespaces::new(redis.backend), database.namespace());
+        let namespace = match namespaces.resolve(context, Some(name)) {
+            Err(error)
+                if error.code() == Code::NamespaceNotFound && database.number().is_some() =>
+            {
+                let created = Box::pin(namespaces.for_redis_database(context, name)).await;
+                // Whatever became of the namespace, the client's command has not run.
+                created.map_err(|error| ServiceError::new(error.code(), error.to_string()))?
+            }
+            resolved => resolved?,
+        };
+        Ok(Self::of(redis, namespace))
+    }
+
+    pub(super) fn of(redis: Redis<'a>, namespace: Arc<Namespace>) -> Self {
+        Self { redis, namespace }
+    }
+
+    /// Returns the first of `commands`, and those after it that can be in the same program.
+    pub(super) fn first_program<'c>(&self, commands: &'c [Command]) -> &'c [Command] {
+        let (Some(strong), [first, rest @ ..]) = (self.as_strong(), commands) else {
+            return &commands[..1];
+        };
+        let sharding = strong.sharding();
+        let shard_of = |command| only_shard(&sharding, slice::from_ref(command), &[]);
+        let size = |command: &Command| command.args().iter().map(Bytes::len).sum::<usize>();
+        let (shard, mut len) = (shard_of(first), size(first));
+        let fits = |command: &&'c Command| {
+            len += size(command);
+            shard.is_some() && shard_of(command) == shard && len <= PROGRAM_LEN
+        };
+        &commands[..=rest.iter().take_while(fits).count()]
+    }
+
+    /// Runs the commands that [`Database::first_program`] has returned, and appends their replies
+    /// to `output`. Returns how many have run, which is at least one.
+    pub(super) async fn pipeline(
+        &self,
+        context: &RequestContext<'_>,
+        commands: &[Command],
+        protocol: Protocol,
+        output: &mut Output,
+    ) -> Result<usize> {
+        if let Some(strong) = self.as_strong()
+            && let Some(shard) = only_shard(&strong.sharding(), &commands[..1], &[])
+        {
+            let program = pack(shard, commands, protocol, Batch::Pipeline);
+            let replies = strong.run(context, program, &[]).await?.output;
+            let replies = replies.filter(|replies| (1..=commands.len()).contains(&replies.len()));
+            let replies = replies.ok_or_else(ServiceError::unexpected_write_reply)?;
+            let done = replies.len();
+            count_keys(strong, &commands[..done]);
+            for reply in replies {
+                output.push(Reply::Encoded(reply), protocol);
+            }
+            return Ok(done);
+        }
+        let reply = Box::pin(self.run(context, &commands[0], protocol)).await?;
+        output.push(reply, protocol);
+        Ok(1)
+    }
+
+    /// Runs one command. A blocking command makes one attempt.
+    pub(super) async fn run(
+        &self,
+        context: &RequestContext<'_>,
+        command: &Command,
+        protocol: Protocol,
+    ) -> Result<Reply> {
+        let Some(strong) = self.as_strong() else {
+            return eventual::execute(self.redis.backend, context, &self.namespace, command).await;
+        };
+        let replies = atomically(strong, context, slice::from_ref(command), &[], protocol).await?;
+        (replies.and_then(|mut replies| replies.pop()))
+            .ok_or_else(ServiceError::unexpected_write_reply)
+    }
+
+    /// Runs `commands` atomically. Returns `None` if a watched key has changed.
+    pub(super) async fn transaction(
+        &self,
+        context: &RequestContext<'_>,
+        commands: &[Command],
+        watches: &Watches,
+        protocol: Protocol,
+    ) -> Result<Option<Vec<Reply>>> {
+        let strong = self.strong()?;
+        if self.was_recreated(watches)? || watches.is_broken {
+            return Ok(None);
+        }
+        atomically(strong, context, commands, &watches.keys, protocol).await
+    }
+
+    /// Adds `keys` to `watches`.
+    pub(super) async fn watch(
+        &self,
+        context: &RequestContext<'_>,
+        keys: &[Bytes],
+        watches: &mut Watches,
+    ) -> Result<()> {
+        let strong = self.strong()?;
+        watches.is_broken |= self.was_recreated(watches)?;
+        if watches.keys.len() + keys.len() > limits::OPERATIONS_MAX {
+            let detail = format!(
+                "a connection can watch at most {} keys",
+                limits::OPERATIONS_MAX
+            );
+            return Err(ServiceError::new(Code::TransactionTooLarge, detail));
+        }
+        watches.namespace = Some((self.namespace.id(), self.namespace.name().to_owned()));
+        for key in keys {
+            // The key is a slice of the connection's input buffer, and would keep all of it.
+            let watched = strong.watch_key(context, Bytes::copy_from_slice(key));
+            watches.keys.push(watched.await?);
+            watches.len += WATCH_OVERHEAD + key.len();
+        }
+        Ok(())
+    }
+
+    /// Returns the present position of `keys`, for [`Database::changed`].
+    pub(super) async fn position(
+        &self,
+        context: &RequestContext<'_>,
+        keys: Vec<Bytes>,
+    ) -> Result<Position> {
+        let strong = self.strong()?;
+        let current = ReadOptions {
+            mode: Some(ReadMode::Leader),
+            level: None,
+        };
+        let (mut position, mut revisions) = (Position::new(), BTreeMap::new());
+        for key in keys {
+            let shard = strong.sharding().of_key(&key);
+            let revision = match revisions.get(&shard) {
+                Some(revision) => *revision,
+                None => strong.get(context, key.clone(), current).await?.revision,
+            };
+            revisions.insert(shard, revision);
+            position.push((key, revision));
+        }
+        Ok(position)
+    }
+
+    /// Waits until one of the keys may have changed since `position`.
+    pub(super) async fn changed(
+        &self,
+        context: &RequestContext<'_>,
+        position: &Position,
+    ) -> Result<()> {
+        let context = RequestContext {
+            deadline: context.deadline.restarted(),
+            ..*context
+        };
+        if position.is_empty() {
+            return std::future::pending().await;
+        }
+        self.strong()?
+            .changed(&context, position, CHANGE_WAIT)
+            .await
+    }
+
+    /// Deletes all keys.
+    pub(super) async fn flush(&self, context: &RequestContext<'_>) -> Result<()> {
+        match &self.run_bare(context, "flushdb").await?[..] {
+            b"+OK\r\n" => Ok(()),
+            _ => Err(ServiceError::unexpected_write_reply()),
+        }
+    }
+
+    /// Returns the number of keys, or `None` if the namespace cannot report it.
+    pub(super) async fn size(&self, context: &RequestContext<'_>) -> Option<i64> {
+        let reply = self.run_bare(context, "dbsize").await.ok()?;
+        let text = str::from_utf8(reply.strip_prefix(b":")?).ok()?;
+        text.trim_end().parse().ok()
+    }
+
+    /// Returns the strong operations of the namespace, or an error for the client.
+    pub(super) fn strong(&self) -> Result<Strong<'_>> {
+        Strong::new(self.redis.backend, self.redis.waiters, &self.namespace)
+    }
+
+    /// Like [`Database::strong`], but spends no time on the text of an error.
+    pub(super) fn as_strong(&self) -> Option<Strong<'_>> {
+        (self.namespace.policy().is_strong()).then(|| self.strong().ok())?
+    }
+
+    /// Runs a command that has no arguments, and returns its reply in RESP2.
+    async fn run_bare(&self, context: &RequestContext<'_>, name: &'static str) -> Result<Bytes> {
+        let command = Command::parse(vec![name.into()]).expect("the command is in the table");
+        let reply = self.run(context, &command, Protocol::Resp2).await?;
+        Ok(reply.to_bytes(Protocol::Resp2))
+    }
+
+    /// Returns whether the namespace of the watched keys has been replaced by this one.
+    fn was_recreated(&self, watches: &Watches) -> Result<bool> {
+        match &watches.namespace {
+            Some((_, name)) if name != self.namespace.name() => {
+                let detail = "keys of another database are watched, and a transaction uses one \
+                              database; send UNWATCH first";
+                Err(ServiceError::new(Code::TransactionInvalid, detail))
+            }
+            Some((id, _)) => Ok(*id != self.namespace.id()),
+            None => Ok(false),
+        }
+    }
+}
+
+/// Runs `commands` as one transaction. Returns `None` if a watched key has changed.
+async fn atomically(
+    strong: Strong<'_>,
+    context: &RequestContext<'_>,
+    commands: &[Command],
+    watched: &[Watched],
+    protocol: Protocol,
+) -> Result<Option<Vec<Reply>>> {
+    count_keys(strong, commands);
+    let Some(shard) = only_shard(&strong.sharding(), commands, watched) else {
+        return sharded::execute(strong, context, commands, watched, protocol).await;
+    };
+    let program = pack(shard, commands, protocol, Batch::Transaction);
+    let replies = strong.run(context, program, watched).await?.output;
+    Ok(replies.map(|replies| replies.into_iter().map(Reply::Encoded).collect()))
+}
+
+/// Adds the keys of `commands` to the node's counters and to its sample of hot keys.
+fn count_keys(strong: Strong<'_>, commands: &[Command]) {
+    for command in commands {
+        for key in command.keys() {
+            strong.count_key(key, command.spec().writes());
+        }
+    }
+}
+
+/// Returns the shard that has all the data of `commands` and all `watched` keys, if there is one.
+fn only_shard(sharding: &Sharding, commands: &[Command], watched: &[Watched]) -> Option<ShardId> {
+    const FIRST: ShardId = ShardId::new(0);
+    if sharding.count() == 1 {
+        return Some(FIRST);
+    }
+    if (commands.iter()).any(|command| command.spec().scope == Scope::Database) {
+        return None;
+    }
+    let keys = commands.iter().flat_map(Command::keys);
+    let keys = keys.chain(watched.iter().map(|watched| &watched.key));
+    let mut shards = keys.map(|key| sharding.of_key(key));
+    let first = shards.next().unwrap_or(FIRST);
+    shards.all(|shard| shard == first).then_some(first)
+}

@@ -1,0 +1,63 @@
+//! The Redis form of a [`ServiceError`].
+//!
+//! Client libraries act on the first word of an error, and some repeat a command after `TRYAGAIN`.
+//! That prefix is therefore reserved for commands that had no effect. No library knows the prefix
+//! `UNCONFIRMED`, so none repeats a write that may have been applied.
+
+use ringwood_api::error::{Code, Outcome};
+use ringwood_redis::resp::ErrorReply;
+
+use crate::error::ServiceError;
+
+/// Returns the reply for commands that failed with `error`. `writes` states whether one of them
+/// may change data.
+pub(super) fn to_reply(error: &ServiceError, writes: bool) -> ErrorReply {
+    let code = error.code();
+    let detail = match code {
+        // The usual text recommends an idempotency key, which a Redis client cannot send.
+        Code::WriteUnconfirmed => {
+            "the shard did not confirm the write; read the keys before a retry"
+        }
+        _ => error.detail(),
+    };
+    let (prefix, outcome) = match error.outcome() {
+        Outcome::Applied if writes => ("UNCONFIRMED", "applied"),
+        Outcome::Unknown if writes => ("UNCONFIRMED", "outcome unknown"),
+        _ if is_out_of_space(code) => ("OOM", "not applied"),
+        _ if code.retryable() => ("TRYAGAIN", "not applied"),
+        _ => ("ERR", "not applied"),
+    };
+    ErrorReply::new(format!("{prefix} {detail} ({}, {outcome})", code.as_str()))
+}
+
+/// Returns whether a batch had no effect, and may have failed because of only some of its commands.
+pub(super) fn may_concern_one_command(error: &ServiceError) -> bool {
+    let code = error.code();
+    error.outcome() == Outcome::NotApplied && (is_out_of_space(code) || !code.retryable())
+}
+
+fn is_out_of_space(code: Code) -> bool {
+    matches!(code, Code::DiskFull | Code::QuotaExceeded)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_command_without_effect_may_be_tried_again() {
+        use Outcome::{NotApplied, Unknown};
+        for (code, outcome, writes, expected) in [
+            (Code::NoLeader, NotApplied, true, "TRYAGAIN"),
+            (Code::DeadlineExceeded, Unknown, false, "TRYAGAIN"),
+            (Code::DeadlineExceeded, Unknown, true, "UNCONFIRMED"),
+            (Code::WriteUnconfirmed, Unknown, true, "UNCONFIRMED"),
+            (Code::DiskFull, NotApplied, true, "OOM"),
+            (Code::KeyEmpty, NotApplied, true, "ERR"),
+        ] {
+            let error = ServiceError::new(code, "why").with_outcome(outcome);
+            let reply = to_reply(&error, writes);
+            assert_eq!(reply.text().split(' ').next(), Some(expected), "{reply}");
+        }
+    }
+}
