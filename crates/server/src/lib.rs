@@ -7,6 +7,7 @@
 //!   point is [`Server`].
 //! - `http` serves HTTP/1.1 and HTTP/2 on a connection: routing, decoding, handlers and OpenAPI.
 //! - `grpc` serves the gRPC calls that arrive on those connections.
+//! - `resp` serves the Redis protocol on a connection to the second, optional port.
 //!
 //! The server uses `hyper` without a web framework (decision 6). Keys are arbitrary bytes in the
 //! path, which routers treat as text, and a cached read must complete without allocating a future.
@@ -17,6 +18,7 @@ pub mod fuzz;
 mod grpc;
 mod http;
 mod net;
+mod resp;
 
 mod deprecated;
 

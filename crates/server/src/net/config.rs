@@ -13,6 +13,8 @@ pub struct ServerConfig {
     /// The address for HTTP. Port 0 chooses a free port. An address other than loopback requires
     /// [`ServerConfig::tokens`] or [`ServerConfig::insecure`].
     pub listen: SocketAddr,
+    /// The address for the Redis protocol, with the same rules. `None` turns that listener off.
+    pub resp_listen: Option<SocketAddr>,
     /// Host names, without ports, that requests may use in addition to `localhost` and any IP
     /// address. A request for another name is rejected, unless it is a health check.
     pub allowed_hosts: Vec<String>,
@@ -42,6 +44,7 @@ impl Default for ServerConfig {
     fn default() -> Self {
         Self {
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 7400)),
+            resp_listen: None,
             allowed_hosts: Vec::new(),
             tokens: None,
             insecure: false,

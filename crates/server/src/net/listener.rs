@@ -1,6 +1,6 @@
-//! Validates the server configuration and binds the client port.
+//! Validates the server configuration and binds the client ports.
 //!
-//! Binding is a separate step that comes before the node opens. A process that cannot get its port
+//! Binding is a separate step that comes before the node opens. A process that cannot get its ports
 //! therefore fails before it joins a cluster.
 
 mod probes;
@@ -47,23 +47,25 @@ pub enum BindError {
     },
 }
 
-/// A bound client port that is not listening yet.
+/// The bound client ports, which are not listening yet.
 pub struct BoundListener {
-    socket: TcpSocket,
-    pub(super) address: SocketAddr,
+    http: Port,
+    resp: Option<Port>,
     pub(super) hosts: AllowedHosts,
     pub(super) config: ServerConfig,
 }
 
 impl BoundListener {
-    /// Validates `config` and binds its address. Connections are refused until a server starts.
+    /// Validates `config` and binds its addresses. Connections are refused until a server starts.
     ///
     /// # Errors
     /// Fails if the configuration is invalid or the address is unavailable.
     pub fn open(mut config: ServerConfig) -> Result<Self, BindError> {
         let listen = config.listen;
         let mut hosts = validate(&config)?;
-        ExposedPort::Clients(listen).warn(config.tokens.is_some());
+        for address in addresses(&config) {
+            ExposedPort::Clients(address).warn(config.tokens.is_some());
+        }
         if listen.ip().is_unspecified() && config.allowed_hosts.is_empty() {
             tracing::info!(
                 "clients on other machines must use an IP address; to let them use a host name, add it \
@@ -71,34 +73,70 @@ impl BoundListener {
             );
         }
         config.limits.connections = connection_limit(config.limits.connections);
-        let bound = bind(listen).and_then(|socket| Ok((socket.local_addr()?, socket)));
-        let (address, socket) = bound.map_err(|source| BindError::Io {
-            address: listen,
-            source,
-        })?;
-        hosts.set_listen_address(address);
+        let http = Port::bind(listen)?;
+        hosts.set_listen_address(http.address);
         Ok(Self {
-            socket,
-            address,
+            http,
+            resp: config.resp_listen.map(Port::bind).transpose()?,
             hosts,
             config,
         })
     }
 
-    /// Returns the bound address, with the port that the operating system chose for port 0.
+    /// Returns the address for HTTP, with the port that the operating system chose for port 0.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
-        self.address
+        self.http.address
     }
 
-    /// Starts listening. Returns the listener together with the validated configuration.
-    pub(super) fn listen(self) -> Result<(TcpListener, AllowedHosts, ServerConfig), BindError> {
-        let address = self.address;
-        let reusable = self.socket.set_reuseaddr(true);
-        let listener = reusable.and_then(|()| self.socket.listen(BACKLOG));
-        let listener = listener.map_err(|source| BindError::Io { address, source })?;
-        Ok((listener, self.hosts, self.config))
+    /// Returns the address for the Redis protocol, if that listener is on.
+    #[must_use]
+    pub fn resp_address(&self) -> Option<SocketAddr> {
+        self.resp.as_ref().map(|port| port.address)
     }
+
+    /// Starts listening. Returns the listeners together with the validated configuration.
+    pub(super) fn listen(self) -> Result<(Listeners, AllowedHosts, ServerConfig), BindError> {
+        let listeners = Listeners {
+            http: self.http.listen()?,
+            resp: self.resp.map(Port::listen).transpose()?,
+        };
+        Ok((listeners, self.hosts, self.config))
+    }
+}
+
+/// The listening client ports.
+pub(super) struct Listeners {
+    pub(super) http: TcpListener,
+    pub(super) resp: Option<TcpListener>,
+}
+
+/// A bound socket and its address.
+struct Port {
+    socket: TcpSocket,
+    address: SocketAddr,
+}
+
+impl Port {
+    fn bind(address: SocketAddr) -> Result<Self, BindError> {
+        let bound = bind(address).and_then(|socket| {
+            let address = socket.local_addr()?;
+            Ok(Self { socket, address })
+        });
+        bound.map_err(|source| BindError::Io { address, source })
+    }
+
+    fn listen(self) -> Result<TcpListener, BindError> {
+        let Self { socket, address } = self;
+        // Connections inherit keep-alive. It ends an idle Redis connection whose client is gone.
+        let prepared = (socket.set_reuseaddr(true)).and_then(|()| socket.set_keepalive(true));
+        let listener = prepared.and_then(|()| socket.listen(BACKLOG));
+        listener.map_err(|source| BindError::Io { address, source })
+    }
+}
+
+fn addresses(config: &ServerConfig) -> impl Iterator<Item = SocketAddr> {
+    [config.listen].into_iter().chain(config.resp_listen)
 }
 
 /// Checks everything that does not depend on the operating system, and parses the allowed hosts.
@@ -122,7 +160,9 @@ pub(super) fn validate(config: &ServerConfig) -> Result<AllowedHosts, BindError>
             return Err(BindError::NothingAllowed(name));
         }
     }
-    ExposedPort::Clients(config.listen).check(config.tokens.is_some(), config.insecure)?;
+    for address in addresses(config) {
+        ExposedPort::Clients(address).check(config.tokens.is_some(), config.insecure)?;
+    }
     AllowedHosts::new(&config.allowed_hosts).map_err(BindError::InvalidHost)
 }
 

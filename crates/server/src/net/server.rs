@@ -1,10 +1,13 @@
 //! The accept loop, with its connection limit and graceful shutdown.
 //!
-//! Each connection runs in its own task and holds a semaphore permit. A connection beyond the limit
-//! gets a 503 response and is closed. On shutdown the server stops accepting, lets requests in
-//! flight finish within the grace period, and then closes the remaining connections.
+//! Each connection runs in its own task and holds a semaphore permit. The HTTP port and the Redis
+//! port share the limit. A connection beyond it gets an error in its protocol and is closed. On
+//! shutdown the server stops accepting, lets requests in flight finish within the grace period, and
+//! then closes the remaining connections.
 
+use std::convert::Infallible;
 use std::future::Future;
+use std::io::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -20,12 +23,13 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
 use super::config::ServerConfig;
-use super::listener::{BindError, BoundListener, validate};
+use super::listener::{BindError, BoundListener, Listeners, validate};
 use crate::grpc::Dispatcher;
 use crate::http::app::App;
 use crate::http::response::problem::Problem;
 use crate::http::transport::connection;
 use crate::http::transport::response_budget::ResponseBudget;
+use crate::resp;
 
 /// The pause after a failed accept, which usually means that descriptors or memory ran out.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -34,11 +38,19 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A listening server. Connections wait in the kernel's queue until [`Server::serve`] runs.
 pub struct Server {
-    listener: TcpListener,
+    listeners: Listeners,
     app: Arc<App>,
     stage: watch::Sender<Stage>,
     address: SocketAddr,
+    resp_address: Option<SocketAddr>,
     grace: Duration,
+}
+
+/// The protocol of a port.
+#[derive(Clone, Copy)]
+enum Protocol {
+    Http,
+    Resp,
 }
 
 impl BoundListener {
@@ -50,8 +62,8 @@ impl BoundListener {
     /// # Panics
     /// Panics outside a Tokio runtime.
     pub fn into_server(self, node: Node) -> Result<Server, BindError> {
-        let address = self.address;
-        let (listener, hosts, config) = self.listen()?;
+        let (address, resp_address) = (self.address(), self.resp_address());
+        let (listeners, hosts, config) = self.listen()?;
         let responses = Arc::new(ResponseBudget::new(config.limits.answer_bytes));
         let (stage, watched) = watch::channel(Stage::Serving);
         let app = App::new(
@@ -63,10 +75,11 @@ impl BoundListener {
             watched,
         );
         Ok(Server {
-            listener,
+            listeners,
             app: Arc::new(app),
             stage,
             address,
+            resp_address,
             grace: config.grace,
         })
     }
@@ -92,7 +105,13 @@ impl Server {
         BoundListener::open(config)?.into_server(node)
     }
 
-    /// Returns the address on which the server listens.
+    /// Returns the address of the Redis listener, if it is on.
+    #[must_use]
+    pub fn resp_address(&self) -> Option<SocketAddr> {
+        self.resp_address
+    }
+
+    /// Returns the address of the HTTP listener.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -115,12 +134,16 @@ impl Server {
     pub async fn serve(self, shutdown: impl Future<Output = ()>) -> usize {
         let limit = self.app.limits.connections.min(Semaphore::MAX_PERMITS);
         let permits = Arc::new(Semaphore::new(limit));
+        let accept_resp = async {
+            Some((self.accept(self.listeners.resp.as_ref()?, Protocol::Resp, &permits)).await)
+        };
         tokio::select! {
             () = shutdown => {}
-            () = self.accept(&permits) => {}
+            never = self.accept(&self.listeners.http, Protocol::Http, &permits) => match never {},
+            Some(never) = accept_resp => match never {},
             () = self.app.service.run_housekeeping() => {}
         }
-        drop(self.listener);
+        drop(self.listeners);
         let open = limit - permits.available_permits();
         tracing::info!(open, grace = ?self.grace, "stopping");
         self.stage.send_replace(Stage::Draining);
@@ -142,10 +165,15 @@ impl Server {
         cut
     }
 
-    async fn accept(&self, permits: &Arc<Semaphore>) {
+    async fn accept(
+        &self,
+        listener: &TcpListener,
+        protocol: Protocol,
+        permits: &Arc<Semaphore>,
+    ) -> Infallible {
         loop {
-            let stream = match self.listener.accept().await {
-                Ok((stream, _)) => stream,
+            let (stream, client) = match listener.accept().await {
+                Ok(accepted) => accepted,
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -153,19 +181,32 @@ impl Server {
                 }
             };
             match Arc::clone(permits).try_acquire_owned() {
-                Ok(permit) => self.spawn(stream, permit),
-                Err(_) => self.refuse(&stream),
+                Ok(permit) => self.spawn(stream, client, protocol, permit),
+                Err(_) => self.refuse(stream, protocol),
             }
         }
     }
 
-    fn spawn(&self, stream: TcpStream, permit: OwnedSemaphorePermit) {
+    fn spawn(
+        &self,
+        stream: TcpStream,
+        client: SocketAddr,
+        protocol: Protocol,
+        permit: OwnedSemaphorePermit,
+    ) {
         // With Nagle's algorithm, a pipelined response would wait for the client's delayed ACK.
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "cannot set up an accepted connection");
             return;
         }
         let (app, stage) = (Arc::clone(&self.app), self.stage.subscribe());
+        if let Protocol::Resp = protocol {
+            tokio::spawn(async move {
+                let _permit = permit;
+                resp::connection::serve(stream, client.to_string(), &app, stage).await;
+            });
+            return;
+        }
         tokio::spawn(async move {
             let _permit = permit;
             let _counted = GaugeGuard::below(&app.metrics.connections, usize::MAX);
@@ -174,10 +215,20 @@ impl Server {
         });
     }
 
-    fn refuse(&self, stream: &TcpStream) {
-        self.app.metrics.connections_refused.fetch_add(1, Relaxed);
+    fn refuse(&self, stream: TcpStream, protocol: Protocol) {
+        let error = match protocol {
+            Protocol::Http => {
+                self.app.metrics.connections_refused.fetch_add(1, Relaxed);
+                overload_response(self.app.limits.connections)
+            }
+            Protocol::Resp => {
+                self.app.service.redis().count_refused_connection();
+                resp::connection::OVERLOAD_REPLY.to_vec()
+            }
+        };
         // The send buffer of a new connection has room. If the write fails, the client sees a close.
-        let _ = stream.try_write(&overload_response(self.app.limits.connections));
+        // Tokio would not write before it has polled the new socket.
+        let _ = (stream.into_std()).and_then(|mut stream| stream.write(&error));
     }
 }
 

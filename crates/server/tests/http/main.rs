@@ -1,4 +1,4 @@
-//! Tests of the HTTP server over loopback, with correct, malformed, slow and concurrent clients.
+//! Tests of the server over loopback, with correct, malformed, slow and concurrent clients.
 #![allow(clippy::unwrap_used)] // a test that cannot go on fails
 
 mod admin;
@@ -22,6 +22,7 @@ mod pages;
 mod quotas;
 mod ranges;
 mod replicas;
+mod resp;
 mod service;
 mod sets;
 mod siblings;
@@ -49,6 +50,7 @@ pub(crate) fn settings(directory: &TempDir) -> NodeConfig {
 /// A running server with its own temporary directory.
 pub(crate) struct Running {
     pub(crate) address: SocketAddr,
+    pub(crate) resp_address: Option<SocketAddr>,
     pub(crate) node: Node,
     pub(crate) ring: Arc<ReplicationDriver>,
     stop: oneshot::Sender<()>,
@@ -74,12 +76,14 @@ impl Running {
         config.listen.set_port(0);
         let server = Server::bind(config, node.clone()).unwrap();
         let (address, ring) = (server.address(), Arc::clone(server.replication()));
+        let resp_address = server.resp_address();
         let (stop, stopped) = oneshot::channel();
         let served = tokio::spawn(server.serve(async {
             let _ = stopped.await;
         }));
         Self {
             address,
+            resp_address,
             node,
             ring,
             stop,

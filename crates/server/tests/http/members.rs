@@ -30,6 +30,7 @@ const ANY_PORT: &str = "127.0.0.1:0";
 /// A member with its own runtime. Dropping it has the effect of killing its process.
 pub(crate) struct Whole {
     pub(crate) address: SocketAddr,
+    pub(crate) resp_address: Option<SocketAddr>,
     peer_address: String,
     member: Member,
     runtime: Option<Runtime>,
@@ -84,17 +85,18 @@ impl Whole {
             let server = Server::bind(server, node.clone()).unwrap();
             let member = joining.member(&node, server.replication()).await.unwrap();
             server.set_member(member.clone());
-            let address = server.address();
+            let addresses = (server.address(), server.resp_address());
             tokio::spawn(server.serve(std::future::pending()));
             timeout(PATIENCE, member.wait_for_topology()).await.unwrap();
             let me = node.identity().node;
             let known = member.inspect(move |cluster| cluster.topology()?.node(me).cloned());
             let peer_address = known.await.flatten().unwrap().peer_address;
-            (address, peer_address, member)
+            (addresses, peer_address, member)
         });
-        let (address, peer_address, member) = started.await.unwrap();
+        let ((address, resp_address), peer_address, member) = started.await.unwrap();
         Self {
             address,
+            resp_address,
             peer_address,
             member,
             runtime: Some(runtime),

@@ -14,9 +14,9 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::Running;
 use crate::client::Client;
-use crate::members::Whole;
+use crate::members::{self, Whole};
+use crate::{Running, resp};
 
 const INTRODUCTION: &str = "\
 <!-- Generated from the HELP texts in the code. Update it with `RINGWOOD_UPDATE_DOCS=1 cargo test -p ringwood-server metrics_reference`. -->
@@ -124,7 +124,7 @@ fn collect_metric_names(directory: &Path, names: &mut BTreeSet<String>) {
 
 /// Runs a cluster of two nodes until one of them has a sample of every metric in `names`.
 async fn scrape_member(names: &BTreeSet<String>) -> Families {
-    let first = Whole::start("n1", None).await;
+    let first = Whole::with(members::config("n1", None), resp::config()).await;
     first.must("settings", json!({"replicas": 2})).await;
     let _second = Whole::start("n2", Some(&first)).await;
     first.must("rebalance", json!({})).await;
@@ -139,6 +139,8 @@ async fn scrape_member(names: &BTreeSet<String>) -> Families {
         client.json("POST", "/v1/namespaces", &strong).await.status,
         201
     );
+    let mut redis = resp::Redis::connect(first.resp_address).await;
+    redis.fails("SELECT missing", "ERR").await;
     let target = tempfile::tempdir().unwrap();
     let backup = json!({"url": format!("file://{}", target.path().display())});
     let started = client.json("POST", "/v1/backups", &backup).await;

@@ -65,6 +65,7 @@ pub(super) async fn metrics(call: Call<'_>) -> Result<FullResponse> {
         "Open watches, and requests that wait for a lock.",
         app.service.waiter_count(),
     );
+    app.service.redis().render_metrics(&mut page);
     process_metrics::render(&mut page);
     let status = app.service.status();
     status.render_metrics(&call.context, &mut page).await;

@@ -45,7 +45,7 @@ impl BoundListener {
         &self,
         startup: impl Future<Output = T>,
     ) -> Result<T, BindError> {
-        let address = self.address;
+        let address = self.address();
         let listener = self.listen_on_duplicate();
         let listener = listener.map_err(|source| BindError::Io { address, source })?;
         tokio::select! {
@@ -56,7 +56,8 @@ impl BoundListener {
 
     /// Listens through a second descriptor, so that the port stays bound when the listener closes.
     fn listen_on_duplicate(&self) -> io::Result<TcpListener> {
-        let socket = TcpSocket::from_std_stream(self.socket.as_fd().try_clone_to_owned()?.into());
+        let duplicate = self.http.socket.as_fd().try_clone_to_owned()?;
+        let socket = TcpSocket::from_std_stream(duplicate.into());
         socket.set_reuseaddr(true)?;
         socket.listen(BACKLOG)
     }

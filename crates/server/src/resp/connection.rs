@@ -1,0 +1,192 @@
+//! Serves one connection: parses requests, has the service run them, and sends the replies.
+//!
+//! All complete requests in the input buffer run before their replies go out, usually in one
+//! write. The next requests run only after those replies are sent, so a client that does not read
+//! holds the replies of one batch at most.
+//!
+//! As in HTTP, one timer per connection polls the request in flight periodically, so a fast request
+//! registers no timer of its own.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
+
+use bytes::Buf;
+use ringwood_redis::command::Command;
+use ringwood_redis::resp::{RequestLimit, RequestParser};
+use ringwood_redis::session::Request;
+use ringwood_service::admission::Deadline;
+use ringwood_service::data::redis::{Blocked, Connection, Flow};
+use ringwood_service::{RequestContext, Stage};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::watch;
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep};
+
+use super::transport::{End, Transport};
+use crate::http::app::App;
+
+/// The reply that a connection beyond the limit gets before it sends a request.
+pub(crate) const OVERLOAD_REPLY: &[u8] = b"-ERR max number of clients reached\r\n";
+
+/// The maximum number of requests that are parsed before they run.
+const BATCH_REQUESTS_MAX: usize = 1024;
+/// Replies are sent once they reach this many bytes, even if more requests are waiting.
+const FLUSH_LEN: usize = 64 << 10;
+/// The room that a request has for its key and options, beside a value of the maximum size.
+const REQUEST_OVERHEAD: usize = 128 << 10;
+/// The longest time between two polls of a connection.
+const TICK_MAX: Duration = Duration::from_secs(5);
+
+/// Serves requests from `stream` until either side closes the connection. `address` identifies
+/// the client in `CLIENT LIST`.
+pub(crate) async fn serve<T>(stream: T, address: String, app: &App, stage: watch::Receiver<Stage>)
+where
+    T: AsyncRead + AsyncWrite + Unpin,
+{
+    let (limits, ticks) = (&app.limits, AtomicU32::new(0));
+    let request_len_max = (limits.batch_len).max(limits.value_len.saturating_add(REQUEST_OVERHEAD));
+    let handler = Handler {
+        transport: Transport::new(stream, app, stage.clone(), &ticks),
+        connection: app.service.redis().connect(address, request_len_max),
+        parser: RequestParser::default(),
+        requests: VecDeque::new(),
+        request_len_max,
+        app,
+    };
+    tokio::select! {
+        biased;
+        () = handler.run() => {}
+        () = supervise(stage, limits.request_timeout.min(TICK_MAX), &ticks) => {}
+    }
+}
+
+/// Wakes the task at every tick and at every change of the stage. Returns when the connection must
+/// close at once.
+async fn supervise(mut stage: watch::Receiver<Stage>, tick: Duration, ticks: &AtomicU32) {
+    loop {
+        tokio::select! {
+            biased;
+            changed = stage.changed() => if changed.is_err() || *stage.borrow() == Stage::Closed {
+                return;
+            },
+            () = sleep(tick) => _ = ticks.fetch_add(1, Relaxed),
+        }
+        // The handler was polled before this future, and may have missed the event.
+        yield_now().await;
+    }
+}
+
+struct Handler<'a, T> {
+    transport: Transport<'a, T>,
+    connection: Connection<'a>,
+    parser: RequestParser,
+    /// The requests that are parsed and have not run.
+    requests: VecDeque<Request>,
+    request_len_max: usize,
+    app: &'a App,
+}
+
+impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
+    async fn run(mut self) {
+        let Err(end) = self.serve_requests().await;
+        let (mut transport, protocol) = (self.transport, self.connection.protocol());
+        drop((self.connection, self.requests));
+        let redis = self.app.service.redis();
+        match end {
+            End::Disconnected => {}
+            End::Finished => Box::pin(transport.finish()).await,
+            End::Stalled => redis.count_dropped_connection(),
+            End::Refused(error) => {
+                tracing::debug!(%error, "closing a Redis connection");
+                redis.count_dropped_connection();
+                transport.output.push(error.into(), protocol);
+                Box::pin(transport.close()).await;
+            }
+        }
+    }
+
+    async fn serve_requests(&mut self) -> Result<std::convert::Infallible, End> {
+        let mut login_due = None;
+        loop {
+            let credentials = self.connection.credentials();
+            let is_authenticated = self.app.service.authenticate(credentials).is_ok();
+            let parsed = self.parse(is_authenticated);
+            let is_drained = matches!(parsed, Ok(true));
+            while !self.requests.is_empty() {
+                self.execute().await?;
+            }
+            parsed?;
+            if is_drained {
+                login_due = (!is_authenticated).then(|| {
+                    login_due.unwrap_or_else(|| Instant::now() + self.app.limits.idle_timeout)
+                });
+                self.transport.flush().await?;
+                self.transport.fill(login_due).await?;
+            }
+        }
+    }
+
+    /// Parses a batch of requests. Returns whether the input has no further complete request.
+    fn parse(&mut self, is_authenticated: bool) -> Result<bool, End> {
+        // The request after `AUTH` has other limits, so `AUTH` must run before it is parsed.
+        let (limit, count) = match is_authenticated {
+            true => (RequestLimit::Len(self.request_len_max), BATCH_REQUESTS_MAX),
+            false => (RequestLimit::Unauthenticated, 1),
+        };
+        while self.requests.len() < count {
+            let parsed = self.parser.parse(&mut self.transport.input.buffer, limit);
+            let Some(args) = parsed.map_err(|error| End::Refused(error.into()))? else {
+                return Ok(true);
+            };
+            self.transport.note_request();
+            self.requests.push_back(Command::parse(args));
+        }
+        Ok(false)
+    }
+
+    /// Runs the first of the parsed requests, and those after it that can share its program.
+    async fn execute(&mut self) -> Result<(), End> {
+        let (context, output) = (self.context(), &mut self.transport.output);
+        let flow = (self.connection).execute(context.as_ref(), &mut self.requests, output);
+        match flow.await {
+            Flow::Continue => {}
+            Flow::Blocked(blocked) => Box::pin(self.wait(blocked)).await?,
+            Flow::Quit => return Err(End::Finished),
+        }
+        self.transport
+            .retain(self.connection.retained_len())
+            .await?;
+        if self.transport.output.remaining() >= FLUSH_LEN {
+            self.transport.flush().await?;
+        }
+        Ok(())
+    }
+
+    /// Repeats a blocking command whenever it may succeed, for as long as the client is connected.
+    async fn wait(&mut self, mut blocked: Box<Blocked<'a>>) -> Result<(), End> {
+        self.transport.flush().await?;
+        loop {
+            self.transport.unless_closed(blocked.changed()).await?;
+            let (context, output) = (self.context(), &mut self.transport.output);
+            if (self
+                .connection
+                .retry(context.as_ref(), &mut blocked, output))
+            .await
+            {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Returns the context of a request, or `None` if the client has no valid token. The token is
+    /// checked every time, so that a revoked one stops working on open connections.
+    fn context(&self) -> Option<RequestContext<'static>> {
+        let principal = self.app.service.authenticate(self.connection.credentials());
+        Some(RequestContext {
+            principal: principal.ok()?,
+            deadline: Deadline::after(self.app.limits.request_timeout).polled_periodically(),
+            request_id: "redis",
+        })
+    }
+}

@@ -1,0 +1,199 @@
+//! The bytes that a connection has received and not parsed yet, and the memory that they use.
+//!
+//! The *buffer* is contiguous, and the parser takes requests from it. It starts small, and doubles
+//! when a request does not fit or when the client pipelines more than it holds.
+//!
+//! The *backlog* holds what arrives while the connection cannot run commands, because the client
+//! is not reading its replies or is blocked. Many clients write a whole pipeline before they read,
+//! and would deadlock with a server that stopped reading.
+//!
+//! Both are charged to the memory for request bodies, apart from a small free amount.
+
+use std::collections::VecDeque;
+use std::mem::take;
+
+use bytes::BytesMut;
+use ringwood_service::admission::{Budget, Reservation};
+use tokio::time::Instant;
+
+/// The initial size of the buffer, in bytes.
+const BUFFER_LEN_MIN: usize = 4 << 10;
+/// The largest buffer that is not charged, and the size of a chunk of the backlog.
+pub(super) const FREE_LEN: usize = 16 << 10;
+/// The size up to which the buffer grows to take more requests with one read.
+const READ_LEN_MAX: usize = 256 << 10;
+/// The maximum size of the backlog, in bytes.
+const BACKLOG_LEN_MAX: usize = 64 << 20;
+
+/// The unparsed input of one connection.
+pub(super) struct Input<'a> {
+    pub(super) buffer: BytesMut,
+    /// The size of the buffer's allocation, a part of which parsed requests may still use.
+    size: usize,
+    reservation: Option<Reservation>,
+    /// Whether the last read filled the buffer.
+    was_filled: bool,
+    backlog: VecDeque<(BytesMut, Option<Reservation>)>,
+    budget: &'a Budget,
+    /// Memory that is only useful, and not required, is taken while the budget holds less than this.
+    spare_until: usize,
+}
+
+impl<'a> Input<'a> {
+    /// Creates an empty input that draws on `budget`, which has `budget_len` bytes.
+    pub(super) fn new(budget: &'a Budget, budget_len: usize) -> Self {
+        Self {
+            buffer: BytesMut::new(),
+            size: 0,
+            reservation: None,
+            was_filled: false,
+            backlog: VecDeque::new(),
+            budget,
+            spare_until: budget_len / 4 * 3,
+        }
+    }
+
+    /// Ensures that the buffer has room for a read, unless that needs [`Input::grow`].
+    pub(super) fn make_room(&mut self) -> bool {
+        let len = self.buffer.len();
+        if len > 0 && len < self.buffer.capacity() {
+            return true;
+        }
+        if len > self.size / 2 {
+            return false;
+        }
+        let size = match self.size {
+            0 => BUFFER_LEN_MIN,
+            size if size > READ_LEN_MAX && len <= READ_LEN_MAX / 2 => READ_LEN_MAX,
+            size if size < READ_LEN_MAX && self.was_filled && self.reserve_spare(2 * size) => {
+                2 * size
+            }
+            size => size,
+        };
+        if size != self.size || !self.buffer.try_reclaim(size - len) {
+            self.reallocate(size);
+        }
+        true
+    }
+
+    /// Doubles the buffer for a large request. Returns `false` if no memory is free by `until`.
+    pub(super) async fn grow(&mut self, until: Instant) -> bool {
+        let size = 2 * self.size;
+        let missing = charge(size) - charge(self.size);
+        let is_granted = self
+            .budget
+            .grow(&mut self.reservation, missing, until)
+            .await;
+        if is_granted {
+            self.reallocate(size);
+        }
+        is_granted
+    }
+
+    /// Records the end of a read into the buffer.
+    pub(super) fn note_read(&mut self) {
+        self.was_filled = self.buffer.len() == self.buffer.capacity();
+    }
+
+    /// Returns the memory of an empty buffer that has grown.
+    pub(super) fn shrink(&mut self) {
+        if self.buffer.is_empty() && self.size > BUFFER_LEN_MIN {
+            self.reallocate(BUFFER_LEN_MIN);
+        }
+    }
+
+    /// Moves the oldest bytes of the backlog to the buffer. Returns their number.
+    pub(super) fn take_backlog(&mut self) -> usize {
+        let Some((chunk, _)) = self.backlog.front_mut() else {
+            return 0;
+        };
+        let len = chunk.len().min(self.buffer.capacity() - self.buffer.len());
+        self.buffer.extend_from_slice(&chunk.split_to(len));
+        if chunk.is_empty() {
+            self.backlog.pop_front();
+        }
+        len
+    }
+
+    /// Returns the end of the backlog with room for a read, or `None` if the backlog is full.
+    pub(super) fn backlog_room(&mut self) -> Option<&mut BytesMut> {
+        let is_full = |(chunk, _): &(BytesMut, _)| chunk.len() == chunk.capacity();
+        if self.backlog.back().is_none_or(is_full) {
+            let reservation = match self.backlog.len() * FREE_LEN {
+                0 => None,
+                BACKLOG_LEN_MAX.. => return None,
+                _ => Some(self.take_spare(FREE_LEN)?),
+            };
+            (self.backlog).push_back((BytesMut::with_capacity(FREE_LEN), reservation));
+        }
+        self.backlog.back_mut().map(|(chunk, _)| chunk)
+    }
+
+    /// Replaces the reservation with one for a buffer of `size` bytes, if memory is plentiful.
+    fn reserve_spare(&mut self, size: usize) -> bool {
+        if charge(size) == 0 {
+            return true;
+        }
+        let reservation = self.take_spare(charge(size));
+        (reservation.map(|reservation| self.reservation = Some(reservation))).is_some()
+    }
+
+    fn take_spare(&self, len: usize) -> Option<Reservation> {
+        (self.budget.held() + len <= self.spare_until).then(|| self.budget.try_take(len))?
+    }
+
+    fn reallocate(&mut self, size: usize) {
+        let old = take(&mut self.buffer);
+        self.buffer = BytesMut::with_capacity(size);
+        self.buffer.extend_from_slice(&old);
+        self.size = size;
+        if let Some(reservation) = &mut self.reservation {
+            reservation.shrink_to(charge(size));
+        }
+    }
+}
+
+/// Returns the bytes that a buffer of `size` bytes takes from the budget.
+fn charge(size: usize) -> usize {
+    size.saturating_sub(FREE_LEN)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn large_request_is_charged_as_it_arrives_and_released_afterwards() {
+        let budget = Budget::new(1 << 20);
+        let mut input = Input::new(&budget, 1 << 20);
+        while input.make_room() || input.grow(Instant::now()).await {
+            assert!(budget.held() <= 2 * input.buffer.len());
+            input.buffer.resize(input.buffer.capacity(), 0);
+            if input.buffer.len() == 1 << 20 {
+                break;
+            }
+        }
+        assert_eq!(budget.held(), (1 << 20) - FREE_LEN);
+        input.buffer.clear();
+        input.shrink();
+        assert_eq!(budget.held(), 0);
+    }
+
+    #[test]
+    fn backlog_leaves_a_quarter_of_the_budget_and_keeps_the_order() {
+        let budget = Budget::new(8 * FREE_LEN);
+        let mut input = Input::new(&budget, 8 * FREE_LEN);
+        let mut sent = Vec::new();
+        while let Some(room) = input.backlog_room() {
+            let byte = u8::try_from(sent.len() % 251).unwrap();
+            room.extend_from_slice(&[byte]);
+            sent.push(byte);
+        }
+        assert_eq!((sent.len(), budget.held()), (7 * FREE_LEN, 6 * FREE_LEN));
+        let mut received = Vec::new();
+        while input.make_room() && input.take_backlog() > 0 {
+            received.extend_from_slice(&input.buffer.split());
+        }
+        assert_eq!((received, budget.held()), (sent, 0));
+    }
+}

@@ -1,0 +1,136 @@
+//! Tests of the Redis listener, and a small client for them.
+
+mod bad_input;
+mod blocking;
+mod connections;
+mod databases;
+
+use std::future::Future;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::time::Duration;
+
+use ringwood_server::ServerConfig;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use crate::Running;
+use crate::client::Client;
+
+/// An upper bound on every wait in these tests.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Returns the configuration of a server with a Redis listener.
+pub(crate) fn config() -> ServerConfig {
+    ServerConfig {
+        resp_listen: Some(([127, 0, 0, 1], 0).into()),
+        ..ServerConfig::default()
+    }
+}
+
+/// Starts a server with `config`, and connects to it.
+async fn start(config: ServerConfig) -> (Running, Redis) {
+    let server = Running::with(config).await;
+    let redis = Redis::connect(server.resp_address).await;
+    (server, redis)
+}
+
+/// Waits until the server at `address` reports a value of the metric `name` that passes `check`.
+async fn until_metric(address: SocketAddr, name: &str, check: impl Fn(u64) -> bool) {
+    let poll = async {
+        loop {
+            let page = Client::connect(address).await.get("/metrics").await.body;
+            let page = String::from_utf8(page).unwrap();
+            let value = |line: &str| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok();
+            if check(page.lines().find_map(value).unwrap()) {
+                return;
+            }
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    timeout(PATIENCE, poll).await.expect(name);
+}
+
+/// Encodes a command whose arguments are separated by single spaces.
+fn encode(command: &str) -> String {
+    let bulk = |arg: &str| format!("${}\r\n{arg}\r\n", arg.len());
+    let args: Vec<_> = command.split(' ').map(bulk).collect();
+    format!("*{}\r\n{}", args.len(), args.concat())
+}
+
+/// A connection. It shows a reply as text: an array as `[a b]`, a map as `{a b}`, a null as `nil`,
+/// an error with its `-`, and the end of the connection as `closed`.
+pub(crate) struct Redis(BufReader<TcpStream>);
+
+impl Redis {
+    pub(crate) async fn connect(address: Option<SocketAddr>) -> Self {
+        let stream = TcpStream::connect(address.unwrap()).await.unwrap();
+        stream.set_nodelay(true).unwrap();
+        Self(BufReader::new(stream))
+    }
+
+    /// Checks that `command` gets an error that starts with `start`.
+    pub(crate) async fn fails(&mut self, command: &str, start: &str) {
+        let reply = self.call(command).await;
+        let is_expected = reply.starts_with(&format!("-{start}"));
+        assert!(is_expected, "{command:.60} gave {reply:.200}");
+    }
+
+    /// Sends the commands as one pipeline, and checks their replies. An expected error may be only
+    /// the start of the error.
+    async fn expect(&mut self, exchanges: &[(&str, &str)]) {
+        let commands = exchanges.iter().map(|(command, _)| encode(command));
+        self.write(commands.collect::<String>()).await;
+        for (command, expected) in exchanges {
+            let reply = self.reply().await;
+            let is_error = expected.starts_with('-') && reply.starts_with(expected);
+            let is_expected = is_error || reply == *expected;
+            assert!(is_expected, "{command:.60} gave {reply:.200}");
+        }
+    }
+
+    async fn call(&mut self, command: &str) -> String {
+        self.write(encode(command)).await;
+        self.reply().await
+    }
+
+    async fn write(&mut self, bytes: impl AsRef<[u8]>) {
+        let written = timeout(PATIENCE, self.0.write_all(bytes.as_ref())).await;
+        written.expect("the server reads").unwrap();
+    }
+
+    async fn reply(&mut self) -> String {
+        timeout(PATIENCE, self.read()).await.expect("a reply")
+    }
+
+    fn read(&mut self) -> Pin<Box<dyn Future<Output = String> + Send + '_>> {
+        Box::pin(async {
+            let mut line = String::new();
+            if self.0.read_line(&mut line).await.unwrap_or(0) == 0 {
+                return "closed".to_owned();
+            }
+            let (marker, text) = line.trim_end().split_at(1);
+            match (marker, text.parse::<usize>()) {
+                ("-", _) => format!("-{text}"),
+                ("$" | "=", Ok(len)) => {
+                    let mut bytes = vec![0; len + 2];
+                    self.0.read_exact(&mut bytes).await.unwrap();
+                    String::from_utf8_lossy(&bytes[..len]).into_owned()
+                }
+                ("*" | "~", Ok(len)) => format!("[{}]", self.read_many(len).await),
+                ("%", Ok(len)) => format!("{{{}}}", self.read_many(2 * len).await),
+                ("$" | "*" | "_", _) => "nil".to_owned(),
+                _ => text.to_owned(),
+            }
+        })
+    }
+
+    async fn read_many(&mut self, count: usize) -> String {
+        let mut items = Vec::new();
+        for _ in 0..count {
+            items.push(self.read().await);
+        }
+        items.join(" ")
+    }
+}
