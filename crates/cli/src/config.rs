@@ -38,12 +38,12 @@ use std::path::{Path, PathBuf};
 use figment::value::Value;
 use ringwood_lsm::{self as lsm, Compression};
 use ringwood_node::{NodeConfig, OpenError};
-use ringwood_server::{BindError, Server, ServerConfig};
+use ringwood_server::{BindError, ExposedPort, Server, ServerConfig};
 use ringwood_service::runtime::MemberConfig;
 use serde::Serialize;
 use tracing_subscriber::EnvFilter;
 
-use address::{Address, CLIENT_PORT, PEER_PORT};
+use address::{Address, CLIENT_PORT, PEER_PORT, RESP_PORT};
 pub(crate) use error::ConfigError;
 use keys::flatten;
 use ranges::numbers;
@@ -107,6 +107,7 @@ impl Loaded {
         let peers = self.raw.cluster.peer_listen.0.as_ref();
         for (key, text, port) in [
             ("listen", Some(&self.raw.listen), CLIENT_PORT),
+            ("resp_listen", self.raw.resp_listen.0.as_ref(), RESP_PORT),
             ("cluster.peer_listen", peers, PEER_PORT),
         ] {
             if let Some(text) = text
@@ -238,8 +239,10 @@ impl Loaded {
         }
         match Server::check(&config.server) {
             Ok(()) => {}
-            Err(error @ BindError::OpenPort(_)) => {
-                return Err(invalid("listen", error.to_string()));
+            Err(BindError::OpenPort(port)) => {
+                let is_http = port == ExposedPort::Clients(config.server.listen);
+                let key = if is_http { "listen" } else { "resp_listen" };
+                return Err(invalid(key, port.to_string()));
             }
             Err(error @ BindError::NothingAllowed(name)) => {
                 return Err(invalid(&format!("limits.{name}"), error.to_string()));
@@ -249,12 +252,7 @@ impl Loaded {
         if let Some(Err(error)) = config.member.as_ref().map(MemberConfig::check) {
             return Err(invalid("cluster.peer_listen", error.to_string()));
         }
-        let clients = config.server.listen;
-        let is_shared = |member: &MemberConfig| member.listen == clients && clients.port() != 0;
-        if config.member.as_ref().is_some_and(is_shared) {
-            let why = format!("{clients} is also the address of the HTTP API; use another port");
-            return Err(invalid("cluster.peer_listen", why));
-        }
+        self.check_distinct_ports(&config)?;
         if let Some(number) = numbers(&mut self.raw.clone())
             .iter()
             .find(|one| !one.is_valid())
@@ -268,6 +266,22 @@ impl Loaded {
             )
         })?;
         Ok(config)
+    }
+
+    fn check_distinct_ports(&self, config: &Config) -> Result<(), ConfigError> {
+        let (http, resp) = (Some(config.server.listen), config.server.resp_listen);
+        let peers = config.member.as_ref().map(|member| member.listen);
+        for (key, address, other, owner) in [
+            ("cluster.peer_listen", peers, http, "the HTTP API"),
+            ("resp_listen", resp, http, "the HTTP API"),
+            ("resp_listen", resp, peers, "the peer listener"),
+        ] {
+            if let Some(address) = address.filter(|one| Some(*one) == other && one.port() != 0) {
+                let why = format!("{address} is also the address of {owner}; use another port");
+                return Err(self.invalid(key, why));
+            }
+        }
+        Ok(())
     }
 
     fn convert(&self) -> Result<Config, ConfigError> {
@@ -309,8 +323,12 @@ impl Loaded {
         node.namespaces_max = limits.namespaces;
         let token_file = self.raw.http.token_file.0.as_ref().map(PathBuf::from);
         let tokens = token_file.as_deref().map(token_file::read).transpose();
+        let resp_listen = self.raw.resp_listen.0.as_ref();
+        let resp_listen =
+            resp_listen.map(|text| self.listen_address("resp_listen", text, RESP_PORT));
         let mut server = ServerConfig {
             listen: self.listen_address("listen", &self.raw.listen, CLIENT_PORT)?,
+            resp_listen: resp_listen.transpose()?,
             tokens: tokens.map_err(|why| self.invalid("http.token_file", why))?,
             insecure: self.raw.insecure,
             allowed_hosts: self.raw.http.allowed_hosts.0.clone(),

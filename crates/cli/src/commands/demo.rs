@@ -7,7 +7,7 @@
 //! the display.
 //!
 //! Node `nK` serves clients on port `BASE + K` and peers on `BASE + 200 + K`. Its peers connect
-//! through the proxy on `BASE + 100 + K`.
+//! through the proxy on `BASE + 100 + K`. With `--resp`, it serves Redis clients on `BASE + 300 + K`.
 
 mod cluster;
 mod control;
@@ -59,6 +59,9 @@ pub(crate) struct Demo {
     /// Node nK serves clients on this port plus K. The port also identifies the demo cluster.
     #[arg(long, global = true, default_value_t = 7500, value_parser = clap::value_parser!(u16).range(1024..=65000))]
     base_port: u16,
+    /// Also serve the Redis protocol. Node nK listens on the base port plus 300 plus K.
+    #[arg(long)]
+    resp: bool,
     #[command(subcommand)]
     request: Option<Request>,
 }
@@ -155,7 +158,7 @@ impl Demo {
         tokio::pin!(stop);
         let begun = Instant::now();
         let control = Control::bind(self.base_port)?;
-        let mut cluster = Cluster::new(self.base_port, self.dir.clone())?;
+        let mut cluster = Cluster::new(self.base_port, self.resp, self.dir.clone())?;
         let started = tokio::select! {
             started = cluster.start(self.nodes) => Some(started),
             () = &mut stop => None,

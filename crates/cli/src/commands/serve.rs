@@ -1,6 +1,6 @@
 //! The `dev` and `serve` commands, which run one node until it receives a shutdown signal.
 //!
-//! Startup validates the configuration, binds the HTTP port, joins the cluster if one is
+//! Startup validates the configuration, binds the client ports, joins the cluster if one is
 //! configured, and opens the store. `dev` differs from `serve` in its defaults and accepts only
 //! loopback addresses. SIGINT and SIGTERM stop the node, and SIGHUP reloads its files.
 
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use ringwood_node::{Cluster, Node, NodeConfig};
-use ringwood_server::{BoundListener, ServerConfig};
+use ringwood_server::{BindError, BoundListener, ServerConfig};
 use ringwood_service::runtime::{Joining, MemberConfig};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
@@ -44,6 +44,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 #[command(after_help = "\
 Examples:
   ringwood dev
+  ringwood dev --resp-listen 127.0.0.1:6379
   ringwood dev --data-dir /tmp/try --listen 127.0.0.1:0 --memory-budget 64MiB")]
 pub(crate) struct Dev {
     #[command(flatten)]
@@ -156,7 +157,8 @@ fn serve(
         if let Some(address) = (config.member.as_ref()).and_then(|one| one.advertise.as_deref()) {
             config.server.allow_advertised(address);
         }
-        let bind_error = |error| anyhow!("{error}; choose another address with --listen");
+        let resp_listen = config.server.resp_listen;
+        let bind_error = |error| explain_bind_error(&error, resp_listen);
         // Bind first: a node that cannot serve clients must not join a cluster.
         let door = BoundListener::open(config.server).map_err(bind_error)?;
         let has_seeds = (config.member.as_ref()).is_some_and(|member| !member.join.is_empty());
@@ -189,12 +191,12 @@ fn serve(
         if let Some(member) = &member {
             server.set_member(member.clone());
         }
-        let address = server.address();
+        let addresses = (server.address(), server.resp_address());
         let ready = async {
             if let Some(member) = &member {
                 member.wait_for_topology().await;
             }
-            announce(format, hints, address, &data_dir, started)?;
+            announce(format, hints, addresses, &data_dir, started)?;
             if let Some(address) = founds {
                 // A founder restarted with an empty disk would silently create a second, empty
                 // cluster.
@@ -240,6 +242,15 @@ fn serve(
     )?;
     output::info(format, "stopped");
     Ok(Outcome::Done)
+}
+
+/// Adds the flag that chooses another address to the error of a client port.
+fn explain_bind_error(error: &BindError, resp_listen: Option<SocketAddr>) -> anyhow::Error {
+    let flag = match error {
+        BindError::Io { address, .. } if Some(*address) == resp_listen => "--resp-listen",
+        _ => "--listen",
+    };
+    anyhow!("{error}; choose another address with {flag}")
 }
 
 /// Finds the node's cluster if it is to have one, and opens the store. Returns `None` if `stop`
@@ -328,17 +339,21 @@ fn has_store(data_dir: &Path) -> Result<bool> {
 fn announce(
     format: Format,
     hints: bool,
-    address: SocketAddr,
+    (address, resp_address): (SocketAddr, Option<SocketAddr>),
     data_dir: &Path,
     started: Instant,
 ) -> Result<()> {
     let url = format!("http://{address}");
+    let resp_url = resp_address.map(|address| format!("redis://{address}"));
     if format == Format::Json {
         let took_ms = started.elapsed().as_millis();
-        let ready = serde_json::json!({
+        let mut ready = serde_json::json!({
             "status": "ready", "url": url, "data_dir": data_dir, "pid": std::process::id(),
             "took_ms": u64::try_from(took_ms).unwrap_or(u64::MAX),
         });
+        if let Some(resp_url) = resp_url {
+            ready["resp_url"] = resp_url.into();
+        }
         output::json(&mut std::io::stdout().lock(), &ready)?;
         return Ok(());
     }
@@ -350,7 +365,15 @@ fn announce(
             started.elapsed()
         ),
     );
+    if let Some(resp_url) = &resp_url {
+        output::info(
+            format,
+            format_args!("Redis clients can connect to {resp_url}"),
+        );
+    }
     if hints {
+        let redis = resp_url.map(|url| format!("  redis-cli -u {url} set visits 1\n"));
+        let redis = redis.unwrap_or_default();
         let at = if address.port() == 7400 {
             String::new()
         } else {
@@ -364,7 +387,7 @@ fn announce(
              \x20 ringwood get greeting{at}\n\
              \x20 ringwood scan{at}\n\
              \x20 curl -T README.md {url}/kv/readme\n\
-             \x20 ringwood status{at}\n\nPress Ctrl-C to stop."
+             \x20 ringwood status{at}\n{redis}\nPress Ctrl-C to stop."
             ),
         );
     }

@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 /// The longest host that fits into the 255 bytes of an address in the topology, with any port.
 const HOST_LEN_MAX: usize = 255 - ":65535".len();
 pub(super) const CLIENT_PORT: u16 = 7400;
+pub(super) const RESP_PORT: u16 = 6379;
 pub(super) const PEER_PORT: u16 = 7410;
 
 /// A well-formed address.

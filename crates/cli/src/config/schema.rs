@@ -19,7 +19,10 @@ pub(crate) struct Raw {
     /// Address (`host:port`) of the HTTP API. An address beyond loopback requires
     /// `http.token_file` or `insecure`.
     pub(super) listen: String,
-    /// Allows the HTTP and peer ports to listen beyond loopback without authentication. The node
+    /// Address (`host:port`) for clients of the Redis protocol, such as `127.0.0.1:6379`. Without
+    /// it, that listener is off. An address beyond loopback requires `http.token_file` or `insecure`.
+    pub(super) resp_listen: OptionalText,
+    /// Allows the client and peer ports to listen beyond loopback without authentication. The node
     /// logs a warning at every start.
     pub(super) insecure: bool,
     /// How long requests in flight may continue after a shutdown signal.
@@ -79,8 +82,8 @@ pub(crate) struct RawHttp {
     /// Host names and addresses that clients may use besides loopback and `localhost`, on any port.
     /// A list or a comma-separated string.
     pub(super) allowed_hosts: Names,
-    /// File of bearer tokens, one per line. Clients must send one of them. The server reloads the
-    /// file when it changes.
+    /// File of bearer tokens, one per line. Clients of all protocols must send one of them. The
+    /// server reloads the file when it changes.
     pub(super) token_file: OptionalText,
 }
 
@@ -132,7 +135,7 @@ pub(crate) struct RawStorage {
 pub(crate) struct RawLimits {
     /// Maximum size of a value. It is clamped to half of `storage.log_segment_len` minus 4 KiB.
     pub(super) value_len: Bytes,
-    /// Maximum size of the body of a batch request.
+    /// Maximum size of the body of a batch request, and of a Redis command or transaction.
     pub(super) batch_len: Bytes,
     /// Maximum number of items in a batch.
     pub(super) batch_items: usize,
@@ -140,7 +143,7 @@ pub(crate) struct RawLimits {
     pub(super) page_items: usize,
     /// Maximum number of namespaces. Existing namespaces above the limit are kept.
     pub(super) namespaces: usize,
-    /// Maximum number of client connections. The default for `dev` is 1000.
+    /// Maximum number of client connections, over all protocols. The default for `dev` is 1000.
     pub(super) connections: usize,
     /// Maximum number of requests in flight.
     pub(super) requests: usize,
@@ -154,7 +157,8 @@ pub(crate) struct RawLimits {
     /// Time from receiving a complete request to its response. In a cluster, a read that takes more
     /// than 20 s may miss a delete made in the meantime.
     pub(super) request_timeout: Span,
-    /// Time after which an idle connection is closed.
+    /// Time after which an idle HTTP connection is closed. An idle Redis connection stays open, unless
+    /// it still has to authenticate.
     pub(super) idle_timeout: Span,
 }
 
@@ -194,6 +198,7 @@ impl Default for Raw {
         Self {
             data_dir: "ringwood-data".into(),
             listen: "127.0.0.1:7400".into(),
+            resp_listen: OptionalText::default(),
             insecure: false,
             grace: Span(10_000),
             cluster: RawCluster::default(),

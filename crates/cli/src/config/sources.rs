@@ -33,6 +33,11 @@ pub(crate) struct Sources {
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) listen: Option<String>,
 
+    /// Address (host:port) for clients of the Redis protocol, such as 127.0.0.1:6379. Off by
+    /// default.
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) resp_listen: Option<String>,
+
     /// Host name or address that clients may use, besides loopback and localhost. Can be repeated.
     #[arg(long, value_name = "HOST")]
     pub(crate) allowed_host: Vec<String>,
@@ -242,6 +247,7 @@ impl Sources {
             ("http.token_file", path(self.token_file.as_ref())),
             ("insecure", self.insecure.then(|| Value::from(true))),
             ("listen", text(self.listen.clone())),
+            ("resp_listen", text(self.resp_listen.clone())),
             ("http.allowed_hosts", list(&self.allowed_host)),
             (
                 "storage.memory_budget",

@@ -49,6 +49,30 @@ fn defaults_match_those_of_node_and_server() {
 }
 
 #[test]
+fn resp_listener_is_off_by_default_and_needs_its_own_safe_address() {
+    let address =
+        |settings: &[&str]| Ok::<_, ConfigError>(set(settings)?.check()?.server.resp_listen);
+    assert_eq!(address(&[]).unwrap(), None);
+    let local = address(&["resp_listen=localhost:6379"]).unwrap();
+    assert_eq!(local, Some(([127, 0, 0, 1], 6379).into()));
+    for (bad, why) in [
+        ("6379", "such as 127.0.0.1:6379"),
+        ("0.0.0.0:6379", "--token-file"),
+        ("127.0.0.1:7400", "also the address of the HTTP API"),
+    ] {
+        let error = address(&[&format!("resp_listen={bad}")])
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("resp_listen") && error.contains(why),
+            "{error}"
+        );
+    }
+    let open = set(&["resp_listen=0.0.0.0:6379", "insecure=true"]).unwrap();
+    assert!(open.check().is_ok() && open.require_loopback().is_err());
+}
+
+#[test]
 fn partition_count_must_be_a_power_of_two() {
     let count = |text: &str| {
         let config = set(&[&format!("cluster.partitions={text}")])?.check()?;

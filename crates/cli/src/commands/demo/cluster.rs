@@ -20,6 +20,8 @@ use crate::outcome::UsageError;
 /// Offsets of the proxy port and the peer port from a node's client port.
 const PROXY_OFFSET: u16 = 100;
 const PEER_OFFSET: u16 = 200;
+/// The distance from a node's HTTP port to its Redis port.
+const RESP_OFFSET: u16 = 300;
 /// Timeout of a request for the node list.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(400);
 
@@ -52,6 +54,8 @@ impl Drop for Member {
 /// The nodes of a demo cluster.
 pub(super) struct Cluster {
     base_port: u16,
+    /// Whether the nodes serve the Redis protocol.
+    has_resp: bool,
     dir: PathBuf,
     /// Whether the directory is deleted at shutdown, because `--dir` was not given.
     is_temporary: bool,
@@ -101,7 +105,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If the directory cannot be created.
-    pub(super) fn new(base_port: u16, dir: Option<PathBuf>) -> Result<Self> {
+    pub(super) fn new(base_port: u16, has_resp: bool, dir: Option<PathBuf>) -> Result<Self> {
         let is_temporary = dir.is_none();
         let dir = dir.unwrap_or_else(|| {
             let name = format!("ringwood-demo-{base_port}-{}", std::process::id());
@@ -113,6 +117,7 @@ impl Cluster {
         let dir = std::path::absolute(dir)?;
         Ok(Self {
             base_port,
+            has_resp,
             dir,
             is_temporary,
             members: BTreeMap::new(),
@@ -237,6 +242,7 @@ impl Cluster {
             name: format!("n{number}"),
             dir: self.dir_of(number),
             listen: at(port),
+            resp_listen: self.has_resp.then(|| at(port + RESP_OFFSET)),
             peer_listen: at(port + PEER_OFFSET),
             proxy_address: at(port + PROXY_OFFSET),
             join: None,

@@ -31,6 +31,8 @@ pub(super) struct Node {
     pub(super) dir: PathBuf,
     /// Address of the HTTP API.
     pub(super) listen: SocketAddr,
+    /// Address of the Redis listener, if it is on.
+    pub(super) resp_listen: Option<SocketAddr>,
     /// Address of the peer listener.
     pub(super) peer_listen: SocketAddr,
     /// Address of the fault proxy, which the node advertises to its peers.
@@ -74,6 +76,9 @@ impl Node {
             .stderr(log)
             // Keep Ctrl-C from reaching the node. The demo shuts its nodes down itself.
             .process_group(0);
+        if let Some(address) = self.resp_listen {
+            command.args(["--resp-listen", &address.to_string()]);
+        }
         if let Some(join) = self.join {
             command.args(["--join", &join.to_string()]);
         }
