@@ -18,13 +18,14 @@ mod tests;
 mod transaction;
 
 use bytes::Bytes;
+use ringwood_env::UnixMillis;
 
 use crate::command::{Command, Id, Scope};
 use crate::resp::{ErrorReply, Protocol, Reply};
 
 pub use client::ClientInfo;
 pub use database::Database;
-pub use server::{DatabaseSize, Host, ServerFacts, info, info_lists_databases};
+pub use server::{DatabaseSize, ServerFacts, info, info_lists_databases};
 use transaction::Queue;
 
 /// The error for a client without a valid token.
@@ -32,6 +33,18 @@ pub const NOT_AUTHENTICATED: ErrorReply = ErrorReply::constant("NOAUTH Authentic
 
 /// A request after the lookup of its command.
 pub type Request = Result<Command, ErrorReply>;
+
+/// The server in which a session runs.
+pub trait Host {
+    /// Returns whether a client with `token`, or without a token, may run commands.
+    fn accepts(&self, token: Option<&[u8]>) -> bool;
+    /// Returns the current time.
+    fn now(&self) -> UnixMillis;
+    /// Returns the open connections, oldest first.
+    fn clients(&self) -> Vec<ClientInfo>;
+    /// Returns the figures for `INFO` and `CONFIG GET`.
+    fn facts(&self) -> ServerFacts;
+}
 
 /// The work that remains after [`Session::handle`].
 #[derive(Debug)]

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::server::{Host, REDIS_VERSION};
-use super::{Session, client, map};
+use super::server::REDIS_VERSION;
+use super::{Host, Session, client, map};
 use crate::command::args::{self, Keyword, SYNTAX};
 use crate::command::quoted;
 use crate::resp::{ErrorReply, Protocol, Reply};

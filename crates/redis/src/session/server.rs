@@ -1,30 +1,17 @@
-//! [`Host`], the server as a session sees it, and the commands that describe it: `INFO`,
-//! `CONFIG GET` and `TIME`.
+//! The commands that describe the server: `INFO`, `CONFIG GET` and `TIME`.
 //!
 //! Every node presents itself as a standalone Redis primary, because it serves every key.
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 
-use super::{ClientInfo, help, subcommand_error};
+use super::{help, subcommand_error};
 use crate::command::Glob;
 use crate::command::args::Keyword;
 use crate::resp::{ErrorReply, Reply};
 
 /// The release of Redis whose commands and replies Ringwood follows.
 pub(super) const REDIS_VERSION: &str = "7.2.0";
-
-/// The server in which a session runs.
-pub trait Host {
-    /// Returns whether a client with `token`, or without a token, may run commands.
-    fn accepts(&self, token: Option<&[u8]>) -> bool;
-    /// Returns the current time.
-    fn now(&self) -> UnixMillis;
-    /// Returns the open connections, oldest first.
-    fn clients(&self) -> Vec<ClientInfo>;
-    /// Returns the figures for `INFO` and `CONFIG GET`.
-    fn facts(&self) -> ServerFacts;
-}
 
 /// The figures of one node's Redis listener. Totals count from the start of the node.
 #[derive(Clone, Debug, Default)]

@@ -70,7 +70,9 @@ async fn supervise(mut stage: watch::Receiver<Stage>, tick: Duration, ticks: &At
             changed = stage.changed() => if changed.is_err() || *stage.borrow() == Stage::Closed {
                 return;
             },
-            () = sleep(tick) => _ = ticks.fetch_add(1, Relaxed),
+            () = sleep(tick) => {
+                ticks.fetch_add(1, Relaxed);
+            }
         }
         // The handler was polled before this future, and may have missed the event.
         yield_now().await;

@@ -206,19 +206,20 @@ impl<'a> Connection<'a> {
     ) -> Result<Attempt<'a>> {
         let _permit = self.redis.backend.admission.admit()?;
         let (redis, args) = (self.redis, &command.args()[1..]);
-        let database = async || Database::open(redis, context, self.session.database()).await;
+        let selected = self.session.database().clone();
+        let database = Database::open(redis, context, &selected);
         Ok(Attempt::Done(match command.spec().id {
             Id::Info => self.info(context, args).await,
             Id::Select => self.select(&args[0])?,
             Id::FlushAll => self.flush_all(context, args).await?,
-            Id::Scan => scan::scan(&database().await?, context, args).await?,
+            Id::Scan => scan::scan(&database.await?, context, args).await?,
             Id::Watch => {
-                let database = database().await?;
+                let database = database.await?;
                 database.watch(context, args, &mut self.watches).await?;
                 Reply::OK
             }
             _ => {
-                let database = database().await?;
+                let database = database.await?;
                 return Blocked::attempt(database, context, command, self.protocol()).await;
             }
         }))
