@@ -62,7 +62,8 @@ impl<'a> Input<'a> {
         if len > self.size / 2 {
             return false;
         }
-        let size = match self.size {
+        let current = self.size;
+        let size = match current {
             0 => BUFFER_LEN_MIN,
             size if size > READ_LEN_MAX && len <= READ_LEN_MAX / 2 => READ_LEN_MAX,
             size if size < READ_LEN_MAX && self.was_filled && self.reserve_spare(2 * size) => {
