@@ -18,8 +18,11 @@ impl Replica {
 
     /// Returns whether the copy could elect itself although it lacks an entry that the group has
     /// reported. A sole voter has every committed entry, so such a copy is from an old disk image.
+    /// Without another host there is no better copy, and this one serves.
     pub(in super::super) fn is_rolled_back(&self, config: &Config) -> bool {
-        self.raft.is_sole_voter() && self.raft.last().get() < config.group.reported_index
+        self.raft.is_sole_voter()
+            && self.raft.last().get() < config.group.reported_index
+            && config.group.hosts != [config.me.node]
     }
 
     pub(in super::super) fn status(&self) -> Status {
