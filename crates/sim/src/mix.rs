@@ -240,7 +240,8 @@ impl Mix {
     }
 
     /// Returns the [plain](Self::plain) configuration without periodic faults.
-    pub(crate) fn without_faults(self) -> Self {
+    #[must_use]
+    pub fn without_faults(self) -> Self {
         Self {
             crash_every: 0,
             cut_every: 0,
