@@ -6,10 +6,12 @@
 //!
 //! `tree_import`, `tree_export`, `ndjson` and `csv` implement the formats. The last two only convert
 //! records, and leave the transfer to `import` and `export`. `window` sends the records of an import,
-//! and `value_field` interprets the value of a JSON item. The formats share `journal` (resume
+//! `value_field` interprets the value of a JSON item, and `collections` transfers hashes, sets, lists
+//! and sorted sets. The formats share `journal` (resume
 //! state), `workers` (a thread pool), `pages` (a scan with retries) and `summary` (progress and
 //! totals).
 
+mod collections;
 mod csv;
 mod export;
 mod import;

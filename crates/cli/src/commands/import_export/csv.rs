@@ -21,7 +21,7 @@ use crate::ui::output::{self, Format};
 
 use self::columns::{APOSTROPHE, Column, ColumnArgs, Columns};
 use super::export::{ExportArgs, Layout};
-use super::import::{Extent, ImportArgs, Put, RECORD_LEN_MAX, Source};
+use super::import::{Extent, ImportArgs, RECORD_LEN_MAX, Source, Writes};
 
 /// The columns of an export, in order.
 const EXPORTED: [Column; 7] = [
@@ -142,7 +142,7 @@ impl Source for Rows {
         }))
     }
 
-    fn puts(&mut self, row: Row) -> Result<Vec<Put>, InputError> {
+    fn writes(&mut self, row: Row) -> Result<Writes, InputError> {
         let put = self.columns.put(&row.cells);
         let put = put.map_err(|why| InputError::at(row.line, why))?;
         if matches!(
@@ -155,7 +155,7 @@ impl Source for Rows {
             );
             output::warn(self.format, &warning);
         }
-        Ok(vec![put])
+        Ok(Writes::Puts(vec![put]))
     }
 }
 

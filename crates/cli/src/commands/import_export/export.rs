@@ -15,8 +15,9 @@ use ringwood_api::json::EntryReply;
 use crate::client::{Client, Range};
 use crate::commands::retry::{Retry, RetryArgs};
 use crate::outcome::{Outcome, UsageError};
-use crate::ui::output::Format;
+use crate::ui::output::{self, Format, printable};
 
+use super::collections::{self, Parts};
 use super::journal::{Progress, ProgressFile};
 use super::pages::{Pages, SnapshotArgs};
 use super::summary::Summary;
@@ -25,6 +26,9 @@ const PAGE: usize = 1000;
 
 /// A file format that an export can write.
 pub(super) trait Layout {
+    /// Whether the file may have the parts of collections, each as a line of JSON.
+    const HAS_COLLECTIONS: bool = false;
+
     /// Names the format and its options. A journal is valid only for the same name.
     fn name(&self) -> String;
 
@@ -59,11 +63,11 @@ impl ExportArgs {
     ///
     /// # Errors
     /// If the server stays unavailable or the file cannot be written.
-    pub(super) fn run(
+    pub(super) fn run<L: Layout>(
         self,
         client: &Client,
         format: Format,
-        layout: &impl Layout,
+        layout: &L,
     ) -> Result<Outcome> {
         let file = self.file.as_deref().filter(|path| *path != Path::new("-"));
         if file.is_none() && self.journal.is_some() {
@@ -103,13 +107,26 @@ impl ExportArgs {
         while let Some(entries) = page {
             for entry in entries {
                 progress.last_key = entry.key_bytes();
-                let len = entry.value_bytes().map_or(0, |value| value.len());
-                records.clear();
-                layout.write(&mut records, entry)?;
-                out.write_all(&records)?;
-                progress.offset += records.len() as u64;
+                let key = progress.last_key.as_deref().unwrap_or_default();
+                let mut write = |records: &[u8]| {
+                    progress.offset += records.len() as u64;
+                    out.write_all(records)
+                };
+                match entry.collection {
+                    None => {
+                        let len = entry.value_bytes().map_or(0, |value| value.len());
+                        records.clear();
+                        layout.write(&mut records, entry)?;
+                        write(&records)?;
+                        summary.add(len as u64);
+                    }
+                    Some(_) if L::HAS_COLLECTIONS => {
+                        let parts = Parts::new(client, &retry, key, pages.snapshot());
+                        write_parts(parts, write, &mut summary)?;
+                    }
+                    Some(kind) => summary.skip(printable(key), collections::unsupported(kind)),
+                }
                 progress.items += 1;
-                summary.add(len as u64);
             }
             // ORDER: flush the records before the journal counts them.
             out.flush()?;
@@ -122,6 +139,21 @@ impl ExportArgs {
         // Keep the summary off stdout if the exported records are there.
         summary.finish(file.map_or(Format::Table, |_| format), retry.retries())
     }
+}
+
+/// Writes one line for each part of a collection. Each line counts as an item, as in an import.
+fn write_parts(
+    mut parts: Parts<'_>,
+    mut write: impl FnMut(&[u8]) -> io::Result<()>,
+    summary: &mut Summary,
+) -> Result<()> {
+    while let Some(part) = parts.next()? {
+        let mut line = Vec::new();
+        output::json(&mut line, &part)?;
+        write(&line)?;
+        summary.add(part.size() as u64);
+    }
+    Ok(())
 }
 
 /// A temporary file that replaces an earlier export once it is complete, so that a failed export

@@ -18,6 +18,7 @@ use crate::outcome::{Outcome, UsageError};
 use crate::text_input::{self, InputError, TextReader, excerpt};
 use crate::ui::output::{Format, printable};
 
+use super::collections::Part;
 use super::journal::{Progress, ProgressFile};
 use super::summary::Summary;
 use super::window::Window;
@@ -38,8 +39,54 @@ pub(super) trait Source {
     /// Returns the next record and its extent, or `None` at the end of the input.
     fn next(&mut self) -> Result<Option<(Self::Record, Extent)>, InputError>;
 
-    /// Returns the puts of a record, in the order in which they must be sent.
-    fn puts(&mut self, record: Self::Record) -> Result<Vec<Put>, InputError>;
+    /// Returns the writes of a record.
+    fn writes(&mut self, record: Self::Record) -> Result<Writes, InputError>;
+}
+
+/// The writes of one record.
+pub(super) enum Writes {
+    /// Puts, in the order in which they must be sent.
+    Puts(Vec<Put>),
+    /// A part of a collection.
+    Part(Part),
+}
+
+impl Writes {
+    /// Adds the writes to `window`, and skips those that have expired.
+    fn add_to(self, window: &mut Window, summary: &mut Summary) {
+        match self {
+            Self::Puts(puts) => {
+                for mut put in puts {
+                    match put.item(now_ms()) {
+                        Ok(item) => window.push(&put.key, item, put.value_len),
+                        Err(why) => summary.skip(printable(&put.key), why.to_owned()),
+                    }
+                }
+            }
+            Self::Part(part) => match part.expires_at().map(|at| seconds_left(at, now_ms())) {
+                Some(Err(why)) => summary.skip(printable(part.key()), why.to_owned()),
+                _ => window.push_part(part),
+            },
+        }
+    }
+}
+
+/// Returns the seconds from `now` until the expiry time `at`, or the reason to skip the item.
+fn seconds_left(at: u64, now: u64) -> Result<u64, &'static str> {
+    match at {
+        _ if at > now => Ok((at - now).div_ceil(1000)),
+        PLAUSIBLE_EXPIRY_MIN.. => Err("has expired"),
+        _ => Err("has expired; `expires_at` counts milliseconds, not seconds"),
+    }
+}
+
+/// Decodes the key of an item.
+pub(super) fn key_of(entry: &EntryReply) -> Result<Vec<u8>, &'static str> {
+    entry.key_bytes().ok_or(match (&entry.key, &entry.key64) {
+        (None, None) => "`key` is missing",
+        (None, Some(_)) => "`key64` is not base64url",
+        (Some(_), _) => "`key` and `key64` are both set; remove one of them",
+    })
 }
 
 /// The first line of a record, and its length in bytes.
@@ -64,11 +111,7 @@ impl Put {
     /// # Errors
     /// A description of the invalid field.
     pub(super) fn new(entry: EntryReply, ttl: Option<Value>) -> Result<Self, String> {
-        let key = entry.key_bytes().ok_or(match (&entry.key, &entry.key64) {
-            (None, None) => "`key` is missing",
-            (None, Some(_)) => "`key64` is not base64url",
-            (Some(_), _) => "`key` and `key64` are both set; remove one of them",
-        })?;
+        let key = key_of(&entry)?;
         let value = entry.value_bytes().ok_or_else(|| match &entry.value {
             None => "`value` is missing or null".to_owned(),
             Some(value) => format!(
@@ -93,9 +136,7 @@ impl Put {
     /// Returns the batch item at the time `now`, in Unix milliseconds, or the reason to skip it.
     fn item(&mut self, now: u64) -> Result<Value, &'static str> {
         let ttl = match self.entry.expires_at.take() {
-            Some(at) if at > now => (at - now).div_ceil(1000).into(),
-            Some(PLAUSIBLE_EXPIRY_MIN..) => return Err("has expired"),
-            Some(_) => return Err("has expired; `expires_at` counts milliseconds, not seconds"),
+            Some(at) => seconds_left(at, now)?.into(),
             // Override the namespace's default TTL, so that a value without expiry stays that way.
             None => self.ttl.take().unwrap_or_else(|| "never".into()),
         };
@@ -230,12 +271,7 @@ impl<S: Source> Reader<S> {
                 return Ok(Filled::AtEnd);
             };
             if self.records >= self.records_before && line as u64 > self.lines_before {
-                for mut put in self.source.puts(record)? {
-                    match put.item(now_ms()) {
-                        Ok(item) => window.push(&put.key, item, put.value_len),
-                        Err(why) => summary.skip(printable(&put.key), why.to_owned()),
-                    }
-                }
+                self.source.writes(record)?.add_to(window, summary);
                 (bytes, records) = (bytes + len, records + 1);
             }
             self.records += 1;

@@ -1,9 +1,9 @@
 //! The `import ndjson` and `export ndjson` commands. Each item is a JSON object with a key, its
-//! value and its expiry time.
+//! value and its expiry time, or with a part of a collection.
 
 use anyhow::Result;
 use clap::Args;
-use ringwood_api::json::{Encoding, EntryReply};
+use ringwood_api::json::{CollectionBody, CollectionType, Element, Encoding, EntryReply};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -14,8 +14,9 @@ use crate::text_input::json::{JsonObject, JsonObjects};
 use crate::text_input::{InputError, TextReader};
 use crate::ui::output::{self, Format};
 
+use super::collections::Part;
 use super::export::{ExportArgs, Layout};
-use super::import::{Extent, ImportArgs, Put, RECORD_LEN_MAX, Source};
+use super::import::{Extent, ImportArgs, Put, RECORD_LEN_MAX, Source, Writes, key_of};
 use super::value_field::{self, DefaultEncoding, as_integer};
 
 /// Import keys from newline-delimited JSON, as written by `export ndjson`.
@@ -23,7 +24,8 @@ use super::value_field::{self, DefaultEncoding, as_integer};
 /// Each item has `key` or `key64` (base64url), and `value` (base64, or text with
 /// `"encoding":"utf8"`). Optional fields are `content_type`, and `expires_at` (Unix milliseconds)
 /// or `ttl` (seconds, or "never"). Items for the same key are applied in order. The items may also
-/// be indented, or be the elements of a JSON array.
+/// be indented, or be the elements of a JSON array. A part of a hash, set, list or sorted set has
+/// `type`, `offset` and `elements` instead of `value`.
 #[derive(Args, Debug)]
 pub(crate) struct ImportNdjson {
     #[command(flatten)]
@@ -69,10 +71,12 @@ impl ExportNdjson {
     }
 }
 
-/// The layout of an export: one line for each key.
+/// The layout of an export: one line for each key, and for each part of a collection.
 struct Lines;
 
 impl Layout for Lines {
+    const HAS_COLLECTIONS: bool = true;
+
     fn name(&self) -> String {
         "ndjson".to_owned()
     }
@@ -101,6 +105,11 @@ struct Item {
     /// The siblings of the key, newest first.
     #[serde(deserialize_with = "ringwood_api::json::objects")]
     values: Vec<Self>,
+    #[serde(rename = "type")]
+    kind: Option<CollectionType>,
+    offset: Option<u64>,
+    #[serde(deserialize_with = "ringwood_api::json::objects")]
+    elements: Vec<Element>,
     // These fields describe the original write and do not apply to the import.
     #[serde(rename = "version")]
     _version: IgnoredAny,
@@ -133,9 +142,12 @@ impl Source for Items {
         }))
     }
 
-    fn puts(&mut self, object: JsonObject) -> Result<Vec<Put>, InputError> {
+    fn writes(&mut self, object: JsonObject) -> Result<Writes, InputError> {
         let invalid = |why: String| InputError::at(object.line, why);
         let mut item: Item = value_field::parse(&object)?;
+        if item.kind.is_some() || item.offset.is_some() || !item.elements.is_empty() {
+            return self.part(item).map(Writes::Part).map_err(invalid);
+        }
         let (key, key64) = (item.key.take(), item.key64.take());
         let values = match std::mem::take(&mut item.values) {
             none if none.is_empty() => vec![item],
@@ -148,24 +160,59 @@ impl Source for Items {
         };
         let into_put = |item: Item| {
             let value = item.value.as_deref().unwrap_or_default();
-            let expires_at = item.expires_at.map(as_integer).map(|at| {
-                let why = || format!("`expires_at` is {at}, but must be milliseconds since 1970");
-                at.as_u64().ok_or_else(|| invalid(why()))
-            });
             let entry = EntryReply {
                 key: key.clone(),
                 key64: key64.clone(),
                 encoding: Some(self.encoding.resolve(item.encoding, value, self.format)),
                 value: item.value,
                 content_type: item.content_type,
-                expires_at: expires_at.transpose()?,
+                expires_at: expiry_time(item.expires_at).map_err(invalid)?,
                 ..EntryReply::default()
             };
             Put::new(entry, item.ttl.map(as_integer)).map_err(invalid)
         };
         // Send the newest last, so that it wins in a last-write-wins namespace.
-        values.into_iter().rev().map(into_put).collect()
+        let puts: Result<_, _> = values.into_iter().rev().map(into_put).collect();
+        puts.map(Writes::Puts)
     }
+}
+
+impl Items {
+    /// Interprets an item as a part of a collection.
+    fn part(&mut self, item: Item) -> Result<Part, String> {
+        let (Some(kind), Some(first)) = (item.kind, item.elements.first()) else {
+            return Err(
+                "a part of a collection needs `type` and at least one of `elements`".into(),
+            );
+        };
+        let has_value = item.value.is_some() || !item.values.is_empty();
+        if has_value || item.content_type.is_some() || item.ttl.is_some() {
+            let why = "a part of a collection cannot have `value`, `values`, `content_type` or \
+                       `ttl`; its expiry is `expires_at`";
+            return Err(why.into());
+        }
+        let key = key_of(&EntryReply {
+            key: item.key,
+            key64: item.key64,
+            ..EntryReply::default()
+        })?;
+        let body = CollectionBody {
+            kind,
+            offset: item.offset.unwrap_or(0),
+            encoding: (self.encoding).resolve(item.encoding, &first.value, self.format),
+            elements: item.elements,
+            expires_at: expiry_time(item.expires_at)?,
+        };
+        Ok(Part::new(key, body))
+    }
+}
+
+fn expiry_time(field: Option<Value>) -> Result<Option<u64>, String> {
+    let time = field.map(as_integer).map(|at| {
+        let why = || format!("`expires_at` is {at}, but must be milliseconds since 1970");
+        at.as_u64().ok_or_else(why)
+    });
+    time.transpose()
 }
 
 impl Item {

@@ -53,6 +53,7 @@ pub(crate) struct Pages<'a> {
     cursor: Option<String>,
     last_key: Option<Vec<u8>>,
     done: bool,
+    snapshot: Option<String>,
 }
 
 impl<'a> Pages<'a> {
@@ -70,7 +71,13 @@ impl<'a> Pages<'a> {
             cursor: None,
             last_key,
             done: false,
+            snapshot: None,
         }
+    }
+
+    /// Returns the watch cursor that names the snapshot of the pages, if they have one.
+    pub(crate) fn snapshot(&self) -> Option<&str> {
+        self.snapshot.as_deref()
     }
 
     /// Returns the next non-empty page, or `None` at the end.
@@ -85,6 +92,7 @@ impl<'a> Pages<'a> {
             }
             self.done = page.cursor.is_none();
             self.cursor = page.cursor;
+            self.snapshot = page.watch_cursor.filter(|_| self.range.snapshot);
             page.items.retain(|item| item.lease.is_none());
             if !page.items.is_empty() {
                 return Ok(Some(page.items));

@@ -15,6 +15,7 @@ use crate::commands::retry::{Retry, RetryArgs};
 use crate::outcome::Outcome;
 use crate::ui::output::{Format, printable};
 
+use super::collections;
 use super::journal::ProgressFile;
 use super::pages::{Pages, SnapshotArgs};
 use super::summary::Summary;
@@ -73,9 +74,11 @@ impl ExportTree {
             for item in &items {
                 let key = item.key_bytes().context("the server sent an invalid key")?;
                 let value = item.value_bytes();
+                let unsupported = item.collection.map(collections::unsupported);
                 let written = match &value {
                     Some(value) => self.write(&key, value),
                     None if item.values.is_some() => Ok(Some(HAS_SIBLINGS)),
+                    None if unsupported.is_some() => Ok(unsupported.as_deref()),
                     None => anyhow::bail!("the server sent no value for {}", printable(&key)),
                 };
                 match written {

@@ -1,16 +1,19 @@
 //! Sends a window of put items in parallel batches.
 //!
 //! The items are distributed over lanes by key hash, and each lane sends its batches one after
-//! another. That keeps the writes to one key in order.
+//! another. A part of a collection is a request of its own in that sequence. That keeps the writes to one key in order.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::ops::Range;
 use std::thread;
 
 use serde_json::{Value, json};
 
 use crate::client::{Client, ClientError, batch_capacity, len_in_batch};
 use crate::commands::retry::Retry;
+use crate::ui::output::printable;
 
+use super::collections::Part;
 use super::summary::Summary;
 
 /// Maximum size of one request. The server's limits apply if they are lower.
@@ -28,6 +31,8 @@ struct Lane {
     items: Vec<Value>,
     /// The value size of each item.
     lens: Vec<usize>,
+    /// The parts of collections, each with the number of items that precede it.
+    parts: Vec<(usize, Part)>,
 }
 
 /// The result of one item: its value size, or its key and the error.
@@ -42,12 +47,22 @@ impl Window {
 
     /// Adds a put item to the lane of its key.
     pub(super) fn push(&mut self, key: &[u8], item: Value, value_len: usize) {
+        let lane = self.lane(key);
+        lane.items.push(item);
+        lane.lens.push(value_len);
+    }
+
+    /// Adds a part of a collection to the lane of its key.
+    pub(super) fn push_part(&mut self, part: Part) {
+        let lane = self.lane(part.key());
+        lane.parts.push((lane.items.len(), part));
+    }
+
+    fn lane(&mut self, key: &[u8]) -> &mut Lane {
         let mut hasher = DefaultHasher::new();
         key.hash(&mut hasher);
         let lane = hasher.finish() % self.lanes.len() as u64;
-        let lane = &mut self.lanes[usize::try_from(lane).expect("the remainder is a lane index")];
-        lane.items.push(item);
-        lane.lens.push(value_len);
+        &mut self.lanes[usize::try_from(lane).expect("the remainder is a lane index")]
     }
 
     /// Sends all items, and counts each of them in `summary` as stored or skipped.
@@ -95,7 +110,24 @@ impl Window {
 
 impl Lane {
     fn send(self, client: &Client, retry: &Retry, sent: &mut Vec<Sent>) -> Result<(), ClientError> {
-        let (mut items, mut lens) = (self.items.as_slice(), self.lens.as_slice());
+        let mut start = 0;
+        for (end, part) in &self.parts {
+            self.send_items(start..*end, client, retry, sent)?;
+            let stored = part.store(client, retry)?.map(|()| part.size());
+            sent.push(stored.map_err(|why| (printable(part.key()), why)));
+            start = *end;
+        }
+        self.send_items(start..self.items.len(), client, retry, sent)
+    }
+
+    fn send_items(
+        &self,
+        range: Range<usize>,
+        client: &Client,
+        retry: &Retry,
+        sent: &mut Vec<Sent>,
+    ) -> Result<(), ClientError> {
+        let (mut items, mut lens) = (&self.items[range.clone()], &self.lens[range]);
         if items.is_empty() {
             return Ok(());
         }
