@@ -11,7 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use ringwood_protocol::topology::Generation;
-use ringwood_types::NamespaceId;
+use ringwood_strong::model::Sharding;
+use ringwood_types::{NamespaceId, PartitionCount, Ring};
 
 use crate::error::NodeError;
 
@@ -121,6 +122,14 @@ impl Namespace {
     #[must_use]
     pub fn policy(&self) -> &Policy {
         &self.policy
+    }
+
+    /// Returns the division of a strong namespace into shards, in a cluster with this `ring`.
+    #[must_use]
+    pub fn sharding(&self, ring: Ring) -> Sharding {
+        let shards = PartitionCount::new(self.policy.shard_count().into());
+        let shards = shards.expect("a policy has a power of two as its number of shards");
+        Sharding::new(shards, ring.seed(), self.policy.routing)
     }
 
     /// Adds a write of `len` bytes to the size estimate, if the namespace has a storage quota.

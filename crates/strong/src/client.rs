@@ -86,6 +86,10 @@ impl Client {
                 let request = ShardRequest::Lease { lease, keep_alive };
                 forward(sharding.of_lease(lease), request)
             }
+            Request::Pinned { cut, shard, read } => {
+                let revision = cut.select(layout, &[shard])?[&shard];
+                forward(shard, ShardRequest::ReadPinned { read, revision })
+            }
             Request::Transact(transaction) => {
                 transaction.validate(sharding)?;
                 if Batch::applies_to(&transaction, sharding) {
@@ -154,6 +158,7 @@ impl Client {
 fn forwarded(response: ShardResponse) -> Outcome {
     match response {
         ShardResponse::Verdict { verdict } => Ok(Response::Verdict(verdict)),
+        ShardResponse::Rows { page } => Ok(Response::Rows(page)),
         ShardResponse::Record { record, revision } => Ok(Response::Record { record, revision }),
         ShardResponse::Lease {
             lease,

@@ -8,7 +8,10 @@
 //! write and no partial transaction. An uncommitted decision is then safe to apply, because its
 //! prepare entries were committed before it was appended.
 
+mod elements;
+
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_lsm::{Iter, ReadOptions};
@@ -19,11 +22,15 @@ use crate::format::{DecisionRow, Effect, Effects, PreparedRow, Table, decode_rec
 use crate::log::{Command, CopyRecord, Store, decode, revision, seek, unreadable};
 use crate::model::{Error, Item, Record, Revision, ShardId};
 
+pub use elements::Elements;
+use elements::ShardElements;
+
 /// The keys of one namespace, in ascending order.
 #[derive(Debug)]
 pub struct Salvage {
     /// The remaining keys of each shard, by the first of them.
     shards: BTreeMap<Bytes, (Record, ShardKeys)>,
+    elements: Arc<Elements>,
     generation: Generation,
 }
 
@@ -44,6 +51,7 @@ impl Salvage {
         let best: BTreeMap<_, _> = copies.iter().map(|one| (one.1.group.shard, one)).collect();
         let mut salvage = Self {
             shards: BTreeMap::new(),
+            elements: Arc::default(),
             generation: copies
                 .last()
                 .map_or(Generation::FIRST, |(_, copy)| copy.generation),
@@ -56,10 +64,20 @@ impl Salvage {
             }
             shards.push((ShardId::new(shard), replay));
         }
+        let mut elements = Elements::default();
         for (shard, replay) in shards {
-            salvage.insert(replay.resolve(|index| committed.contains(&(shard, index)))?)?;
+            let replay = replay.resolve(|index| committed.contains(&(shard, index)))?;
+            elements.0.insert(shard, replay.elements);
+            salvage.insert(replay.keys)?;
         }
+        salvage.elements = Arc::new(elements);
         Ok(salvage)
+    }
+
+    /// Returns the rows of the collections among the keys.
+    #[must_use]
+    pub fn elements(&self) -> Arc<Elements> {
+        Arc::clone(&self.elements)
     }
 
     /// Returns the highest generation of the copies.
@@ -91,6 +109,7 @@ impl Salvage {
 /// The state of one copy after its whole log.
 struct Replay {
     keys: ShardKeys,
+    elements: ShardElements,
     /// The rows of the prepared table and of the decisions table.
     prepared: BTreeMap<Bytes, Bytes>,
     decisions: BTreeMap<Bytes, Bytes>,
@@ -111,6 +130,11 @@ impl Replay {
                 stored: rows(Table::Keys)?,
                 changed: BTreeMap::new(),
                 is_cleared: false,
+            },
+            elements: ShardElements {
+                state: store.state.clone(),
+                slot: copy.slot,
+                changed: BTreeMap::new(),
             },
             prepared: read_all(rows(Table::Prepared)?)?,
             decisions: read_all(rows(Table::Decisions)?)?,
@@ -137,6 +161,11 @@ impl Replay {
                     self.keys.is_cleared = true;
                 }
                 Effect::Truncate { .. } | Effect::DropElements { .. } => {}
+                Effect::Row {
+                    table: Table::Elements,
+                    key,
+                    value,
+                } => drop(self.elements.changed.insert(key, value)),
                 Effect::Row { table, key, value } => {
                     let rows = match table {
                         Table::Prepared => &mut self.prepared,
@@ -153,14 +182,14 @@ impl Replay {
     }
 
     /// Applies the prepared transactions whose prepare entries are committed, and aborts the others.
-    fn resolve(mut self, is_committed: impl Fn(Revision) -> bool) -> Result<ShardKeys, Error> {
+    fn resolve(mut self, is_committed: impl Fn(Revision) -> bool) -> Result<Self, Error> {
         for (key, row) in std::mem::take(&mut self.prepared) {
             if let Some(index) = PreparedRow::index_of_key(&key).filter(|&at| is_committed(at)) {
                 let prepared: PreparedRow = decode("prepared transaction", &row)?;
                 self.apply(prepared.effects, index);
             }
         }
-        Ok(self.keys)
+        Ok(self)
     }
 }
 

@@ -9,8 +9,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::topology::Feature;
 use ringwood_strong::client::{Layout, Request};
 use ringwood_strong::driver::{ClientId, ClientRequest};
-use ringwood_strong::model::{Error, Operation, Sharding, Transaction};
-use ringwood_types::PartitionCount;
+use ringwood_strong::model::{Error, Operation, Transaction};
 
 use crate::error::NodeError;
 use crate::namespace::Namespace;
@@ -23,12 +22,9 @@ impl Node {
     /// Returns the division of a strong namespace into shards.
     #[must_use]
     pub fn strong_layout(&self, namespace: &Namespace) -> Layout {
-        let policy = namespace.policy();
-        let shards = PartitionCount::new(policy.shard_count().into());
-        let shards = shards.expect("a policy has a power of two as its number of shards");
         Layout {
             namespace: namespace.id(),
-            sharding: Sharding::new(shards, self.identity().ring.seed(), policy.routing),
+            sharding: namespace.sharding(self.identity().ring),
         }
     }
 
@@ -36,6 +32,12 @@ impl Node {
     #[must_use]
     pub fn strong_time(&self) -> UnixMillis {
         self.shared.store.peer_time().correct_if_behind(self.now())
+    }
+
+    /// Returns the size of the largest value that `namespace` accepts, in bytes.
+    #[must_use]
+    pub fn value_len_max(&self, namespace: &Namespace) -> usize {
+        Validator::new(&self.shared, namespace).value_len_max()
     }
 
     /// Counts a key that a program reads or writes, for the node's counters and its hot keys.
@@ -101,6 +103,7 @@ impl Node {
                 self.observe_key(namespace, key, Access::Read);
             }
             Request::Transact(transaction) => self.check_transaction(namespace, transaction)?,
+            Request::Pinned { .. } => self.require(Feature::Programs)?,
             Request::Lock(lock) => {
                 check_key(&lock.key)?;
                 self.check_value(namespace, &lock.value)?;
@@ -160,7 +163,7 @@ impl Node {
             true => self.require(Feature::Programs)?,
             false => self.enable_programs()?,
         }
-        let value_len_max = Validator::new(&self.shared, namespace).value_len_max();
+        let value_len_max = self.value_len_max(namespace);
         let default_ttl = namespace.policy().default_ttl;
         for operation in transaction
             .then

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use ringwood_protocol::Time;
 
 use crate::model::{
-    Event, Item, KeyRange, Lease, LeaseId, ReadMode, Record, Revision, Scan, Transaction, Verdict,
+    Event, Item, KeyRange, Lease, LeaseId, PinnedRead, ReadMode, Record, Revision, RowPage, Scan,
+    ShardId, Transaction, Verdict,
 };
 
 use super::cursor::{RangeToken, ScanCursor, WatchCursor};
@@ -45,6 +46,15 @@ pub enum Request {
     /// [`Locked`](crate::model::OpResult::Locked), or [`Busy`](crate::model::OpResult::Busy) if the
     /// wait has ended.
     Lock(LockRequest),
+    /// Reads from one shard of a cut. The response is [`Response::Rows`] or [`Response::Verdict`].
+    Pinned {
+        /// The [`ScanPage::watch`] of a scan with a snapshot.
+        cut: WatchCursor,
+        /// The shard.
+        shard: ShardId,
+        /// The read.
+        read: PinnedRead,
+    },
 }
 
 /// A request for one page of keys, merged from all shards.
@@ -108,6 +118,8 @@ pub enum Response {
     Page(ScanPage),
     /// The next events of a watch.
     Events(WatchPage),
+    /// Some rows of a collection.
+    Rows(RowPage),
     /// A lease.
     Lease {
         /// The lease.

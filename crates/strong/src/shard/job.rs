@@ -11,9 +11,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::draft::{Draft, Environment};
+use super::evaluate;
+use super::request::ShardResponse;
 use super::view::{Frozen, View};
 use crate::format::{Slot, Table};
-use crate::model::{Error, Item, Page, Scan, limits};
+use crate::model::{Error, Item, Page, PinnedRead, Revision, RowPage, Scan, limits};
 use crate::program::Halt;
 
 /// The maximum number of deleted keys that one page skips.
@@ -29,6 +32,7 @@ pub struct Job {
 enum Read {
     Load(Box<dyn FnOnce(&View<'_>) + Send>),
     Scan(Scan),
+    Pinned(Box<(PinnedRead, Environment)>),
 }
 
 /// The result of a [`Job`].
@@ -36,8 +40,16 @@ enum Read {
 pub struct JobResult {
     pub(super) slot: Slot,
     pub(super) ticket: u64,
-    /// The result of a scan.
-    pub(super) page: Option<Result<Page, Error>>,
+    pub(super) done: Done,
+}
+
+/// The result of each kind of [`Job`].
+#[derive(Debug)]
+pub(super) enum Done {
+    Loaded,
+    Page(Result<Page, Error>),
+    /// The response to a read of the pinned snapshot with this revision.
+    Pinned(Result<ShardResponse, Error>, Revision),
 }
 
 impl Job {
@@ -61,21 +73,38 @@ impl Job {
         }
     }
 
+    pub(super) fn pinned(
+        ticket: u64,
+        state: Arc<Frozen>,
+        read: PinnedRead,
+        environment: Environment,
+    ) -> Self {
+        Self {
+            ticket,
+            state,
+            read: Read::Pinned(Box::new((read, environment))),
+        }
+    }
+
     /// Performs the read.
     #[must_use]
     pub fn run(self) -> JobResult {
         let view = self.state.view();
-        let page = match self.read {
+        let done = match self.read {
             Read::Load(evaluate) => {
                 evaluate(&view);
-                None
+                Done::Loaded
             }
-            Read::Scan(scan) => Some(read_page(&view, &scan).map_err(Halt::into_error)),
+            Read::Scan(scan) => Done::Page(read_page(&view, &scan).map_err(Halt::into_error)),
+            Read::Pinned(pinned) => {
+                let response = read_pinned(&view, &pinned.0, pinned.1);
+                Done::Pinned(response.map_err(Halt::into_error), view.revision())
+            }
         };
         JobResult {
             slot: self.state.slot(),
             ticket: self.ticket,
-            page,
+            done,
         }
     }
 }
@@ -86,6 +115,33 @@ impl fmt::Debug for Job {
         job.field("slot", &self.state.slot())
             .field("ticket", &self.ticket)
             .finish_non_exhaustive()
+    }
+}
+
+fn read_pinned(
+    view: &View<'_>,
+    read: &PinnedRead,
+    environment: Environment,
+) -> Result<ShardResponse, Halt> {
+    match read {
+        PinnedRead::Rows { id, after, len_max } => {
+            let range = RowPage::range(*id, after.as_deref());
+            let mut rows = RowPage::builder((*len_max as usize).min(limits::RESULTS_LEN_MAX));
+            view.visit(Table::Elements, &range, false, |key, found| {
+                Ok(match rows.push(key, found.encoded()) {
+                    true => ControlFlow::Continue(()),
+                    false => ControlFlow::Break(()),
+                })
+            })?;
+            Ok(ShardResponse::Rows { page: rows.page })
+        }
+        PinnedRead::Transact { transaction } if transaction.is_read_only() => {
+            let body = |draft: &mut Draft<'_>| evaluate::transact(draft, transaction);
+            let evaluated = Draft::evaluate(view, environment, body);
+            let verdict = evaluated.map_err(|_| Halt::WouldBlock)?.result?;
+            Ok(ShardResponse::Verdict { verdict })
+        }
+        PinnedRead::Transact { .. } => Err(Error::invalid("a snapshot cannot be written").into()),
     }
 }
 

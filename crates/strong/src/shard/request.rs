@@ -4,7 +4,8 @@ use bytes::Bytes;
 use ringwood_wire::encoded_variants;
 
 use crate::model::{
-    Event, KeyRange, Lease, LeaseId, Page, ReadMode, Record, Revision, Scan, Transaction, Verdict,
+    Event, KeyRange, Lease, LeaseId, Page, PinnedRead, ReadMode, Record, Revision, RowPage, Scan,
+    Transaction, Verdict,
 };
 
 /// A request to one shard. The node that accepted it from a client has validated it.
@@ -32,6 +33,11 @@ pub enum ShardRequest {
         len_max: u32,
         wait_ms: u32,
     },
+    /// Performs `read` on the snapshot at `revision`, and keeps the snapshot for longer.
+    ReadPinned {
+        read: PinnedRead,
+        revision: Revision,
+    },
 }
 
 encoded_variants!(ShardRequest {
@@ -41,6 +47,7 @@ encoded_variants!(ShardRequest {
     4 => ScanPinned { scan, revision },
     5 => Lease { lease, keep_alive },
     6 => Events { range, after, len_max, wait_ms },
+    7 => ReadPinned { read, revision },
 });
 
 impl ShardRequest {
@@ -89,6 +96,7 @@ impl ShardRequest {
             Self::Get { key, .. } => key.len(),
             Self::Scan { scan, .. } | Self::ScanPinned { scan, .. } => scan.range.size(),
             Self::Events { range, .. } => range.size(),
+            Self::ReadPinned { read, .. } => read.size(),
             Self::Lease { .. } => 0,
         }
     }
@@ -114,6 +122,8 @@ pub enum ShardResponse {
         events: Vec<Event>,
         through: Revision,
     },
+    /// One `page` of the rows of a collection.
+    Rows { page: RowPage },
 }
 
 encoded_variants!(ShardResponse {
@@ -122,4 +132,5 @@ encoded_variants!(ShardResponse {
     3 => Page { page },
     4 => Lease { lease, remaining_ms },
     5 => Events { events, through },
+    6 => Rows { page },
 });

@@ -13,7 +13,7 @@ use ringwood_protocol::Time;
 
 use super::draft::{Changes, Draft, Evaluated};
 use super::interface::{Barrier, Output, RequestId};
-use super::job::{Job, JobResult};
+use super::job::{Done, Job, JobResult};
 use super::request::{ShardRequest, ShardResponse};
 use super::state::Through;
 use super::tasks::{ScanWork, Task, Tasks, Wait, Work};
@@ -64,7 +64,13 @@ impl Server<'_> {
                 resume_after: None,
             }),
             ShardRequest::ScanPinned { scan, revision } => {
-                return self.scan_pinned(id, deadline, scan, revision);
+                let job = |ticket, state| Job::scan(ticket, state, scan);
+                return self.read_pinned(id, deadline, revision, job);
+            }
+            ShardRequest::ReadPinned { read, revision } => {
+                let environment = self.turn.environment(false);
+                let job = |ticket, state| Job::pinned(ticket, state, read, environment);
+                return self.read_pinned(id, deadline, revision, job);
             }
             ShardRequest::Lease { lease, keep_alive } => Work::Lease { lease, keep_alive },
             ShardRequest::Events { .. } => {
@@ -79,9 +85,14 @@ impl Server<'_> {
         if result.slot != self.turn.state.slot() {
             return;
         }
-        match (self.tasks.take(result.ticket), result.page) {
-            (Some((task, _)), Some(page)) => self.page_read(task, page),
-            (Some((task, _)), None) => self.run(task, ReadTier::Disk),
+        match (self.tasks.take(result.ticket), result.done) {
+            (Some((task, _)), Done::Page(page)) => self.page_read(task, page),
+            (Some((task, _)), Done::Loaded) => self.run(task, ReadTier::Disk),
+            (Some((task, _)), Done::Pinned(result, revision)) => {
+                if let Some((id, _)) = task.caller {
+                    self.turn.respond(id, result, Barrier::Observed(revision));
+                }
+            }
             (None, _) => {}
         }
     }

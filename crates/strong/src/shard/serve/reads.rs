@@ -23,7 +23,7 @@ use crate::shard::interface::{Barrier, Output, RequestId};
 use crate::shard::job::Job;
 use crate::shard::request::ShardResponse;
 use crate::shard::tasks::{ScanWork, Task, Wait, Work};
-use crate::shard::view::Extent;
+use crate::shard::view::{Extent, Frozen};
 
 impl Server<'_> {
     pub(super) fn get(&mut self, run: Run, key: &Bytes, mode: ReadMode) -> Result<(), Wait> {
@@ -65,12 +65,13 @@ impl Server<'_> {
         Err(Wait::Page)
     }
 
-    pub(super) fn scan_pinned(
+    /// Runs the job that `job` creates from a ticket and the snapshot at `revision`.
+    pub(super) fn read_pinned(
         &mut self,
         id: RequestId,
         deadline: Time,
-        scan: Scan,
         revision: Revision,
+        job: impl FnOnce(u64, Arc<Frozen>) -> Job,
     ) {
         let now = self.turn.context.now.monotonic;
         let Some(state) = self.turn.tenure.pins.renew(now, revision) else {
@@ -79,8 +80,7 @@ impl Server<'_> {
             return self.turn.respond(id, Err(Error::PinLost), barrier);
         };
         let task = self.tasks.create(Some((id, deadline)), Work::PinnedScan);
-        let job = Job::scan(task.ticket, state, scan);
-        self.turn.out.push(Output::Run(job));
+        self.turn.out.push(Output::Run(job(task.ticket, state)));
         self.tasks.park(task, Wait::Page);
     }
 

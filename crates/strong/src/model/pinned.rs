@@ -1,0 +1,97 @@
+//! Reads of a pinned snapshot other than scans: the contents of collections, for backups and exports.
+
+use bytes::Bytes;
+use ringwood_wire::{encoded_fields, encoded_variants};
+
+use super::collection::CollectionId;
+use super::range::KeyRange;
+use super::transaction::Transaction;
+
+/// A read of the snapshot that a leader has [pinned](super::Operation::Pin).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs)] // Each variant describes its fields.
+pub enum PinnedRead {
+    /// Reads about `len_max` bytes of the rows of the collection `id` that follow the row `after`.
+    Rows {
+        id: CollectionId,
+        after: Option<Bytes>,
+        len_max: u32,
+    },
+    /// Runs a read-only `transaction` that lies within the shard. It sees overdue keys.
+    Transact { transaction: Transaction },
+}
+
+encoded_variants!(PinnedRead {
+    1 => Rows { id, after, len_max },
+    2 => Transact { transaction },
+});
+
+impl PinnedRead {
+    /// Returns an estimate of the read's size in bytes.
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Self::Rows { after, .. } => after.as_ref().map_or(0, Bytes::len),
+            Self::Transact { transaction } => transaction.size(),
+        }
+    }
+}
+
+/// Consecutive rows of one collection.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RowPage {
+    /// The row keys with their values, in ascending order.
+    pub rows: Vec<(Bytes, Bytes)>,
+    /// The last row that the page covers, or `None` if no rows follow. It may be a deleted row.
+    pub resume_after: Option<Bytes>,
+}
+
+encoded_fields!(RowPage { rows, resume_after });
+
+impl RowPage {
+    /// The maximum number of rows that one page covers, including deleted ones.
+    const ROWS_MAX: usize = 10_000;
+
+    /// Returns the keys of the elements table that belong to `id` and follow the row `after`.
+    pub(crate) fn range(id: CollectionId, after: Option<&[u8]>) -> KeyRange {
+        match after {
+            Some(after) => id.rows().intersection(&KeyRange::after(&id.row_key(after))),
+            None => id.rows(),
+        }
+    }
+
+    /// Starts a page of at most `len_max` bytes. Its first row may exceed that.
+    pub(crate) fn builder(len_max: usize) -> RowPageBuilder {
+        RowPageBuilder {
+            page: Self::default(),
+            last: Bytes::new(),
+            room: len_max,
+            covered: 0,
+        }
+    }
+}
+
+/// Fills a [`RowPage`].
+pub(crate) struct RowPageBuilder {
+    pub(crate) page: RowPage,
+    last: Bytes,
+    room: usize,
+    covered: usize,
+}
+
+impl RowPageBuilder {
+    /// Adds the row with the key `row_key` in the elements table. A deleted row has no value. Returns
+    /// false, and ends the page, if the row does not fit.
+    pub(crate) fn push(&mut self, row_key: &[u8], value: Option<&[u8]>) -> bool {
+        let len = value.map_or(0, |value| row_key.len() + value.len());
+        if self.covered == RowPage::ROWS_MAX || len > self.room && !self.page.rows.is_empty() {
+            self.page.resume_after = Some(self.last.clone());
+            return false;
+        }
+        (self.covered, self.room) = (self.covered + 1, self.room.saturating_sub(len));
+        let (_, row) = CollectionId::of_row_key(row_key).unzip();
+        self.last = Bytes::copy_from_slice(row.unwrap_or_default());
+        let row = value.map(|value| (self.last.clone(), Bytes::copy_from_slice(value)));
+        self.page.rows.extend(row);
+        true
+    }
+}
