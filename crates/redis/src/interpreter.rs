@@ -36,18 +36,22 @@ use ringwood_strong::program::{Halt, Interpreter, Store};
 use self::db::{Db, Failure, Outcome, fail};
 use crate::command::{self, Command, Group, Id, Scope, Spec};
 use crate::program::{Batch, Code};
+use crate::remote::Request;
 use crate::resp::Reply;
 
 /// The part of the output that is kept free for each remaining command of a transaction, in bytes.
 /// It holds the error that replaces a reply that does not fit.
 const ERROR_LEN_MAX: usize = 128;
 
-/// The interpreter of the programs that [`pack`](crate::program::pack) builds.
+/// The interpreter of the programs that [`pack`](crate::program::pack) and [`Request`] build.
 #[derive(Clone, Copy, Debug)]
 pub struct Redis;
 
 impl Interpreter for Redis {
     fn run(&self, code: &[Bytes], store: &mut dyn Store) -> Result<Vec<Bytes>, Halt> {
+        if let Some(result) = Request::run(code, store) {
+            return result;
+        }
         let code = Code::unpack(code).ok_or_else(|| Error::invalid("the program is malformed"))?;
         let db = Db::new(store);
         let (mut output, mut room) = (Vec::with_capacity(code.commands.len()), OUTPUT_LEN_MAX);

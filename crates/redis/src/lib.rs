@@ -4,5 +4,6 @@ pub mod collection;
 pub mod command;
 pub mod interpreter;
 pub mod program;
+pub mod remote;
 pub mod resp;
 pub mod session;

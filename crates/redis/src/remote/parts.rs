@@ -1,0 +1,233 @@
+//! Moves a collection in pieces of bounded size: as elements for exports and imports, and as rows
+//! for restores.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_strong::model::{Error, Kind, Limit};
+use ringwood_strong::program::{Halt, Head, Store};
+use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
+
+use crate::collection::{Collection, Damaged, Element, Rows, Shape};
+
+/// Consecutive elements of a collection.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Part {
+    /// The type of the collection.
+    pub kind: Kind,
+    /// The position of the first element.
+    pub offset: u64,
+    /// The elements.
+    pub elements: Vec<Element>,
+    /// The time at which the collection expires.
+    pub expires_at: Option<UnixMillis>,
+}
+
+encoded_fields!(Part {
+    kind,
+    offset,
+    elements,
+    expires_at
+});
+
+/// The elements that a [`Part`] should have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PartRange {
+    /// The position of the first element.
+    pub offset: u64,
+    /// The maximum number of elements.
+    pub limit: u64,
+    /// The maximum size of the elements in bytes. The first one may exceed it.
+    pub len_max: u64,
+}
+
+encoded_fields!(PartRange {
+    offset,
+    limit,
+    len_max
+});
+
+impl Part {
+    /// Returns the length of the collection `key`, and its elements in `range`.
+    pub(super) fn read(
+        store: &mut dyn Store,
+        key: &Bytes,
+        range: PartRange,
+    ) -> Result<Option<(u64, Self)>, Halt> {
+        let head = store.get(key)?;
+        let Some(head) = head.filter(|head| head.kind != Kind::PLAIN) else {
+            return Ok(None);
+        };
+        let mut collection = open(store, key, &head)?;
+        let (length, mut elements, mut len) = (collection.len(), Vec::new(), 0);
+        let ranks = range.offset.min(length)..range.offset.saturating_add(range.limit).min(length);
+        collection.visit(ranks, false, |element| {
+            len += (element.member.len() + element.value.len()) as u64;
+            if len > range.len_max && !elements.is_empty() {
+                return Ok(ControlFlow::Break(()));
+            }
+            elements.push(element);
+            Ok(ControlFlow::Continue(()))
+        })?;
+        let part = Self {
+            kind: head.kind,
+            offset: range.offset,
+            elements,
+            expires_at: head.expires_at,
+        };
+        Ok(Some((length, part)))
+    }
+
+    /// Replaces `key` with the part, or adds the part if its offset is not 0. Returns false, and
+    /// changes nothing, if the elements before the offset are missing.
+    pub(super) fn write(self, store: &mut dyn Store, key: &Bytes) -> Result<bool, Halt> {
+        let max = store.value_len_max();
+        let is_too_large = |one: &Element| one.member.len().max(one.value.len()) > max;
+        if self.elements.iter().any(is_too_large) {
+            return Err(Limit::ValueLen { max: max as u64 }.into());
+        }
+        let mut collection = if self.offset == 0 {
+            store.put(key, unfinished(self.kind))?;
+            Collection::new(shape(self.kind)?, StoredRows { store, key })
+        } else {
+            match store.get(key)?.filter(|head| head.kind == self.kind) {
+                Some(head) => open(store, key, &head)?,
+                None => return Ok(false),
+            }
+        };
+        if collection.len() < self.offset {
+            return Ok(false);
+        }
+        // An earlier attempt may have added the part. The other types ignore repeated members.
+        if collection.shape() == Shape::List && collection.len() > self.offset {
+            collection.remove_range(self.offset..collection.len())?;
+        }
+        for element in self.elements {
+            collection.add(element)?;
+        }
+        match collection.save()? {
+            Some(value) => finish(store, key, value, self.expires_at)?,
+            None => drop(store.delete(key)?),
+        }
+        Ok(true)
+    }
+}
+
+/// Some rows of a collection from a backup.
+///
+/// The collection has an empty head until its last rows arrive, so no command sees a part of it.
+/// All attempts of a restore write the same rows, and none changes a collection that has its head.
+/// A delayed or repeated request is therefore harmless.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restore {
+    /// The key of the collection.
+    pub key: Bytes,
+    /// The type of the collection.
+    pub kind: Kind,
+    /// Whether these are the first rows, which create the key.
+    pub is_first: bool,
+    /// The row keys with their values.
+    pub rows: Vec<(Bytes, Bytes)>,
+    /// With the last rows: the head and the expiry time.
+    pub head: Option<(Bytes, Option<UnixMillis>)>,
+}
+
+encoded_fields!(Restore {
+    key,
+    kind,
+    is_first,
+    rows,
+    head
+});
+
+impl Restore {
+    pub(super) fn apply(self, store: &mut dyn Store) -> Result<(), Halt> {
+        let key = &self.key;
+        match store.get(key)? {
+            None if self.is_first => {
+                store.put(key, unfinished(self.kind))?;
+                // The namespace's default time to live must not apply.
+                store.set_expiry(key, None)?;
+            }
+            Some(head) if head == unfinished(self.kind) => {}
+            // The collection is complete, or a client has written or deleted the key.
+            _ => return Ok(()),
+        }
+        for (row, value) in self.rows {
+            store.set_element(key, &row, Some(value))?;
+        }
+        (self.head).map_or(Ok(()), |(value, time)| finish(store, key, value, time))
+    }
+}
+
+fn unfinished(kind: Kind) -> Head {
+    Head {
+        kind,
+        ..Head::default()
+    }
+}
+
+fn finish(
+    store: &mut dyn Store,
+    key: &Bytes,
+    head: Bytes,
+    expires_at: Option<UnixMillis>,
+) -> Result<(), Halt> {
+    store.update(key, head)?;
+    store.set_expiry(key, expires_at).map(drop)
+}
+
+fn shape(kind: Kind) -> Result<Shape, Halt> {
+    Shape::of(kind).ok_or(Halt::Failed(Error::WrongKind))
+}
+
+fn open<'a>(
+    store: &'a mut dyn Store,
+    key: &'a Bytes,
+    head: &Head,
+) -> Result<Collection<StoredRows<'a>>, Halt> {
+    let rows = StoredRows { store, key };
+    Ok(Collection::open(shape(head.kind)?, &head.value, rows)?)
+}
+
+/// The rows of one key of a [`Store`].
+struct StoredRows<'a> {
+    store: &'a mut dyn Store,
+    key: &'a Bytes,
+}
+
+impl Rows for StoredRows<'_> {
+    type Error = Halt;
+
+    fn get(&mut self, row: &[u8]) -> Result<Option<Bytes>, Halt> {
+        self.store.element(self.key, row)
+    }
+
+    fn set(&mut self, row: &[u8], value: Option<Bytes>) -> Result<(), Halt> {
+        self.store.set_element(self.key, row, value)
+    }
+}
+
+impl From<Damaged> for Halt {
+    fn from(damaged: Damaged) -> Self {
+        let why = damaged.to_string();
+        Error::Storage { why }.into()
+    }
+}
+
+impl Encoded for Element {
+    fn write(&self, to: &mut Writer) {
+        self.member.write(to);
+        self.value.write(to);
+        to.u64(self.score.to_bits());
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            member: Encoded::read(from)?,
+            value: Encoded::read(from)?,
+            score: Some(f64::from_bits(from.u64()?)).filter(|score| !score.is_nan())?,
+        })
+    }
+}

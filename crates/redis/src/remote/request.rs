@@ -1,0 +1,183 @@
+//! [`Request`]: the programs that work on heads and rows instead of running commands.
+//!
+//! # Format
+//! The code has two parts: the text `remote`, and the encoded request. The output has one part.
+
+use bytes::Bytes;
+use ringwood_env::UnixMillis;
+use ringwood_strong::model::{Error, Kind, Operation, Program, ShardId};
+use ringwood_strong::program::{Halt, Head, Store};
+use ringwood_wire::{Encoded, encoded_variants};
+
+use super::parts::{Part, PartRange, Restore};
+
+/// The first part of the code.
+const MARKER: &[u8] = b"remote";
+/// A read of rows stops once it has this many bytes.
+const ROWS_LEN_MAX: usize = 1 << 20;
+
+/// The work of one program.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(missing_docs)] // Each variant describes its fields.
+pub enum Request {
+    /// Reads `rows` of the collection `key`, until about 1 MiB is reached. The output is a list of
+    /// optional values, for at least the first row.
+    ReadRows { key: Bytes, rows: Vec<Bytes> },
+    /// Applies `writes` in order.
+    Write { writes: Vec<Write> },
+    /// Reads a `range` of the collection `key`. The output is its length and a [`Part`], or nothing
+    /// if the key is not a collection.
+    ReadPart { key: Bytes, range: PartRange },
+    /// Stores a `part` of the collection `key`. The output is false if the part does not continue
+    /// the collection.
+    WritePart { key: Bytes, part: Part },
+    /// Stores some rows of a collection from a backup.
+    Restore { restore: Restore },
+}
+
+encoded_variants!(Request {
+    1 => ReadRows { key, rows },
+    2 => Write { writes },
+    3 => ReadPart { key, range },
+    4 => WritePart { key, part },
+    5 => Restore { restore },
+});
+
+/// A call of the method of [`Store`] with the same name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Write {
+    Put {
+        key: Bytes,
+        kind: Kind,
+        value: Bytes,
+        expires_at: Option<UnixMillis>,
+    },
+    Update {
+        key: Bytes,
+        value: Bytes,
+    },
+    SetExpiry {
+        key: Bytes,
+        time: Option<UnixMillis>,
+    },
+    Delete {
+        key: Bytes,
+    },
+    Rename {
+        key: Bytes,
+        to: Bytes,
+    },
+    SetElement {
+        key: Bytes,
+        row: Bytes,
+        value: Option<Bytes>,
+    },
+    Clear,
+}
+
+encoded_variants!(Write {
+    1 => Put { key, kind, value, expires_at },
+    2 => Update { key, value },
+    3 => SetExpiry { key, time },
+    4 => Delete { key },
+    5 => Rename { key, to },
+    6 => SetElement { key, row, value },
+    7 => Clear {},
+});
+
+impl Request {
+    /// Returns the operation that runs the request on `shard`.
+    #[must_use]
+    pub fn on(&self, shard: ShardId) -> Operation {
+        let code = vec![Bytes::from_static(MARKER), self.to_vec().into()];
+        let is_read_only = matches!(self, Self::ReadRows { .. } | Self::ReadPart { .. });
+        let program = Program::new(shard, code, is_read_only);
+        Operation::Run { program }
+    }
+
+    /// Decodes the output of a request. Returns `None` if it is malformed.
+    #[must_use]
+    pub fn output<T: Encoded>(output: &[Bytes]) -> Option<T> {
+        T::decode(output.first()?).ok()
+    }
+
+    /// Runs `code` if it is a request. Returns `None` for any other program.
+    pub(crate) fn run(code: &[Bytes], store: &mut dyn Store) -> Option<Result<Vec<Bytes>, Halt>> {
+        let [marker, encoded] = code else {
+            return None;
+        };
+        (marker == MARKER).then(|| {
+            let malformed = |_| Error::invalid("the program is malformed");
+            let request = Self::decode(encoded).map_err(malformed)?;
+            Ok(vec![request.apply(store)?.into()])
+        })
+    }
+
+    fn apply(self, store: &mut dyn Store) -> Result<Vec<u8>, Halt> {
+        match self {
+            Self::ReadRows { key, rows } => return Ok(read_rows(store, &key, &rows)?.to_vec()),
+            Self::ReadPart { key, range } => return Ok(Part::read(store, &key, range)?.to_vec()),
+            Self::WritePart { key, part } => return Ok(part.write(store, &key)?.to_vec()),
+            Self::Write { writes } => writes.into_iter().try_for_each(|one| one.apply(store))?,
+            Self::Restore { restore } => restore.apply(store)?,
+        }
+        Ok(Vec::new())
+    }
+}
+
+fn read_rows(
+    store: &mut dyn Store,
+    key: &Bytes,
+    rows: &[Bytes],
+) -> Result<Vec<Option<Bytes>>, Halt> {
+    let (mut values, mut len) = (Vec::new(), 0);
+    for row in rows {
+        let value = store.element(key, row)?;
+        len += value.as_ref().map_or(0, Bytes::len);
+        if len > ROWS_LEN_MAX && !values.is_empty() {
+            break;
+        }
+        values.push(value);
+    }
+    Ok(values)
+}
+
+impl Write {
+    /// Returns the key, or `None` if the write concerns every shard.
+    pub(super) const fn key(&self) -> Option<&Bytes> {
+        match self {
+            Self::Put { key, .. }
+            | Self::Update { key, .. }
+            | Self::SetExpiry { key, .. }
+            | Self::Delete { key }
+            | Self::Rename { key, .. }
+            | Self::SetElement { key, .. } => Some(key),
+            Self::Clear => None,
+        }
+    }
+
+    fn apply(self, store: &mut dyn Store) -> Result<(), Halt> {
+        match self {
+            Self::Put {
+                key,
+                kind,
+                value,
+                expires_at,
+            } => {
+                let head = Head {
+                    kind,
+                    value,
+                    expires_at,
+                };
+                store.put(&key, head)
+            }
+            Self::Update { key, value } => store.update(&key, value).map(drop),
+            Self::SetExpiry { key, time } => store.set_expiry(&key, time).map(drop),
+            Self::Delete { key } => store.delete(&key).map(drop),
+            Self::Rename { key, to } => store.rename(&key, &to).map(drop),
+            Self::SetElement { key, row, value } => store.set_element(&key, &row, value),
+            Self::Clear => store.clear(),
+        }
+    }
+}
