@@ -3,7 +3,7 @@
 //! The target itself is the only record of its backups, so any cluster can list and restore them.
 //! Several clusters may share a target without a lock. `prune` explains why that is safe.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ringwood_env::UnixMillis;
@@ -245,6 +245,7 @@ pub async fn commit(
         parts: uploaded_parts(store, &plan).await?,
         uploaded_bytes: 0,
         stored_bytes: 0,
+        collections: BTreeSet::new(),
     };
     for names in manifest.parts.clone().chunks(PARTS_IN_MEMORY) {
         let reads: Vec<_> = names
@@ -302,6 +303,7 @@ fn describe(namespace: &Namespace) -> NamespaceEntry {
 /// Adds the sizes of one partition to the manifest.
 fn add_part(manifest: &mut Manifest, index: &PartIndex) {
     manifest.uploaded_bytes += document::encode(index).len() as u64;
+    manifest.collections.extend(&index.collections);
     for segment in index.segments() {
         manifest.stored_bytes += segment.len;
         if layout::owner(&segment.name).as_ref() == Some(&manifest.id) {

@@ -15,15 +15,29 @@ use crate::error::{Error, Result};
 use crate::layout::checksum;
 use crate::store::{self, Store};
 
-/// The version of the backup format that this build writes, and the newest one that it reads.
-pub const FORMAT: u32 = 1;
+/// The newest version of the backup format that this build reads. It adds collections.
+pub const FORMAT: u32 = 2;
+/// The format of a document that refers to no collection, which every release reads.
+const FIRST_FORMAT: u32 = 1;
 
 const CHECKSUM_LEN: usize = 32;
 const MAGIC: &str = " ringwood-backup ";
 
-pub(crate) fn encode(document: &impl Serialize) -> Bytes {
+/// A document, which is written in the lowest format that describes it.
+pub(crate) trait Document: Serialize {
+    /// Returns whether the document refers to segments with collections.
+    fn has_collections(&self) -> bool {
+        false
+    }
+}
+
+pub(crate) fn encode(document: &impl Document) -> Bytes {
+    let format = match document.has_collections() {
+        true => FORMAT,
+        false => FIRST_FORMAT,
+    };
     let json = serde_json::to_string(document).expect("documents always serialize");
-    let checked = format!("{MAGIC}{FORMAT}\n{json}\n");
+    let checked = format!("{MAGIC}{format}\n{json}\n");
     (checksum(checked.as_bytes()) + &checked).into()
 }
 
@@ -37,7 +51,9 @@ pub(crate) fn decode<T: DeserializeOwned>(name: &str, stored: &[u8]) -> Result<T
     let (_, checked) =
         checked.ok_or_else(|| Error::corrupt(name, "its checksum does not match"))?;
     match split_format(checked) {
-        Some((FORMAT, json)) => serde_json::from_str(json).map_err(|why| Error::corrupt(name, why)),
+        Some((FIRST_FORMAT..=FORMAT, json)) => {
+            serde_json::from_str(json).map_err(|why| Error::corrupt(name, why))
+        }
         Some((found, _)) if found > FORMAT => Err(Error::NewerFormat {
             object: name.to_owned(),
             found,
@@ -60,6 +76,8 @@ fn split_format(checked: &[u8]) -> Option<(u32, &str)> {
 mod tests {
     use super::*;
 
+    impl Document for [&str; 2] {}
+
     #[test]
     fn every_changed_or_missing_byte_is_reported_as_corruption() {
         let stored = encode(&["a", "b"]);
@@ -76,9 +94,9 @@ mod tests {
 
     #[test]
     fn newer_format_is_not_reported_as_corruption() {
-        let checked = b" ringwood-backup 2\n\xff\x00";
+        let checked = b" ringwood-backup 3\n\xff\x00";
         let stored = [checksum(checked).as_bytes(), checked].concat();
         let error = decode::<()>("x", &stored).unwrap_err();
-        assert!(matches!(error, Error::NewerFormat { found: 2, .. }));
+        assert!(matches!(error, Error::NewerFormat { found: 3, .. }));
     }
 }

@@ -14,11 +14,19 @@ use crate::store::Store;
 /// The maximum number of layers. A reader holds one segment of each layer in memory.
 const LAYERS_MAX: usize = 8;
 
-/// Returns the oldest layers of `base` on which the next backup builds.
-pub(crate) fn reusable(base: &PartIndex) -> &[Layer] {
+/// Returns an index with only the oldest layers of `base`, on which the next backup builds.
+pub(crate) fn reusable(mut base: PartIndex) -> PartIndex {
     let size = |layer: &Layer| layer.iter().map(|segment| segment.bytes).sum();
     let sizes: Vec<u64> = base.layers.iter().map(size).collect();
-    &base.layers[..reusable_count(&sizes, base.total().bytes)]
+    (base.layers).truncate(reusable_count(&sizes, base.total().bytes));
+    if base.layers.is_empty() {
+        return PartIndex::default();
+    }
+    PartIndex {
+        layers: base.layers,
+        collections: base.collections,
+        ..PartIndex::default()
+    }
 }
 
 fn reusable_count(sizes: &[u64], live_bytes: u64) -> usize {

@@ -2,7 +2,7 @@
 //!
 //! These types are the stored JSON. `docs/internals/backup-format.md` explains them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_env::UnixMillis;
 use ringwood_protocol::topology::Generation;
@@ -10,7 +10,7 @@ use ringwood_strong::injected_bugs::{Plant, is_planted};
 use ringwood_types::{PartitionId, Ring};
 use serde::{Deserialize, Serialize};
 
-use crate::document;
+use crate::document::{self, Document};
 use crate::error::{Error, Result};
 use crate::id::{BackupId, ClusterTag};
 use crate::layout;
@@ -35,6 +35,8 @@ pub struct Plan {
     #[serde(default)]
     pub missing_partitions: u32,
 }
+
+impl Document for Plan {}
 
 impl Plan {
     /// Returns the plan of a full backup.
@@ -74,6 +76,15 @@ pub struct Manifest {
     pub uploaded_bytes: u64,
     /// The size of all segments that this backup refers to, in bytes.
     pub stored_bytes: u64,
+    /// The ids of the namespaces whose segments may contain collections.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub collections: BTreeSet<u32>,
+}
+
+impl Document for Manifest {
+    fn has_collections(&self) -> bool {
+        !self.collections.is_empty()
+    }
 }
 
 /// The cluster settings that a manifest records.
@@ -141,6 +152,15 @@ pub(crate) struct PartIndex {
     /// The highest generation of each strong namespace in this partition, by namespace id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) generations: BTreeMap<u32, u16>,
+    /// The ids of the namespaces that have a collection in any layer, even a deleted one.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) collections: BTreeSet<u32>,
+}
+
+impl Document for PartIndex {
+    fn has_collections(&self) -> bool {
+        !self.collections.is_empty()
+    }
 }
 
 /// Segments whose key ranges are disjoint and ascending.
@@ -170,8 +190,9 @@ pub(crate) struct Usage {
 }
 
 impl Usage {
-    pub(crate) fn add_key(&mut self, bytes: u64) {
-        self.keys += 1;
+    /// Adds an entry of `bytes`. The rows of a collection do not count as keys.
+    pub(crate) fn add(&mut self, is_row: bool, bytes: u64) {
+        self.keys += u64::from(!is_row);
         self.bytes += bytes;
     }
 }

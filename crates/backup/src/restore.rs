@@ -53,6 +53,7 @@ pub async fn restore_partition(
     let mut tally = Tally::default();
     // Counters that wait for a replica do not hold up the other namespaces.
     let mut deferred = Ok(());
+    let mut loader = strong::Loader::default();
     let items_max = BATCH_ITEMS.min(replicas.node().batch_items_max());
     while let Some(namespace) = next.as_ref().map(|record| record.key.namespace) {
         let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -72,11 +73,11 @@ pub async fn restore_partition(
         let counts = |namespace: &Namespace| namespace.policy().conflicts.counts();
         let destination = into.get(&namespace);
         if let Some(namespace) = destination.filter(|one| deferred.is_ok() || !counts(one)) {
-            tally.keys += batch.len() as u64;
+            tally.keys += batch.iter().filter(|one| one.key.row.is_none()).count() as u64;
             tally.bytes += bytes;
             replicas.pace(bytes).await?;
             let written = match namespace.policy().is_strong() {
-                true => strong::write(replicas, namespace, &batch).await,
+                true => (loader.write(replicas, namespace, &batch, next.as_ref())).await,
                 false => Writer::new(replicas, namespace, token).write(batch).await,
             };
             match written {
@@ -103,12 +104,10 @@ pub async fn clear_partition(
     loop {
         let page = read_page(replicas, namespace, partition, cursor, true).await?;
         let deletes = page.entries.into_iter().map(|entry| Record {
-            key: Key {
-                namespace: namespace.id().get(),
-                key: entry.key,
-            },
+            key: Key::new(namespace.id().get(), entry.key),
             fingerprint: None,
             values: Vec::new(),
+            kind: None,
         });
         let deletes: Vec<Record> = deletes.collect();
         let bytes = deletes.iter().map(Record::bytes).sum();

@@ -6,17 +6,22 @@
 //! # Format
 //! ```text
 //! segment      zstd frame of key entries | zstd frame of value lists
-//! key entry    length u32 | namespace u32 | key bytes | flag, [fingerprint u128]
+//! key entry    length u32 | namespace u32 | key bytes | flag, [fingerprint u128] | [row key bytes]
 //! value list   length u32 | count u32 | … (flag, [expiry varint] | content type text | value bytes)
+//!              | [type u8]
 //! ```
 //! The field encoding is that of the peer protocol. A key entry without a fingerprint deletes the
 //! key from older layers. Each other entry has one value list, and the fingerprint is the XXH3-128
 //! of that list without its length.
+//!
+//! The last field of each line occurs only in a collection. Its head is an entry with a type, and
+//! each of its rows follows as an entry with a row key.
 
 use std::io::{self, Read, Write};
 
 use bytes::{Buf, Bytes};
 use ringwood_env::UnixMillis;
+use ringwood_strong::model::Kind;
 use ringwood_types::PartitionId;
 use ringwood_wire::{Encoded, Reader, Writer};
 use xxhash_rust::xxh3::xxh3_128;
@@ -41,6 +46,23 @@ const IN_MEMORY: &str = "compressing into memory cannot fail";
 pub(crate) struct Key {
     pub(crate) namespace: u32,
     pub(crate) key: Bytes,
+    /// The row key, if the entry is a row of the collection `key`.
+    pub(crate) row: Option<Bytes>,
+}
+
+impl Key {
+    pub(crate) const fn new(namespace: u32, key: Bytes) -> Self {
+        Self {
+            namespace,
+            key,
+            row: None,
+        }
+    }
+
+    /// Returns the size of the key and the row key.
+    pub(crate) fn bytes(&self) -> u64 {
+        (self.key.len() + self.row.as_ref().map_or(0, Bytes::len)) as u64
+    }
 }
 
 /// One value of a key. A counter's value is its total in decimal text.
@@ -63,17 +85,27 @@ impl ValueList {
     /// Encodes the values of a key. Siblings are listed newest first.
     pub(crate) fn new(values: &[&ringwood_node::Entry]) -> Self {
         let values = values.iter();
-        Self::encode(values.map(|one| (one.deadline(), one.content_type(), one.value())))
+        Self::encode(
+            values.map(|one| (one.deadline(), one.content_type(), one.value())),
+            None,
+        )
     }
 
-    /// Encodes the value of a key of a strong namespace, without its revisions.
+    /// Encodes the value or the head of a key of a strong namespace, without its revisions.
     pub(crate) fn of_strong(record: &ringwood_strong::model::Record) -> Self {
         let content_type = record.content_type.as_deref();
-        Self::encode([(record.expires_at, content_type, &*record.value)].into_iter())
+        let value = (record.expires_at, content_type, &*record.value);
+        Self::encode([value].into_iter(), record.collection.map(|one| one.kind))
+    }
+
+    /// Encodes a row of a collection.
+    pub(crate) fn of_row(value: &[u8]) -> Self {
+        Self::encode([(None, None, value)].into_iter(), None)
     }
 
     fn encode<'a>(
         values: impl ExactSizeIterator<Item = (Option<UnixMillis>, Option<&'a str>, &'a [u8])>,
+        kind: Option<Kind>,
     ) -> Self {
         let (mut to, mut bytes) = (Writer::new(), 0);
         to.count(values.len());
@@ -83,6 +115,7 @@ impl ValueList {
             to.bytes(value);
             bytes += value.len() as u64;
         }
+        kind.inspect(|kind| kind.write(&mut to));
         let encoded = to.into_vec();
         Self {
             fingerprint: xxh3_128(&encoded),
@@ -100,13 +133,25 @@ pub(crate) struct Record {
     pub(crate) fingerprint: Option<u128>,
     /// Empty if the record deletes the key, or if only the key section was read.
     pub(crate) values: Vec<Value>,
+    /// The type, if the one value is the head of a collection.
+    pub(crate) kind: Option<Kind>,
 }
 
 impl Record {
+    /// Returns whether two records belong to one key, as the head and the rows of a collection do.
+    pub(crate) fn has_key_of(&self, other: &Self) -> bool {
+        (self.key.namespace, &self.key.key) == (other.key.namespace, &other.key.key)
+    }
+
+    /// Returns whether the record is the head or a row of a collection.
+    pub(crate) const fn is_of_collection(&self) -> bool {
+        self.kind.is_some() || self.key.row.is_some()
+    }
+
     /// Returns the size of the key and its values.
     pub(crate) fn bytes(&self) -> u64 {
         let values: usize = self.values.iter().map(|value| value.data.len()).sum();
-        (self.key.key.len() + values) as u64
+        self.key.bytes() + values as u64
     }
 }
 
@@ -139,13 +184,14 @@ impl SegmentWriter {
         entry.u32(key.namespace);
         entry.bytes(&key.key);
         values.map(|list| list.fingerprint).write(&mut entry);
+        key.row.as_ref().inspect(|row| entry.bytes(row));
         self.encoded_len += write_entry(&mut self.keys, &entry.into_vec());
         if let Some(list) = values {
             self.encoded_len += write_entry(&mut self.values, &list.encoded);
             self.bytes += list.bytes;
         }
         self.entries += 1;
-        self.bytes += key.key.len() as u64;
+        self.bytes += key.bytes();
         self.namespaces = (self.namespaces.0.min(key.namespace), key.namespace);
     }
 
@@ -249,7 +295,8 @@ impl SegmentReader {
         let malformed = || io::Error::other("an entry is malformed");
         let mut record = decode_key(&read_entry(&mut self.keys)?).ok_or_else(malformed)?;
         if let (Some(section), Some(_)) = (&mut self.values, record.fingerprint) {
-            record.values = decode_values(&read_entry(section)?).ok_or_else(malformed)?;
+            let values = decode_values(&read_entry(section)?);
+            (record.values, record.kind) = values.ok_or_else(malformed)?;
         }
         Ok(record)
     }
@@ -269,19 +316,20 @@ fn read_entry(from: &mut impl Read) -> io::Result<Bytes> {
 
 fn decode_key(entry: &Bytes) -> Option<Record> {
     let mut from = Reader(entry);
-    let key = Key {
-        namespace: from.u32()?,
-        key: entry.slice_ref(from.bytes()?),
-    };
+    let mut key = Key::new(from.u32()?, entry.slice_ref(from.bytes()?));
     let fingerprint = Encoded::read(&mut from)?;
+    if !from.is_empty() {
+        key.row = Some(entry.slice_ref(from.bytes()?));
+    }
     from.is_empty().then_some(Record {
         key,
         fingerprint,
         values: Vec::new(),
+        kind: None,
     })
 }
 
-fn decode_values(entry: &Bytes) -> Option<Vec<Value>> {
+fn decode_values(entry: &Bytes) -> Option<(Vec<Value>, Option<Kind>)> {
     let mut from = Reader(entry);
     let values = (0..from.count(1)?).map(|_| {
         Some(Value {
@@ -291,7 +339,11 @@ fn decode_values(entry: &Bytes) -> Option<Vec<Value>> {
         })
     });
     let values: Vec<Value> = values.collect::<Option<_>>()?;
-    (from.is_empty() && !values.is_empty()).then_some(values)
+    let kind = match from.is_empty() {
+        true => None,
+        false => Some(Kind::read(&mut from)?),
+    };
+    (from.is_empty() && !values.is_empty()).then_some((values, kind))
 }
 
 #[cfg(test)]

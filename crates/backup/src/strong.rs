@@ -6,11 +6,14 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ringwood_node::{Namespace, NodeError, Outcome};
 use ringwood_protocol::topology::Generation;
-use ringwood_strong::client::{Request, Response, ScanCursor, ScanRequest};
+use ringwood_redis::remote::{self, Restore};
+use ringwood_strong::client::{Request, Response, ScanCursor, ScanRequest, WatchCursor};
 use ringwood_strong::model::{
-    self, Expiry, Item, KeyRange, OpResult, Operation, Put, ReadMode, Scan, Transaction,
+    self, Expiry, Item, KeyRange, OpResult, Operation, PinnedRead, Put, ReadMode, RowPage, Scan,
+    Transaction,
 };
 use ringwood_types::PartitionId;
 
@@ -25,13 +28,23 @@ const BATCHED_LEN_MAX: u64 = 1 << 20;
 
 /// One page of a strong namespace. All pages of one scan show the same cut.
 #[derive(Clone, Debug)]
-pub struct CutPage<C> {
+pub struct CutPage<C, K = WatchCursor> {
     /// The keys in ascending order.
     pub items: Vec<Item>,
     /// The position of the next page, or `None` on the last page.
     pub cursor: Option<C>,
     /// The highest generation of the namespace's shards.
     pub generation: Generation,
+    /// The cut, from which the rows of the page's collections are read. `None` if the namespace has
+    /// been dropped.
+    pub cut: Option<K>,
+}
+
+/// Returns whether a key belongs in a backup. A leased key does not, because the lease that would
+/// delete it is not restored. Neither does a collection that a restore has not finished.
+pub(crate) fn is_kept(item: &Item) -> bool {
+    let record = &item.record;
+    record.lease.is_none() && !(record.collection.is_some() && record.value.is_empty())
 }
 
 /// Returns the partition of a backup that holds all keys of a strong namespace.
@@ -59,34 +72,78 @@ pub(crate) async fn read_page(
         cursor,
         snapshot: true,
     });
+    let page = match read(replicas, namespace, request).await? {
+        Some(Response::Page(page)) => page,
+        Some(_) => return Err(RequestError::unexpected_reply().during(reading(namespace))),
+        None => {
+            return Ok(CutPage {
+                items: Vec::new(),
+                cursor: None,
+                generation: Generation::FIRST,
+                cut: None,
+            });
+        }
+    };
+    let revisions = page.watch.revisions().iter();
+    let generations = revisions.map(|(_, at)| Generation::of_index(at.get()));
+    Ok(CutPage {
+        generation: generations.max().unwrap_or_default(),
+        items: page.items,
+        cursor: page.cursor,
+        cut: Some(page.watch),
+    })
+}
+
+/// Reads the rows of the collection `item` that follow the row `after`, with retries.
+pub(crate) async fn read_rows(
+    replicas: &impl Replicas,
+    namespace: &Arc<Namespace>,
+    cut: &WatchCursor,
+    item: &Item,
+    after: Option<Bytes>,
+) -> Result<RowPage> {
+    let Some(collection) = item.record.collection else {
+        return Ok(RowPage::default());
+    };
+    let request = Request::Pinned {
+        cut: cut.clone(),
+        shard: (replicas.node().strong_layout(namespace).sharding).of_key(&item.key),
+        read: PinnedRead::Rows {
+            id: collection.id,
+            after,
+            len_max: u32::try_from(request_len(replicas)).unwrap_or(u32::MAX),
+        },
+    };
+    match read(replicas, namespace, request).await? {
+        Some(Response::Rows(page)) => Ok(page),
+        Some(_) => Err(RequestError::unexpected_reply().during(reading(namespace))),
+        // The upload must start again, or it would store a part of the collection.
+        None => Err(Error::CutLost(namespace.name().to_owned())),
+    }
+}
+
+/// Reads from a cut, with retries. Returns `None` if the namespace has been dropped.
+async fn read(
+    replicas: &impl Replicas,
+    namespace: &Arc<Namespace>,
+    request: Request,
+) -> Result<Option<Response>> {
     let mut backoff = Backoff::default();
     loop {
         let error = match replicas.strong(namespace, request.clone()).await {
-            Ok(Response::Page(page)) => {
-                let revisions = page.watch.revisions().iter();
-                let generations = revisions.map(|(_, at)| Generation::of_index(at.get()));
-                return Ok(CutPage {
-                    generation: generations.max().unwrap_or_default(),
-                    items: page.items,
-                    cursor: page.cursor,
-                });
-            }
-            Ok(_) => RequestError::unexpected_reply(),
-            Err(_) if is_dropped(replicas, namespace) => {
-                return Ok(CutPage {
-                    items: Vec::new(),
-                    cursor: None,
-                    generation: Generation::FIRST,
-                });
-            }
+            Ok(response) => return Ok(Some(response)),
+            Err(_) if is_dropped(replicas, namespace) => return Ok(None),
             Err(NodeError::Strong(model::Error::PinLost)) => {
                 return Err(Error::CutLost(namespace.name().to_owned()));
             }
             Err(error) => request_error(error),
         };
-        let action = format!("read the strong namespace {:?}", namespace.name());
-        backoff.after(replicas, error.during(action)).await?;
+        (backoff.after(replicas, error.during(reading(namespace)))).await?;
     }
+}
+
+fn reading(namespace: &Namespace) -> String {
+    format!("read the strong namespace {:?}", namespace.name())
 }
 
 fn is_dropped(replicas: &impl Replicas, namespace: &Namespace) -> bool {
@@ -94,22 +151,73 @@ fn is_dropped(replicas: &impl Replicas, namespace: &Namespace) -> bool {
     !current.is_ok_and(|one| one.id() == namespace.id())
 }
 
-/// Writes records, with retries. A repeated put changes only the revision of its key.
-pub(crate) async fn write(
-    replicas: &impl Replicas,
-    namespace: &Arc<Namespace>,
-    records: &[Record],
-) -> Result<()> {
-    let is_small = |record: &Record| record.bytes() <= BATCHED_LEN_MAX;
-    for batch in records.chunk_by(|one, next| is_small(one) && is_small(next)) {
-        let mut puts: Vec<Operation> = batch.iter().filter_map(put).collect();
-        let mut backoff = Backoff::default();
-        while let Err(error) = write_once(replicas, namespace, &mut puts).await {
-            let action = format!("write to the strong namespace {:?}", namespace.name());
-            backoff.after(replicas, error.during(action)).await?;
+/// Writes the records of a backup to a strong namespace, in their order.
+#[derive(Default)]
+pub(crate) struct Loader {
+    /// The head of the collection whose rows are being written. It is written after the last one.
+    head: Option<Record>,
+}
+
+impl Loader {
+    /// Writes records, with retries. `next` is the record that follows them. A repeated write
+    /// changes only the revision of its key.
+    pub(crate) async fn write(
+        &mut self,
+        replicas: &impl Replicas,
+        namespace: &Arc<Namespace>,
+        mut records: &[Record],
+        next: Option<&Record>,
+    ) -> Result<()> {
+        let sharding = replicas.node().strong_layout(namespace).sharding;
+        let is_small = |record: &Record| record.bytes() <= BATCHED_LEN_MAX;
+        for batch in records.chunk_by(|one, next| is_small(one) && is_small(next)) {
+            let mut puts = Vec::new();
+            for entries in batch.chunk_by(Record::has_key_of) {
+                records = &records[entries.len()..];
+                let following = records.first().or(next);
+                let is_last = following.is_none_or(|record| !record.has_key_of(&entries[0]));
+                puts.extend(match entries[0].is_of_collection() {
+                    false => put(&entries[0]),
+                    true => self.restore(entries, is_last).map(|restore| {
+                        let shard = sharding.of_key(&restore.key);
+                        remote::Request::Restore { restore }.on(shard)
+                    }),
+                });
+            }
+            let mut backoff = Backoff::default();
+            while !puts.is_empty()
+                && let Err(error) = write_once(replicas, namespace, &mut puts).await
+            {
+                let action = format!("write to the strong namespace {:?}", namespace.name());
+                backoff.after(replicas, error.during(action)).await?;
+            }
         }
+        Ok(())
     }
-    Ok(())
+
+    /// Returns the request for consecutive entries of one collection, or `None` if its head has
+    /// expired and was left out.
+    fn restore(&mut self, entries: &[Record], is_last: bool) -> Option<Restore> {
+        let is_first = entries[0].kind.is_some();
+        if is_first {
+            self.head = Some(entries[0].clone());
+        }
+        let head = self
+            .head
+            .as_ref()
+            .filter(|head| head.has_key_of(&entries[0]))?;
+        let value = head.values.first()?;
+        let rows = entries
+            .iter()
+            .filter_map(|entry| Some((entry.key.row.clone()?, entry.values.first()?.data.clone())));
+        Some(Restore {
+            key: head.key.key.clone(),
+            kind: head.kind?,
+            is_first,
+            rows: rows.collect(),
+            head: is_last.then(|| (value.data.clone(), value.expires_at)),
+        })
+    }
 }
 
 /// Sends `puts` as one batch, and removes those that succeed.

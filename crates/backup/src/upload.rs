@@ -9,7 +9,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_node::{Namespace, NodeError, Page, Reply, Scan};
 use ringwood_protocol::quorum::Level;
-use ringwood_strong::client::ScanCursor;
+use ringwood_strong::client::{ScanCursor, WatchCursor};
+use ringwood_strong::model::{Item, RowPage};
 use ringwood_types::PartitionId;
 
 use crate::document;
@@ -33,6 +34,8 @@ const NEW_CUTS_MAX: usize = 4;
 pub trait Source: Sync {
     /// A position in the cut of a strong namespace.
     type CutCursor: Send;
+    /// Names the cut of a strong namespace, for reading the rows of its collections.
+    type Cut: Send + Sync;
 
     /// Returns all namespaces.
     fn namespaces(&self) -> Vec<Arc<Namespace>>;
@@ -51,7 +54,16 @@ pub trait Source: Sync {
         &self,
         namespace: &Arc<Namespace>,
         cursor: Option<Self::CutCursor>,
-    ) -> impl Future<Output = Result<CutPage<Self::CutCursor>>> + Send;
+    ) -> impl Future<Output = Result<CutPage<Self::CutCursor, Self::Cut>>> + Send;
+
+    /// Returns the rows that follow the row key `after` in the collection `item`, as of `cut`.
+    fn read_rows(
+        &self,
+        namespace: &Arc<Namespace>,
+        cut: &Self::Cut,
+        item: &Item,
+        after: Option<Bytes>,
+    ) -> impl Future<Output = Result<RowPage>> + Send;
 }
 
 /// Stores one partition of the backup that `plan` describes.
@@ -87,7 +99,7 @@ async fn upload_once(
     if let Some(base) = plan.base_parts.get(partition.index()) {
         let incremental = async {
             let base = PartIndex::read(store, base).await?;
-            upload_changes(store, source, plan, partition, layers::reusable(&base)).await
+            upload_changes(store, source, plan, partition, layers::reusable(base)).await
         };
         match incremental.await {
             Err(error) if error.is_damage() => {
@@ -96,16 +108,18 @@ async fn upload_once(
             result => return result,
         }
     }
-    upload_changes(store, source, plan, partition, &[]).await
+    upload_changes(store, source, plan, partition, PartIndex::default()).await
 }
 
+/// Uploads the difference from the layers of `index`, and adds it to them.
 async fn upload_changes(
     store: &impl Store,
     source: &impl Source,
     plan: &Plan,
     partition: PartitionId,
-    base: &[Layer],
+    index: PartIndex,
 ) -> Result<Tally> {
+    let base = &index.layers.clone();
     let mut upload = Upload {
         store,
         plan,
@@ -114,10 +128,7 @@ async fn upload_changes(
         base_head: None,
         segment: None,
         layer: Layer::new(),
-        index: PartIndex {
-            layers: base.to_vec(),
-            ..PartIndex::default()
-        },
+        index,
     };
     upload.base_head = upload.base.next().await?;
     let mut namespaces = source.namespaces();
@@ -158,7 +169,8 @@ impl<S: Store> Upload<'_, S> {
             let page = source.read(namespace, self.partition, cursor).await?;
             for live in &page.entries {
                 let values = ValueList::new(&live.values().collect::<Vec<_>>());
-                self.add(namespace, live.key.clone(), values).await?;
+                let key = Key::new(namespace.id().get(), live.key.clone());
+                self.add(key, values).await?;
             }
             cursor = page.cursor;
             if cursor.is_none() {
@@ -167,17 +179,20 @@ impl<S: Store> Upload<'_, S> {
         }
     }
 
-    /// Adds all keys of a strong namespace. Leased keys are left out, because the leases that would
-    /// delete them are not restored.
+    /// Adds all keys of a strong namespace.
     async fn add_strong(&mut self, source: &impl Source, namespace: &Arc<Namespace>) -> Result<()> {
         let mut cursor = None;
         loop {
             let page = source.read_cut(namespace, cursor).await?;
             (self.index.generations).insert(namespace.id().get(), page.generation.get());
-            for item in page.items {
-                if item.record.lease.is_none() {
-                    let values = ValueList::of_strong(&item.record);
-                    self.add(namespace, item.key, values).await?;
+            for item in page.items.iter().filter(|item| strong::is_kept(item)) {
+                let key = Key::new(namespace.id().get(), item.key.clone());
+                self.add(key, ValueList::of_strong(&item.record)).await?;
+                if let Some(collection) = item.record.collection {
+                    self.index.collections.insert(namespace.id().get());
+                    if let Some(cut) = page.cut.as_ref().filter(|_| collection.elements_len > 0) {
+                        self.add_rows(source, namespace, cut, item).await?;
+                    }
                 }
             }
             cursor = page.cursor;
@@ -187,12 +202,36 @@ impl<S: Store> Upload<'_, S> {
         }
     }
 
-    /// Adds the next live key.
-    async fn add(&mut self, namespace: &Namespace, key: Bytes, values: ValueList) -> Result<()> {
-        let namespace = namespace.id().get();
-        let usage = self.index.namespaces.entry(namespace).or_default();
-        usage.add_key(key.len() as u64 + values.bytes);
-        let key = Key { namespace, key };
+    /// Adds the rows of a collection. Each is compared on its own, so a small change of a large
+    /// collection uploads only a few rows.
+    async fn add_rows<D: Source>(
+        &mut self,
+        source: &D,
+        namespace: &Arc<Namespace>,
+        cut: &D::Cut,
+        item: &Item,
+    ) -> Result<()> {
+        let mut after = None;
+        loop {
+            let page = source.read_rows(namespace, cut, item, after).await?;
+            for (row, value) in page.rows {
+                let key = Key {
+                    row: Some(row),
+                    ..Key::new(namespace.id().get(), item.key.clone())
+                };
+                self.add(key, ValueList::of_row(&value)).await?;
+            }
+            after = page.resume_after;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Adds the next live entry.
+    async fn add(&mut self, key: Key, values: ValueList) -> Result<()> {
+        let usage = self.index.namespaces.entry(key.namespace).or_default();
+        usage.add(key.row.is_some(), key.bytes() + values.bytes);
         if self.advance_base(Some(&key)).await? != Some(values.fingerprint) {
             self.push(&key, Some(&values)).await?;
         }
@@ -262,6 +301,7 @@ impl<S: Store> Upload<'_, S> {
 /// A running cluster is read at a quorum (INVARIANT backup-1).
 impl<R: Replicas> Source for R {
     type CutCursor = ScanCursor;
+    type Cut = WatchCursor;
 
     fn namespaces(&self) -> Vec<Arc<Namespace>> {
         self.node().namespace_admin().all()
@@ -288,6 +328,19 @@ impl<R: Replicas> Source for R {
     ) -> Result<CutPage<ScanCursor>> {
         let page = strong::read_page(self, namespace, cursor).await?;
         let lens = (page.items.iter()).map(|item| item.key.len() + item.record.value.len());
+        self.pace(lens.sum::<usize>() as u64).await?;
+        Ok(page)
+    }
+
+    async fn read_rows(
+        &self,
+        namespace: &Arc<Namespace>,
+        cut: &WatchCursor,
+        item: &Item,
+        after: Option<Bytes>,
+    ) -> Result<RowPage> {
+        let page = strong::read_rows(self, namespace, cut, item, after).await?;
+        let lens = page.rows.iter().map(|(row, value)| row.len() + value.len());
         self.pace(lens.sum::<usize>() as u64).await?;
         Ok(page)
     }

@@ -46,12 +46,14 @@ pub async fn verify_restorable(
     let mut unpaced = 0;
     while let Some(record) = records.next().await? {
         let limit = value_len_max(record.key.namespace);
-        if let Some(value) = record.values.iter().find(|value| value.data.len() > limit) {
+        // The limit applies to the elements of a collection, and not to the rows that hold them.
+        let mut values = record.values.iter().filter(|_| !record.is_of_collection());
+        if let Some(value) = values.find(|value| value.data.len() > limit) {
             let len = value.data.len();
             return Err(Error::ValueTooLarge { len, limit });
         }
         let usage = found.entry(record.key.namespace).or_default();
-        usage.add_key(record.bytes());
+        usage.add(record.key.row.is_some(), record.bytes());
         unpaced += record.bytes();
         if unpaced >= STEP {
             replicas.pace(std::mem::take(&mut unpaced)).await?;

@@ -2,15 +2,27 @@
 //!
 //! `RINGWOOD_WRITE_FIXTURE=1` writes the fixture of a new format. An existing one never changes.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::{env, fs};
 
-use ringwood_backup::{FORMAT, catalog};
+use ringwood_backup::catalog;
 
 use crate::support::{Memory, Single, restored, run};
 
-fn fixture(format: u32) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/fixtures/format-{format}"))
+/// Loads the fixture of `format`. `current` holds the backups that a new fixture would have.
+pub(crate) fn fixture(format: u32, current: &Memory) -> Memory {
+    let root = Path::new(&env::var_os("CARGO_MANIFEST_DIR").unwrap())
+        .join(format!("tests/fixtures/format-{format}"));
+    if env::var_os("RINGWOOD_WRITE_FIXTURE").is_some() && !root.exists() {
+        for (name, content) in current.objects() {
+            let path = root.join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, content).unwrap();
+        }
+    }
+    let store = Memory::default();
+    read(&root, &root, &store);
+    store
 }
 
 /// Takes a full and an incremental backup, and returns the node in its final state.
@@ -49,21 +61,11 @@ fn read(root: &Path, directory: &Path, store: &Memory) {
 }
 
 #[test]
-fn fixture_of_every_format_restores_whole() {
+fn fixture_of_format_1_restores_whole() {
     let current = Memory::default();
     let expected = history(&current).contents();
-    if std::env::var_os("RINGWOOD_WRITE_FIXTURE").is_some() && !fixture(FORMAT).exists() {
-        for (name, content) in current.objects() {
-            let path = fixture(FORMAT).join(name);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(path, content).unwrap();
-        }
-    }
-    for format in 1..=FORMAT {
-        let store = Memory::default();
-        read(&fixture(format), &fixture(format), &store);
-        let (plan, _) = run(catalog::find(&store, None)).unwrap();
-        assert!(plan.base.is_some());
-        assert_eq!(restored(&store, &plan.id), expected, "format {format}");
-    }
+    let store = fixture(1, &current);
+    let (plan, _) = run(catalog::find(&store, None)).unwrap();
+    assert!(plan.base.is_some());
+    assert_eq!(restored(&store, &plan.id), expected);
 }

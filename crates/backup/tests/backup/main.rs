@@ -3,6 +3,7 @@
 //! The simulator covers clusters and their faults, and the tests of the binary cover real stores.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
+mod collections;
 mod damage;
 mod format;
 mod pruning;

@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use ringwood_backup::{CutPage, Result, Source, catalog, upload_partition};
 use ringwood_node::{Mode, Namespace, Page, Policy};
-use ringwood_strong::client::{Request, Response, ScanCursor};
-use ringwood_strong::model::{Expiry, Operation, Put, Record, Transaction};
+use ringwood_strong::client::{Request, Response, ScanCursor, WatchCursor};
+use ringwood_strong::model::{Expiry, Item, Operation, Put, Record, RowPage, Transaction};
 use ringwood_types::PartitionId;
 
 use crate::support::{Memory, Single, run};
@@ -96,6 +96,7 @@ struct Disturbed {
 
 impl Source for Disturbed {
     type CutCursor = ScanCursor;
+    type Cut = WatchCursor;
 
     fn namespaces(&self) -> Vec<Arc<Namespace>> {
         self.node.namespaces()
@@ -122,6 +123,16 @@ impl Source for Disturbed {
             }
         }
         self.node.read_cut(namespace, cursor).await
+    }
+
+    async fn read_rows(
+        &self,
+        namespace: &Arc<Namespace>,
+        cut: &WatchCursor,
+        item: &Item,
+        after: Option<Bytes>,
+    ) -> Result<RowPage> {
+        self.node.read_rows(namespace, cut, item, after).await
     }
 }
 

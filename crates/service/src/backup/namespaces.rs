@@ -68,7 +68,7 @@ impl<'a> RestoredNamespaces<'a> {
             self.backend.node.namespace_admin().check(name, &policy)?;
             let levels = [policy.read_consistency, policy.write_consistency];
             Namespaces::new(self.backend).check_default_levels(levels)?;
-            if policy.created_by.is_some() {
+            if policy.created_by.is_some() || self.manifest.collections.contains(&target.source) {
                 self.backend.node.require(Feature::Programs)?;
             }
             if policy.is_strong() {

@@ -6,6 +6,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_api::json::BackupRow;
 use ringwood_backup::catalog::{self, Entry, State};
@@ -13,7 +14,8 @@ use ringwood_backup::{CutPage, Error, Source, upload_partition};
 use ringwood_env::{Clock, SystemClock, UnixMillis};
 use ringwood_lsm::Options;
 use ringwood_node::{Copies, Namespace, NodeError, Page, StoppedCluster};
-use ringwood_strong::salvage::Salvage;
+use ringwood_strong::model::{Item, RowPage};
+use ringwood_strong::salvage::{Elements, Salvage};
 use ringwood_types::PartitionId;
 
 use super::new_backup_id;
@@ -125,7 +127,7 @@ impl Directories {
         &self,
         namespace: &Namespace,
         rest: Option<Salvage>,
-    ) -> Result<CutPage<Salvage>, NodeError> {
+    ) -> Result<CutPage<Salvage, Arc<Elements>>, NodeError> {
         let mut rest = rest.map_or_else(|| self.cluster.salvage(namespace), Ok)?;
         let (mut items, mut len) = (Vec::new(), 0);
         while len < PAGE_LEN
@@ -137,6 +139,7 @@ impl Directories {
         Ok(CutPage {
             items,
             generation: rest.generation(),
+            cut: Some(rest.elements()),
             cursor: (len >= PAGE_LEN).then_some(rest),
         })
     }
@@ -144,6 +147,7 @@ impl Directories {
 
 impl Source for Directories {
     type CutCursor = Salvage;
+    type Cut = Arc<Elements>;
 
     fn namespaces(&self) -> Vec<Arc<Namespace>> {
         self.cluster.namespaces()
@@ -167,11 +171,27 @@ impl Source for Directories {
         &self,
         namespace: &Arc<Namespace>,
         cursor: Option<Salvage>,
-    ) -> Result<CutPage<Salvage>, Error> {
-        (self.salvage_page(namespace, cursor)).map_err(|error| Error::Cluster {
-            action: format!("read the strong namespace {:?}", namespace.name()),
-            cause: error.to_string(),
-            is_transient: false,
-        })
+    ) -> Result<CutPage<Salvage, Self::Cut>, Error> {
+        (self.salvage_page(namespace, cursor)).map_err(|error| unreadable(namespace, &error))
+    }
+
+    async fn read_rows(
+        &self,
+        namespace: &Arc<Namespace>,
+        cut: &Self::Cut,
+        item: &Item,
+        after: Option<Bytes>,
+    ) -> Result<RowPage, Error> {
+        let shard = namespace.sharding(self.cluster.ring()).of_key(&item.key);
+        let page = cut.page(shard, item, after.as_deref(), PAGE_LEN);
+        page.map_err(|error| unreadable(namespace, &error.into()))
+    }
+}
+
+fn unreadable(namespace: &Namespace, error: &NodeError) -> Error {
+    Error::Cluster {
+        action: format!("read the strong namespace {:?}", namespace.name()),
+        cause: error.to_string(),
+        is_transient: false,
     }
 }

@@ -39,6 +39,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "ringwood-backup",
         &[
+            "ringwood-redis",
             "ringwood-node",
             "ringwood-strong",
             "ringwood-protocol",

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ringwood_node::{Namespace, Node, NodeError, Strong};
 use ringwood_protocol::Time;
+use ringwood_redis::interpreter::Redis;
 use ringwood_strong::client::{Request, Response};
 use ringwood_strong::driver::{Effect, Input, Settings};
 
@@ -18,9 +19,11 @@ pub(crate) struct Shards {
 
 impl Shards {
     pub(crate) fn new(node: &Node) -> Self {
+        let mut settings = Settings::default();
+        settings.group.interpreter = &Redis;
         Self {
             node: node.clone(),
-            strong: Strong::new(node, Settings::default()),
+            strong: Strong::new(node, settings),
             inputs: Vec::new(),
             time: Time::ZERO,
             last_id: 0,

@@ -5,8 +5,8 @@ use std::fs;
 use super::{Site, contents, files, put_keys, status_page};
 use crate::support::flip;
 
-/// A document of backup format 2, with a valid checksum.
-const NEWER_FORMAT: &str = "1c2d6130da12afbf9d4ad586341d59c0 ringwood-backup 2\n";
+/// A document of a future backup format, with a valid checksum.
+const NEWER_FORMAT: &str = "708205276285f7198a578a6e10a4dc8a ringwood-backup 99\n";
 
 #[test]
 fn damaged_object_is_named_and_no_data_is_overwritten() {
@@ -31,7 +31,7 @@ fn damaged_object_is_named_and_no_data_is_overwritten() {
 
     let manifest = site.path(&format!("target/catalog/{id}.manifest"));
     fs::write(manifest, NEWER_FORMAT).unwrap();
-    site.fails(&node, "restore URL", 2, "has backup format 2");
+    site.fails(&node, "restore URL", 2, "has backup format 99");
     let list = site.run(&node, "backup list URL");
     let is_listed = list.out.contains("unreadable") && list.err.contains("upgrade Ringwood");
     assert!(is_listed, "{list:?}");

@@ -1,0 +1,141 @@
+//! Backups of collections: their rows in incremental layers, their restore, and backup format 2.
+
+use bytes::Bytes;
+use ringwood_backup::{BackupId, catalog};
+use ringwood_node::{Creator, Mode, Policy};
+use ringwood_redis::command::Command;
+use ringwood_redis::program::{Batch, pack};
+use ringwood_redis::resp::Protocol;
+use ringwood_strong::client::{Request, Response};
+use ringwood_strong::model::{OpResult, Operation, Transaction};
+
+use crate::format::fixture;
+use crate::support::{Memory, Single, run};
+
+/// The commands that show everything that [`history`] leaves.
+const READS: [&str; 8] = [
+    "HGETALL hash",
+    "PEXPIRETIME hash",
+    "LRANGE list 0 -1",
+    "SMEMBERS set",
+    "ZRANGE zset 0 -1 WITHSCORES",
+    "ZSCORE zset 7",
+    "GET replaced",
+    "TYPE deleted",
+];
+
+fn node_with_database() -> Single {
+    let node = Single::new(2);
+    let policy = Policy {
+        mode: Mode::Strong,
+        shards: Some(2),
+        created_by: Some(Creator::Redis),
+        ..Policy::default()
+    };
+    node.node.namespace_admin().create("redis", policy).unwrap();
+    node
+}
+
+/// Runs a command that must succeed, and returns its encoded reply.
+fn redis(node: &Single, line: &str) -> Bytes {
+    let args = line.split(' ').map(|word| Bytes::from(word.to_owned()));
+    let command = Command::parse(args.collect()).unwrap();
+    let namespace = node.node.namespace("redis").unwrap();
+    let shard = (node.node.strong_layout(&namespace).sharding).of_key(&command.args()[1]);
+    let program = pack(shard, [&command], Protocol::Resp2, Batch::Transaction);
+    let request = Request::Transact(Transaction::of(Operation::Run { program }));
+    let response = node.shards.lock().unwrap().call(&namespace, request);
+    match response {
+        Ok(Response::Verdict(verdict)) => match &verdict.results[..] {
+            [OpResult::Ran { output }] if !output[0].starts_with(b"-") => output[0].clone(),
+            other => panic!("{other:?}"),
+        },
+        other => panic!("{other:?}"),
+    }
+}
+
+fn words(count: usize, word: impl Fn(usize) -> String) -> String {
+    Vec::from_iter((0..count).map(word)).join(" ")
+}
+
+/// Takes a full and an incremental backup of all types, and returns the node in its final state.
+fn history(store: &Memory) -> Single {
+    let node = node_with_database();
+    let pairs = words(200, |number| format!("{number} {number}"));
+    for command in [
+        "HSET hash",
+        "RPUSH list",
+        "SADD set",
+        "ZADD zset",
+        "SADD replaced",
+        "SADD deleted",
+    ] {
+        redis(&node, &format!("{command} {pairs}"));
+    }
+    run(node.back_up(store)).unwrap();
+    for command in [
+        &format!("HSET hash large {}", "x".repeat(300)),
+        "PEXPIREAT hash 4000000000000",
+        "LPOP list 150",
+        "ZADD zset -inf 7",
+        "SET replaced text",
+        "DEL deleted",
+    ] {
+        redis(&node, command);
+    }
+    run(node.back_up(store)).unwrap();
+    node
+}
+
+fn assert_restores(store: &Memory, id: &BackupId, source: &Single) {
+    let copy = Single::new(2);
+    copy.verify(store, id).unwrap();
+    copy.restore(store, id).unwrap();
+    for read in READS {
+        assert!(redis(&copy, read) == redis(source, read), "{read}");
+    }
+}
+
+fn has_format(store: &Memory, id: &BackupId, format: u32) -> bool {
+    let manifest = &store.objects()[&format!("catalog/{id}.manifest")];
+    manifest[32..].starts_with(format!(" ringwood-backup {format}\n").as_bytes())
+}
+
+#[test]
+fn all_types_restore_from_a_new_backup_and_from_the_fixture_of_format_2() {
+    let current = Memory::default();
+    let source = history(&current);
+    for store in [&current, &fixture(2, &current)] {
+        let (plan, manifest) = run(catalog::find(store, None)).unwrap();
+        assert!(plan.base.is_some() && has_format(store, &plan.id, 2));
+        let database = manifest.namespaces.iter().find(|one| one.name == "redis");
+        assert_eq!(database.unwrap().keys, 5);
+        assert_eq!(database.unwrap().policy["created_by"], "redis");
+        assert_restores(store, &plan.id, &source);
+    }
+}
+
+#[test]
+fn large_collection_spans_pages_and_a_small_change_uploads_few_rows() {
+    let (source, store) = (node_with_database(), Memory::default());
+    let scrambled = |number: usize| format!("{:x}", number * 0x9e37_79b9);
+    let elements = words(2500, |number| scrambled(number + 1).repeat(50));
+    redis(&source, &format!("RPUSH list {elements}"));
+    let full = run(source.back_up(&store)).unwrap();
+    redis(&source, "LSET list 1234 changed");
+    let incremental = run(source.back_up(&store)).unwrap();
+    assert!(incremental.uploaded_bytes * 10 < full.uploaded_bytes);
+    assert_restores(&store, &incremental.id, &source);
+}
+
+#[test]
+fn backup_has_format_2_only_while_one_of_its_layers_has_a_collection() {
+    let (source, store) = (node_with_database(), Memory::default());
+    redis(&source, &format!("SET text {}", "x".repeat(1000)));
+    let back_up = || run(source.back_up(&store)).unwrap().id;
+    assert!(has_format(&store, &back_up(), 1));
+    redis(&source, "SADD set a");
+    assert!(has_format(&store, &back_up(), 2));
+    redis(&source, "DEL set");
+    assert!(has_format(&store, &back_up(), 2));
+}
