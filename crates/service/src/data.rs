@@ -19,6 +19,7 @@ pub use kv::{Kv, PendingRead, Read, WriteOptions};
 pub use results::{BatchResults, ItemResult, Lookup, Missing, ScanPage, Written};
 pub use sets::{SetKey, Sets};
 pub use strong::{
-    Committed, KeyState, LOCK_WAIT_MAX, LeaseState, LeaseTarget, Ran, ReadOptions, Requirement,
-    Strong, StrongBatch, StrongWrite, Watched,
+    CollectionPage, CollectionPart, Committed, ElementRange, KeyState, LOCK_WAIT_MAX, LeaseState,
+    LeaseTarget, Ran, ReadOptions, Requirement, Strong, StrongBatch, StrongWrite, Watched,
+    collection_type,
 };

@@ -1,10 +1,11 @@
 //! Backup and restore with real processes and `file://` targets.
 //!
-//! `restore` and `jobs` use one node, `bad_targets` adds damaged and unusable targets, and `cluster`
+//! `restore`, `jobs` and `collections` use one node, `bad_targets` adds damaged and unusable targets, and `cluster`
 //! uses five nodes. This file has their helpers.
 
 mod bad_targets;
 mod cluster;
+mod collections;
 mod jobs;
 mod restore;
 

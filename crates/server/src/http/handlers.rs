@@ -43,6 +43,8 @@ pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
         Action::SetChange => sets::change(call).await,
         // The namespace is missing or eventual, so these end with an error.
         Action::Txn
+        | Action::CollectionGet
+        | Action::CollectionPut
         | Action::Watch
         | Action::LeaseGrant
         | Action::LeaseGet

@@ -94,6 +94,13 @@ pub(crate) const RESOURCES: &[Resource] = &[
         methods: &[(Method::POST, Action::Txn)],
     },
     Resource {
+        paths: &["/v1/namespaces/{ns}/collections/{key}"],
+        methods: &[
+            (Method::GET, Action::CollectionGet),
+            (Method::PUT, Action::CollectionPut),
+        ],
+    },
+    Resource {
         paths: &["/v1/namespaces/{ns}/watch"],
         methods: &[(Method::GET, Action::Watch)],
     },

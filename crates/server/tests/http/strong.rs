@@ -1,6 +1,7 @@
 //! Strong namespaces over HTTP, and the helpers that their tests share.
 
 mod cluster;
+mod collections;
 mod keys;
 mod leases;
 mod transactions;

@@ -7,7 +7,9 @@
 //! `reads` has gets, scans and watches, `writes` has the writes of one key, batches and
 //! transactions, `leases` has leases and locks, and `programs` runs programs. `increments` explains a failed increment.
 
+mod collections;
 mod increments;
+mod kinds;
 mod leases;
 mod programs;
 mod reads;
@@ -16,7 +18,7 @@ mod writes;
 use std::sync::Arc;
 
 use ringwood_api::error::Code;
-use ringwood_node::{Namespace, NodeError, TTL_SECONDS_MAX, Ttl};
+use ringwood_node::{Namespace, Node, NodeError, TTL_SECONDS_MAX, Ttl};
 use ringwood_strong::client::{Layout, Request, Response};
 use ringwood_strong::model::Expiry;
 
@@ -24,6 +26,8 @@ use crate::admission::{Deadline, Waiters};
 use crate::backend::Backend;
 use crate::error::{Result, ServiceError};
 
+pub use collections::{CollectionPage, CollectionPart, ElementRange};
+pub use kinds::collection_type;
 pub use leases::{LOCK_WAIT_MAX, LeaseState, LeaseTarget};
 pub use programs::{Ran, Watched};
 pub use reads::{KeyState, ReadOptions};
@@ -83,6 +87,10 @@ impl<'a> Strong<'a> {
         Ok(seconds.map_or(Expiry::Never, |seconds| Expiry::After {
             millis: seconds.saturating_mul(1000),
         }))
+    }
+
+    pub(super) fn node(self) -> &'a Node {
+        &self.backend.node
     }
 
     fn layout(self) -> Layout {

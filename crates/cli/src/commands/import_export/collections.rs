@@ -16,6 +16,9 @@ use crate::client::{Client, ClientError};
 use crate::commands::retry::Retry;
 use crate::ui::output::printable;
 
+/// The maximum number of elements in an exported part. The server returns fewer if they are large.
+const PART_ELEMENTS: usize = 1000;
+
 /// Consecutive elements of one collection. The serialized form is a line of NDJSON.
 #[derive(Debug, Serialize)]
 pub(super) struct Part {
@@ -125,8 +128,9 @@ impl<'a> Parts<'a> {
         let Some(offset) = self.offset else {
             return Ok(None);
         };
-        let mut path = format!("{}&offset={offset}", path(self.client, self.key));
-        path.extend(self.snapshot.map(|cursor| format!("&snapshot={cursor}")));
+        let limit = PART_ELEMENTS.min(self.retry.run(|| self.client.limits())?.page_items);
+        let mut path = path(self.client, self.key) + &format!("&offset={offset}&limit={limit}");
+        path.extend(self.snapshot.map(|cursor| format!("&as_of={cursor}")));
         let reply: CollectionReply = match self.retry.run(|| self.client.get_json(&path)) {
             Err(error) if error.is(Code::KeyNotFound) && offset == 0 => return Ok(None),
             Err(error) if error.is(Code::KeyNotFound) || error.is(Code::WrongType) => {

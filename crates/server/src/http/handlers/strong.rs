@@ -2,10 +2,11 @@
 //!
 //! The routes for keys, scans, batches and counters exist in both modes. Their bodies are the same,
 //! but their options and results differ, so strong namespaces have their own handlers: `keys` for
-//! one key and `ranges` for many. `txn`, `watch` and `leases` serve the routes that only strong
-//! namespaces have. `options` decodes the parameters that these modules share, and `records` encodes
+//! one key and `ranges` for many. `txn`, `watch`, `leases` and `collections` serve the routes that
+//! only strong namespaces have. `options` decodes the parameters that these modules share, and `records` encodes
 //! their results.
 
+mod collections;
 mod keys;
 mod leases;
 mod options;
@@ -44,6 +45,8 @@ pub(super) async fn dispatch(call: Call<'_>, namespace: Arc<Namespace>) -> Resul
         Action::Scan => Box::pin(ranges::scan(call, strong)).await,
         Action::Batch => Box::pin(ranges::batch(call, strong)).await,
         Action::Txn => Box::pin(txn::run(call, strong)).await,
+        Action::CollectionGet => Box::pin(collections::get(call, strong)).await,
+        Action::CollectionPut => Box::pin(collections::put(call, strong)).await,
         Action::Watch => Box::pin(watch::open(call, strong)).await,
         Action::LeaseGrant => Box::pin(leases::grant(call, strong)).await,
         Action::LeaseGet | Action::LeaseKeepAlive => Box::pin(leases::get(call, strong)).await,

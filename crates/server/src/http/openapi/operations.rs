@@ -177,6 +177,13 @@ const fn native(action: Action) -> Operation {
         Action::LeaseRevoke => op("End a lease and delete its keys", Json("RevokeReply"))
             .headers(IDEMPOTENT)
             .reply_headers(STRONG_WRITE_REPLY),
+        Action::CollectionGet => op("Read a part of a collection", Json("CollectionReply"))
+            .query(&["key64", "offset", "limit", "encoding", "as_of"]),
+        Action::CollectionPut => op("Store a part of a collection", Json("WriteReply"))
+            .query(&["key64", "durability"])
+            .headers(IDEMPOTENT)
+            .body(Json("CollectionBody"))
+            .reply_headers(STRONG_WRITE_REPLY),
         Action::LockAcquire => op("Acquire a lock", Json("LockReply"))
             .query(&["key64", "encoding"])
             .body(Json("LockBody")),

@@ -65,6 +65,11 @@ fn query_parameter(name: &str) -> (Type, &'static str) {
         "read" => (String, "In a strong namespace: leader, follower or stale"),
         "max_stale_ms" => (Integer, "The greatest age of a stale read"),
         "min_revision" => (String, "The revision that a stale read must include"),
+        "offset" => (Integer, "The position of the first element, from 0"),
+        "as_of" => (
+            String,
+            "Read from the snapshot of the scan that returned this watch cursor",
+        ),
         "snapshot" => (
             Boolean,
             "In a strong namespace: read all pages from one snapshot",

@@ -20,6 +20,8 @@ pub(super) fn components() -> Components {
     schemas.add::<json::WriteReply>();
     schemas.add::<json::EntryReply>();
     schemas.add::<json::PageReply>();
+    schemas.add::<json::CollectionBody>();
+    schemas.add::<json::CollectionReply>();
     schemas.add::<json::BatchBody>();
     schemas.add::<json::BatchReply>();
     schemas.add::<json::CompatBatchBody>();

@@ -55,6 +55,8 @@ actions! {
     SetGet "set_get" Read;
     SetChange "set_change" Write;
     Txn "txn" Write;
+    CollectionGet "collection_get" Read;
+    CollectionPut "collection_put" Write;
     Watch "watch" WaitingRead;
     LeaseGrant "lease_grant" Write;
     LeaseGet "lease_get" Read;

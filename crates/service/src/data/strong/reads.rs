@@ -15,6 +15,7 @@ use ringwood_strong::client::{
 use ringwood_strong::model::{self, KeyRange, ReadMode, Record, Revision};
 
 use super::Strong;
+use super::kinds::require_value;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 
@@ -79,7 +80,7 @@ impl Strong<'_> {
     /// Reads a key.
     ///
     /// # Errors
-    /// Fails if the key is invalid, or no suitable replica responds before the deadline.
+    /// Fails if the key is invalid or is a collection, or no suitable replica responds before the deadline.
     pub async fn get(
         self,
         context: &RequestContext<'_>,
@@ -92,12 +93,15 @@ impl Strong<'_> {
             mode,
         };
         match self.call(request, &context.deadline).await? {
-            Response::Record { record, revision } => Ok(KeyState {
-                key,
-                record,
-                revision,
-                is_stale: matches!(mode, ReadMode::Stale { .. }),
-            }),
+            Response::Record { record, revision } => {
+                require_value(record.as_ref())?;
+                Ok(KeyState {
+                    key,
+                    record,
+                    revision,
+                    is_stale: matches!(mode, ReadMode::Stale { .. }),
+                })
+            }
             _ => Err(ServiceError::unexpected_reply()),
         }
     }

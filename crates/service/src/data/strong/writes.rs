@@ -13,6 +13,7 @@ use ringwood_strong::model::{
 
 use super::Strong;
 use super::increments::incremented_keys;
+use super::kinds::require_value;
 use crate::admission::Admission;
 use crate::context::RequestContext;
 use crate::data::WriteOptions;
@@ -218,6 +219,9 @@ impl Strong<'_> {
             match executed.next() {
                 None => Err(ServiceError::unexpected_write_reply()),
                 Some(OpResult::Failed { error }) => Err(item_error(error)),
+                Some(OpResult::Got { record }) => {
+                    require_value(record.as_ref()).map(|()| OpResult::Got { record })
+                }
                 Some(result) => Ok(result),
             }
         });

@@ -4,7 +4,7 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use ringwood_api::json::{Encoding, EntryReply, KeyText, WriteReply, WriteStatus};
 use ringwood_env::UnixMillis;
 use ringwood_lsm::Slice;
-use ringwood_service::data::{Committed, KeyState};
+use ringwood_service::data::{Committed, KeyState, collection_type};
 use ringwood_strong::model::{OpResult, Record, Revision};
 
 use crate::http::response::headers::REPLICAS;
@@ -17,7 +17,7 @@ const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 const QUORUM: &str = "quorum";
 const ONE: &str = "one";
 
-/// Describes a key with its record.
+/// Describes a key with its record. A collection has its type instead of a value.
 pub(super) fn entry(
     key: &[u8],
     record: Record,
@@ -25,15 +25,18 @@ pub(super) fn entry(
     now: UnixMillis,
 ) -> EntryReply<LazyText> {
     let mut reply = metadata(key, &record);
-    reply.content_type = record.content_type;
     entries::set_expiry(&mut reply, record.expires_at, now);
-    entries::set_bytes(&mut reply, Slice::from_owner(record.value), encoding);
+    if reply.collection.is_none() {
+        reply.content_type = record.content_type;
+        entries::set_bytes(&mut reply, Slice::from_owner(record.value), encoding);
+    }
     reply
 }
 
-/// Describes a key with its revisions and its lease.
+/// Describes a key with its type, its revisions and its lease.
 pub(super) fn metadata(key: &[u8], record: &Record) -> EntryReply<LazyText> {
     EntryReply {
+        collection: collection_type(record),
         revision: text(record.revision),
         create_revision: text(record.created),
         lease: record.lease.map(|lease| lease.to_string()),

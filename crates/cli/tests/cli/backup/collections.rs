@@ -1,0 +1,104 @@
+//! Collections pass through import, export, backup, rescue and restore unchanged.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use super::Site;
+use crate::support::Server;
+
+const EXPIRES_AT: u64 = 4_000_000_000_000;
+/// More elements than one part of an export has, and more bytes than one request of a restore.
+const LIST_LEN: usize = 2500;
+
+/// Imports a value, a large list, and a small collection of each other type into the namespace `s`.
+fn fill(site: &Site, node: &Server) {
+    let jobs = (0..LIST_LEN).map(|number| json!({"value": format!("{number:0600}")}));
+    let scores = json!([{"value": "a", "score": "-inf"}, {"value": "b", "score": "0.1"}]);
+    let fields = json!([{"field": "name", "value": "Ada"}]);
+    let items = [
+        json!({"key": "jobs", "type": "list", "elements": Value::from_iter(jobs)}),
+        json!({"key": "plain", "value": "text"}),
+        json!({"key": "scores", "type": "zset", "elements": scores}),
+        json!({"key64": "_w", "type": "set", "elements": [{"value": ""}]}),
+        json!({"key": "user", "type": "hash", "elements": fields, "expires_at": EXPIRES_AT}),
+    ];
+    site.run(node, "namespace create s --mode strong --shards 2");
+    import(site, node, "s", &json!(items).to_string());
+}
+
+fn import(site: &Site, node: &Server, namespace: &str, items: &str) {
+    let path = site.path("items.ndjson");
+    fs::write(&path, items).unwrap();
+    let path = path.display();
+    site.run(
+        node,
+        &format!("-n {namespace} import ndjson {path} --encoding utf8"),
+    );
+}
+
+fn export(site: &Site, node: &Server, namespace: &str) -> String {
+    site.run(node, &format!("-n {namespace} export ndjson")).out
+}
+
+#[test]
+fn export_has_every_element_or_lists_the_collection_as_skipped() {
+    let site = Site::new();
+    let node = site.node("data");
+    fill(&site, &node);
+    let exported = export(&site, &node, "s");
+    let lines = exported
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap());
+    let lines: Vec<Value> = lines.collect();
+    let of_key = |key: &'static str| lines.iter().filter(move |line| line["key"] == key);
+    let lens: Vec<_> = of_key("jobs")
+        .map(|line| line["elements"].as_array().unwrap().len())
+        .collect();
+    assert!(lens.len() > 1 && lens.iter().sum::<usize>() == LIST_LEN);
+    assert_eq!(
+        of_key("scores").next().unwrap()["elements"][0]["score"],
+        "-inf"
+    );
+    assert_eq!(of_key("user").next().unwrap()["expires_at"], EXPIRES_AT);
+
+    site.run(&node, "namespace create copy --mode strong");
+    for _ in 0..2 {
+        import(&site, &node, "copy", &exported);
+        assert!(export(&site, &node, "copy") == exported);
+    }
+
+    let tree = format!("-n s export tree {}", site.path("tree").display());
+    for command in ["-n s export csv", &tree] {
+        site.fails(&node, command, 6, "skipped jobs: is a list");
+    }
+    let eventual = format!("import ndjson {}", site.path("items.ndjson").display());
+    site.fails(&node, &eventual, 6, "skipped user");
+}
+
+#[test]
+fn incremental_backup_and_rescue_restore_every_element() {
+    let site = Site::new();
+    let mut node = site.node("data");
+    fill(&site, &node);
+    let full = site.json(&node, "backup create URL");
+    let last = json!({"key": "jobs", "type": "list", "offset": LIST_LEN - 1, "elements": [{"value": "z"}]});
+    import(&site, &node, "s", &last.to_string());
+    site.run(&node, "-n s delete scores");
+    let incremental = site.json(&node, "backup create URL");
+    let uploaded = |job: &Value| job["uploaded_bytes"].as_u64().unwrap();
+    assert!(uploaded(&incremental) < uploaded(&full), "{incremental}");
+    site.run(&node, "backup verify URL");
+    let expected = export(&site, &node, "s");
+
+    let target = site.node("target-node");
+    site.run(&target, "restore URL");
+    assert!(export(&site, &target, "s") == expected);
+
+    node.kill();
+    let url = format!("file://{}", site.path("rescued").display());
+    let data = site.path("data");
+    site.run(&target, &format!("backup rescue {url} {}", data.display()));
+    site.run(&target, &format!("restore {url} -n s --as rescued"));
+    assert!(export(&site, &target, "rescued") == expected);
+}

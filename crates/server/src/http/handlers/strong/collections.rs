@@ -1,0 +1,111 @@
+//! Handlers that read and write the elements of a collection in parts, for exports and imports.
+
+use bytes::Bytes;
+use ringwood_api::error::Code;
+use ringwood_api::json::{self as api, CollectionBody, CollectionReply, CollectionType, Encoding};
+use ringwood_node::Scan;
+use ringwood_redis::collection::Element;
+use ringwood_service::ServiceError;
+use ringwood_service::data::{CollectionPart, ElementRange, Strong};
+
+use super::{options, records};
+use crate::http::handlers::call::Call;
+use crate::http::handlers::kv;
+use crate::http::request::json::{decode_value, parse};
+use crate::http::request::params;
+use crate::http::response::problem::{Problem, Result};
+use crate::http::response::{FullResponse, json};
+
+pub(super) async fn get(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+    let key = Bytes::copy_from_slice(&call.key()?);
+    let offset = call.query.take_number("offset", 0, u64::MAX)?.unwrap_or(0);
+    let mut size = Scan {
+        limit: call.page_limit()?,
+        ..Scan::default()
+    };
+    let encoding = params::encoding(&mut call.query)?;
+    let snapshot = call.query.take("as_of")?.as_deref().map(str::parse);
+    let snapshot = snapshot.transpose().map_err(ServiceError::from)?;
+    call.query.finish()?;
+    let reservation = kv::reserve_page(call.app, &mut size);
+    let range = ElementRange {
+        offset,
+        limit: size.limit,
+        len_max: size.len_max.unwrap_or(usize::MAX),
+    };
+    let page = strong.elements(&call.context, key, range, snapshot).await?;
+    let page = page.ok_or_else(Problem::no_value)?;
+    let CollectionPart { kind, elements, .. } = &page.part;
+    let elements = elements.iter().map(|one| encode(*kind, one, encoding));
+    let mut response = json::ok(&CollectionReply {
+        kind: *kind,
+        revision: page.revision.to_string(),
+        length: page.length,
+        offset,
+        elements: elements.collect::<Result<_>>()?,
+        encoding,
+        expires_at: page.part.expires_at,
+    });
+    if let Some(reservation) = reservation {
+        response.body_mut().hold(reservation);
+    }
+    Ok(response)
+}
+
+pub(super) async fn put(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+    let key = Bytes::copy_from_slice(&call.key()?);
+    let write = options::write(&mut call)?;
+    call.query.finish()?;
+    // `received` keeps its memory reservation until the write is done.
+    let received = call.read_json().await?;
+    let body: CollectionBody = parse(&received.bytes)?;
+    let elements = body.elements.into_iter();
+    let elements = elements.map(|one| decode(body.kind, one, body.encoding));
+    let part = CollectionPart {
+        kind: body.kind,
+        offset: body.offset,
+        elements: elements.collect::<Result<_>>()?,
+        expires_at: body.expires_at,
+    };
+    let done = (strong.put_elements(&call.context, key.clone(), part, write)).await?;
+    let reply = records::written(&key, &done.result, done.revision);
+    Ok(records::with_write_headers(json::ok(&reply), &done))
+}
+
+fn encode(kind: CollectionType, element: &Element, encoding: Encoding) -> Result<api::Element> {
+    let text = |bytes: &Bytes| -> Result<String> {
+        kv::check_encoding(bytes, encoding)?;
+        Ok(match encoding {
+            Encoding::Base64 => base64_simd::STANDARD.encode_to_string(bytes),
+            Encoding::Utf8 => String::from_utf8_lossy(bytes).into_owned(),
+        })
+    };
+    let (field, value) = match kind {
+        CollectionType::Hash => (Some(text(&element.member)?), text(&element.value)?),
+        _ => (None, text(&element.member)?),
+    };
+    Ok(api::Element {
+        field,
+        value,
+        score: (kind == CollectionType::Zset).then(|| format!("{:?}", element.score)),
+    })
+}
+
+fn decode(kind: CollectionType, element: api::Element, encoding: Encoding) -> Result<Element> {
+    let value = decode_value(element.value, encoding)?;
+    let invalid = |detail| Problem::new(Code::ParameterInvalid, detail);
+    match (kind, element.field, element.score) {
+        (CollectionType::Hash, Some(field), None) => {
+            Ok(Element::field(decode_value(field, encoding)?, value))
+        }
+        (CollectionType::Set | CollectionType::List, None, None) => Ok(Element::new(value)),
+        (CollectionType::Zset, None, Some(score)) => match score.parse::<f64>() {
+            Ok(score) if !score.is_nan() => Ok(Element::scored(value, score)),
+            _ => Err(invalid("`score` must be a number in quotes, inf or -inf")),
+        },
+        _ => Err(invalid(
+            "an element needs `field` in a hash and `score` in a zset, and cannot have them in \
+             another type",
+        )),
+    }
+}

@@ -1,0 +1,171 @@
+//! The hashes, sets, lists and sorted sets of a strong namespace, for protocols other than Redis.
+//!
+//! The elements of a collection are read and written in parts, which is how exports and imports move it.
+
+use bytes::Bytes;
+use ringwood_api::error::Code;
+use ringwood_api::json::CollectionType;
+use ringwood_env::UnixMillis;
+use ringwood_node::NodeError;
+use ringwood_redis::collection::Element;
+use ringwood_redis::remote::{Part, PartRange, Request as Remote};
+use ringwood_strong::client::{Request, Response, WatchCursor};
+use ringwood_strong::model::{OpResult, Operation, PinnedRead, Revision, Transaction};
+
+use super::kinds::{collection_type, shape_of};
+use super::{Committed, Strong, StrongWrite};
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+
+/// The elements to read from a collection.
+#[derive(Clone, Copy, Debug)]
+pub struct ElementRange {
+    /// The position of the first element.
+    pub offset: u64,
+    /// The maximum number of elements.
+    pub limit: usize,
+    /// The maximum size of the elements in bytes. The first one may exceed it.
+    pub len_max: usize,
+}
+
+/// Consecutive elements of a collection.
+#[derive(Clone, Debug)]
+pub struct CollectionPart {
+    /// The type of the collection.
+    pub kind: CollectionType,
+    /// The position of the first element.
+    pub offset: u64,
+    /// The elements.
+    pub elements: Vec<Element>,
+    /// The time at which the collection expires.
+    pub expires_at: Option<UnixMillis>,
+}
+
+/// The result of reading elements.
+#[derive(Clone, Debug)]
+pub struct CollectionPage {
+    /// The elements.
+    pub part: CollectionPart,
+    /// The number of elements in the whole collection.
+    pub length: u64,
+    /// The revision of the collection's latest change.
+    pub revision: Revision,
+}
+
+impl Strong<'_> {
+    /// Reads some elements of a collection, or returns `None` if the key does not exist. `snapshot`
+    /// is the watch cursor of a scan with a snapshot, from which the elements then come.
+    ///
+    /// # Errors
+    /// `WRONG_TYPE`, `SNAPSHOT_EXPIRED`, an invalid limit, or the error of an unavailable shard.
+    pub async fn elements(
+        self,
+        context: &RequestContext<'_>,
+        key: Bytes,
+        range: ElementRange,
+        snapshot: Option<WatchCursor>,
+    ) -> Result<Option<CollectionPage>> {
+        let (limit, limit_max) = (range.limit, self.backend.node.page_entries_max());
+        if !(1..=limit_max).contains(&limit) {
+            return Err(NodeError::InvalidLimit { limit, limit_max }.into());
+        }
+        let range = PartRange {
+            offset: range.offset,
+            limit: limit as u64,
+            len_max: range.len_max.min(self.backend.node.page_len_max()) as u64,
+        };
+        let shard = self.sharding().of_key(&key);
+        let get = Operation::Get { key: key.clone() };
+        let transaction = Transaction {
+            then: vec![get, Remote::ReadPart { key, range }.on(shard)],
+            ..Transaction::default()
+        };
+        let request = match snapshot {
+            None => Request::Transact(transaction),
+            Some(cut) => {
+                let read = PinnedRead::Transact { transaction };
+                Request::Pinned { cut, shard, read }
+            }
+        };
+        match self.call(request, &context.deadline).await? {
+            Response::Verdict(verdict) => page_of(&verdict.results),
+            _ => Err(ServiceError::unexpected_reply()),
+        }
+    }
+
+    /// Replaces `key` with `part`, or adds the part to the collection if its offset is not 0.
+    /// Repeating the call has no further effect.
+    ///
+    /// # Errors
+    /// `PRECONDITION_FAILED` if the earlier parts are missing, or the errors of
+    /// [`Strong::transact`].
+    pub async fn put_elements(
+        self,
+        context: &RequestContext<'_>,
+        key: Bytes,
+        part: CollectionPart,
+        write: StrongWrite,
+    ) -> Result<Committed<OpResult>> {
+        let CollectionPart {
+            kind,
+            offset,
+            elements,
+            expires_at,
+        } = part;
+        if elements.is_empty() {
+            let detail = "a part needs at least one element; delete the key to remove them all";
+            return Err(ServiceError::new(Code::ParameterInvalid, detail));
+        }
+        let part = Part {
+            kind: shape_of(kind).kind(),
+            offset,
+            elements,
+            expires_at,
+        };
+        let shard = self.sharding().of_key(&key);
+        let operation = Remote::WritePart { key, part }.on(shard);
+        let done = self.write(context, operation, &[], write).await?;
+        let is_stored = match &done.result {
+            OpResult::Ran { output } => Remote::output::<bool>(output),
+            _ => None,
+        };
+        if !is_stored.ok_or_else(ServiceError::unexpected_write_reply)? {
+            let detail = format!(
+                "the key is not a {kind} with at least {offset} elements; store the earlier parts \
+                 first"
+            );
+            return Err(ServiceError::new(Code::PreconditionFailed, detail));
+        }
+        let revision = done.revision;
+        Ok(done.with(OpResult::Stored {
+            revision,
+            expires_at,
+        }))
+    }
+}
+
+/// Combines the results of a get and of a read of elements.
+fn page_of(results: &[OpResult]) -> Result<Option<CollectionPage>> {
+    let [OpResult::Got { record }, OpResult::Ran { output }] = results else {
+        return Err(ServiceError::unexpected_reply());
+    };
+    let Some(record) = record else {
+        return Ok(None);
+    };
+    let Some(kind) = collection_type(record) else {
+        let detail = "the key holds a value, not a collection; read it as a key";
+        return Err(ServiceError::new(Code::WrongType, detail));
+    };
+    let read = Remote::output::<Option<(u64, Part)>>(output).flatten();
+    let (length, part) = read.ok_or_else(ServiceError::unexpected_reply)?;
+    Ok(Some(CollectionPage {
+        part: CollectionPart {
+            kind,
+            offset: part.offset,
+            elements: part.elements,
+            expires_at: part.expires_at,
+        },
+        length,
+        revision: record.revision,
+    }))
+}

@@ -1,0 +1,38 @@
+//! The types of the keys of a strong namespace, as clients see them.
+
+use ringwood_api::error::Code;
+use ringwood_api::json::CollectionType;
+use ringwood_redis::collection::Shape;
+use ringwood_strong::model::Record;
+
+use crate::error::{Result, ServiceError};
+
+/// Returns the type of a collection, or `None` for a plain value. The value of a collection's record
+/// is its stored head, which clients must not see.
+#[must_use]
+pub fn collection_type(record: &Record) -> Option<CollectionType> {
+    Shape::of(record.kind()).map(|shape| match shape {
+        Shape::Hash => CollectionType::Hash,
+        Shape::Set => CollectionType::Set,
+        Shape::List => CollectionType::List,
+        Shape::SortedSet => CollectionType::Zset,
+    })
+}
+
+pub(super) const fn shape_of(kind: CollectionType) -> Shape {
+    match kind {
+        CollectionType::Hash => Shape::Hash,
+        CollectionType::Set => Shape::Set,
+        CollectionType::List => Shape::List,
+        CollectionType::Zset => Shape::SortedSet,
+    }
+}
+
+/// Fails with `WRONG_TYPE` if a read of a value has found a collection.
+pub(super) fn require_value(record: Option<&Record>) -> Result<()> {
+    let Some(kind) = record.and_then(collection_type) else {
+        return Ok(());
+    };
+    let detail = format!("the key holds a {kind}, not a value; read it with a Redis client");
+    Err(ServiceError::new(Code::WrongType, detail))
+}
