@@ -22,6 +22,7 @@ mod kv;
 mod lease;
 mod namespace;
 mod node;
+mod ring;
 mod strict_json;
 mod txn;
 mod watch;
@@ -52,6 +53,7 @@ pub use node::{
     CheckpointBody, CheckpointReply, CheckpointState, Damage, LimitsReply, NodeReply, NodeState,
     TornTail, VerifyReply,
 };
+pub use ring::{RingNamespace, RingNode, RingReply};
 pub use strict_json::{Object, object, objects};
 pub use txn::{
     Comparison, TxnBody, TxnCondition, TxnOp, TxnOperation, TxnReply, TxnResult, TxnStatus,

@@ -1,1 +1,65 @@
-//! The Rust client of Ringwood.
+//! The Rust client of Ringwood, a distributed key-value store.
+//!
+//! ```no_run
+//! # async fn example() -> ringwood_client::Result<()> {
+//! let client = ringwood_client::Client::connect("localhost:7400").await?;
+//! let kv = client.default_namespace();
+//! kv.put("greeting", "hello").await?;
+//! let entry = kv.get("greeting").await?;
+//! assert_eq!(entry.unwrap().value, "hello");
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! A [`Client`] holds the connections, and a [`Namespace`] starts the operations on data. Most
+//! operations return a [`request`] whose options you can set before you await it. The client is
+//! async on Tokio, and [`blocking`] makes every operation available to other code.
+//!
+//! # Routing
+//!
+//! The client discovers the cluster from one address, and sends each request straight to a node that
+//! stores its key. If it cannot reach the nodes, it keeps using the addresses that it was given,
+//! which may be load balancers. See [`Routing`].
+//!
+//! # Retries
+//!
+//! All attempts of an operation share one timeout. The client retries a read after any transient
+//! error, and also sends a slow read to a second node. It repeats a write only in these cases:
+//!
+//! - The write certainly had no effect, for example because no connection could be opened.
+//! - The namespace is strong, and so recognizes the write by its automatic idempotency key.
+//! - You have declared the write [idempotent](request::Put::idempotent).
+//!
+//! Otherwise the write fails, and [`Error::outcome`] is [`Outcome::Unknown`].
+//!
+//! # Compatibility
+//!
+//! The client works with servers of release 0.6.0 and later, and ignores fields that it does not
+//! know. Discovery needs release 0.7.0. The API exposes types of `bytes` 1, `serde` 1 and the
+//! `Stream` trait of `futures` 0.3.
+
+pub mod admin;
+pub mod blocking;
+mod cache;
+mod client;
+mod config;
+mod error;
+mod executor;
+mod model;
+mod namespace;
+pub mod request;
+mod routing;
+mod scope;
+mod time;
+mod transport;
+
+pub use bytes::Bytes;
+// `Code` is non-exhaustive, and `Outcome` is complete by its definition.
+pub use ringwood_api::error::{Code, Outcome};
+
+pub use client::{Client, ClientBuilder};
+pub use config::Routing;
+pub use error::{Error, ErrorKind, Result};
+pub use model::{CausalContext, Consistency, Entry, LeaseId, Siblings, Written};
+pub use namespace::Namespace;
+pub use request::Method;

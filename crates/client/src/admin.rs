@@ -1,0 +1,233 @@
+//! Descriptions of namespaces and of the cluster.
+//!
+//! States and modes are text, because newer servers add values. A field that an older server does
+//! not report has its default value.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use crate::model::Consistency;
+use crate::time::whole_seconds;
+
+/// The policy of a new namespace, or a change to the policy of an existing one. A field that is not
+/// set has the server's default, or keeps its value.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[must_use]
+pub struct PolicySpec(pub(crate) Map<String, Value>);
+
+impl PolicySpec {
+    /// Sets no field. A new namespace is then eventual, and the last write wins.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Describes a new strong namespace.
+    pub fn strong() -> Self {
+        Self::new().with("mode", "strong")
+    }
+
+    /// Describes a new eventual namespace that keeps concurrent writes as siblings.
+    pub fn siblings() -> Self {
+        Self::new().conflicts("siblings")
+    }
+
+    /// Sets how a new eventual namespace resolves concurrent writes: `lww`, `siblings`,
+    /// `pn-counter`, `g-counter`, `or-set` or `g-set`.
+    pub fn conflicts(self, policy: &str) -> Self {
+        self.with("conflicts", policy)
+    }
+
+    /// Sets the number of shards of a new strong namespace: a power of two, and 1 by default.
+    pub fn shards(self, shards: u32) -> Self {
+        self.with("shards", shards)
+    }
+
+    /// Sets the part of a key that a new namespace hashes: `whole-key`, `braces` or `before:/`.
+    pub fn routing(self, routing: &str) -> Self {
+        self.with("routing", routing)
+    }
+
+    /// Sets how long a strong namespace keeps its changes for watches.
+    pub fn history(self, history: Duration) -> Self {
+        self.with("history_seconds", whole_seconds(history))
+    }
+
+    /// Sets the time to live of values that are written without one. `None` means no expiry.
+    pub fn default_ttl(self, ttl: Option<Duration>) -> Self {
+        self.with("default_ttl", ttl.map(whole_seconds))
+    }
+
+    /// Sets the level of reads that name none. `None` means a quorum.
+    pub fn read_consistency(self, level: Option<Consistency>) -> Self {
+        self.with("read_consistency", level.map(Consistency::as_str))
+    }
+
+    /// Sets the level of writes that name none. `None` means a quorum.
+    pub fn write_consistency(self, level: Option<Consistency>) -> Self {
+        self.with("write_consistency", level.map(Consistency::as_str))
+    }
+
+    /// Sets whether hints count towards write quorums.
+    pub fn sloppy(self, sloppy: bool) -> Self {
+        self.with("sloppy", sloppy)
+    }
+
+    /// Sets whether a sole replica acknowledges writes before it has synced them.
+    pub fn buffered(self, buffered: bool) -> Self {
+        self.with("durability", if buffered { "buffered" } else { "synced" })
+    }
+
+    /// Sets the largest value, in bytes. `None` means the limit of the node.
+    pub fn value_len_max(self, bytes: Option<u64>) -> Self {
+        self.with("value_len_max", bytes)
+    }
+
+    /// Sets the rate limit. `None` removes it.
+    pub fn requests_per_second(self, rate: Option<u64>) -> Self {
+        self.with("requests_per_second", rate)
+    }
+
+    /// Sets the storage quota, in bytes. `None` removes it.
+    pub fn bytes_max(self, bytes: Option<u64>) -> Self {
+        self.with("bytes_max", bytes)
+    }
+
+    fn with(mut self, field: &str, value: impl Into<Value>) -> Self {
+        self.0.insert(field.to_owned(), value.into());
+        self
+    }
+}
+
+/// A namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct NamespaceInfo {
+    /// The name.
+    pub name: String,
+    /// The policy.
+    pub policy: Policy,
+}
+
+/// The policy of a namespace. [`PolicySpec`] describes the values.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Policy {
+    /// `eventual` or `strong`.
+    pub mode: String,
+    /// The number of shards of a strong namespace.
+    pub shards: Option<u32>,
+    /// How long a strong namespace keeps its changes for watches, in seconds.
+    pub history_seconds: Option<u64>,
+    /// The replication factor.
+    pub replicas: u8,
+    /// How concurrent writes are resolved.
+    pub conflicts: String,
+    /// The part of a key that is hashed.
+    pub routing: String,
+    /// The default time to live, in seconds.
+    #[serde(rename = "default_ttl")]
+    pub default_ttl_seconds: Option<u64>,
+    /// `synced` or `buffered`.
+    pub durability: String,
+    /// The default level of reads.
+    pub read_consistency: Option<String>,
+    /// The default level of writes.
+    pub write_consistency: Option<String>,
+    /// Whether hints count towards write quorums.
+    pub sloppy: bool,
+    /// The largest value, in bytes.
+    pub value_len_max: Option<u64>,
+    /// The rate limit.
+    pub requests_per_second: Option<u64>,
+    /// The storage quota, in bytes.
+    pub bytes_max: Option<u64>,
+}
+
+/// A summary of the cluster, as one node sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ClusterStatus {
+    /// The cluster id. A standalone node has none.
+    #[serde(rename = "cluster")]
+    pub id: Option<String>,
+    /// The epoch of the latest change to the topology.
+    pub epoch: u64,
+    /// The number of nodes in each state, such as `healthy` or `down`.
+    pub nodes: BTreeMap<String, usize>,
+    /// The leader of the metadata group, if the node knows one.
+    pub leader: Option<String>,
+    /// The replication factor.
+    pub replicas: u8,
+    /// The number of partitions.
+    pub partitions: usize,
+    /// The partitions that have too few in-sync replicas on reachable nodes.
+    pub partitions_under_replicated: usize,
+    /// The partitions that lack a quorum.
+    pub partitions_unavailable: usize,
+    /// The partitions that are moving or waiting to move.
+    pub moves: usize,
+    /// Whether an automatic rebalance is due.
+    pub rebalance_pending: bool,
+    /// The hints that wait for delivery.
+    pub hints_waiting: u64,
+    /// The shards of all strong namespaces.
+    pub shards: ShardCounts,
+}
+
+/// The numbers of shards in a [`ClusterStatus`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ShardCounts {
+    /// All shards.
+    pub count: usize,
+    /// The shards without a leader.
+    pub leaderless: usize,
+    /// The shards that are changing their voters.
+    pub moving: usize,
+}
+
+/// A member of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeInfo {
+    /// The name.
+    pub name: String,
+    /// The id.
+    pub id: String,
+    /// `healthy`, `suspicious`, `down`, `permanently_failed` or `removed`.
+    pub state: String,
+    /// A problem that the node reports about itself, such as a full disk.
+    #[serde(rename = "trouble")]
+    pub problem: Option<String>,
+    /// Whether the node is being decommissioned or removed.
+    pub leaving: bool,
+    /// The failure domain. It is empty if the node has none.
+    pub zone: String,
+    /// `data`, or `coordinator` for a node that stores no data.
+    pub role: String,
+    /// The number of partitions of which the node is a replica.
+    pub partitions: usize,
+    /// The address that the node advertises to clients.
+    pub client_address: String,
+}
+
+/// The limits that a node applies to requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Limits {
+    /// The most items in a page.
+    pub page_items: usize,
+    /// The most items in a batch.
+    pub batch_items: usize,
+    /// The largest body of a batch, in bytes.
+    pub batch_len: usize,
+    /// The largest value, in bytes.
+    pub value_len: usize,
+}

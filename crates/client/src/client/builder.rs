@@ -1,0 +1,161 @@
+//! [`ClientBuilder`]: the settings of a client, with their defaults.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper::header::HeaderValue;
+
+use super::Client;
+use crate::cache::Cache;
+use crate::config::{Config, Routing};
+use crate::error::{Error, ErrorKind, Result};
+use crate::executor::Executor;
+use crate::scope::{DEFAULT_NAMESPACE, Scope};
+use crate::transport::Address;
+
+/// Above the server's default of 10 seconds, so that a failed request leaves time for a retry.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Configures a [`Client`]. See [`Client::builder`].
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct ClientBuilder {
+    /// The addresses, or the first invalid setting.
+    addresses: Result<Vec<Address>>,
+    config: Config,
+    timeout: Duration,
+}
+
+impl ClientBuilder {
+    pub(super) fn new(addresses: impl Iterator<Item = Result<Address>>) -> Self {
+        Self {
+            addresses: addresses.collect(),
+            config: Config::default(),
+            timeout: DEFAULT_TIMEOUT,
+        }
+    }
+
+    /// Sets the bearer token. Surrounding white space, as from a file, is ignored.
+    pub fn token(mut self, token: impl AsRef<str>) -> Self {
+        let token = token.as_ref().trim();
+        let is_valid = !token.is_empty() && token.is_ascii();
+        match HeaderValue::try_from(format!("Bearer {token}")) {
+            Ok(mut header) if is_valid => {
+                header.set_sensitive(true);
+                self.config.authorization = Some(header);
+            }
+            _ => self.addresses = Err(invalid("the token must be one line of printable ASCII")),
+        }
+        self
+    }
+
+    /// Sets how the client chooses nodes. The default is [`Routing::Ring`].
+    pub fn routing(mut self, routing: Routing) -> Self {
+        self.config.routing = routing;
+        self
+    }
+
+    /// Prefers the replicas in this zone. By default, the client has no preference.
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.config.zone = Some(zone.into());
+        self
+    }
+
+    /// Sets the time for an operation with all its attempts. The server learns the remaining time,
+    /// and stops working when it has passed. The default is 15 seconds.
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
+        self
+    }
+
+    /// Sets the time for one attempt. By default, only the timeout of the operation limits it.
+    pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
+        self.config.attempt_timeout = timeout;
+        self
+    }
+
+    /// Sets the time for resolving a name and opening a connection. The default is 2 seconds.
+    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
+        self.config.connect_timeout = timeout;
+        self
+    }
+
+    /// Sets the time after which an unanswered read is also sent to another node. The default is
+    /// 500 ms, and a quarter of the timeout at most. [`Duration::MAX`] turns hedging off.
+    pub fn hedge_after(mut self, delay: Duration) -> Self {
+        self.config.hedge_after = delay;
+        self
+    }
+
+    /// Sets whether the client retries transient errors, which it does by default.
+    ///
+    /// Without retries, it only fails over from a node that is down and tries each node once. It
+    /// then hedges no read, and repeats no write whose outcome is unknown.
+    pub fn retry(mut self, retry: bool) -> Self {
+        self.config.retries = retry;
+        self
+    }
+
+    /// Sets whether writes get automatic idempotency keys, which they do by default.
+    ///
+    /// A key lets the client repeat a write to a strong namespace after an unknown outcome. The
+    /// shard stores each key for ten minutes.
+    pub fn idempotency_keys(mut self, automatic: bool) -> Self {
+        self.config.idempotency_keys = automatic;
+        self
+    }
+
+    /// Sets the most requests in flight to one address, each on its own connection. Further
+    /// requests wait. Open watches and waits for locks do not count. The default is 256.
+    pub fn connections_per_node(mut self, connections: usize) -> Self {
+        self.config.connections_per_node = connections;
+        self
+    }
+
+    /// Sets the size of the cache, in bytes. Only [`Get::cached`](crate::request::Get::cached) uses
+    /// it. The default is 0, which means no cache.
+    pub fn cache_bytes(mut self, bytes: u64) -> Self {
+        self.config.cache_bytes = bytes;
+        self
+    }
+
+    /// Creates the client without any I/O. It discovers the cluster after its first response.
+    ///
+    /// # Errors
+    /// [`ErrorKind::InvalidConfig`] if an address or the token is invalid, or there is no address.
+    pub fn build(self) -> Result<Client> {
+        let addresses = self.addresses?;
+        if addresses.is_empty() {
+            return Err(invalid("a client needs at least one address"));
+        }
+        let cache_bytes = self.config.cache_bytes;
+        let scope = Scope {
+            executor: Executor::new(addresses, self.config),
+            cache: (cache_bytes > 0).then(|| Arc::new(Cache::new(cache_bytes))),
+            namespace: DEFAULT_NAMESPACE.into(),
+            timeout: self.timeout,
+            consistency: None,
+            sloppy: None,
+        };
+        let limits = Arc::default();
+        Ok(Client { scope, limits })
+    }
+
+    /// Creates the client, checks that a server accepts it, and discovers the cluster. It tries
+    /// each address once.
+    ///
+    /// # Errors
+    /// The errors of [`ClientBuilder::build`], `UNAUTHORIZED`, or the error of the last address.
+    pub async fn connect(self) -> Result<Client> {
+        let client = self.build()?;
+        let Scope {
+            executor, timeout, ..
+        } = &client.scope;
+        executor.fetch_ring(*timeout).await?;
+        Ok(client)
+    }
+}
+
+fn invalid(detail: &str) -> Error {
+    Error::of_kind(ErrorKind::InvalidConfig, detail)
+}

@@ -1,0 +1,60 @@
+//! The settings of a client. [`ClientBuilder`](crate::ClientBuilder) documents each of them.
+
+use std::time::Duration;
+
+use hyper::header::HeaderValue;
+
+/// How a client chooses the node for a request.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Routing {
+    /// Discovers the nodes, and sends each request to a replica of its key or to the preferred
+    /// leader of its shard. The configured addresses serve whenever no node is directly reachable.
+    #[default]
+    Ring,
+    /// Discovers the nodes, and balances requests over all of them regardless of the key.
+    AnyNode,
+    /// Balances requests over the configured addresses, and never connects to another address.
+    Configured,
+    /// Uses one configured address until it fails, and then the next one. The client runs no
+    /// background task, which suits short-lived programs.
+    Failover,
+}
+
+impl Routing {
+    pub(crate) fn discovers(self) -> bool {
+        matches!(self, Self::Ring | Self::AnyNode)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Config {
+    /// Marked as sensitive, so that `Debug` hides it.
+    pub(crate) authorization: Option<HeaderValue>,
+    pub(crate) routing: Routing,
+    pub(crate) zone: Option<String>,
+    pub(crate) connect_timeout: Duration,
+    pub(crate) attempt_timeout: Duration,
+    pub(crate) hedge_after: Duration,
+    pub(crate) retries: bool,
+    pub(crate) idempotency_keys: bool,
+    pub(crate) connections_per_node: usize,
+    pub(crate) cache_bytes: u64,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            authorization: None,
+            routing: Routing::default(),
+            zone: None,
+            connect_timeout: Duration::from_secs(2),
+            attempt_timeout: Duration::MAX,
+            hedge_after: Duration::from_millis(500),
+            retries: true,
+            idempotency_keys: true,
+            connections_per_node: 256,
+            cache_bytes: 0,
+        }
+    }
+}

@@ -1,0 +1,176 @@
+//! Sends a call to one endpoint, and classifies the result.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::Uri;
+use hyper::header::{AUTHORIZATION, HOST, HeaderName};
+use ringwood_api::error::{Code, Outcome};
+use tokio::time::{Instant, timeout_at};
+
+use super::Executor;
+use super::call::Call;
+use super::discovery::RING_PATH;
+use crate::error::{Error, ErrorKind, Result};
+use crate::transport::{BODY_LEN_MAX, Body, Endpoint, Expected, Response};
+
+const EPOCH: HeaderName = HeaderName::from_static("ringwood-epoch");
+const TIMEOUT: HeaderName = HeaderName::from_static("ringwood-timeout-ms");
+/// The largest value of the timeout header. A longer timeout is not sent.
+const TIMEOUT_MS_MAX: u64 = u32::MAX as u64;
+
+/// An accepted response.
+pub(crate) struct Received {
+    pub(crate) response: Response,
+    /// The unread body, if the call expects a stream.
+    pub(crate) stream: Option<Body>,
+}
+
+/// A failed attempt.
+pub(super) struct Failure {
+    pub(super) error: Error,
+    /// The node has not applied a change of the cluster that this client has already seen.
+    pub(super) node_lags: bool,
+}
+
+/// How far an attempt has come.
+#[derive(Default)]
+struct Progress {
+    /// The attempt has passed the client's own limit on connections.
+    has_slot: bool,
+    may_be_sent: bool,
+    node_lags: bool,
+}
+
+impl Executor {
+    /// Makes one attempt, which ends at `until`, and updates the health of the endpoint.
+    pub(super) async fn attempt(
+        self: &Arc<Self>,
+        endpoint: Arc<Endpoint>,
+        call: &Call,
+        uri: &Uri,
+        until: Instant,
+    ) -> Result<Received, Failure> {
+        let mut progress = Progress::default();
+        let exchange = self.exchange(&endpoint, call, uri, until, &mut progress);
+        // An expired deadline must not send a write that the client then abandons.
+        let result = match Instant::now() < until {
+            true => timeout_at(until, exchange).await.ok(),
+            false => {
+                drop(exchange);
+                None
+            }
+        };
+        let error = match result {
+            Some(Ok(received)) => {
+                endpoint.mark_up();
+                return Ok(received);
+            }
+            Some(Err(error)) => error,
+            None if progress.has_slot && !progress.may_be_sent => {
+                Error::of_kind(ErrorKind::Unreachable, "timed out")
+            }
+            None => Error::of_kind(ErrorKind::TimedOut, "timed out"),
+        };
+        // A discovered node may not allow the host name under which it is advertised.
+        let is_unusable = endpoint.identity.is_some() && error.is(Code::HostForbidden);
+        let error = match is_unusable {
+            true => Error::of_kind(ErrorKind::Unreachable, error.detail()),
+            false => error,
+        };
+        if error.is_node_failure() && progress.has_slot {
+            self.router.report_down(&endpoint);
+        }
+        let outcome = match error.kind() {
+            ErrorKind::Rejected => error.outcome(),
+            ErrorKind::Unreachable | ErrorKind::Redirected => Outcome::NotApplied,
+            _ if progress.may_be_sent => Outcome::Unknown,
+            _ => Outcome::NotApplied,
+        };
+        let error = error.with_write_outcome(call.is_write().then_some(outcome));
+        Err(Failure {
+            error: error.at(&endpoint.address.url),
+            node_lags: progress.node_lags,
+        })
+    }
+
+    async fn exchange(
+        self: &Arc<Self>,
+        endpoint: &Arc<Endpoint>,
+        call: &Call,
+        uri: &Uri,
+        until: Instant,
+        progress: &mut Progress,
+    ) -> Result<Received> {
+        let _load = endpoint.begin_request();
+        // Requests that wait for a lock must not keep its holder from releasing it.
+        let _slot = match call.server_wait.is_zero() {
+            true => endpoint.slot().await,
+            false => None,
+        };
+        progress.has_slot = true;
+        let connection = endpoint.connection().await?;
+        let epoch = self.discovery.epoch();
+        let request = self.encode(endpoint, call, uri, epoch, until)?;
+        progress.may_be_sent = true;
+        let (head, mut body) = connection.send(request).await?;
+        let mut response = Response::new(head, Arc::clone(endpoint), call.is_write());
+        let is_expected = response.matches(call.expected);
+        if !is_expected && !response.is_problem() {
+            return Err(response.to_error());
+        }
+        // The response with the ring must not start another refresh.
+        if self.config.routing.discovers() && call.path != RING_PATH {
+            progress.node_lags = self.observe_epoch(epoch, &response);
+        }
+        if is_expected && call.expected == Expected::Lines {
+            let stream = Some(body);
+            return Ok(Received { response, stream });
+        }
+        response.body = body.read_all(BODY_LEN_MAX).await?;
+        endpoint.recycle(body);
+        let error = (!is_expected).then(|| response.to_error());
+        let stream = None;
+        match error.filter(|error| !call.accepted.iter().any(|&code| error.is(code))) {
+            Some(error) => Err(error),
+            None => Ok(Received { response, stream }),
+        }
+    }
+
+    fn encode(
+        &self,
+        endpoint: &Endpoint,
+        call: &Call,
+        uri: &Uri,
+        epoch: u64,
+        until: Instant,
+    ) -> Result<hyper::Request<Bytes>> {
+        let mut request = hyper::Request::new(call.body.clone());
+        *request.method_mut() = call.method.clone();
+        *request.uri_mut() = match endpoint.address.base_path.as_str() {
+            "" => uri.clone(),
+            base => Uri::try_from(format!("{base}{uri}"))
+                .map_err(|_| Error::new(Code::KeyTooLarge, "the request path is too long"))?,
+        };
+        let headers = request.headers_mut();
+        headers.clone_from(&call.headers);
+        headers.insert(HOST, endpoint.address.host_header.clone());
+        if let Some(authorization) = &self.config.authorization {
+            headers.insert(AUTHORIZATION, authorization.clone());
+        }
+        if self.config.routing.discovers() {
+            headers.insert(EPOCH, epoch.into());
+        }
+        let left = (until - Instant::now()).saturating_sub(call.server_wait);
+        headers.extend(server_timeout_ms(left).map(|ms| (TIMEOUT, ms.into())));
+        Ok(request)
+    }
+}
+
+/// Returns the timeout for the server. It is a little shorter than the client's, so that the
+/// server's error, which knows the cause and the outcome, arrives in time.
+fn server_timeout_ms(left: Duration) -> Option<u64> {
+    let ms = u64::try_from(left.as_millis()).ok()?;
+    (ms <= TIMEOUT_MS_MAX).then(|| (ms - ms / 16).max(1))
+}

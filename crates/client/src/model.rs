@@ -1,0 +1,262 @@
+//! The values that operations take and return.
+
+use std::fmt;
+use std::time::{Duration, SystemTime};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use bytes::Bytes;
+use ringwood_api::json::EntryReply;
+
+use crate::transport::Response;
+
+/// The number of replicas that must take part in a read or a write.
+///
+/// In a strong namespace, a read at `One` may be stale, and a write rejects `All`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Consistency {
+    /// Any single replica.
+    One,
+    /// A majority of the replicas.
+    Quorum,
+    /// Every replica.
+    All,
+}
+
+impl Consistency {
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::One => "one",
+            Self::Quorum => "quorum",
+            Self::All => "all",
+        }
+    }
+}
+
+/// Identifies the versions of a key that a read has seen. A write with the context replaces exactly
+/// those versions.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct CausalContext(String);
+
+impl CausalContext {
+    /// Wraps the text of a context that was stored or passed on.
+    pub fn new(text: impl Into<String>) -> Self {
+        Self(text.into())
+    }
+
+    /// Returns the opaque text of the context.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    pub(crate) fn of(text: Option<&str>) -> Option<Self> {
+        text.filter(|text| !text.is_empty()).map(Self::new)
+    }
+}
+
+/// The id of a lease, unique within its namespace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LeaseId(u64);
+
+impl LeaseId {
+    /// Wraps a number.
+    #[must_use]
+    pub const fn new(id: u64) -> Self {
+        Self(id)
+    }
+
+    /// Returns the number.
+    #[must_use]
+    pub const fn get(self) -> u64 {
+        self.0
+    }
+}
+
+impl fmt::Display for LeaseId {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(out)
+    }
+}
+
+/// A key with one value.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Entry {
+    /// The key.
+    pub key: Bytes,
+    /// The value. It is empty in a scan of keys only, and for a collection.
+    pub value: Bytes,
+    /// The media type. A get reports `application/octet-stream` if none was stored.
+    pub content_type: Option<String>,
+    /// Identifies the write that stored the value. A merged value has no version.
+    pub version: Option<String>,
+    /// In an eventual namespace: the context for a write that replaces this value.
+    pub context: Option<CausalContext>,
+    /// When the key expires.
+    pub expires_at: Option<SystemTime>,
+    /// In a strong namespace: the revision of the key's latest write.
+    pub revision: Option<u64>,
+    /// In a strong namespace: the revision that created the key.
+    pub create_revision: Option<u64>,
+    /// In a strong namespace: the lease whose end deletes the key.
+    pub lease: Option<LeaseId>,
+    /// For a key that the Redis protocol has written as a collection: its type, such as `hash`.
+    pub collection: Option<String>,
+    /// For a value from the client's cache: the time since the cluster last confirmed it.
+    pub age: Option<Duration>,
+}
+
+/// All values of a key. Concurrent writes leave several in a namespace that keeps siblings.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Siblings {
+    /// The values, newest first. A missing key has none.
+    pub entries: Vec<Entry>,
+    /// The context for a write that replaces all of them. A deleted key can have one too.
+    pub context: Option<CausalContext>,
+}
+
+/// An acknowledged put or delete.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Written {
+    /// Identifies the write. A delete may have none.
+    pub version: Option<String>,
+    /// In an eventual namespace: the context for a write that replaces this one.
+    pub context: Option<CausalContext>,
+    /// In a strong namespace: the revision of the key's shard after the write.
+    pub revision: Option<u64>,
+    /// When the key expires.
+    pub expires_at: Option<SystemTime>,
+}
+
+/// Combines the values of siblings, newest first, into one.
+pub(crate) type Merge = Box<dyn FnMut(&[Entry]) -> Bytes + Send>;
+
+/// An entry in JSON. The type of a collection is text, so that a newer server may add types.
+#[derive(serde::Deserialize)]
+pub(crate) struct JsonEntry {
+    #[serde(rename = "type")]
+    collection: Option<String>,
+    #[serde(flatten)]
+    pub(crate) fields: EntryReply,
+}
+
+impl JsonEntry {
+    /// Returns `None` if the key or a value cannot be decoded.
+    pub(crate) fn decode(self) -> Option<Siblings> {
+        let key = self.fields.key_bytes()?.into();
+        let mut siblings = Siblings::decode(&key, self.fields)?;
+        siblings.entries.first_mut()?.collection = self.collection;
+        Some(siblings)
+    }
+
+    /// Decodes an entry of a strong namespace, which has no siblings.
+    pub(crate) fn decode_one(self) -> Option<Entry> {
+        self.decode()?.entries.pop()
+    }
+}
+
+impl Siblings {
+    pub(crate) fn decode(key: &Bytes, mut reply: EntryReply) -> Option<Self> {
+        let context = CausalContext::of(reply.context.as_deref());
+        // Each sibling has no context of its own, so a write cannot drop the others by accident.
+        let replies = reply.values.take().unwrap_or_else(|| vec![reply]);
+        let entries = replies.into_iter().map(|one| Entry::decode(key, one));
+        let entries = entries.collect::<Option<_>>()?;
+        Some(Self { entries, context })
+    }
+
+    /// Returns the only value, or the result of `merge` with the context of all values.
+    pub(crate) fn merged(mut self, merge: &mut Merge) -> Option<Entry> {
+        let [newest, _, ..] = &self.entries[..] else {
+            return self.entries.pop();
+        };
+        Some(Entry {
+            value: merge(&self.entries),
+            version: None,
+            context: self.context,
+            ..newest.clone()
+        })
+    }
+}
+
+impl Entry {
+    fn decode(key: &Bytes, reply: EntryReply) -> Option<Self> {
+        let value = match reply.value {
+            Some(_) => reply.value_bytes()?.into(),
+            None => Bytes::new(),
+        };
+        Some(Self {
+            key: key.clone(),
+            value,
+            context: CausalContext::of(reply.context.as_deref()),
+            expires_at: reply.expires_at.and_then(time_of),
+            revision: number(reply.revision.as_deref()),
+            create_revision: number(reply.create_revision.as_deref()),
+            lease: number(reply.lease.as_deref()).map(LeaseId),
+            content_type: reply.content_type,
+            version: reply.version.or(reply.revision),
+            collection: None,
+            age: None,
+        })
+    }
+
+    /// Decodes the response to a raw get.
+    pub(crate) fn of_response(key: Bytes, response: &Response) -> Self {
+        let written = Written::of_response(response);
+        Self {
+            key,
+            value: response.body.clone(),
+            content_type: response.header("content-type").map(str::to_owned),
+            revision: written.revision.and(number(written.version.as_deref())),
+            version: written.version,
+            context: written.context,
+            expires_at: written.expires_at,
+            create_revision: response.number("ringwood-create-revision"),
+            lease: response.number("ringwood-lease").map(LeaseId),
+            collection: None,
+            age: None,
+        }
+    }
+}
+
+impl Written {
+    pub(crate) fn of_response(response: &Response) -> Self {
+        let etag = response.header("etag");
+        Self {
+            version: etag.map(|etag| etag.trim_matches('"').to_owned()),
+            context: CausalContext::of(response.header("ringwood-context")),
+            revision: response.number("ringwood-revision"),
+            expires_at: response.number("ringwood-expires-at").and_then(time_of),
+        }
+    }
+
+    pub(crate) fn of_reply(reply: EntryReply) -> Self {
+        Self {
+            context: CausalContext::of(reply.context.as_deref()),
+            revision: number(reply.revision.as_deref()),
+            expires_at: reply.expires_at.and_then(time_of),
+            version: (reply.version.or(reply.revision)).filter(|version| !version.is_empty()),
+        }
+    }
+}
+
+pub(crate) fn number(text: Option<&str>) -> Option<u64> {
+    text?.parse().ok()
+}
+
+fn time_of(unix_millis: u64) -> Option<SystemTime> {
+    SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(unix_millis))
+}
+
+/// Encodes a key for a field such as `key64`.
+pub(crate) fn key64(key: &[u8]) -> Option<String> {
+    Some(URL_SAFE_NO_PAD.encode(key))
+}
+
+pub(crate) fn value64(value: &[u8]) -> Option<String> {
+    Some(STANDARD.encode(value))
+}

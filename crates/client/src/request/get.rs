@@ -1,0 +1,220 @@
+//! Reads of one key, with the merge of siblings and the use of the cache.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_api::error::Code;
+
+use crate::cache::{Cache, Cached};
+use crate::error::Result;
+use crate::executor::Call;
+use crate::model::{CausalContext, Consistency, Entry, Merge, Siblings};
+use crate::scope::Scope;
+use crate::transport::{Expected, Response};
+
+/// A read of one value. It yields `None` for a missing key.
+#[must_use = "a request does nothing until it is awaited"]
+pub struct Get {
+    scope: Scope,
+    key: Bytes,
+    merge: Option<Merge>,
+    max_age: Option<Duration>,
+    max_stale: Option<Duration>,
+    min_revision: Option<u64>,
+    from_follower: bool,
+}
+
+awaitable!(Get => Option<Entry>);
+
+impl Get {
+    pub(crate) fn new(scope: Scope, key: Bytes) -> Self {
+        Self {
+            scope,
+            key,
+            merge: None,
+            max_age: None,
+            max_stale: None,
+            min_revision: None,
+            from_follower: false,
+        }
+    }
+
+    options!(consistency);
+
+    /// Combines siblings, newest first, into one value. A put with the context of the result
+    /// replaces all of them. Without this option, siblings fail with [`Code::Siblings`].
+    pub fn merge<V: Into<Bytes>>(
+        mut self,
+        mut merge: impl FnMut(&[Entry]) -> V + Send + 'static,
+    ) -> Self {
+        self.merge = Some(Box::new(move |entries| merge(entries).into()));
+        self
+    }
+
+    /// Accepts a value from the client's [cache](crate::ClientBuilder::cache_bytes) that the
+    /// cluster confirmed less than `max_age` ago. [`Entry::age`] gives its age.
+    ///
+    /// An older value is revalidated by its version, which saves its transfer if it is unchanged.
+    /// [`Duration::ZERO`] always revalidates. Writes through this client are visible at once.
+    /// Missing keys and siblings are not cached.
+    pub fn cached(mut self, max_age: Duration) -> Self {
+        self.max_age = Some(max_age);
+        self
+    }
+
+    /// In a strong namespace: lets any replica serve a linearizable read.
+    pub fn on_follower(mut self) -> Self {
+        self.from_follower = true;
+        self
+    }
+
+    /// In a strong namespace: accepts a stale read that has all writes older than `max_stale`.
+    pub fn max_stale(mut self, max_stale: Duration) -> Self {
+        self.max_stale = Some(max_stale);
+        self
+    }
+
+    /// In a strong namespace: accepts a stale read that includes this revision of the key's shard.
+    pub fn min_revision(mut self, revision: u64) -> Self {
+        self.min_revision = Some(revision);
+        self
+    }
+
+    async fn send(mut self) -> Result<Option<Entry>> {
+        let response = match (&self.scope.cache, self.max_age) {
+            (Some(cache), Some(max_age)) => match Box::pin(self.through(cache, max_age)).await? {
+                Lookup::Value(entry) => return Ok(Some(entry)),
+                Lookup::Other(response) => response,
+            },
+            _ => self.scope.send(self.call()).await?,
+        };
+        let mut siblings = decode(&self.key, &response)?;
+        match &mut self.merge {
+            Some(merge) => Ok(siblings.merged(merge)),
+            None if siblings.entries.len() > 1 => Err(response.to_error()),
+            None => Ok(siblings.entries.pop()),
+        }
+    }
+
+    fn call(&self) -> Call {
+        let mut call = call(&self.scope, &self.key);
+        if self.from_follower {
+            call.query("read", "follower");
+        }
+        if let Some(time) = self.max_stale {
+            call.query("max_stale_ms", time.as_millis().to_string());
+        }
+        if let Some(revision) = self.min_revision {
+            call.query("min_revision", revision.to_string());
+        }
+        call.target.any_replica |=
+            self.from_follower || self.max_stale.is_some() || self.min_revision.is_some();
+        call
+    }
+
+    /// Reads through the cache. The future does not borrow `self`, whose callback is not `Sync`.
+    fn through<'a>(
+        &self,
+        cache: &'a Cache,
+        max_age: Duration,
+    ) -> impl Future<Output = Result<Lookup>> + use<'a> {
+        let (scope, key, call) = (self.scope.clone(), self.key.clone(), self.call());
+        async move {
+            let level = scope.consistency.map_or("", Consistency::as_str);
+            let request = format!("{level}{}", call.path);
+            let (stamp, cached) = (cache.stamp(&key), cache.get(&request));
+            if let Some(entry) = (cached.as_ref()).and_then(|one| one.if_fresh(stamp, max_age)) {
+                return Ok(Lookup::Value(entry));
+            }
+            let (response, entry) = revalidate(&scope, &key, call, cached.as_deref()).await?;
+            let item = entry.clone().map(|entry| Cached {
+                entry,
+                namespace_id: response.number(NAMESPACE_ID),
+                stamp,
+            });
+            cache.set(request, item);
+            Ok(entry.map_or(Lookup::Other(response), Lookup::Value))
+        }
+    }
+}
+
+/// A strong namespace sends this header in response to a conditional read.
+const NAMESPACE_ID: &str = "ringwood-namespace-id";
+
+/// The result of a read through the cache.
+enum Lookup {
+    Value(Entry),
+    /// The response for a missing key or for siblings.
+    Other(Response),
+}
+
+/// Reads a value, unless the server confirms the version of `cached`.
+async fn revalidate(
+    scope: &Scope,
+    key: &Bytes,
+    mut call: Call,
+    cached: Option<&Cached>,
+) -> Result<(Response, Option<Entry>)> {
+    // A revision identifies a value only together with the id of its namespace.
+    let mut cached =
+        cached.filter(|one| one.entry.revision.is_none() || one.namespace_id.is_some());
+    loop {
+        // No value has the version 0.
+        let version = cached.and_then(|one| one.entry.version.as_deref());
+        call.header("if-none-match", &format!("\"{}\"", version.unwrap_or("0")));
+        let response = scope.send(call.clone()).await?;
+        let fresh = Entry::of_response(key.clone(), &response);
+        let entry = match (response.status(), cached.take()) {
+            (200, _) => Some(fresh),
+            (304, Some(old)) if old.namespace_id == response.number(NAMESPACE_ID) => Some(Entry {
+                value: old.entry.value.clone(),
+                content_type: old.entry.content_type.clone(),
+                ..fresh
+            }),
+            (304, Some(_)) => continue,
+            _ => None,
+        };
+        return Ok((response, entry));
+    }
+}
+
+/// A read of all values of a key, with their causal context.
+#[must_use = "a request does nothing until it is awaited"]
+pub struct GetSiblings {
+    pub(crate) scope: Scope,
+    pub(crate) key: Bytes,
+}
+
+awaitable!(GetSiblings => Siblings);
+
+impl GetSiblings {
+    options!(consistency);
+
+    async fn send(self) -> Result<Siblings> {
+        let response = self.scope.send(call(&self.scope, &self.key)).await?;
+        decode(&self.key, &response)
+    }
+}
+
+pub(super) fn call(scope: &Scope, key: &Bytes) -> Call {
+    Call {
+        expected: Expected::Value,
+        accepted: &[Code::KeyNotFound, Code::Siblings],
+        ..scope.read_key("raw", key)
+    }
+}
+
+pub(super) fn decode(key: &Bytes, response: &Response) -> Result<Siblings> {
+    let entries = match response.status() {
+        200 => vec![Entry::of_response(key.clone(), response)],
+        404 => Vec::new(),
+        _ => {
+            let listed = Siblings::decode(key, response.json()?);
+            let listed = listed.filter(|listed| listed.entries.len() > 1);
+            let listed = listed.ok_or_else(|| response.unexpected("invalid siblings"))?;
+            listed.entries
+        }
+    };
+    let context = CausalContext::of(response.header("ringwood-context"));
+    Ok(Siblings { entries, context })
+}

@@ -1,0 +1,125 @@
+//! Read-modify-write of one key, in a namespace of any mode.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_api::error::{Code, Outcome};
+
+use super::get;
+use super::write::{Delete, Put};
+use crate::error::Result;
+use crate::model::{CausalContext, Entry, Merge};
+use crate::scope::Scope;
+use crate::time::Contention;
+
+type Change = Box<dyn FnMut(Option<&[u8]>) -> Option<Bytes> + Send>;
+
+/// A read of a key, followed by a write of a value that depends on it. It yields the new value.
+///
+/// | Namespace | If another client writes between the two |
+/// |---|---|
+/// | Strong | The update starts again, until its timeout. No update is lost. |
+/// | Siblings | Both values stay, and the next update [merges](Update::merge) them. |
+/// | Last write wins | One of the two writes is lost. |
+#[must_use = "a request does nothing until it is awaited"]
+pub struct Update {
+    scope: Scope,
+    key: Bytes,
+    change: Change,
+    merge: Option<Merge>,
+    ttl: Option<Duration>,
+}
+
+awaitable!(Update => Option<Bytes>);
+
+/// The state of the key that an attempt has read.
+struct Base {
+    entry: Option<Entry>,
+    context: Option<CausalContext>,
+    is_strong: bool,
+}
+
+impl Update {
+    pub(crate) fn new(scope: Scope, key: Bytes, change: Change) -> Self {
+        Self {
+            scope,
+            key,
+            change,
+            merge: None,
+            ttl: None,
+        }
+    }
+
+    options!(consistency);
+
+    /// Combines siblings, newest first, into the value that the update sees. Without this option,
+    /// siblings fail with [`Code::Siblings`].
+    pub fn merge<V: Into<Bytes>>(
+        mut self,
+        mut merge: impl FnMut(&[Entry]) -> V + Send + 'static,
+    ) -> Self {
+        self.merge = Some(Box::new(move |entries| merge(entries).into()));
+        self
+    }
+
+    /// Sets the time to live of the new value. The default is the namespace's, as for a put. The
+    /// key keeps its content type and its lease.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.ttl = Some(ttl);
+        self
+    }
+
+    async fn send(mut self) -> Result<Option<Bytes>> {
+        let mut contention = Contention::new(self.scope.timeout);
+        loop {
+            self.scope.timeout = contention.time_left();
+            let base = self.read().await?;
+            let value = (self.change)(base.entry.as_ref().map(|entry| &entry.value[..]));
+            self.scope.timeout = contention.time_left();
+            let Err(error) = self.write(base, value.clone()).await else {
+                return Ok(value);
+            };
+            let has_lost_race =
+                error.is(Code::PreconditionFailed) && error.outcome() == Outcome::NotApplied;
+            if !has_lost_race {
+                return Err(error);
+            }
+            contention.pause().await?;
+        }
+    }
+
+    async fn read(&mut self) -> Result<Base> {
+        let response = self.scope.send(get::call(&self.scope, &self.key)).await?;
+        let mut siblings = get::decode(&self.key, &response)?;
+        Ok(Base {
+            is_strong: response.header("ringwood-revision").is_some(),
+            context: siblings.context.clone(),
+            entry: match &mut self.merge {
+                Some(merge) => siblings.merged(merge),
+                None if siblings.entries.len() > 1 => return Err(response.to_error()),
+                None => siblings.entries.pop(),
+            },
+        })
+    }
+
+    async fn write(&mut self, base: Base, value: Option<Bytes>) -> Result<()> {
+        let (scope, key) = (self.scope.clone(), self.key.clone());
+        // Without a context, the delete would also remove values that the update has not seen.
+        if value.is_none() && base.entry.is_none() {
+            return Ok(());
+        }
+        let old = base.entry.unwrap_or_default();
+        let revision = base.is_strong.then(|| old.revision.unwrap_or(0));
+        let Some(value) = value else {
+            let delete = Delete::new(scope, key).context(base.context);
+            let delete = revision.into_iter().fold(delete, Delete::if_revision);
+            return delete.await.map(drop);
+        };
+        let mut put = Put::new(scope, key, value).context(base.context);
+        put = revision.into_iter().fold(put, Put::if_revision);
+        put = self.ttl.into_iter().fold(put, Put::ttl);
+        put = old.lease.into_iter().fold(put, Put::lease);
+        put = old.content_type.into_iter().fold(put, Put::content_type);
+        put.await.map(drop)
+    }
+}

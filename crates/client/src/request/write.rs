@@ -1,0 +1,171 @@
+//! Puts and deletes of one key.
+
+use std::slice;
+use std::time::Duration;
+
+use bytes::Bytes;
+use hyper::Method;
+
+use crate::error::Result;
+use crate::executor::Call;
+use crate::model::{CausalContext, LeaseId, Written};
+use crate::scope::{Scope, WriteOptions};
+use crate::time::whole_seconds;
+use crate::transport::Expected;
+
+/// The versions that a write replaces.
+#[derive(Clone, Debug, Default)]
+struct Replaces {
+    context: Option<CausalContext>,
+    if_match: Option<String>,
+    if_absent: bool,
+}
+
+/// Defines the setters of [`Replaces`].
+macro_rules! replaces {
+    () => {
+        /// In an eventual namespace: replaces exactly the versions that `context` covers.
+        pub fn context(mut self, context: impl Into<Option<CausalContext>>) -> Self {
+            self.replaces.context = context.into();
+            self
+        }
+
+        /// In a strong namespace: fails with `PRECONDITION_FAILED` unless the key's latest write
+        /// has this revision. A missing key has the revision 0.
+        pub fn if_revision(mut self, revision: u64) -> Self {
+            self.replaces.if_match = Some(format!("\"{revision}\""));
+            self
+        }
+
+        /// In a strong namespace: fails with `PRECONDITION_FAILED` unless the key exists.
+        pub fn if_exists(mut self) -> Self {
+            self.replaces.if_match = Some("*".to_owned());
+            self
+        }
+    };
+}
+
+/// A write of one value.
+#[must_use = "a request does nothing until it is awaited"]
+pub struct Put {
+    scope: Scope,
+    key: Bytes,
+    value: Bytes,
+    options: WriteOptions,
+    replaces: Replaces,
+    ttl: Option<String>,
+    content_type: Option<String>,
+    lease: Option<LeaseId>,
+}
+
+awaitable!(Put => Written);
+
+impl Put {
+    pub(crate) fn new(scope: Scope, key: Bytes, value: Bytes) -> Self {
+        Self {
+            scope,
+            key,
+            value,
+            options: WriteOptions::default(),
+            replaces: Replaces::default(),
+            ttl: None,
+            content_type: None,
+            lease: None,
+        }
+    }
+
+    options!(consistency, idempotency_key, idempotent, buffered);
+    replaces!();
+
+    /// In a strong namespace: fails with `PRECONDITION_FAILED` if the key exists.
+    pub fn if_absent(mut self) -> Self {
+        self.replaces.if_absent = true;
+        self
+    }
+
+    /// Sets the time to live, rounded up to whole seconds. The default is the namespace's.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.ttl = Some(whole_seconds(ttl).to_string());
+        self
+    }
+
+    /// Keeps the key for ever, even if the namespace has a default time to live.
+    pub fn no_ttl(mut self) -> Self {
+        self.ttl = Some("never".to_owned());
+        self
+    }
+
+    /// Stores a media type with the value.
+    pub fn content_type(mut self, content_type: impl Into<String>) -> Self {
+        self.content_type = Some(content_type.into());
+        self
+    }
+
+    /// In a strong namespace: attaches the key to a lease, whose end deletes it.
+    pub fn lease(mut self, lease: LeaseId) -> Self {
+        self.lease = Some(lease);
+        self
+    }
+
+    async fn send(self) -> Result<Written> {
+        let call = self.scope.read_key("raw", &self.key);
+        let mut call = self.scope.write(Method::PUT, call, &self.options);
+        call.body = self.value;
+        if let Some(ttl) = &self.ttl {
+            call.query("ttl", ttl);
+        }
+        if let Some(lease) = self.lease {
+            call.query("lease", lease.to_string());
+        }
+        if let Some(content_type) = &self.content_type {
+            call.header("content-type", content_type);
+        }
+        write(&self.scope, &self.key, call, &self.replaces).await
+    }
+}
+
+/// A delete of one key. A missing key is not an error.
+#[must_use = "a request does nothing until it is awaited"]
+pub struct Delete {
+    scope: Scope,
+    key: Bytes,
+    options: WriteOptions,
+    replaces: Replaces,
+}
+
+awaitable!(Delete => Written);
+
+impl Delete {
+    pub(crate) fn new(scope: Scope, key: Bytes) -> Self {
+        Self {
+            scope,
+            key,
+            options: WriteOptions::default(),
+            replaces: Replaces::default(),
+        }
+    }
+
+    options!(consistency, idempotency_key, idempotent, buffered);
+    replaces!();
+
+    async fn send(self) -> Result<Written> {
+        let call = self.scope.read_key("raw", &self.key);
+        let call = self.scope.write(Method::DELETE, call, &self.options);
+        write(&self.scope, &self.key, call, &self.replaces).await
+    }
+}
+
+async fn write(scope: &Scope, key: &Bytes, mut call: Call, replaces: &Replaces) -> Result<Written> {
+    call.expected = Expected::Acknowledgement;
+    if let Some(context) = &replaces.context {
+        call.header("ringwood-context", context.as_str());
+    }
+    if let Some(tag) = &replaces.if_match {
+        call.header("if-match", tag);
+    }
+    if replaces.if_absent {
+        call.header("if-none-match", "*");
+    }
+    let response = scope.send_write(call, Some(slice::from_ref(key))).await?;
+    Ok(Written::of_response(&response))
+}

@@ -1,0 +1,135 @@
+//! Chooses the endpoint for each attempt of a request.
+//!
+//! Any node serves any request, so the choice affects only speed. The order of preference is:
+//!
+//! 1. a node that stores the key, which saves the hop from a coordinator;
+//! 2. any other discovered node;
+//! 3. a configured address, which may be a load balancer.
+//!
+//! A request uses a discovered node only while that node is up. Background probes find out which
+//! nodes are, so no request waits for an address that the client's network cannot reach.
+
+mod ring;
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use ringwood_api::json::RingReply;
+
+use self::ring::RingCopy;
+pub(crate) use self::ring::{Place, Target};
+use crate::config::{Config, Routing};
+use crate::transport::{Address, Endpoint};
+
+/// The most endpoints that one choice compares or probes. It bounds the cost in a large cluster.
+const SAMPLE_LEN: usize = 8;
+
+pub(crate) struct Router {
+    policy: Routing,
+    /// The configured addresses. There is at least one.
+    pub(crate) seeds: Vec<Arc<Endpoint>>,
+    /// The index of the seed that [`Routing::Failover`] uses.
+    current: AtomicUsize,
+    ring: RwLock<Option<Arc<RingCopy>>>,
+}
+
+impl Router {
+    pub(crate) fn new(addresses: Vec<Address>, config: &Config) -> Self {
+        let seed = |address| Endpoint::new(address, None, config);
+        Self {
+            policy: config.routing,
+            seeds: addresses.into_iter().map(seed).collect(),
+            current: AtomicUsize::new(0),
+            ring: RwLock::new(None),
+        }
+    }
+
+    /// Returns the best endpoint that is not in `tried`, if there is one.
+    pub(crate) fn pick(&self, target: &Target, tried: &[Arc<Endpoint>]) -> Option<Arc<Endpoint>> {
+        let is_new = |one: &&Arc<Endpoint>| !tried.iter().any(|other| Arc::ptr_eq(one, other));
+        if self.policy == Routing::Failover {
+            let mut in_order = rotated(&self.seeds, self.current.load(Relaxed));
+            return in_order.find(is_new).cloned();
+        }
+        let is_usable = |one: &&Arc<Endpoint>| is_new(one) && is_up_or_probe(one);
+        let discovered = self.ring().and_then(|ring| {
+            let owner = (self.policy == Routing::Ring).then(|| ring.owner(target, is_usable));
+            let other = || least_loaded(shuffled(&ring.reachable).take(SAMPLE_LEN), is_usable);
+            // The sample can miss the few nodes that have been verified so far.
+            let verified = || shuffled(&ring.reachable).find(|one| one.is_up() && is_new(one));
+            owner.flatten().or_else(other).or_else(verified).cloned()
+        });
+        discovered.or_else(|| {
+            let seed = least_loaded(shuffled(&self.seeds), is_usable);
+            seed.or_else(|| shuffled(&self.seeds).find(is_new)).cloned()
+        })
+    }
+
+    /// Records that an endpoint has failed, so that later requests avoid it.
+    pub(crate) fn report_down(&self, endpoint: &Arc<Endpoint>) {
+        endpoint.mark_down();
+        // When several requests report the same failure, the index advances once.
+        let _ = self.current.try_update(Relaxed, Relaxed, |index| {
+            Arc::ptr_eq(&self.seeds[index], endpoint).then(|| (index + 1) % self.seeds.len())
+        });
+    }
+
+    pub(crate) fn current_seed(&self) -> &Endpoint {
+        &self.seeds[self.current.load(Relaxed)]
+    }
+
+    /// Replaces the ring, unless `reply` is invalid or comes from a node that lags behind. Returns
+    /// whether it did.
+    pub(crate) fn install(&self, reply: &RingReply, config: &Config) -> bool {
+        let old = self.ring();
+        if old.as_ref().is_some_and(|old| old.is_newer_than(reply)) {
+            return false;
+        }
+        let Some(ring) = RingCopy::new(reply, old.as_deref(), config).map(Arc::new) else {
+            return false;
+        };
+        *self.ring.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&ring));
+        // With a few verified nodes, the client outlives the address that it was given.
+        let some = shuffled(&ring.reachable).take(SAMPLE_LEN);
+        some.for_each(Endpoint::probe_if_due);
+        true
+    }
+
+    /// Returns the addresses of the discovered nodes that are up.
+    pub(crate) fn direct_addresses(&self) -> Vec<String> {
+        let ring = self.ring();
+        let nodes = ring.iter().flat_map(|ring| &ring.reachable);
+        let up = nodes.filter(|node| node.is_up());
+        up.map(|node| node.address.url.clone()).collect()
+    }
+
+    fn ring(&self) -> Option<Arc<RingCopy>> {
+        let ring = self.ring.read().unwrap_or_else(PoisonError::into_inner);
+        ring.clone()
+    }
+}
+
+fn is_up_or_probe(endpoint: &Arc<Endpoint>) -> bool {
+    let is_up = endpoint.is_up();
+    if !is_up {
+        endpoint.probe_if_due();
+    }
+    is_up
+}
+
+fn least_loaded<'a>(
+    endpoints: impl Iterator<Item = &'a Arc<Endpoint>>,
+    is_usable: impl Fn(&&Arc<Endpoint>) -> bool,
+) -> Option<&'a Arc<Endpoint>> {
+    let usable = endpoints.filter(|one| is_usable(one));
+    usable.min_by_key(|one| one.load())
+}
+
+/// Iterates from a random position, so that ties spread evenly.
+fn shuffled<T>(items: &[T]) -> impl Iterator<Item = &T> {
+    rotated(items, fastrand::usize(..items.len().max(1)))
+}
+
+fn rotated<T>(items: &[T], first: usize) -> impl Iterator<Item = &T> {
+    items[first..].iter().chain(&items[..first])
+}

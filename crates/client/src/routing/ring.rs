@@ -1,0 +1,152 @@
+//! The client's copy of the ring: the nodes, and the replicas of each partition and shard.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringwood_api::json::{RingNamespace, RingNode, RingReply};
+use ringwood_types::{PartitionCount, Ring, Routing};
+
+use super::shuffled;
+use crate::config::Config;
+use crate::transport::{Address, Endpoint};
+
+/// The data that a request concerns.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Target {
+    pub(crate) namespace: Option<Arc<str>>,
+    pub(crate) place: Place,
+    /// Whether the followers of a shard serve the request as well as its leader.
+    pub(crate) any_replica: bool,
+}
+
+/// A position within a namespace.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum Place {
+    #[default]
+    Anywhere,
+    Key(Bytes),
+    Prefix(Bytes),
+    Lease(u64),
+}
+
+pub(super) struct RingCopy {
+    cluster: String,
+    epoch: u64,
+    ring: Ring,
+    /// In the order of the reply. A node with an invalid address is `None`.
+    nodes: Vec<Option<Node>>,
+    /// The endpoints of `nodes`.
+    pub(super) reachable: Vec<Arc<Endpoint>>,
+    partitions: Vec<Vec<usize>>,
+    namespaces: HashMap<String, Layout>,
+}
+
+struct Node {
+    endpoint: Arc<Endpoint>,
+    is_in_other_zone: bool,
+}
+
+struct Layout {
+    routing: Routing,
+    /// For a strong namespace: the mapping to shards, and the voters of each shard.
+    shards: Option<(Ring, Vec<Vec<usize>>)>,
+}
+
+impl RingCopy {
+    /// Builds the copy, and keeps the connections of `old`. Returns `None` for a standalone node
+    /// and for an invalid reply.
+    pub(super) fn new(reply: &RingReply, old: Option<&Self>, config: &Config) -> Option<Self> {
+        let (cluster, seed) = (reply.cluster.clone()?, reply.seed.parse().ok()?);
+        let known = old.iter().flat_map(|old| &old.reachable);
+        let known: HashMap<_, _> = known.map(|one| (one.identity.as_deref(), one)).collect();
+        let node = |node: &RingNode| {
+            let identity = format!("{cluster}/{}", node.id);
+            let address = Address::parse(&node.address).ok()?;
+            let endpoint = match known.get(&Some(identity.as_str())) {
+                Some(&known) if known.address.url == address.url => Arc::clone(known),
+                _ => Endpoint::new(address, Some(identity), config),
+            };
+            let is_in_other_zone = config.zone.as_ref().is_some_and(|own| *own != node.zone);
+            Some(Node {
+                endpoint,
+                is_in_other_zone,
+            })
+        };
+        let nodes: Vec<_> = reply.nodes.iter().map(node).collect();
+        let layout = |one: &RingNamespace| Some((one.name.clone(), Layout::new(one, seed)?));
+        let endpoints = nodes.iter().flatten().map(|node| &node.endpoint);
+        Some(Self {
+            epoch: reply.epoch,
+            ring: ring_of(&reply.partitions, seed)?,
+            reachable: endpoints.cloned().collect(),
+            partitions: reply.partitions.clone(),
+            namespaces: reply.namespaces.iter().filter_map(layout).collect(),
+            nodes,
+            cluster,
+        })
+    }
+
+    pub(super) fn is_newer_than(&self, reply: &RingReply) -> bool {
+        reply.cluster.as_ref() == Some(&self.cluster) && self.epoch > reply.epoch
+    }
+
+    /// Returns the usable node that serves `target` with the fewest hops.
+    ///
+    /// In an eventual namespace, every in-sync replica assigns versions and reads its own copy. All
+    /// of them save the same hop, so the zone and the load decide.
+    pub(super) fn owner(
+        &self,
+        target: &Target,
+        is_usable: impl Fn(&&Arc<Endpoint>) -> bool,
+    ) -> Option<&Arc<Endpoint>> {
+        let layout = self.namespaces.get(target.namespace.as_deref()?)?;
+        let (ring, table) = match &layout.shards {
+            Some((ring, voters)) => (ring, voters),
+            None => (&self.ring, &self.partitions),
+        };
+        let replicas = table.get(slice_of(ring, layout.routing, &target.place)?)?;
+        let usable = |&index: &usize| {
+            let node = self.nodes.get(index)?.as_ref()?;
+            is_usable(&&node.endpoint).then_some(node)
+        };
+        let best = match layout.shards.is_some() && !target.any_replica {
+            true => replicas.iter().find_map(usable),
+            false => (shuffled(replicas).filter_map(usable))
+                .min_by_key(|node| (node.is_in_other_zone, node.endpoint.load())),
+        };
+        best.map(|node| &node.endpoint)
+    }
+}
+
+impl Layout {
+    /// Returns `None` for a routing that only a newer release knows.
+    fn new(namespace: &RingNamespace, seed: u64) -> Option<Self> {
+        let shards = ring_of(&namespace.shards, seed);
+        Some(Self {
+            routing: namespace.routing.parse().ok()?,
+            shards: shards.map(|ring| (ring, namespace.shards.clone())),
+        })
+    }
+}
+
+fn ring_of(slices: &[Vec<usize>], seed: u64) -> Option<Ring> {
+    let count = PartitionCount::new(slices.len().try_into().ok()?)?;
+    Some(Ring::new(count, seed))
+}
+
+/// Returns the partition or the shard that contains all of `place`.
+fn slice_of(ring: &Ring, routing: Routing, place: &Place) -> Option<usize> {
+    let bits = ring.partitions().get().ilog2();
+    match place {
+        _ if bits == 0 => Some(0),
+        Place::Anywhere => None,
+        Place::Key(key) => Some(ring.partition(key, routing).index()),
+        Place::Prefix(prefix) => {
+            let group = routing.group_of_prefix(prefix)?;
+            Some(ring.partition_of_group(group).index())
+        }
+        // The top bits of a lease id are a position on the ring.
+        Place::Lease(id) => usize::try_from(id >> (u64::BITS - bits)).ok(),
+    }
+}
