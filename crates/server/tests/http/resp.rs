@@ -4,6 +4,8 @@ mod bad_input;
 mod blocking;
 mod connections;
 mod databases;
+mod eventual;
+mod sharded;
 
 use std::future::Future;
 use std::net::SocketAddr;

@@ -1,20 +1,186 @@
-//! Redis commands in an eventual namespace.
+//! Runs the Redis commands that need no ordering in an eventual namespace.
+//!
+//! A command either only reads, or replaces its keys whatever they held. This module reads the keys
+//! at the namespace's default level, runs the interpreter on a copy in memory, and stores the keys
+//! of a write as the copy has them afterwards. A command with several keys is not atomic.
+//!
+//! In a namespace with siblings, a write replaces the versions that it has just read. A read of a
+//! key with several values fails, because a Redis reply cannot hold them. Counters and sets have no
+//! counterpart among these commands, so their namespaces refuse all of them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ringwood_node::Namespace;
-use ringwood_redis::command::Command;
+use bytes::Bytes;
+use ringwood_api::error::{Code, Outcome};
+use ringwood_node::{BatchItem, Entry, Namespace, Put, Ttl};
+use ringwood_redis::command::{Command, Id};
+use ringwood_redis::interpreter;
 use ringwood_redis::resp::Reply;
+use ringwood_strong::program::{Halt, Head, MemoryStore, Store};
 
 use crate::backend::Backend;
 use crate::context::RequestContext;
-use crate::error::Result;
+use crate::data::{ItemResult, Kv, Lookup, RequestedConsistency, WriteOptions};
+use crate::error::{Result, ServiceError};
 
+/// The options of `SET` that depend on the key's previous state.
+const ORDERED_OPTIONS: [&str; 4] = ["NX", "XX", "GET", "KEEPTTL"];
+
+/// Runs one command.
 pub(super) async fn execute(
-    _backend: &Backend,
-    _context: &RequestContext<'_>,
-    _namespace: &Arc<Namespace>,
-    _command: &Command,
+    backend: &Backend,
+    context: &RequestContext<'_>,
+    namespace: &Arc<Namespace>,
+    command: &Command,
 ) -> Result<Reply> {
-    Ok(Reply::error("ERR the namespace is eventual"))
+    check(namespace, command)?;
+    let (kv, spec) = (Kv::new(backend), command.spec());
+    let keys = BTreeSet::from_iter(command.keys());
+    let is_delete = matches!(spec.id, Id::Del | Id::Unlink);
+    let mut store = MemoryStore::new(backend.node.now());
+    let mut contexts = vec![None; keys.len()];
+    if !spec.writes() || is_delete || namespace.policy().conflicts.keeps_siblings() {
+        let needs_values = !spec.writes() && !matches!(spec.id, Id::Exists | Id::Touch | Id::Type);
+        let found = read(kv, context, namespace, &keys).await?;
+        for ((key, lookup), causal) in keys.iter().zip(found).zip(&mut contexts) {
+            if let Some(entry) = entry_of(lookup, needs_values)? {
+                let has_siblings = namespace.policy().conflicts.keeps_siblings();
+                *causal = has_siblings.then(|| entry.context().as_str().to_owned());
+                store.put(key, head_of(entry)).map_err(halted)?;
+            }
+        }
+    }
+    let reply = interpreter::execute(&mut store, command).map_err(halted)?;
+    if spec.writes() && !matches!(reply, Reply::Error(_)) {
+        let items = (keys.into_iter().zip(contexts))
+            .map(|(key, causal)| Ok(item_of(key, store.get(key).map_err(halted)?, causal)));
+        let items = items.collect::<Result<_>>()?;
+        write(kv, context, namespace, items).await?;
+    }
+    Ok(reply)
+}
+
+/// Rejects a command whose Redis semantics the namespace cannot provide.
+fn check(namespace: &Namespace, command: &Command) -> Result<()> {
+    let (name, spec, conflicts) = (
+        namespace.name(),
+        command.spec(),
+        namespace.policy().conflicts,
+    );
+    if conflicts.counts() || conflicts.has_sets() {
+        let detail = format!(
+            "namespace {name:?} stores replicated counters or sets, which Redis commands cannot \
+             represent; use the HTTP API for it, or SELECT a strong namespace"
+        );
+        return Err(ServiceError::new(Code::OtherKind, detail));
+    }
+    let options = command.args().iter().skip(3).filter(|_| spec.id == Id::Set);
+    let ordered = ORDERED_OPTIONS
+        .iter()
+        .find(|option| (options.clone()).any(|arg| arg.eq_ignore_ascii_case(option.as_bytes())));
+    let subject = match ordered {
+        Some(option) => format!("SET with {option}"),
+        None if spec.works_in_eventual() => return Ok(()),
+        None => spec.name.to_uppercase(),
+    };
+    let detail = format!(
+        "{subject} needs one order of all writes, but namespace {name:?} is eventual; SELECT a \
+         strong namespace, such as database 0"
+    );
+    Err(ServiceError::new(Code::OtherKind, detail))
+}
+
+async fn read(
+    kv: Kv<'_>,
+    context: &RequestContext<'_>,
+    namespace: &Arc<Namespace>,
+    keys: &BTreeSet<&Bytes>,
+) -> Result<Vec<Lookup>> {
+    if let (Some(key), 1) = (keys.first(), keys.len()) {
+        let levels = RequestedConsistency::default();
+        return Ok(vec![
+            kv.get(context, Some(namespace.name()), key, levels).await?,
+        ]);
+    }
+    let gets = keys.iter().map(|&key| BatchItem::Get { key: key.clone() });
+    let (namespace, options) = (Arc::clone(namespace), WriteOptions::default());
+    let results = kv
+        .batch(context, namespace, gets.collect(), options)
+        .await?;
+    let lookups = results.items.into_iter().map(|result| match result? {
+        ItemResult::Read(lookup) => Ok(lookup),
+        ItemResult::Written(_) => Err(ServiceError::unexpected_reply()),
+    });
+    lookups.collect()
+}
+
+/// Stores `items`. If only some of them succeed, the error does not claim that nothing was applied.
+async fn write(
+    kv: Kv<'_>,
+    context: &RequestContext<'_>,
+    namespace: &Arc<Namespace>,
+    items: Vec<BatchItem>,
+) -> Result<()> {
+    let (namespace, options) = (Arc::clone(namespace), WriteOptions::default());
+    let results = kv.batch(context, namespace, items, options).await?.items;
+    let is_refused = |result: &Result<ItemResult>| {
+        (result.as_ref()).is_err_and(|error| error.outcome() == Outcome::NotApplied)
+    };
+    let (count, has_no_effect) = (results.len(), results.iter().all(is_refused));
+    match results.into_iter().find_map(Result::err) {
+        None => Ok(()),
+        Some(error) if has_no_effect || count == 1 => Err(error),
+        Some(error) => {
+            let detail = format!("not all of the keys were written: {error}");
+            Err(ServiceError::new(error.code(), detail).with_outcome(Outcome::Unknown))
+        }
+    }
+}
+
+/// Returns the value of a key. Of several siblings it returns the newest, unless `needs_value`.
+fn entry_of(lookup: Lookup, needs_value: bool) -> Result<Option<Entry>> {
+    match lookup {
+        Lookup::Found(entry) => Ok(Some(entry)),
+        Lookup::Missing(_) => Ok(None),
+        Lookup::Siblings(entries) if needs_value => {
+            let detail = format!(
+                "concurrent writes have left {} values under a key; read them with the HTTP API, \
+                 or replace them with SET",
+                entries.len()
+            );
+            Err(ServiceError::new(Code::Siblings, detail))
+        }
+        Lookup::Siblings(entries) => Ok(entries.into_iter().next()),
+    }
+}
+
+fn head_of(entry: Entry) -> Head {
+    Head {
+        expires_at: entry.deadline(),
+        value: Bytes::from_owner(entry.into_value()),
+        ..Head::default()
+    }
+}
+
+/// Returns the write that gives `key` the state `head`.
+fn item_of(key: &Bytes, head: Option<Head>, context: Option<String>) -> BatchItem {
+    let key = key.clone();
+    match head {
+        None => BatchItem::Delete { key, context },
+        Some(head) => BatchItem::Put(Put {
+            key,
+            value: head.value,
+            content_type: None,
+            ttl: head.expires_at.map_or(Ttl::Default, Ttl::Until),
+            context,
+        }),
+    }
+}
+
+fn halted(halt: Halt) -> ServiceError {
+    match halt {
+        Halt::Failed(error) => error.into(),
+        Halt::WouldBlock => ServiceError::unexpected_reply(),
+    }
 }

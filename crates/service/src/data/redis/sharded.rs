@@ -1,20 +1,208 @@
-//! Redis commands whose keys span shards.
+//! Runs a command or a `MULTI` block whose keys span the shards of a strong namespace, atomically.
+//!
+//! If no value flows between shards, each shard runs its own commands in one transaction. Otherwise
+//! this node runs the commands on data that it fetches, and commits their writes on the condition
+//! that this data is unchanged. It starts again after a conflict, until the deadline.
+//!
+//! Each fetch is a transaction that also checks all earlier fetches. The commands therefore always
+//! see the state of one moment, and commands that write nothing need no commit.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
 use ringwood_api::error::Code;
+use ringwood_env::{Random, SystemRandom};
 use ringwood_redis::command::Command;
+use ringwood_redis::interpreter;
+use ringwood_redis::program::{Batch, pack};
+use ringwood_redis::remote::{Facts, RemoteStore, Request, Setting, Split, Wanted};
 use ringwood_redis::resp::{Protocol, Reply};
+use ringwood_strong::model::{Error, OpResult, Operation};
+use ringwood_strong::program::Halt;
+use tokio::time::{Instant, sleep};
 
 use crate::context::RequestContext;
-use crate::data::strong::{Strong, Watched};
+use crate::data::{Requirement, Strong, StrongWrite, Watched};
 use crate::error::{Result, ServiceError};
 
+/// The limit of the random pause after the first conflict. It doubles up to `PAUSE_MAX`.
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
+const PAUSE_MAX: Duration = Duration::from_millis(64);
+
+/// Returns one reply for each command, or `None` if a `watched` key has changed.
 pub(super) async fn execute(
-    _strong: Strong<'_>,
-    _context: &RequestContext<'_>,
-    _commands: &[Command],
-    _watched: &[Watched],
-    _protocol: Protocol,
+    strong: Strong<'_>,
+    context: &RequestContext<'_>,
+    commands: &[Command],
+    watched: &[Watched],
+    protocol: Protocol,
 ) -> Result<Option<Vec<Reply>>> {
-    let detail = "the keys are in several shards";
-    Err(ServiceError::new(Code::TransactionInvalid, detail))
+    if let Some(split) = Split::new(commands, &strong.sharding()) {
+        let programs = split.shards();
+        let programs = programs.map(|(shard, own)| pack(shard, own, protocol, Batch::Transaction));
+        let Some(outputs) = strong.run_all(context, programs.collect(), watched).await? else {
+            return Ok(None);
+        };
+        let replies = split.merge(outputs, SystemRandom.next_u64());
+        return Ok(Some(
+            replies.ok_or_else(ServiceError::unexpected_write_reply)?,
+        ));
+    }
+    let mut pause = FIRST_PAUSE;
+    loop {
+        let attempt = Attempt {
+            strong,
+            context,
+            commands,
+            watched,
+            seed: SystemRandom.next_u64(),
+            facts: Facts::default(),
+        };
+        match attempt.run().await {
+            Ok(replies) => return Ok(Some(replies)),
+            Err(Stop::Watched) => return Ok(None),
+            Err(Stop::Failed(error)) => return Err(error),
+            Err(Stop::Conflict) if Instant::now() + pause >= context.deadline.expires_at() => {
+                let detail = "other clients kept changing the keys while the command read them \
+                              from their shards; retry, or keep these keys in one shard";
+                return Err(ServiceError::new(Code::Contended, detail));
+            }
+            Err(Stop::Conflict) => {}
+        }
+        sleep(pause * (SystemRandom.next_u64() % 256) as u32 / 256).await;
+        pause = (pause * 2).min(PAUSE_MAX);
+    }
+}
+
+/// The reason why an attempt has no replies.
+enum Stop {
+    /// A watched key has changed.
+    Watched,
+    /// A fetched key has changed. Nothing was written.
+    Conflict,
+    Failed(ServiceError),
+}
+
+impl From<ServiceError> for Stop {
+    fn from(error: ServiceError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<Error> for Stop {
+    fn from(error: Error) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
+/// One attempt to run the commands on this node.
+struct Attempt<'a> {
+    strong: Strong<'a>,
+    context: &'a RequestContext<'a>,
+    commands: &'a [Command],
+    watched: &'a [Watched],
+    /// All runs of an attempt make the same random choices, so that they need the same rows.
+    seed: u64,
+    facts: Facts,
+}
+
+/// The replies of a complete run, and the operations that apply its writes.
+type Finished = (Vec<Reply>, Vec<Operation>);
+
+impl Attempt<'_> {
+    async fn run(mut self) -> Result<Vec<Reply>, Stop> {
+        let mut is_checked = false;
+        loop {
+            match self.interpret()? {
+                Ok((replies, writes)) => {
+                    if !writes.is_empty() || !is_checked && !self.watched.is_empty() {
+                        self.transact(writes).await?;
+                    }
+                    return Ok(replies);
+                }
+                Err(Wanted::Head(key)) => self.fetch_heads(key).await?,
+                Err(Wanted::Rows(key, rows)) => self.fetch_rows(key, rows).await?,
+            }
+            is_checked = true;
+        }
+    }
+
+    /// Runs the commands from the start, until they end or need data that is not fetched yet.
+    fn interpret(&self) -> Result<Result<Finished, Wanted>, Error> {
+        let mut store = RemoteStore::new(&self.facts, self.setting());
+        let replies =
+            (self.commands.iter()).map(|command| interpreter::execute(&mut store, command));
+        let replies = match replies.collect() {
+            Ok(replies) => replies,
+            Err(Halt::WouldBlock) => Vec::new(),
+            Err(Halt::Failed(error)) => return Err(error),
+        };
+        Ok(store.finish().map(|writes| (replies, writes)))
+    }
+
+    fn setting(&self) -> Setting {
+        let (node, namespace) = (self.strong.node(), self.strong.namespace());
+        Setting {
+            sharding: self.strong.sharding(),
+            now: node.strong_time(),
+            seed: self.seed,
+            value_len_max: node.value_len_max(namespace),
+            default_ttl_ms: (namespace.policy().default_ttl).map(|ttl| ttl.saturating_mul(1000)),
+        }
+    }
+
+    /// Fetches the head of `wanted`, and those of all other keys of the commands if they fit.
+    async fn fetch_heads(&mut self, wanted: Bytes) -> Result<(), Stop> {
+        let named = self.commands.iter().flat_map(Command::keys);
+        let mut keys: BTreeSet<&Bytes> = named.filter(|key| !key.is_empty()).collect();
+        keys.insert(&wanted);
+        keys.retain(|key| !self.facts.has(key));
+        let gets = |keys: &BTreeSet<&Bytes>| {
+            Vec::from_iter(keys.iter().map(|&key| Operation::Get { key: key.clone() }))
+        };
+        let results = match self.transact(gets(&keys)).await {
+            Err(Stop::Failed(error)) if error.code() == Code::TransactionTooLarge => {
+                keys = BTreeSet::from([&wanted]);
+                self.transact(gets(&keys)).await?
+            }
+            results => results?,
+        };
+        for (key, result) in keys.into_iter().zip(results) {
+            let OpResult::Got { record } = result else {
+                return Err(ServiceError::unexpected_reply().into());
+            };
+            self.facts.add_head(key.clone(), record)?;
+        }
+        Ok(())
+    }
+
+    async fn fetch_rows(&mut self, key: Bytes, rows: Vec<Bytes>) -> Result<(), Stop> {
+        let request = Request::ReadRows {
+            key: key.clone(),
+            rows: rows.clone(),
+        };
+        let read = request.on(self.strong.sharding().of_key(&key));
+        let values: Option<Vec<Option<Bytes>>> = match &self.transact(vec![read]).await?[..] {
+            [OpResult::Ran { output }] => Request::output(output),
+            _ => None,
+        };
+        let values = values.ok_or_else(ServiceError::unexpected_reply)?;
+        Ok(self.facts.add_rows(&key, rows.into_iter().zip(values))?)
+    }
+
+    /// Runs `operations`, provided that the watched and the fetched keys are unchanged.
+    async fn transact(&self, operations: Vec<Operation>) -> Result<Vec<OpResult>, Stop> {
+        let watched = (self.watched.iter()).map(|one| (one.key.clone(), one.check.clone()));
+        let checks = watched.chain(self.facts.checks());
+        let checks = checks.map(|(key, check)| Requirement::Key(key, check));
+        let (checks, branches) = (checks.collect(), (operations, Vec::new()));
+        let write = StrongWrite::default();
+        let verdict = (self.strong.transact(self.context, checks, branches, write)).await?;
+        match verdict.failed {
+            None => Ok(verdict.results),
+            Some(index) if (index as usize) < self.watched.len() => Err(Stop::Watched),
+            Some(_) => Err(Stop::Conflict),
+        }
+    }
 }
