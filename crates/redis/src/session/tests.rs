@@ -83,6 +83,14 @@ fn rejected_command_aborts_the_transaction() {
 }
 
 #[test]
+fn transaction_holds_few_commands_with_large_replies() {
+    let mut lines = vec![("MULTI", "+OK")];
+    lines.extend([("COMMAND", "+QUEUED"); 16]);
+    lines.extend([("INFO", "-ERR a transaction can"), ("EXEC", "-EXECABORT")]);
+    converse(&Server(None), &lines);
+}
+
+#[test]
 fn transaction_survives_nested_multi_and_watch() {
     let lines = [
         ("MULTI", "+OK"),

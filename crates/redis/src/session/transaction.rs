@@ -9,12 +9,17 @@ use crate::resp::{ErrorReply, Reply};
 /// The memory of an argument apart from its bytes.
 const ARGUMENT_OVERHEAD: usize = size_of::<Bytes>();
 
+/// The maximum number of commands that describe the server. Their replies are large, and the limit
+/// on the results of a program does not cover them.
+const REPORTS_MAX: usize = 16;
+
 /// The queued commands of a transaction.
 #[derive(Debug)]
 pub(super) struct Queue {
     commands: Vec<Command>,
     len: usize,
     len_max: usize,
+    reports: usize,
     /// A command was rejected, so `EXEC` fails.
     is_aborted: bool,
 }
@@ -25,6 +30,7 @@ impl Queue {
             commands: Vec::new(),
             len: 0,
             len_max,
+            reports: 0,
             is_aborted: false,
         }
     }
@@ -45,6 +51,11 @@ impl Queue {
             .iter()
             .map(|arg| arg.len() + ARGUMENT_OVERHEAD);
         let len = self.len + sizes.sum::<usize>();
+        let id = command.spec().id;
+        self.reports += usize::from(matches!(
+            id,
+            Id::Client | Id::Command | Id::Config | Id::Info
+        ));
         (self.check(command, database, len)).inspect_err(|_| self.abort())?;
         if !self.is_aborted {
             // An argument is a slice of the connection's input buffer, and would keep all of it.
@@ -80,6 +91,12 @@ impl Queue {
             Id::Auth | Id::Hello | Id::FlushAll | Id::Scan => Err(ErrorReply::constant(
                 "ERR Command not allowed inside a transaction",
             )),
+            Id::Client | Id::Command | Id::Config | Id::Info if self.reports > REPORTS_MAX => {
+                Err(ErrorReply::new(format!(
+                    "ERR a transaction can contain at most {REPORTS_MAX} of CLIENT, COMMAND, CONFIG \
+                     and INFO"
+                )))
+            }
             _ if len > self.len_max => Err(ErrorReply::new(format!(
                 "ERR the transaction is larger than {} bytes; split it",
                 self.len_max

@@ -168,6 +168,8 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
     /// Repeats a blocking command whenever it may succeed, for as long as the client is connected.
     async fn wait(&mut self, mut blocked: Box<Blocked<'a>>) -> Result<(), End> {
         self.transport.flush().await?;
+        let len = self.connection.retained_len() + blocked.retained_len();
+        self.transport.retain(len).await?;
         loop {
             self.transport.unless_closed(blocked.changed()).await?;
             let (context, output) = (self.context(), &mut self.transport.output);

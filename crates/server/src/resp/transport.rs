@@ -63,7 +63,7 @@ pub(super) struct Transport<'a, T> {
     has_ended: bool,
     /// The time by which more of an incomplete request must arrive.
     request_due: Option<Instant>,
-    /// The memory of a transaction's queue and of watched keys.
+    /// The memory of a transaction's queue, of watched keys and of a blocked command.
     retained: Option<Reservation>,
     app: &'a App,
     /// The task is woken at every change of the stage, and at every tick.

@@ -47,6 +47,7 @@ async fn blocking_command_times_out_and_does_not_wait_in_a_transaction() {
         ("EXEC", "[nil]"),
         ("SET text 1", "OK"),
         ("BLPOP text 0", "-WRONGTYPE"),
+        (&format!("BLPOP {}0", "k ".repeat(1025)), "-ERR a blocking"),
     ];
     redis.expect(&exchanges).await;
 }

@@ -40,7 +40,7 @@ async fn dropped_database_is_created_again_and_fails_a_watch() {
     let (server, mut redis) = start(config()).await;
     redis.expect(&[("SET k v", "OK"), ("WATCH k", "OK")]).await;
     let mut http = Client::connect(server.address).await;
-    assert_eq!(http.delete("/v1/namespaces/redis").await.status, 204);
+    assert_eq!(http.delete("/v1/namespaces/redis").await.status, 200);
     let exchanges = [
         ("GET k", "nil"),
         ("SET k v", "OK"),

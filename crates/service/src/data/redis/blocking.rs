@@ -12,19 +12,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_redis::command::{Command, Id};
 use ringwood_redis::resp::{Protocol, Reply};
 use ringwood_types::NamespaceId;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::database::{Database, Position};
+use super::errors;
 use crate::admission::{Deadline, GaugeGuard, WaiterPermit};
 use crate::auth::Principal;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
+
+/// The maximum number of keys that one command can wait for.
+const KEYS_MAX: usize = 1024;
+/// The estimated memory of one key's place in a queue and of its watch, in bytes.
+const KEY_OVERHEAD: usize = 2 << 10;
+
+/// The pause after a temporary failure of the shard.
+const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The result of the first attempt of a command.
 pub(super) enum Attempt<'a> {
@@ -44,7 +54,7 @@ pub struct Blocked<'a> {
     place: Place<'a>,
     /// The keys that this waiter watches, and their state before the last attempt.
     watched: Position,
-    /// The reason why the keys cannot be watched.
+    /// The error of the last watch or attempt.
     failure: Option<ServiceError>,
     _permit: WaiterPermit,
     _counted: Option<GaugeGuard<'a>>,
@@ -58,6 +68,10 @@ impl<'a> Blocked<'a> {
         command: &Command,
         protocol: Protocol,
     ) -> Result<Attempt<'a>> {
+        if command.keys().count() > KEYS_MAX {
+            let text = format!("ERR a blocking command can wait for at most {KEYS_MAX} keys");
+            return Ok(Attempt::Done(Reply::error(text)));
+        }
         let started = Instant::now();
         let reply = database.run(context, command, protocol).await?;
         let Some(Ok(timeout)) = command.blocking().filter(|_| is_null(&reply)) else {
@@ -82,12 +96,19 @@ impl<'a> Blocked<'a> {
         })))
     }
 
+    /// Returns an estimate of the memory that the wait uses, in bytes.
+    #[must_use]
+    pub fn retained_len(&self) -> usize {
+        let keys = self.place.keys.iter();
+        keys.map(|(_, key)| KEY_OVERHEAD + 2 * key.len()).sum()
+    }
+
     /// Waits until another attempt may succeed, or the command must end. It takes no element, so
-    /// the caller may drop the future at any time.
+    /// the caller can check that the client is still connected right before the attempt.
     pub async fn changed(&mut self) {
         let context = RequestContext {
             principal: self.principal,
-            deadline: self.deadline,
+            deadline: self.deadline.restarted(),
             request_id: "redis",
         };
         let timeout = async {
@@ -96,25 +117,47 @@ impl<'a> Blocked<'a> {
                 None => pending().await,
             }
         };
-        self.failure = tokio::select! {
-            () = timeout => None,
-            () = self.place.promoted.notified() => None,
-            changed = self.database.changed(&context, &self.watched) => changed.err(),
+        let change = async {
+            tokio::select! {
+                () = sleep(FAILURE_PAUSE), if self.failure.is_some() => {}
+                () = self.place.promoted.notified() => {}
+                changed = self.database.changed(&context, &self.watched) => changed?,
+            }
+            // ORDER: the position precedes the attempt, so that a push after the attempt is a change.
+            let context = RequestContext {
+                deadline: context.deadline.restarted(),
+                ..context
+            };
+            self.database.position(&context, self.place.led()).await
         };
+        tokio::select! {
+            () = timeout => {}
+            position = change => match position {
+                Ok(position) => (self.watched, self.failure) = (position, None),
+                Err(error) => self.fail(error),
+            },
+        }
     }
 
-    /// Makes another attempt. Returns `None` if the command keeps waiting.
+    /// Makes another attempt. Returns `None` if the command keeps waiting, as it also does while its
+    /// shard is unavailable.
     pub(super) async fn retry(&mut self, context: &RequestContext<'_>) -> Result<Option<Reply>> {
-        if self.until.is_some_and(|until| until <= Instant::now()) {
-            return Ok(Some(Reply::NullArray));
+        let has_expired = self.until.is_some_and(|until| until <= Instant::now());
+        if !has_expired && self.failure.is_none() {
+            match (self.database.run(context, &self.command, self.protocol)).await {
+                Ok(reply) => return Ok((!is_null(&reply)).then_some(reply)),
+                Err(error) => self.fail(error),
+            }
         }
-        if let Some(failure) = self.failure.take() {
-            return Err(failure);
+        match &self.failure {
+            // A null would claim that there is no element.
+            Some(error) if has_expired || !errors::is_temporary(error) => Err(error.clone()),
+            _ => Ok(has_expired.then_some(Reply::NullArray)),
         }
-        // ORDER: take the position first, so that a push after the attempt counts as a change.
-        self.watched = self.database.position(context, self.place.led()).await?;
-        let reply = (self.database.run(context, &self.command, self.protocol)).await?;
-        Ok((!is_null(&reply)).then_some(reply))
+    }
+
+    fn fail(&mut self, error: ServiceError) {
+        (self.watched, self.failure) = (Position::new(), Some(error));
     }
 }
 

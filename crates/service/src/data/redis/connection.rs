@@ -27,6 +27,9 @@ use crate::error::{Result, ServiceError};
 /// server is ready, so an unavailable shard must not hold it up.
 const INFO_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// A connection keeps room for this many requests between two batches.
+const REQUESTS_KEPT: usize = 64;
+
 /// The state of one client.
 pub struct Connection<'a> {
     redis: Redis<'a>,
@@ -34,6 +37,9 @@ pub struct Connection<'a> {
     watches: Watches,
     /// The commands of the running pipeline. Kept for its allocation.
     batch: Vec<Command>,
+    /// The maximum length of the next batch. It follows the length of recent programs, so that few
+    /// commands move to the batch and back.
+    window: usize,
     /// The number of following commands that run alone, because their program has failed.
     alone: usize,
 }
@@ -55,6 +61,7 @@ impl<'a> Connection<'a> {
             session: Session::new(client, transaction_len_max),
             watches: Watches::default(),
             batch: Vec::new(),
+            window: usize::MAX,
             alone: 0,
         }
     }
@@ -88,6 +95,7 @@ impl<'a> Connection<'a> {
         let (started, waiting) = (Instant::now(), requests.len());
         let is_plain = |request: &mut Request| self.session.can_pipeline(request);
         while context.is_some()
+            && self.batch.len() < self.window
             && let Some(Ok(command)) = requests.pop_front_if(is_plain)
         {
             self.batch.push(command);
@@ -96,6 +104,10 @@ impl<'a> Connection<'a> {
         let mut flow = Flow::Continue;
         if let Some(context) = context.filter(|_| is_data) {
             let done = self.pipeline(context, output).await;
+            self.window = match done < self.batch.len() {
+                true => 2 * done + 1,
+                false => self.window.saturating_mul(2),
+            };
             for command in self.batch.drain(..).skip(done).rev() {
                 requests.push_front(Ok(command));
             }
@@ -105,6 +117,10 @@ impl<'a> Connection<'a> {
         }
         let clients = &self.redis.state.clients;
         clients.count_batch(waiting - requests.len(), is_data, started.elapsed());
+        if requests.is_empty() {
+            requests.shrink_to(REQUESTS_KEPT);
+            self.batch.shrink_to(REQUESTS_KEPT);
+        }
         flow
     }
 

@@ -221,16 +221,10 @@ impl<'a> Database<'a> {
         context: &RequestContext<'_>,
         position: &Position,
     ) -> Result<()> {
-        let context = RequestContext {
-            deadline: context.deadline.restarted(),
-            ..*context
-        };
         if position.is_empty() {
             return std::future::pending().await;
         }
-        self.strong()?
-            .changed(&context, position, CHANGE_WAIT)
-            .await
+        self.strong()?.changed(context, position, CHANGE_WAIT).await
     }
 
     /// Deletes all keys.

@@ -32,8 +32,13 @@ pub(super) fn to_reply(error: &ServiceError, writes: bool) -> ErrorReply {
 
 /// Returns whether a batch had no effect, and may have failed because of only some of its commands.
 pub(super) fn may_concern_one_command(error: &ServiceError) -> bool {
+    error.outcome() == Outcome::NotApplied && !is_temporary(error)
+}
+
+/// Returns whether a request had no effect, and may succeed soon without an operator.
+pub(super) fn is_temporary(error: &ServiceError) -> bool {
     let code = error.code();
-    error.outcome() == Outcome::NotApplied && (is_out_of_space(code) || !code.retryable())
+    error.outcome() == Outcome::NotApplied && code.retryable() && !is_out_of_space(code)
 }
 
 fn is_out_of_space(code: Code) -> bool {
