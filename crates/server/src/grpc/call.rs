@@ -153,6 +153,18 @@ impl Call {
         }
     }
 
+    /// Returns the context for an operation that adds `wait` to its timeout. The client's deadline
+    /// still limits the sum.
+    pub(super) fn waiting_context(&self, wait: Duration) -> RequestContext<'_> {
+        let mut context = self.context();
+        if let Some(at) = self.client_deadline
+            && at < self.deadline.expires_at() + wait
+        {
+            context.deadline = Deadline::new(self.started_at, at - self.started_at).fixed();
+        }
+        context
+    }
+
     /// Looks up a namespace. An empty name means the default namespace.
     pub(super) fn namespace(&self, name: &str) -> Result<Arc<Namespace>> {
         let name = Some(name).filter(|name| !name.is_empty());

@@ -83,7 +83,7 @@ pub(in crate::grpc) async fn lock(
     call: &Call,
     request: pb::AcquireLockRequest,
 ) -> Result<pb::AcquireLockResponse> {
-    let (context, namespace) = (call.context(), call.namespace(&request.namespace)?);
+    let namespace = call.namespace(&request.namespace)?;
     let strong = call.app.service.strong(&namespace)?;
     let lock = LockRequest {
         key: request.key,
@@ -91,6 +91,7 @@ pub(in crate::grpc) async fn lock(
         value: request.value,
         wait: Duration::from_millis(request.wait_ms.into()),
     };
+    let context = call.waiting_context(lock.wait);
     let token = strong.lock(&context, lock).await?.get();
     Ok(pb::AcquireLockResponse { token })
 }

@@ -54,8 +54,9 @@ pub(in crate::grpc) fn open(call: &Call, request: pb::WatchRequest) -> Result<Wa
 
 impl Source for Watcher {
     async fn next(&mut self, call: &Call) -> Result<Option<ResponseBody>> {
-        let (context, strong) = (call.context(), call.app.service.strong(&self.namespace)?);
+        let strong = call.app.service.strong(&self.namespace)?;
         let (range, wait) = (self.range.clone(), replace(&mut self.wait, HEARTBEAT));
+        let context = call.waiting_context(wait);
         let page = strong.events(&context, range, self.cursor.take(), wait);
         let page = page.await?;
         let response = pb::WatchResponse {
