@@ -4,4 +4,5 @@ pub mod connection;
 mod frames;
 pub(crate) mod response_body;
 pub(crate) mod response_budget;
+mod socket;
 mod timeouts;

@@ -9,10 +9,9 @@
 //! needs no timer either.
 
 use std::convert::Infallible;
-use std::future::Future;
-use std::io::{self, IoSlice};
+use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -21,13 +20,14 @@ use hyper::service::Service;
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::http::limits::Limits;
 use crate::http::transport::response_body::ResponseBody;
 use crate::http::transport::response_budget::ResponseBudget;
+use crate::http::transport::socket::{Socket, SocketHandle};
 use crate::http::transport::timeouts::{ConnectionMonitor, Verdict, check_interval};
 
 pub use ringwood_service::Stage;
@@ -86,20 +86,16 @@ pub async fn serve<T>(
 ) where
     T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let left_over = Arc::new(Mutex::new(None));
-    let stream = MonitoredStream {
-        stream: Some(stream),
-        monitor: Arc::new(ConnectionMonitor::new(limits, responses)),
-        left_over: Arc::clone(&left_over),
+    let monitor = Arc::new(ConnectionMonitor::new(limits, responses));
+    let (socket, handle) = Socket::new(stream, &monitor);
+    let service = MonitoredService {
+        application,
+        monitor,
     };
-    if let End::Refused = serve_requests(stream, application, limits, &mut stage).await {
-        let stream = left_over
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take();
-        if let Some(stream) = stream {
-            linger(stream).await;
-        }
+    if let End::Refused = serve_requests(socket, &handle, service, limits, &mut stage).await
+        && let Some(stream) = handle.into_stream()
+    {
+        linger(stream).await;
     }
 }
 
@@ -112,30 +108,31 @@ enum End {
 }
 
 async fn serve_requests<T>(
-    stream: MonitoredStream<T>,
-    application: impl Application,
+    socket: Socket<T>,
+    handle: &SocketHandle<T>,
+    service: MonitoredService<impl Application>,
     limits: &Limits,
     stage: &mut watch::Receiver<Stage>,
 ) -> End
 where
     T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let monitor = Arc::clone(&stream.monitor);
-    let service = MonitoredService {
-        application,
-        monitor: Arc::clone(&monitor),
-    };
+    let monitor = Arc::clone(&service.monitor);
     let builder = protocol(limits);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
     let mut alarm = pin!(sleep_until(Instant::now() + check_interval(limits)));
     let mut retired = false;
     loop {
+        let exchange = poll_fn(|context| {
+            let ended = connection.as_mut().poll(context);
+            match handle.poll_send(context) {
+                Poll::Ready(Err(_)) => Poll::Ready(End::Done),
+                _ => ended.map(|result| result.map_or(End::Refused, |()| End::Done)),
+            }
+        });
         tokio::select! {
             biased;
-            ended = connection.as_mut() => match ended {
-                Ok(()) => return End::Done,
-                Err(_) => return End::Refused,
-            },
+            end = exchange => return end,
             changed = stage.changed() => {
                 let now = *stage.borrow_and_update();
                 if changed.is_err() || now == Stage::Closed {
@@ -188,81 +185,6 @@ fn protocol(limits: &Limits) -> auto::Builder<TokioExecutor> {
         .keep_alive_interval(limits.idle_timeout)
         .keep_alive_timeout(limits.write_timeout);
     builder
-}
-
-/// A stream that reports its I/O to the monitor. When `hyper` drops it, the inner stream is handed
-/// back for the lingering close.
-struct MonitoredStream<T> {
-    /// `None` only during drop.
-    stream: Option<T>,
-    monitor: Arc<ConnectionMonitor>,
-    left_over: Arc<Mutex<Option<T>>>,
-}
-
-impl<T: Unpin> MonitoredStream<T> {
-    fn stream(&mut self) -> Pin<&mut T> {
-        Pin::new(self.stream.as_mut().expect("taken only when dropped"))
-    }
-}
-
-impl<T> Drop for MonitoredStream<T> {
-    fn drop(&mut self) {
-        *self
-            .left_over
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner) = self.stream.take();
-    }
-}
-
-impl<T: AsyncRead + Unpin> AsyncRead for MonitoredStream<T> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buffer.filled().len();
-        let polled = self.stream().poll_read(context, buffer);
-        if buffer.filled().len() > before {
-            self.monitor.read(&buffer.filled()[before..]);
-        }
-        polled
-    }
-}
-
-impl<T: AsyncWrite + Unpin> AsyncWrite for MonitoredStream<T> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let polled = self.stream().poll_write(context, bytes);
-        self.monitor.wrote(polled.is_pending());
-        polled
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let polled = self.stream().poll_write_vectored(context, slices);
-        self.monitor.wrote(polled.is_pending());
-        polled
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream
-            .as_ref()
-            .is_some_and(AsyncWrite::is_write_vectored)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.stream().poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.stream().poll_shutdown(context)
-    }
 }
 
 /// An application that reports the start and end of each request to the monitor.

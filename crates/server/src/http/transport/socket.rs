@@ -1,0 +1,286 @@
+//! The stream that `hyper` reads and writes. It reports its I/O to the connection's monitor, and
+//! combines the small writes of HTTP/2.
+//!
+//! The HTTP/2 library writes and flushes each `DATA` frame of 256 bytes or more on its own. A gRPC
+//! response would take two system calls, one for its message and one for its trailers. Small writes
+//! are therefore collected, and the connection sends them with [`SocketHandle::poll_send`] each time
+//! `hyper` has run out of work. An HTTP/1 connection writes directly, and takes no lock.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::timeouts::ConnectionMonitor;
+
+/// The size from which a write is not worth copying.
+const DIRECT_WRITE_LEN: usize = 4 << 10;
+/// The most bytes that a connection collects.
+const COLLECTED_LEN_MAX: usize = 16 << 10;
+
+/// The side of a stream that `hyper` owns.
+pub(super) struct Socket<T> {
+    /// The stream, until the first write of HTTP/2 or the drop moves it to `handle`.
+    own: Option<T>,
+    handle: SocketHandle<T>,
+}
+
+/// The side of a stream that the connection keeps.
+pub(super) struct SocketHandle<T> {
+    shared: Arc<Mutex<Shared<T>>>,
+    monitor: Arc<ConnectionMonitor>,
+}
+
+struct Shared<T> {
+    stream: Option<T>,
+    /// Bytes that `hyper` has written and the stream has not accepted yet.
+    collected: Vec<u8>,
+}
+
+impl<T> Socket<T> {
+    pub(super) fn new(stream: T, monitor: &Arc<ConnectionMonitor>) -> (Self, SocketHandle<T>) {
+        let shared = Arc::new(Mutex::new(Shared {
+            stream: None,
+            collected: Vec::new(),
+        }));
+        let handle = || SocketHandle {
+            shared: Arc::clone(&shared),
+            monitor: Arc::clone(monitor),
+        };
+        let socket = Self {
+            own: Some(stream),
+            handle: handle(),
+        };
+        (socket, handle())
+    }
+
+    /// Returns the stream of an HTTP/1 connection.
+    #[inline]
+    fn direct(&mut self) -> Option<&mut T> {
+        let is_direct = !self.handle.monitor.is_multiplexed();
+        self.own.as_mut().filter(|_| is_direct)
+    }
+
+    /// Moves the stream to the shared state, and returns that state with the monitor.
+    fn share(&mut self) -> (MutexGuard<'_, Shared<T>>, &ConnectionMonitor) {
+        let mut shared = self.handle.lock();
+        if let Some(stream) = self.own.take() {
+            shared.stream = Some(stream);
+        }
+        (shared, &self.handle.monitor)
+    }
+}
+
+impl<T> Drop for Socket<T> {
+    fn drop(&mut self) {
+        drop(self.share());
+    }
+}
+
+impl<T> SocketHandle<T> {
+    /// Returns the stream after `hyper` has dropped its side.
+    pub(super) fn into_stream(self) -> Option<T> {
+        self.lock().stream.take()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Shared<T>> {
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<T: AsyncWrite + Unpin> SocketHandle<T> {
+    /// Sends the collected writes. Call it after every poll of the connection.
+    #[inline]
+    pub(super) fn poll_send(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !self.monitor.is_multiplexed() {
+            return Poll::Ready(Ok(()));
+        }
+        let mut shared = self.lock();
+        if shared.stream.is_none() {
+            return Poll::Ready(Ok(()));
+        }
+        ready!(shared.poll_send(context, &self.monitor))?;
+        shared.stream().poll_flush(context)
+    }
+}
+
+impl<T: Unpin> Shared<T> {
+    fn stream(&mut self) -> Pin<&mut T> {
+        Pin::new(
+            self.stream
+                .as_mut()
+                .expect("the socket has shared its stream"),
+        )
+    }
+}
+
+impl<T: AsyncWrite + Unpin> Shared<T> {
+    fn poll_write(
+        &mut self,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+        monitor: &ConnectionMonitor,
+    ) -> Poll<io::Result<usize>> {
+        let len: usize = slices.iter().map(|slice| slice.len()).sum();
+        if len >= DIRECT_WRITE_LEN || self.collected.len() + len > COLLECTED_LEN_MAX {
+            ready!(self.poll_send(context, monitor))?;
+        }
+        if len >= DIRECT_WRITE_LEN {
+            let polled = self.stream().poll_write_vectored(context, slices);
+            monitor.wrote(polled.is_pending());
+            return polled;
+        }
+        for slice in slices {
+            self.collected.extend_from_slice(slice);
+        }
+        Poll::Ready(Ok(len))
+    }
+
+    fn poll_send(
+        &mut self,
+        context: &mut Context<'_>,
+        monitor: &ConnectionMonitor,
+    ) -> Poll<io::Result<()>> {
+        while let (Some(stream), bytes @ [_, ..]) = (&mut self.stream, &self.collected[..]) {
+            let polled = Pin::new(stream).poll_write(context, bytes);
+            monitor.wrote(polled.is_pending());
+            match ready!(polled)? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                sent => drop(self.collected.drain(..sent)),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<T: AsyncRead + Unpin> AsyncRead for Socket<T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        let polled = match &mut self.own {
+            Some(stream) => Pin::new(stream).poll_read(context, buffer),
+            None => self.handle.lock().stream().poll_read(context, buffer),
+        };
+        if buffer.filled().len() > before {
+            self.handle.monitor.read(&buffer.filled()[before..]);
+        }
+        polled
+    }
+}
+
+impl<T: AsyncWrite + Unpin> AsyncWrite for Socket<T> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let Some(stream) = self.direct() else {
+            return self.poll_write_vectored(context, &[IoSlice::new(bytes)]);
+        };
+        let polled = Pin::new(stream).poll_write(context, bytes);
+        self.handle.monitor.wrote(polled.is_pending());
+        polled
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let Some(stream) = self.direct() else {
+            let (mut shared, monitor) = self.share();
+            return shared.poll_write(context, slices, monitor);
+        };
+        let polled = Pin::new(stream).poll_write_vectored(context, slices);
+        self.handle.monitor.wrote(polled.is_pending());
+        polled
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.own.as_ref().is_none_or(AsyncWrite::is_write_vectored)
+    }
+
+    /// On HTTP/2, [`SocketHandle::poll_send`] flushes instead.
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.direct() {
+            Some(stream) => Pin::new(stream).poll_flush(context),
+            None => Poll::Ready(Ok(())),
+        }
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let Some(stream) = self.direct() {
+            return Pin::new(stream).poll_shutdown(context);
+        }
+        let (mut shared, monitor) = self.share();
+        ready!(shared.poll_send(context, monitor))?;
+        shared.stream().poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use futures_util::FutureExt;
+    use hyper::Version;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+
+    use super::*;
+    use crate::http::limits::Limits;
+    use crate::http::transport::response_budget::ResponseBudget;
+
+    /// Returns an HTTP/2 socket, and a client that can take `capacity` bytes without reading.
+    fn connect(
+        capacity: usize,
+    ) -> (
+        Socket<DuplexStream>,
+        SocketHandle<DuplexStream>,
+        DuplexStream,
+    ) {
+        let responses = Arc::new(ResponseBudget::new(1 << 20));
+        let monitor = Arc::new(ConnectionMonitor::new(&Limits::default(), &responses));
+        monitor.request_begins(Version::HTTP_2);
+        let (server, client) = duplex(capacity);
+        let (socket, handle) = Socket::new(server, &monitor);
+        (socket, handle, client)
+    }
+
+    #[tokio::test]
+    async fn small_writes_are_sent_together() {
+        let (mut socket, handle, mut client) = connect(100);
+        for part in ["message", "trailers"] {
+            socket.write_all(part.as_bytes()).await.unwrap();
+            socket.flush().await.unwrap();
+        }
+        let mut received = [0; 100];
+        assert!(client.read(&mut received).now_or_never().is_none());
+        poll_fn(|context| handle.poll_send(context)).await.unwrap();
+        let len = client.read(&mut received).await.unwrap();
+        assert_eq!(&received[..len], b"messagetrailers");
+    }
+
+    #[tokio::test]
+    async fn slow_client_gets_all_writes_in_order_from_a_bounded_buffer() {
+        let (mut socket, handle, mut client) = connect(777);
+        let lens = (0..200).map(|n| if n % 50 == 49 { 9000 } else { n * 13 });
+        let parts = Vec::from_iter(lens.zip(0..).map(|(len, byte)| vec![byte; len]));
+        let write = async {
+            for part in &parts {
+                socket.write_all(part).await.unwrap();
+                assert!(handle.lock().collected.len() <= COLLECTED_LEN_MAX);
+            }
+            socket.write_all(b"end").await.unwrap();
+            socket.shutdown().await.unwrap();
+        };
+        let mut received = Vec::new();
+        let ((), read) = tokio::join!(write, client.read_to_end(&mut received));
+        read.unwrap();
+        assert!(received == [&parts.concat(), &b"end"[..]].concat());
+    }
+}
