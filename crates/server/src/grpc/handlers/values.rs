@@ -1,9 +1,10 @@
 //! Encodes the results that several responses share: values, reads and acknowledged writes.
 
 use bytes::Bytes;
+use ringwood_api::json::CollectionType;
 use ringwood_node::{Entry, ReplicaAcks};
 use ringwood_proto::v1 as pb;
-use ringwood_service::data::{Committed, Lookup, Written};
+use ringwood_service::data::{Committed, Lookup, Written, collection_type};
 use ringwood_service::{Result, ServiceError};
 use ringwood_strong::model::{LeaseId, OpResult, Record};
 
@@ -23,8 +24,16 @@ pub(super) fn of_entry(entry: Entry) -> pb::Value {
     }
 }
 
-/// Describes a value of a strong namespace.
+/// Describes a value of a strong namespace. A collection shows only its type, because its stored
+/// value is internal.
 pub(super) fn of_record(record: Record) -> pb::Value {
+    let collection = match collection_type(&record) {
+        None => pb::CollectionType::Unspecified,
+        Some(CollectionType::Hash) => pb::CollectionType::Hash,
+        Some(CollectionType::Set) => pb::CollectionType::Set,
+        Some(CollectionType::List) => pb::CollectionType::List,
+        Some(CollectionType::Zset) => pb::CollectionType::SortedSet,
+    };
     pb::Value {
         data: match record.collection {
             None => record.value,
@@ -36,7 +45,7 @@ pub(super) fn of_record(record: Record) -> pb::Value {
         revision: record.revision.get(),
         create_revision: record.created.get(),
         lease_id: record.lease.map(LeaseId::get),
-        collection: 0,
+        collection: collection.into(),
     }
 }
 

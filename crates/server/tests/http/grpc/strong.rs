@@ -6,6 +6,7 @@ use pb::lease_service_client::LeaseServiceClient;
 use pb::lock_service_client::LockServiceClient;
 use pb::transaction_service_client::TransactionServiceClient;
 use pb::watch_service_client::WatchServiceClient;
+use serde_json::json;
 
 use super::*;
 use crate::Running;
@@ -202,6 +203,27 @@ async fn watch_resumes_from_its_cursor_and_reports_the_end_of_a_lease() {
     let ended = Change::Delete(pb::DeleteCause::LeaseEnded.into());
     let changes = Vec::from_iter(missed.events.into_iter().flat_map(|event| event.change));
     assert_eq!(changes, [ended]);
+}
+
+#[tokio::test]
+async fn collection_shows_its_type_and_no_data() {
+    let (server, channel) = start().await;
+    let list = json!({"type": "list", "elements": [{"value": "x"}], "encoding": "utf8"});
+    let mut http = Client::connect(server.address).await;
+    let stored = http.json("PUT", "/v1/namespaces/s/collections/a", &list);
+    assert_eq!(stored.await.status, 200);
+    let scan = pb::ScanRequest {
+        namespace: "s".into(),
+        ..Default::default()
+    };
+    let value = &channel.scan(scan).await[0].entries[0].values[0];
+    assert_eq!(value.collection(), pb::CollectionType::List);
+    assert!(value.data.is_empty());
+    fails(
+        channel.get("s", "a").await,
+        Code::FailedPrecondition,
+        "WRONG_TYPE",
+    );
 }
 
 #[tokio::test]
