@@ -30,6 +30,9 @@ use crate::http::routes::Action;
 use crate::http::transport::response_body::ResponseBody;
 
 const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
+/// A call ends a sixteenth of its timeout before the client's deadline, but at most this much, so
+/// that the client receives the cause and the outcome instead of its own timeout.
+const DEADLINE_MARGIN_MAX: Duration = Duration::from_millis(50);
 /// The size limit of a request that has keys and cursors, but no values.
 const KEYS_LEN_MAX: usize = 512 << 10;
 /// The size limit of a health check, which needs no token and no permit.
@@ -43,7 +46,7 @@ pub(super) struct Call {
     action: Option<Action>,
     id: RequestId,
     started_at: Instant,
-    /// The time at which the client stops waiting.
+    /// The time by which the call must end for its status to reach the client.
     client_deadline: Option<Instant>,
     /// The deadline of a unary call, or of the current step of a stream.
     deadline: Deadline,
@@ -81,7 +84,8 @@ impl Call {
                 let detail = "grpc-timeout must be up to 8 digits and one of H, M, S, m, u and n";
                 ServiceError::new(Code::HeaderInvalid, detail)
             })?;
-            self.client_deadline = self.started_at.checked_add(timeout);
+            let margin = (timeout / 16).min(DEADLINE_MARGIN_MAX);
+            self.client_deadline = self.started_at.checked_add(timeout - margin);
         }
         self.start_step(self.started_at)
     }
