@@ -41,8 +41,8 @@ impl ValueDisplay {
         // A key with siblings gets one line for each.
         for item in split_siblings(item.clone()) {
             out.write_all(output::printable(&item.key_bytes().unwrap_or_default()).as_bytes())?;
-            if let Some(value) = item.value_bytes() {
-                write!(out, "\t{}", self.value(&value))?;
+            if let Some(content) = self.content(&item) {
+                write!(out, "\t{content}")?;
             }
             out.write_all(b"\n")?;
         }
@@ -67,7 +67,7 @@ impl ValueDisplay {
             "deleted" if result["deleted"].is_u64() => result["deleted"].to_string(),
             _ => {
                 let values = split_siblings(item).into_iter();
-                let values = values.filter_map(|one| Some(self.value(&one.value_bytes()?)));
+                let values = values.filter_map(|one| self.content(&one));
                 values.collect::<Vec<_>>().join(" | ")
             }
         };
@@ -79,6 +79,14 @@ impl ValueDisplay {
             output::single_line(&summary)
         )?;
         Ok(())
+    }
+
+    /// Formats the value of an entry, or the type of a Redis collection, such as `(hash)`.
+    pub(super) fn content(self, entry: &EntryReply) -> Option<String> {
+        match entry.collection {
+            Some(kind) => Some(format!("({kind})")),
+            None => Some(self.value(&entry.value_bytes()?)),
+        }
     }
 
     /// Formats a value on one line.
@@ -135,6 +143,14 @@ mod tests {
         let (display, mut line) = (ValueDisplay::default(), Vec::new());
         display.result(&mut line, Format::Table, &failed).unwrap();
         assert_eq!(line, b"failed\tk\tTIMEOUT: a\\nb (outcome unknown)\n");
+    }
+
+    #[test]
+    fn collection_is_shown_by_its_type() {
+        let entry = serde_json::from_value(json!({ "key": "k", "type": "hash" })).unwrap();
+        let (display, mut line) = (ValueDisplay::default(), Vec::new());
+        display.item(&mut line, Format::Table, &entry).unwrap();
+        assert_eq!(line, b"k\t(hash)\n");
     }
 
     #[test]

@@ -98,8 +98,12 @@ impl Scan {
             range.page = (limit - listed).min(PAGE);
             let page = client.page(&range, cursor.as_deref())?;
             listed += page.items.len();
-            for item in &page.items {
-                self.display.item(&mut out, format, item)?;
+            for mut item in page.items {
+                // A list of keys has one column, so it omits the type of a collection.
+                if self.keys_only && format == Format::Table {
+                    item.collection = None;
+                }
+                self.display.item(&mut out, format, &item)?;
             }
             out.flush()?;
             cursor = page.cursor;

@@ -99,10 +99,7 @@ impl Watch {
     fn row(&self, event: &WatchEvent) -> String {
         let entry = &event.entry;
         let (op, summary) = match (event.op, event.cause) {
-            (EventOp::Put, _) => {
-                let value = entry.value_bytes().unwrap_or_default();
-                ("put", self.display.value(&value))
-            }
+            (EventOp::Put, _) => ("put", self.display.content(entry).unwrap_or_default()),
             (EventOp::Delete, Some(DeleteCause::Expired)) => ("delete", "expired".into()),
             (EventOp::Delete, Some(DeleteCause::LeaseEnded)) => ("delete", "lease_ended".into()),
             (EventOp::Delete, _) => ("delete", "requested".into()),
