@@ -1,305 +1,240 @@
-//! A blocking HTTP client for the Ringwood API, with failover between the nodes of a cluster.
+//! Connects the commands to the SDK, `ringwood-client`, which sends all their requests.
 //!
-//! The client keeps a pool of keep-alive connections and can be shared between threads. It never
-//! retries a request on the same server, because only the caller knows whether that is safe. If a
-//! server is down and another one is configured, the client fails over: always for a read, and for
-//! a write only if the write is known not to have been applied.
+//! Most commands send a few requests and exit, so the SDK runs without discovery and without
+//! retries. It uses the servers of `--url` in order, and fails over where that is safe. A command
+//! that waits for a server does so through its own `--give-up-after`.
 //!
-//! `data`, `batch`, `strong` and `watch` hold the operations, and `types` and `consistency` their
-//! arguments and results. `servers` tracks the current server, `connection` opens connections,
-//! `response` rejects responses that are not Ringwood's, and `error` classifies failures.
+//! JSON output repeats the server's response, so administration, scans and batches use the SDK's raw
+//! requests with the types of `ringwood_api`. `reply` keeps the received JSON, `scan` and `batch`
+//! build those requests, and `error` gives each error its exit code and help text.
 
 mod batch;
-mod connection;
-mod consistency;
-mod data;
 mod error;
-mod response;
-mod servers;
-mod strong;
-mod types;
-mod watch;
+mod reply;
+mod scan;
 
-use std::sync::{Arc, OnceLock};
+use std::fmt;
 use std::time::Duration;
 
-use ringwood_api::json::{LimitsReply, NodeReply};
+use clap::ValueEnum;
+use ringwood_api::json::NamespaceReply;
+use ringwood_client::admin::Limits;
+use ringwood_client::blocking::Wait;
+use ringwood_client::{Consistency, Method, Namespace, Routing};
 use ringwood_node::DEFAULT_NAMESPACE;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use ureq::http::header::{AUTHORIZATION, CONTENT_TYPE};
-use ureq::http::{self, HeaderMap, HeaderValue, Method};
-use ureq::{Agent, Body};
 
 pub(crate) use batch::{batch_capacity, len_in_batch};
-pub(crate) use consistency::{Consistency, Level};
-pub(crate) use error::ClientError;
-pub(crate) use response::Expected;
-pub(crate) use strong::new_idempotency_key;
-pub(crate) use types::{Precondition, PutOptions, Range, Reply, split_siblings};
-pub(crate) use watch::{Watch, Watched};
+pub(crate) use error::{ErrorExt, missing_key};
+pub(crate) use reply::{Reply, keep_stored_fields, split_siblings};
+pub(crate) use ringwood_client::{Error as ClientError, Result};
+pub(crate) use scan::Range;
 
-use error::Access;
-use response::Response;
-use servers::Servers;
-
+/// Generous for loopback and local networks.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Request timeout when there is another server to fail over to. It exceeds the server's default
 /// request timeout.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A client for one namespace. Clones share connections and failover state.
-#[derive(Clone, Debug)]
+/// The number of replicas that must take part in a read or a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Level {
+    #[value(alias = "eventual")]
+    One,
+    #[value(alias = "strong")]
+    Quorum,
+    All,
+}
+
+impl Level {
+    /// Returns the name that the option and every release of the server accept.
+    pub(crate) const fn as_str(self) -> &'static str {
+        match self {
+            Self::One => "one",
+            Self::Quorum => "quorum",
+            Self::All => "all",
+        }
+    }
+}
+
+impl From<Level> for Consistency {
+    fn from(level: Level) -> Self {
+        match level {
+            Level::One => Self::One,
+            Level::Quorum => Self::Quorum,
+            Level::All => Self::All,
+        }
+    }
+}
+
+/// The values of the global options. `None` leaves the choice to the server.
+#[derive(Clone, Default)]
+pub(crate) struct Options {
+    /// The servers, each as `http://host:port`.
+    pub(crate) servers: Vec<String>,
+    pub(crate) token: Option<String>,
+    pub(crate) namespace: String,
+    pub(crate) level: Option<Level>,
+    pub(crate) sloppy: Option<bool>,
+}
+
+/// The SDK's client and the selected namespace. Clones share connections and the current server.
+#[derive(Clone)]
 pub(crate) struct Client {
-    agent: Agent,
-    servers: Arc<Servers>,
-    /// The `Authorization` header, if a token is configured.
-    authorization: Option<HeaderValue>,
-    namespace: String,
-    consistency: Consistency,
-    /// The server's limits, fetched on first use.
-    limits: Arc<OnceLock<LimitsReply>>,
-}
-
-pub(crate) type Result<T> = std::result::Result<T, ClientError>;
-
-/// A request that can be sent to any of the servers.
-struct Request<'a> {
-    method: Method,
-    /// The path and the query.
-    path: &'a str,
-    headers: HeaderMap,
-    body: Option<&'a [u8]>,
-    expected: Expected,
-}
-
-impl<'a> Request<'a> {
-    fn new(method: Method, path: &'a str, expected: Expected) -> Self {
-        Self {
-            method,
-            path,
-            headers: HeaderMap::new(),
-            body: None,
-            expected,
-        }
-    }
-
-    fn access(&self) -> Access {
-        match self.method == Method::GET {
-            true => Access::Read,
-            false => Access::Write,
-        }
-    }
+    sdk: ringwood_client::Client,
+    data: Namespace,
+    options: Options,
 }
 
 impl Client {
-    /// Creates a client for the default namespace of `base` (`http://host:port`), without a token.
-    pub(crate) fn for_server(base: String) -> Self {
-        Self::new(vec![base], None, DEFAULT_NAMESPACE.to_owned())
-    }
-
-    /// Creates a client for `servers`, each given as `http://host:port`. It connects on first use.
-    pub(crate) fn new(
-        servers: Vec<String>,
-        authorization: Option<HeaderValue>,
-        namespace: String,
-    ) -> Self {
-        let timeout = match servers.len() {
+    /// Creates a client. It connects on first use.
+    pub(crate) fn new(options: Options) -> Result<Self> {
+        let timeout = match options.servers.len() {
             1 => REQUEST_TIMEOUT,
             _ => FAILOVER_TIMEOUT,
         };
-        Self {
-            agent: connection::pool(Some(timeout)),
-            servers: Arc::new(Servers::new(servers)),
-            authorization,
-            namespace,
-            consistency: Consistency::default(),
-            limits: Arc::default(),
+        Self::build(options, timeout)
+    }
+
+    /// Creates a client for the default namespace of one server, without a token.
+    pub(crate) fn for_server(url: String, timeout: Duration) -> Result<Self> {
+        let options = Options {
+            servers: vec![url],
+            namespace: DEFAULT_NAMESPACE.to_owned(),
+            ..Options::default()
+        };
+        Self::build(options, timeout)
+    }
+
+    fn build(options: Options, attempt_timeout: Duration) -> Result<Self> {
+        let mut builder = ringwood_client::Client::builder(&options.servers)
+            .routing(Routing::Failover)
+            .retry(false)
+            .idempotency_keys(false)
+            .connect_timeout(CONNECT_TIMEOUT)
+            .attempt_timeout(attempt_timeout)
+            .timeout(Duration::MAX);
+        if let Some(token) = &options.token {
+            builder = builder.token(token);
         }
+        let sdk = builder.build()?;
+        let mut data = sdk.namespace(&options.namespace);
+        if let Some(level) = options.level {
+            data = data.with_consistency(level.into());
+        }
+        if let Some(sloppy) = options.sloppy {
+            data = data.with_sloppy(sloppy);
+        }
+        Ok(Self { sdk, data, options })
+    }
+
+    /// Returns a client with its own connections that waits this long for each server.
+    /// [`Duration::MAX`] means no limit.
+    pub(crate) fn with_timeout(&self, time: Duration) -> Self {
+        let current = self.bases().iter().position(|url| url == self.base());
+        self.starting_at(current.unwrap_or(0), time)
+    }
+
+    /// Like [`Self::with_timeout`], but starts at the server with the index `first`, modulo their
+    /// number.
+    pub(crate) fn starting_at(&self, first: usize, timeout: Duration) -> Self {
+        let mut options = self.options.clone();
+        options.servers.rotate_left(first % self.bases().len());
+        Self::build(options, timeout).expect("the options were accepted before")
+    }
+
+    /// Returns one client for each server.
+    pub(crate) fn each(&self) -> impl Iterator<Item = Self> {
+        self.bases().iter().map(|url| {
+            let options = Options {
+                servers: vec![url.clone()],
+                ..self.options.clone()
+            };
+            Self::new(options).expect("the options were accepted before")
+        })
+    }
+
+    /// Returns the SDK's handle of the selected namespace, with the consistency options.
+    pub(crate) const fn data(&self) -> &Namespace {
+        &self.data
+    }
+
+    /// Like [`Self::data`], without the consistency options, for requests that do not take them.
+    pub(crate) fn data_without_options(&self) -> Namespace {
+        self.sdk.namespace(self.namespace())
+    }
+
+    /// Returns the name of the selected namespace.
+    pub(crate) fn namespace(&self) -> &str {
+        &self.options.namespace
+    }
+
+    /// Returns the URL of the current server.
+    pub(crate) fn base(&self) -> &str {
+        self.sdk.current_address()
+    }
+
+    /// Returns the URLs of all servers.
+    pub(crate) fn bases(&self) -> &[String] {
+        &self.options.servers
     }
 
     /// Returns the server's request limits, fetching them on the first call.
-    pub(crate) fn limits(&self) -> Result<LimitsReply> {
-        if let Some(limits) = self.limits.get() {
-            return Ok(*limits);
-        }
-        let NodeReply { limits, .. } = self.get_json("/v1/cluster/nodes/self")?;
-        Ok(*self.limits.get_or_init(|| limits))
+    pub(crate) fn limits(&self) -> Result<Limits> {
+        self.sdk.limits().wait()
     }
 
-    /// Returns the namespace that this client addresses.
-    pub(crate) fn namespace(&self) -> &str {
-        &self.namespace
-    }
-
-    /// Returns a client that reads and writes with these options.
-    pub(crate) fn with_consistency(self, consistency: Consistency) -> Self {
-        Self {
-            consistency,
-            ..self
-        }
-    }
-
-    /// Returns a client whose requests never time out.
-    pub(crate) fn without_timeout(self) -> Self {
-        Self {
-            agent: connection::pool(None),
-            ..self
-        }
-    }
-
-    /// Returns a client with the given request timeout and its own connection pool.
-    pub(crate) fn with_timeout(self, time: Duration) -> Self {
-        Self {
-            agent: connection::pool(Some(time)),
-            ..self
-        }
-    }
-
-    /// Returns the URL of the current server, as `http://host:port`.
-    pub(crate) fn base(&self) -> &str {
-        self.servers.current()
-    }
-
-    /// Returns the URLs of all configured servers.
-    pub(crate) fn bases(&self) -> &[String] {
-        self.servers.all()
-    }
-
-    /// Returns one client for each configured server.
-    pub(crate) fn each(&self) -> impl Iterator<Item = Self> {
-        let bases = self.bases().iter();
-        let for_server = |base: &String| {
-            let (authorization, namespace) = (self.authorization.clone(), self.namespace.clone());
-            Self::new(vec![base.clone()], authorization, namespace)
-                .with_consistency(self.consistency)
-        };
-        bases.map(for_server)
-    }
-
-    /// Adds the token and the consistency level to the headers of a request.
-    pub(crate) fn add_headers(&self, headers: &mut HeaderMap) {
-        if let Some(authorization) = &self.authorization {
-            headers.insert(AUTHORIZATION, authorization.clone());
-        }
-        if let Some(level) = self.consistency.level {
-            let level = HeaderValue::from_static(level.as_str());
-            headers.insert("ringwood-consistency", level);
-        }
+    /// Returns whether the selected namespace is strong.
+    pub(crate) fn is_strong(&self) -> Result<bool> {
+        let namespace: NamespaceReply = self.get_json(&namespace_path(self.namespace()))?;
+        Ok(namespace.policy.mode == "strong")
     }
 
     /// Sends a `GET` request and decodes the JSON response.
     pub(crate) fn get_json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        let request = Request::new(Method::GET, path, Expected::Json);
-        self.send(&request)?.json()
+        self.sdk.request(Method::Get, path).wait()?.json()
     }
 
     /// Sends a `GET` request and returns the response as text.
-    pub(crate) fn get_text(&self, path: &str) -> Result<String> {
-        let response = self.send(&Request::new(Method::GET, path, Expected::Text))?;
-        Ok(String::from_utf8_lossy(&response.body).into_owned())
+    pub(crate) async fn get_text(&self, path: &str) -> Result<String> {
+        let response = self.sdk.request(Method::Get, path).text().await?;
+        Ok(String::from_utf8_lossy(response.body()).into_owned())
     }
 
-    /// Sends a JSON body with `POST` and decodes the JSON response.
+    /// Sends a JSON body with `POST` and decodes the JSON response. The required fields of `T` are
+    /// the evidence that Ringwood made the change, so `T` must have some.
     pub(crate) fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T> {
-        self.send_json("POST", path, body)
+        let request = self.sdk.request(Method::Post, path);
+        request.json(body).wait()?.json()
     }
 
-    /// Sends a JSON body with `POST`, and asks for a response without a body. An older server
-    /// ignores that preference, and must then return a `T`.
-    pub(crate) fn post_minimal<T: DeserializeOwned>(
+    /// Like [`Self::post`], with `PUT`.
+    pub(crate) fn put_json<T: DeserializeOwned>(
         &self,
-        path: &str,
-        body: &impl Serialize,
-    ) -> Result<()> {
-        let mut request = Request::new(Method::POST, path, Expected::Minimal);
-        let minimal = HeaderValue::from_static("return=minimal");
-        request.headers.insert("prefer", minimal);
-        let response = self.send_with_body(request, body)?;
-        match response.has_no_content() {
-            true => Ok(()),
-            false => response.json::<T>().map(drop),
-        }
-    }
-
-    /// Sends a JSON body with `POST` or `PUT` and decodes the JSON response. The required fields of
-    /// `T` are the evidence that Ringwood made the change, so `T` must have some.
-    pub(crate) fn send_json<T: DeserializeOwned>(
-        &self,
-        method: &str,
         path: &str,
         body: &impl Serialize,
     ) -> Result<T> {
-        let method = match method {
-            "PUT" => Method::PUT,
-            _ => Method::POST,
-        };
-        self.send_body(method, path, body)?.json()
+        let request = self.sdk.request(Method::Put, path);
+        request.json(body).wait()?.json()
     }
 
-    /// Sends a `DELETE` request and decodes the JSON response, as [`Self::send_json`] does.
+    /// Like [`Self::post`], with `DELETE` and without a body.
     pub(crate) fn delete_json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        let request = Request::new(Method::DELETE, path, Expected::Json);
-        self.send(&request)?.json()
+        self.sdk.request(Method::Delete, path).wait()?.json()
     }
+}
 
-    fn send_body(&self, method: Method, path: &str, body: &impl Serialize) -> Result<Response> {
-        self.send_with_body(Request::new(method, path, Expected::Json), body)
-    }
+/// Returns the path that describes a namespace.
+pub(crate) fn namespace_path(name: &str) -> String {
+    let name = percent_encoding::utf8_percent_encode(name, percent_encoding::NON_ALPHANUMERIC);
+    format!("/v1/namespaces/{name}")
+}
 
-    fn send_with_body(&self, mut request: Request<'_>, body: &impl Serialize) -> Result<Response> {
-        let body = serde_json::to_vec(body).expect("request bodies are serializable");
-        let json = HeaderValue::from_static("application/json");
-        request.headers.insert(CONTENT_TYPE, json);
-        self.send(&Request {
-            body: Some(&body),
-            ..request
-        })
-    }
-
-    fn send(&self, request: &Request<'_>) -> Result<Response> {
-        self.send_and(request, |response, server| {
-            Response::receive(response, request.expected, server, request.access())
-        })
-    }
-
-    /// Sends a request to the current server, and fails over to the others while that is safe.
-    /// `receive` gets the response and the server that sent it.
-    fn send_and<T>(
-        &self,
-        request: &Request<'_>,
-        receive: impl Fn(http::Response<Body>, &str) -> Result<T>,
-    ) -> Result<T> {
-        let mut left = self.bases().len();
-        loop {
-            let server = self.base();
-            let sent = self.send_to(server, request);
-            let result = sent.and_then(|response| receive(response, server));
-            left -= 1;
-            let Err(error) = &result else { return result };
-            if !error.is_server_down() {
-                return result;
-            }
-            // Later requests use the next server, even if this one cannot be resent.
-            self.servers.skip(server);
-            if left == 0 || (request.access() == Access::Write && !error.had_no_effect()) {
-                return result;
-            }
-        }
-    }
-
-    fn send_to(&self, server: &str, request: &Request<'_>) -> Result<http::Response<Body>> {
-        let mut head = http::Request::builder()
-            .method(request.method.clone())
-            .uri(format!("{server}{}", request.path));
-        if let Some(headers) = head.headers_mut() {
-            headers.clone_from(&request.headers);
-            self.add_headers(headers);
-        }
-        let run = || match request.body {
-            Some(body) => self.agent.run(head.body(body)?),
-            None => self.agent.run(head.body(())?),
-        };
-        run().map_err(|error| connection::classify(&error, server, request.access()))
+// The options contain the token.
+impl fmt::Debug for Client {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.sdk.fmt(out)
     }
 }

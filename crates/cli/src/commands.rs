@@ -37,14 +37,14 @@ pub(crate) mod status;
 
 use anyhow::Result;
 
-use crate::client::ClientError;
+use crate::client::{ClientError, ErrorExt};
 use crate::outcome::Outcome;
 use crate::ui::output::{self, Format};
 
 /// Ends a command whose exit code 4 tells a script to try again later. An error that would share
 /// that code, such as a namespace of the wrong mode, gets the code 1 instead.
 fn fail_without_code_4(error: anyhow::Error, format: Format) -> Result<Outcome> {
-    let outcome = error.downcast_ref().map(ClientError::outcome);
+    let outcome = error.downcast_ref().map(ClientError::exit_code);
     if outcome != Some(Outcome::Precondition) {
         return Err(error);
     }

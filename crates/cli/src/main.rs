@@ -5,7 +5,7 @@
 //!
 //! - `config`: the server configuration, the client's target, and units such as `512MiB`;
 //! - `ui`: results on stdout, diagnostics on stderr, and terminal layout;
-//! - `client`: a blocking HTTP client with failover;
+//! - `client`: sets up the SDK, `ringwood-client`, and explains its errors;
 //! - `text_input`: decodes the text files that users supply;
 //! - `outcome`, `interrupt`, `memory`: exit codes, signal handling and the allocator hook.
 // `env::Disk` and `env::Clock` are for stored data. The CLI uses the user's files and real time.
@@ -29,7 +29,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::client::ClientError;
+use crate::client::{ClientError, ErrorExt};
 use crate::config::ConfigError;
 use crate::config::target::Target;
 use crate::outcome::{Outcome, UsageError, is_closed_pipe};
@@ -199,7 +199,7 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Import(import) => import.run(&target.client()?, output),
         Command::Export(export) => export.run(&target.client()?, output),
         Command::Backup(backup) => backup.run(&target, output),
-        Command::Restore(restore) => restore.run(target.client()?, output),
+        Command::Restore(restore) => restore.run(&target.client()?, output),
         Command::Status(status) => status.run(&target.client()?, output),
         Command::Cluster(cluster) => cluster.run(&target.client()?, output),
         Command::Repl(repl) => repl.run(&target, output, &parser()),
@@ -228,7 +228,7 @@ fn outcome_of(error: &anyhow::Error) -> Outcome {
         return Outcome::ClosedPipe;
     }
     if let Some(error) = error.downcast_ref::<ClientError>() {
-        return error.outcome();
+        return error.exit_code();
     }
     if error.is::<ConfigError>() || error.is::<UsageError>() {
         Outcome::Usage

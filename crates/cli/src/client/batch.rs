@@ -2,13 +2,15 @@
 //! a raw request.
 
 use std::io::{self, Write};
+use std::time::Duration;
 
-use ringwood_api::json::{EntryReply, KeyText, LimitsReply};
-
+use ringwood_api::json::{EntryReply, KeyText};
+use ringwood_client::admin::Limits;
+use ringwood_client::blocking::Wait;
+use ringwood_client::{CausalContext, ErrorKind, Method};
 use serde_json::{Value, json};
-use ureq::http::Method;
 
-use super::{Client, ClientError, PutOptions, Result};
+use super::{Client, Result};
 
 /// Size of the JSON that encloses the items.
 const FRAME_LEN: usize = r#"{"items":[]}"#.len();
@@ -26,7 +28,7 @@ const PUT_FIELDS: [&str; 8] = [
 ];
 
 /// Returns the bytes available for items in one batch, as [`len_in_batch`] counts them.
-pub(crate) fn batch_capacity(limits: &LimitsReply) -> usize {
+pub(crate) fn batch_capacity(limits: &Limits) -> usize {
     limits.batch_len.saturating_sub(FRAME_LEN)
 }
 
@@ -58,7 +60,7 @@ impl Client {
     /// Such a put is sent through the raw API and reported in the batch format.
     ///
     /// # Errors
-    /// [`ClientError`]. After `Lost`, any subset of the items may have been applied.
+    /// If the request fails. After an unknown outcome, any subset of the items may have been applied.
     pub(crate) fn batch(&self, items: &[&Value]) -> Result<Value> {
         if let [item] = items
             && len_in_batch(item) > batch_capacity(&self.limits()?)
@@ -66,8 +68,8 @@ impl Client {
         {
             return report;
         }
-        let path = self.for_write(self.json_path("batch"));
-        let response = self.send_body(Method::POST, &path, &json!({ "items": items }))?;
+        let request = self.data.request(Method::Post, "batch");
+        let response = request.json(&json!({ "items": items })).wait()?;
         let report = response.json()?;
         match covers(&report, items.len()) {
             true => Ok(report),
@@ -87,29 +89,30 @@ impl Client {
         let ttl = fields["ttl"].take();
         let item: EntryReply = serde_json::from_value(fields).ok()?;
         let (key, value) = (item.key_bytes()?, item.value_bytes()?);
-        let ttl = match ttl {
-            Value::Null => None,
-            Value::String(text) => Some(text),
-            number => Some(number.to_string()),
+        let mut put = self.data.put(&key, value);
+        put = match ttl {
+            Value::Null => put,
+            _ if ttl == "never" => put.no_ttl(),
+            _ => put.ttl(Duration::from_secs(ttl.as_u64()?)),
         };
-        let options = PutOptions {
-            ttl,
-            content_type: item.content_type,
-            context: item.context,
-            ..PutOptions::default()
-        };
+        if let Some(content_type) = &item.content_type {
+            put = put.content_type(content_type);
+        }
+        put = put.context(item.context.map(CausalContext::new));
         let mut result = json!(KeyText::from(&key[..]));
-        let (succeeded, failed) = match self.put(&key, &value, &options) {
-            Ok(version) => {
-                (result["status"], result["version"]) = ("stored".into(), version.into());
+        let (succeeded, failed) = match put.wait() {
+            Ok(written) => {
+                (result["status"], result["version"]) = ("stored".into(), written.version.into());
                 (1, 0)
             }
-            Err(ClientError::Rejected(problem)) if !rejects_whole_batch(problem.status) => {
+            Err(error)
+                if error.kind() == ErrorKind::Rejected && !rejects_whole_batch(error.status()) =>
+            {
                 result["status"] = "failed".into();
-                result["code"] = problem.code.into();
-                result["detail"] = problem.detail.into();
-                result["retryable"] = problem.retryable.into();
-                result["outcome"] = problem.outcome.into();
+                result["code"] = error.code_name().into();
+                result["detail"] = error.detail().into();
+                result["retryable"] = error.is_transient().into();
+                result["outcome"] = error.outcome().as_str().into();
                 (0, 1)
             }
             Err(error) => return Some(Err(error)),
@@ -135,8 +138,8 @@ fn covers(report: &Value, count: usize) -> bool {
 
 /// Returns whether a status rejects a whole batch and not just one item: failed authentication or a
 /// missing namespace.
-const fn rejects_whole_batch(status: u16) -> bool {
-    matches!(status, 401 | 403 | 404)
+const fn rejects_whole_batch(status: Option<u16>) -> bool {
+    matches!(status, Some(401 | 403 | 404))
 }
 
 #[cfg(test)]

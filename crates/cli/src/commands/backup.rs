@@ -120,7 +120,7 @@ impl Backup {
     /// # Errors
     /// If a request fails, or a job that the command follows does not succeed.
     pub(crate) fn run(self, target: &Target, format: Format) -> Result<Outcome> {
-        let client = || anyhow::Ok(job::with_patience(target.client()?));
+        let client = || anyhow::Ok(job::with_patience(&target.client()?));
         match self {
             Self::Create(create) => create.run(&client()?, format)?,
             Self::List { target: url } => list(&client()?, &url, format)?,

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use clap::Args;
+use ringwood_client::blocking::Wait;
 use tokio::runtime::Runtime;
 
 use crate::client::{Client, Range};
@@ -106,7 +107,7 @@ impl Bench {
         );
         ensure!(self.rate != Some(Rate(0)), "--rate must be at least 1");
         // Probe the server first, for a clearer error than a failed load connection gives.
-        client.get_text("/readyz")?;
+        client.get_text("/readyz").wait()?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .build()?;

@@ -6,11 +6,12 @@ use std::io;
 use anyhow::Result;
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
-use ringwood_api::error::Code;
-use ringwood_api::json::{CountBody, CounterReply, SetBody, SetReply};
+use ringwood_api::json::{CountBody, CounterReply, SetBody, SetReply, WriteReply};
+use ringwood_client::Method;
+use ringwood_client::blocking::Wait;
 use serde_json::json;
 
-use crate::client::{Client, ClientError, Reply};
+use crate::client::{Client, Reply, missing_key};
 use crate::commands::idempotency::IdempotencyArgs;
 use crate::outcome::Outcome;
 use crate::ui::output::{self, Format};
@@ -90,23 +91,27 @@ impl Counter {
     /// If the request fails. After a lost connection, an increment may have been applied.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let (Self::Get { key } | Self::Add { key, .. } | Self::Delete { key, .. }) = &self;
-        let path = client.path_of("counters", key.as_bytes());
-        let counter: CounterReply = match self {
-            Self::Get { .. } => client.get_json(&path)?,
+        let request = |method| client.data().request(method, "counters").key(key);
+        let counter: CounterReply = match &self {
+            Self::Get { .. } => request(Method::Get).wait()?.json()?,
             Self::Add {
                 by,
                 idempotency_key,
                 ..
             } => {
                 let body = CountBody {
-                    by,
-                    id: idempotency_key,
+                    by: *by,
+                    id: idempotency_key.clone(),
                     ..CountBody::default()
                 };
-                client.post(&client.for_write(path), &body)?
+                request(Method::Post).json(&body).wait()?.json()?
             }
             Self::Delete { key, idempotency } => {
-                client.delete_counter(key.as_bytes(), idempotency.key(client)?)?;
+                let mut delete = request(Method::Delete);
+                if let Some(key) = idempotency.key(client)? {
+                    delete = delete.idempotency_key(key);
+                }
+                delete.wait()?.json::<WriteReply>()?;
                 if format == Format::Json {
                     let deleted = json!({ "key": key, "status": "deleted" });
                     output::json(&mut io::stdout(), &deleted)?;
@@ -129,9 +134,8 @@ impl Set {
     /// # Errors
     /// If the request fails. A failed change is safe to repeat.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let path = |key: &String| client.path_of("sets", key.as_bytes());
         let (key, change) = match self {
-            Self::Get { key } => return show(client, &path(&key), format),
+            Self::Get { key } => return show(client, &key, format),
             Self::Add { key, elements } => (
                 key,
                 SetBody {
@@ -152,14 +156,19 @@ impl Set {
                 },
             ),
         };
-        let path = client.for_write(path(&key));
+        let request = client.data().request(Method::Post, "sets");
+        let request = request.key(&key).json(&change);
         match format {
             Format::Json => {
-                let set: Reply<SetReply> = client.post(&path, &change)?;
+                let set: Reply<SetReply> = request.wait()?.json()?;
                 output::json(&mut io::stdout(), &set)?;
             }
             Format::Table => {
-                client.post_minimal::<SetReply>(&path, &change)?;
+                // An older server ignores the preference, and must then return the set.
+                let response = request.prefer_minimal().wait()?;
+                if response.status() != 204 {
+                    response.json::<SetReply>()?;
+                }
                 output::note(format, "updated the set");
             }
         }
@@ -168,10 +177,11 @@ impl Set {
 }
 
 /// Prints a set page by page. Each page has its own causal context.
-fn show(client: &Client, path: &str, format: Format) -> Result<Outcome> {
-    let (mut next, mut has_elements) = (path.to_owned(), false);
+fn show(client: &Client, key: &str, format: Format) -> Result<Outcome> {
+    let first_page = || client.data().request(Method::Get, "sets").key(key);
+    let (mut next, mut has_elements) = (first_page(), false);
     loop {
-        let mut part: SetReply = client.get_json(&next)?;
+        let mut part: SetReply = next.wait()?.json()?;
         let cursor = part.cursor.take();
         has_elements |= !part.elements.is_empty();
         match format {
@@ -185,12 +195,9 @@ fn show(client: &Client, path: &str, format: Format) -> Result<Outcome> {
             }
         }
         match cursor {
-            Some(cursor) => next = format!("{path}?cursor={cursor}"),
+            Some(cursor) => next = first_page().query("cursor", cursor),
             None if has_elements => return Ok(Outcome::Done),
-            None => {
-                let detail = "the key has no value";
-                return Err(ClientError::rejected_locally(Code::KeyNotFound, detail).into());
-            }
+            None => return Err(missing_key().into()),
         }
     }
 }

@@ -12,16 +12,19 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use ringwood_api::error::Code;
+use ringwood_api::error::{Code, Outcome as WriteOutcome};
 use ringwood_api::json::EntryReply;
+use ringwood_client::blocking::Wait;
+use ringwood_client::{CausalContext, Entry, LeaseId, Method, request};
 use serde_json::json;
 
-use crate::client::{Client, ClientError, Precondition, PutOptions, split_siblings};
+use crate::client::{Client, ClientError, keep_stored_fields, missing_key, split_siblings};
 use crate::commands::idempotency::IdempotencyArgs;
 use crate::config::units::Seconds;
 use crate::outcome::{Outcome, UsageError, unreadable};
@@ -132,16 +135,6 @@ impl FromStr for Ttl {
     }
 }
 
-impl Ttl {
-    /// Formats the TTL as the API's query parameter.
-    fn to_parameter(self) -> String {
-        match self {
-            Self::Never => "never".to_owned(),
-            Self::For(Seconds(seconds)) => seconds.to_string(),
-        }
-    }
-}
-
 impl Put {
     /// Stores the value and waits for the acknowledgement.
     ///
@@ -149,31 +142,48 @@ impl Put {
     /// [`ClientError`], or if the value cannot be read.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let value = self.read_value(client)?;
-        let absent = self.if_absent.then_some(Precondition::Absent);
-        let options = PutOptions {
-            precondition: self.if_revision.map(Precondition::Revision).or(absent),
-            lease: self.lease,
-            idempotency_key: self.idempotency.key(client)?.map(str::to_owned),
-            ttl: self.ttl.map(Ttl::to_parameter),
-            content_type: self.content_type,
-            buffered: self.buffered,
-            context: self.context,
-        };
-        let version = client.put(self.key.as_bytes(), &value, &options)?;
+        let len = value.len();
+        let version = self.request(client, value)?.wait()?.version;
         if format == Format::Json {
-            let reply = json!({ "key": self.key, "status": "stored", "len": value.len(), "version": version });
+            let reply =
+                json!({ "key": self.key, "status": "stored", "len": len, "version": version });
             output::json(&mut io::stdout(), &reply)?;
         }
         output::note(
             format,
             format_args!(
                 "stored {} under {} in {}",
-                human::bytes(value.len() as u64),
+                human::bytes(len as u64),
                 quoted(self.key.as_bytes()),
                 namespace_label(client)
             ),
         );
         Ok(Outcome::Done)
+    }
+
+    fn request(&self, client: &Client, value: Vec<u8>) -> Result<request::Put> {
+        let mut put = client.data().put(&self.key, value);
+        put = match self.ttl {
+            None => put,
+            Some(Ttl::Never) => put.no_ttl(),
+            Some(Ttl::For(Seconds(seconds))) => put.ttl(Duration::from_secs(seconds)),
+        };
+        if let Some(content_type) = &self.content_type {
+            put = put.content_type(content_type);
+        }
+        put = put.context(self.context.as_ref().map(CausalContext::new));
+        if let Some(revision) = self.if_revision {
+            put = put.if_revision(revision);
+        }
+        if let Some(lease) = self.lease {
+            put = put.lease(LeaseId::new(lease));
+        }
+        if let Some(key) = self.idempotency.key(client)? {
+            put = put.idempotency_key(key);
+        }
+        put = if self.if_absent { put.if_absent() } else { put };
+        put = if self.buffered { put.buffered() } else { put };
+        Ok(put)
     }
 
     /// Reads the value from the argument, the file or stdin. Without `--file -`, a terminal or an
@@ -223,7 +233,8 @@ fn read_bounded(
     let left = longest.saturating_sub(UNCHECKED_LEN);
     if read(left + 1)? > left {
         let detail = format!("the value is too large: the limit is {longest} bytes");
-        return Err(ClientError::rejected_locally(Code::ValueTooLarge, &detail).into());
+        let error = ClientError::new(Code::ValueTooLarge, &detail);
+        return Err(error.with_outcome(WriteOutcome::NotApplied).into());
     }
     Ok(value)
 }
@@ -242,20 +253,20 @@ impl Get {
     /// # Errors
     /// [`ClientError`], or if the output cannot be written.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let value = match client.get(self.key.as_bytes()) {
+        let entry = match client.data().get(&self.key).wait() {
             Err(error) if error.is(Code::Siblings) => {
                 return self.show_siblings(client, format, error);
             }
-            value => value?,
+            entry => entry?.ok_or_else(missing_key)?,
         };
         if let Some(path) = &self.file {
-            std::fs::write(path, &value.bytes)
+            std::fs::write(path, &entry.value)
                 .with_context(|| format!("cannot write {}", path.display()))?;
             output::info(
                 format,
                 format!(
                     "wrote {} to {}",
-                    human::bytes(value.bytes.len() as u64),
+                    human::bytes(entry.value.len() as u64),
                     path.display()
                 ),
             );
@@ -263,43 +274,55 @@ impl Get {
         }
         let mut out = io::stdout().lock();
         if format == Format::Json {
-            let (text, encoding) = match String::from_utf8(value.bytes) {
-                Ok(text) => (text, "utf8"),
-                Err(error) => (STANDARD.encode(error.as_bytes()), "base64"),
-            };
-            let mut reply = json!({
-                "key": self.key, "value": text, "encoding": encoding, "content_type": value.content_type,
-                "version": value.version, "expires_at": value.expires_at, "context": value.context,
-            });
-            if let Some(created) = value.create_revision {
-                reply["revision"] = value.version.into();
-                reply["create_revision"] = created.into();
-                reply["lease"] = value.lease.into();
-            }
-            output::json(&mut out, &reply)?;
+            output::json(&mut out, &self.to_json(&entry))?;
             return Ok(Outcome::Done);
         }
         if !output::stdout_is_terminal() {
-            out.write_all(&value.bytes)?;
+            out.write_all(&entry.value)?;
             out.flush()?;
             return Ok(Outcome::Done);
         }
         match self.raw {
-            true => out.write_all(&value.bytes)?,
-            false => out.write_all(output::sanitize_bytes(&value.bytes).as_bytes())?,
+            true => out.write_all(&entry.value)?,
+            false => out.write_all(output::sanitize_bytes(&entry.value).as_bytes())?,
         }
         // Keep the shell prompt on its own line.
-        if !value.bytes.ends_with(b"\n") {
+        if !entry.value.ends_with(b"\n") {
             out.write_all(b"\n")?;
         }
         out.flush()?;
         Ok(Outcome::Done)
     }
 
+    fn to_json(&self, entry: &Entry) -> serde_json::Value {
+        let (text, encoding) = match std::str::from_utf8(&entry.value) {
+            Ok(text) => (text.to_owned(), "utf8"),
+            Err(_) => (STANDARD.encode(&entry.value), "base64"),
+        };
+        let expires_at = entry
+            .expires_at
+            .and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        let mut reply = json!({
+            "key": self.key, "value": text, "encoding": encoding, "content_type": entry.content_type,
+            "version": entry.version, "expires_at": expires_at.map(|time| time.as_millis()),
+            "context": entry.context.as_ref().map_or("", CausalContext::as_str),
+        });
+        if let Some(created) = entry.create_revision {
+            reply["revision"] = entry.version.clone().into();
+            reply["create_revision"] = created.to_string().into();
+            reply["lease"] = entry.lease.map(|lease| lease.to_string()).into();
+        }
+        reply
+    }
+
     /// Reports a key with siblings. JSON output lists them and succeeds. Text output lists them on
     /// stderr and fails, so that a script cannot mistake the list for a value.
     fn show_siblings(self, client: &Client, format: Format, error: ClientError) -> Result<Outcome> {
-        let siblings = client.siblings(self.key.as_bytes())?;
+        let request = client.data().request(Method::Get, "kv").key(&self.key);
+        let mut siblings: EntryReply = request.query("encoding", "utf8").wait()?.json()?;
+        let context = siblings.context.take();
+        keep_stored_fields(&mut siblings);
+        siblings.context = context;
         if format == Format::Json {
             output::json(&mut io::stdout(), &siblings)?;
             return Ok(Outcome::Done);
@@ -327,7 +350,8 @@ impl TimeToLive {
     /// # Errors
     /// [`ClientError`]. A missing key yields the code `KEY_NOT_FOUND`.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let entry: EntryReply = client.get_json(&client.path_of("kv", self.key.as_bytes()))?;
+        let request = client.data().request(Method::Get, "kv").key(&self.key);
+        let entry: EntryReply = request.wait()?.json()?;
         let values = split_siblings(entry).into_iter();
         let last = values.max_by_key(|value| value.expires_at.unwrap_or(u64::MAX));
         let (ttl, expires_at) = last.map_or((None, None), |last| (last.ttl, last.expires_at));
@@ -348,11 +372,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ttl_is_sent_in_seconds() {
-        let parameter = |text: &str| text.parse::<Ttl>().map(Ttl::to_parameter);
-        assert_eq!(parameter("1h30m").as_deref(), Ok("5400"));
-        assert_eq!(parameter("60").as_deref(), Ok("60"));
-        assert_eq!(parameter("never").as_deref(), Ok("never"));
+    fn ttl_is_a_positive_number_of_seconds_or_never() {
+        let parameter = str::parse::<Ttl>;
+        assert_eq!(parameter("1h30m"), Ok(Ttl::For(Seconds(5400))));
+        assert_eq!(parameter("60"), Ok(Ttl::For(Seconds(60))));
+        assert_eq!(parameter("never"), Ok(Ttl::Never));
         for bad in ["0", "-1", "soon", "1500ms", "99999999999999999999"] {
             assert!(parameter(bad).is_err(), "{bad}");
         }

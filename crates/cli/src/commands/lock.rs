@@ -18,10 +18,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 use ringwood_api::error::Code;
-use ringwood_api::json::{Encoding, LockBody};
+use ringwood_api::json::{Encoding, LockBody, LockReply};
+use ringwood_client::Method;
+use ringwood_client::blocking::Wait;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, ErrorExt};
 use crate::commands::fail_without_code_4;
 use crate::config::target::{FENCING_TOKEN, LEASE};
 use crate::config::units::{Seconds, Span};
@@ -137,21 +139,29 @@ impl Lock {
     ) -> Result<String> {
         let (started, limit) = (Instant::now(), self.wait.map_or(Duration::MAX, Span::into));
         let mut body = LockBody {
-            lease: lease.id.clone().into(),
+            lease: lease.id.to_string().into(),
             wait_ms: 0,
             value: self.value.clone(),
             encoding: Some(Encoding::Utf8),
         };
         let mut is_announced = false;
         loop {
-            let error: Option<ClientError> = match client.lock(&self.key, &body) {
-                Ok(token) if lease.remaining() > self.notice() => return Ok(token),
+            // The SDK's own lock hides the lease's remaining time, which `supervise` needs.
+            let request = client
+                .data_without_options()
+                .request(Method::Post, "locks")
+                .key(&self.key);
+            let response = request.json(&body).wait();
+            let error: Option<ClientError> = match response.and_then(|reply| reply.json()) {
+                Ok(LockReply { token, .. }) if lease.remaining() > self.notice() => {
+                    return Ok(token);
+                }
                 // The lock is ours, but the next keep-alive must first confirm for how long.
                 Ok(_) => None,
-                Err(error) if error.is_transient() => Some(error),
+                Err(error) if error.is_worth_waiting() => Some(error),
                 Err(error) if error.is(Code::LeaseNotFound) => {
                     *lease = KeptLease::grant(client, &self.key, self.ttl()).context(NOT_RUN)?;
-                    body.lease = lease.id.clone().into();
+                    body.lease = lease.id.to_string().into();
                     None
                 }
                 Err(error) => return Err(error).context(NOT_RUN),
@@ -175,7 +185,9 @@ impl Lock {
         let (program, arguments) = self.command.split_first().context("no program was given")?;
         let mut command = Command::new(program);
         command.args(arguments);
-        command.env(FENCING_TOKEN, token).env(LEASE, &lease.id);
+        command
+            .env(FENCING_TOKEN, token)
+            .env(LEASE, lease.id.to_string());
         let failed = |error| UsageError::new(format!("cannot run {program:?}: {error}"));
         Ok(command.spawn().map_err(failed)?)
     }
@@ -214,7 +226,7 @@ impl Lock {
     }
 
     fn release(&self, client: &Client, lease: &KeptLease, format: Format) {
-        match client.revoke(&lease.id) {
+        match client.data().lease(lease.id).revoke().wait() {
             Err(error) if !error.is(Code::LeaseNotFound) => {
                 let ttl = Span(self.ttl.0.saturating_mul(1000));
                 let warning = format!("cannot end the lease, so it expires within {ttl}: {error}");

@@ -6,12 +6,11 @@ use std::str::FromStr;
 
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ringwood_api::json::{DropReply, NamespaceReply, PolicyChange};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::client::{Client, Level, Reply};
+use crate::client::{Client, Level, Reply, namespace_path};
 use crate::config::units::{Bytes, Rate, Seconds, Span};
 use crate::outcome::Outcome;
 use crate::ui::confirm;
@@ -220,7 +219,7 @@ impl Namespace {
                 report(&client.post("/v1/namespaces", &body)?, "created", format)?;
             }
             Self::Set(Named { name, policy }) => {
-                let now = client.send_json("PUT", &path(&name), &policy.change())?;
+                let now = client.put_json(&namespace_path(&name), &policy.change())?;
                 report(&now, "changed", format)?;
             }
             Self::Drop { name, yes } => {
@@ -231,7 +230,7 @@ impl Namespace {
                     output::info(format, "nothing was dropped");
                     return Ok(Outcome::Error);
                 }
-                client.delete_json::<DropReply>(&path(&name))?;
+                client.delete_json::<DropReply>(&namespace_path(&name))?;
                 match format {
                     Format::Json => {
                         let dropped = json!({ "name": name, "status": "dropped" });
@@ -246,13 +245,6 @@ impl Namespace {
         }
         Ok(Outcome::Done)
     }
-}
-
-fn path(name: &str) -> String {
-    format!(
-        "/v1/namespaces/{}",
-        utf8_percent_encode(name, NON_ALPHANUMERIC)
-    )
 }
 
 /// Prints the namespace as JSON, or confirms the change on a terminal.

@@ -154,7 +154,7 @@ fn server_of(data_dir: &Path, target: &Target) -> Result<Client> {
         };
         let theirs = node.data_dir.display();
         if is_same(&node.data_dir, data_dir) {
-            return Ok(client.without_timeout());
+            return Ok(client.with_timeout(Duration::MAX));
         }
         others.push(format!("the server on {} has {theirs} open", client.base()));
     }

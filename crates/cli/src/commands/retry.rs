@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 
-use crate::client::ClientError;
+use crate::client::{ClientError, ErrorExt};
 use crate::config::units::Span;
 
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
@@ -62,7 +62,7 @@ impl Retry {
                     *self.last_progress.lock().expect("the lock is not poisoned") = Instant::now();
                     return Ok(done);
                 }
-                Err(error) if !error.is_transient() || self.is_over() => return Err(error),
+                Err(error) if !error.is_worth_waiting() || self.is_over() => return Err(error),
                 Err(_) => {
                     self.retries.fetch_add(1, Ordering::Relaxed);
                     thread::sleep(pause);
@@ -90,7 +90,7 @@ impl Retry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringwood_api::error::ProblemBody;
+    use ringwood_api::error::Code;
 
     fn retry(millis: u64) -> Retry {
         Retry::new(&RetryArgs {
@@ -99,10 +99,7 @@ mod tests {
     }
 
     fn transient() -> ClientError {
-        ClientError::Unreachable {
-            url: String::new(),
-            why: String::new(),
-        }
+        ClientError::new(Code::Overloaded, "")
     }
 
     #[test]
@@ -116,12 +113,8 @@ mod tests {
             }
         });
         assert_eq!((done.unwrap(), retry.retries()), ("done", 2));
-        let problem = ProblemBody {
-            status: 413,
-            ..ProblemBody::default()
-        };
-        let refused = retry.run(|| Err::<(), _>(ClientError::Rejected(Box::new(problem.clone()))));
-        assert!(matches!(refused, Err(ClientError::Rejected(_))));
+        let refused = retry.run(|| Err::<(), _>(ClientError::new(Code::ValueTooLarge, "")));
+        assert!(refused.unwrap_err().is(Code::ValueTooLarge));
         assert_eq!(retry.retries(), 2);
     }
 

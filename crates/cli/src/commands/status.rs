@@ -82,9 +82,7 @@ impl Status {
     }
 
     fn watch(&self, client: &Client, format: Format) -> Result<Outcome> {
-        let client = client
-            .clone()
-            .with_timeout(Duration::from(self.every).max(SAMPLE));
+        let client = client.with_timeout(Duration::from(self.every).max(SAMPLE));
         let interrupts = Interrupts::listen()?;
         let screen = (format == Format::Table && terminal::is_capable())
             .then(Screen::open)

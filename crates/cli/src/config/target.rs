@@ -6,10 +6,8 @@ use std::path::PathBuf;
 use clap::builder::NonEmptyStringValueParser;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
-use ringwood_server::Tokens;
-use ureq::http::uri::Authority;
 
-use crate::client::{Client, ClientError, Consistency, Level};
+use crate::client::{Client, Level, Options};
 use crate::config::token_file;
 use crate::outcome::UsageError;
 
@@ -109,13 +107,14 @@ impl Target {
                 format!("{variable} is empty; set a value, or unset it to use the default");
             return Err(UsageError::new(message).into());
         }
-        let authorization = self.tokens()?.map(|tokens| tokens.authorization());
-        let namespace = self.namespace.clone();
-        let consistency = Consistency {
-            level: self.consistency,
+        let options = Options {
+            token: self.token()?,
             sloppy: self.sloppy()?,
+            servers: self.bases()?,
+            namespace: self.namespace.clone(),
+            level: self.consistency,
         };
-        Ok(Client::new(self.bases()?, authorization, namespace).with_consistency(consistency))
+        Ok(Client::new(options)?)
     }
 
     /// Returns the value of `--sloppy`, or else that of its variable.
@@ -135,25 +134,29 @@ impl Target {
     }
 
     /// Returns the server URLs, normalized to `http://host:port`.
-    fn bases(&self) -> Result<Vec<String>, ClientError> {
+    fn bases(&self) -> Result<Vec<String>, UsageError> {
         let base = |url: &String| {
-            base_of(url).map_err(|why| ClientError::BadUrl {
-                url: without_user(url),
-                why,
+            base_of(url).map_err(|why| {
+                UsageError::new(format!(
+                    "--url {:?} {why}; use an address such as localhost:7400 or \
+                     http://127.0.0.1:7400",
+                    without_user(url)
+                ))
             })
         };
         self.url.iter().map(base).collect()
     }
 
-    /// Reads the token file, if one is given.
-    fn tokens(&self) -> Result<Option<Tokens>, ClientError> {
+    /// Reads the first token of the token file, if one is given.
+    fn token(&self) -> Result<Option<String>, UsageError> {
         let named = || std::env::var_os(TOKEN_FILE).filter(|name| !name.is_empty());
         let file = self
             .token_file
             .clone()
             .or_else(|| named().map(PathBuf::from));
-        let read = |file: PathBuf| token_file::read(&file).map_err(ClientError::BadToken);
-        file.map(read).transpose()
+        let tokens = file.map(|file| token_file::read(&file)).transpose();
+        let unusable = |why| UsageError::new(format!("cannot use the token file {why}"));
+        Ok(tokens.map_err(unusable)?.map(|tokens| tokens.first()))
     }
 }
 
@@ -194,14 +197,18 @@ fn base_of(url: &str) -> Result<String, String> {
     if authority.contains('@') {
         return Err("has user information, which is not supported".to_owned());
     }
-    let parsed: Authority = authority
-        .parse()
-        .map_err(|error| format!("has an invalid host ({error})"))?;
-    if parsed.host().is_empty() {
+    // The colons of an IPv6 address are in brackets.
+    let (host, port) = match authority.rsplit_once(':') {
+        Some((host, port)) if !port.contains(']') => (host, Some(port)),
+        _ => (authority, None),
+    };
+    if host.is_empty() {
         return Err("has no host".to_owned());
     }
-    let given = &authority[parsed.host().len()..];
-    match (given.strip_prefix(':'), parsed.port_u16()) {
+    if !is_host(host) {
+        return Err("has an invalid host".to_owned());
+    }
+    match (port, port.and_then(|port| port.parse::<u16>().ok())) {
         (Some(_), Some(1..)) => Ok(format!("http://{authority}")),
         (Some(port), _) => Err(format!(
             "has the port {port:?}, which is not between 1 and 65535"
@@ -210,6 +217,12 @@ fn base_of(url: &str) -> Result<String, String> {
         (None, _) if scheme.is_some() => Ok(format!("http://{authority}")),
         (None, _) => Ok(format!("http://{authority}:{PORT}")),
     }
+}
+
+/// Returns whether `host` has the form of a name or an IPv4 address, or is enclosed in brackets.
+fn is_host(host: &str) -> bool {
+    let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_');
+    (host.starts_with('[') && host.ends_with(']')) || host.chars().all(is_name)
 }
 
 #[cfg(test)]

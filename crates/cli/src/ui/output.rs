@@ -13,7 +13,7 @@ use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 use serde_json::ser::Formatter;
 
-use crate::client::ClientError;
+use crate::client::{ClientError, ErrorExt};
 use crate::outcome::{UsageError, is_closed_pipe};
 
 /// Whether `--quiet` was given. It is process-wide, like stderr.
@@ -179,7 +179,7 @@ pub(crate) fn error(format: Format, error: &anyhow::Error) {
         Format::Json => {
             let message = serde_json::json!({
                 "error": error_chain(error),
-                "code": problem.and_then(ClientError::code),
+                "code": problem.and_then(ClientError::code_name),
                 "help": help,
             });
             let _ = json(&mut io::stderr().lock(), &message);

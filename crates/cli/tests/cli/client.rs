@@ -157,7 +157,10 @@ fn consistency_options_reach_the_server_from_every_command() {
     let url = server.url.clone();
     let proxy = Proxy::start(move |request| request.forward(&url));
     let check = |line: &str, level: &str, sloppy: &str| {
-        let requests = proxy.take_requests();
+        let mut requests = proxy.take_requests();
+        // Only requests for keys have a consistency level.
+        let others = [" /v1/cluster/", " /readyz ", " /v1/namespaces/default "];
+        requests.retain(|request| !others.iter().any(|path| request.head.contains(path)));
         assert!(!requests.is_empty(), "{line}");
         for request in requests {
             let header = format!("ringwood-consistency: {level}\r\n");

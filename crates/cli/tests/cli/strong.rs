@@ -235,7 +235,7 @@ fn lock_excludes_other_holders_and_passes_on_the_exit_code() {
     let refused = strong.run(&["lock", "l", "--wait", "0s", "--", "echo", "ran"]);
     assert_eq!((refused.code, &*refused.out), (4, ""), "{refused:?}");
 
-    let waiter = strong.spawn(&["lock", "l", "--ttl", "15m", "--", "echo", "ran"]);
+    let waiter = strong.spawn(&["lock", "l", "--sloppy", "--ttl", "15m", "--", "echo", "ran"]);
     drop(holder.stdin.take());
     assert_eq!(holder.wait().unwrap().code(), Some(7));
     let waiter = Ran::from(waiter.wait_with_output().unwrap());

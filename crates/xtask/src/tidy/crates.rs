@@ -134,8 +134,8 @@ const ONLY_IN: &[(&str, &[&str], &str)] = &[
     ),
     (
         "hyper",
-        &["ringwood-server", "ringwood-client", "ringwood"],
-        "only the server, the client and the binary speak HTTP",
+        &["ringwood-server", "ringwood-client"],
+        "only the server and the client speak HTTP",
     ),
     ("rand", &[], "randomness comes in through env::Random"),
 ];

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use super::describe;
 use super::progress::Progress;
-use crate::client::{Client, ClientError, Reply};
+use crate::client::{Client, ClientError, ErrorExt, Reply};
 use crate::config::units::ByteRate;
 use crate::interrupt::Interrupts;
 use crate::ui::output::{self, Format};
@@ -85,7 +85,7 @@ impl Ended {
 }
 
 /// Returns a client that waits long enough for the start of a job.
-pub(super) fn with_patience(client: Client) -> Client {
+pub(super) fn with_patience(client: &Client) -> Client {
     client.with_timeout(START_TIMEOUT)
 }
 
@@ -125,10 +125,7 @@ pub(super) fn status(client: &Client) -> Result<Status> {
 /// # Errors
 /// If the user interrupts the command, or no server reports the job for [`SILENCE_MAX`].
 pub(super) fn follow(client: &Client, job: &JobReply, format: Format) -> Result<Ended> {
-    let (client, name) = (
-        client.clone().with_timeout(POLL_TIMEOUT),
-        describe::name(job),
-    );
+    let (client, name) = (client.with_timeout(POLL_TIMEOUT), describe::name(job));
     // The start time tells the job from one with the same number in another cluster.
     let is_job = |one: &JobReply| (one.number, one.started_at) == (job.number, job.started_at);
     let interrupts = Interrupts::listen()?;
@@ -148,7 +145,7 @@ pub(super) fn follow(client: &Client, job: &JobReply, format: Format) -> Result<
                 // A node lists a new job only after it has applied the change.
                 None => Some(anyhow!("{} does not list the job", client.base())),
             },
-            Err(error) if error.is_transient() => {
+            Err(error) if error.is_worth_waiting() => {
                 progress.warn(&format!("{error}; still waiting for {name}"));
                 Some(error.into())
             }

@@ -53,7 +53,7 @@ impl Rescue {
         };
         let rescued = runtime
             .block_on(rescue(&directories, &self.target, self.allow_missing, show))
-            .map_err(|error| ClientError::rejected_locally(error.code(), error.detail()))?;
+            .map_err(|error| ClientError::new(error.code(), error.detail()))?;
         report(&rescued, format)
     }
 }

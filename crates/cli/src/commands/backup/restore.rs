@@ -55,7 +55,7 @@ impl Restore {
     ///
     /// # Errors
     /// If the cluster refuses the restore, or the job does not succeed.
-    pub(crate) fn run(self, client: Client, format: Format) -> Result<Outcome> {
+    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         if self.new_name.is_some() && self.only.0.is_none() {
             let error = UsageError::new("--as needs the namespace that gets the new name");
             let help = "add -n NAME to the command; `restore` ignores RINGWOOD_NAMESPACE";

@@ -57,7 +57,7 @@ impl Schedule {
             keep: self.keep,
             rate: self.throttle.bytes_per_second(),
         };
-        let status: Status = client.send_json("PUT", PATH, &body).map_err(job::explain)?;
+        let status: Status = client.put_json(PATH, &body).map_err(job::explain)?;
         // If another job is running, the first backup waits for it, and there is nothing to follow.
         let first = status.jobs.first();
         let first = first.filter(|job| job.scheduled && describe::is_running(job));

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::client::{Client, ClientError, Range};
+use crate::client::{Client, ClientError, ErrorExt, Range};
 
 use super::keys;
 use super::progress::Progress;
@@ -69,7 +69,7 @@ fn remove_part(client: &Client, names: &[String], stop: &impl Fn() -> bool) -> R
                 let code = results.filter_map(|one| one["code"].as_str()).next();
                 why = code.unwrap_or("some were not removed").to_owned();
             }
-            Err(error) if error.is_transient() => why = error.to_string(),
+            Err(error) if error.is_worth_waiting() => why = error.to_string(),
             Err(error) => return Err(error.to_string()),
         }
         if stop() {

@@ -1,20 +1,18 @@
 //! Runs one benchmark phase, with one task and one keep-alive connection for each simulated client.
+//!
+//! Each task has its own client of the SDK. The tasks start at different servers, and move on from a
+//! server that is down. A failed request counts as an error and is not repeated.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper::http::uri::Authority;
-use hyper::{Method, Request, StatusCode};
-use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
+use ringwood_client::{ErrorKind, Method};
 use tokio::task::JoinSet;
 
-use crate::client::{Client, ClientError, Expected, PutOptions};
+use crate::client::{Client, ClientError};
 
 use super::keys::{self, Distribution, Rng};
 use super::mix::{Mix, Operation};
@@ -53,19 +51,18 @@ pub(crate) struct Plan {
 /// # Errors
 /// If the initial connections cannot be opened.
 pub(crate) async fn drive(plan: Plan, mut progress: Progress) -> Result<Report> {
-    let hosts = plan.client.bases().iter();
-    let hosts: Vec<String> = hosts
-        .map(|base| base.trim_start_matches("http://").to_owned())
-        .collect();
-    let mut connections = Vec::new();
+    let mut clients = Vec::new();
     for number in 0..plan.connections {
-        connections.push(Connection::open(&hosts, number).await?);
+        let client = plan.client.starting_at(number, Duration::MAX);
+        // Open the connection before the measurement starts.
+        client.get_text("/readyz").await?;
+        clients.push(client);
     }
     let plan = Arc::new(plan);
     let issued = Arc::new(AtomicU64::new(0));
     let started = Instant::now();
     let mut tasks = JoinSet::new();
-    for (number, connection) in connections.into_iter().enumerate() {
+    for (number, client) in clients.into_iter().enumerate() {
         let seed = plan
             .seed
             .wrapping_mul(0x1_0000_0001)
@@ -73,7 +70,7 @@ pub(crate) async fn drive(plan: Plan, mut progress: Progress) -> Result<Report> 
         let worker = Worker {
             plan: Arc::clone(&plan),
             issued: Arc::clone(&issued),
-            connection,
+            client,
             draw: Rng(seed),
             value: value(seed, plan.value_len),
         };
@@ -94,55 +91,6 @@ pub(crate) async fn drive(plan: Plan, mut progress: Progress) -> Result<Report> 
     Ok(all.report(plan.mix, plan.connections, plan.rate, started.elapsed()))
 }
 
-/// A connection to one of the servers. Connections are spread round-robin and skip servers that are
-/// down.
-struct Connection {
-    hosts: Vec<String>,
-    at: usize,
-    sender: SendRequest<Full<Bytes>>,
-}
-
-impl Connection {
-    /// Connects to the first reachable server, starting at index `first`.
-    async fn open(hosts: &[String], first: usize) -> Result<Self> {
-        let mut at = first % hosts.len();
-        loop {
-            match connect(&hosts[at]).await {
-                Ok(sender) => {
-                    let hosts = hosts.to_vec();
-                    return Ok(Self { hosts, at, sender });
-                }
-                Err(error) => {
-                    at = (at + 1) % hosts.len();
-                    if at == first % hosts.len() {
-                        return Err(error);
-                    }
-                }
-            }
-        }
-    }
-}
-
-async fn connect(host: &str) -> Result<SendRequest<Full<Bytes>>> {
-    let authority: Authority = host.parse()?;
-    let address = format!(
-        "{}:{}",
-        authority.host(),
-        authority.port_u16().unwrap_or(80)
-    );
-    let connected = TcpStream::connect(address).await;
-    let stream = connected.map_err(|error| ClientError::Unreachable {
-        url: format!("http://{host}"),
-        why: error.to_string(),
-    })?;
-    stream.set_nodelay(true)?;
-    let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    // The task ends when the sender is dropped or the server closes the connection. The sender
-    // reports any error.
-    tokio::spawn(connection);
-    Ok(sender)
-}
-
 /// Generates a value that compresses to about half its size, like much real data.
 fn value(seed: u64, len: usize) -> Bytes {
     let mut draw = Rng(seed ^ 0xabcd);
@@ -159,7 +107,7 @@ fn value(seed: u64, len: usize) -> Bytes {
 struct Worker {
     plan: Arc<Plan>,
     issued: Arc<AtomicU64>,
-    connection: Connection,
+    client: Client,
     draw: Rng,
     value: Bytes,
 }
@@ -175,8 +123,14 @@ impl Worker {
                     self.plan.done.fetch_add(1, Ordering::Relaxed);
                 }
                 Err(error) => {
-                    samples.fail(&error);
-                    self.reconnect(started).await;
+                    let is_down = matches!(
+                        error.kind(),
+                        ErrorKind::Unreachable | ErrorKind::ConnectionLost
+                    );
+                    samples.fail(&error.into());
+                    if is_down {
+                        self.reconnect(started).await;
+                    }
                 }
             }
         }
@@ -211,7 +165,7 @@ impl Worker {
         Some(due)
     }
 
-    async fn operate(&mut self, operation: Operation) -> Result<()> {
+    async fn operate(&mut self, operation: Operation) -> Result<(), ClientError> {
         let records = Arc::clone(&self.plan.records);
         let number = match operation {
             Operation::Insert => records.fetch_add(1, Ordering::Relaxed),
@@ -232,71 +186,35 @@ impl Worker {
         }
     }
 
-    async fn read(&mut self, name: &str) -> Result<()> {
-        let path = self.plan.client.raw_path(name.as_bytes());
-        self.send(&path, Expected::Value).await
+    /// A missing key is not an error: a read may pick a record whose insert is still in flight.
+    async fn read(&self, name: &str) -> Result<(), ClientError> {
+        self.client.data().get(name).await.map(drop)
     }
 
-    async fn write(&mut self, name: &str) -> Result<()> {
-        let options = PutOptions {
-            buffered: self.plan.buffered,
-            ..PutOptions::default()
+    async fn write(&self, name: &str) -> Result<(), ClientError> {
+        let put = self.client.data().put(name, self.value.clone());
+        let put = if self.plan.buffered {
+            put.buffered()
+        } else {
+            put
         };
-        let path = self.plan.client.put_path(name.as_bytes(), &options);
-        self.send(&path, Expected::Acknowledgement).await
+        put.await.map(drop)
     }
 
-    async fn scan(&mut self, name: &str) -> Result<()> {
+    /// Receives a page without decoding it, because that would measure the client.
+    async fn scan(&mut self, name: &str) -> Result<(), ClientError> {
         let limit = 1 + self.draw.below(SCAN_LEN_MAX.min(self.plan.page_items));
-        let path = self.plan.client.range_path(name.as_bytes(), limit);
-        self.send(&path, Expected::Json).await
+        let request = self.client.data().request(Method::Get, "kv");
+        let request = request
+            .query("start", name)
+            .query("limit", limit.to_string());
+        request.await.map(drop)
     }
 
-    /// Sends a put of the worker's value if an acknowledgement is expected, and a read otherwise.
-    async fn send(&mut self, path: &str, expected: Expected) -> Result<()> {
-        let (method, body) = match expected {
-            Expected::Acknowledgement => (Method::PUT, self.value.clone()),
-            _ => (Method::GET, Bytes::new()),
-        };
-        let Connection { hosts, at, sender } = &mut self.connection;
-        let mut request = Request::builder()
-            .method(method)
-            .uri(path)
-            .header("Host", &hosts[*at])
-            .body(Full::new(body))?;
-        self.plan.client.add_headers(request.headers_mut());
-        sender.ready().await?;
-        let response = sender.send_request(request).await?;
-        let status = response.status();
-        let is_expected = expected.matches(status, response.headers());
-        let is_problem = Expected::Problem.matches(status, response.headers());
-        // The latency includes reading the whole body.
-        let mut body = response.into_body();
-        while let Some(frame) = body.frame().await {
-            frame?;
-        }
-        // A read may pick a record whose insert is still in flight on another connection.
-        let is_missing = expected == Expected::Value && status == StatusCode::NOT_FOUND;
-        if is_expected || (is_problem && is_missing) {
-            return Ok(());
-        }
-        if is_problem {
-            bail!("the server returned {status}");
-        }
-        bail!(
-            "the response from {} is not Ringwood's: {status}",
-            hosts[*at]
-        )
-    }
-
-    /// Reconnects if the connection is closed. Gives up on a signal, or when the phase is long
-    /// overdue.
-    async fn reconnect(&mut self, started: Instant) {
-        let signals = || self.plan.signals.load(Ordering::Relaxed) > 0;
-        while self.connection.sender.is_closed() && !signals() {
-            let Connection { hosts, at, .. } = &self.connection;
-            if let Ok(connection) = Connection::open(hosts, *at).await {
-                self.connection = connection;
+    /// Waits until a server responds. Gives up on a signal, or when the phase is long overdue.
+    async fn reconnect(&self, started: Instant) {
+        while self.plan.signals.load(Ordering::Relaxed) == 0 {
+            if self.client.get_text("/readyz").await.is_ok() {
                 return;
             }
             tokio::time::sleep(RECONNECT_PAUSE).await;

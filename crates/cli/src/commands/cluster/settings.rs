@@ -57,7 +57,7 @@ impl Settings {
         let changes = self.changes();
         let now: Reply<SettingsReply> = match json!(changes) == json!({}) {
             true => client.get_json("/v1/cluster/settings")?,
-            false => client.send_json("PUT", "/v1/cluster/settings", &changes)?,
+            false => client.put_json("/v1/cluster/settings", &changes)?,
         };
         output::show(format, &now.json, rows)?;
         Ok(())

@@ -441,7 +441,7 @@ impl Cluster {
             if !matches!(process_state(&mut member.process), ProcessState::Running(_)) {
                 continue;
             }
-            let client = Client::for_server(member.node.url()).with_timeout(REPORT_TIMEOUT);
+            let client = Client::for_server(member.node.url(), REPORT_TIMEOUT).ok()?;
             let asked = tokio::task::spawn_blocking(move || {
                 client.get_json::<NodesReply>("/v1/cluster/nodes").ok()
             });

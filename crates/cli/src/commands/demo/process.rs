@@ -139,9 +139,8 @@ impl Process {
                 return Err(anyhow!("{}", last_lines(&node.log()))
                     .context(format!("{} exited with {status}", node.name)));
             }
-            let client = Client::for_server(node.url()).with_timeout(PROBE_TIMEOUT);
-            let asked = tokio::task::spawn_blocking(move || client.get_text("/readyz"));
-            if matches!(asked.await, Ok(Ok(_))) {
+            let client = Client::for_server(node.url(), PROBE_TIMEOUT)?;
+            if client.get_text("/readyz").await.is_ok() {
                 return Ok(());
             }
             if begun.elapsed() > READY_TIMEOUT {

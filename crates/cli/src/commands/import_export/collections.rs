@@ -58,7 +58,7 @@ impl Part {
         retry: &Retry,
     ) -> Result<Result<(), String>, ClientError> {
         let path = path(client, &self.key);
-        match retry.run(|| client.send_json::<WriteReply>("PUT", &path, &self.body)) {
+        match retry.run(|| client.put_json::<WriteReply>(&path, &self.body)) {
             Ok(_) => Ok(Ok(())),
             Err(error) if REJECTIONS.iter().any(|&code| error.is(code)) => {
                 let CollectionBody { kind, offset, .. } = self.body;

@@ -12,11 +12,14 @@ use std::sync::mpsc::SyncSender;
 use std::time::UNIX_EPOCH;
 
 use anyhow::Result;
+use bytes::Bytes;
 use clap::Args;
+use ringwood_client::ErrorKind;
+use ringwood_client::blocking::Wait;
 use sha2::{Digest, Sha256};
 use walkdir::WalkDir;
 
-use crate::client::{Client, ClientError, PutOptions};
+use crate::client::{Client, ClientError};
 use crate::commands::retry::{Retry, RetryArgs};
 use crate::outcome::{Outcome, unreadable};
 use crate::ui::output::Format;
@@ -208,11 +211,12 @@ fn store(client: &Client, retry: &Retry, known: &Journal, found: Entry) -> FileR
         Ok(value) => value,
         Err(why) => return FileResult::Skipped { name: name(), why },
     };
-    let options = PutOptions {
-        content_type: mime_guess::from_path(&path).first_raw().map(str::to_owned),
-        ..PutOptions::default()
+    let (content_type, value) = (mime_guess::from_path(&path).first_raw(), Bytes::from(value));
+    let put = || match (client.data().put(&key, value.clone()), content_type) {
+        (put, Some(content_type)) => put.content_type(content_type).wait(),
+        (put, None) => put.wait(),
     };
-    match retry.run(|| client.put(&key, &value, &options)) {
+    match retry.run(put) {
         Ok(_) => FileResult::Stored {
             key,
             stamp,
@@ -224,13 +228,11 @@ fn store(client: &Client, retry: &Retry, known: &Journal, found: Entry) -> FileR
 
 /// Classifies an error as specific to this file or as fatal for the import.
 fn classify_error(error: ClientError, name: String) -> FileResult {
-    match &error {
-        ClientError::Rejected(problem) if matches!(problem.status, 400 | 413 | 414 | 431) => {
-            FileResult::Skipped {
-                name,
-                why: error.to_string(),
-            }
-        }
+    match (error.kind(), error.status()) {
+        (ErrorKind::Rejected, Some(400 | 413 | 414 | 431)) => FileResult::Skipped {
+            name,
+            why: error.to_string(),
+        },
         _ => FileResult::Failed(error),
     }
 }
@@ -248,13 +250,13 @@ fn compare(client: &Client, retry: &Retry, found: Entry) -> FileResult {
         Ok(value) => value,
         Err(why) => return FileResult::Skipped { name: name(), why },
     };
-    match retry.run(|| client.get(&key)) {
-        Ok(stored) if hash(&stored.bytes) == hash(&value) => FileResult::Same,
-        Ok(_) => FileResult::Skipped {
+    match retry.run(|| client.data().get(&key).wait()) {
+        Ok(Some(stored)) if hash(&stored.value) == hash(&value) => FileResult::Same,
+        Ok(Some(_)) => FileResult::Skipped {
             name: name(),
             why: "the stored value differs from the file".into(),
         },
-        Err(ClientError::Rejected(problem)) if problem.status == 404 => FileResult::Skipped {
+        Ok(None) => FileResult::Skipped {
             name: name(),
             why: "is not stored".into(),
         },

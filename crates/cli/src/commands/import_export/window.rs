@@ -168,7 +168,7 @@ fn send_batch(
         let transient = settle(items, lens, &mut left, results, sent);
         match transient {
             None => Ok(()),
-            Some(result) => Err(ClientError::of_item(&result)),
+            Some(result) => Err(ClientError::of_batch_item(&result)),
         }
     })
 }

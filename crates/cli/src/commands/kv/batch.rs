@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
-use ringwood_api::json::{Item, LimitsReply, Operation};
+use ringwood_api::json::{Item, Operation};
 use serde_json::{Value, json};
 
 use super::display::ValueDisplay;
@@ -43,7 +43,8 @@ impl Batch {
     /// [`ClientError`], or if the input cannot be read. Earlier chunks have been applied.
     pub(crate) fn run(mut self, client: &Client, format: Format) -> Result<Outcome> {
         let (mut succeeded, mut failed) = (0, 0);
-        let mut chunk = Chunk::of(client.limits()?);
+        let limits = client.limits()?;
+        let mut chunk = Chunk::new(limits.batch_items, batch_capacity(&limits));
         let display = self.display;
         let mut send = |chunk: &mut Chunk| -> Result<()> {
             let report = chunk.send(client)?;
@@ -96,12 +97,13 @@ struct Chunk {
 }
 
 impl Chunk {
-    fn of(limits: LimitsReply) -> Self {
+    /// Returns an empty chunk for a server with these limits on the items of a batch.
+    fn new(items_max: usize, len_max: usize) -> Self {
         Self {
             items: Vec::new(),
             len: 0,
-            items_max: BATCH_ITEMS.min(limits.batch_items),
-            len_max: BATCH_BYTES.min(batch_capacity(&limits)),
+            items_max: BATCH_ITEMS.min(items_max),
+            len_max: BATCH_BYTES.min(len_max),
         }
     }
 
@@ -230,11 +232,11 @@ mod tests {
     #[test]
     fn chunks_respect_size_and_count_limits() {
         let get = json!({ "op": "get" });
-        let mut chunk = Chunk::of(LimitsReply::default());
+        let mut chunk = Chunk::new(usize::MAX, usize::MAX);
         chunk.add(json!({ "op": "put", "value": "x".repeat(BATCH_BYTES / 2) }));
         assert!(chunk.fits(&get));
         assert!(!chunk.fits(&json!({ "op": "put", "value": "x".repeat(BATCH_BYTES / 2) })));
-        let mut chunk = Chunk::of(LimitsReply::default());
+        let mut chunk = Chunk::new(usize::MAX, usize::MAX);
         (0..BATCH_ITEMS).for_each(|_| chunk.add(get.clone()));
         assert!(!chunk.fits(&get));
     }

@@ -10,11 +10,13 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
 use ringwood_api::json::KeyText;
+use ringwood_client::CausalContext;
+use ringwood_client::blocking::Wait;
 use serde_json::{Value, json};
 
 use super::display::{namespace_label, quoted, warn_of_pattern};
 use super::scan;
-use crate::client::{Client, ClientError, Precondition, batch_capacity, len_in_batch};
+use crate::client::{Client, ClientError, ErrorExt, batch_capacity, len_in_batch};
 use crate::commands::idempotency::IdempotencyArgs;
 use crate::interrupt::Interrupts;
 use crate::outcome::{Outcome, UsageError};
@@ -90,10 +92,17 @@ impl Delete {
             let help = "use `ringwood txn` to delete several keys conditionally";
             return Err(usage.with_help(help).into());
         }
-        let precondition = self.if_revision.map(Precondition::Revision);
-        let (context, idempotency_key) = (self.context.as_deref(), self.idempotency.key(client)?);
+        let idempotency_key = self.idempotency.key(client)?;
         for key in &self.keys {
-            client.delete(key.as_bytes(), context, precondition, idempotency_key)?;
+            let mut delete = client.data().delete(key);
+            delete = delete.context(self.context.as_ref().map(CausalContext::new));
+            if let Some(revision) = self.if_revision {
+                delete = delete.if_revision(revision);
+            }
+            if let Some(key) = idempotency_key {
+                delete = delete.idempotency_key(key);
+            }
+            delete.wait()?;
             let (name, namespace) = (quoted(key.as_bytes()), namespace_label(client));
             output::note(format, format_args!("deleted {name} in {namespace}"));
             if format == Format::Json {
@@ -252,7 +261,7 @@ impl Deletion<'_> {
                 self.tally.unknown += batch.len() as u64;
                 return Err(error.into());
             }
-            Err(error) if error.is_transient() => {
+            Err(error) if error.is_worth_waiting() => {
                 pending.extend(batch);
                 return Ok(Some(error.into()));
             }
@@ -265,11 +274,11 @@ impl Deletion<'_> {
                 self.tally.deleted += 1;
                 continue;
             }
-            let error = ClientError::of_item(result);
+            let error = ClientError::of_batch_item(result);
             if !error.had_no_effect() {
                 self.tally.unknown += 1;
                 fatal = Some(error);
-            } else if error.is_transient() {
+            } else if error.is_worth_waiting() {
                 pending.push_back(item);
                 busy = Some(error.into());
             } else {

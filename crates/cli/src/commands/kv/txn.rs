@@ -5,6 +5,7 @@
 //! simply be run again. Every request has an idempotency key, so the command can resolve an unknown
 //! outcome by sending it again.
 
+use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufRead};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,10 +14,12 @@ use anyhow::{Context, Result};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use ringwood_api::json::{Encoding, TxnBody, TxnCondition, TxnOp, TxnOperation, TxnReply};
+use ringwood_client::Method;
+use ringwood_client::blocking::Wait;
 use serde_json::Value;
 
 use super::display::ValueDisplay;
-use crate::client::{Client, Reply, new_idempotency_key};
+use crate::client::{Client, ErrorExt, Reply};
 use crate::commands::fail_without_code_4;
 use crate::commands::import_export::value_field::{self, EncodingName};
 use crate::commands::retry::Retry;
@@ -103,14 +106,26 @@ impl Txn {
     }
 }
 
+/// Returns an idempotency key that no other request has. The command chooses it, so that an error
+/// can tell the user which key to repeat.
+fn new_idempotency_key() -> String {
+    // The operating system seeds the hasher with 128 random bits.
+    let random = RandomState::new();
+    format!("{:016x}{:016x}", random.hash_one(0), random.hash_one(1))
+}
+
 /// Sends the transaction, and repeats it if its outcome is unknown.
 fn send(client: &Client, body: &TxnBody, key: &str) -> Result<Reply<TxnReply>> {
-    let unknown = match client.transact(body, key) {
+    let transact = || {
+        let request = client.data().request(Method::Post, "txn");
+        request.json(body).idempotency_key(key).wait()?.json()
+    };
+    let unknown = match transact() {
         Err(error) if !error.had_no_effect() => error,
         settled => return Ok(settled?),
     };
     // The error of a retry describes only that attempt, so the first error is the true one.
-    let retried = Retry::for_at_most(RETRY_TIME).run(|| client.transact(body, key));
+    let retried = Retry::for_at_most(RETRY_TIME).run(transact);
     retried.map_err(|_| {
         anyhow::Error::from(unknown).context(format!(
             "the outcome of the transaction is unknown; to settle it, repeat the command within \

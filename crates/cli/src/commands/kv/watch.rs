@@ -2,14 +2,16 @@
 
 use std::io::{self, Write};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use ringwood_api::error::Code;
-use ringwood_api::json::{DeleteCause, EventOp, WatchEvent};
+use ringwood_api::json::{DeleteCause, EventOp, WatchEvent, WatchLine};
+use ringwood_client::blocking::Wait;
+use ringwood_client::request::{Changes, Watcher};
 
 use super::display::{ValueDisplay, namespace_label};
-use crate::client::{self, Client, Watched};
+use crate::client::{Client, ClientError, ErrorExt, Reply};
 use crate::commands::fail_without_code_4;
 use crate::commands::retry::{Retry, RetryArgs};
 use crate::outcome::Outcome;
@@ -54,22 +56,27 @@ impl Watch {
     /// # Errors
     /// If the watch cannot start, its history was compacted, or no server responds for too long.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let watched = match &self.key {
-            Some(key) => Watched::Key(key),
-            None => Watched::Prefix(self.prefix.as_deref().unwrap_or_default()),
-        };
-        let text = !self.display.base64;
-        let mut watch = client::Watch::new(client, watched, self.cursor.clone(), text);
-        let mut line = match watch.next_line() {
+        let mut watcher = match self.start(client, self.cursor.as_deref()) {
             Err(error) if error.is(Code::OtherKind) => {
                 return fail_without_code_4(error.into(), format);
             }
-            line => line?,
+            watcher => watcher?,
         };
         output::note(format, format_args!("watching {}", namespace_label(client)));
         let retry = Retry::new(&self.retry);
         let (mut count, mut is_first) = (0, true);
         loop {
+            let changes = retry
+                .run(|| self.next(client, &mut watcher))
+                .map_err(|error| {
+                    let resume = match error.is_worth_waiting() {
+                        true => format!(" at --cursor {}", watcher.cursor()),
+                        false => String::new(),
+                    };
+                    anyhow::Error::from(error).context(format!("the watch has ended{resume}"))
+                })?;
+            let line: Reply<WatchLine> =
+                serde_json::from_slice(changes.json()).context("cannot decode a change")?;
             let mut out = io::stdout().lock();
             match format {
                 // The first line tells a script that the watch has started.
@@ -86,13 +93,33 @@ impl Watch {
             if self.limit.is_some_and(|limit| count >= limit) {
                 return Ok(Outcome::Done);
             }
-            line = retry.run(|| watch.next_line()).map_err(|error| {
-                let resume = match (error.is_transient(), watch.cursor()) {
-                    (true, Some(cursor)) => format!(" at --cursor {cursor}"),
-                    _ => String::new(),
-                };
-                anyhow::Error::from(error).context(format!("the watch has ended{resume}"))
-            })?;
+        }
+    }
+
+    fn start(&self, client: &Client, cursor: Option<&str>) -> Result<Watcher, ClientError> {
+        let mut watch = match &self.key {
+            Some(key) => client.data().watch_key(key),
+            None => client
+                .data()
+                .watch_prefix(self.prefix.as_deref().unwrap_or_default()),
+        };
+        if let Some(cursor) = cursor {
+            watch = watch.after(cursor);
+        }
+        if !self.display.base64 {
+            watch = watch.utf8();
+        }
+        watch.wait()
+    }
+
+    /// Waits for the next changes. A server's internal error ends the SDK's stream, but the command
+    /// waits for a restart, so it continues with a new stream.
+    fn next(&self, client: &Client, watcher: &mut Watcher) -> Result<Changes, ClientError> {
+        loop {
+            match watcher.next().wait() {
+                Some(changes) => return changes,
+                None => *watcher = self.start(client, Some(watcher.cursor()))?,
+            }
         }
     }
 

@@ -9,9 +9,10 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::Duration;
 
-use ringwood_api::error::Code;
+use ringwood_client::blocking::Wait;
+use ringwood_client::{Consistency, Namespace};
 
-use crate::client::{Client, Consistency, Level};
+use crate::client::Client;
 
 /// The time between two reads of the key.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -25,7 +26,7 @@ pub(super) struct KeyCheck {
 }
 
 struct LockKey {
-    client: Client,
+    namespace: Namespace,
     name: String,
     token: String,
     is_deleted: AtomicBool,
@@ -35,13 +36,9 @@ impl KeyCheck {
     /// Starts to check the lock `name`, which was acquired with the fencing token `token`.
     pub(super) fn start(client: &Client, name: &str, token: &str) -> Self {
         // A stale read, as with `--consistency one`, could miss a lock that was just acquired.
-        let linearizable = Consistency {
-            level: Some(Level::Quorum),
-            sloppy: None,
-        };
-        let client = client.clone().with_consistency(linearizable);
+        let namespace = client.data().clone().with_consistency(Consistency::Quorum);
         let key = Arc::new(LockKey {
-            client: client.with_timeout(TIMEOUT),
+            namespace: namespace.with_timeout(TIMEOUT),
             name: name.to_owned(),
             token: token.to_owned(),
             is_deleted: AtomicBool::new(false),
@@ -70,12 +67,12 @@ impl KeyCheck {
 impl LockKey {
     /// A read that fails proves nothing. If the server stays unavailable, the lease ends the program.
     fn read(&self) {
-        let is_deleted = match self.client.get(self.name.as_bytes()) {
-            Ok(value) => value
-                .create_revision
-                .is_some_and(|created| created != self.token),
-            Err(error) => error.is(Code::KeyNotFound),
+        let Ok(entry) = self.namespace.get(&self.name).wait() else {
+            return;
         };
-        self.is_deleted.fetch_or(is_deleted, Ordering::Relaxed);
+        let created = entry.and_then(|entry| entry.create_revision);
+        if created.is_none_or(|created| created.to_string() != self.token) {
+            self.is_deleted.store(true, Ordering::Relaxed);
+        }
     }
 }

@@ -9,8 +9,11 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ringwood_api::error::Code;
+use ringwood_client::LeaseId;
+use ringwood_client::blocking::Wait;
+use ringwood_client::request::Lease;
 
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, ErrorExt};
 
 /// The number of keep-alives in one TTL.
 const RENEWALS: u32 = 4;
@@ -19,7 +22,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// A lease that is kept alive until this value is dropped.
 pub(super) struct KeptLease {
-    pub(super) id: String,
+    pub(super) id: LeaseId,
     valid_until: Arc<Mutex<Instant>>,
     _stop: Sender<()>,
 }
@@ -31,19 +34,18 @@ impl KeptLease {
         let (sent, id) = loop {
             let sent = Instant::now();
             servers_left -= 1;
-            match client.grant(key, ttl.as_secs()) {
+            match client.data().grant_lease(ttl).for_key(key).wait() {
                 // The client does not repeat a write that may have been applied. An unused lease is
                 // harmless, so this write can go to the next server.
-                Err(error) if error.is_transient() && servers_left > 0 => {}
-                granted => break (sent, granted?),
+                Err(error) if error.is_worth_waiting() && servers_left > 0 => {}
+                granted => break (sent, granted?.id()),
             }
         };
         let valid_until = Arc::new(Mutex::new(sent + ttl));
         let (_stop, stopped) = mpsc::channel();
         let renewer = Renewer {
             // A server that does not respond must leave time to try the next one.
-            client: client.clone().with_timeout(ttl / RENEWALS),
-            id: id.clone(),
+            lease: client.data().clone().with_timeout(ttl / RENEWALS).lease(id),
             ttl,
             valid_until: Arc::clone(&valid_until),
         };
@@ -62,8 +64,7 @@ impl KeptLease {
 }
 
 struct Renewer {
-    client: Client,
-    id: String,
+    lease: Lease,
     ttl: Duration,
     valid_until: Arc<Mutex<Instant>>,
 }
@@ -73,8 +74,8 @@ impl Renewer {
         let mut pause = self.ttl / RENEWALS;
         while stopped.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             let sent = Instant::now();
-            pause = match self.client.keep_alive(&self.id) {
-                Ok(()) => {
+            pause = match self.lease.keep_alive().wait() {
+                Ok(_) => {
                     *lock(&self.valid_until) = sent + self.ttl;
                     self.ttl / RENEWALS
                 }

@@ -129,7 +129,10 @@ impl Prompt {
         if let Some(namespace) = complete::namespace(before) {
             namespace.clone_into(&mut target.namespace);
         }
-        let Ok(client) = target.client().map(lookup::with_short_timeout) else {
+        let Ok(client) = target
+            .client()
+            .map(|client| lookup::with_short_timeout(&client))
+        else {
             return Vec::new();
         };
         match wanted {

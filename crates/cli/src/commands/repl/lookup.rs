@@ -18,7 +18,7 @@ const NAME_LEN_MAX: usize = 1024;
 const PAGE: usize = 50;
 
 /// Applies the completion timeout to a client.
-pub(super) fn with_short_timeout(client: Client) -> Client {
+pub(super) fn with_short_timeout(client: &Client) -> Client {
     client.with_timeout(REQUEST)
 }
 

@@ -2,7 +2,6 @@
 
 use ringwood_api::json::NodeState;
 
-use crate::client::ClientError;
 use crate::config::units::Span;
 use crate::ui::human;
 use crate::ui::terminal::{Line, Style, wrap};
@@ -46,7 +45,7 @@ pub(super) fn lines(
 }
 
 /// Lays out the page for a server that does not respond.
-pub(super) fn unreachable(url: &str, error: &ClientError, width: usize) -> Vec<Line> {
+pub(super) fn unreachable(url: &str, error: &impl ToString, width: usize) -> Vec<Line> {
     let from = format!(" from {url}");
     let first = [(Style::Bad, "NO RESPONSE"), (Style::Plain, &*from)];
     let mut lines = hanging(Line::new(), &first, width);

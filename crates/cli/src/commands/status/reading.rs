@@ -7,6 +7,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use ringwood_api::json::{
     BackupStatus, ClusterReply, MovesReply, NodeReply, NodeRow, NodeState, NodesReply, Progress,
 };
+use ringwood_client::ErrorKind;
+use ringwood_client::blocking::Wait;
 use serde::Serialize;
 
 use crate::client::{Client, ClientError};
@@ -138,13 +140,13 @@ impl Reading {
         let namespaces = match client.namespaces(NAMESPACES_MAX) {
             Ok(listed) => listed.iter().map(|one| one.name.clone()).collect(),
             // An overloaded server may reject the listing. The metrics show the overload.
-            Err(ClientError::Rejected(_)) => Vec::new(),
+            Err(error) if error.kind() == ErrorKind::Rejected => Vec::new(),
             Err(error) => return Err(error),
         };
         let (cluster, members) = fetch_cluster(client)?;
         let backups = match client.get_json("/v1/backups/status") {
             // Releases up to 0.3.0 lack the route, and a joining node has no record of jobs yet.
-            Err(ClientError::Rejected(_)) => None,
+            Err(error) if error.kind() == ErrorKind::Rejected => None,
             backups => Some(backups?),
         };
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -165,7 +167,7 @@ impl Reading {
             at: Instant::now(),
             unix_ms: u64::try_from(unix_ms).unwrap_or(u64::MAX),
         };
-        reading.read_metrics(&client.get_text("/metrics")?);
+        reading.read_metrics(&client.get_text("/metrics").wait()?);
         Ok(reading)
     }
 
@@ -350,9 +352,9 @@ fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<NodeRow>), ClientError
             cluster.summary.shards = standalone.shards;
             return Ok((cluster, Vec::new()));
         }
-        Err(ClientError::Rejected(problem)) => {
+        Err(error) if error.kind() == ErrorKind::Rejected => {
             let cluster = Cluster {
-                error: (problem.status != 404).then_some(problem.detail),
+                error: (error.status() != Some(404)).then(|| error.detail().to_owned()),
                 ..Cluster::default()
             };
             return Ok((cluster, Vec::new()));

@@ -253,10 +253,7 @@ fn every_state_is_the_first_line_in_words() {
         }
     }
     let url = "http://127.0.0.1:7400".to_owned();
-    let error = ClientError::Unreachable {
-        url: url.clone(),
-        why: "connection refused".to_owned(),
-    };
+    let error = format!("cannot reach {url}: connection refused");
     let lines = page::unreachable(&url, &error, 80);
     assert!(lines.iter().all(|line| line.width() <= 80));
     assert_eq!(

@@ -8,7 +8,6 @@
 
 use std::fmt;
 
-use bytes::Bytes;
 use hyper::header::{self, HeaderValue};
 use ringwood_service::ServiceError;
 use ringwood_service::auth::{Credentials, InvalidTokens, TokenStore};
@@ -40,14 +39,11 @@ impl Tokens {
         self.0.replace(&with.0)
     }
 
-    /// Returns the `Authorization` header for a client. It has the first token and is marked as
-    /// sensitive, so that it does not appear in logs.
+    /// Returns the first token, which is the one that a client sends.
     #[must_use]
-    pub fn authorization(&self) -> HeaderValue {
-        let value = Bytes::from([SCHEME, &self.0.first()].concat());
-        let mut value = HeaderValue::from_maybe_shared(value).expect("tokens are printable ASCII");
-        value.set_sensitive(true);
-        value
+    pub fn first(&self) -> String {
+        // Tokens are printable ASCII, so nothing is replaced.
+        String::from_utf8_lossy(&self.0.first()).into_owned()
     }
 
     pub(crate) fn into_store(self) -> TokenStore {
@@ -141,10 +137,7 @@ mod tests {
         assert!(!tokens.replace(&self::tokens()) && admits(&elsewhere, &[&bearer]));
         assert!(tokens.replace(&Tokens::parse(NEW.as_bytes()).unwrap()));
         assert!(!admits(&elsewhere, &[&bearer]));
-        assert_eq!(
-            elsewhere.authorization().as_bytes(),
-            format!("Bearer {NEW}").as_bytes()
-        );
+        assert_eq!(elsewhere.first(), NEW);
     }
 
     #[test]
@@ -165,6 +158,5 @@ mod tests {
             assert_eq!(refused(bad), InvalidTokens::NotPlain { line: 1 });
         }
         assert_eq!(format!("{:?}", tokens()), "Tokens(…)");
-        assert!(!format!("{:?}", tokens().authorization()).contains(OLD));
     }
 }

@@ -1,63 +1,10 @@
-//! Arguments and results of the client's operations that `ringwood_api` does not define.
+//! Prepares the server's JSON responses for output.
 
 use std::ops::Deref;
 
 use ringwood_api::json::EntryReply;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-/// A value and its metadata, as returned by the raw API.
-#[derive(Debug)]
-pub(crate) struct Value {
-    pub(crate) bytes: Vec<u8>,
-    pub(crate) content_type: Option<String>,
-    pub(crate) version: Option<String>,
-    pub(crate) expires_at: Option<u64>,
-    /// Causal context to send with a write that replaces this value.
-    pub(crate) context: Option<String>,
-    /// The revision that created the key. Only a strong namespace has one.
-    pub(crate) create_revision: Option<String>,
-    pub(crate) lease: Option<String>,
-}
-
-/// Options of a put.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct PutOptions {
-    pub(crate) ttl: Option<String>,
-    pub(crate) content_type: Option<String>,
-    pub(crate) buffered: bool,
-    /// Causal context from an earlier read.
-    pub(crate) context: Option<String>,
-    pub(crate) precondition: Option<Precondition>,
-    /// The lease whose end deletes the key.
-    pub(crate) lease: Option<u64>,
-    /// Makes a strong namespace apply a repeated put only once.
-    pub(crate) idempotency_key: Option<String>,
-}
-
-/// The state that a key of a strong namespace must have for a write to take effect.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Precondition {
-    /// The key's latest write has this revision.
-    Revision(u64),
-    Absent,
-}
-
-/// The parameters of a scan.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Range {
-    pub(crate) start: Option<Vec<u8>>,
-    pub(crate) end: Option<Vec<u8>>,
-    pub(crate) prefix: Option<Vec<u8>>,
-    pub(crate) reverse: bool,
-    pub(crate) keys_only: bool,
-    /// Requests UTF-8 values as text instead of base64.
-    pub(crate) text: bool,
-    /// Reads all pages from one snapshot of a strong namespace.
-    pub(crate) snapshot: bool,
-    /// Maximum number of items in a page.
-    pub(crate) page: usize,
-}
 
 /// A response that dereferences to its typed body and serializes as the JSON that was received.
 ///
@@ -105,7 +52,7 @@ pub(crate) fn split_siblings(mut entry: EntryReply) -> Vec<EntryReply> {
 
 /// Removes the fields that describe the read and not the stored value. They are not part of the
 /// output format of `scan` and `export`.
-pub(super) fn keep_stored_fields(entry: &mut EntryReply) {
+pub(crate) fn keep_stored_fields(entry: &mut EntryReply) {
     (entry.context, entry.ttl) = (None, None);
     (entry.replicas, entry.replica_nodes) = (None, None);
     let siblings = entry.values.iter_mut().flatten();
