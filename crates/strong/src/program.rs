@@ -53,6 +53,9 @@ impl Interpreter for NoInterpreter {
 /// [refused](Halt::refusal) if the key is invalid or belongs to another shard, if a limit or the quota
 /// is reached, or if the program is read-only. A refused write may be incomplete, so the interpreter
 /// must then fail or call [`undo`](Self::undo).
+///
+/// A command that changes elements should end by [updating](Self::update) their header. It is refused
+/// there if it needs space that the shard lacks. Otherwise the whole program fails at its end.
 #[allow(clippy::missing_errors_doc)] // The errors are the same for all methods.
 pub trait Store {
     /// Returns the leader's wall-clock time, which is constant during a run.

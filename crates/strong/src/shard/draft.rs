@@ -267,11 +267,22 @@ impl<'a> Draft<'a> {
         &mut self,
         key: &Bytes,
         current: Option<&Record>,
+        record: Record,
+    ) -> Result<(), Halt> {
+        let change = usage_change(key, current.map(Into::into), Some((&record).into()));
+        self.check_space(change.bytes)?;
+        self.put_unchecked(key, current, record)
+    }
+
+    /// Like [`put`](Self::put), but leaves the check of the disk and the quota to the caller.
+    fn put_unchecked(
+        &mut self,
+        key: &Bytes,
+        current: Option<&Record>,
         mut record: Record,
     ) -> Result<(), Halt> {
         let before = current.map(Footprint::from);
         let change = usage_change(key, before, Some((&record).into()));
-        self.check_space(change.bytes)?;
         if record.lease != before.and_then(|before| before.lease) {
             self.attach(key, record.lease)?;
             self.detach(key, before.and_then(|before| before.lease))?;

@@ -1,4 +1,8 @@
 //! The [`Store`] of a program on a shard: a draft, and the limits of one run.
+//!
+//! A command that shrinks a collection must work on a full disk and at the quota, although some of its
+//! rows may grow. The space is therefore not checked for each element. It is checked for the whole
+//! command when that updates the header, and for the whole program at its end.
 
 use std::mem;
 use std::ops::ControlFlow;
@@ -9,7 +13,7 @@ use ringwood_wire::Encoded;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::undo::{Undo, UndoLog};
-use super::{Draft, Writes};
+use super::{Draft, Environment, Writes};
 use crate::format::{LeaseRow, Table, lease_of_key};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{
@@ -38,9 +42,29 @@ impl Draft<'_> {
         };
         let output = interpreter.run(&program.code, &mut store)?;
         self.undo = UndoLog::default();
+        self.tally.grows &= self.tally.usage.bytes >= 0;
+        if self.tally.grows {
+            self.check_growth(self.tally.usage.bytes)?;
+        }
         match parts_len(&output) > limits::OUTPUT_LEN_MAX {
             true => Err(Limit::OutputLen.into()),
             false => Ok(output),
+        }
+    }
+
+    /// Like [`check_space`](Self::check_space), for writes that the draft already has. Writes that
+    /// free space always pass.
+    const fn check_growth(&self, growth: i64) -> Result<(), Error> {
+        let grows = growth > 0 && self.tally.usage.bytes > 0;
+        match &self.environment {
+            Environment {
+                is_disk_full: true, ..
+            } if growth >= 0 => Err(Error::DiskFull),
+            Environment {
+                is_quota_reached: true,
+                ..
+            } if grows => Err(Error::QuotaExceeded),
+            _ => Ok(()),
         }
     }
 }
@@ -95,7 +119,13 @@ impl Store for ShardStore<'_, '_> {
             value,
             ..current.clone()
         };
-        self.keep(key, Some(&current), record).map(|()| true)
+        if current.collection.is_none() {
+            return self.keep(key, Some(&current), record).map(|()| true);
+        }
+        self.check_writable()?;
+        self.draft.put_unchecked(key, Some(&current), record)?;
+        self.draft.check_growth(self.draft.growth_since_mark())?;
+        self.check_len().map(|()| true)
     }
 
     fn set_expiry(&mut self, key: &Bytes, time: Option<UnixMillis>) -> Result<bool, Halt> {
@@ -155,7 +185,8 @@ impl Store for ShardStore<'_, '_> {
             collection: Some(collection),
             ..current.clone()
         };
-        self.keep(key, Some(&current), record)?;
+        self.check_writable()?;
+        self.draft.put_unchecked(key, Some(&current), record)?;
 
         let size = |value: &Option<Bytes>| {
             ROW_OVERHEAD + row_key.len() + value.as_ref().map_or(0, Bytes::len)

@@ -41,6 +41,11 @@ impl Draft<'_> {
         self.undo.steps.clear();
     }
 
+    /// Returns the bytes that the writes since the mark have added.
+    pub(super) fn growth_since_mark(&self) -> i64 {
+        self.tally.usage.bytes - self.undo.mark.map_or(0, |mark| mark.usage.bytes)
+    }
+
     pub(super) fn undo(&mut self) {
         let Some(tally) = self.undo.mark else { return };
         self.tally = tally;

@@ -190,6 +190,14 @@ fn programs_on_two_shards_commit_together_and_survive_a_new_leader() {
     assert!(replies[0] == "x" && replies[1].starts_with(b"Invalid"));
 }
 
+#[cfg(feature = "plant")]
+#[test]
+#[should_panic(expected = "is_none")]
+fn clear_ignores_locks_is_detected() {
+    crate::injected_bugs::plant(Some(Plant::ClearIgnoresLocks));
+    shard_3_clear_waits_for_a_prepared_transaction();
+}
+
 #[test]
 fn shard_3_clear_waits_for_a_prepared_transaction() {
     let mut pair = Pair::new();

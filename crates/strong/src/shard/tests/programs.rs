@@ -221,6 +221,20 @@ fn refused_command_is_undone_alone() {
 }
 
 #[test]
+fn collection_can_shrink_on_a_full_disk_and_at_the_quota() {
+    for (is_disk_full, error) in [(true, Error::DiskFull), (false, Error::QuotaExceeded)] {
+        let mut shard = Replicas::new();
+        shard.script(&["put k 1 h, set k 0 x, set k 1 large"]);
+        (shard.context.is_disk_full, shard.context.is_quota_reached) =
+            (is_disk_full, !is_disk_full);
+        let replies = shard.script(&["set k 2 x, update k h", "set k 0 xx, set k 1, update k h"]);
+        assert_eq!(replies, [&*format!("{error:?}"), "ok,ok,true"]);
+        let program = Script::program(&["set k 2 x"]);
+        assert_eq!(shard.run(Operation::Run { program }), Err(error));
+    }
+}
+
+#[test]
 fn pipeline_stops_at_its_budget() {
     let mut shard = Replicas::new();
     shard.script(&[&format!("put k 0 {}", "x".repeat(1 << 20))]);
