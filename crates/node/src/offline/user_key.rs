@@ -2,10 +2,13 @@
 //! report keys found in a store's files.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
-use ringwood_lsm::{Db, Options};
+use bytes::Bytes;
+use ringwood_lsm::{Db, Options, ReadOptions};
 use ringwood_protocol::topology::GroupId;
-use ringwood_strong::format::{STATE_KEYSPACE, Slot, Table};
+use ringwood_strong::format::{STATE_KEYSPACE, Slot, Table, decode_record};
+use ringwood_strong::model::CollectionId;
 use ringwood_types::{NamespaceId, PartitionId};
 
 use super::stopped_cluster::open_shards;
@@ -33,7 +36,11 @@ pub struct UserKeys {
     names: BTreeMap<NamespaceId, String>,
     /// The group of each stored copy of a shard, by the prefix of its keys.
     groups: BTreeMap<[u8; Slot::LEN], GroupId>,
+    /// The key of each collection that has rows, by the prefix of its copy and its id.
+    collections: CollectionKeys,
 }
+
+type CollectionKeys = BTreeMap<([u8; Slot::LEN], CollectionId), Vec<u8>>;
 
 impl UserKeys {
     /// Reads the catalog of a store that no process has open. Without a catalog, use
@@ -53,24 +60,36 @@ impl UserKeys {
         // The records of the copies may be among the losses.
         let copies = open_shards(&db).ok().flatten().map(|(_, copies)| copies);
         let copies = copies.into_iter().flatten();
+        let mut collections = CollectionKeys::new();
+        // Without the heads, a lost row is still reported, but by its stored key.
+        let _ = (copies.clone()).try_for_each(|copy| find_heads(&db, copy.slot, &mut collections));
         let groups = copies
             .map(|copy| (copy.slot.prefix(), copy.group))
             .collect();
         db.close()?;
-        Ok(Self { names, groups })
+        Ok(Self {
+            names,
+            groups,
+            collections,
+        })
     }
 
-    /// Translates a stored key. Returns `None` if it is not a user's key.
+    /// Translates a stored key. A row of a collection gets the collection's key. Returns `None` if
+    /// it is not a user's key.
     #[must_use]
     pub fn name(&self, keyspace: &str, stored_key: &[u8]) -> Option<UserKey> {
         let (namespace, partition, key) = match keyspace {
             DATA => split(stored_key)?,
             STATE_KEYSPACE => {
                 let (slot, row) = stored_key.split_first_chunk()?;
-                let (group, key) = (
-                    self.groups.get(slot)?,
-                    row.strip_prefix(&[Table::Keys as u8])?,
-                );
+                let key = match row.strip_prefix(&[Table::Elements as u8]) {
+                    Some(row) => {
+                        let (id, _) = CollectionId::of_row_key(row)?;
+                        &self.collections.get(&(*slot, id))?[..]
+                    }
+                    None => row.strip_prefix(&[Table::Keys as u8])?,
+                };
+                let group = self.groups.get(slot)?;
                 (group.namespace, PartitionId::new(group.shard), key)
             }
             _ => return None,
@@ -85,6 +104,25 @@ impl UserKeys {
     }
 }
 
+/// Adds the collections that have rows in the copy `slot`.
+fn find_heads(db: &Db, slot: Slot, found: &mut CollectionKeys) -> ringwood_lsm::Result<()> {
+    let start = slot.key(Table::Keys, &[]);
+    let range = (Bound::Included(&start[..]), Bound::Unbounded);
+    let mut heads = (db.keyspace(STATE_KEYSPACE)?).range(range, &ReadOptions::default())?;
+    heads.seek_to_first()?;
+    while heads.valid()
+        && let Some(key) = heads.key().strip_prefix(&start[..])
+    {
+        let head = decode_record(heads.value(), |_| Bytes::new());
+        let collection = head.and_then(|head| head.collection);
+        if let Some(collection) = collection.filter(|one| one.elements_len > 0) {
+            found.insert((slot.prefix(), collection.id), key.to_vec());
+        }
+        heads.next()?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,7 +132,15 @@ mod tests {
         let names = BTreeMap::from([(NamespaceId::new(1), "default".to_owned())]);
         let (namespace, shard) = (NamespaceId::new(7), 3);
         let groups = BTreeMap::from([(Slot::new(5).prefix(), GroupId { namespace, shard })]);
-        let keys = UserKeys { names, groups };
+        let (id, _) = CollectionId::of_row_key(&[7; 12]).unwrap();
+        let collections = BTreeMap::from([((Slot::new(5).prefix(), id), b"jobs".to_vec())]);
+        let keys = UserKeys {
+            names,
+            groups,
+            collections,
+        };
+        let row = Slot::new(5).key(Table::Elements, &id.row_key(b"row"));
+        assert_eq!(keys.name(STATE_KEYSPACE, &row).unwrap().key, b"jobs");
         let name = |stored: &[u8]| keys.name(DATA, stored);
         let expected = |namespace: &str, partition, key: &[u8]| UserKey {
             namespace: namespace.into(),
