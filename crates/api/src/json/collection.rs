@@ -73,7 +73,7 @@ pub struct CollectionReply {
     pub expires_at: Option<u64>,
 }
 
-/// Consecutive elements to store in a collection. Repeating the request has no further effect.
+/// Consecutive elements to store in a collection.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CollectionBody {

@@ -44,6 +44,12 @@ impl Facts {
         self.keys.contains_key(key)
     }
 
+    /// Returns the size of the facts in bytes.
+    #[must_use]
+    pub const fn size(&self) -> usize {
+        self.len
+    }
+
     /// Returns the checks that all facts still hold. Any write of a row changes the revision of its
     /// head.
     pub fn checks(&self) -> impl Iterator<Item = (Bytes, Check)> {

@@ -150,7 +150,7 @@ impl Restore {
                 // The namespace's default time to live must not apply.
                 store.set_expiry(key, None)?;
             }
-            Some(head) if head == unfinished(self.kind) => {}
+            Some(head) if head.kind == self.kind && head.value.is_empty() => {}
             // The collection is complete, or a client has written or deleted the key.
             _ => return Ok(()),
         }
@@ -187,6 +187,10 @@ fn open<'a>(
     key: &'a Bytes,
     head: &Head,
 ) -> Result<Collection<StoredRows<'a>>, Halt> {
+    if head.value.is_empty() {
+        let why = "the restore of the collection has not finished; wait for it, or resume it";
+        return Err(Error::invalid(why).into());
+    }
     let rows = StoredRows { store, key };
     Ok(Collection::open(shape(head.kind)?, &head.value, rows)?)
 }

@@ -8,16 +8,19 @@
 //! key with several values fails, because a Redis reply cannot hold them. Counters and sets have no
 //! counterpart among these commands, so their namespaces refuse all of them.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_node::{BatchItem, Entry, Namespace, Put, Ttl};
+use ringwood_protocol::quorum::Level;
 use ringwood_redis::command::{Command, Id};
 use ringwood_redis::interpreter;
 use ringwood_redis::resp::Reply;
+use ringwood_strong::model::{Error, Limit, limits};
 use ringwood_strong::program::{Halt, Head, MemoryStore, Store};
+use ringwood_types::ContextToken;
 
 use crate::backend::Backend;
 use crate::context::RequestContext;
@@ -36,25 +39,27 @@ pub(super) async fn execute(
 ) -> Result<Reply> {
     check(namespace, command)?;
     let (kv, spec) = (Kv::new(backend), command.spec());
-    let keys = BTreeSet::from_iter(command.keys());
-    let is_delete = matches!(spec.id, Id::Del | Id::Unlink);
-    let mut store = MemoryStore::new(backend.node.now());
-    let mut contexts = vec![None; keys.len()];
-    if !spec.writes() || is_delete || namespace.policy().conflicts.keeps_siblings() {
-        let needs_values = !spec.writes() && !matches!(spec.id, Id::Exists | Id::Touch | Id::Type);
-        let found = read(kv, context, namespace, &keys).await?;
-        for ((key, lookup), causal) in keys.iter().zip(found).zip(&mut contexts) {
-            if let Some(entry) = entry_of(lookup, needs_values)? {
-                let has_siblings = namespace.policy().conflicts.keeps_siblings();
-                *causal = has_siblings.then(|| entry.context().as_str().to_owned());
-                store.put(key, head_of(entry)).map_err(halted)?;
-            }
-        }
+    let has_siblings = namespace.policy().conflicts.keeps_siblings();
+    let mut copy = Copied {
+        store: MemoryStore::new(backend.node.now()),
+        contexts: BTreeMap::from_iter(command.keys().map(|key| (key.clone(), None))),
+        needs_values: !spec.writes() && !matches!(spec.id, Id::Exists | Id::Touch | Id::Type),
+        len: 0,
+    };
+    if !spec.writes() || has_siblings || matches!(spec.id, Id::Del | Id::Unlink) {
+        // A write replaces only the siblings that it has read, so one stale replica is not enough.
+        let consistency = RequestedConsistency {
+            read: (spec.writes() && has_siblings).then_some(Level::Quorum),
+            ..RequestedConsistency::default()
+        };
+        copy.read(kv, context, namespace, consistency).await?;
     }
-    let reply = interpreter::execute(&mut store, command).map_err(halted)?;
+    let reply = interpreter::execute(&mut copy.store, command).map_err(halted)?;
     if spec.writes() && !matches!(reply, Reply::Error(_)) {
-        let items = (keys.into_iter().zip(contexts))
-            .map(|(key, causal)| Ok(item_of(key, store.get(key).map_err(halted)?, causal)));
+        let items = copy.contexts.into_iter().map(|(key, causal)| {
+            let head = copy.store.get(&key).map_err(halted)?;
+            Ok(item_of(key, head, causal.filter(|_| has_siblings)))
+        });
         let items = items.collect::<Result<_>>()?;
         write(kv, context, namespace, items).await?;
     }
@@ -91,28 +96,71 @@ fn check(namespace: &Namespace, command: &Command) -> Result<()> {
     Err(ServiceError::new(Code::OtherKind, detail))
 }
 
-async fn read(
-    kv: Kv<'_>,
-    context: &RequestContext<'_>,
-    namespace: &Arc<Namespace>,
-    keys: &BTreeSet<&Bytes>,
-) -> Result<Vec<Lookup>> {
-    if let (Some(key), 1) = (keys.first(), keys.len()) {
-        let levels = RequestedConsistency::default();
-        return Ok(vec![
-            kv.get(context, Some(namespace.name()), key, levels).await?,
-        ]);
+/// The keys of one command, in memory.
+struct Copied {
+    store: MemoryStore,
+    /// All keys, each with the causal context of the value that was read.
+    contexts: BTreeMap<Bytes, Option<ContextToken>>,
+    /// Whether the reply depends on more than the existence of the keys.
+    needs_values: bool,
+    /// The size of the values in `store`.
+    len: usize,
+}
+
+impl Copied {
+    /// Reads all keys. One batch returns only some megabytes, so this may need several.
+    async fn read(
+        &mut self,
+        kv: Kv<'_>,
+        context: &RequestContext<'_>,
+        namespace: &Arc<Namespace>,
+        consistency: RequestedConsistency,
+    ) -> Result<()> {
+        let mut keys = Vec::from_iter(self.contexts.keys().cloned());
+        while keys.len() > 1 {
+            let gets = keys.iter().map(|key| BatchItem::Get { key: key.clone() });
+            let options = WriteOptions {
+                consistency,
+                durability: None,
+            };
+            let batch = kv.batch(context, Arc::clone(namespace), gets.collect(), options);
+            let (results, count) = (batch.await?.items, keys.len());
+            for (key, result) in std::mem::take(&mut keys).into_iter().zip(results) {
+                match result {
+                    Ok(ItemResult::Read(lookup)) => self.add(key, lookup)?,
+                    Ok(ItemResult::Written(_)) => return Err(ServiceError::unexpected_reply()),
+                    Err(error) if error.code() == Code::Unprocessed && keys.len() + 1 < count => {
+                        keys.push(key);
+                    }
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        let Some(key) = keys.pop() else {
+            return Ok(());
+        };
+        let lookup = kv.get(context, Some(namespace.name()), &key, consistency);
+        let lookup = lookup.await?;
+        self.add(key, lookup)
     }
-    let gets = keys.iter().map(|&key| BatchItem::Get { key: key.clone() });
-    let (namespace, options) = (Arc::clone(namespace), WriteOptions::default());
-    let results = kv
-        .batch(context, namespace, gets.collect(), options)
-        .await?;
-    let lookups = results.items.into_iter().map(|result| match result? {
-        ItemResult::Read(lookup) => Ok(lookup),
-        ItemResult::Written(_) => Err(ServiceError::unexpected_reply()),
-    });
-    lookups.collect()
+
+    fn add(&mut self, key: Bytes, lookup: Lookup) -> Result<()> {
+        let Some(entry) = entry_of(lookup, self.needs_values)? else {
+            return Ok(());
+        };
+        let (causal, mut head) = (entry.context(), Head::default());
+        head.expires_at = entry.deadline();
+        if self.needs_values {
+            head.value = Bytes::from_owner(entry.into_value());
+        }
+        self.len += head.value.len();
+        if self.len > limits::OUTPUT_LEN_MAX {
+            return Err(Error::from(Limit::OutputLen).into());
+        }
+        self.store.put(&key, head).map_err(halted)?;
+        self.contexts.insert(key, Some(causal));
+        Ok(())
+    }
 }
 
 /// Stores `items`. If only some of them succeed, the error does not claim that nothing was applied.
@@ -155,17 +203,9 @@ fn entry_of(lookup: Lookup, needs_value: bool) -> Result<Option<Entry>> {
     }
 }
 
-fn head_of(entry: Entry) -> Head {
-    Head {
-        expires_at: entry.deadline(),
-        value: Bytes::from_owner(entry.into_value()),
-        ..Head::default()
-    }
-}
-
 /// Returns the write that gives `key` the state `head`.
-fn item_of(key: &Bytes, head: Option<Head>, context: Option<String>) -> BatchItem {
-    let key = key.clone();
+fn item_of(key: Bytes, head: Option<Head>, causal: Option<ContextToken>) -> BatchItem {
+    let context = causal.map(|token| token.as_str().to_owned());
     match head {
         None => BatchItem::Delete { key, context },
         Some(head) => BatchItem::Put(Put {

@@ -20,7 +20,8 @@ use ringwood_redis::remote::{Facts, RemoteStore, Request, Setting, Split, Wanted
 use ringwood_redis::resp::{Protocol, Reply};
 use ringwood_strong::model::{Error, OpResult, Operation};
 use ringwood_strong::program::Halt;
-use tokio::time::{Instant, sleep};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::context::RequestContext;
 use crate::data::{Requirement, Strong, StrongWrite, Watched};
@@ -29,6 +30,11 @@ use crate::error::{Result, ServiceError};
 /// The limit of the random pause after the first conflict. It doubles up to `PAUSE_MAX`.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(64);
+/// An attempt that has fetched more bytes needs one of the `LARGE_ATTEMPTS` to fetch again.
+const SMALL_LEN_MAX: usize = 1 << 20;
+
+/// Bounds the memory of the attempts in this process.
+static LARGE_ATTEMPTS: Semaphore = Semaphore::const_new(4);
 
 /// Returns one reply for each command, or `None` if a `watched` key has changed.
 pub(super) async fn execute(
@@ -58,6 +64,7 @@ pub(super) async fn execute(
             watched,
             seed: SystemRandom.next_u64(),
             facts: Facts::default(),
+            heads_max: usize::MAX,
         };
         match attempt.run().await {
             Ok(replies) => return Ok(Some(replies)),
@@ -73,6 +80,11 @@ pub(super) async fn execute(
         sleep(pause * (SystemRandom.next_u64() % 256) as u32 / 256).await;
         pause = (pause * 2).min(PAUSE_MAX);
     }
+}
+
+fn too_many_large() -> ServiceError {
+    let detail = "too many commands are copying large values between shards; retry later";
+    ServiceError::new(Code::Overloaded, detail)
 }
 
 /// The reason why an attempt has no replies.
@@ -105,6 +117,8 @@ struct Attempt<'a> {
     /// All runs of an attempt make the same random choices, so that they need the same rows.
     seed: u64,
     facts: Facts,
+    /// The number of heads that fit into one fetch.
+    heads_max: usize,
 }
 
 /// The replies of a complete run, and the operations that apply its writes.
@@ -112,7 +126,7 @@ type Finished = (Vec<Reply>, Vec<Operation>);
 
 impl Attempt<'_> {
     async fn run(mut self) -> Result<Vec<Reply>, Stop> {
-        let mut is_checked = false;
+        let (mut is_checked, mut permit) = (false, None);
         loop {
             match self.interpret()? {
                 Ok((replies, writes)) => {
@@ -120,6 +134,11 @@ impl Attempt<'_> {
                         self.transact(writes).await?;
                     }
                     return Ok(replies);
+                }
+                Err(_) if permit.is_none() && self.facts.size() > SMALL_LEN_MAX => {
+                    let until = self.context.deadline.expires_at();
+                    let acquired = timeout_at(until, LARGE_ATTEMPTS.acquire()).await;
+                    permit = Some(acquired.map_err(|_| too_many_large())?);
                 }
                 Err(Wanted::Head(key)) => self.fetch_heads(key).await?,
                 Err(Wanted::Rows(key, rows)) => self.fetch_rows(key, rows).await?,
@@ -152,21 +171,23 @@ impl Attempt<'_> {
         }
     }
 
-    /// Fetches the head of `wanted`, and those of all other keys of the commands if they fit.
+    /// Fetches the head of `wanted`, and those of as many other keys of the commands as fit.
     async fn fetch_heads(&mut self, wanted: Bytes) -> Result<(), Stop> {
-        let named = self.commands.iter().flat_map(Command::keys);
-        let mut keys: BTreeSet<&Bytes> = named.filter(|key| !key.is_empty()).collect();
-        keys.insert(&wanted);
-        keys.retain(|key| !self.facts.has(key));
-        let gets = |keys: &BTreeSet<&Bytes>| {
-            Vec::from_iter(keys.iter().map(|&key| Operation::Get { key: key.clone() }))
-        };
-        let results = match self.transact(gets(&keys)).await {
-            Err(Stop::Failed(error)) if error.code() == Code::TransactionTooLarge => {
-                keys = BTreeSet::from([&wanted]);
-                self.transact(gets(&keys)).await?
+        let named = BTreeSet::from_iter(self.commands.iter().flat_map(Command::keys));
+        let is_missing = |key: &&Bytes| !key.is_empty() && **key != wanted && !self.facts.has(key);
+        let mut keys = vec![&wanted];
+        keys.extend(named.into_iter().filter(is_missing));
+        let results = loop {
+            keys.truncate(self.heads_max);
+            let gets = keys.iter().map(|&key| Operation::Get { key: key.clone() });
+            match self.transact(gets.collect()).await {
+                Err(Stop::Failed(error))
+                    if error.code() == Code::TransactionTooLarge && keys.len() > 1 =>
+                {
+                    self.heads_max = keys.len() / 2;
+                }
+                results => break results?,
             }
-            results => results?,
         };
         for (key, result) in keys.into_iter().zip(results) {
             let OpResult::Got { record } = result else {

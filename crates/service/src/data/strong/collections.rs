@@ -94,7 +94,8 @@ impl Strong<'_> {
     }
 
     /// Replaces `key` with `part`, or adds the part to the collection if its offset is not 0.
-    /// Repeating the call has no further effect.
+    /// The call can be repeated until the next part is stored. Only an idempotency key makes a later
+    /// repetition harmless.
     ///
     /// # Errors
     /// `PRECONDITION_FAILED` if the earlier parts are missing, or the errors of
