@@ -17,23 +17,33 @@ PATIENCE = 60
 @contextmanager
 def node(binary: Path, *flags: str) -> Iterator[str]:
     """Runs a node with an empty data directory, and yields its URL once it is ready."""
-    environment = {k: v for k, v in os.environ.items() if not k.startswith("RINGWOOD_")}
     with tempfile.TemporaryDirectory() as data:
-        command = [str(binary), "--output", "json", "serve", "--data-dir", data, *flags]
-        command += ["--listen", "127.0.0.1:0", "--memory-budget", "64MiB"]
-        command += ["--set", "log.filter=error"]
-        with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment) as process:
-            watchdog = threading.Timer(PATIENCE, process.kill)
-            watchdog.start()
+        process, url = serve(binary, Path(data), "--listen", "127.0.0.1:0", *flags)
+        with process:
             try:
-                assert process.stdout is not None
-                announcement = process.stdout.readline()
-                watchdog.cancel()
-                assert announcement, f"the node did not become ready: {command}"
-                yield json.loads(announcement)["url"]
+                yield url
             finally:
-                watchdog.cancel()
                 process.kill()
+
+
+def serve(binary: Path, data: Path, *flags: str) -> tuple[subprocess.Popen[bytes], str]:
+    """Starts a node, and returns its process and its URL once it is ready."""
+    environment = {k: v for k, v in os.environ.items() if not k.startswith("RINGWOOD_")}
+    command = [str(binary), "--output", "json", "serve", "--data-dir", str(data), *flags]
+    command += ["--memory-budget", "64MiB", "--set", "log.filter=error"]
+    process = subprocess.Popen(command, stdout=subprocess.PIPE, env=environment)
+    watchdog = threading.Timer(PATIENCE, process.kill)
+    watchdog.start()
+    try:
+        assert process.stdout is not None
+        announcement = process.stdout.readline()
+        assert announcement, f"the node did not become ready: {command}"
+        return process, json.loads(announcement)["url"]
+    except BaseException:
+        process.kill()
+        raise
+    finally:
+        watchdog.cancel()
 
 
 def wait_until(description: str, condition: Callable[[], bool]) -> None:
