@@ -54,7 +54,11 @@ enum Chore {
     /// Check that no command, flag, configuration key, route, error code or metric was removed.
     Surface(surface::Arguments),
     /// Check the API of the public libraries against the latest release.
-    Semver,
+    Semver {
+        /// Only list the libraries that have changed since that release.
+        #[arg(long)]
+        list: bool,
+    },
     /// Package the shipped crates, and check or install the binary from the packages.
     Package(package::Arguments),
     /// Run the engine's crash oracle, its model test and its injected bugs at length.
@@ -125,7 +129,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::Test => suite::run(&root()),
         Chore::LintNew => lint_new::run(&root()),
         Chore::Surface(arguments) => surface::run(&root(), &arguments),
-        Chore::Semver => release::check_semver(&root()),
+        Chore::Semver { list } => release::check_semver(&root(), list),
         Chore::Package(arguments) => package::run(&root(), &arguments),
         Chore::UpgradeTest(arguments) => system::ring_test::upgrade::run(&root(), &arguments),
         Chore::Crash(arguments) => engine::crash(&root(), &arguments),

@@ -11,8 +11,9 @@ use crate::{binary, cargo, process};
 /// The latest release, 0.6.0.
 pub(crate) const LATEST: &str = "24b08e3";
 
-/// The crates whose API is a promise to users.
-const PUBLIC_LIBRARIES: [&str; 2] = ["ringwood-env", "ringwood-lsm"];
+/// The crates whose API is a promise to users. Each has the folders below `crates` that define its
+/// API, its own folder first.
+const PUBLIC_LIBRARIES: [&[&str]; 3] = [&["env"], &["lsm", "env"], &["client", "api"]];
 
 /// Unpacks the sources of a commit below the target directory, unless they are there already.
 fn sources(root: &Path, commit: &str) -> Result<PathBuf> {
@@ -52,12 +53,40 @@ pub(crate) fn build(root: &Path, commit: &str) -> Result<PathBuf> {
 }
 
 /// Fails if the public libraries would break a program written for the latest release.
-pub(crate) fn check_semver(root: &Path) -> Result<()> {
+///
+/// Only the libraries that have changed since that release are checked. With `only_list`, their names
+/// are printed instead, so that a script can decide whether to install the checker.
+pub(crate) fn check_semver(root: &Path, only_list: bool) -> Result<()> {
+    let changed = changed_libraries(root)?;
+    if only_list {
+        changed.iter().for_each(|library| println!("{library}"));
+        return Ok(());
+    }
+    if changed.is_empty() {
+        println!("semver: no library of release {LATEST} has changed");
+        return Ok(());
+    }
     let mut command = cargo::command(root);
     command.args(["semver-checks", "--release-type", "minor"]);
     command.arg("--baseline-root").arg(sources(root, LATEST)?);
-    for library in PUBLIC_LIBRARIES {
+    for library in &changed {
         command.args(["--package", library]);
     }
     process::run(&mut command).context("this check needs `cargo install cargo-semver-checks`")
+}
+
+/// Returns the public libraries that the latest release has, and whose sources differ from it.
+fn changed_libraries(root: &Path) -> Result<Vec<String>> {
+    let released = sources(root, LATEST)?.join("crates");
+    let mut changed = Vec::new();
+    for folders in PUBLIC_LIBRARIES {
+        let mut git = Command::new("git");
+        git.args(["diff", "--name-only", LATEST, "--"]);
+        git.args(folders.iter().map(|folder| format!("crates/{folder}")));
+        let differences = process::stdout(git.current_dir(root))?;
+        if released.join(folders[0]).exists() && !differences.is_empty() {
+            changed.push(format!("ringwood-{}", folders[0]));
+        }
+    }
+    Ok(changed)
 }
