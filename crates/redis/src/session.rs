@@ -183,7 +183,7 @@ impl Session {
             (Id::Ping, []) => Ok(Reply::Status("PONG")),
             (Id::Ping | Id::Echo, [text]) => copy(text),
             (Id::Ping, _) => Err(command.spec().arity_error()),
-            (Id::Unwatch, _) => Ok(Reply::OK),
+            (Id::Unwatch | Id::ReadOnly | Id::ReadWrite, _) => Ok(Reply::OK),
             (Id::Time, _) => Ok(server::time(host.now())),
             (Id::Client, args) => self.client.command(args, host),
             (Id::Command, args) => catalog::command(args),

@@ -69,6 +69,8 @@ fn document(spec: &'static Spec) -> (Reply, Reply) {
     let fields = [
         ("summary", Reply::bulk(spec.summary)),
         ("group", Reply::bulk(spec.group.name())),
+        // Without this field, the help of `redis-cli` prints `(null)`.
+        ("arguments", Reply::Array(Vec::new())),
     ];
     (Reply::bulk(spec.name), map(fields))
 }

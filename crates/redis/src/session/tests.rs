@@ -112,6 +112,7 @@ fn connection_commands_have_the_replies_of_redis() {
         ("PING a b", "wrong number of arguments for 'ping'"),
         ("TIME", "*2 $1 5 $6 250000"),
         ("AUTH x", "-ERR AUTH <password> called without"),
+        ("READONLY", "+OK"),
         ("HELLO 4", "-NOPROTO"),
         ("HELLO 3 AUTH x", "Syntax error in HELLO option 'AUTH'"),
         ("HELLO", "*14 $6 server"),
@@ -125,7 +126,7 @@ fn connection_commands_have_the_replies_of_redis() {
         ("CONFIG GET SAVE sav?", "*2 $4 save $0"),
         ("COMMAND INFO eval get", "*2 $-1 *10 $3 get :2"),
         ("COMMAND GETKEYS MSET a 1 b 2", "*2 $1 a $1 b"),
-        ("COMMAND DOCS get x", "*2 $3 get *4 $7 summary"),
+        ("COMMAND DOCS get x", "*2 $3 get *6 $7 summary"),
     ];
     converse(&Server(None), &lines);
 }

@@ -253,6 +253,10 @@ commands! {
         Hello "hello" -1 Connection NONE, [FAST EVENTUAL] "Chooses the protocol version and describes the server.";
         Ping "ping" -1 Connection NONE, [FAST EVENTUAL] "Returns `PONG` or its argument.";
         Quit "quit" -1 Connection NONE, [FAST EVENTUAL] "Closes the connection.";
+        ReadOnly "readonly" 1 Connection NONE, [FAST EVENTUAL] "Has no effect, because every node serves reads."
+            / "Succeeds without cluster mode.";
+        ReadWrite "readwrite" 1 Connection NONE, [FAST EVENTUAL] "Has no effect, because every node serves writes."
+            / "Succeeds without cluster mode.";
         Reset "reset" 1 Connection NONE, [FAST EVENTUAL] "Returns the connection to its initial state.";
         Select "select" 2 Connection NONE, [FAST EVENTUAL] "Chooses the database."
             / "Also accepts the name of a namespace.";
@@ -286,6 +290,6 @@ unsupported! {
     Geo: "geoadd" "geodist" "geohash" "geopos" "georadius" "georadius_ro" "georadiusbymember"
         "georadiusbymember_ro" "geosearch" "geosearchstore";
     HyperLogLog: "pfadd" "pfcount" "pfmerge";
-    Cluster: "asking" "cluster" "readonly" "readwrite";
+    Cluster: "asking" "cluster";
     Module: "module";
 }
