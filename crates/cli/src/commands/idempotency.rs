@@ -1,10 +1,20 @@
-//! The `--idempotency-key` option of the commands that put or delete one key.
+//! Idempotency keys: the `--idempotency-key` option of the commands that put or delete one key, and
+//! random keys for the commands that repeat a write themselves.
+
+use std::hash::{BuildHasher, RandomState};
 
 use anyhow::{Result, bail};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 
 use crate::client::Client;
+
+/// Returns an idempotency key that no other request has.
+pub(crate) fn new_idempotency_key() -> String {
+    // The operating system seeds the hasher with 128 random bits.
+    let random = RandomState::new();
+    format!("{:016x}{:016x}", random.hash_one(0), random.hash_one(1))
+}
 
 /// The `--idempotency-key` option.
 #[derive(Args, Debug)]

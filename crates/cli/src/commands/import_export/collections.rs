@@ -10,9 +10,12 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ringwood_api::error::Code;
 use ringwood_api::json::{CollectionBody, CollectionReply, CollectionType, KeyText, WriteReply};
+use ringwood_client::Method;
+use ringwood_client::blocking::Wait;
 use serde::Serialize;
 
 use crate::client::{Client, ClientError};
+use crate::commands::idempotency::new_idempotency_key;
 use crate::commands::retry::Retry;
 use crate::ui::output::printable;
 
@@ -57,8 +60,17 @@ impl Part {
         client: &Client,
         retry: &Retry,
     ) -> Result<Result<(), String>, ClientError> {
-        let path = path(client, &self.key);
-        match retry.run(|| client.put_json::<WriteReply>(&path, &self.body)) {
+        // Without the key, a delayed first attempt could replace the parts that follow it.
+        let idempotency_key = new_idempotency_key();
+        let put = || {
+            let request = client
+                .data_without_options()
+                .request(Method::Put, "collections/");
+            let request = request.query("key64", URL_SAFE_NO_PAD.encode(&self.key));
+            let request = request.idempotency_key(&idempotency_key).json(&self.body);
+            request.wait()?.json::<WriteReply>()
+        };
+        match retry.run(put) {
             Ok(_) => Ok(Ok(())),
             Err(error) if REJECTIONS.iter().any(|&code| error.is(code)) => {
                 let CollectionBody { kind, offset, .. } = self.body;

@@ -5,7 +5,6 @@
 //! simply be run again. Every request has an idempotency key, so the command can resolve an unknown
 //! outcome by sending it again.
 
-use std::hash::{BuildHasher, RandomState};
 use std::io::{self, BufRead};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,6 +20,7 @@ use serde_json::Value;
 use super::display::ValueDisplay;
 use crate::client::{Client, ErrorExt, Reply};
 use crate::commands::fail_without_code_4;
+use crate::commands::idempotency::new_idempotency_key;
 use crate::commands::import_export::value_field::{self, EncodingName};
 use crate::commands::retry::Retry;
 use crate::outcome::{Outcome, UsageError};
@@ -104,14 +104,6 @@ impl Txn {
         output::info(format, message);
         Ok(Outcome::Precondition)
     }
-}
-
-/// Returns an idempotency key that no other request has. The command chooses it, so that an error
-/// can tell the user which key to repeat.
-fn new_idempotency_key() -> String {
-    // The operating system seeds the hasher with 128 random bits.
-    let random = RandomState::new();
-    format!("{:016x}{:016x}", random.hash_one(0), random.hash_one(1))
 }
 
 /// Sends the transaction, and repeats it if its outcome is unknown.
