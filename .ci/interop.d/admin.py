@@ -18,6 +18,7 @@ from ringwood_client.api.default import (
     cluster_remove_post_v_1_cluster_remove,
     cluster_repair_post_v_1_cluster_repair,
     cluster_replace_post_v_1_cluster_replace,
+    cluster_ring_get_v_1_cluster_ring,
     cluster_set_put_v_1_cluster_settings,
     cluster_settings_get_v_1_cluster_settings,
     cluster_stay_post_v_1_cluster_stay,
@@ -74,6 +75,7 @@ def use_cluster_views(client: Client) -> None:
     expect(models.SettingsReply, cluster_settings_get_v_1_cluster_settings.sync(client=client))
     partitions = cluster_partitions_get_v_1_cluster_partitions.sync(client=client)
     assert expect(models.PartitionsReply, partitions).partitions
+    assert expect(models.RingReply, cluster_ring_get_v_1_cluster_ring.sync(client=client)).seed
     where = cluster_where_get_v_1_cluster_where.sync(client=client, key="batch", versions=True)
     expect(models.WhereReply, where)
     hot_keys = cluster_hot_keys_get_v_1_cluster_hot_keys.sync(client=client, limit=5)

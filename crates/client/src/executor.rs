@@ -129,7 +129,7 @@ impl Executor {
             && unfinished > 0
             && !Arc::ptr_eq(first, &winner.endpoint)
         {
-            self.router.report_down(first);
+            self.router.report_slow(first);
         }
     }
 

@@ -68,6 +68,16 @@ impl Router {
     /// Records that an endpoint has failed, so that later requests avoid it.
     pub(crate) fn report_down(&self, endpoint: &Arc<Endpoint>) {
         endpoint.mark_down();
+        self.leave(endpoint);
+    }
+
+    /// Records that an endpoint is slow or hangs, so that later requests avoid it.
+    pub(crate) fn report_slow(&self, endpoint: &Arc<Endpoint>) {
+        endpoint.suspend();
+        self.leave(endpoint);
+    }
+
+    fn leave(&self, endpoint: &Arc<Endpoint>) {
         // When several requests report the same failure, the index advances once.
         let _ = self.current.try_update(Relaxed, Relaxed, |index| {
             Arc::ptr_eq(&self.seeds[index], endpoint).then(|| (index + 1) % self.seeds.len())

@@ -21,6 +21,7 @@ mod namespaces;
 mod plan;
 mod progress;
 mod repair;
+mod ring;
 mod settings;
 mod shard_metrics;
 mod shards;

@@ -138,12 +138,12 @@ impl Lease {
     pub(super) async fn hold_then(&self, revokes: bool) -> Result<KeepAlive> {
         let sent_at = Instant::now();
         let ttl = self.keep_alive().await?.ttl;
-        let (report, lost) = watch::channel(None);
+        let (report, state) = watch::channel(Ok(sent_at + ttl));
         let revokes = Arc::new(AtomicBool::new(revokes));
         let (lease, must_revoke) = (self.clone(), Arc::clone(&revokes));
         tokio::spawn(async move {
             tokio::select! {
-                error = lease.renew_until_lost(sent_at, ttl) => drop(report.send(Some(error))),
+                error = lease.renew_until_lost(sent_at, ttl, &report) => drop(report.send(Err(error))),
                 () = report.closed() => {}
             }
             report.closed().await;
@@ -152,11 +152,16 @@ impl Lease {
                 let _ = lease.revoke().await;
             }
         });
-        Ok(KeepAlive { lost, revokes })
+        Ok(KeepAlive { state, revokes })
     }
 
     /// A lease lasts at least `ttl` from the sending of its latest confirmed keep-alive.
-    async fn renew_until_lost(&self, mut confirmed: Instant, ttl: Duration) -> Error {
+    async fn renew_until_lost(
+        &self,
+        mut confirmed: Instant,
+        ttl: Duration,
+        report: &watch::Sender<Result<Instant>>,
+    ) -> Error {
         let mut lease = self.clone();
         let mut next = confirmed + ttl / 3;
         loop {
@@ -167,7 +172,10 @@ impl Lease {
             lease.scope.timeout = (ttl / 4).min(self.scope.timeout);
             let timely = timeout_at(expires, lease.keep_alive()).await.ok();
             match timely.filter(|_| sent_at < expires) {
-                Some(Ok(_)) => (confirmed, next) = (sent_at, sent_at + ttl / 3),
+                Some(Ok(_)) => {
+                    (confirmed, next) = (sent_at, sent_at + ttl / 3);
+                    report.send_modify(|state| *state = Ok(confirmed + ttl));
+                }
                 Some(Err(error)) if !error.is_transient() => return error,
                 Some(Err(_)) => next = Instant::now() + RETRY_PAUSE,
                 None => return unconfirmed(),
@@ -187,7 +195,8 @@ impl Lease {
 #[derive(Debug)]
 #[must_use = "dropping the guard stops the keep-alives"]
 pub struct KeepAlive {
-    lost: watch::Receiver<Option<Error>>,
+    /// The time until which the lease certainly lasts, or the reason why it is lost.
+    state: watch::Receiver<Result<Instant>>,
     /// Whether the task revokes the lease after the guard is dropped.
     revokes: Arc<AtomicBool>,
 }
@@ -196,16 +205,17 @@ impl KeepAlive {
     /// Waits until the lease has ended or may have ended, and returns the reason. That is at the
     /// latest one time to live after the last confirmed keep-alive was sent.
     pub async fn lost(&self) -> Error {
-        let mut lost = self.lost.clone();
-        let reason = lost.wait_for(Option::is_some).await.ok();
-        let reason = reason.and_then(|reason| reason.clone());
+        let mut state = self.state.clone();
+        let reason = state.wait_for(Result::is_err).await.ok();
+        let reason = reason.and_then(|state| state.clone().err());
         reason.unwrap_or_else(unconfirmed)
     }
 
-    /// Returns whether [`KeepAlive::lost`] would return at once.
+    /// Returns whether the lease has ended or may have ended. It reads the clock, so the result is
+    /// also correct just after a pause of the process.
     #[must_use]
     pub fn is_lost(&self) -> bool {
-        self.lost.borrow().is_some() || self.lost.has_changed().is_err()
+        !matches!(*self.state.borrow(), Ok(until) if Instant::now() < until)
     }
 
     pub(super) fn skip_revoke(&self) {

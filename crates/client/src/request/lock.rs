@@ -157,6 +157,12 @@ impl Lock {
         self.keep_alive.lost().await
     }
 
+    /// Returns whether the lease has ended or may have ended.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        self.keep_alive.is_lost()
+    }
+
     /// Releases the lock, and waits for the confirmation.
     ///
     /// # Errors

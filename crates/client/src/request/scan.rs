@@ -4,6 +4,7 @@
 //! on another node when one fails.
 
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use std::vec;
 
 use bytes::Bytes;
@@ -15,6 +16,9 @@ use crate::executor::Call;
 use crate::model::{Entry, JsonEntry, Merge, Siblings};
 use crate::routing::Place;
 use crate::scope::Scope;
+
+/// The pause before a stream requests a page again after an error.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A scan in key order. Call [`Scan::stream`] for all entries, or await it for one [`Page`].
 ///
@@ -119,7 +123,7 @@ impl Scan {
     pub fn stream(self) -> Entries {
         Entries {
             buffer: Vec::new().into_iter(),
-            next_page: Some(self.fetch()),
+            next_page: Some(self.fetch(false)),
             watch_cursor: None,
         }
     }
@@ -144,8 +148,11 @@ impl Scan {
         call
     }
 
-    fn fetch(mut self) -> BoxFuture<'static, (Self, Result<Page>)> {
+    fn fetch(mut self, is_retry: bool) -> BoxFuture<'static, (Self, Result<Page>)> {
         Box::pin(async move {
+            if is_retry {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
             let page = self.next_page().await;
             (self, page)
         })
@@ -213,7 +220,7 @@ impl Entries {
                 Ok(page) => page.cursor.is_some(),
                 Err(error) => error.is_transient(),
             };
-            self.next_page = continues.then(|| scan.fetch());
+            self.next_page = continues.then(|| scan.fetch(page.is_err()));
             let page = page?;
             (self.buffer, self.watch_cursor) = (page.entries.into_iter(), page.watch_cursor);
         }

@@ -59,6 +59,10 @@ impl Transaction {
         let mut stored = BTreeMap::new();
         loop {
             let page = scan.next_page().await?;
+            if page.entries.iter().any(|entry| entry.collection.is_some()) {
+                let detail = "a key with this prefix is a collection, which has no plain value";
+                return Err(Error::new(Code::WrongType, detail));
+            }
             stored.extend((page.entries.into_iter()).map(|entry| (entry.key, Some(entry.value))));
             let unchanged = page.range_token.map(Condition::range_unchanged);
             self.state().reads.extend(unchanged);

@@ -8,7 +8,7 @@ use ringwood_api::error::{Code, Outcome};
 use super::get;
 use super::write::{Delete, Put};
 use crate::error::Result;
-use crate::model::{CausalContext, Entry, Merge};
+use crate::model::{CausalContext, Consistency, Entry, Merge};
 use crate::scope::Scope;
 use crate::time::Contention;
 
@@ -89,7 +89,12 @@ impl Update {
     }
 
     async fn read(&mut self) -> Result<Base> {
-        let response = self.scope.send(get::call(&self.scope, &self.key)).await?;
+        let mut response = self.scope.send(get::call(&self.scope, &self.key)).await?;
+        // A strong namespace has served a stale read, which may lack the key.
+        if response.header("ringwood-replicas") == Some("one") {
+            self.scope.consistency = Some(Consistency::Quorum);
+            response = self.scope.send(get::call(&self.scope, &self.key)).await?;
+        }
         let mut siblings = get::decode(&self.key, &response)?;
         Ok(Base {
             is_strong: response.header("ringwood-revision").is_some(),

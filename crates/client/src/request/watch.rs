@@ -18,7 +18,7 @@ use crate::scope::Scope;
 use crate::time::backoff;
 use crate::transport::{BODY_LEN_MAX, Body, Expected, Response};
 
-/// A server sends a line every five seconds. After this long without a byte, it counts as down.
+/// A server sends a line every five seconds. After this long without a byte, the watch moves on.
 const SILENCE_MAX: Duration = Duration::from_secs(7);
 const PAUSE_FIRST: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -232,8 +232,12 @@ impl Reader {
         let line = lines.next().await;
         let changes = line.and_then(|line| decode(line, &lines.response));
         let changes = changes.map_err(|error| {
-            if error.is_node_failure() {
-                self.watch.scope.executor.router.report_down(&endpoint);
+            let router = &self.watch.scope.executor.router;
+            match error.kind() {
+                // A healthy node is silent too while a shard has no leader.
+                ErrorKind::TimedOut => router.report_slow(&endpoint),
+                _ if error.is_node_failure() => router.report_down(&endpoint),
+                _ => {}
             }
             error.at(&endpoint.address.url)
         })?;

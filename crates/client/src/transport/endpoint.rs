@@ -132,8 +132,13 @@ impl Endpoint {
 
     /// Takes the endpoint out of rotation until a probe or a request succeeds.
     pub(crate) fn mark_down(&self) {
+        self.state().idle.clear();
+        self.suspend();
+    }
+
+    /// Like [`Endpoint::mark_down`] for a node that may only be slow. It keeps the connections.
+    pub(crate) fn suspend(&self) {
         let mut state = self.state();
-        state.idle.clear();
         // The requests that were in flight together count as one failure.
         if self.is_up.swap(false, Relaxed) {
             state.postpone_probe();

@@ -21,7 +21,7 @@ use crate::error::{Error, ErrorKind, Result};
 
 /// The largest body, or line of a stream, that the client reads.
 pub(crate) const BODY_LEN_MAX: usize = 1 << 30;
-/// Every response of Ringwood has this header.
+/// Every successful response of Ringwood has this header.
 const REQUEST_ID: &str = "x-request-id";
 /// Every successful response of the raw API has this header.
 const REPLICAS: &str = "ringwood-replicas";
@@ -121,11 +121,10 @@ impl Response {
         }
     }
 
-    /// Returns whether the head is that of an error response of Ringwood.
+    /// Returns whether the head is that of an error response. Only its body shows its origin.
     pub(crate) fn is_problem(&self) -> bool {
-        self.status() >= 400
-            && self.headers.contains_key(REQUEST_ID)
-            && self.media_type() == Some("application/problem+json")
+        // A node at its limit of connections responds without a request id.
+        self.status() >= 400 && self.media_type() == Some("application/problem+json")
     }
 
     /// Converts a response that is not the expected one.

@@ -63,6 +63,7 @@ pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
         Action::ClusterGet => cluster::summary(call).await,
         Action::ClusterNodes => cluster::nodes(call).await,
         Action::ClusterPartitions => cluster::partitions(call).await,
+        Action::ClusterRing => cluster::ring(call),
         Action::ClusterShards => Box::pin(cluster::shards(call)).await,
         Action::ClusterMoves => cluster::moves(call).await,
         Action::ClusterHotKeys => Box::pin(cluster::hot_keys(call)).await,

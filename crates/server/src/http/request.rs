@@ -2,6 +2,7 @@
 
 pub(crate) mod allowed_hosts;
 pub(crate) mod body;
+pub(crate) mod client_hints;
 pub(crate) mod headers;
 pub(crate) mod json;
 pub(crate) mod params;

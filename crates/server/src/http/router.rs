@@ -30,6 +30,7 @@ use super::handlers::{self, raw};
 use super::limits::Limits;
 use super::request::allowed_hosts::AllowedHosts;
 use super::request::body::RequestBody;
+use super::request::client_hints::{self, ClientHints, EPOCH};
 use super::request::headers::KnownHeaders;
 use super::request::preconditions::{self, Verdict};
 use super::request::query::Query;
@@ -134,6 +135,7 @@ fn admit_to_fast_path(
 ) -> Option<Principal> {
     let is_plain = headers.origin.is_none()
         && headers.transfer_encoding.is_none()
+        && client_hints::check(headers).is_ok()
         && !app.responses.is_full()
         && request.body().is_end_stream()
         && app
@@ -216,7 +218,7 @@ fn apply_preconditions(headers: &KnownHeaders<'_>, response: FullResponse) -> Re
     }
 }
 
-/// Checks the host, origin, token, transfer coding, route and server load, in that order.
+/// Checks the host, origin, token, transfer coding, timeout, route and server load, in that order.
 fn admit<'a>(
     app: &'a App,
     parts: &'a Parts,
@@ -228,6 +230,7 @@ fn admit<'a>(
         _ => app.identify(parts.version, &parts.uri, headers)?,
     };
     check_transfer_encoding(headers)?;
+    client_hints::check(headers)?;
     let route = route.map_err(no_route)?;
     let permit = app.admit(route.action)?;
     Ok((route, principal, permit))
@@ -269,6 +272,7 @@ struct Exchange {
     id: RequestId,
     action: Option<Action>,
     version: Version,
+    hints: ClientHints,
 }
 
 impl Exchange {
@@ -283,14 +287,18 @@ impl Exchange {
             id: app.request_ids.of(headers),
             action: route.as_ref().ok().map(|route| route.action),
             version,
+            hints: ClientHints::of(headers),
         }
     }
 
     fn context(&self, app: &App, principal: Principal) -> RequestContext<'_> {
-        let deadline = Deadline::new(self.started_at, app.limits.request_timeout);
-        // The connection's timer polls an HTTP/1 request. An HTTP/2 request is a separate task.
-        let deadline = match self.version {
-            Version::HTTP_2 => deadline,
+        let limit = app.limits.request_timeout;
+        let shorter = self.hints.timeout_below(limit);
+        let deadline = Deadline::new(self.started_at, shorter.unwrap_or(limit));
+        // The connection's timer polls an HTTP/1 request, but too rarely for a shorter timeout. An
+        // HTTP/2 request is a separate task.
+        let deadline = match (self.version, shorter) {
+            (Version::HTTP_2, _) | (_, Some(_)) => deadline,
             _ => deadline.polled_periodically(),
         };
         RequestContext {
@@ -328,6 +336,13 @@ impl Exchange {
         let headers = response.headers_mut();
         headers.insert(REQUEST_ID, self.id.into_header());
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, NOSNIFF);
+        if let Some(known) = self.hints.epoch
+            && let Some(epoch) = app.service.cluster_view().epoch()
+            && epoch != known
+            && code != Some(Code::Unauthorized.as_str())
+        {
+            headers.insert(EPOCH, epoch.into());
+        }
         if is_read(method) {
             headers.insert(header::CACHE_CONTROL, NO_CACHE);
         }

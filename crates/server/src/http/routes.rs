@@ -154,6 +154,10 @@ pub(crate) const RESOURCES: &[Resource] = &[
         methods: &[(Method::GET, Action::ClusterPartitions)],
     },
     Resource {
+        paths: &["/v1/cluster/ring"],
+        methods: &[(Method::GET, Action::ClusterRing)],
+    },
+    Resource {
         paths: &["/v1/cluster/shards"],
         methods: &[(Method::GET, Action::ClusterShards)],
     },

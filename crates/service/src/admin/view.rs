@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ringwood_api::json::{
-    ClusterReply, MovesReply, NodeRow, NodesReply, PartitionRow, PartitionsReply, SettingsReply,
-    ShardsReply, ShardsSummary, WhereReply,
+    ClusterReply, MovesReply, NodeRow, NodesReply, PartitionRow, PartitionsReply, RingReply,
+    SettingsReply, ShardsReply, ShardsSummary, WhereReply,
 };
 use ringwood_node::{NodeReport, RepairBacklog};
 use ringwood_protocol::swim::State;
@@ -16,7 +16,7 @@ use ringwood_wire::Versions;
 
 use super::shards::ShardReports;
 use super::snapshot::{ClusterSnapshot, is_departing};
-use super::{locate, progress, settings};
+use super::{locate, progress, ring, settings};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::Result;
@@ -81,6 +81,26 @@ impl<'a> ClusterView<'a> {
         Ok(PartitionsReply {
             partitions: rows.collect(),
         })
+    }
+
+    /// Returns the routing table for clients.
+    pub fn ring(self, _context: &RequestContext<'_>) -> Result<RingReply> {
+        ring::describe(self.backend)
+    }
+
+    /// Returns the epoch of [`ClusterView::ring`], or `None` if this node has no such ring.
+    #[must_use]
+    pub fn epoch(self) -> Option<u64> {
+        self.backend.member()?;
+        Some(self.backend.node.view()?.epoch().get())
+    }
+
+    /// Returns `CLUSTER/NODE`, the two ids by which a client recognizes a node of the ring. A
+    /// standalone node has none.
+    #[must_use]
+    pub fn identity(self) -> Option<String> {
+        let cluster = self.backend.member()?.peers().cluster()?;
+        Some(format!("{cluster}/{}", self.backend.node.identity().node))
     }
 
     /// Lists the shards of strong namespaces with their leaders and voters.

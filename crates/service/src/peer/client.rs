@@ -5,7 +5,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::View;
-use ringwood_types::NodeId;
+use ringwood_types::{ClusterId, NodeId};
 use ringwood_wire::frame::Class;
 use ringwood_wire::{Encoded, Kind, RpcRequest};
 use tokio::sync::watch;
@@ -49,6 +49,11 @@ impl Peers {
             replaced: watch::Sender::new(None),
             nodes: RwLock::default(),
         }
+    }
+
+    /// Returns the id of this node's cluster.
+    pub(crate) const fn cluster(&self) -> Option<ClusterId> {
+        self.config.local.identity.cluster
     }
 
     /// Returns the lower limit on the protocol version. A listener that has a clone of this client's

@@ -28,6 +28,12 @@ pub(super) async fn partitions(call: Call<'_>) -> Result<FullResponse> {
     Ok(json::ok(&view.partitions(&call.context).await?))
 }
 
+pub(super) fn ring(call: Call<'_>) -> Result<FullResponse> {
+    call.query.finish()?;
+    let view = call.app.service.cluster_view();
+    Ok(json::ok(&view.ring(&call.context)?))
+}
+
 pub(super) async fn shards(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let view = call.app.service.cluster_view();

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use hyper::Response;
-use hyper::header::{self, HeaderValue};
+use hyper::header::{self, HeaderName, HeaderValue};
 use ringwood_api::json::NodeState;
 use ringwood_service::telemetry::{Page, process_metrics};
 
@@ -12,6 +12,7 @@ use crate::http::response::FullResponse;
 use crate::http::response::problem::Result;
 use crate::http::transport::response_body::ResponseBody;
 
+const NODE: HeaderName = HeaderName::from_static("ringwood-node");
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 const WELCOME: &str = "\
 Ringwood: a key-value store.
@@ -25,10 +26,16 @@ The JSON API is under /v1/ and is described by /openapi.json. Health checks are 
 /readyz, and metrics are at /metrics. The full reference is docs/reference/http-api.md.
 ";
 
-/// The liveness probe: succeeds whenever the process responds.
+/// The liveness probe: succeeds whenever the process responds. It names a cluster member, so that
+/// a client can check an advertised address before it sends its token there.
 pub(super) fn live(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
-    Ok(text(PLAIN_TEXT, "ok\n"))
+    let mut response = text(PLAIN_TEXT, "ok\n");
+    if let Some(identity) = call.app.service.cluster_view().identity() {
+        let identity = HeaderValue::try_from(identity).expect("ids are valid in a header");
+        response.headers_mut().insert(NODE, identity);
+    }
+    Ok(response)
 }
 
 /// The readiness probe: succeeds if clients should send requests to this node.

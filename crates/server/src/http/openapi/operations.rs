@@ -79,7 +79,7 @@ lists! {
 lists! {
     RAW_GET_REPLY: "ETag" "Ringwood-Context" "Ringwood-Expires-At" "Ringwood-Replicas"
         "Ringwood-Replica-Nodes" "Accept-Ranges" "Ringwood-Revision" "Ringwood-Create-Revision"
-        "Ringwood-Lease";
+        "Ringwood-Lease" "Ringwood-Namespace-Id";
     RAW_PUT_REPLY: "ETag" "Ringwood-Context" "Ringwood-Expires-At" "Ringwood-Replicas"
         "Ringwood-Replica-Nodes" "Ringwood-Hints" "Ringwood-Revision" "Idempotent-Replayed";
     RAW_DELETE_REPLY: "Ringwood-Context" "Ringwood-Replicas" "Ringwood-Replica-Nodes"
@@ -206,6 +206,7 @@ const fn native(action: Action) -> Operation {
             "List the partitions and their replicas",
             Json("PartitionsReply"),
         ),
+        Action::ClusterRing => op("Get the routing table for clients", Json("RingReply")),
         Action::ClusterShards => op("List the shards of strong namespaces", Json("ShardsReply")),
         Action::ClusterMoves => op("List running and planned moves", Json("MovesReply")),
         Action::ClusterHotKeys => {
@@ -258,7 +259,7 @@ const fn native(action: Action) -> Operation {
             op("Set the backup schedule", Json("BackupStatus")).body(Json("ScheduleBody"))
         }
         Action::BackupUnschedule => op("Remove the backup schedule", Json("BackupStatus")),
-        Action::Live => op("Liveness probe", Text),
+        Action::Live => op("Liveness probe", Text).reply_headers(&["Ringwood-Node"]),
         Action::Ready => op("Readiness probe", Text),
         Action::Metrics => op("Metrics in Prometheus text format", Text),
         Action::OpenApi => op("This OpenAPI document", AnyJson),
@@ -304,7 +305,7 @@ impl Operation {
         if self.query.contains(&"r") {
             names.insert(0, "Ringwood-Consistency");
         }
-        names.push("X-Request-Id");
+        names.extend(["Ringwood-Timeout-Ms", "Ringwood-Epoch", "X-Request-Id"]);
         names
     }
 

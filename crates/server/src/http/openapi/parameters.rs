@@ -100,6 +100,10 @@ fn request_header(name: &str) -> &'static str {
         "Prefer" => "`return=minimal` omits the response body, and the read that it needs",
         "Range" => "One byte range of the value, such as `bytes=0-99`",
         "If-Range" => "Return the whole value unless this quoted version is current",
+        "Ringwood-Timeout-Ms" => "Shortens the request timeout to this many milliseconds",
+        "Ringwood-Epoch" => {
+            "The epoch of the client's ring. A node with another epoch returns its own in this header."
+        }
         "X-Request-Id" => "An id that the response and the log repeat",
         _ => unreachable!("the request header {name} has no description"),
     }
@@ -122,6 +126,14 @@ pub(super) fn response_header(name: &str) -> Header {
         "Ringwood-Revision" => (String, "The revision of the key's shard"),
         "Ringwood-Create-Revision" => (String, "The revision that created the key"),
         "Ringwood-Lease" => (String, "The lease whose end deletes the key"),
+        "Ringwood-Namespace-Id" => (
+            String,
+            "The id of a strong namespace, after `If-None-Match`",
+        ),
+        "Ringwood-Node" => (
+            String,
+            "The ids of the cluster and the node, as `CLUSTER/NODE`",
+        ),
         "Idempotent-Replayed" => (String, "`true` if this is the result of an earlier request"),
         "Accept-Ranges" => (String, "`bytes`, for a value larger than 16 KiB"),
         "Content-Range" => (String, "The returned byte range and the value's length"),

@@ -45,6 +45,8 @@ head! {
     /// An alias of `Ringwood-Consistency`.
     consistency_alias "x-consistency-level",
     context "ringwood-context",
+    timeout "ringwood-timeout-ms",
+    epoch "ringwood-epoch",
     content_type "content-type",
     content_encoding "content-encoding",
     content_range "content-range",

@@ -72,6 +72,7 @@ actions! {
     ClusterGet "cluster_get" Monitor;
     ClusterNodes "cluster_nodes" Monitor;
     ClusterPartitions "cluster_partitions" Monitor;
+    ClusterRing "cluster_ring" Monitor;
     ClusterShards "cluster_shards" Monitor;
     ClusterMoves "cluster_moves" Monitor;
     ClusterHotKeys "cluster_hot_keys" Monitor;

@@ -26,6 +26,7 @@ use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, empty, json};
 
 const CREATE_REVISION: HeaderName = HeaderName::from_static("ringwood-create-revision");
+const NAMESPACE_ID: HeaderName = HeaderName::from_static("ringwood-namespace-id");
 const LEASE: HeaderName = HeaderName::from_static("ringwood-lease");
 
 pub(super) async fn raw_get(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
@@ -37,6 +38,10 @@ pub(super) async fn raw_get(mut call: Call<'_>, strong: Strong<'_>) -> Result<Fu
     let len = record.value.len();
     let wanted = raw::wanted(call.method, &call.headers, etag.as_bytes(), len)?;
     headers.insert(header::ETAG, etag);
+    if call.headers.if_none_match.is_some() {
+        // Revisions start again in a new namespace of the same name, so a cache needs both.
+        headers.insert(NAMESPACE_ID, strong.namespace().id().get().into());
+    }
     headers.insert(CREATE_REVISION, record.created.get().into());
     headers.extend(record.lease.map(|lease| (LEASE, lease.get().into())));
     headers.extend(record.expires_at.map(|time| (EXPIRES_AT, time.into())));

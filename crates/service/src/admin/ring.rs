@@ -1,0 +1,73 @@
+//! Describes the routing table for clients that send requests straight to a replica.
+//!
+//! The table comes from the view that this node's own requests use. It needs neither the cluster
+//! task nor another node, so many clients can fetch it after each change.
+
+use std::collections::BTreeMap;
+
+use ringwood_api::json::{RingNamespace, RingNode, RingReply};
+use ringwood_node::{Namespace, NodeError};
+use ringwood_protocol::topology::{Group, NodeState, ViewNode};
+use ringwood_types::NodeId;
+
+use crate::backend::Backend;
+use crate::error::Result;
+
+pub(super) fn describe(backend: &Backend) -> Result<RingReply> {
+    let node = &backend.node;
+    let Some(member) = backend.member() else {
+        return Ok(RingReply {
+            seed: node.identity().ring.seed().to_string(),
+            ..RingReply::default()
+        });
+    };
+    let view = node.view().ok_or(NodeError::NoView)?;
+    let is_active = |one: &&ViewNode| matches!(one.state, NodeState::Joined | NodeState::Leaving);
+    let active = || view.nodes().iter().filter(is_active);
+    let positions: BTreeMap<NodeId, usize> = active().map(|one| one.id).zip(0..).collect();
+    let position = |node: &NodeId| positions.get(node).copied();
+    let in_sync = |partition| {
+        let replicas = view.replicas(partition).minters();
+        replicas.as_slice().iter().filter_map(position).collect()
+    };
+    let groups = view.groups(node.identity().node);
+    let describe_namespace = |namespace: &Namespace| {
+        let shards = groups.iter().flat_map(|all| all.groups.of(namespace.id()));
+        let voters = |group| Vec::from_iter(voters(group).iter().filter_map(position));
+        RingNamespace {
+            name: namespace.name().to_owned(),
+            routing: namespace.policy().routing.to_string(),
+            shards: shards.map(voters).collect(),
+        }
+    };
+    let describe_node = |one: &ViewNode| RingNode {
+        id: one.id.to_string(),
+        address: one.client_address.clone(),
+        zone: one.zone.clone(),
+    };
+    let namespaces = node.namespace_admin().all();
+    let mut namespaces = Vec::from_iter(namespaces.iter().map(|one| describe_namespace(one)));
+    namespaces.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(RingReply {
+        cluster: member.peers().cluster().map(|id| id.to_string()),
+        epoch: view.epoch().get(),
+        seed: view.ring().seed().to_string(),
+        nodes: active().map(describe_node).collect(),
+        partitions: view.ring().partitions().iter().map(in_sync).collect(),
+        namespaces,
+    })
+}
+
+/// Returns the voters of a group in the order of preference for leadership.
+fn voters(group: &Group) -> Vec<NodeId> {
+    let current = match group.voters.is_empty() {
+        true => &group.target,
+        false => &group.voters,
+    };
+    let mut nodes = Vec::from_iter(current.iter().map(|voter| voter.node));
+    nodes.sort_by_key(|&node| {
+        let rank = group.target.iter().position(|one| one.node == node);
+        rank.unwrap_or(usize::MAX)
+    });
+    nodes
+}
