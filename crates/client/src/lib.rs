@@ -50,6 +50,8 @@ mod namespace;
 pub mod request;
 mod routing;
 mod scope;
+#[cfg(test)]
+mod tests;
 mod time;
 mod transport;
 

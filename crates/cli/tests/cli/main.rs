@@ -24,6 +24,7 @@ mod limits;
 mod operations;
 mod ownerless;
 mod s3;
+mod sdk;
 mod settings;
 mod shards;
 mod shortcuts;

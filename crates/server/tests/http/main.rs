@@ -23,6 +23,7 @@ mod quotas;
 mod ranges;
 mod replicas;
 mod resp;
+mod sdk;
 mod service;
 mod sets;
 mod siblings;

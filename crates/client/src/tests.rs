@@ -1,0 +1,5 @@
+//! Tests of retries, routing and discovery against small mock servers.
+
+mod mock;
+mod retries;
+mod routing;
