@@ -22,7 +22,7 @@ fn start_cluster(directory: &Path) -> Vec<Server> {
     let seed = free_address();
     let start = |number: u8| {
         let (name, peers) = (format!("n{number}"), free_address());
-        let mut arguments = vec!["--name", &name, "--set", "storage.partitions=16"];
+        let mut arguments = vec!["--name", &name, "--set", "cluster.partitions=16"];
         match number {
             1 => arguments.extend(["--peer-listen", &seed]),
             _ => arguments.extend(["--peer-listen", &peers, "--join", &seed]),
