@@ -5,9 +5,11 @@
 //!
 //! # Invariants
 //!
-//! - **interpreter-1.** A command that replies with an error changes nothing. The other commands
+//! - `interpreter-1`: a command that replies with an error changes nothing. The other commands
 //!   of its program still run.
-//! - **interpreter-2.** The data that a program reads, and the replies that it returns, are bounded.
+//! - `interpreter-2`: the data that a program reads, and the replies that it returns, are bounded.
+//! - `interpreter-3`: a transaction that meets a limit, the quota or a full disk fails as a whole.
+//!   Redis has no such errors in the middle of a transaction, so clients do not expect a part of it.
 
 mod algebra;
 mod bits;
@@ -39,10 +41,6 @@ use crate::program::{Batch, Code};
 use crate::remote::Request;
 use crate::resp::Reply;
 
-/// The part of the output that is kept free for each remaining command of a transaction, in bytes.
-/// It holds the error that replaces a reply that does not fit.
-const ERROR_LEN_MAX: usize = 128;
-
 /// The interpreter of the programs that [`pack`](crate::program::pack) and [`Request`] build.
 #[derive(Clone, Copy, Debug)]
 pub struct Redis;
@@ -60,15 +58,10 @@ impl Interpreter for Redis {
             if may_stop && db.is_spent() {
                 break;
             }
-            let reserved = match code.batch {
-                Batch::Pipeline => 0,
-                Batch::Transaction => (code.commands.len() - at - 1) * ERROR_LEN_MAX,
-            };
-            let reply = match attempt(&db, args, room.saturating_sub(reserved)) {
-                Ok(reply) => reply,
-                // The earlier commands may have used up a limit, so this one gets its own program.
-                Err(Failure::Halt(Halt::Failed(_))) if may_stop => break,
-                Err(failure) => failure.into_reply()?,
+            let reply = match attempt(&db, args, room) {
+                // The command gets a program of its own, so that it cannot fail the earlier ones.
+                Err(Halt::Failed(_)) if may_stop => break,
+                reply => reply?,
             };
             let mut encoded = Vec::with_capacity(size(&reply));
             reply.encode(code.protocol, &mut encoded);
@@ -82,20 +75,26 @@ impl Interpreter for Redis {
 /// Runs one command. A blocking command makes one attempt.
 ///
 /// # Errors
-/// If a read of the store fails or would block. Any other failure is a [`Reply::Error`].
+/// If the store fails, would block or refuses the command, or if a limit is reached. The errors that
+/// Redis also has are a [`Reply::Error`].
 pub fn execute(store: &mut dyn Store, command: &Command) -> Result<Reply, Halt> {
-    attempt(&Db::new(store), command.args(), OUTPUT_LEN_MAX).or_else(Failure::into_reply)
+    attempt(&Db::new(store), command.args(), OUTPUT_LEN_MAX)
 }
 
 /// Runs a command, and undoes it if it fails or its reply exceeds `room` bytes.
-fn attempt(db: &Db<'_>, args: &[Bytes], room: usize) -> Outcome {
-    let spec = command::resolve(args)?;
+fn attempt(db: &Db<'_>, args: &[Bytes], room: usize) -> Result<Reply, Halt> {
     db.store().mark();
-    let outcome = dispatch(db, spec, args).and_then(|reply| match size(&reply) <= room {
-        true => Ok(reply),
-        false => Err(Halt::from(Limit::OutputLen).into()),
-    });
-    outcome.inspect_err(|_| db.store().undo())
+    let spec = command::resolve(args).map_err(Failure::from);
+    let failure = match spec.and_then(|spec| dispatch(db, spec, args)) {
+        Ok(reply) if size(&reply) <= room => return Ok(reply),
+        Ok(_) => Failure::Halt(Limit::OutputLen.into()),
+        Err(failure) => failure,
+    };
+    db.store().undo();
+    match failure {
+        Failure::Reply(error) => Ok(error.into()),
+        Failure::Halt(halt) => Err(halt),
+    }
 }
 
 fn dispatch(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {

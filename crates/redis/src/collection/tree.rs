@@ -6,8 +6,8 @@
 //!
 //! # Invariants
 //!
-//! - **tree-1.** All leaves have the same depth, and only the root can be empty.
-//! - **tree-2.** A tree owns exactly the rows that its root reaches.
+//! - `tree-1`: all leaves have the same depth, and only the root can be empty.
+//! - `tree-2`: a tree owns exactly the rows that its root reaches.
 
 use std::mem;
 use std::ops::{ControlFlow, Range};

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 use std::cell::{Cell, RefCell, RefMut};
 
 use bytes::Bytes;
-use ringwood_strong::model::{Error, Kind};
+use ringwood_strong::model::limits::READ_LEN_MAX;
+use ringwood_strong::model::{Kind, Limit};
 use ringwood_strong::program::{self, Halt, Store};
 
 use super::numbers::index;
@@ -12,9 +13,6 @@ use crate::collection::{Collection, Damaged, Element, Rows, Shape};
 use crate::command::End;
 use crate::command::args::WRONG_TYPE;
 use crate::resp::{ErrorReply, Reply};
-
-/// The bytes that one program may read or allocate. This bounds its memory and its time.
-const BUDGET: usize = 256 << 20;
 
 /// A pipeline stops after the command that reaches this part of the budget.
 const PIPELINE_BUDGET: usize = 8 << 20;
@@ -27,7 +25,9 @@ pub(super) type Outcome<T = Reply> = Result<T, Failure>;
 /// The reason why a command did not complete.
 #[derive(Debug)]
 pub(super) enum Failure {
+    /// The error is the command's reply.
     Reply(ErrorReply),
+    /// The error ends the program.
     Halt(Halt),
 }
 
@@ -103,14 +103,11 @@ impl<'a> Db<'a> {
         xxhash_rust::xxh3::xxh3_64_with_seed(&draw.to_le_bytes(), self.store().seed()) % bound
     }
 
-    /// Uses `bytes` of the program's budget.
+    /// Counts `bytes` that are read or allocated. The budget bounds the memory and time of a program.
     pub(super) fn charge(&self, bytes: usize) -> Outcome<()> {
         let used = self.used.get().saturating_add(bytes);
-        if used > BUDGET {
-            return fail(
-                "ERR the command needs more than 256 MiB of memory, so it was not applied; work \
-                 on fewer elements at once",
-            );
+        if used > READ_LEN_MAX {
+            return Err(Failure::Halt(Limit::ReadLen.into()));
         }
         self.used.set(used);
         Ok(())
@@ -345,19 +342,6 @@ impl Rows for KeyRows<'_> {
 
     fn reserve(&mut self, bytes: usize) -> Outcome<()> {
         self.db.charge(bytes)
-    }
-}
-
-impl Failure {
-    /// Returns the reply of the command, or the halt if it must end the whole program.
-    pub(super) fn into_reply(self) -> Result<Reply, Halt> {
-        Ok(match self {
-            Self::Reply(error) => error.into(),
-            Self::Halt(halt) => match halt.refusal()? {
-                Error::WrongKind => WRONG_TYPE.into(),
-                error => Reply::error(format!("ERR {error}")),
-            },
-        })
     }
 }
 

@@ -11,7 +11,8 @@ fn parse(line: &str) -> Command {
     Command::parse(line.split(' ').map(|arg| arg.to_owned().into()).collect()).unwrap()
 }
 
-/// Runs `lines` as one program, and returns the replies in RESP2 with spaces for line breaks.
+/// Runs `lines` as one program, and returns the replies in RESP2 with spaces for line breaks,
+/// or the error of the program.
 fn run(store: &mut MemoryStore, batch: Batch, lines: &[&str]) -> Vec<String> {
     let commands: Vec<_> = lines.iter().map(|line| parse(line)).collect();
     let program = pack(ShardId::default(), &commands, Protocol::Resp2, batch);
@@ -20,12 +21,10 @@ fn run(store: &mut MemoryStore, batch: Batch, lines: &[&str]) -> Vec<String> {
             .trim_end()
             .replace("\r\n", " ")
     };
-    Redis
-        .run(&program.code, store)
-        .unwrap()
-        .iter()
-        .map(text)
-        .collect()
+    match Redis.run(&program.code, store) {
+        Ok(replies) => replies.iter().map(text).collect(),
+        Err(halt) => vec![format!("refused: {halt:?}")],
+    }
 }
 
 /// Checks the start of the reply of each command.
@@ -57,11 +56,8 @@ fn every_data_command_is_implemented_and_survives_odd_arguments() {
                 };
                 assert!(command.keys().count() <= len);
                 assert_eq!(command.blocking().is_some(), spec.blocks());
-                let reply = execute(&mut MemoryStore::new(1), &command).unwrap();
-                assert_ne!(
-                    Some(reply),
-                    misplaced(spec).or_else(Failure::into_reply).ok()
-                );
+                let reply = execute(&mut MemoryStore::new(1), &command);
+                assert!(!format!("{reply:?}").contains("cannot run on"), "{reply:?}");
             }
         }
     }
@@ -140,20 +136,14 @@ fn decimal_sums_have_no_binary_rounding() {
 fn interpreter_1_failed_command_changes_nothing_and_the_others_run() {
     let store = &mut MemoryStore::new(1);
     store.value_len_max = 4;
-    let lines = [
-        "set a 1",
-        "mset a 2 b 12345",
-        "lpush a x",
-        "set  x",
-        "mget a b",
-    ];
+    let lines = ["set a 1", "mset a 2 b 12345", "lpush a x", "mget a b"];
     let replies = run(store, Batch::Transaction, &lines);
     assert_eq!(
         replies[1],
         "-ERR string exceeds maximum allowed size (4 bytes)"
     );
-    assert!(replies[2].starts_with("-WRONGTYPE") && replies[3].starts_with("-ERR"));
-    assert_eq!(replies[4], "*2 $1 1 $-1");
+    assert!(replies[2].starts_with("-WRONGTYPE"));
+    assert_eq!(replies[3], "*2 $1 1 $-1");
 }
 
 #[test]
@@ -169,19 +159,24 @@ fn interpreter_2_huge_requests_are_refused_and_large_ones_work() {
         ("setrange s 9223372036854775807 x", "-ERR string exceeds"),
         ("setbit s 4294967295 1", "-ERR string exceeds"),
         ("sadd t a", ":1"),
-        (
-            "srandmember t -9999999999",
-            "-ERR the command needs more than",
-        ),
+        ("srandmember t -9999999999", "refused"),
         ("setrange s 6000000 x", ":6000001"),
         ("lcs s s", "-ERR the product"),
-        ("mget s s s", "-ERR"),
+        ("mget s s s", "refused"),
     ];
     check(store, &steps);
     let lines = ["get s", "get s", "getdel s", "exists s"];
     assert_eq!(run(store, Batch::Pipeline, &lines).len(), 2);
-    let replies = run(store, Batch::Transaction, &lines);
-    assert!(replies[2].starts_with("-ERR") && replies[3] == ":1");
+}
+
+#[test]
+fn interpreter_3_refusal_fails_a_transaction_but_only_ends_a_pipeline() {
+    let lines = ["set a 1", "mset b 1  2", "set c 1"];
+    let replies = run(&mut MemoryStore::new(1), Batch::Transaction, &lines);
+    assert!(replies[0].starts_with("refused"), "{replies:?}");
+    let store = &mut MemoryStore::new(1);
+    assert_eq!(run(store, Batch::Pipeline, &lines), ["+OK"]);
+    check(store, &[("keys *", "*1 $1 a")]);
 }
 
 #[test]

@@ -19,6 +19,7 @@ All of them work in a strong namespace. The column *Eventual* marks those that a
 - **Strings and elements** are limited to the namespace's maximum value size, which is 1 MiB by default.
 - **Work is bounded.** A command or transaction writes up to 15 MiB, replies with up to 16 MiB, and reads up to about two million
   small elements. A command beyond a [limit](limits.md#redis-commands) returns an error and changes nothing.
+  Such an error, a quota or a full disk fails a transaction as a whole.
 - **Order.** Hashes and sets return their elements in the order of a hash function, even when they are small. `HSCAN`, `SSCAN`
   and `ZSCAN` follow `COUNT` for small collections too, up to 10,000.
 - **Patterns** have up to 255 characters after their first wildcard.

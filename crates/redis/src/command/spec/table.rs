@@ -229,7 +229,8 @@ commands! {
             / "The keys are not equally likely.";
         Rename "rename" 3 Keys TWO, [WRITE] "Renames a key.";
         RenameNx "renamenx" 3 Keys TWO, [WRITE FAST] "Renames a key if the new name is free.";
-        Scan "scan" -2 Connection NONE, [EVENTUAL] "Returns a page of keys.";
+        Scan "scan" -2 Connection NONE, [EVENTUAL] "Returns a page of keys."
+            / "A cursor is valid only on the node that returned it, and can expire.";
         Sort "sort" -2 Keys SORT, [WRITE] "Returns or stores the elements of a list, set or sorted set in order."
             / "The patterns of `BY` and `GET` cannot name other keys, so only `BY nosort` and `GET #` are useful. `ALPHA` compares bytes.";
         SortRo "sort_ro" -2 Keys ONE, [] "Is `SORT` without the option `STORE`.";
@@ -242,9 +243,11 @@ commands! {
     Transactions {
         Discard "discard" 1 Connection NONE, [FAST] "Drops the commands that are queued since `MULTI`.";
         Exec "exec" 1 Connection NONE, [] "Runs the queued commands as one transaction.";
-        Multi "multi" 1 Connection NONE, [FAST] "Starts to queue commands for a transaction.";
+        Multi "multi" 1 Connection NONE, [FAST] "Starts to queue commands for a transaction."
+            / "A transaction uses one database, and cannot contain `AUTH`, `HELLO`, `FLUSHALL` or `SCAN`.";
         Unwatch "unwatch" 1 Connection NONE, [FAST] "Stops watching all keys.";
-        Watch "watch" -2 Connection ALL, [FAST] "Makes the next `EXEC` fail if one of the keys changes.";
+        Watch "watch" -2 Connection ALL, [FAST] "Makes the next `EXEC` fail if one of the keys changes."
+            / "`EXEC` can also fail without a change if a watched key is missing and the shard has changed its leader or deleted many keys.";
     }
     Connection {
         Auth "auth" -2 Connection NONE, [FAST EVENTUAL] "Authenticates the connection with a token.";
