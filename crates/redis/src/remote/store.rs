@@ -330,6 +330,6 @@ impl Store for RemoteStore<'_> {
 
 fn needs_all_keys() -> Halt {
     let why = "DBSIZE, KEYS and RANDOMKEY cannot share a transaction with a command that combines \
-               the keys of several shards; send this command on its own";
+               the keys of several shards; send them separately";
     Error::invalid(why).into()
 }

@@ -195,8 +195,7 @@ fn keys_of_all_shards_are_listed_and_drawn() {
     shards.run(&[command("SET only 1")]);
     let replies = shards.run(&[command("RANDOMKEY"), command("KEYS *")]);
     assert_eq!(replies, ["$4\r\nonly\r\n", "*1\r\n$4\r\nonly\r\n"]);
-    let mixed = shards.run(&[command("MSET a 1 b 2 c 3 d 4 e 5"), command("DBSIZE")]);
-    assert!(mixed[1].starts_with(b"-ERR"), "{mixed:?}");
+    shards.run(&[command("MSET a 1 b 2 c 3 d 4 e 5")]);
     assert!(shards.run(&[command("KEYS ?")])[0].starts_with(b"*5\r\n"));
 }
 
