@@ -31,6 +31,7 @@ from ringwood_client.api.default import (
     namespace_set_put_v_1_namespaces_ns,
     node_checkpoint_post_v_1_cluster_nodes_self_checkpoint,
     node_get_get_v_1_cluster_nodes_self,
+    node_leadership_get_v_1_cluster_nodes_self_leadership,
     node_verify_post_v_1_cluster_nodes_self_verify,
     openapi_get_openapi_json,
     readyz_get_readyz,
@@ -57,6 +58,8 @@ def use_namespaces(client: Client) -> None:
 def use_node(client: Client) -> None:
     status = expect(models.NodeReply, node_get_get_v_1_cluster_nodes_self.sync(client=client))
     assert status.state == models.NodeState.READY
+    leadership = node_leadership_get_v_1_cluster_nodes_self_leadership.sync(client=client)
+    expect(models.LeadershipReply, leadership)
     report = node_verify_post_v_1_cluster_nodes_self_verify.sync(client=client)
     assert expect(models.VerifyReply, report).status == "clean"
     with tempfile.TemporaryDirectory() as folder:

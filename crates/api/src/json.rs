@@ -53,7 +53,7 @@ pub use node::{
     CheckpointBody, CheckpointReply, CheckpointState, Damage, LimitsReply, NodeReply, NodeState,
     TornTail, VerifyReply,
 };
-pub use ring::{RingNamespace, RingNode, RingReply};
+pub use ring::{LeadershipReply, RingNamespace, RingNode, RingReply};
 pub use strict_json::{Object, object, objects};
 pub use txn::{
     Comparison, TxnBody, TxnCondition, TxnOp, TxnOperation, TxnReply, TxnResult, TxnStatus,

@@ -8,8 +8,8 @@ use hyper::header::HeaderValue;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Routing {
-    /// Discovers the nodes, and sends each request to a replica of its key or to the preferred
-    /// leader of its shard. The configured addresses serve whenever no node is directly reachable.
+    /// Discovers the nodes, and sends each request to a replica of its key or to the leader of its
+    /// shard. The configured addresses serve whenever no node is directly reachable.
     #[default]
     Ring,
     /// Discovers the nodes, and balances requests over all of them regardless of the key.

@@ -68,6 +68,7 @@ impl Executor {
     /// Runs a call. All its attempts and pauses share `timeout`.
     pub(crate) async fn run(self: &Arc<Self>, call: Call, timeout: Duration) -> Result<Received> {
         let uri = call.uri()?;
+        self.poll_leaders(&call.target);
         let mut retry = Retry::new(&call, &self.config, Instant::now(), timeout);
         let mut tried: Vec<Arc<Endpoint>> = Vec::new();
         let mut running = FuturesUnordered::new();

@@ -9,6 +9,7 @@
 //! A request uses a discovered node only while that node is up. Background probes find out which
 //! nodes are, so no request waits for an address that the client's network cannot reach.
 
+mod leadership;
 mod ring;
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -16,6 +17,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use ringwood_api::json::RingReply;
 
+use self::leadership::Leadership;
 use self::ring::RingCopy;
 pub(crate) use self::ring::{Place, Target};
 use crate::config::{Config, Routing};
@@ -63,6 +65,15 @@ impl Router {
             let seed = least_loaded(shuffled(&self.seeds), is_usable);
             seed.or_else(|| shuffled(&self.seeds).find(is_new)).cloned()
         })
+    }
+
+    /// Returns the voters of the shard of `target` whose leadership is due for a poll.
+    pub(crate) fn leadership_polls(
+        &self,
+        target: &Target,
+    ) -> Vec<(Arc<Endpoint>, Arc<Leadership>)> {
+        let ring = self.ring().filter(|_| self.policy == Routing::Ring);
+        ring.map_or_else(Vec::new, |ring| ring.leadership_polls(target))
     }
 
     /// Records that an endpoint has failed, so that later requests avoid it.

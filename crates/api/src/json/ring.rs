@@ -1,4 +1,6 @@
-//! The body of `/v1/cluster/ring`: all that a client needs to send a request straight to a replica.
+//! The bodies that let a client send a request straight to a replica or a leader.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -44,4 +46,12 @@ pub struct RingNamespace {
     pub routing: String,
     /// The voters of each shard, the preferred leader first. Empty for an eventual namespace.
     pub shards: Vec<Vec<usize>>,
+}
+
+/// The shards that the responding node leads.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(default)]
+pub struct LeadershipReply {
+    /// The numbers of the shards in ascending order, by the name of their namespace.
+    pub shards: BTreeMap<String, Vec<u16>>,
 }

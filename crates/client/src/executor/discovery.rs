@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use hyper::Uri;
 use ringwood_api::error::Code;
 use ringwood_api::json::RingReply;
 use tokio::time::{Instant, sleep};
@@ -20,10 +21,12 @@ use tokio::time::{Instant, sleep};
 use super::Executor;
 use super::call::Call;
 use crate::error::Result;
+use crate::routing::Target;
 use crate::time::backoff;
 use crate::transport::Response;
 
 pub(super) const RING_PATH: &str = "/v1/cluster/ring";
+const LEADERSHIP_PATH: &str = "/v1/cluster/nodes/self/leadership";
 const DELAY_FIRST: Duration = Duration::from_millis(500);
 const DELAY_MAX: Duration = Duration::from_secs(30);
 /// After this time without a refresh, the delay starts again at [`DELAY_FIRST`].
@@ -123,6 +126,22 @@ impl Executor {
             self.refresh_later();
         }
         epoch < discovery.highest_epoch.fetch_max(epoch, Relaxed)
+    }
+
+    /// Asks the voters of the shard of `target` in the background which shards they lead, unless
+    /// they were asked recently.
+    pub(super) fn poll_leaders(self: &Arc<Self>, target: &Target) {
+        for (endpoint, leadership) in self.router.leadership_polls(target) {
+            let executor = Arc::clone(self);
+            tokio::spawn(async move {
+                let call = Call::read(LEADERSHIP_PATH.to_owned());
+                let uri = Uri::from_static(LEADERSHIP_PATH);
+                let until = Instant::now() + FETCH_TIMEOUT;
+                let received = executor.attempt(endpoint, &call, &uri, until).await.ok();
+                let reply = received.and_then(|received| received.response.json().ok());
+                leadership.set(reply.unwrap_or_default());
+            });
+        }
     }
 
     fn refresh_later(self: &Arc<Self>) {

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_api::json::{RingNamespace, RingNode, RingReply};
 use ringwood_types::{PartitionCount, Ring, Routing};
+use tokio::time::Instant;
 
+use super::leadership::Leadership;
 use super::shuffled;
 use crate::config::Config;
 use crate::transport::{Address, Endpoint};
@@ -44,6 +46,7 @@ pub(super) struct RingCopy {
 
 struct Node {
     endpoint: Arc<Endpoint>,
+    leadership: Arc<Leadership>,
     is_in_other_zone: bool,
 }
 
@@ -58,18 +61,21 @@ impl RingCopy {
     /// and for an invalid reply.
     pub(super) fn new(reply: &RingReply, old: Option<&Self>, config: &Config) -> Option<Self> {
         let (cluster, seed) = (reply.cluster.clone()?, reply.seed.parse().ok()?);
-        let known = old.iter().flat_map(|old| &old.reachable);
-        let known: HashMap<_, _> = known.map(|one| (one.identity.as_deref(), one)).collect();
+        let known = old.iter().flat_map(|old| old.nodes.iter().flatten());
+        let known: HashMap<_, _> = known.map(|one| (&one.endpoint.identity, one)).collect();
         let node = |node: &RingNode| {
-            let identity = format!("{cluster}/{}", node.id);
+            let identity = Some(format!("{cluster}/{}", node.id));
             let address = Address::parse(&node.address).ok()?;
-            let endpoint = match known.get(&Some(identity.as_str())) {
-                Some(&known) if known.address.url == address.url => Arc::clone(known),
-                _ => Endpoint::new(address, Some(identity), config),
+            let (endpoint, leadership) = match known.get(&identity).copied() {
+                Some(old) if old.endpoint.address.url == address.url => {
+                    (Arc::clone(&old.endpoint), Arc::clone(&old.leadership))
+                }
+                _ => (Endpoint::new(address, identity, config), Arc::default()),
             };
             let is_in_other_zone = config.zone.as_ref().is_some_and(|own| *own != node.zone);
             Some(Node {
                 endpoint,
+                leadership,
                 is_in_other_zone,
             })
         };
@@ -100,22 +106,48 @@ impl RingCopy {
         target: &Target,
         is_usable: impl Fn(&&Arc<Endpoint>) -> bool,
     ) -> Option<&Arc<Endpoint>> {
-        let layout = self.namespaces.get(target.namespace.as_deref()?)?;
+        let namespace = target.namespace.as_deref()?;
+        let layout = self.namespaces.get(namespace)?;
         let (ring, table) = match &layout.shards {
             Some((ring, voters)) => (ring, voters),
             None => (&self.ring, &self.partitions),
         };
-        let replicas = table.get(slice_of(ring, layout.routing, &target.place)?)?;
-        let usable = |&index: &usize| {
-            let node = self.nodes.get(index)?.as_ref()?;
-            is_usable(&&node.endpoint).then_some(node)
-        };
+        let slice = slice_of(ring, layout.routing, &target.place)?;
+        let replicas = table.get(slice)?;
+        let usable = |&index: &usize| self.node(index).filter(|one| is_usable(&&one.endpoint));
         let best = match layout.shards.is_some() && !target.any_replica {
-            true => replicas.iter().find_map(usable),
+            // If no voter has reported that it leads, the first one is the most likely leader.
+            true => (replicas.iter().filter_map(usable))
+                .min_by_key(|node| !node.leadership.leads(namespace, slice)),
             false => (shuffled(replicas).filter_map(usable))
                 .min_by_key(|node| (node.is_in_other_zone, node.endpoint.load())),
         };
         best.map(|node| &node.endpoint)
+    }
+
+    pub(super) fn leadership_polls(
+        &self,
+        target: &Target,
+    ) -> Vec<(Arc<Endpoint>, Arc<Leadership>)> {
+        let Some(voters) = self.voters(target).filter(|voters| voters.len() > 1) else {
+            return Vec::new();
+        };
+        let now = Instant::now();
+        let voters = voters.iter().filter_map(|&index| self.node(index));
+        let due = voters.filter(|one| one.endpoint.is_up() && one.leadership.claim_poll(now));
+        due.map(|one| (Arc::clone(&one.endpoint), Arc::clone(&one.leadership)))
+            .collect()
+    }
+
+    /// Returns the voters of the shard of `target`, if it needs the leader of one.
+    fn voters(&self, target: &Target) -> Option<&Vec<usize>> {
+        let layout = self.namespaces.get(target.namespace.as_deref()?)?;
+        let (ring, voters) = layout.shards.as_ref().filter(|_| !target.any_replica)?;
+        voters.get(slice_of(ring, layout.routing, &target.place)?)
+    }
+
+    fn node(&self, index: usize) -> Option<&Node> {
+        self.nodes.get(index)?.as_ref()
     }
 }
 

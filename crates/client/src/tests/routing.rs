@@ -67,6 +67,20 @@ async fn requests_go_to_the_replica_or_the_preferred_leader() {
 }
 
 #[tokio::test]
+async fn requests_move_to_the_voter_that_reports_to_lead() {
+    let leader = Mock::start(|request| match &*request.path {
+        "/v1/cluster/nodes/self/leadership" => Reply::json(&json!({ "shards": { "app": [0] } })),
+        _ => Reply::value("leader").with("ringwood-node", "c/0"),
+    });
+    let (leader, preferred) = (leader.await, node("c/1").await);
+    let addresses = [&*leader.address, &*preferred.address];
+    let client = connect(&balancer(&addresses, Arc::new(1.into())).await).await;
+    until(async || client.direct_addresses().len() == 2).await;
+    let app = client.namespace("app");
+    until(async || app.get("k").await.unwrap().unwrap().value == "leader").await;
+}
+
+#[tokio::test]
 async fn endpoint_1_foreign_and_dead_addresses_get_no_token_and_delay_nothing() {
     let (other_cluster, hung) = (node("d/0").await, Mock::start(|_| Reply::Hang).await);
     let other_program = Mock::start(|_| Reply::value("welcome")).await;

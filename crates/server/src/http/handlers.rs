@@ -81,6 +81,7 @@ pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
         Action::ClusterSettings => cluster::settings(call).await,
         Action::ClusterSet => cluster::update_settings(call).await,
         Action::NodeGet => node::get(call),
+        Action::NodeLeadership => Box::pin(cluster::leadership(call)).await,
         Action::NodeCheckpoint => node::checkpoint(call).await,
         Action::NodeVerify => node::verify(call).await,
         // These futures are large. Without the boxes, every request would carry their size.

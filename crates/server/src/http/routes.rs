@@ -225,6 +225,10 @@ pub(crate) const RESOURCES: &[Resource] = &[
         methods: &[(Method::GET, Action::NodeGet)],
     },
     Resource {
+        paths: &["/v1/cluster/nodes/self/leadership"],
+        methods: &[(Method::GET, Action::NodeLeadership)],
+    },
+    Resource {
         paths: &["/v1/cluster/nodes/self/checkpoint"],
         methods: &[(Method::POST, Action::NodeCheckpoint)],
     },

@@ -8,6 +8,7 @@ mod strong;
 
 use std::time::Duration;
 
+use ringwood_client::admin::PolicySpec;
 use ringwood_client::blocking::{self, Wait};
 use ringwood_client::{Client, Code, Method, Outcome, Routing};
 use serde_json::{Value, json};
@@ -51,7 +52,7 @@ async fn member_reports_its_ring_its_epoch_and_its_identity() {
     let node = Whole::start("n1", None).await;
     let builder = Client::builder([node.address.to_string()]).routing(Routing::Failover);
     let client = builder.build().unwrap();
-    let policy = ringwood_client::admin::PolicySpec::strong().shards(2);
+    let policy = PolicySpec::strong().shards(2);
     client.create_namespace("app", policy).await.unwrap();
     let request = client.request(Method::Get, "/v1/cluster/ring");
     let response = request.header("ringwood-epoch", "0").await.unwrap();
@@ -60,6 +61,12 @@ async fn member_reports_its_ring_its_epoch_and_its_identity() {
     assert!((1..=epoch).contains(&ring["epoch"].as_u64().unwrap()));
     assert_eq!(ring["partitions"], json!(vec![[0]; 8]));
     assert_eq!(ring["namespaces"][0]["shards"], json!([[0], [0]]));
+    let one_shard = PolicySpec::strong();
+    let single = client.create_namespace("single", one_shard).await.unwrap();
+    single.put("k", "v").await.unwrap();
+    let leadership = client.request(Method::Get, "/v1/cluster/nodes/self/leadership");
+    let leadership: Value = leadership.await.unwrap().json().unwrap();
+    assert_eq!(leadership["shards"]["single"], json!([0]));
     let live = client.request(Method::Get, "/livez").text().await.unwrap();
     let [cluster, id] = [&ring["cluster"], &ring["nodes"][0]["id"]].map(|id| id.as_str().unwrap());
     assert_eq!(

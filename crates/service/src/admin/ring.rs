@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use ringwood_api::json::{RingNamespace, RingNode, RingReply};
+use ringwood_api::json::{LeadershipReply, RingNamespace, RingNode, RingReply};
 use ringwood_node::{Namespace, NodeError};
 use ringwood_protocol::topology::{Group, NodeState, ViewNode};
 use ringwood_types::NodeId;
@@ -56,6 +56,25 @@ pub(super) fn describe(backend: &Backend) -> Result<RingReply> {
         partitions: view.ring().partitions().iter().map(in_sync).collect(),
         namespaces,
     })
+}
+
+/// Lists the shards that this node leads. It asks no other node.
+pub(super) async fn leadership(backend: &Backend) -> LeadershipReply {
+    let report = backend.replication.strong.report().await;
+    let namespaces = backend.node.namespace_admin().all();
+    let names: BTreeMap<_, _> = namespaces
+        .iter()
+        .map(|one| (one.id(), one.name()))
+        .collect();
+    let mut shards = BTreeMap::<String, Vec<u16>>::new();
+    let copies = report.iter().flat_map(|report| &report.copies);
+    for group in copies.filter(|copy| copy.is_leader).map(|copy| copy.group) {
+        if let Some(&name) = names.get(&group.namespace) {
+            shards.entry(name.to_owned()).or_default().push(group.shard);
+        }
+    }
+    shards.values_mut().for_each(|list| list.sort_unstable());
+    LeadershipReply { shards }
 }
 
 /// Returns the voters of a group in the order of preference for leadership.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ringwood_api::json::{
-    ClusterReply, MovesReply, NodeRow, NodesReply, PartitionRow, PartitionsReply, RingReply,
-    SettingsReply, ShardsReply, ShardsSummary, WhereReply,
+    ClusterReply, LeadershipReply, MovesReply, NodeRow, NodesReply, PartitionRow, PartitionsReply,
+    RingReply, SettingsReply, ShardsReply, ShardsSummary, WhereReply,
 };
 use ringwood_node::{NodeReport, RepairBacklog};
 use ringwood_protocol::swim::State;
@@ -86,6 +86,11 @@ impl<'a> ClusterView<'a> {
     /// Returns the routing table for clients.
     pub fn ring(self, _context: &RequestContext<'_>) -> Result<RingReply> {
         ring::describe(self.backend)
+    }
+
+    /// Lists the shards that this node leads.
+    pub async fn leadership(self, _context: &RequestContext<'_>) -> LeadershipReply {
+        ring::leadership(self.backend).await
     }
 
     /// Returns the epoch of [`ClusterView::ring`], or `None` if this node has no such ring.

@@ -240,6 +240,10 @@ const fn native(action: Action) -> Operation {
             op("Change the cluster settings", Json("SettingsReply")).body(Json("SettingsBody"))
         }
         Action::NodeGet => op("Read the status of this node", Json("NodeReply")),
+        Action::NodeLeadership => op(
+            "List the shards that this node leads",
+            Json("LeadershipReply"),
+        ),
         Action::NodeCheckpoint => op("Take a checkpoint of this node", Json("CheckpointReply"))
             .body(Json("CheckpointBody")),
         Action::NodeVerify => op("Verify all checksums on this node", Json("VerifyReply")),

@@ -90,6 +90,7 @@ actions! {
     ClusterSettings "cluster_settings" Monitor;
     ClusterSet "cluster_set" Write;
     NodeGet "node_get" Monitor;
+    NodeLeadership "node_leadership" Monitor;
     NodeCheckpoint "node_checkpoint" Write;
     NodeVerify "node_verify" Read;
     BackupList "backup_list" Read;
