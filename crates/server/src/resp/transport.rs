@@ -16,12 +16,15 @@ use ringwood_service::Stage;
 use ringwood_service::admission::Reservation;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::input::{FREE_LEN, Input};
 use crate::http::app::App;
-use crate::http::transport::connection::linger;
 use crate::http::transport::response_budget::SMALL_LEN_MAX;
+
+/// The limits on the input that is read and discarded before a connection closes.
+const LINGER_LEN: u64 = 512 << 20;
+const LINGER_TIME: Duration = Duration::from_secs(5);
 
 const INCOMPLETE: ErrorReply = ErrorReply::constant(
     "ERR Protocol error: the rest of the request did not arrive in time, so it was not applied",
@@ -238,7 +241,10 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
     pub(super) async fn close(mut self) {
         if self.flush().await.is_ok() && self.stream.shutdown().await.is_ok() {
             drop((self.input, self.retained));
-            linger(self.stream).await;
+            // Closing with unread input would reset the connection, and a client that is still
+            // writing an oversized request would never read its error.
+            let (mut rest, mut sink) = (self.stream.take(LINGER_LEN), tokio::io::sink());
+            let _ = timeout(LINGER_TIME, tokio::io::copy(&mut rest, &mut sink)).await;
         }
     }
 

@@ -154,7 +154,7 @@ where
 }
 
 /// Reads and discards input for a limited time before the connection closes.
-pub(crate) async fn linger(mut stream: impl AsyncRead + Unpin) {
+async fn linger(mut stream: impl AsyncRead + Unpin) {
     let until = Instant::now() + LINGER_TIME;
     let mut sink = vec![0; 16 << 10];
     let mut left = LINGER_LEN;

@@ -12,9 +12,11 @@ const DROPPED: &str = "ringwood_resp_connections_dropped_total";
 async fn malformed_input_gets_an_error_and_nothing_after_it_runs() {
     let (server, mut other) = start(config()).await;
     let web_page = "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 27\r\n\r\n";
+    let oversized = encode(&format!("SET k {}", "v".repeat(9 << 20)));
     for (bad, error) in [
         ("*x\r\n", "invalid multibulk length"),
         ("*99999999999\r\n", "invalid multibulk length"),
+        (&oversized, "invalid bulk length"),
         ("*1\r\n$-5\r\n", "invalid bulk length"),
         ("*1\r\n$9999999999\r\n", "invalid bulk length"),
         (
