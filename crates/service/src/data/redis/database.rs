@@ -18,13 +18,13 @@ use ringwood_redis::command::{Command, Scope};
 use ringwood_redis::program::{Batch, pack};
 use ringwood_redis::resp::{Output, Protocol, Reply};
 use ringwood_redis::session;
-use ringwood_strong::model::{ReadMode, Revision, ShardId, Sharding, limits};
+use ringwood_strong::model::{Revision, ShardId, Sharding, limits};
 use ringwood_types::NamespaceId;
 
 use super::{Redis, eventual, sharded};
 use crate::admin::Namespaces;
 use crate::context::RequestContext;
-use crate::data::strong::{ReadOptions, Strong, Watched};
+use crate::data::strong::{Strong, Watched};
 use crate::error::{Result, ServiceError};
 
 /// A pipeline is split into programs of about this many bytes.
@@ -198,16 +198,12 @@ impl<'a> Database<'a> {
         keys: Vec<Bytes>,
     ) -> Result<Position> {
         let strong = self.strong()?;
-        let current = ReadOptions {
-            mode: Some(ReadMode::Leader),
-            level: None,
-        };
         let (mut position, mut revisions) = (Position::new(), BTreeMap::new());
         for key in keys {
             let shard = strong.sharding().of_key(&key);
             let revision = match revisions.get(&shard) {
                 Some(revision) => *revision,
-                None => strong.get(context, key.clone(), current).await?.revision,
+                None => strong.shard_revision(context, key.clone()).await?,
             };
             revisions.insert(shard, revision);
             position.push((key, revision));
