@@ -4,9 +4,11 @@
 //! takes its own cut, so the tasks of a backup need no agreement, and a partition that is uploaded
 //! twice is still valid in either version (`backup-4`).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use ringwood_node::{Namespace, NodeError, Outcome};
 use ringwood_protocol::topology::Generation;
 use ringwood_redis::remote::{self, Restore};
@@ -171,26 +173,23 @@ impl Loader {
         let sharding = replicas.node().strong_layout(namespace).sharding;
         let is_small = |record: &Record| record.bytes() <= BATCHED_LEN_MAX;
         for batch in records.chunk_by(|one, next| is_small(one) && is_small(next)) {
-            let mut puts = Vec::new();
+            // A batch cannot have programs, so each shard gets its own transaction for them.
+            let (mut puts, mut programs) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
             for entries in batch.chunk_by(Record::has_key_of) {
                 records = &records[entries.len()..];
                 let following = records.first().or(next);
                 let is_last = following.is_none_or(|record| !record.has_key_of(&entries[0]));
-                puts.extend(match entries[0].is_of_collection() {
-                    false => put(&entries[0]),
-                    true => self.restore(entries, is_last).map(|restore| {
-                        let shard = sharding.of_key(&restore.key);
-                        remote::Request::Restore { restore }.on(shard)
-                    }),
-                });
+                if !entries[0].is_of_collection() {
+                    puts.extend(put(&entries[0]));
+                } else if let Some(restore) = self.restore(entries, is_last) {
+                    let shard = sharding.of_key(&restore.key);
+                    let program = remote::Request::Restore { restore }.on(shard);
+                    programs.entry(shard).or_default().push(program);
+                }
             }
-            let mut backoff = Backoff::default();
-            while !puts.is_empty()
-                && let Err(error) = write_once(replicas, namespace, &mut puts).await
-            {
-                let action = format!("write to the strong namespace {:?}", namespace.name());
-                backoff.after(replicas, error.during(action)).await?;
-            }
+            let requests = programs.into_values().chain([puts]);
+            let writes = requests.map(|operations| write_all(replicas, namespace, operations));
+            join_all(writes).await.into_iter().collect::<Result<()>>()?;
         }
         Ok(())
     }
@@ -220,7 +219,24 @@ impl Loader {
     }
 }
 
-/// Sends `puts` as one batch, and removes those that succeed.
+/// Sends `operations` until all of them have succeeded.
+async fn write_all(
+    replicas: &impl Replicas,
+    namespace: &Arc<Namespace>,
+    mut operations: Vec<Operation>,
+) -> Result<()> {
+    let mut backoff = Backoff::default();
+    while !operations.is_empty()
+        && let Err(error) = write_once(replicas, namespace, &mut operations).await
+    {
+        let action = format!("write to the strong namespace {:?}", namespace.name());
+        backoff.after(replicas, error.during(action)).await?;
+    }
+    Ok(())
+}
+
+/// Sends `puts` as one request, and removes those that succeed. They are either plain puts, or
+/// programs for one shard.
 async fn write_once(
     replicas: &impl Replicas,
     namespace: &Arc<Namespace>,
@@ -228,7 +244,7 @@ async fn write_once(
 ) -> Result<(), RequestError> {
     let batch = Request::Transact(Transaction {
         then: puts.clone(),
-        independent: true,
+        independent: matches!(puts.first(), Some(Operation::Put { .. })),
         ..Transaction::default()
     });
     let results = match replicas
