@@ -125,10 +125,13 @@ fn random(db: &Db<'_>) -> Outcome {
                 _ => ControlFlow::Continue(()),
             }
         })?;
+        let has_all_keys = range.start.is_empty() && keys.len() < RANDOM_STEPS;
         if !keys.is_empty() {
             chosen = Some(keys.swap_remove(below(keys.len())));
         }
-        let Some(key) = &chosen else { break };
+        let Some(key) = chosen.as_ref().filter(|_| !has_all_keys) else {
+            break;
+        };
         let mut start = key[..below(key.len() + 1)].to_vec();
         if let Some(last) = start.last_mut() {
             *last = last.saturating_add(u8::try_from(below(10)).unwrap_or(0));
