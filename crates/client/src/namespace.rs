@@ -74,6 +74,8 @@ impl Namespace {
 
     /// Replaces the value of a key with the result of `change`, which may run several times. `None`
     /// stands for a missing key, in the argument and in the result.
+    ///
+    /// Like a put, it replaces the key's time to live. See [`Update::ttl`].
     pub fn update<V: Into<Bytes>>(
         &self,
         key: impl AsRef<[u8]>,
