@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
+use ringwood_api::json::EntryReply;
 
 use crate::cache::{Cache, Cached};
 use crate::error::Result;
@@ -209,7 +210,12 @@ pub(super) fn decode(key: &Bytes, response: &Response) -> Result<Siblings> {
         200 => vec![Entry::of_response(key.clone(), response)],
         404 => Vec::new(),
         _ => {
-            let listed = Siblings::decode(key, response.json()?);
+            let ListedSiblings { values } = response.json()?;
+            let entry = EntryReply {
+                values,
+                ..EntryReply::default()
+            };
+            let listed = Siblings::decode(key, entry);
             let listed = listed.filter(|listed| listed.entries.len() > 1);
             let listed = listed.ok_or_else(|| response.unexpected("invalid siblings"))?;
             listed.entries
@@ -217,4 +223,10 @@ pub(super) fn decode(key: &Bytes, response: &Response) -> Result<Siblings> {
     };
     let context = CausalContext::of(response.header("ringwood-context"));
     Ok(Siblings { entries, context })
+}
+
+/// The siblings in a `SIBLINGS` error. The body is not an entry: its `type` is that of a problem.
+#[derive(serde::Deserialize)]
+struct ListedSiblings {
+    values: Option<Vec<EntryReply>>,
 }
