@@ -305,7 +305,7 @@ impl Get {
         let mut reply = json!({
             "key": self.key, "value": text, "encoding": encoding, "content_type": entry.content_type,
             "version": entry.version, "expires_at": expires_at.map(|time| time.as_millis()),
-            "context": entry.context.as_ref().map_or("", CausalContext::as_str),
+            "context": entry.context.as_ref().map(CausalContext::as_str),
         });
         if let Some(created) = entry.create_revision {
             reply["revision"] = entry.version.clone().into();
