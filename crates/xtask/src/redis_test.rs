@@ -114,7 +114,8 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         history: Vec::new(),
     };
     let seed = arguments.seed;
-    (comparison.run(seed, arguments.commands)).with_context(|| format!("seed {seed}"))?;
+    let random = Generator::new(seed, arguments.shards > 1);
+    (comparison.run(random, arguments.commands)).with_context(|| format!("seed {seed}"))?;
     process::check_no_panic(directory.path())?;
     println!(
         "{} commands with seed {seed}: no difference",
@@ -124,8 +125,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
 }
 
 impl Comparison {
-    fn run(&mut self, seed: u64, commands: usize) -> Result<()> {
-        let mut random = Generator::new(seed);
+    fn run(&mut self, mut random: Generator, commands: usize) -> Result<()> {
         while self.history.len() < commands {
             let hello = random.fill("hello 2|3");
             for server in [&mut self.ours, &mut self.theirs] {

@@ -19,6 +19,8 @@ const KEYS_PER_FAMILY: usize = 6;
 pub(super) struct Generator {
     draw: Draw,
     templates: Vec<&'static str>,
+    /// A transaction in a sharded namespace cannot always contain `KEYS` or `DBSIZE`.
+    is_sharded: bool,
 }
 
 /// Returns whether `arg` has the form of a generated key.
@@ -27,11 +29,12 @@ pub(super) fn is_key(arg: &str) -> bool {
 }
 
 impl Generator {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, is_sharded: bool) -> Self {
         let templates = TEMPLATES.lines().filter(|line| !line.starts_with('#'));
         Self {
             draw: Draw(seed),
             templates: templates.collect(),
+            is_sharded,
         }
     }
 
@@ -54,7 +57,11 @@ impl Generator {
             }
             commands.push(self.fill("multi"));
             for _ in 0..self.below(7) {
-                commands.push(self.command(true));
+                let command = self.command(true);
+                let reads_all_keys = matches!(&*command[0].to_lowercase(), "keys" | "dbsize");
+                if !(self.is_sharded && reads_all_keys) {
+                    commands.push(command);
+                }
             }
             commands.push(self.fill("exec|exec|exec|exec|exec|exec|discard"));
         }

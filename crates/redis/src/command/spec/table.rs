@@ -244,7 +244,7 @@ commands! {
         Discard "discard" 1 Connection NONE, [FAST] "Drops the commands that are queued since `MULTI`.";
         Exec "exec" 1 Connection NONE, [] "Runs the queued commands as one transaction.";
         Multi "multi" 1 Connection NONE, [FAST] "Starts to queue commands for a transaction."
-            / "A transaction uses one database, and cannot contain `AUTH`, `HELLO`, `FLUSHALL` or `SCAN`.";
+            / "A transaction uses one database, and cannot contain `AUTH`, `HELLO`, `FLUSHALL` or `SCAN`. In a sharded namespace, it cannot contain both `DBSIZE`, `KEYS` or `RANDOMKEY` and a command that combines the keys of several shards.";
         Unwatch "unwatch" 1 Connection NONE, [FAST] "Stops watching all keys.";
         Watch "watch" -2 Connection ALL, [FAST] "Makes the next `EXEC` fail if one of the keys changes."
             / "`EXEC` can also fail without a change if a watched key is missing and the shard has changed its leader or deleted many keys.";
