@@ -107,15 +107,15 @@ async fn snapshot_keeps_the_elements_of_a_collection_that_is_replaced() {
 #[tokio::test]
 async fn elements_count_towards_the_limits_of_the_namespace() {
     let (_server, mut strong) =
-        standalone(json!({"value_len_max": 500, "bytes_max": 20_000})).await;
+        standalone(json!({"value_len_max": 500, "bytes_max": 200_000})).await;
     let large = values(&["x".repeat(501)]);
     let refused = strong.put_part("log", "list", 0, large).await;
     assert_refused(&refused, 413, "VALUE_TOO_LARGE");
-    let many = values(&vec!["x".repeat(500); 100]);
+    let many = values(&vec!["x".repeat(500); 500]);
     ok(strong.put_part("log", "list", 0, many).await);
     let mut patience = Patience::new();
-    loop {
-        let answer = strong.put_part("more", "set", 0, values(&["a"])).await;
+    for key in 0.. {
+        let answer = (strong.put_part(&format!("{key}"), "set", 0, values(&["a"]))).await;
         if answer.status != 200 {
             return assert_eq!(answer.code(), "QUOTA_EXCEEDED");
         }
