@@ -12,6 +12,9 @@
 //! `fixtures/make-strong.sh` wrote a third fixture with release 0.6.0. It has node format 3, and a
 //! strong namespace with two shards that grew from one voter to three. `n3` missed the last
 //! transaction, and `n2` was killed.
+//!
+//! `fixtures/make-collections.sh` wrote a fourth fixture with release 0.7.0. It has node format 4, and
+//! a Redis database with every type of collection. `n3` missed the last commands, and `n2` was killed.
 
 use std::path::Path;
 use std::process::Command;
@@ -103,6 +106,46 @@ fn a_cluster_of_release_0_6_0_keeps_the_keys_leases_and_history_of_its_shards() 
     );
     let new = revision(&bank(&nodes[0], "kv/lock"));
     assert!(new.parse::<u64>().unwrap() > old.parse().unwrap());
+}
+
+#[test]
+fn a_cluster_of_release_0_7_0_keeps_its_collections() {
+    let directory = tempfile::tempdir().unwrap();
+    let nodes = start_fixture("collections-0.7.0.tar.gz", directory.path());
+    wait_until("the shard has a leader", || {
+        nodes[2].run(&["get", "-n", "redis", "replaced"]).out == "text"
+    });
+    let redis = |path: &str| get_json(&nodes[2], &format!("/v1/namespaces/redis{path}"));
+    assert_eq!(redis("")["policy"]["created_by"], "redis");
+    let keys = redis("/kv?read=follower")["items"].take();
+    let types = keys
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|item| item["type"].as_str());
+    assert!(types.eq([Some("hash"), Some("list"), None, Some("set"), Some("zset")]));
+
+    let read = |key| redis(&format!("/collections/{key}?encoding=utf8&limit=1000"));
+    for (key, length) in [("hash", 201), ("list", 250), ("set", 200), ("zset", 200)] {
+        assert_eq!(
+            read(key)["elements"].as_array().unwrap().len(),
+            length,
+            "{key}"
+        );
+    }
+    let large = json!({"field": "large", "value": "x".repeat(300)});
+    assert!(
+        read("hash")["elements"]
+            .as_array()
+            .unwrap()
+            .contains(&large)
+    );
+    assert_eq!(read("hash")["expires_at"], 4_000_000_000_000_u64);
+    assert_eq!(read("list")["elements"][0]["value"], "75");
+    assert_eq!(
+        read("zset")["elements"][0],
+        json!({"value": "7", "score": "-inf"})
+    );
 }
 
 /// Unpacks a fixture, and starts its nodes on new addresses.
