@@ -340,6 +340,12 @@ impl<R: Rows> Collection<R> {
         Ok((next, elements))
     }
 
+    /// Copies the rows of an unchanged collection to `to`. The same head is valid for the copy.
+    pub(crate) fn copy_rows(mut self, to: &mut R) -> Result<(), R::Error> {
+        self.pages.copy(&mut self.members.root, to)?;
+        self.pages.copy(&mut self.scores.root, to)
+    }
+
     /// Returns the memory of the decoded roots, in bytes.
     pub(crate) fn root_memory(&self) -> usize {
         self.members.root.memory() + self.scores.root.memory()

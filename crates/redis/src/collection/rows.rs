@@ -92,6 +92,28 @@ impl<R: Rows> Pages<R> {
         Ok(())
     }
 
+    /// Writes the rows below the stored `node` to `to`, under the same numbers.
+    pub(super) fn copy(&mut self, node: &mut Node, to: &mut R) -> Result<(), R::Error> {
+        match node {
+            Node::Leaf(entries) => {
+                for entry in entries {
+                    if let Value::Row(row) = entry.value {
+                        to.set(&row.to_be_bytes(), Some(self.get(row)?))?;
+                    }
+                }
+            }
+            Node::Branch(height, children) => {
+                for child in children {
+                    let (mut node, mut row) = (self.take(child, *height)?, Writer::new());
+                    node.encode(&mut row);
+                    to.set(&child.row.to_be_bytes(), Some(row.into_vec().into()))?;
+                    self.copy(&mut node, to)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     pub(super) fn value(&mut self, value: &Value) -> Result<Bytes, R::Error> {
         match value {
             Value::Inline(value) => Ok(value.clone()),

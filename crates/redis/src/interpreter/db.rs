@@ -210,6 +210,15 @@ impl<'a> Db<'a> {
         collection.commit().and(Ok(Reply::count(collection.len())))
     }
 
+    /// Replaces `to` with a copy of the collection `from`, whose head has the value `head`.
+    pub(super) fn copy(&self, from: &Bytes, to: &Bytes, shape: Shape, head: Bytes) -> Outcome<()> {
+        let (source, mut rows) = (self.open(from, shape)?, self.rows(to, shape, false));
+        rows.create(head.clone())?;
+        source.copy_rows(&mut rows)?;
+        // The store checks the space for new rows when their head is updated.
+        Ok(self.store().update(to, head).map(drop)?)
+    }
+
     /// Removes up to `count` elements from the first of `keys` that exists.
     pub(super) fn pop_first(
         &self,

@@ -87,7 +87,7 @@ fn copy(db: &Db<'_>, from: &Bytes, to: &Bytes, mut options: Options<'_>) -> Outc
     }
     match head.shape {
         None => db.set_string(to, head.value, Expiry::Never)?,
-        Some(shape) => drop(db.replace(to, shape, db.open(from, shape)?.all()?)?),
+        Some(shape) => db.copy(from, to, shape, head.value)?,
     }
     if head.expires_at.is_some() {
         db.set_expiry(to, head.expires_at)?;

@@ -121,6 +121,16 @@ fn changes_keep_the_expiry_and_replacements_drop_it() {
 }
 
 #[test]
+fn copy_of_a_large_collection_is_independent_of_its_source() {
+    let (store, value) = (&mut MemoryStore::new(1), "v".repeat(200));
+    let fields: Vec<_> = (0..300).map(|n| format!("{n} {value}{n}")).collect();
+    let fill = format!("hset a {}", fields.join(" "));
+    check(store, &[(&fill, ":300"), ("copy a b", ":1")]);
+    assert!(store.elements(b"a").eq(store.elements(b"b")));
+    check(store, &[("del a", ":1"), ("hstrlen b 299", ":203")]);
+}
+
+#[test]
 fn decimal_sums_have_no_binary_rounding() {
     let steps = [
         ("incrbyfloat f 0.1", "$3 0.1"),
