@@ -172,11 +172,13 @@ pub(super) fn on_join_request(
         return cx.outbox.reply_to_join(call_id, response);
     }
     let node = newcomer.id;
-    // INVARIANT sole-voter-1
-    if registration.isolates(cx, node) {
+    let record = cx.member(node);
+    // INVARIANT sole-voter-1. A member that still awaits its first response gets it, which commits
+    // nothing. It has no store before that, so it could never end its isolation.
+    let awaits_response = record.is_some_and(|member| member.start == newcomer.start);
+    if registration.isolates(cx, node) && !awaits_response {
         return cx.outbox.reply_to_join(call_id, JoinResponse::RetryLater);
     }
-    let record = cx.member(node);
     match record.map(|member| (member.state, member.start == newcomer.start)) {
         None => {
             let command = Command::AddNode {
