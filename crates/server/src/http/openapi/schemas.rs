@@ -74,6 +74,10 @@ pub(super) fn components() -> Components {
     schemas.add::<json::Policy>();
     schemas.add::<json::PolicyChange>();
     schemas.add_requested_policy();
+    schemas.require_fields::<json::RingReply>();
+    schemas.require_fields::<json::RingNode>();
+    schemas.require_fields::<json::RingNamespace>();
+    schemas.require_fields::<json::LeadershipReply>();
     schemas.require_fields::<json::NodeReply>();
     schemas.require_fields::<json::LimitsReply>();
     schemas.require_fields::<json::CheckpointState>();
