@@ -37,6 +37,10 @@ const MAY_USE: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "ringwood-redis",
+        &["ringwood-strong", "ringwood-wire", "ringwood-env"],
+    ),
+    (
         "ringwood-backup",
         &[
             "ringwood-redis",
@@ -51,10 +55,6 @@ const MAY_USE: &[(&str, &[&str])] = &[
     ("ringwood-api", &[]),
     ("ringwood-proto", &[]),
     ("ringwood-client", &["ringwood-api", "ringwood-types"]),
-    (
-        "ringwood-redis",
-        &["ringwood-strong", "ringwood-wire", "ringwood-env"],
-    ),
     (
         "ringwood-service",
         &[
