@@ -407,12 +407,19 @@ fn copied_directory_serves_only_after_the_rollback_check() {
         .arg(&second_copy));
     assert_eq!(refused.code, 1, "{refused:?}");
     assert!(refused.err.contains("node running at"), "{refused:?}");
-    assert_eq!(third.run(&["put", "alive", "yes"]).code, 0);
+    // The node writes its watermark to the lock file about once per second. The first update may
+    // still describe the copy, but the second is beyond it.
+    let lock_file = || std::fs::read(data.join("LOCK")).unwrap();
+    for _ in 0..2 {
+        let before = lock_file();
+        wait_until("the lock file advances", || {
+            assert_eq!(third.run(&["put", "alive", "yes"]).code, 0);
+            lock_file() != before
+        });
+    }
 
     second.kill();
     assert_eq!(first.run(&["put", "key", "value"]).code, 0);
-    // The node reports its durability watermark once per second.
-    sleep(Duration::from_millis(1500));
     first.kill();
     third.kill();
     // Restore over the existing directory, as an operator would. The lock file stays.
