@@ -40,6 +40,6 @@ fn leaver_deletes_early_is_detected() {
 
 #[test]
 fn old_generation_heard_is_detected() {
-    let test = members::a_forced_generation_does_not_confirm_the_old_leader;
+    let test = members::a_node_of_a_forced_generation_does_not_respond_to_the_old_leader;
     assert_fails(Plant::OldGenerationHeard, test);
 }

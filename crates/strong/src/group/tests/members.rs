@@ -1,5 +1,7 @@
 //! Changes of the members: growth, moves, lost disks, damaged copies and forced generations.
 
+use std::collections::BTreeSet;
+
 use ringwood_lsm::Durability;
 use ringwood_protocol::topology::Generation;
 
@@ -99,7 +101,7 @@ pub(super) fn group_4_a_leaving_voter_keeps_its_copy_until_it_is_replaced() {
 }
 
 #[test]
-pub(super) fn a_forced_generation_does_not_confirm_the_old_leader() {
+fn a_forced_generation_does_not_confirm_the_old_leader() {
     let mut cluster = filled(8, 3, 3);
     cluster.crash(1);
     // The old leader does not learn of the new generation.
@@ -110,6 +112,24 @@ pub(super) fn a_forced_generation_does_not_confirm_the_old_leader() {
     let read = cluster.call(0, get("a", ReadMode::Leader));
     assert_eq!(read, Err(Error::NotLeader));
     assert_eq!((cluster.leader(), cluster.status(2).elections_won), (2, 1));
+}
+
+#[test]
+pub(super) fn a_node_of_a_forced_generation_does_not_respond_to_the_old_leader() {
+    let mut cluster = filled(8, 3, 3);
+    cluster.nodes[0].is_stalled = true;
+    cluster.isolated.insert(0);
+    cluster.found(Generation::new(1), &[2]);
+    cluster.run_for(SECOND / 10);
+    cluster.network.clear();
+    cluster.isolated.clear();
+    cluster.send(0, get("a", ReadMode::Leader));
+    let mut senders = BTreeSet::new();
+    for _ in 0..100 {
+        cluster.step();
+        senders.extend(cluster.network.iter().map(|&(_, from, _)| from));
+    }
+    assert_eq!(senders, BTreeSet::from([0]));
 }
 
 #[test]
