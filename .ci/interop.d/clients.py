@@ -79,8 +79,10 @@ class RedisPy(Client):
 
     def write(self, key: str, value: str) -> bool:
         transaction = self._redis.pipeline(transaction=True)
+        transaction.hset(key, "value", value)
+        transaction.expire(key, 3600)
         try:
-            transaction.hset(key, "value", value).expire(key, 3600).execute()
+            transaction.execute()
         except redis.RedisError:
             return False
         return True

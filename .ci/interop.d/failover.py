@@ -10,6 +10,7 @@ Usage: failover.py BINARY
 import itertools
 import sys
 import threading
+from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
@@ -18,7 +19,7 @@ import clients
 from cluster import Node, cluster, replicated_leader
 from nodes import wait_until
 
-KINDS = (
+KINDS: tuple[Callable[[Node], clients.Client], ...] = (
     clients.RedisCli,
     clients.RedisCliPipe,
     clients.RedisPy,

@@ -7,6 +7,8 @@ from io import BytesIO
 from ringwood_client import Client, models
 from ringwood_client.api.default import (
     cluster_shards_get_v_1_cluster_shards,
+    collection_get_get_v_1_namespaces_ns_collections_key,
+    collection_put_put_v_1_namespaces_ns_collections_key,
     lease_get_get_v_1_namespaces_ns_leases_id,
     lease_grant_post_v_1_namespaces_ns_leases,
     lease_keep_alive_post_v_1_namespaces_ns_leases_id_keep_alive,
@@ -36,6 +38,7 @@ def use_strong(client: Client, contract: Contract) -> None:
     transaction(client, revision, expect(str, page.range_token))
     watch(client, contract, expect(str, page.watch_cursor))
     lock(client)
+    collection(client)
     shards = cluster_shards_get_v_1_cluster_shards.sync(client=client)
     assert len(expect(models.ShardsReply, shards).shards) == 1
 
@@ -52,6 +55,14 @@ def compare_and_set(client: Client) -> str:
     assert get(NS, "a", client=client, read="follower").headers["ETag"] == stored.headers["ETag"]
     expect_problem("KEY_NOT_FOUND", get(NS, "b", client=client).parsed)
     return stored.headers["ETag"].strip('"')
+
+
+def collection(client: Client) -> None:
+    body = models.CollectionBody(models.CollectionType.LIST, [models.Element("YQ==")])
+    put = collection_put_put_v_1_namespaces_ns_collections_key.sync
+    expect(models.WriteReply, put(NS, "list", client=client, body=body, idempotency_key="list"))
+    part = collection_get_get_v_1_namespaces_ns_collections_key.sync(NS, "list", client=client)
+    assert expect(models.CollectionReply, part).elements == body.elements
 
 
 def transaction(client: Client, revision: str, range_token: str) -> None:
