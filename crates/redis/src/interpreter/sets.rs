@@ -1,4 +1,4 @@
-//! The commands for one set. Those that combine sets are in [`algebra`](super::algebra).
+//! The commands for one set. Those that combine sets are in [`algebra`].
 
 use bytes::Bytes;
 
