@@ -1,6 +1,6 @@
 //! The incremental parser of requests.
 //!
-//! A request is an array of bulk strings, or an [inline](super::inline) line:
+//! A request is an array of bulk strings, or an [`inline`] line:
 //!
 //! ```text
 //! *2\r\n$3\r\nGET\r\n$1\r\nk\r\n
