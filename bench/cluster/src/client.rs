@@ -22,7 +22,7 @@ impl Client {
         Ok(match program {
             Program::Ringwood | Program::Single => Self::Ringwood(Http::connect(node, patience)?),
             Program::Etcd => Self::Etcd(Grpc::connect(node, patience)?),
-            Program::Valkey => Self::Valkey(Valkey::connect(node, patience)?),
+            Program::Valkey | Program::Kvrocks => Self::Valkey(Valkey::connect(node, patience)?),
         })
     }
 

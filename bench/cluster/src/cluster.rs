@@ -26,6 +26,8 @@ pub(crate) enum Program {
     Etcd,
     /// A primary with asynchronous replicas.
     Valkey,
+    /// One server that syncs each write.
+    Kvrocks,
 }
 
 pub(crate) struct Cluster {
@@ -69,6 +71,9 @@ impl Cluster {
                 Program::Etcd => etcd(&mut command, at, &cluster.addresses, &peers, directory),
                 Program::Valkey => {
                     valkey::configure(&mut command, at, &cluster.addresses, directory)?
+                }
+                Program::Kvrocks => {
+                    valkey::configure_kvrocks(&mut command, cluster.addresses[at], directory)?
                 }
             }
             command.args(flags);
@@ -160,7 +165,7 @@ impl Drop for Cluster {
 }
 
 /// Addresses that nobody has at the moment.
-fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
+pub(crate) fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
     let listeners: Vec<TcpListener> = (0..count)
         .map(|_| TcpListener::bind("127.0.0.1:0"))
         .collect::<Result<_, _>>()?;

@@ -2,6 +2,7 @@
 //!
 //! ```console
 //! $ cargo run --release -- targets
+//! $ cargo run --release -- clients
 //! $ cargo run --release -- speed
 //! $ cargo run --release -- cost
 //! $ cargo run --release -- availability
@@ -43,6 +44,8 @@ struct Arguments {
 enum What {
     /// The performance targets: CPU time, throughput and latency, beside other builds, etcd and Valkey.
     Targets(targets::Arguments),
+    /// The targets of the client protocols: Redis beside Valkey and Kvrocks, gRPC beside HTTP, and the SDK's routing.
+    Clients(targets::clients::Arguments),
     /// Puts and gets a second, and how long they take, beside `etcd`, which must be installed.
     Speed(speed::Arguments),
     /// What a put takes of the processors: alone, replicated, and over ten times the memory.
@@ -56,6 +59,7 @@ fn main() -> Result<()> {
     let data = tempfile::tempdir_in(&arguments.directory)?;
     match arguments.what {
         What::Targets(what) => targets::measure(&what, &arguments.binary, data.path()),
+        What::Clients(what) => targets::clients::measure(&what, &arguments.binary, data.path()),
         What::Speed(what) => speed::measure(&what, &arguments.binary, data.path()),
         What::Cost(what) => cost::measure(&what, &arguments.binary, data.path()),
         What::Availability(what) => availability::measure(&what, &arguments.binary, data.path()),

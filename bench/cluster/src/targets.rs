@@ -5,9 +5,10 @@
 //! speed therefore affects all systems alike.
 //!
 //! `system` prepares a cluster, `requests` generates a load, and `generator` sends it over
-//! `connection`s. `swap` encodes the compare-and-set load. The targets themselves are in
-//! `ringwood_bench_report::cluster`.
+//! `connection`s. `swap` encodes the compare-and-set load. `clients` uses the same parts to compare
+//! client protocols. The targets themselves are in `ringwood_bench_report::cluster`.
 
+pub(crate) mod clients;
 mod connection;
 mod generator;
 mod requests;
@@ -21,8 +22,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use ringwood_bench_report::cluster::{ETCD, Row, Run, Sample, StrongRun};
-use ringwood_bench_report::{Results, keep, machine, number};
+use ringwood_bench_report::cluster::{ETCD, RINGWOOD, Row, Run, Sample, StrongRun, VALKEY};
+use ringwood_bench_report::{Results, keep, machine};
 
 use self::generator::Pace;
 use self::requests::{BATCH_KEYS, Operation, Requests};
@@ -135,7 +136,7 @@ impl Load {
 
 /// Runs the benchmark. Prints progress on standard error, and the results on standard output.
 pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) -> Result<()> {
-    let mut builds = vec![("Ringwood".to_owned(), binary)];
+    let mut builds = vec![(RINGWOOD.to_owned(), binary)];
     for baseline in &arguments.baseline {
         let name = baseline.file_name().context("a baseline must be a file")?;
         let name = name.to_string_lossy().into_owned();
@@ -223,7 +224,7 @@ impl Arguments {
             }
         }
         clusters.push((ETCD, Program::Etcd, &self.etcd, MAIN_NODES));
-        clusters.push(("Valkey", Program::Valkey, &self.valkey, MAIN_NODES));
+        clusters.push((VALKEY, Program::Valkey, &self.valkey, MAIN_NODES));
 
         let mut systems = Vec::new();
         for (name, program, binary, nodes) in clusters {
@@ -232,7 +233,7 @@ impl Arguments {
             if loads.is_empty() {
                 continue;
             }
-            let system = System::start(name, program, binary, nodes, directory)?;
+            let system = System::start(name, program, binary, nodes, directory, &[])?;
             system.fill(self.keys)?;
             if loads.contains(&Load::GroupPage) {
                 system.fill_groups()?;
@@ -268,38 +269,9 @@ impl Arguments {
         let requests =
             Requests::random(load.operation(), keys, ((round as u64) << 8) | load as u64);
 
-        eprint!(
-            "round {}, {}, {system} (-p {}): ",
-            round + 1,
-            load.name(),
-            system.process_ids()
-        );
-        let cpu_before = system.cluster.cpu_time()?;
-        let tally = generator::run(&system.cluster, connections, requests, pace)?;
-        let cpu = system.cpu_time_at_rest()? - cpu_before;
-
-        let (succeeded, failure) = (
-            tally.latencies.len(),
-            tally.first_failure.unwrap_or_default(),
-        );
-        ensure!(succeeded > 0, "every request failed: {failure}");
-        let operations = (succeeded as u64 * load.operation().weight()) as f64;
-        let percentile = |p: usize| tally.latencies[succeeded * p / 100].as_secs_f64() * 1e3;
-        let sample = Sample {
-            per_second: operations / tally.elapsed.as_secs_f64(),
-            cpu_us: cpu.as_secs_f64() * 1e6 / operations,
-            p50_ms: percentile(50),
-            p99_ms: percentile(99),
-            failed: tally.failed,
-        };
-        eprintln!(
-            "{}/s, {} µs of CPU",
-            number(sample.per_second),
-            number(sample.cpu_us)
-        );
-        if tally.failed > 0 {
-            eprintln!("{} requests failed; the first: {failure}", tally.failed);
-        }
-        Ok(sample)
+        eprint!("round {}, {}, ", round + 1, load.name());
+        system.sample(load.operation().weight(), || {
+            generator::run(&system.cluster, connections, requests, pace)
+        })
     }
 }

@@ -1,4 +1,4 @@
-//! Starts a Valkey primary with replicas, and sends it single commands in the Redis protocol.
+//! Configures Valkey and Kvrocks, and sends them single commands in the Redis protocol.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -30,6 +30,23 @@ pub(crate) fn configure(
     if at > 0 {
         command.args(["--replicaof", "127.0.0.1", &addresses[0].port().to_string()]);
     }
+    Ok(())
+}
+
+/// Adds the arguments of a Kvrocks server that syncs its log before it responds.
+pub(crate) fn configure_kvrocks(
+    command: &mut Command,
+    address: SocketAddr,
+    directory: &Path,
+) -> Result<()> {
+    let file = directory.join("kvrocks.conf");
+    let (port, data) = (address.port(), directory.join("kvrocks"));
+    let settings = format!(
+        "bind 127.0.0.1\nport {port}\ndir {}\nrocksdb.write_options.sync yes\n",
+        data.display()
+    );
+    std::fs::write(&file, settings)?;
+    command.arg("-c").arg(file);
     Ok(())
 }
 
@@ -68,7 +85,7 @@ impl Valkey {
                 reply.truncate(len);
                 Ok(reply)
             }
-            _ => bail!("Valkey responded with {line:?}"),
+            _ => bail!("the server responded with {line:?}"),
         }
     }
 

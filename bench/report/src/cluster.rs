@@ -7,8 +7,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Results, median, number};
 
+/// The name of the build under test.
+pub const RINGWOOD: &str = "Ringwood";
 /// The name of the system against which throughput targets are set.
 pub const ETCD: &str = "etcd";
+/// The name of the first system against which the Redis protocol is measured.
+pub const VALKEY: &str = "Valkey";
+/// The name of the second such system.
+pub const KVROCKS: &str = "Kvrocks";
+
+/// The heading of the targets of a cluster.
+const THREE_NODES: &str = "On 3 nodes, unless stated";
 
 /// One round of one load on one cluster.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -177,6 +186,48 @@ impl Run {
         ]
     }
 
+    /// Computes the targets of the client protocols for one build.
+    fn client_targets(&self, build: &str) -> Vec<Target> {
+        let rate = |system, nodes, load| self.median(system, nodes, load, RATE);
+        let redis = |load, peer| ratio(rate(build, 1, load), rate(peer, 1, load));
+        let own = |nodes, over, under| ratio(rate(build, nodes, over), rate(build, nodes, under));
+        vec![
+            ("GET / Valkey", "≥ 0.9", redis("redis-get", VALKEY)),
+            ("SET / Valkey", "≥ 1.1", redis("redis-set", VALKEY)),
+            ("SET / Kvrocks", "≥ 3", redis("redis-set", KVROCKS)),
+            (
+                "GET in pipelines of 16 / Valkey",
+                "≥ 1",
+                redis("redis-get-16", VALKEY),
+            ),
+            (
+                "SET in pipelines of 16 / Valkey",
+                "≥ 1.5",
+                redis("redis-set-16", VALKEY),
+            ),
+            (
+                "gRPC gets / HTTP gets",
+                "≥ 0.8",
+                own(1, "grpc-get", "http-get"),
+            ),
+            (
+                "gRPC puts / HTTP puts",
+                "≥ 0.8",
+                own(1, "grpc-put", "http-put"),
+            ),
+            (
+                "SDK gets on 6 nodes, routed by the ring / to any node",
+                "≥ 1.25",
+                own(6, "routed-get", "unrouted-get"),
+            ),
+            (
+                "SDK puts on 6 nodes, routed by the ring / to any node",
+                "≥ 1.25",
+                own(6, "routed-put", "unrouted-put"),
+            ),
+        ]
+    }
+
     fn median(&self, system: &str, nodes: usize, load: &str, figure: Figure) -> Option<f64> {
         let mut rows = self.rows.iter();
         let row = rows.find(|row| row.system == system && row.nodes == nodes && row.load == load);
@@ -184,7 +235,7 @@ impl Run {
     }
 
     /// Renders the targets for which the run has figures. Returns nothing if there are none.
-    fn table_of_targets(&self, targets: Targets) -> String {
+    fn table_of_targets(&self, heading: &str, targets: Targets) -> String {
         let columns: Vec<_> = self
             .builds
             .iter()
@@ -202,7 +253,7 @@ impl Run {
             return lines;
         }
         format!(
-            "| On 3 nodes, unless stated | Target | {} |\n|---|---|{}\n{lines}\n",
+            "| {heading} | Target | {} |\n|---|---|{}\n{lines}\n",
             self.builds.join(" | "),
             "---|".repeat(self.builds.len())
         )
@@ -213,7 +264,7 @@ impl Results for Run {
     const NAME: &'static str = "cluster";
 
     fn page(&self) -> String {
-        self.page_of("Clusters", Self::targets)
+        self.page_of("Clusters", THREE_NODES, Self::targets)
     }
 }
 
@@ -227,12 +278,28 @@ impl Results for StrongRun {
     const NAME: &'static str = "strong";
 
     fn page(&self) -> String {
-        self.0.page_of("Strong namespaces", Run::strong_targets)
+        self.0
+            .page_of("Strong namespaces", THREE_NODES, Run::strong_targets)
+    }
+}
+
+/// A run that compares client protocols.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct ClientsRun(pub Run);
+
+impl Results for ClientsRun {
+    const NAME: &'static str = "clients";
+
+    fn page(&self) -> String {
+        let heading = "Requests per second on 1 node, unless stated";
+        self.0
+            .page_of("Client protocols", heading, Run::client_targets)
     }
 }
 
 impl Run {
-    fn page_of(&self, title: &str, targets: Targets) -> String {
+    fn page_of(&self, title: &str, heading: &str, targets: Targets) -> String {
         let mut text = format!(
             "# {title}\n\nMedians of {} rounds of {} s, with {} connections and {} keys; {}.\n\n{}\
              | Load | System | Nodes | Per second | CPU µs each | p50 ms | p99 ms | Failed |\n\
@@ -242,7 +309,7 @@ impl Run {
             self.connections,
             self.keys,
             self.machine,
-            self.table_of_targets(targets)
+            self.table_of_targets(heading, targets)
         );
         for row in &self.rows {
             let figures = [RATE, CPU, P50, P99].map(|figure| number(row.median(figure)));

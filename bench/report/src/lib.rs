@@ -20,12 +20,13 @@ use serde::de::DeserializeOwned;
 pub const DIRECTORY: &str = "docs/benchmarks";
 
 /// The kinds of results there are.
-pub const NAMES: [&str; 5] = [
+pub const NAMES: [&str; 6] = [
     engines::Run::NAME,
     http::Run::NAME,
     counts::Run::NAME,
     cluster::Run::NAME,
     cluster::StrongRun::NAME,
+    cluster::ClientsRun::NAME,
 ];
 
 /// A kind of result.
@@ -78,6 +79,7 @@ pub fn rendered(name: &str, json: &str) -> Result<Vec<Rendered>> {
         counts::Run::NAME => rendered_of::<counts::Run>(json),
         cluster::Run::NAME => rendered_of::<cluster::Run>(json),
         cluster::StrongRun::NAME => rendered_of::<cluster::StrongRun>(json),
+        cluster::ClientsRun::NAME => rendered_of::<cluster::ClientsRun>(json),
         _ => panic!("{name} is no kind of result"),
     }
 }

@@ -19,9 +19,16 @@ const RECEIVE_LEN: usize = 16 << 10;
 /// A complete response: success, or a description of the failure.
 pub(super) type Outcome = Result<(), String>;
 
+#[derive(Clone, Copy)]
+enum Protocol {
+    Http,
+    Grpc,
+    Redis,
+}
+
 pub(super) struct Connection {
     pub(super) stream: TcpStream,
-    program: Program,
+    protocol: Protocol,
     operation: Operation,
     output: Vec<u8>,
     input: Vec<u8>,
@@ -43,13 +50,19 @@ impl Connection {
         operation: Operation,
         number: usize,
     ) -> Result<Self> {
-        let stream = match program {
-            Program::Etcd => grpc::Grpc::connect(server, load::PATIENCE)?.into_stream(),
+        let protocol = match program {
+            Program::Etcd => Protocol::Grpc,
+            Program::Valkey | Program::Kvrocks => Protocol::Redis,
+            _ if matches!(operation, Operation::GrpcPut | Operation::GrpcGet) => Protocol::Grpc,
+            Program::Ringwood | Program::Single => Protocol::Http,
+        };
+        let stream = match protocol {
+            Protocol::Grpc => grpc::Grpc::connect(server, load::PATIENCE)?.into_stream(),
             _ => http::connect(server, load::PATIENCE)?,
         };
         Ok(Self {
             stream,
-            program,
+            protocol,
             operation,
             output: Vec::new(),
             input: vec![0; RECEIVE_LEN],
@@ -64,12 +77,12 @@ impl Connection {
     pub(super) fn send(&mut self, requests: &mut Requests) -> Result<()> {
         self.output.clear();
         let (call, out) = (self.next_call, &mut self.output);
-        match (self.program, &mut self.swap) {
-            (Program::Valkey, _) => requests.valkey(out)?,
-            (Program::Etcd, Some(swap)) => swap.grpc(call, requests.value(), out)?,
-            (Program::Etcd, None) => requests.grpc(call, out)?,
-            (_, Some(swap)) => swap.http(requests.value(), out)?,
-            (_, None) => requests.http(out)?,
+        match (self.protocol, &mut self.swap) {
+            (Protocol::Redis, _) => requests.valkey(out)?,
+            (Protocol::Grpc, Some(swap)) => swap.grpc(call, requests.value(), out)?,
+            (Protocol::Grpc, None) => requests.grpc(call, out)?,
+            (Protocol::Http, Some(swap)) => swap.http(requests.value(), out)?,
+            (Protocol::Http, None) => requests.http(out)?,
         }
         self.next_call += 2;
         Ok(self.stream.write_all(&self.output)?)
@@ -87,10 +100,10 @@ impl Connection {
             Err(error) => return Err(error.into()),
         }
         let input = &self.input[..self.received];
-        let outcome = match self.program {
-            Program::Ringwood | Program::Single => parse_http(input, self.operation)?,
-            Program::Valkey => parse_valkey(input)?,
-            Program::Etcd => return self.consume_frames(),
+        let outcome = match self.protocol {
+            Protocol::Http => parse_http(input, self.operation)?,
+            Protocol::Redis => parse_valkey(input)?,
+            Protocol::Grpc => return self.consume_frames(),
         };
         if outcome.is_some() {
             self.received = 0;

@@ -18,7 +18,8 @@ pub(super) const STRONG_NAMESPACE: &str = "strong";
 
 const GROUP_KEYS: u64 = 200;
 const PAGE_KEYS: u64 = 100;
-const VALUE_LEN: usize = 1024;
+/// The size of every value, in bytes.
+pub(super) const VALUE_LEN: usize = 1024;
 
 /// Text of which every value is a slice. Half of it is random letters, and half is dots.
 static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| {
@@ -50,6 +51,10 @@ pub(super) enum Operation {
     StrongGet,
     /// Puts the connection's own key if it still has the revision that the connection last wrote.
     CompareAndSet,
+    /// A put through Ringwood's gRPC API.
+    GrpcPut,
+    /// A get through Ringwood's gRPC API.
+    GrpcGet,
 }
 
 impl Operation {
@@ -69,8 +74,13 @@ impl Operation {
     /// A successful response that is shorter than this lacks a value.
     pub(super) fn min_response_len(self) -> usize {
         match self {
-            Self::Put | Self::Batch | Self::GroupPut | Self::StrongPut | Self::CompareAndSet => 0,
-            Self::Get | Self::StrongGet => VALUE_LEN,
+            Self::Put
+            | Self::Batch
+            | Self::GroupPut
+            | Self::StrongPut
+            | Self::CompareAndSet
+            | Self::GrpcPut => 0,
+            Self::Get | Self::StrongGet | Self::GrpcGet => VALUE_LEN,
             Self::Page | Self::GroupPage => PAGE_KEYS as usize * VALUE_LEN,
         }
     }
@@ -157,6 +167,7 @@ impl Requests {
                 &[]
             }
             Operation::CompareAndSet => bail!("a compare-and-set needs its connection's revision"),
+            Operation::GrpcPut | Operation::GrpcGet => bail!("this load does not use HTTP/1.1"),
         };
         out.extend_from_slice(b" HTTP/1.1\r\nHost: localhost\r\n");
         if !body.is_empty() {
@@ -178,16 +189,24 @@ impl Requests {
         }
     }
 
-    /// Appends the next request for etcd to `out`, on the HTTP/2 stream `call`.
+    /// Appends the next gRPC request to `out`, on the HTTP/2 stream `call`.
     pub(super) fn grpc(&mut self, call: u32, out: &mut Vec<u8>) -> Result<()> {
-        let mut message = client::field(1, self.key_name()?);
+        // Ringwood's first field is the namespace, which has a default.
+        let is_ringwood = matches!(self.operation, Operation::GrpcPut | Operation::GrpcGet);
+        let key_field = if is_ringwood { 2 } else { 1 };
+        let mut message = client::field(key_field, self.key_name()?);
         let path = match self.operation {
             Operation::Put | Operation::StrongPut => {
                 message.extend(client::field(2, self.value()));
                 "/etcdserverpb.KV/Put"
             }
             Operation::Get | Operation::StrongGet => "/etcdserverpb.KV/Range",
-            other => bail!("{other:?} is not measured on etcd"),
+            Operation::GrpcPut => {
+                message.extend(client::field(3, self.value()));
+                "/ringwood.v1.KvService/Put"
+            }
+            Operation::GrpcGet => "/ringwood.v1.KvService/Get",
+            other => bail!("{other:?} is not measured with gRPC"),
         };
         out.extend(grpc::request(call, path, &message)?);
         Ok(())
@@ -210,7 +229,8 @@ impl Requests {
         Ok(&self.scratch)
     }
 
-    fn key_name(&mut self) -> Result<&[u8]> {
+    /// Draws the key of the next request.
+    pub(super) fn key_name(&mut self) -> Result<&[u8]> {
         let key = self.key();
         self.scratch.clear();
         write!(self.scratch, "key-{key:08}")?;

@@ -5,10 +5,12 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use ringwood_bench_report::cluster::Sample;
+use ringwood_bench_report::number;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use super::generator::{self, Pace};
+use super::generator::{self, Pace, Tally};
 use super::requests::{GROUPED_KEYS, GROUPED_NAMESPACE, Operation, Requests, STRONG_NAMESPACE};
 use crate::cluster::{Cluster, Program};
 use crate::http::Http;
@@ -34,9 +36,10 @@ impl System {
         binary: &Path,
         nodes: usize,
         parent: &Path,
+        flags: &[&str],
     ) -> Result<Self> {
         let directory = tempfile::tempdir_in(parent)?;
-        let cluster = Cluster::start_with(program, binary, directory.path(), nodes, &[])?;
+        let cluster = Cluster::start_with(program, binary, directory.path(), nodes, flags)?;
         let system = Self {
             name: name.into(),
             nodes,
@@ -51,7 +54,7 @@ impl System {
     }
 
     /// The servers' process ids, in the form that `perf record -p` takes.
-    pub(super) fn process_ids(&self) -> String {
+    fn process_ids(&self) -> String {
         let ids = (0..self.nodes).map(|node| self.cluster.pid(node).to_string());
         ids.collect::<Vec<_>>().join(",")
     }
@@ -59,7 +62,7 @@ impl System {
     /// Stores every key once.
     pub(super) fn fill(&self, keys: u64) -> Result<()> {
         match self.cluster.program() {
-            Program::Ringwood => self.store(Operation::Batch, 2, keys),
+            Program::Ringwood | Program::Single => self.store(Operation::Batch, 2, keys),
             _ => self.store(Operation::Put, FILL_CONNECTIONS, keys),
         }
     }
@@ -75,6 +78,47 @@ impl System {
         let policy = json!({"mode": "strong", "shards": shards});
         self.create_namespace(STRONG_NAMESPACE, &policy)?;
         self.store(Operation::StrongPut, FILL_CONNECTIONS, keys)
+    }
+
+    /// Measures a load in which each request counts as `weight` operations.
+    pub(super) fn sample(
+        &self,
+        weight: u64,
+        load: impl FnOnce() -> Result<Tally>,
+    ) -> Result<Sample> {
+        self.with_cpu_time(|| {
+            let tally = load()?;
+            let succeeded = tally.latencies.len();
+            if let Some(failure) = tally.first_failure {
+                ensure!(succeeded > 0, "every request failed: {failure}");
+                eprintln!("{} requests failed; the first: {failure}", tally.failed);
+            }
+            let operations = succeeded as u64 * weight;
+            let percentile = |p: usize| tally.latencies[succeeded * p / 100].as_secs_f64() * 1e3;
+            let sample = Sample {
+                per_second: operations as f64 / tally.elapsed.as_secs_f64(),
+                cpu_us: 0.0,
+                p50_ms: percentile(50),
+                p99_ms: percentile(99),
+                failed: tally.failed,
+            };
+            Ok((sample, operations))
+        })
+    }
+
+    /// Runs a load that returns its sample and its number of operations, and adds the servers' CPU
+    /// time to the sample. Prints the process ids first, and the result afterwards.
+    pub(super) fn with_cpu_time(
+        &self,
+        load: impl FnOnce() -> Result<(Sample, u64)>,
+    ) -> Result<Sample> {
+        eprint!("{self} (-p {}): ", self.process_ids());
+        let before = self.cpu_time_at_rest()?;
+        let (sample, operations) = load()?;
+        let cpu_us = (self.cpu_time_at_rest()? - before).as_secs_f64() * 1e6 / operations as f64;
+        let rate = number(sample.per_second);
+        eprintln!("{rate}/s, {} µs of CPU", number(cpu_us));
+        Ok(Sample { cpu_us, ..sample })
     }
 
     /// Waits for background work to end, and returns the servers' CPU time at that moment.

@@ -88,7 +88,8 @@ mod tests {
                 "docs/benchmarks/http.json",
                 "docs/benchmarks/counts.json",
                 "docs/benchmarks/cluster.json",
-                "docs/benchmarks/strong.json"
+                "docs/benchmarks/strong.json",
+                "docs/benchmarks/clients.json"
             ]
         );
     }
