@@ -12,6 +12,8 @@ use crate::http::{self, ask};
 
 /// The longest that a cluster may take to heal after the last fault.
 pub(super) const PATIENCE: Duration = Duration::from_secs(180);
+/// How long replicas may differ before the test starts an anti-entropy repair.
+const REPAIR_AFTER: Duration = Duration::from_secs(15);
 pub(super) const POLL: Duration = Duration::from_millis(200);
 /// The namespace that keeps concurrent writes as siblings.
 pub(super) const SIBLINGS: &str = "siblings";
@@ -75,10 +77,14 @@ impl Urls {
     }
 
     /// Waits until all replicas of a key hold the same versions.
+    ///
+    /// A write whose coordinator was killed leaves no hint, and the periodic repair may be ten
+    /// minutes away. A lasting difference therefore starts one repair.
     pub(super) fn until_equal(&self, namespace: &str, key: &str) -> Result<()> {
         let url = &self.get()[0];
         let path = format!("/v1/cluster/where?versions=true&namespace={namespace}&key={key}");
         let began = Instant::now();
+        let mut has_repaired = false;
         loop {
             let found = ask(url, &path)?;
             let replicas = found["replicas"].as_array().context("it has replicas")?;
@@ -89,6 +95,11 @@ impl Urls {
                 began.elapsed() < PATIENCE,
                 "the replicas of {key} still differ after {PATIENCE:?}: {found:#}"
             );
+            if !has_repaired && began.elapsed() > REPAIR_AFTER {
+                eprintln!("the replicas of {key} differ; starting a repair: {found}");
+                let repair = http::agent().post(format!("{url}/v1/cluster/repair"));
+                has_repaired = repair.send_empty()?.status().is_success();
+            }
             thread::sleep(POLL);
         }
     }
