@@ -58,7 +58,7 @@ def compare_and_set(client: Client) -> str:
 
 
 def collection(client: Client) -> None:
-    body = models.CollectionBody(models.CollectionType.LIST, [models.Element("YQ==")])
+    body = models.CollectionBody([models.Element("YQ==")], models.CollectionType.LIST)
     put = collection_put_put_v_1_namespaces_ns_collections_key.sync
     expect(models.WriteReply, put(NS, "list", client=client, body=body, idempotency_key="list"))
     part = collection_get_get_v_1_namespaces_ns_collections_key.sync(NS, "list", client=client)
