@@ -144,6 +144,8 @@ pub struct Statistics {
     pub disk_full: bool,
     /// Free disk space, or `None` if the file system does not report it.
     pub disk_available: Option<u64>,
+    /// The free disk space that flushes and compactions need. With less, puts are rejected.
+    pub disk_headroom: u64,
     /// Number of distinct sequence numbers that open snapshots hold.
     pub snapshots: usize,
     /// Size, in milliseconds, of a forward jump of the system clock that the store is ignoring,

@@ -2,6 +2,7 @@
 //!
 //! `docs/reference/metrics.md` is generated from the HELP texts of the metrics.
 
+mod capacity_metrics;
 mod clock_metrics;
 pub mod engine_metrics;
 mod health;

@@ -31,6 +31,7 @@ impl Store {
         // until the end of the literal, and other threads take these locks in a different order.
         let log_segments = self.manifest().state().logs.len();
         let log_disk_bytes = self.log.disk_len();
+        let disk_headroom = self.limits.headroom(self.in_memory_len());
         let damaged_tables = self.damaged_files();
         let memory = reserved
             .into_iter()
@@ -69,6 +70,7 @@ impl Store {
             damaged_tables,
             disk_full: self.limits.space.is_full(),
             disk_available: self.disk.available_space(&self.options.path).ok(),
+            disk_headroom,
             snapshots: self.snapshots.seqs().len(),
             clock_held_back_ms: self.clock.held_back_ms(),
             clock_behind_ms: self.clock.behind_ms(),

@@ -131,6 +131,12 @@ impl Limits {
         }
     }
 
+    /// The free space that puts require, given that `in_memory_len` bytes still need flushing.
+    pub(crate) fn headroom(&self, in_memory_len: u64) -> u64 {
+        // INVARIANT space-1
+        self.allowance.kept_free() + in_memory_len + self.reserve.shortfall()
+    }
+
     /// Whether the disk has space for puts, given that `in_memory_len` bytes still need flushing.
     pub(super) fn check_space(
         &self,
@@ -139,8 +145,7 @@ impl Limits {
         in_memory_len: u64,
     ) -> bool {
         self.allowance.follow_quota(disk, &options.path);
-        // INVARIANT space-1
-        let wanted = self.allowance.kept_free() + in_memory_len + self.reserve.shortfall();
+        let wanted = self.headroom(in_memory_len);
         let look = || self.space.look(disk, &options.path, wanted);
         look() || self.probe_quota(disk, options, wanted) && look()
     }

@@ -185,6 +185,20 @@ impl Store {
     }
 }
 
+#[test]
+fn puts_are_rejected_once_only_the_reported_headroom_is_free() {
+    let mut store = Store::new(16 * MIB, 16 << 10);
+    let writable = |store: &Store| {
+        let now = store.db().statistics();
+        now.disk_available
+            .unwrap()
+            .saturating_sub(now.disk_headroom)
+    };
+    assert!((12 * MIB..14 * MIB).contains(&writable(&store)));
+    while store.put() {}
+    assert_eq!(writable(&store), 0);
+}
+
 /// Fills and empties the store repeatedly. A few values remain throughout.
 fn fill_and_empty(capacity: u64, value_len: usize, cycles: u64) {
     let mut store = Store::new(capacity, value_len);

@@ -3,8 +3,8 @@
 use ringwood_lsm::{KeyspaceStatistics, LATENCY_BOUNDS_US, Latency, Statistics};
 use ringwood_node::{Node, NodeStatistics};
 
-use super::clock_metrics;
-use super::page::{Page, seconds};
+use super::page::{Page, ratio, seconds};
+use super::{capacity_metrics, clock_metrics};
 
 /// Writes the metrics of the node, its engine and its clock.
 pub fn render(node: &Node, page: &mut Page) {
@@ -21,6 +21,7 @@ pub fn render(node: &Node, page: &mut Page) {
     render_intents(node, page);
     let engine = node.engine().statistics();
     render_resources(&engine, page);
+    capacity_metrics::render(&engine, page);
     render_log(&engine, page);
     render_tables(&engine, page);
     render_background(&engine, page);
@@ -454,25 +455,5 @@ fn render_background(engine: &Statistics, page: &mut Page) {
         ),
     ] {
         page.single(name, "counter", help, value);
-    }
-}
-
-/// Formats the hit ratio with four decimal places.
-fn ratio(hits: u64, misses: u64) -> String {
-    let all = u128::from(hits) + u128::from(misses);
-    let parts = (u128::from(hits) * 10_000).checked_div(all).unwrap_or(0);
-    format!("{}.{:04}", parts / 10_000, parts % 10_000)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ratios_have_four_digits() {
-        assert_eq!(ratio(0, 0), "0.0000");
-        assert_eq!(ratio(1, 2), "0.3333");
-        assert_eq!(ratio(5, 0), "1.0000");
-        assert_eq!(ratio(u64::MAX, u64::MAX), "0.5000");
     }
 }

@@ -7,6 +7,13 @@ pub(crate) fn seconds(us: u64) -> String {
     format!("{}.{:06}", us / 1_000_000, us % 1_000_000)
 }
 
+/// Formats `part` as a fraction of `part + rest`, with four decimal places.
+pub(super) fn ratio(part: u64, rest: u64) -> String {
+    let all = u128::from(part) + u128::from(rest);
+    let parts = (u128::from(part) * 10_000).checked_div(all).unwrap_or(0);
+    format!("{}.{:04}", parts / 10_000, parts % 10_000)
+}
+
 /// Formats a label whose value may be any text, such as a node name.
 #[must_use]
 pub fn label(name: &str, value: &str) -> String {
@@ -60,6 +67,14 @@ impl Page {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ratios_have_four_digits() {
+        assert_eq!(ratio(0, 0), "0.0000");
+        assert_eq!(ratio(1, 2), "0.3333");
+        assert_eq!(ratio(5, 0), "1.0000");
+        assert_eq!(ratio(u64::MAX, u64::MAX), "0.5000");
+    }
 
     #[test]
     fn label_values_use_only_the_three_escapes_of_the_format() {
