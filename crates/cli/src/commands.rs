@@ -9,8 +9,9 @@
 //! | `lock` | Run another program while holding a lock |
 //! | `import_export` | Bulk loads and dumps that resume after an interruption |
 //! | `backup` | Back up and restore a whole cluster |
-//! | `status`, `cluster` | Monitor and administer running nodes |
+//! | `status`, `health`, `cluster` | Monitor and administer running nodes |
 //! | `offline` | Verify, repair, copy and recover a data directory |
+//! | `man_pages` | Write the manual pages |
 //! | `bench` | Generate YCSB workloads |
 //! | `repl` | Run the other commands from an interactive prompt |
 //! | `config` | Print the effective configuration |
@@ -24,10 +25,12 @@ pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod counters;
 pub(crate) mod demo;
+pub(crate) mod health;
 mod idempotency;
 pub(crate) mod import_export;
 pub(crate) mod kv;
 pub(crate) mod lock;
+pub(crate) mod man_pages;
 pub(crate) mod namespaces;
 pub(crate) mod offline;
 pub(crate) mod repl;

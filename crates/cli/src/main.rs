@@ -107,6 +107,7 @@ enum Command {
     Backup(commands::backup::Backup),
     Restore(commands::backup::Restore),
     Status(commands::status::Status),
+    Health(commands::health::Health),
     #[command(subcommand)]
     Cluster(commands::cluster::Cluster),
     Repl(commands::repl::Repl),
@@ -119,6 +120,7 @@ enum Command {
     Bench(commands::bench::Bench),
     #[command(subcommand)]
     Config(commands::config::Command),
+    ManPages(commands::man_pages::ManPages),
     /// Print a completion script for a shell.
     Completions {
         /// Shell to generate the script for.
@@ -201,6 +203,7 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Backup(backup) => backup.run(&target, output),
         Command::Restore(restore) => restore.run(&target.client()?, output),
         Command::Status(status) => status.run(&target.client()?, output),
+        Command::Health(health) => health.run(&target.client()?, output),
         Command::Cluster(cluster) => cluster.run(&target.client()?, output),
         Command::Repl(repl) => repl.run(&target, output, &parser()),
         Command::Verify(verify) => verify.run(&target, output),
@@ -211,6 +214,7 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Checkpoint(checkpoint) => checkpoint.run(&target, output),
         Command::Bench(bench) => bench.run(&target.client()?, output),
         Command::Config(command) => command.run(output),
+        Command::ManPages(pages) => pages.run(Arguments::command(), output),
         Command::Completions { shell } => {
             let mut command = Arguments::command();
             // Buffer the script, because the generator panics on a closed stdout.

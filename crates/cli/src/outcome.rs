@@ -39,6 +39,28 @@ impl Outcome {
         Self::ClosedPipe,
     ];
 
+    /// Describes the code for the command reference and the manual page.
+    pub(crate) fn meaning(self) -> &'static str {
+        match self {
+            Self::Done => "Success.",
+            Self::Error => "Any other error, or a confirmation prompt that was declined.",
+            Self::Usage => {
+                "Invalid arguments, input or configuration, such as an unknown option, a missing file \
+                 or a rejected token."
+            }
+            Self::NotFound => "The key or the namespace does not exist.",
+            Self::Precondition => {
+                "A precondition failed: for example, the target already exists or is protected."
+            }
+            Self::Unavailable => "The server is unreachable or cannot serve the request right now.",
+            Self::Partial => "Partial success. The command lists the items that failed.",
+            Self::ClosedPipe => {
+                "The reader closed stdout early, as `head` does. Nothing is printed. Shells report \
+                 the same code after SIGPIPE."
+            }
+        }
+    }
+
     /// Converts the exit code of a `ringwood` child process.
     pub(crate) fn of_code(code: i32) -> Self {
         let found = Self::ALL

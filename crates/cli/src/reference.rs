@@ -38,7 +38,7 @@ fn command_reference_is_up_to_date() {
     root.build();
     let mut page = String::from("\n## Exit codes\n\n| Code | Meaning |\n|---|---|\n");
     for outcome in Outcome::ALL {
-        writeln!(page, "| {} | {} |", outcome as u8, meaning(outcome)).unwrap();
+        writeln!(page, "| {} | {} |", outcome as u8, outcome.meaning()).unwrap();
     }
     page += "\n## Global options\n";
     write_arguments(&mut page, root.get_arguments());
@@ -46,27 +46,6 @@ fn command_reference_is_up_to_date() {
         write_command(&mut page, &root, command, 2);
     }
     check_page("commands.md", &page);
-}
-
-fn meaning(outcome: Outcome) -> &'static str {
-    match outcome {
-        Outcome::Done => "Success.",
-        Outcome::Error => "Any other error, or a confirmation prompt that was declined.",
-        Outcome::Usage => {
-            "Invalid arguments, input or configuration, such as an unknown option, a missing file \
-             or a rejected token."
-        }
-        Outcome::NotFound => "The key or the namespace does not exist.",
-        Outcome::Precondition => {
-            "A precondition failed: for example, the target already exists or is protected."
-        }
-        Outcome::Unavailable => "The server is unreachable or cannot serve the request right now.",
-        Outcome::Partial => "Partial success. The command lists the items that failed.",
-        Outcome::ClosedPipe => {
-            "The reader closed stdout early, as `head` does. Nothing is printed. Shells report \
-             the same code after SIGPIPE."
-        }
-    }
 }
 
 /// Writes the section of a command, and those of its subcommands one heading level below.

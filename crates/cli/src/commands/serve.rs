@@ -6,6 +6,7 @@
 
 mod log;
 mod reload;
+mod systemd;
 
 use std::io;
 use std::net::SocketAddr;
@@ -29,6 +30,7 @@ use crate::ui::output::{self, Format};
 
 use log::Log;
 use reload::Reloader;
+use systemd::Systemd;
 
 /// The lock file, which an aborted start leaves in an unused data directory.
 const LOCK_FILE: &str = "LOCK";
@@ -135,6 +137,7 @@ fn serve(
         (interrupt::stop_signal()?, signal(SignalKind::hangup())?)
     };
     let log = Log::start(&config)?;
+    let systemd = Systemd::starting(&runtime);
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
@@ -196,6 +199,7 @@ fn serve(
             if let Some(member) = &member {
                 member.wait_for_topology().await;
             }
+            systemd.ready();
             announce(format, hints, addresses, &data_dir, started)?;
             if let Some(address) = founds {
                 // A founder restarted with an empty disk would silently create a second, empty
@@ -226,6 +230,7 @@ fn serve(
                     why = stopped => outcome = Err(why.into()),
                     Err(error) = ready => outcome = Err(error),
                 }
+                systemd.stopping();
             })
             .await;
         outcome?;

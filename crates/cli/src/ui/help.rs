@@ -17,7 +17,10 @@ const GROUPS: &[(&str, &[&str])] = &[
         ],
     ),
     ("Strong namespaces", &["txn", "watch", "lock"]),
-    ("Monitor and explore", &["status", "repl", "bench"]),
+    (
+        "Monitor and explore",
+        &["status", "health", "repl", "bench"],
+    ),
     ("Cluster", &["cluster"]),
     ("Namespaces and data", &["namespace", "import", "export"]),
     ("Backups", &["backup", "restore"]),
@@ -32,7 +35,7 @@ const GROUPS: &[(&str, &[&str])] = &[
             "checkpoint",
         ],
     ),
-    ("Setup", &["config", "completions"]),
+    ("Setup", &["config", "completions", "man-pages"]),
 ];
 /// Heading for commands that are in no group.
 const OTHERS: &str = "More";

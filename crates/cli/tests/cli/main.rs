@@ -15,6 +15,7 @@ mod config;
 mod csv;
 mod damage;
 mod data_dir;
+mod deployment;
 mod exit_codes;
 mod hangup;
 mod hot_key;
