@@ -24,6 +24,7 @@ mod namespace;
 mod node;
 mod ring;
 mod strict_json;
+mod token;
 mod txn;
 mod watch;
 
@@ -55,6 +56,10 @@ pub use node::{
 };
 pub use ring::{LeadershipReply, RingNamespace, RingNode, RingReply};
 pub use strict_json::{Object, object, objects};
+pub use token::{
+    IdentityKind, NewTokenReply, RevokeTokenReply, Role, TokenBody, TokenList, TokenRow,
+    WhoAmIReply,
+};
 pub use txn::{
     Comparison, TxnBody, TxnCondition, TxnOp, TxnOperation, TxnReply, TxnResult, TxnStatus,
 };

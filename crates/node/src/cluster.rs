@@ -56,6 +56,7 @@ mod view_publisher;
 mod voters;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
@@ -69,6 +70,7 @@ use ringwood_types::{NodeId, PartitionId};
 
 use crate::anti_entropy::scheduler::{self, Scheduler};
 use crate::anti_entropy::streaming::StatusResponse;
+use crate::injected_bugs::{Plant, is_planted};
 use crate::metadata::{self, ProposalResult};
 use crate::node::slow_peers::OpClass;
 
@@ -118,9 +120,13 @@ pub struct Cluster {
 impl Cluster {
     /// Processes one input. Collect the resulting effects with [`Self::poll_effect`].
     pub fn handle(&mut self, now: Time, input: Input) {
-        if self.cx.outbox.has_stopped() {
-            return;
+        if !self.cx.outbox.has_stopped() {
+            self.process(now, input);
+            self.publish_tokens();
         }
+    }
+
+    fn process(&mut self, now: Time, input: Input) {
         let cx = &mut self.cx;
         match input {
             Input::Wake => {}
@@ -184,6 +190,17 @@ impl Cluster {
         if !self.cx.outbox.has_stopped() {
             self.schedule(now, scheduler::Input::Dispatch);
         }
+    }
+
+    /// INVARIANT tokens-3: passes the committed tokens to the request path, or withdraws them while
+    /// this node may miss a revocation.
+    fn publish_tokens(&self) {
+        let cx = &self.cx;
+        let is_registered =
+            self.registration.is_registered() || is_planted(Plant::StoredTokensAccepted);
+        let is_current = is_registered && cx.metadata.is_working() && !cx.outbox.has_stopped();
+        let topology = cx.metadata.topology().filter(|_| is_current);
+        (cx.node.tokens()).publish(topology.map(|topology| Arc::clone(topology.tokens())));
     }
 
     /// Returns the next effect. The owner must carry out the effects in this order.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringwood_lsm as lsm;
 use ringwood_protocol::intents::OwnerlessFailure;
 use ringwood_protocol::quorum::{Failure, read, write};
-use ringwood_protocol::topology::{Feature, Refused};
+use ringwood_protocol::topology::{Feature, Refused, TokenRefusal};
 use ringwood_strong::model as strong;
 use ringwood_types::{ContextError, PartitionCount, PartitionId, RecordError};
 
@@ -132,6 +132,10 @@ pub enum NodeError {
         /// The reason, and the values that are supported.
         why: &'static str,
     },
+
+    /// A token cannot be created or revoked.
+    #[error(transparent)]
+    Token(#[from] TokenRefusal),
 
     /// The start of the range is greater than its end.
     #[error("the start of the range is greater than its end")]

@@ -42,6 +42,8 @@ pub(crate) enum NodeFormat {
     /// The store may have collections, the log entries of programs, or a namespace that the Redis
     /// listener created. It needs release 0.7.0.
     Programs = 4,
+    /// The store has an issued token, or metadata that can describe one. It needs release 0.8.0.
+    Tokens = 5,
 }
 
 /// Raises the format of an open store.
@@ -80,7 +82,7 @@ impl FormatUpgrades {
 }
 
 const FIRST_FORMAT: u32 = NodeFormat::Baseline as u32;
-const FORMAT: u32 = NodeFormat::Programs as u32;
+const FORMAT: u32 = NodeFormat::Tokens as u32;
 
 /// A node's identity, and the parameters that were fixed when its cluster was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -37,6 +37,8 @@ pub enum Plant {
     HeldIntentNotReported,
     /// Rule 24: an intent gets the time of its delivery.
     IntentMintedAtDelivery,
+    /// A restarted member accepts the tokens of its stored topology before its boot is registered.
+    StoredTokensAccepted,
 }
 
 #[cfg(feature = "plant")]

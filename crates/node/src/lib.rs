@@ -12,7 +12,7 @@
 //!
 //! | Module | Contents |
 //! |---|---|
-//! | `node` | The [`Node`] handle, replica placement, namespace administration, maintenance |
+//! | `node` | The [`Node`] handle, replica placement, namespace administration, tokens, maintenance |
 //! | `request`, `validate` | The client API, and the checks that all paths share |
 //! | `dispatch` | Chooses the standalone or the eventually consistent path for a request |
 //! | `local` | The standalone path, for a node that is the only replica |
@@ -114,6 +114,7 @@ pub use node::namespace_admin::NamespaceAdmin;
 pub use node::placement::PlacementView;
 pub use node::slow_peers::OpClass;
 pub use node::statistics::NodeStatistics;
+pub use node::tokens::{TokenRegistry, hash_token};
 pub use node::traffic::{HotKey, HotKeysReport, HotKeysRequest, KeyRate, Routed, merge_hot_keys};
 pub use offline::force_new_cluster::{OfflineMember, mark_lost_revisions};
 pub use offline::reset_clock::{expiry_filters, reset_clock};

@@ -15,6 +15,7 @@ pub(crate) mod read_rounds;
 mod registers;
 pub(crate) mod slow_peers;
 pub(crate) mod statistics;
+pub(crate) mod tokens;
 pub(crate) mod traffic;
 
 use std::collections::BTreeMap;
@@ -47,6 +48,7 @@ use intent_state::IntentState;
 use read_rounds::ReadRounds;
 use slow_peers::SlowPeers;
 use statistics::{Counters, NodeStatistics};
+use tokens::TokenTable;
 use traffic::Traffic;
 
 /// The keyspace of the node's own records.
@@ -114,6 +116,7 @@ pub(crate) struct NodeInner {
     pub(crate) read_rounds: ReadRounds,
     pub(crate) disk_marks: Watermarks,
     pub(crate) catalog: Catalog,
+    tokens: TokenTable,
     pub(crate) parked: ScanCache,
     pub(crate) counters: Counters,
     traffic: Traffic,

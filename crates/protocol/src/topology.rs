@@ -1,4 +1,5 @@
-//! The cluster metadata: nodes, partition placement, partition moves, namespaces and settings.
+//! The cluster metadata: nodes, partition placement, partition moves, namespaces, tokens and
+//! settings.
 //!
 //! [`Topology`] is the replicated state machine of the metadata group. Each entry of its
 //! [Raft](crate::raft) log is a [`Command`]. [`placement`] assigns partitions to nodes, [`Plan`]
@@ -41,6 +42,7 @@ mod model;
 pub mod placement;
 mod plan;
 mod state;
+mod token;
 mod view;
 
 pub use command::{
@@ -61,4 +63,7 @@ pub use model::{
 };
 pub use plan::{Load, Move, MoveReason, Plan};
 pub use state::{DEFAULT_NAMESPACE, Origin, Topology, Violation};
+pub use token::{
+    Role, TOKEN_PREFIX_LEN_MAX, TOKENS_MAX, Token, TokenHash, TokenRefusal, TokenScope, Tokens,
+};
 pub use view::{View, ViewNode};

@@ -5,11 +5,14 @@
 //! that refuses to expose an unauthenticated port to other machines.
 
 mod exposure_check;
+mod issued;
 mod token_store;
 
 use ringwood_api::error::Code;
 
 pub use exposure_check::ExposedPort;
+pub use issued::IssuedTokens;
+pub(crate) use issued::Secret;
 pub use token_store::{InvalidTokens, TokenStore};
 
 use crate::error::{Result, ServiceError};

@@ -9,7 +9,7 @@ use ringwood_api::error::{Code, Outcome};
 use ringwood_lsm as lsm;
 use ringwood_node::{NodeError, QuorumFailure};
 use ringwood_protocol::quorum::{read, write};
-use ringwood_protocol::topology::Refused;
+use ringwood_protocol::topology::{Refused, TokenRefusal};
 
 /// The result of an operation.
 pub type Result<T, E = ServiceError> = std::result::Result<T, E>;
@@ -125,6 +125,7 @@ fn code_of(error: &NodeError) -> Code {
         NodeError::InvalidNamespaceName { .. } | NodeError::UnsupportedPolicy { .. } => {
             Code::NamespaceInvalid
         }
+        NodeError::Token(why) => code_of_token(*why),
         NodeError::InvertedRange => Code::RangeInverted,
         NodeError::InvalidLimit { .. } => Code::ParameterInvalid,
         NodeError::InvalidCursor(_) => Code::CursorInvalid,
@@ -203,6 +204,19 @@ pub(crate) const fn code_of_refused(refused: &Refused) -> Code {
         | Refused::SettingsChanged => Code::ChangedMeanwhile,
         Refused::NotUpgraded { .. } => Code::UpgradeRequired,
         Refused::InvalidSettings => Code::SettingsInvalid,
+        Refused::Token { why } => code_of_token(*why),
         _ => Code::ClusterRefused,
+    }
+}
+
+const fn code_of_token(why: TokenRefusal) -> Code {
+    match why {
+        TokenRefusal::InvalidName
+        | TokenRefusal::ScopedMonitor
+        | TokenRefusal::AdminWithPrefix
+        | TokenRefusal::PrefixTooLong => Code::TokenInvalid,
+        TokenRefusal::Exists => Code::TokenExists,
+        TokenRefusal::Unknown => Code::TokenNotFound,
+        TokenRefusal::TooMany => Code::TokenLimitReached,
     }
 }

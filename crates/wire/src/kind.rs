@@ -91,6 +91,11 @@ kinds! {
     65 StrongBulk, Bulk, since 5: "Parts of snapshots of strong shards.";
     70 ShardsRequest => ShardsReport, Background, since 5: "A request for the state of a node's copies of strong shards.";
     71 ShardsReport, Background, since 5: "The role, log position and size of each copy.";
+    72 TimedReplica => ReplicaReply, Requests, since 7: "A `Replica` request with its remaining time.";
+    73 TimedReplicaBatch => ReplicaBatchReply, Requests, since 7: "A `ReplicaBatch` with the remaining time of each request.";
+    74 CancelReads, Requests, since 7: "A coordinator has lost its client, so its queued reads may be dropped.";
+    76 HistoryRequest => HistoryReport, Background, since 7: "A request for the recent samples of the load of a node.";
+    77 HistoryReport, Background, since 7: "Those samples: requests, latency, disk, memory, cache and replication lag.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -348,6 +353,11 @@ mod tests {
         65 StrongBulk Bulk 5
         70 ShardsRequest Background 5
         71 ShardsReport Background 5
+        72 TimedReplica Requests 7
+        73 TimedReplicaBatch Requests 7
+        74 CancelReads Requests 7
+        76 HistoryRequest Background 7
+        77 HistoryReport Background 7
     ";
 
     #[test]

@@ -100,6 +100,8 @@ codes! {
         "No namespace has this name.";
     LeaseNotFound 404 "LEASE_NOT_FOUND" false "Lease not found"
         "The lease has expired, was revoked or never existed.";
+    TokenNotFound 404 "TOKEN_NOT_FOUND" false "Token not found"
+        "No issued token has this name.";
     BackupNotFound 404 "BACKUP_NOT_FOUND" false "Backup not found"
         "The target holds no complete backup, or none with this id.";
     BackupJobNotFound 404 "BACKUP_JOB_NOT_FOUND" false "No backup job is running"
@@ -114,6 +116,10 @@ codes! {
         "No more namespaces can be created.";
     NamespaceProtected 409 "NAMESPACE_PROTECTED" false "Namespace is protected"
         "The default namespace cannot be dropped.";
+    TokenExists 409 "TOKEN_EXISTS" false "Token already exists"
+        "A token with this name exists and has not expired; its secret cannot be shown again.";
+    TokenLimitReached 409 "TOKEN_LIMIT_REACHED" false "Token limit reached"
+        "No more tokens can be created until one is revoked or expires.";
     TargetExists 409 "TARGET_EXISTS" false "Checkpoint target is not empty"
         "The target of a checkpoint exists and is not an empty directory.";
     Siblings 409 "SIBLINGS" false "The key has several values"
@@ -190,6 +196,8 @@ codes! {
         "The time to live is neither `never` nor a whole number of seconds in the allowed range.";
     NamespaceInvalid 422 "NAMESPACE_INVALID" false "Invalid namespace"
         "The name of the namespace is invalid, or its policy is not supported.";
+    TokenInvalid 422 "TOKEN_INVALID" false "Invalid token definition"
+        "The name, the scope or the lifetime of a new token is invalid, or the scope does not suit its role.";
     SettingsInvalid 422 "SETTINGS_INVALID" false "Invalid cluster settings"
         "A cluster setting is out of range or contradicts another setting.";
     ValueNotUtf8 422 "VALUE_NOT_UTF8" false "The value is not UTF-8"

@@ -136,12 +136,13 @@ impl Cluster {
         let (db, system) = (node.shared.store.db(), node.shared.store.system());
         let random = &*node.shared.random;
         let boot_id = random.next_u64();
+        node.tokens().become_member();
         let mut batch = Batch::new();
         BootIds::put_first(db, system, &mut batch, boot_id, 0)?;
         db.write(&batch, Durability::Synced)?;
         let me = info.to_new_node(node.identity().node, boot_id);
         let first = node.shared.first_topology(me, new_cluster_id(random));
-        let first = first.limited_to(protocol);
+        let first = (first.with_tokens(node.tokens().local())).limited_to(protocol);
         Metadata::bootstrap(db, system.clone(), node.identity().node, &first)
     }
 
@@ -165,6 +166,7 @@ impl Cluster {
                 None => Self::create(node, &info, Versions::OURS.newest())?,
             }
         }
+        node.tokens().delete_local()?;
         // INVARIANT starts-2: use the wall clock. The store's time can be ahead of it by an amount
         // that a replacement disk would not know.
         let boot_ids = BootIds::begin(db, system, random, node.shared.clock.wall())?;

@@ -290,6 +290,12 @@ impl Metadata {
         self.stopped
     }
 
+    /// Returns whether the member takes part in Raft. It does not while its disk is full, or after
+    /// it has stopped.
+    pub(crate) const fn is_working(&self) -> bool {
+        !self.stopped && !self.is_paused
+    }
+
     fn next_proposal_id(&mut self) -> ProposalId {
         self.next_proposal += 1;
         ProposalId(self.next_proposal)

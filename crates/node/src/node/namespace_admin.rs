@@ -197,7 +197,7 @@ impl NamespaceAdmin<'_> {
         Ok(self.shared.upgrade_format(format)?)
     }
 
-    /// Drops a namespace with all its keys.
+    /// Drops a namespace with all its keys, and revokes the tokens that are scoped to it.
     ///
     /// # Errors
     /// [`NodeError::NoSuchNamespace`], [`NodeError::DefaultNamespace`], or the errors of a write.
@@ -205,7 +205,9 @@ impl NamespaceAdmin<'_> {
     /// [`NodeError::NamespaceInDoubt`] until the node is reopened. After any other error the
     /// namespace is unchanged.
     pub fn remove(self, name: &str) -> Result<(), NodeError> {
-        self.shared.catalog.drop(&self.shared.store, name)
+        self.shared.catalog.drop(&self.shared.store, name)?;
+        self.shared.tokens().on_namespace_dropped();
+        Ok(())
     }
 
     /// Makes the catalog equal to the list that the cluster has committed.

@@ -1,7 +1,7 @@
 //! Opens a node's data directory, or initialises an empty one.
 //!
-//! A node uses three keyspaces of the engine: `system` for its identity, catalog and clocks, `data`
-//! for user keys, and `hints` for hinted handoff. The driver of strong namespaces adds two more
+//! A node uses three keyspaces of the engine: `system` for its identity, catalog, tokens and clocks,
+//! `data` for user keys, and `hints` for hinted handoff. The driver of strong namespaces adds two more
 //! when the node first hosts a shard.
 
 use std::path::Path;
@@ -18,6 +18,7 @@ use super::intent_state::IntentState;
 use super::read_rounds::ReadRounds;
 use super::slow_peers::SlowPeers;
 use super::statistics::Counters;
+use super::tokens::TokenTable;
 use super::traffic::Traffic;
 use super::{DATA, HINTS, Node, NodeInner, SYSTEM};
 use crate::bootstrap_state::BootstrapState;
@@ -88,6 +89,7 @@ impl Node {
             elsewhere,
         )?;
         let catalog = Catalog::load(&system)?;
+        let tokens = TokenTable::load(&system, &catalog, is_standalone)?;
         tracing::info!(node = %identity.node, partitions = %identity.ring.partitions(), "node started");
         Ok(Self {
             shared: Arc::new(NodeInner {
@@ -104,6 +106,7 @@ impl Node {
                 active_members: Default::default(),
                 view_lock: Mutex::default(),
                 catalog,
+                tokens,
                 parked: ScanCache::new(config.parked_scans_len, config.parked_scans_time),
                 counters: Counters::default(),
                 traffic: Traffic::default(),

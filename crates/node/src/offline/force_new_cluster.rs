@@ -107,6 +107,12 @@ impl OfflineMember {
         (groups.len(), groups.iter().filter(votes).count())
     }
 
+    /// Returns the number of issued tokens that this node knows. A new cluster keeps them.
+    #[must_use]
+    pub fn token_count(&self) -> usize {
+        self.topology.tokens().len()
+    }
+
     /// Returns the name of the node.
     #[must_use]
     pub fn name(&self) -> &str {

@@ -10,6 +10,7 @@ use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
 use super::feature::Feature;
 use super::group::{GROUPS_MAX, Generation, Group, GroupId, GroupMember};
 use super::model::{REPLICAS_MAX, Settings};
+use super::token::{Token, TokenRefusal};
 
 /// Uniquely identifies a command, so that a duplicate is applied only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -310,7 +311,7 @@ pub enum Command {
         /// The encoded policy, which is opaque to the topology.
         policy: Box<[u8]>,
     },
-    /// Drops a namespace and all of its data.
+    /// Drops a namespace and all of its data, and revokes the tokens that are scoped to it.
     DropNamespace {
         /// The namespace.
         id: NamespaceId,
@@ -384,6 +385,16 @@ pub enum Command {
         generation: Generation,
         /// The node that becomes the only voter.
         survivor: NodeId,
+    },
+    /// Adds an issued token. See [`Tokens::insert`](super::Tokens::insert).
+    CreateToken {
+        /// The record of the token.
+        token: Token,
+    },
+    /// Revokes an issued token.
+    RevokeToken {
+        /// The name of the token.
+        name: String,
     },
 }
 
@@ -608,6 +619,17 @@ pub enum Refused {
     },
     /// All generations are used up.
     GenerationsExhausted,
+    /// A token cannot be created or revoked.
+    Token {
+        /// The reason.
+        why: TokenRefusal,
+    },
+}
+
+impl From<TokenRefusal> for Refused {
+    fn from(why: TokenRefusal) -> Self {
+        Self::Token { why }
+    }
 }
 
 impl fmt::Display for Refused {
@@ -746,6 +768,7 @@ impl fmt::Display for Refused {
             Self::GenerationsExhausted => f.write_str(
                 "a shard would exceed generation 32767; choose a smaller margin, or export the data and import it into a new namespace",
             ),
+            Self::Token { why } => why.fmt(f),
             Self::SettingsChanged => {
                 f.write_str("the settings were modified concurrently; read them again and retry")
             }

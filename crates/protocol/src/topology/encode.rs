@@ -12,7 +12,8 @@
 //! Its snapshots end with `registers | protocol u16 | auto-rebalance u8`. Format 4 adds the commands
 //! for groups, and appends `groups | highest generation u16` to a snapshot. It begins with the command
 //! that records protocol 5, which a release with an earlier protocol must not be able to apply.
-//! Format 5 has the fields of format 4, and only does the same for protocol 6. Each command and
+//! Format 5 has the fields of format 4, and only does the same for protocol 6. Format 6 begins with
+//! protocol 7. It adds the commands for tokens, and appends `tokens` to a snapshot. Each command and
 //! snapshot is written in the lowest format that can hold it, so that earlier releases can read it.
 //!
 //! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
@@ -44,12 +45,14 @@ use super::model::{
     RetirementStage, Settings, Stage, Transition,
 };
 use super::state::Topology;
+use super::token::{Role, Token, TokenHash, TokenRefusal, TokenScope, Tokens};
 
 const FORMAT: u8 = 1;
 const FORMAT_WITH_REGISTERS: u8 = 2;
 const FORMAT_WITH_PROTOCOL: u8 = 3;
 const FORMAT_WITH_GROUPS: u8 = 4;
 const FORMAT_WITH_PROGRAMS: u8 = 5;
+const FORMAT_WITH_TOKENS: u8 = 6;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +70,7 @@ impl fmt::Display for Unreadable {
             Self::Format(found) => {
                 write!(
                     f,
-                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_PROGRAMS}"
+                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_TOKENS}"
                 )
             }
             Self::Malformed => f.write_str("the cluster metadata is corrupt"),
@@ -105,6 +108,10 @@ impl Command {
     fn format(&self) -> u8 {
         match self {
             Self::SetRegister { .. } => FORMAT_WITH_REGISTERS,
+            Self::CreateToken { .. } | Self::RevokeToken { .. } => FORMAT_WITH_TOKENS,
+            Self::RaiseProtocol { version } if *version >= Feature::Tokens.protocol() => {
+                FORMAT_WITH_TOKENS
+            }
             Self::RaiseProtocol { version } if *version >= Feature::Programs.protocol() => {
                 FORMAT_WITH_PROGRAMS
             }
@@ -167,6 +174,10 @@ impl Topology {
             write_values(&self.groups.by_id, &mut to);
             self.groups.highest_generation.write(&mut to);
         }
+        if format >= FORMAT_WITH_TOKENS {
+            to.count(self.tokens.len());
+            self.tokens.iter().for_each(|token| token.write(&mut to));
+        }
         to.into_vec()
     }
 
@@ -185,7 +196,9 @@ impl Topology {
     }
 
     fn format(&self) -> u8 {
-        if self.supports(Feature::Programs) {
+        if self.supports(Feature::Tokens) {
+            FORMAT_WITH_TOKENS
+        } else if self.supports(Feature::Programs) {
             FORMAT_WITH_PROGRAMS
         } else if self.supports(Feature::StrongNamespaces) {
             FORMAT_WITH_GROUPS
@@ -242,6 +255,10 @@ impl Topology {
                 },
                 _ => Groups::default(),
             }),
+            tokens: Arc::new(match format {
+                FORMAT_WITH_TOKENS.. => read_tokens(from)?,
+                _ => Tokens::default(),
+            }),
             planted: Planted::default(),
         })
     }
@@ -250,7 +267,7 @@ impl Topology {
 /// Checks the format byte, and returns it with the bytes after it.
 fn checked(bytes: &[u8]) -> Result<(u8, &[u8]), Unreadable> {
     match bytes.split_first() {
-        Some((&format @ (FORMAT..=FORMAT_WITH_PROGRAMS), rest)) => Ok((format, rest)),
+        Some((&format @ (FORMAT..=FORMAT_WITH_TOKENS), rest)) => Ok((format, rest)),
         Some((&other, _)) => Err(Unreadable::Format(other)),
         None => Err(Unreadable::Malformed),
     }
@@ -274,6 +291,11 @@ fn read_by_id<K: Ord, V: Encoded>(
             .map(|value| (id(&value), value))
             .collect()
     })
+}
+
+fn read_tokens(from: &mut Reader<'_>) -> Option<Tokens> {
+    let by_name = read_by_id(from, |token: &Token| token.name.clone())?;
+    Tokens::from_records(by_name.into_values().collect())
 }
 
 fn read_outcomes(from: &mut Reader<'_>) -> Option<VecDeque<(CommandId, Outcome)>> {
@@ -328,6 +350,8 @@ encoded_variants!(Command {
     50 => CreateStrongNamespace { name, policy, shards, generation },
     51 => GroupMembers { group, generation, index, epoch, voters },
     52 => ForceGroup { group, generation, survivor },
+    60 => CreateToken { token },
+    61 => RevokeToken { name },
 });
 
 encoded_variants!(Refused {
@@ -375,6 +399,49 @@ encoded_variants!(Refused {
     52 => AnotherGeneration { group },
     53 => InvalidVoters { group },
     54 => GenerationsExhausted {},
+    60 => Token { why },
+});
+
+encoded_variants!(TokenRefusal {
+    1 => InvalidName {},
+    2 => ScopedMonitor {},
+    3 => AdminWithPrefix {},
+    4 => PrefixTooLong {},
+    5 => Exists {},
+    6 => Unknown {},
+    7 => TooMany {},
+});
+
+encoded_variants!(Role {
+    1 => Reader {},
+    2 => Writer {},
+    3 => Admin {},
+    4 => Monitor {},
+});
+
+impl Encoded for TokenHash {
+    fn write(&self, to: &mut Writer) {
+        to.put(&self.0);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        from.array().map(Self)
+    }
+}
+
+encoded_fields!(TokenScope {
+    namespace,
+    namespace_id,
+    prefix
+});
+
+encoded_fields!(Token {
+    name,
+    hash,
+    role,
+    scope,
+    created_at,
+    expires_at
 });
 
 encoded_variants!(Feature {
@@ -384,6 +451,8 @@ encoded_variants!(Feature {
     4 => AutoRebalance {},
     5 => StrongNamespaces {},
     6 => Programs {},
+    7 => Tokens {},
+    8 => EncryptedBackups {},
 });
 
 encoded_variants!(AutoRebalance {
@@ -569,7 +638,7 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[6, 0]), Err(Unreadable::Format(6)));
+        assert_eq!(Request::from_bytes(&[7, 0]), Err(Unreadable::Format(7)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
             Topology::from_snapshot(&[9]).err(),

@@ -31,6 +31,10 @@ pub enum Feature {
     /// The leader of a shard runs programs, and a shard stores collections. Redis commands in a
     /// strong namespace need both.
     Programs,
+    /// The cluster issues tokens with roles.
+    Tokens,
+    /// A backup job encrypts its objects.
+    EncryptedBackups,
 }
 
 impl Feature {
@@ -44,6 +48,7 @@ impl Feature {
             | Self::AutoRebalance => 4,
             Self::StrongNamespaces => 5,
             Self::Programs => 6,
+            Self::Tokens | Self::EncryptedBackups => 7,
         }
     }
 
@@ -57,6 +62,7 @@ impl Feature {
             | Self::AutoRebalance => "0.5.0",
             Self::StrongNamespaces => "0.6.0",
             Self::Programs => "0.7.0",
+            Self::Tokens | Self::EncryptedBackups => "0.8.0",
         }
     }
 }
@@ -70,6 +76,8 @@ impl fmt::Display for Feature {
             Self::AutoRebalance => "automatic rebalancing",
             Self::StrongNamespaces => "a strong namespace",
             Self::Programs => "Redis data in a strong namespace",
+            Self::Tokens => "an issued token",
+            Self::EncryptedBackups => "an encrypted backup",
         })
     }
 }

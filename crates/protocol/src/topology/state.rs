@@ -18,6 +18,7 @@ use super::injected_bugs::{Plant, Planted};
 use super::model::{
     AutoRebalance, Namespace, Node, NodeState, Partition, Register, Replica, Settings, majority,
 };
+use super::token::Tokens;
 
 mod auto_rebalance;
 mod check;
@@ -31,6 +32,7 @@ mod nodes;
 mod protocol;
 mod registers;
 mod restarts;
+mod tokens;
 
 pub use check::Violation;
 pub use namespaces::DEFAULT_NAMESPACE;
@@ -79,6 +81,8 @@ pub struct Topology {
     pub(super) auto_rebalance: AutoRebalance,
     /// Shared with the views until a group changes.
     pub(super) groups: Arc<Groups>,
+    /// Shared with the request path until a token changes.
+    pub(super) tokens: Arc<Tokens>,
     pub(super) dedup: DedupTable,
     pub(super) planted: Planted,
 }
@@ -139,6 +143,7 @@ impl Topology {
             protocol: Versions::OURS.newest(),
             auto_rebalance: AutoRebalance::Idle,
             groups: Arc::default(),
+            tokens: Arc::default(),
             dedup: DedupTable::default(),
             planted: Planted::default(),
         };
@@ -305,6 +310,8 @@ impl Topology {
                 generation,
                 survivor,
             } => self.force_group(*group, *generation, *survivor),
+            Command::CreateToken { token } => self.create_token(token),
+            Command::RevokeToken { name } => self.revoke_token(name),
         }
     }
 

@@ -76,6 +76,11 @@ impl Topology {
         if !self.settings.are_valid() {
             return Err(whole("the settings are invalid"));
         }
+        if self.has_orphaned_tokens() {
+            return Err(whole(
+                "a token is scoped to a namespace that does not exist",
+            ));
+        }
         if names(false).any(|node| self.holds(node.id)) {
             return Err(whole("a removed node hosts a replica"));
         }

@@ -6,8 +6,7 @@ use ringwood_types::NamespaceId;
 
 use super::super::command::Refused;
 use super::super::injected_bugs::Plant;
-use super::super::model::Namespace;
-use super::nodes::is_name;
+use super::super::model::{Namespace, is_name};
 use super::{Change, Changed, Topology};
 
 /// The namespace that exists from the start and cannot be dropped.
@@ -56,6 +55,7 @@ impl Topology {
         let dropped = self.namespaces.remove(&id);
         dropped.ok_or(Refused::UnknownNamespace { id })?;
         self.drop_groups(id);
+        self.revoke_orphaned_tokens();
         if self.planted.has(Plant::NamespaceIdReused) {
             self.next_namespace = Some(id);
         }

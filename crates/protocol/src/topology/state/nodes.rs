@@ -8,7 +8,9 @@ use ringwood_types::{Epoch, NodeId};
 use super::super::command::{NewNode, NodeChange, Refused};
 use super::super::feature::Feature;
 use super::super::group::Group;
-use super::super::model::{Node, NodeRole, NodeState, Partition, Replica, Settings, majority};
+use super::super::model::{
+    Node, NodeRole, NodeState, Partition, Replica, Settings, is_name, majority,
+};
 use super::{Change, Changed, Topology, meets_quorum, stays};
 
 /// Highest weight of a node.
@@ -372,14 +374,4 @@ fn check_node(
         && zone.len() <= TEXT_LEN_MAX
         && weight <= WEIGHT_MAX;
     valid.then_some(()).ok_or(Refused::InvalidNode)
-}
-
-/// Names of nodes and namespaces: 1 to 63 of `a`–`z`, `0`–`9`, `.`, `_` and `-`, beginning with a letter or a
-/// digit.
-pub(super) fn is_name(name: &str) -> bool {
-    let head = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    let tail = |byte: u8| head(byte) || b"._-".contains(&byte);
-    (1..=63).contains(&name.len())
-        && name.bytes().next().is_some_and(head)
-        && name.bytes().all(tail)
 }

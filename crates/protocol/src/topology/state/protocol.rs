@@ -23,12 +23,17 @@ impl Topology {
     }
 
     /// Limits a topology that has just been created to the protocol `version`, because one of its
-    /// first members supports no later one. A topology with groups cannot be limited.
+    /// first members supports no later one. A topology with groups or tokens keeps the version that
+    /// they need.
     #[must_use]
     pub fn limited_to(mut self, version: u16) -> Self {
-        if *self.groups != Groups::default() {
-            return self;
-        }
+        let needed = match (self.tokens.is_empty(), *self.groups == Groups::default()) {
+            (false, _) => Feature::Tokens.protocol(),
+            // The shards of a standalone node may hold collections.
+            (true, false) => Feature::Programs.protocol(),
+            (true, true) => BASELINE_PROTOCOL,
+        };
+        let version = version.max(needed);
         self.protocol = match version >= FIRST_RECORDED_PROTOCOL {
             true => self.protocol.min(version),
             false => BASELINE_PROTOCOL,
@@ -74,6 +79,7 @@ impl Command {
             Self::CreateStrongNamespace { .. }
             | Self::GroupMembers { .. }
             | Self::ForceGroup { .. } => Some(Feature::StrongNamespaces),
+            Self::CreateToken { .. } | Self::RevokeToken { .. } => Some(Feature::Tokens),
             _ => None,
         }
     }

@@ -1,0 +1,262 @@
+//! The issued tokens that this node accepts.
+//!
+//! Requests look tokens up without a lock, in an immutable set that each change replaces. A
+//! standalone node stores the set itself. A cluster member gets it from its control plane, directly
+//! from the committed topology, so a revocation does not wait for this node's disk.
+//!
+//! # Invariants
+//! - `tokens-3`: a member accepts issued tokens only while its topology is known to be current: its
+//!   boot is registered, and its metadata log is working. The stored topology of a restarted member
+//!   may precede a revocation that the member had already applied.
+//!
+//! # Format
+//! Keyspace `system` of a standalone node, with the encoding of the topology:
+//! ```text
+//! "token/" name → Token
+//! ```
+//! The record of a token whose namespace does not exist is ignored. Namespace ids are never reused,
+//! so the batch that drops a namespace also revokes its tokens (`tokens-2`).
+
+use std::fmt;
+use std::ops::Bound;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use arc_swap::ArcSwapOption;
+use ringwood_lsm::{Batch, Durability, Keyspace, ReadOptions};
+use ringwood_protocol::topology::{Token, TokenHash, Tokens};
+use ringwood_wire::Encoded;
+use sha2::{Digest, Sha256};
+
+use super::{Node, NodeInner};
+use crate::error::{NodeError, OpenError};
+use crate::identity::NodeFormat;
+use crate::storage::catalog::{self, Catalog};
+
+const PREFIX: &[u8] = b"token/";
+const PREFIX_END: &[u8] = b"token0";
+
+/// Returns the hash under which a token's secret is stored. A secret is random and too long to
+/// guess, so it needs neither a salt nor a slow hash function.
+#[must_use]
+pub fn hash_token(secret: &[u8]) -> TokenHash {
+    TokenHash(Sha256::digest(secret).into())
+}
+
+/// Access to the issued tokens of a node. See [`Node::tokens`].
+#[derive(Clone, Copy, Debug)]
+pub struct TokenRegistry<'a> {
+    shared: &'a NodeInner,
+}
+
+/// The state behind a [`TokenRegistry`].
+pub(crate) struct TokenTable {
+    /// `None` while the node accepts no issued token (`tokens-3`).
+    accepted: ArcSwapOption<Tokens>,
+    version: AtomicU64,
+    /// The records on this node's disk. The lock serializes local changes.
+    local: Mutex<LocalTokens>,
+    /// A listener is removed once it returns `false`.
+    listeners: Mutex<Vec<Box<dyn Fn() -> bool + Send>>>,
+}
+
+struct LocalTokens {
+    /// May include tokens of dropped namespaces. The next change deletes them.
+    stored: Tokens,
+    /// Whether the metadata group decides the tokens instead.
+    is_member: bool,
+}
+
+impl Node {
+    /// Returns the issued tokens.
+    #[must_use]
+    pub fn tokens(&self) -> TokenRegistry<'_> {
+        self.shared.tokens()
+    }
+}
+
+impl NodeInner {
+    pub(crate) const fn tokens(&self) -> TokenRegistry<'_> {
+        TokenRegistry { shared: self }
+    }
+}
+
+impl TokenRegistry<'_> {
+    /// Calls `work` with the tokens. This takes no lock, so call it for each request.
+    ///
+    /// # Errors
+    /// [`NodeError::NoView`] if this node cannot know which tokens have been revoked.
+    #[inline]
+    pub fn with<T>(self, work: impl FnOnce(&Tokens) -> T) -> Result<T, NodeError> {
+        let accepted = self.shared.tokens.accepted.load();
+        accepted.as_deref().map(work).ok_or(NodeError::NoView)
+    }
+
+    /// Returns a number that grows with every change. Read it before a lookup, and the result of
+    /// the lookup holds for as long as the number stays the same.
+    #[inline]
+    #[must_use]
+    pub fn version(self) -> u64 {
+        self.shared.tokens.version.load(Acquire)
+    }
+
+    /// Calls `listener` after every change, until it returns `false`. It must not block.
+    pub fn on_change(self, listener: impl Fn() -> bool + Send + 'static) {
+        lock(&self.shared.tokens.listeners).push(Box::new(listener));
+    }
+
+    /// Durably adds a token to a standalone node. Earlier releases refuse the data directory
+    /// afterwards.
+    ///
+    /// # Errors
+    /// [`NodeError::Token`], [`NodeError::NoSuchNamespace`], [`NodeError::NoView`] on a cluster
+    /// member, or the errors of a synced write.
+    pub fn create(self, token: Token) -> Result<(), NodeError> {
+        self.change(|tokens| {
+            if let Some(scope) = &token.scope
+                && self.shared.catalog.find_id(scope.namespace_id).is_err()
+            {
+                return Err(catalog::no_such(&scope.namespace));
+            }
+            tokens.insert(token)?;
+            Ok(self.shared.upgrade_format(NodeFormat::Tokens)?)
+        })
+    }
+
+    /// Durably revokes a token of a standalone node. This also works on a full disk.
+    ///
+    /// # Errors
+    /// [`NodeError::Token`], [`NodeError::NoView`] on a cluster member, or the errors of a synced
+    /// write.
+    pub fn revoke(self, name: &str) -> Result<(), NodeError> {
+        self.change(|tokens| Ok(tokens.remove(name)?))
+    }
+
+    /// Stops accepting the tokens of a standalone node whose namespace has been dropped.
+    pub(crate) fn on_namespace_dropped(self) {
+        let local = lock(&self.shared.tokens.local);
+        if !local.is_member {
+            self.publish(Some(Arc::new(local.valid(&self.shared.catalog))));
+        }
+    }
+
+    /// Returns the tokens with which a standalone node starts a cluster.
+    pub(crate) fn local(self) -> Arc<Tokens> {
+        Arc::new(lock(&self.shared.tokens.local).valid(&self.shared.catalog))
+    }
+
+    /// Ends local changes, and accepts no token until the control plane publishes a set.
+    pub(crate) fn become_member(self) {
+        let mut local = lock(&self.shared.tokens.local);
+        local.is_member = true;
+        self.publish(None);
+    }
+
+    /// Deletes the local records. The metadata log must already hold them.
+    pub(crate) fn delete_local(self) -> ringwood_lsm::Result<()> {
+        self.store(&mut lock(&self.shared.tokens.local), Tokens::default())
+    }
+
+    /// Replaces the set that requests see, unless it is already this one.
+    pub(crate) fn publish(self, tokens: Option<Arc<Tokens>>) {
+        let table = &self.shared.tokens;
+        if table.accepted.load().as_ref().map(Arc::as_ptr) == tokens.as_ref().map(Arc::as_ptr) {
+            return;
+        }
+        // ORDER: a reader that sees the new version must also see the new set.
+        table.accepted.store(tokens);
+        table.version.fetch_add(1, Release);
+        lock(&table.listeners).retain(|listener| listener());
+    }
+
+    fn change(
+        self,
+        edit: impl FnOnce(&mut Tokens) -> Result<(), NodeError>,
+    ) -> Result<(), NodeError> {
+        let mut local = lock(&self.shared.tokens.local);
+        if local.is_member {
+            return Err(NodeError::NoView);
+        }
+        let mut tokens = local.valid(&self.shared.catalog);
+        edit(&mut tokens)?;
+        self.store(&mut local, tokens)?;
+        self.publish(Some(Arc::new(local.valid(&self.shared.catalog))));
+        Ok(())
+    }
+
+    /// Writes the difference between the stored records and `tokens` in one synced batch.
+    fn store(self, local: &mut LocalTokens, tokens: Tokens) -> ringwood_lsm::Result<()> {
+        if local.stored == tokens {
+            return Ok(());
+        }
+        let (db, system) = (self.shared.store.db(), self.shared.store.system());
+        let mut batch = Batch::new().allow_on_full_disk();
+        for removed in (local.stored.iter()).filter(|one| tokens.named(&one.name).is_none()) {
+            batch.delete(system.id(), &key_of(removed))?;
+        }
+        for added in (tokens.iter()).filter(|one| local.stored.find(&one.hash).is_none()) {
+            batch.put(system.id(), &key_of(added), &added.to_vec())?;
+        }
+        db.write(&batch, Durability::Synced)?;
+        local.stored = tokens;
+        Ok(())
+    }
+}
+
+impl TokenTable {
+    /// Reads the local records. Only a standalone node accepts them.
+    pub(crate) fn load(
+        system: &Keyspace,
+        catalog: &Catalog,
+        is_standalone: bool,
+    ) -> Result<Self, OpenError> {
+        let damaged = |key: &[u8]| OpenError::DamagedSystemRecord {
+            record: key.escape_ascii().to_string(),
+        };
+        let mut records = Vec::new();
+        let range = (Bound::Included(PREFIX), Bound::Excluded(PREFIX_END));
+        let mut iter = system.range(range, &ReadOptions::default())?;
+        iter.seek_to_first()?;
+        while iter.valid() {
+            records.push(Token::decode(iter.value()).map_err(|_| damaged(iter.key()))?);
+            iter.next()?;
+        }
+        let local = LocalTokens {
+            stored: Tokens::from_records(records).ok_or_else(|| damaged(PREFIX))?,
+            is_member: !is_standalone,
+        };
+        Ok(Self {
+            accepted: ArcSwapOption::new(is_standalone.then(|| Arc::new(local.valid(catalog)))),
+            version: AtomicU64::new(0),
+            local: Mutex::new(local),
+            listeners: Mutex::default(),
+        })
+    }
+}
+
+impl fmt::Debug for TokenTable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TokenTable")
+            .field("version", &self.version)
+            .finish_non_exhaustive()
+    }
+}
+
+impl LocalTokens {
+    /// Returns the stored tokens without those of dropped namespaces.
+    fn valid(&self, catalog: &Catalog) -> Tokens {
+        let namespaces = catalog.by_id();
+        let mut tokens = self.stored.clone();
+        tokens.retain_namespaces(|id| namespaces.binary_search_by_key(&id, |one| one.id()).is_ok());
+        tokens
+    }
+}
+
+fn key_of(token: &Token) -> Vec<u8> {
+    [PREFIX, token.name.as_bytes()].concat()
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,154 @@
+//! Issued tokens: generates their secrets, finds the record of a secret, and reports revocations.
+//!
+//! A secret is `rwt_` followed by 192 random bits in hexadecimal. The prefix lets people and secret
+//! scanners recognise it. A lookup compares hashes, so its duration reveals nothing about a secret.
+
+use std::fmt::Write;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ring::rand::{SecureRandom, SystemRandom};
+use ringwood_api::error::Code;
+use ringwood_node::{Node, NodeError, hash_token};
+use ringwood_protocol::topology::{Token, TokenHash};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::error::{Result, ServiceError};
+
+const PREFIX: &str = "rwt_";
+/// The number of random bytes in a secret. The whole secret fits in one block of SHA-256.
+const RANDOM_LEN: usize = 24;
+const SECRET_LEN: usize = PREFIX.len() + 2 * RANDOM_LEN;
+/// The longest wait before an expiry is checked again. The wall clock can jump, but timers do not.
+const EXPIRY_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The secret of a new token. It has no `Debug` implementation, so it cannot be logged by accident.
+pub(crate) struct Secret(String);
+
+impl Secret {
+    /// Draws a secret from the operating system's random number generator.
+    pub(crate) fn generate() -> Result<Self> {
+        let mut random = [0; RANDOM_LEN];
+        SystemRandom::new().fill(&mut random).map_err(|_| {
+            let detail = "the operating system provided no random numbers for the token";
+            ServiceError::new(Code::Internal, detail)
+        })?;
+        let mut text = String::from(PREFIX);
+        for byte in random {
+            write!(text, "{byte:02x}").expect("a string accepts every write");
+        }
+        Ok(Self(text))
+    }
+
+    pub(crate) fn hash(&self) -> TokenHash {
+        hash_token(self.0.as_bytes())
+    }
+
+    /// Returns the text that the client is shown once.
+    pub(crate) fn reveal(self) -> String {
+        self.0
+    }
+}
+
+/// The issued tokens that a node accepts. No method takes a lock on the set.
+#[derive(Clone, Debug)]
+pub struct IssuedTokens {
+    node: Node,
+    changes: watch::Receiver<()>,
+}
+
+impl IssuedTokens {
+    /// Follows the tokens of `node`.
+    #[must_use]
+    pub fn new(node: Node) -> Self {
+        let (changed, changes) = watch::channel(());
+        node.tokens().on_change(move || changed.send(()).is_ok());
+        Self { node, changes }
+    }
+
+    /// Returns the record of a secret, or `None` if the secret was never issued or has been revoked.
+    ///
+    /// # Errors
+    /// `UNAUTHORIZED` if the token has expired. `UNAVAILABLE` if the secret has the form of an
+    /// issued token, and this node cannot know which tokens have been revoked.
+    #[inline]
+    pub fn find(&self, secret: &[u8]) -> Result<Option<Arc<Token>>> {
+        if secret.len() != SECRET_LEN || !secret.starts_with(PREFIX.as_bytes()) {
+            return Ok(None);
+        }
+        let hash = hash_token(secret);
+        let found = self.node.tokens().with(|all| all.find(&hash).cloned());
+        let found = found.map_err(unavailable)?;
+        found
+            .as_deref()
+            .map(|token| self.check_expiry(token))
+            .transpose()?;
+        Ok(found)
+    }
+
+    /// Returns a number that grows with every change of the set. Read it before a lookup. For as
+    /// long as it stays the same, a token that was found needs only [`Self::check_expiry`].
+    #[inline]
+    #[must_use]
+    pub fn version(&self) -> u64 {
+        self.node.tokens().version()
+    }
+
+    /// Checks that a token that was found earlier is still valid.
+    ///
+    /// # Errors
+    /// `UNAUTHORIZED` if it has been revoked or has expired. `UNAVAILABLE` if this node cannot know.
+    #[inline]
+    pub fn check(&self, token: &Token) -> Result<()> {
+        let exists = (self.node.tokens()).with(|all| all.find(&token.hash).is_some());
+        match exists.map_err(unavailable)? {
+            true => self.check_expiry(token),
+            false => Err(ServiceError::new(
+                Code::Unauthorized,
+                "the token has been revoked",
+            )),
+        }
+    }
+
+    /// Checks the expiry time of a token. Reads the clock only if the token has one.
+    ///
+    /// # Errors
+    /// `UNAUTHORIZED` if the token has expired.
+    #[inline]
+    pub fn check_expiry(&self, token: &Token) -> Result<()> {
+        match token.expires_at.is_some() && token.is_expired(self.node.now()) {
+            true => Err(ServiceError::new(
+                Code::Unauthorized,
+                "the token has expired; ask an administrator for a new one",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// Waits until [`Self::check`] fails for a token, and returns its error.
+    pub async fn lapsed(&self, token: &Token) -> ServiceError {
+        let mut changes = self.changes.clone();
+        loop {
+            changes.mark_unchanged();
+            if let Err(error) = self.check(token) {
+                return error;
+            }
+            // The node owns the sender and this value owns the node, so the channel stays open.
+            let changed = changes.changed();
+            match token.expires_at {
+                None => drop(changed.await),
+                Some(at) => {
+                    let left = Duration::from_millis(at.saturating_sub(self.node.now()));
+                    drop(timeout(left.min(EXPIRY_POLL_INTERVAL), changed).await);
+                }
+            }
+        }
+    }
+}
+
+fn unavailable(_: NodeError) -> ServiceError {
+    let detail = "this node cannot check issued tokens, because it has no current cluster metadata; \
+                  retry shortly or use another node";
+    ServiceError::new(Code::Unavailable, detail)
+}
