@@ -14,6 +14,8 @@
 //! | [`admin`] | Namespaces, cluster views and changes, node status, verify and checkpoint |
 //! | [`backup`] | Backup, restore and their schedule, as cluster jobs |
 //! | [`auth`] | Bearer tokens and principals |
+//! | [`audit`] | The audit log and its verification |
+//! | [`network`] | Allow-lists of addresses, and trusted proxies |
 //! | [`admission`] | Deadlines, memory budgets, the in-flight limit and write backpressure |
 //! | [`runtime`] | Runs the node's sans-I/O state machines on Tokio |
 //! | [`peer`] | RPC between nodes |
@@ -21,6 +23,7 @@
 
 pub mod admin;
 pub mod admission;
+pub mod audit;
 pub mod auth;
 mod backend;
 pub mod backup;
@@ -28,6 +31,7 @@ mod context;
 pub mod data;
 mod error;
 mod housekeeping;
+pub mod network;
 pub mod peer;
 pub mod runtime;
 mod service;

@@ -88,6 +88,8 @@ codes! {
         "The request uses a host name that is not in `http.allowed_hosts`.";
     OriginForbidden 403 "ORIGIN_FORBIDDEN" false "Origin not allowed"
         "The request comes from a web page of another origin.";
+    AddressForbidden 403 "ADDRESS_FORBIDDEN" false "Client address not allowed"
+        "A trusted proxy forwarded the request for a client whose address is not in `allow_from`.";
     RouteNotFound 404 "ROUTE_NOT_FOUND" false "Route not found"
         "No route matches the path; `/openapi.json` lists all routes.";
     ServiceNotFound 404 "SERVICE_NOT_FOUND" false "gRPC service not found"
@@ -248,6 +250,8 @@ codes! {
         "The batch ran out of time or response space before this item; send the item again.";
     Unavailable 503 "UNAVAILABLE" true "The server is unavailable"
         "The server is stopping, or is not ready to serve.";
+    AuditLogUnavailable 503 "AUDIT_LOG_UNAVAILABLE" true "The audit log cannot be written"
+        "The node cannot write its audit log, and `audit.on_failure` is `refuse`.";
     BackupTargetUnavailable 503 "BACKUP_TARGET_UNAVAILABLE" true "The backup target is unavailable"
         "The object store did not respond, or responded with a temporary error.";
     DeadlineExceeded 504 "DEADLINE_EXCEEDED" true "Deadline exceeded"

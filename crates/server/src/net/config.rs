@@ -3,6 +3,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use ringwood_service::audit::AuditLog;
+use ringwood_service::network::{AllowList, TrustedProxies};
+
 use crate::http::limits::Limits;
 use crate::http::request::allowed_hosts::is_name;
 use crate::http::request::tokens::Tokens;
@@ -23,6 +26,12 @@ pub struct ServerConfig {
     pub tokens: Option<Tokens>,
     /// Allows serving other machines without authentication.
     pub insecure: bool,
+    /// The addresses from which clients may connect.
+    pub allow_from: AllowList,
+    /// The proxies whose `X-Forwarded-For` header names the client.
+    pub trusted_proxies: TrustedProxies,
+    /// The log that records every operation. `None` turns auditing off.
+    pub audit: Option<AuditLog>,
     /// The limits on connections, requests and memory.
     pub limits: Limits,
     /// How long requests in flight may continue after shutdown begins.
@@ -48,6 +57,9 @@ impl Default for ServerConfig {
             allowed_hosts: Vec::new(),
             tokens: None,
             insecure: false,
+            allow_from: AllowList::default(),
+            trusted_proxies: TrustedProxies::default(),
+            audit: None,
             limits: Limits::default(),
             grace: Duration::from_secs(10),
         }
