@@ -12,6 +12,7 @@
 //! | `status`, `health`, `cluster` | Monitor and administer running nodes |
 //! | `offline` | Verify, repair, copy and recover a data directory |
 //! | `man_pages` | Write the manual pages |
+//! | `audit` | Verify an audit log |
 //! | `bench` | Generate YCSB workloads |
 //! | `repl` | Run the other commands from an interactive prompt |
 //! | `config` | Print the effective configuration |
@@ -19,6 +20,7 @@
 //! `retry` and `idempotency` are not commands. They hold the backoff and the `--idempotency-key`
 //! option that several commands share.
 
+pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cluster;

@@ -8,11 +8,12 @@
 //! |---|---|
 //! | `schema`, `ranges`, `keys` | The keys: defaults, valid ranges, spellings and types |
 //! | `sources`, `file`, `environment`, `cgroup` | The layers |
-//! | `address`, `cluster`, `log_filter`, `paths`, `token_file`, `units` | Particular values |
+//! | `address`, `audit`, `cluster`, `log_filter`, `network`, `paths`, `token_file`, `units` | Particular values |
 //! | `error` | The error messages |
 //! | `target` | The options of client commands |
 
 mod address;
+mod audit;
 mod cgroup;
 mod cluster;
 mod environment;
@@ -20,6 +21,7 @@ mod error;
 mod file;
 mod keys;
 mod log_filter;
+mod network;
 pub(crate) mod paths;
 mod ranges;
 #[cfg(test)]
@@ -39,6 +41,8 @@ use figment::value::Value;
 use ringwood_lsm::{self as lsm, Compression};
 use ringwood_node::{NodeConfig, OpenError};
 use ringwood_server::{BindError, ExposedPort, Server, ServerConfig};
+use ringwood_service::audit::AuditConfig;
+use ringwood_service::network::Port;
 use ringwood_service::runtime::MemberConfig;
 use serde::Serialize;
 use tracing_subscriber::EnvFilter;
@@ -68,6 +72,8 @@ pub(crate) struct Config {
     pub(crate) server: ServerConfig,
     /// `None` for a standalone node.
     pub(crate) member: Option<MemberConfig>,
+    /// The audit log, which the server opens when it starts.
+    pub(crate) audit: Option<AuditConfig>,
     /// The file from which the server reloads its tokens.
     pub(crate) token_file: Option<PathBuf>,
     /// Secret files that all users of this machine can read.
@@ -332,6 +338,8 @@ impl Loaded {
             tokens: tokens.map_err(|why| self.invalid("http.token_file", why))?,
             insecure: self.raw.insecure,
             allowed_hosts: self.raw.http.allowed_hosts.0.clone(),
+            allow_from: self.allow_list(Port::Clients)?,
+            trusted_proxies: self.trusted_proxies()?,
             grace: self.raw.grace.into(),
             ..ServerConfig::default()
         };
@@ -351,6 +359,7 @@ impl Loaded {
             node,
             server,
             member: self.member(&mut warnings)?,
+            audit: self.audit(&mut warnings)?,
             world_readable_secrets: self.world_readable_secrets(),
             warnings,
             token_file,

@@ -110,6 +110,8 @@ enum Command {
     Health(commands::health::Health),
     #[command(subcommand)]
     Cluster(commands::cluster::Cluster),
+    #[command(subcommand)]
+    Audit(commands::audit::Audit),
     Repl(commands::repl::Repl),
     Verify(commands::offline::Verify),
     Repair(commands::offline::Repair),
@@ -205,6 +207,7 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Status(status) => status.run(&target.client()?, output),
         Command::Health(health) => health.run(&target.client()?, output),
         Command::Cluster(cluster) => cluster.run(&target.client()?, output),
+        Command::Audit(audit) => audit.run(output),
         Command::Repl(repl) => repl.run(&target, output, &parser()),
         Command::Verify(verify) => verify.run(&target, output),
         Command::Repair(repair) => repair.run(output),

@@ -17,6 +17,7 @@ use anyhow::{Context, Result, anyhow};
 use clap::Args;
 use ringwood_node::{Cluster, Node, NodeConfig};
 use ringwood_server::{BindError, BoundListener, ServerConfig};
+use ringwood_service::audit::AuditLog;
 use ringwood_service::runtime::{Joining, MemberConfig};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
@@ -148,6 +149,8 @@ fn serve(
              {file}`"
         );
     }
+    let audit_log = config.audit.as_ref().map(AuditLog::open).transpose()?;
+    config.server.audit = audit_log.clone();
     let tokens = config.token_file.clone().zip(config.server.tokens.clone());
     if let Some((file, tokens)) = tokens.clone() {
         token_file::follow(file, tokens);
@@ -239,6 +242,9 @@ fn serve(
     // All responses have been sent or abandoned. Do not wait for long tasks, such as a verification
     // whose client has disconnected, or a lookup of a seed.
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    if let Some(audit_log) = audit_log {
+        audit_log.close();
+    }
     let Some(node) = node? else {
         return Ok(Outcome::Done);
     };

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use ringwood_node::PartitionCount;
 use ringwood_server::PeerSecret;
+use ringwood_service::network::Port;
 use ringwood_service::runtime::MemberConfig;
 
 use super::address::{self, PEER_PORT};
@@ -33,6 +34,7 @@ impl Loaded {
         let cluster = &self.raw.cluster;
         self.check_names_and_peers(warnings)?;
         self.check_role()?;
+        let allow_from = self.allow_list(Port::Peers)?;
         if cluster.bootstrap_expect > 0 && cluster.join.0.is_empty() {
             let why = "the nodes need each other's addresses; list the peer addresses of all of \
                 them in cluster.join (--join)";
@@ -51,6 +53,7 @@ impl Loaded {
         Ok(Some(MemberConfig {
             listen: self.listen_address("cluster.peer_listen", listen, PEER_PORT)?,
             advertise: cluster.peer_advertise.0.clone(),
+            allow_from,
             join: cluster.join.0.clone(),
             name: cluster.name.0.clone(),
             zone: cluster.zone.or_empty(),

@@ -9,7 +9,13 @@ use super::units::{ByteRate, Span};
 pub(super) const PREFIX: &str = "RINGWOOD_";
 /// Minimum similarity, from 0 to 1, for a key to be suggested.
 const SIMILARITY_MIN: f64 = 0.75;
-const LISTS: [&str; 2] = ["cluster.join", "http.allowed_hosts"];
+const LISTS: [&str; 5] = [
+    "allow_from",
+    "cluster.join",
+    "cluster.peer_allow_from",
+    "http.allowed_hosts",
+    "http.trusted_proxies",
+];
 
 /// The type of a key. The key decides how a value is read, so that the name `007` stays text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::ValueEnum;
 use ringwood_api::json::object;
+use ringwood_service::audit::{AuditConfig, Level, OnFailure};
 use serde::{Deserialize, Serialize};
 
 use crate::config::units::{ByteRate, Bytes, Names, OptionalText, Span};
@@ -25,6 +26,9 @@ pub(crate) struct Raw {
     /// Allows the client and peer ports to listen beyond loopback without authentication. The node
     /// logs a warning at every start.
     pub(super) insecure: bool,
+    /// Networks or addresses from which clients may connect, such as `192.0.2.0/24`. A list or a
+    /// comma-separated string. Without it, all addresses may connect.
+    pub(super) allow_from: Names,
     /// How long requests in flight may continue after a shutdown signal.
     pub(super) grace: Span,
     #[serde(deserialize_with = "object")]
@@ -37,6 +41,8 @@ pub(crate) struct Raw {
     pub(super) limits: RawLimits,
     #[serde(deserialize_with = "object")]
     pub(super) log: RawLog,
+    #[serde(deserialize_with = "object")]
+    pub(super) audit: RawAudit,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -49,6 +55,9 @@ pub(crate) struct RawCluster {
     /// `cluster.peer_listen`. Required when listening on all addresses (`0.0.0.0`), except with
     /// `cluster.bootstrap_expect`, where it is derived from `cluster.join`.
     pub(super) peer_advertise: OptionalText,
+    /// Networks or addresses from which the peer port accepts connections. Include every node. Without
+    /// it, all addresses may connect.
+    pub(super) peer_allow_from: Names,
     /// Peer addresses of existing members, as a list or a comma-separated string. A member does not
     /// join again; it only uses these addresses to find peers that have moved.
     pub(super) join: Names,
@@ -82,6 +91,9 @@ pub(crate) struct RawHttp {
     /// Host names and addresses that clients may use besides loopback and `localhost`, on any port.
     /// A list or a comma-separated string.
     pub(super) allowed_hosts: Names,
+    /// Networks or addresses of proxies whose `X-Forwarded-For` header names the client, for
+    /// `allow_from` and the audit log.
+    pub(super) trusted_proxies: Names,
     /// File of bearer tokens, one per line. Clients of all protocols must send one of them. The
     /// server reloads the file when it changes.
     pub(super) token_file: OptionalText,
@@ -172,6 +184,23 @@ pub(crate) struct RawLog {
     pub(super) format: LogFormat,
 }
 
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct RawAudit {
+    /// File that gets one JSON line for each operation. Without it, nothing is audited.
+    pub(super) log: OptionalText,
+    /// Operations to log: `all`, `writes` (with administration) or `admin`. Denied requests are
+    /// always logged.
+    pub(super) level: Level,
+    /// Response to an audit log that is unwritable or too slow: `drop` serves requests and counts
+    /// their lines, and `refuse` fails them with `AUDIT_LOG_UNAVAILABLE`.
+    pub(super) on_failure: OnFailure,
+    /// Size at which the audit log is rotated. 0 disables rotation.
+    pub(super) rotate_size: Bytes,
+    /// Number of rotated audit files to keep. 0 keeps all of them.
+    pub(super) keep_files: usize,
+}
+
 /// The role of a cluster member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -200,12 +229,14 @@ impl Default for Raw {
             listen: "127.0.0.1:7400".into(),
             resp_listen: OptionalText::default(),
             insecure: false,
+            allow_from: Names::default(),
             grace: Span(10_000),
             cluster: RawCluster::default(),
             http: RawHttp::default(),
             storage: RawStorage::default(),
             limits: RawLimits::default(),
             log: RawLog::default(),
+            audit: RawAudit::default(),
         }
     }
 }
@@ -215,6 +246,7 @@ impl Default for RawCluster {
         Self {
             peer_listen: OptionalText::default(),
             peer_advertise: OptionalText::default(),
+            peer_allow_from: Names::default(),
             join: Names::default(),
             bootstrap_expect: 0,
             partitions: 0,
@@ -262,6 +294,18 @@ impl Default for RawLimits {
             answer_bytes: Bytes(128 << 20),
             request_timeout: Span(10_000),
             idle_timeout: Span(300_000),
+        }
+    }
+}
+
+impl Default for RawAudit {
+    fn default() -> Self {
+        Self {
+            log: OptionalText::default(),
+            level: Level::default(),
+            on_failure: OnFailure::default(),
+            rotate_size: Bytes(AuditConfig::ROTATE_SIZE),
+            keep_files: AuditConfig::KEEP_FILES,
         }
     }
 }

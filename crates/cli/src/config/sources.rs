@@ -7,9 +7,11 @@ use clap::Args;
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
 
+use super::audit::AuditFlags;
 use super::environment::Environment;
 use super::error::{ConfigError, explain};
 use super::keys::{Kind, defaults, variable};
+use super::network::NetworkFlags;
 use super::ranges::PARTITIONS_MAX;
 use super::schema::{Raw, Role};
 use super::units::Bytes;
@@ -17,6 +19,9 @@ use super::{cgroup, file, paths};
 
 /// The origin of a value that nothing has set.
 pub(super) const DEFAULT: &str = "default";
+
+/// The name of a flag, the key that it sets, and its value if it was given.
+pub(super) type Flag = (&'static str, &'static str, Option<Value>);
 
 /// The flags that select and override the server configuration.
 #[derive(Args, Clone, Debug, Default)]
@@ -58,6 +63,12 @@ pub(crate) struct Sources {
 
     #[command(flatten)]
     pub(crate) cluster: ClusterFlags,
+
+    #[command(flatten)]
+    pub(crate) network: NetworkFlags,
+
+    #[command(flatten)]
+    pub(crate) audit: AuditFlags,
 
     /// Set any configuration key, as in `--set limits.value_len=4MiB`. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE")]
@@ -265,6 +276,10 @@ impl Sources {
             Some(Layer::of_key(name, key, value?))
         };
         let mut flags: Vec<_> = given.into_iter().filter_map(flag).collect();
+        let named = self.network.values().into_iter().chain(self.audit.values());
+        flags.extend(named.filter_map(|(name, key, value)| {
+            Some(Layer::of_key(format!("flag {name}"), key, value?))
+        }));
         for setting in &self.set {
             let malformed = || ConfigError::MalformedSet(setting.clone());
             let (key, value) = setting.split_once('=').ok_or_else(malformed)?;

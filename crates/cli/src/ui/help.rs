@@ -23,6 +23,10 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     ("Cluster", &["cluster"]),
     ("Namespaces and data", &["namespace", "import", "export"]),
+    (
+        "Security",
+        &["cert", "token", "whoami", "encryption", "audit"],
+    ),
     ("Backups", &["backup", "restore"]),
     (
         "Data directory maintenance",

@@ -17,6 +17,7 @@ use ringwood_api::error::Code;
 use ringwood_node::Node;
 use ringwood_service::Stage;
 use ringwood_service::admission::GaugeGuard;
+use ringwood_service::network::AllowList;
 use ringwood_service::runtime::{Member, ReplicationDriver};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -43,6 +44,7 @@ pub struct Server {
     stage: watch::Sender<Stage>,
     address: SocketAddr,
     resp_address: Option<SocketAddr>,
+    allow_from: AllowList,
     grace: Duration,
 }
 
@@ -80,6 +82,7 @@ impl BoundListener {
             stage,
             address,
             resp_address,
+            allow_from: config.allow_from,
             grace: config.grace,
         })
     }
@@ -180,6 +183,9 @@ impl Server {
                     continue;
                 }
             };
+            if !self.allow_from.admits(client.ip()) {
+                continue;
+            }
             match Arc::clone(permits).try_acquire_owned() {
                 Ok(permit) => self.spawn(stream, client, protocol, permit),
                 Err(_) => self.refuse(stream, protocol),

@@ -48,6 +48,7 @@ impl Drop for Whole {
 pub(crate) fn config(name: &str, join: Option<&Whole>) -> MemberConfig {
     MemberConfig {
         listen: ANY_PORT.parse().unwrap(),
+        allow_from: Default::default(),
         advertise: None,
         join: Vec::from_iter(join.map(|one| one.peer_address.clone())),
         bootstrap_expect: None,

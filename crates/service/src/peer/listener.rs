@@ -28,6 +28,7 @@ use tokio::time::{sleep, timeout};
 use super::connection::{self, Connection, ConnectionError, Incoming};
 use super::generations::Generations;
 use super::{BYTES_MAX, CALL_OVERHEAD, IDLE_TIMEOUT, PeerConfig, WRITE_LEN, cost};
+use crate::network::AllowList;
 
 /// Maximum open connections, including unauthenticated ones.
 const CONNECTIONS_MAX: usize = 4096;
@@ -100,6 +101,7 @@ pub trait RpcHandler: Send + Sync + 'static {
 #[derive(Debug)]
 pub struct PeerListener {
     listener: TcpListener,
+    allow_from: AllowList,
 }
 
 /// A response that waits to be written.
@@ -118,7 +120,20 @@ impl PeerListener {
     /// Fails if the address cannot be bound.
     pub async fn bind(address: SocketAddr) -> io::Result<Self> {
         let listener = TcpListener::bind(address).await?;
-        Ok(Self { listener })
+        Ok(Self {
+            listener,
+            allow_from: AllowList::default(),
+        })
+    }
+
+    /// Accepts connections only from the addresses in `allow_from`.
+    #[must_use]
+    pub fn with_allow_list(self, allow_from: AllowList) -> Self {
+        Self { allow_from, ..self }
+    }
+
+    pub(crate) fn allow_list(&self) -> &AllowList {
+        &self.allow_from
     }
 
     /// Returns the local address.
@@ -154,6 +169,9 @@ impl PeerListener {
                     continue;
                 }
             };
+            if !self.allow_from.admits(from.ip()) {
+                continue;
+            }
             if connections.len() >= CONNECTIONS_MAX {
                 tracing::warn!(%from, "too many peer connections; closing the new one");
                 continue;

@@ -35,6 +35,7 @@ use ringwood_types::NodeId;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
+use crate::network::AllowList;
 use crate::peer::Peers;
 
 pub use join::{JoinError, Joining, MemberConfig};
@@ -50,6 +51,8 @@ pub struct Member {
     node: Node,
     commands: mpsc::UnboundedSender<ClusterCommand>,
     peers: Arc<Peers>,
+    /// The allow-list of the peer port, for its metric.
+    pub(crate) allow_from: AllowList,
     stopped: watch::Receiver<Option<StopReason>>,
     /// Becomes true once the node has applied a topology that includes it.
     has_topology: watch::Receiver<bool>,

@@ -19,6 +19,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use ringwood_api::error::Code;
 use ringwood_env::{Random, SystemRandom};
+use ringwood_service::network::AllowList;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -50,7 +51,7 @@ impl BoundListener {
         let listener = listener.map_err(|source| BindError::Io { address, source })?;
         tokio::select! {
             result = startup => Ok(result),
-            never = accept(listener, self.config.limits.connections) => match never {},
+            never = accept(listener, self.config.limits.connections, &self.config.allow_from) => match never {},
         }
     }
 
@@ -63,17 +64,24 @@ impl BoundListener {
     }
 }
 
-async fn accept(listener: TcpListener, connections_max: usize) -> Infallible {
+async fn accept(
+    listener: TcpListener,
+    connections_max: usize,
+    allow_from: &AllowList,
+) -> Infallible {
     let mut connections = Connections::default();
     loop {
         while connections.0.try_join_next().is_some() {}
         if connections.0.len() >= connections_max {
             connections.0.join_next().await;
         }
-        let Ok((stream, _)) = listener.accept().await else {
+        let Ok((stream, client)) = listener.accept().await else {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
+        if !allow_from.admits(client.ip()) {
+            continue;
+        }
         connections.0.spawn(async move {
             let mut builder = Builder::new(TokioExecutor::new());
             builder.http1().keep_alive(false);

@@ -91,6 +91,7 @@ impl Joining {
         ExposedPort::Peers(address).warn(config.secret.is_some());
         let listen = |source| JoinError::Listen { address, source };
         let listener = PeerListener::bind(address).await.map_err(listen)?;
+        let listener = listener.with_allow_list(config.allow_from.clone());
         let bound = listener.address().map_err(listen)?;
         let mut seeds = Seeds::new(config.join.clone(), bound, config.advertise.as_deref());
         let expect = config.bootstrap_expect.map_or(0, NonZeroU32::get);
@@ -250,6 +251,7 @@ impl Joining {
             waiting: PendingReplies::default(),
         };
         tokio::spawn(self.seeds.announce(config.clone(), applier.has_topology()));
+        let allow_from = self.listener.allow_list().clone();
         tokio::spawn(self.listener.serve(config, Arc::new(handler)));
         tokio::spawn(Arc::clone(&applier).run());
         tokio::spawn(run_intent_tasks(
@@ -273,6 +275,7 @@ impl Joining {
             let _ = replaced.send(ClusterCommand::Input(Input::Superseded { generation }));
         });
         Ok(Member {
+            allow_from,
             node: node.clone(),
             commands: sender,
             peers,

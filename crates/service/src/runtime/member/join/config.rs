@@ -11,6 +11,7 @@ use ringwood_wire::handshake::Secret;
 
 use super::error::JoinError;
 use crate::auth::ExposedPort;
+use crate::network::AllowList;
 
 /// The peer port that a default name does not mention.
 const USUAL_PEER_PORT: &str = "7410";
@@ -24,6 +25,8 @@ pub struct MemberConfig {
     pub listen: SocketAddr,
     /// The `host:port` at which other nodes reach this one, if it differs from `listen`.
     pub advertise: Option<String>,
+    /// The addresses from which the peer port accepts connections.
+    pub allow_from: AllowList,
     /// Seed nodes, each as `host:port`. A new node sends its join request to them, and a restarted
     /// member announces its address to them.
     pub join: Vec<String>,

@@ -1,0 +1,92 @@
+//! The flags and the validation of the `audit` section.
+
+use std::path::{Path, PathBuf, absolute};
+
+use clap::Args;
+use figment::value::Value;
+use ringwood_service::audit::AuditConfig;
+
+use super::error::ConfigError;
+use super::paths;
+use super::sources::{Flag, Loaded};
+
+/// The flags for the `audit` section.
+#[derive(Args, Clone, Debug, Default)]
+#[command(next_help_heading = "Audit log")]
+pub(crate) struct AuditFlags {
+    /// Append one JSON line for each operation to this file.
+    #[arg(long, value_name = "FILE")]
+    audit_log: Option<String>,
+
+    /// Operations to log. The default is all. Denied requests are always logged.
+    #[arg(long, value_name = "LEVEL", value_parser = ["all", "writes", "admin"])]
+    audit_level: Option<String>,
+
+    /// Whether an unwritable audit log drops lines or refuses requests. The default is drop.
+    #[arg(long, value_name = "ACTION", value_parser = ["drop", "refuse"])]
+    audit_on_failure: Option<String>,
+}
+
+impl AuditFlags {
+    pub(super) fn values(&self) -> [Flag; 3] {
+        let text = |text: &Option<String>| text.clone().map(Value::from);
+        let on_failure = text(&self.audit_on_failure);
+        [
+            ("--audit-log", "audit.log", text(&self.audit_log)),
+            ("--audit-level", "audit.level", text(&self.audit_level)),
+            ("--audit-on-failure", "audit.on_failure", on_failure),
+        ]
+    }
+}
+
+impl Loaded {
+    /// Builds the settings of the audit log. Returns `None` if no file is set.
+    pub(super) fn audit(
+        &self,
+        warnings: &mut Vec<String>,
+    ) -> Result<Option<AuditConfig>, ConfigError> {
+        let audit = &self.raw.audit;
+        let Some(path) = &audit.log.0 else {
+            let defaults = AuditConfig::new("");
+            if (audit.level, audit.on_failure) != (defaults.level, defaults.on_failure) {
+                warnings.push(
+                    "nothing is audited, because audit.log (--audit-log) is not set; the other \
+                     audit settings have no effect"
+                        .to_owned(),
+                );
+            }
+            return Ok(None);
+        };
+        let path = paths::expand(Path::new(path));
+        check_path(&path, &self.raw.data_dir).map_err(|why| self.invalid("audit.log", why))?;
+        Ok(Some(AuditConfig {
+            path,
+            level: audit.level,
+            on_failure: audit.on_failure,
+            rotate_size: audit.rotate_size.0,
+            keep_files: audit.keep_files,
+        }))
+    }
+}
+
+fn check_path(path: &Path, data_dir: &Path) -> Result<(), String> {
+    let full = |path: &Path| absolute(path).unwrap_or_else(|_| PathBuf::from(path));
+    let shown = path.display();
+    if path == Path::new("-") {
+        return Err("`-` is not a file; use /dev/stdout for standard output".to_owned());
+    }
+    if path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/") {
+        let example = path.join("audit.log");
+        let example = example.display();
+        return Err(format!(
+            "{shown} is a directory; name a file, such as {example}"
+        ));
+    }
+    if full(path).starts_with(full(data_dir)) {
+        return Err(format!(
+            "{shown} is inside the data directory, which holds only the store; choose a file \
+             outside it"
+        ));
+    }
+    Ok(())
+}
