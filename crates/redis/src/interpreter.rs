@@ -30,7 +30,7 @@ mod strings;
 #[cfg(test)]
 mod tests;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
 use ringwood_strong::model::{Error, Limit};
 use ringwood_strong::program::{Halt, Interpreter, Store};
@@ -39,7 +39,7 @@ use self::db::{Db, Failure, Outcome, fail};
 use crate::command::{self, Command, Group, Id, Scope, Spec};
 use crate::program::{Batch, Code};
 use crate::remote::Request;
-use crate::resp::Reply;
+use crate::resp::{Protocol, Reply};
 
 /// The interpreter of the programs that [`pack`](crate::program::pack) and [`Request`] build.
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +52,7 @@ impl Interpreter for Redis {
         }
         let code = Code::unpack(code).ok_or_else(|| Error::invalid("the program is malformed"))?;
         let db = Db::new(store);
-        let (mut output, mut room) = (Vec::with_capacity(code.commands.len()), OUTPUT_LEN_MAX);
+        let (mut replies, mut room) = (Vec::with_capacity(code.commands.len()), OUTPUT_LEN_MAX);
         for (at, args) in code.commands.iter().enumerate() {
             let may_stop = code.batch == Batch::Pipeline && at > 0;
             if may_stop && db.is_spent() {
@@ -63,13 +63,21 @@ impl Interpreter for Redis {
                 Err(Halt::Failed(_)) if may_stop => break,
                 reply => reply?,
             };
-            let mut encoded = Vec::with_capacity(size(&reply));
-            reply.encode(code.protocol, &mut encoded);
-            room = room.saturating_sub(size_of::<u32>() + encoded.len());
-            output.push(encoded.into());
+            room = room.saturating_sub(size(&reply));
+            replies.push(reply);
         }
-        Ok(output)
+        Ok(encode(&replies, code.protocol, OUTPUT_LEN_MAX - room))
     }
+}
+
+/// Encodes `replies` into parts of one allocation of `len` bytes.
+fn encode(replies: &[Reply], protocol: Protocol, len: usize) -> Vec<Bytes> {
+    let mut buffer = BytesMut::with_capacity(len);
+    let encode = |reply: &Reply| {
+        reply.encode(protocol, &mut buffer);
+        buffer.split().freeze()
+    };
+    replies.iter().map(encode).collect()
 }
 
 /// Runs one command. A blocking command makes one attempt.

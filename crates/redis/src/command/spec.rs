@@ -9,8 +9,14 @@ use std::sync::LazyLock;
 pub use self::table::Id;
 use crate::resp::ErrorReply;
 
-/// The size of the longest name in the table is below this number of bytes.
-const NAME_LEN_MAX: usize = 32;
+/// The size of the hash table that finds a row by its name.
+const BUCKET_COUNT: usize = 512;
+
+/// Hashes the length and the first bytes of a name, ignoring the letter case.
+fn bucket_of(name: &[u8]) -> usize {
+    let mix = |hash: usize, byte: &u8| hash.wrapping_mul(31).wrapping_add(usize::from(byte | 0x20));
+    name.iter().take(12).fold(name.len(), mix) % BUCKET_COUNT
+}
 
 /// One row of the command table.
 #[derive(Debug)]
@@ -115,19 +121,15 @@ impl Spec {
     /// Returns the row for `name`, in any letter case. The command may be unsupported.
     #[must_use]
     pub fn find(name: &[u8]) -> Option<&'static Self> {
-        static BY_NAME: LazyLock<Vec<&Spec>> = LazyLock::new(|| {
-            let mut specs: Vec<_> = Spec::supported().chain(table::UNSUPPORTED).collect();
-            specs.sort_unstable_by_key(|spec| (spec.name.len(), spec.name));
-            specs
+        static BUCKETS: LazyLock<[Vec<&Spec>; BUCKET_COUNT]> = LazyLock::new(|| {
+            let mut buckets = [const { Vec::new() }; BUCKET_COUNT];
+            for spec in Spec::supported().chain(table::UNSUPPORTED) {
+                buckets[bucket_of(spec.name.as_bytes())].push(spec);
+            }
+            buckets
         });
-        let mut buffer = [0; NAME_LEN_MAX];
-        let lower = buffer.get_mut(..name.len())?;
-        lower.copy_from_slice(name);
-        lower.make_ascii_lowercase();
-        let at = BY_NAME.binary_search_by_key(&(lower.len(), &*lower), |spec| {
-            (spec.name.len(), spec.name.as_bytes())
-        });
-        Some(BY_NAME[at.ok()?])
+        let mut candidates = BUCKETS[bucket_of(name)].iter().copied();
+        candidates.find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
     }
 
     /// Returns the error for a wrong number of arguments.

@@ -8,7 +8,9 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::reply::{Protocol, Reply};
 
 /// Encoded replies of at least this size are queued without a copy.
-const SHARE_LEN_MIN: usize = 4 << 10;
+const SHARE_LEN_MIN: usize = 512;
+/// A tail of this size is freed once it is sent, instead of staying with the connection.
+const TAIL_LEN_MAX: usize = 4 << 10;
 
 /// A queue of encoded replies. It is a [`Buf`], so one vectored write can send all of them.
 #[derive(Debug, Default)]
@@ -30,8 +32,7 @@ impl Output {
             }
             reply => reply.encode(protocol, &mut self.tail),
         }
-        // A large tail is freed once it is sent, instead of staying with the connection.
-        if self.tail.len() >= SHARE_LEN_MIN {
+        if self.tail.len() >= TAIL_LEN_MAX {
             let tail = std::mem::take(&mut self.tail);
             self.push_chunk(tail.freeze());
         }
@@ -95,7 +96,7 @@ mod tests {
 
     #[test]
     fn partial_writes_yield_the_replies_in_order() {
-        let large = Reply::bulk(vec![b'x'; SHARE_LEN_MIN]);
+        let large = Reply::bulk(vec![b'x'; TAIL_LEN_MAX]);
         let shared = Reply::Encoded(large.to_bytes(Protocol::Resp2));
         let replies = [Reply::OK, shared, 1.into(), large, Reply::Null];
         let expected = replies.clone().map(|one| one.to_bytes(Protocol::Resp2));
