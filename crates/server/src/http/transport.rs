@@ -1,6 +1,7 @@
 //! HTTP connections: protocol setup, timeouts for slow clients, and memory for unsent responses.
 
 pub mod connection;
+mod executor;
 mod frames;
 pub(crate) mod response_body;
 pub(crate) mod response_budget;

@@ -18,13 +18,14 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper::{Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::http::limits::Limits;
+use crate::http::transport::executor::EagerExecutor;
 use crate::http::transport::response_body::ResponseBody;
 use crate::http::transport::response_budget::ResponseBudget;
 use crate::http::transport::socket::{Socket, SocketHandle};
@@ -168,8 +169,8 @@ async fn linger(mut stream: impl AsyncRead + Unpin) {
 
 /// Configures `hyper`. `pipeline_flush` stays off: it delays a response while any byte of a next
 /// request is buffered, even a stray line break, and it drops the response to malformed input.
-fn protocol(limits: &Limits) -> auto::Builder<TokioExecutor> {
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+fn protocol(limits: &Limits) -> auto::Builder<EagerExecutor> {
+    let mut builder = auto::Builder::new(EagerExecutor);
     builder
         .http1()
         .header_read_timeout(None)

@@ -1,0 +1,42 @@
+//! [`EagerExecutor`]: runs the streams of an HTTP/2 connection.
+//!
+//! `hyper` spawns a task for every stream. A read from the cache takes less time than that task and
+//! the two wake-ups that it causes, so a stream gets a task only if it has to wait.
+
+use std::task::{Context, Waker};
+
+use hyper::rt::Executor;
+
+/// Polls a future once on the calling task, and spawns it unless it has completed.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EagerExecutor;
+
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for EagerExecutor {
+    fn execute(&self, future: F) {
+        let mut future = Box::pin(future);
+        // No wake-up is lost: a new task is always polled, and then registers its own waker.
+        let mut context = Context::from_waker(Waker::noop());
+        if future.as_mut().poll(&mut context).is_pending() {
+            tokio::spawn(future);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn ready_future_completes_at_once_and_a_waiting_one_continues() {
+        let (done, mut result) = oneshot::channel();
+        EagerExecutor.execute(async { done.send(1).unwrap() });
+        assert_eq!(result.try_recv(), Ok(1));
+
+        let ((start, input), (done, result)) = (oneshot::channel(), oneshot::channel());
+        EagerExecutor.execute(async { done.send(input.await).unwrap() });
+        start.send(2).unwrap();
+        assert_eq!(result.await, Ok(Ok(2)));
+    }
+}
