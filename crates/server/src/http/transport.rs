@@ -3,6 +3,7 @@
 pub mod connection;
 mod executor;
 mod frames;
+mod repoll;
 pub(crate) mod response_body;
 pub(crate) mod response_budget;
 mod socket;

@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::http::limits::Limits;
 use crate::http::transport::executor::EagerExecutor;
+use crate::http::transport::repoll::Repoller;
 use crate::http::transport::response_body::ResponseBody;
 use crate::http::transport::response_budget::ResponseBudget;
 use crate::http::transport::socket::{Socket, SocketHandle};
@@ -122,10 +123,13 @@ where
     let builder = protocol(limits);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
     let mut alarm = pin!(sleep_until(Instant::now() + check_interval(limits)));
-    let mut retired = false;
+    let (mut retired, mut repoller) = (false, Repoller::default());
     loop {
         let exchange = poll_fn(|context| {
-            let ended = connection.as_mut().poll(context);
+            let ended = match monitor.is_multiplexed() {
+                true => repoller.poll(context, |context| connection.as_mut().poll(context)),
+                false => connection.as_mut().poll(context),
+            };
             match handle.poll_send(context) {
                 Poll::Ready(Err(_)) => Poll::Ready(End::Done),
                 _ => ended.map(|result| result.map_or(End::Refused, |()| End::Done)),
