@@ -225,6 +225,11 @@ impl Run {
                 "≥ 1.25",
                 own(6, "routed-put", "unrouted-put"),
             ),
+            (
+                "The same for gets at level `one`",
+                "",
+                own(6, "routed-get-one", "unrouted-get-one"),
+            ),
         ]
     }
 

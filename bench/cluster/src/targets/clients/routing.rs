@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use ringwood_bench_report::cluster::{RINGWOOD, Row};
-use ringwood_client::{Client, Namespace, Routing};
+use ringwood_client::{Client, Consistency, Namespace, Routing};
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 
@@ -27,7 +27,11 @@ pub(super) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
     let routed = runtime.block_on(connect(system, Routing::Ring))?;
     let unrouted = runtime.block_on(connect(system, Routing::AnyNode))?;
     let mut rows = Vec::new();
-    for (name, operation) in [("put", Operation::Put), ("get", Operation::Get)] {
+    for (name, operation, level) in [
+        ("put", Operation::Put, Consistency::Quorum),
+        ("get", Operation::Get, Consistency::Quorum),
+        ("get-one", Operation::Get, Consistency::One),
+    ] {
         let contender = |(routing, namespace): (&str, Namespace)| Contender {
             load: format!("{routing}-{name}"),
             system,
@@ -35,7 +39,8 @@ pub(super) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
                 system.sample(1, || runtime.block_on(run(&namespace, operation, duration)))
             }),
         };
-        let clients = [("routed", routed.clone()), ("unrouted", unrouted.clone())];
+        let clients = [("routed", &routed), ("unrouted", &unrouted)];
+        let clients = clients.map(|(routing, one)| (routing, one.clone().with_consistency(level)));
         rows.extend(arguments.compare(&clients.map(contender))?);
     }
     Ok(rows)
