@@ -39,14 +39,18 @@ pub(crate) struct Code<'a> {
 /// Returns the program that runs `commands` on `shard`.
 pub fn pack<'a>(
     shard: ShardId,
-    commands: impl IntoIterator<Item = &'a Command>,
+    commands: impl IntoIterator<Item = &'a Command, IntoIter: Clone>,
     protocol: Protocol,
     batch: Batch,
 ) -> Program {
-    let mut header = Writer::new();
+    let commands = commands.into_iter();
+    let args: usize = commands.clone().map(|command| command.args().len()).sum();
+    let (mut header, mut code) = (Writer::new(), Vec::with_capacity(1 + args));
+    header.reserve(3 + args);
+    code.push(Bytes::new());
     let version = if protocol == Protocol::Resp2 { 2 } else { 3 };
     header.put(&[FORMAT, version, u8::from(batch == Batch::Transaction)]);
-    let mut program = Program::new(shard, vec![Bytes::new()], true);
+    let mut program = Program::new(shard, code, true);
     program.commands = 0;
     for command in commands {
         header.varint(command.args().len() as u64);
