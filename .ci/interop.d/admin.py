@@ -8,12 +8,14 @@ from ringwood_client.api.default import (
     cluster_apply_post_v_1_cluster_apply,
     cluster_cancel_post_v_1_cluster_cancel,
     cluster_get_get_v_1_cluster,
+    cluster_history_get_v_1_cluster_history,
     cluster_hot_keys_get_v_1_cluster_hot_keys,
     cluster_leave_post_v_1_cluster_leave,
     cluster_moves_get_v_1_cluster_moves,
     cluster_nodes_get_v_1_cluster_nodes,
     cluster_partitions_get_v_1_cluster_partitions,
     cluster_plan_post_v_1_cluster_plan,
+    cluster_quotas_get_v_1_cluster_quotas,
     cluster_rebalance_post_v_1_cluster_rebalance,
     cluster_remove_post_v_1_cluster_remove,
     cluster_repair_post_v_1_cluster_repair,
@@ -83,6 +85,9 @@ def use_cluster_views(client: Client) -> None:
     expect(models.WhereReply, where)
     hot_keys = cluster_hot_keys_get_v_1_cluster_hot_keys.sync(client=client, limit=5)
     assert expect(models.HotKeysReply, hot_keys).nodes_reporting > 0
+    history = cluster_history_get_v_1_cluster_history.sync(client=client, seconds=10)
+    assert len(expect(models.HistoryReply, history).series["reads_per_second"]) == 5
+    expect(models.QuotasReply, cluster_quotas_get_v_1_cluster_quotas.sync(client=client))
     assert members(client)
 
 

@@ -17,11 +17,13 @@ mod collection;
 mod compat;
 mod crdt;
 mod encoding;
+mod history;
 mod hot_keys;
 mod kv;
 mod lease;
 mod namespace;
 mod node;
+mod quota;
 mod ring;
 mod strict_json;
 mod token;
@@ -46,6 +48,7 @@ pub use collection::{CollectionBody, CollectionReply, CollectionType, Element};
 pub use compat::{BatchEntry, CompatBatchBody, CompatDeleteReply, CompatNotFound, CompatPageReply};
 pub use crdt::{CountBody, CounterReply, SetBody, SetReply};
 pub use encoding::{Encoding, KeyText, base64_decode};
+pub use history::{HistoryReply, NodeLoad};
 pub use hot_keys::{HotKeyRow, HotKeysReply};
 pub use kv::{EntryReply, PageReply, PutBody, WriteReply, WriteStatus};
 pub use lease::{LeaseBody, LeaseReply, LockBody, LockReply, RevokeReply};
@@ -54,6 +57,7 @@ pub use node::{
     CheckpointBody, CheckpointReply, CheckpointState, Damage, LimitsReply, NodeReply, NodeState,
     TornTail, VerifyReply,
 };
+pub use quota::{QuotaRow, QuotasReply};
 pub use ring::{LeadershipReply, RingNamespace, RingNode, RingReply};
 pub use strict_json::{Object, object, objects};
 pub use token::{

@@ -5,7 +5,7 @@
 //! | [`Namespaces`] | Create, list, change and drop namespaces |
 //! | [`ClusterView`] | Report nodes, partitions, shards, moves, settings and the location of a key |
 //! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; start a repair |
-//! | [`Status`] | Report this node's state, readiness and metrics, and the cluster's hot keys |
+//! | [`Status`] | Report this node's state, readiness and metrics, and the cluster's hot keys, history and quotas |
 //! | [`Maintenance`] | Verify this node's store and take a checkpoint |
 //!
 //! A cluster operation starts from a `ClusterSnapshot`, an immutable copy of this node's view of
@@ -14,12 +14,14 @@
 mod cluster_metrics;
 mod commit;
 mod control;
+mod history;
 mod hot_keys;
 mod locate;
 mod maintenance;
 mod namespaces;
 mod plan;
 mod progress;
+mod quotas;
 mod repair;
 mod ring;
 mod settings;

@@ -2,7 +2,9 @@
 //!
 //! Once a second the node samples its health state, checks its data directory, releases resources
 //! that clients have abandoned, and reclaims space if the disk is full. A cluster member also
-//! exchanges quota usage with its peers.
+//! exchanges quota usage with its peers. `history` samples the node's load.
+
+pub(crate) mod history;
 
 use std::time::Duration;
 

@@ -22,6 +22,7 @@ use crate::data::{Counters, Kv, Sets, Strong};
 use crate::error::Result;
 use crate::housekeeping;
 use crate::runtime::{Member, ReplicationDriver};
+use crate::telemetry::history::RequestCounts;
 
 /// The operations of one node, independent of any protocol.
 pub struct Service {
@@ -68,6 +69,17 @@ impl Service {
     /// Runs the node's periodic work and its backup jobs. The future never completes; drop it to stop the work.
     pub async fn run_housekeeping(&self) {
         tokio::join!(housekeeping::run(&self.backend), self.backups.run());
+    }
+
+    /// Samples the node's load for its history. `requests` returns the totals of HTTP and gRPC. The
+    /// future never completes; drop it to stop the work.
+    pub async fn record_history(&self, requests: impl Fn() -> RequestCounts) {
+        let of_all_protocols = || {
+            let mut counts = requests();
+            self.redis.add_to(&mut counts);
+            counts
+        };
+        housekeeping::history::record(&self.backend, of_all_protocols).await;
     }
 
     /// Passes the leadership of this node's shards to other replicas, so that stopping the node

@@ -2,16 +2,17 @@
 //!
 //! `docs/reference/metrics.md` is generated from the HELP texts of the metrics.
 
-mod capacity_metrics;
+pub(crate) mod capacity_metrics;
 mod clock_metrics;
 pub mod engine_metrics;
 mod health;
 mod histogram;
+pub mod history;
 mod log_limiter;
 mod page;
 pub mod process_metrics;
 
 pub use health::Health;
-pub use histogram::Histogram;
+pub use histogram::{Histogram, LatencyCounts};
 pub use log_limiter::LogLimiter;
 pub use page::{Page, label};

@@ -15,6 +15,7 @@ use ringwood_types::{NamespaceId, NodeId};
 use ringwood_wire::encoded_fields;
 
 use super::shards::ShardsReport;
+use crate::namespace::Namespace;
 use crate::node::Node;
 
 /// The resources that one namespace uses on one node.
@@ -60,6 +61,26 @@ impl ClusterQuotas<'_> {
             demand: one.share.demand(),
         });
         usage.collect()
+    }
+
+    /// Returns the estimate of a namespace's size that this node compares with its storage quota.
+    /// The size of a namespace without that quota is not measured.
+    #[must_use]
+    pub fn bytes(&self, namespace: &Namespace) -> u64 {
+        namespace.bytes.bytes()
+    }
+
+    /// Returns the requests per second to a namespace with a rate limit, on this node and on the
+    /// peers with the given [usage](Self::usage).
+    pub fn demand<'u>(
+        &self,
+        namespace: &Namespace,
+        peers: impl Iterator<Item = &'u [Usage]>,
+    ) -> u64 {
+        let remote = peers.filter_map(|usage| usage_of(namespace, usage));
+        remote.fold(namespace.share.demand(), |sum, one| {
+            sum.saturating_add(one.demand)
+        })
     }
 
     /// Returns whether a strong namespace has a storage quota, and so needs
@@ -111,10 +132,10 @@ impl ClusterQuotas<'_> {
             );
             let mut demands = Vec::new();
             for (&node, usage) in peers {
-                if let Ok(at) = usage.binary_search_by_key(&namespace.id(), |one| one.namespace) {
-                    bytes = bytes.saturating_add(usage[at].bytes);
+                if let Some(usage) = usage_of(&namespace, usage) {
+                    bytes = bytes.saturating_add(usage.bytes);
                     replicas += held(node);
-                    demands.push(usage[at].demand);
+                    demands.push(usage.demand);
                 }
             }
             // Estimate the size of one copy of every partition or shard, assuming that the replicas
@@ -126,6 +147,11 @@ impl ClusterQuotas<'_> {
             }
         }
     }
+}
+
+fn usage_of(namespace: &Namespace, usage: &[Usage]) -> Option<Usage> {
+    let at = usage.binary_search_by_key(&namespace.id(), |one| one.namespace);
+    Some(usage[at.ok()?])
 }
 
 fn count_by_node(nodes: impl Iterator<Item = NodeId>) -> BTreeMap<NodeId, u64> {

@@ -6,6 +6,7 @@ pub(crate) mod call;
 mod cluster;
 mod counters;
 mod kv;
+mod load;
 mod meta;
 mod namespaces;
 mod node;
@@ -67,6 +68,8 @@ pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
         Action::ClusterShards => Box::pin(cluster::shards(call)).await,
         Action::ClusterMoves => cluster::moves(call).await,
         Action::ClusterHotKeys => Box::pin(cluster::hot_keys(call)).await,
+        Action::ClusterHistory => Box::pin(load::history(call)).await,
+        Action::ClusterQuotas => Box::pin(load::quotas(call)).await,
         Action::ClusterWhere => cluster::locate(call).await,
         Action::ClusterPlan => cluster::plan(call).await,
         Action::ClusterApply => cluster::apply(call).await,

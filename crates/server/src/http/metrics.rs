@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use ringwood_env::Striped;
+use ringwood_service::telemetry::history::RequestCounts;
 use ringwood_service::telemetry::{Histogram, Page};
 
 use crate::http::routes::Action;
@@ -69,6 +70,28 @@ impl Metrics {
     #[cfg(fuzzing)]
     pub(crate) fn errors(&self, code: Code) -> u64 {
         self.sum(|stripe| &stripe.errors[code as usize])
+    }
+
+    /// Returns the totals of data requests and of all errors, for the node's history.
+    pub(crate) fn request_counts(&self) -> RequestCounts {
+        let mut counts = RequestCounts::default();
+        for stripe in self.stripes.all() {
+            for action in Action::ALL.into_iter().filter(|action| action.is_data()) {
+                let classes = stripe.requests[action as usize].iter();
+                let requests: u64 = classes.map(|count| count.load(Relaxed)).sum();
+                match action.is_write() {
+                    true => counts.writes += requests,
+                    false => counts.reads += requests,
+                }
+                counts
+                    .latency
+                    .add(&stripe.latency[action as usize].counts());
+            }
+            for &code in Code::ALL {
+                counts.add_errors(code, stripe.errors[code as usize].load(Relaxed));
+            }
+        }
+        counts
     }
 
     fn sum(&self, counter: impl Fn(&Stripe) -> &AtomicU64) -> u64 {

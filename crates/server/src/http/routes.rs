@@ -170,6 +170,14 @@ pub(crate) const RESOURCES: &[Resource] = &[
         methods: &[(Method::GET, Action::ClusterHotKeys)],
     },
     Resource {
+        paths: &["/v1/cluster/history"],
+        methods: &[(Method::GET, Action::ClusterHistory)],
+    },
+    Resource {
+        paths: &["/v1/cluster/quotas"],
+        methods: &[(Method::GET, Action::ClusterQuotas)],
+    },
+    Resource {
         paths: &["/v1/cluster/where"],
         methods: &[(Method::GET, Action::ClusterWhere)],
     },

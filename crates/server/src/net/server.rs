@@ -145,6 +145,7 @@ impl Server {
             never = self.accept(&self.listeners.http, Protocol::Http, &permits) => match never {},
             Some(never) = accept_resp => match never {},
             () = self.app.service.run_housekeeping() => {}
+            () = self.app.service.record_history(|| self.app.metrics.request_counts()) => {}
         }
         drop(self.listeners);
         let open = limit - permits.available_permits();

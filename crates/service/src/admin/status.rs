@@ -1,12 +1,14 @@
-//! Reports on this node: its state and limits, its readiness, and its metrics. The hot keys are
-//! the one report here that also asks the other nodes.
+//! Reports on this node: its state and limits, its readiness, and its metrics. The reports on
+//! hot keys, history and quotas also ask the other nodes.
 
 use ringwood_api::error::Code;
-use ringwood_api::json::{CheckpointState, HotKeysReply, LimitsReply, NodeReply, NodeState};
+use ringwood_api::json::{
+    CheckpointState, HistoryReply, HotKeysReply, LimitsReply, NodeReply, NodeState, QuotasReply,
+};
 use ringwood_node::NodeError;
 
 use super::snapshot::ClusterSnapshot;
-use super::{cluster_metrics, hot_keys, shard_metrics};
+use super::{cluster_metrics, history, hot_keys, quotas, shard_metrics};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -97,6 +99,28 @@ impl<'a> Status<'a> {
         limit: Option<usize>,
     ) -> Result<HotKeysReply> {
         hot_keys::hot_keys(self.backend, limit).await
+    }
+
+    /// Returns the load of the last `seconds`, or of ten minutes, in the whole cluster or on one `node`.
+    ///
+    /// # Errors
+    /// `PARAMETER_INVALID` if `seconds` is not from 1 to 600, `NODE_NOT_FOUND`, or `UNAVAILABLE` if this
+    /// node has no topology.
+    pub async fn history(
+        self,
+        _context: &RequestContext<'_>,
+        node: Option<&str>,
+        seconds: Option<u64>,
+    ) -> Result<HistoryReply> {
+        history::history(self.backend, node, seconds).await
+    }
+
+    /// Lists the namespaces that have a quota, with its use in the whole cluster.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if this node has no topology.
+    pub async fn quotas(self, _context: &RequestContext<'_>) -> Result<QuotasReply> {
+        quotas::quotas(self.backend).await
     }
 
     /// Appends the metrics of the service, the engine and the cluster to `page`.

@@ -30,6 +30,7 @@ use crate::admission::Waiters;
 use crate::auth::{self, Credentials, TokenStore};
 use crate::backend::Backend;
 use crate::telemetry::Page;
+use crate::telemetry::history::RequestCounts;
 
 pub use blocking::Blocked;
 pub use connection::{Connection, Flow};
@@ -40,6 +41,13 @@ pub(crate) struct RedisState {
     clients: clients::Clients,
     queues: blocking::Queues,
     cursors: scan::Cursors,
+}
+
+impl RedisState {
+    /// Adds the Redis commands and their errors to `counts`.
+    pub(crate) fn add_to(&self, counts: &mut RequestCounts) {
+        self.clients.add_to(counts);
+    }
 }
 
 /// The entry point of the Redis listener.

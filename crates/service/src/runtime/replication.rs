@@ -35,6 +35,7 @@ use crate::peer::Peers;
 use crate::runtime::disk_threads::{DiskJobError, DiskThreads};
 use crate::runtime::strong::StrongRuntime;
 use crate::telemetry::Page;
+use crate::telemetry::history::History;
 use streams::Streams;
 
 /// How long a replica that delayed a request is tried last.
@@ -50,6 +51,8 @@ pub struct ReplicationDriver {
     pub strong: StrongRuntime,
     /// The threads for requests that block on disk I/O.
     pub disk: DiskThreads,
+    /// The recent load of the node, which other nodes ask for too.
+    pub(crate) history: History,
     /// The memory budget of coordinators that continue after their response.
     background: Budget,
     /// The origin of the [`Time`] values that coordinators use.
@@ -65,6 +68,7 @@ impl ReplicationDriver {
             peers: OnceLock::new(),
             streams: Streams::default(),
             disk: DiskThreads::new(limits.blocking_reads, limits.blocking_queue),
+            history: History::default(),
             background: Budget::new(limits.behind_bytes),
             started: Instant::now(),
         }

@@ -16,13 +16,8 @@ pub(super) fn render(engine: &Statistics, page: &mut Page) {
         "Disk space used by SSTables, value logs and the write-ahead log.",
         used,
     );
-    let Some(available) = engine.disk_available else {
+    let Some(writable) = writable(engine) else {
         return;
-    };
-    // A quota can reject writes while the file system still reports free space.
-    let writable = match engine.disk_full {
-        true => 0,
-        false => available.saturating_sub(engine.disk_headroom),
     };
     page.single(
         "ringwood_disk_writable_bytes",
@@ -39,7 +34,18 @@ pub(super) fn render(engine: &Statistics, page: &mut Page) {
     );
 }
 
-fn used(engine: &Statistics) -> u64 {
+/// Returns the bytes that the node can still write, if the operating system reports free space.
+pub(crate) fn writable(engine: &Statistics) -> Option<u64> {
+    let available = engine.disk_available?;
+    // A quota can reject writes while the file system still reports free space.
+    Some(match engine.disk_full {
+        true => 0,
+        false => available.saturating_sub(engine.disk_headroom),
+    })
+}
+
+/// Returns the disk space of the store.
+pub(crate) fn used(engine: &Statistics) -> u64 {
     let keyspaces = engine.keyspaces.iter().map(|keyspace| {
         // The size of a level includes the live values in value logs.
         let levels: u64 = keyspace.levels.iter().map(|level| level.bytes).sum();

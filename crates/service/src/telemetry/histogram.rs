@@ -25,6 +25,12 @@ impl Histogram {
         self.us.fetch_add(us, Relaxed);
     }
 
+    /// Returns the current count of each bucket.
+    #[must_use]
+    pub fn counts(&self) -> LatencyCounts {
+        LatencyCounts(self.buckets.each_ref().map(|count| count.load(Relaxed)))
+    }
+
     /// Writes the sum of `parts` as samples of the current metric family. Writes nothing if all are
     /// empty.
     pub fn render(parts: &[&Self], labels: &str, page: &mut Page) {
@@ -47,6 +53,41 @@ impl Histogram {
         let us = parts.iter().map(|one| one.us.load(Relaxed)).sum();
         page.sample("_sum", labels, seconds(us));
         page.sample("_count", labels, total);
+    }
+}
+
+/// The bucket counts of one or more [`Histogram`]s.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LatencyCounts(pub(super) [u64; BUCKETS]);
+
+impl LatencyCounts {
+    /// Adds the counts of `other`.
+    pub fn add(&mut self, other: &Self) {
+        for (count, more) in self.0.iter_mut().zip(other.0) {
+            *count = count.saturating_add(more);
+        }
+    }
+
+    /// Returns the increase since an earlier reading.
+    pub(super) fn since(&self, earlier: &Self) -> Self {
+        Self(std::array::from_fn(|at| {
+            self.0[at].saturating_sub(earlier.0[at])
+        }))
+    }
+
+    /// Estimates the duration that `fraction` of the counts do not exceed. Like Prometheus, it assumes
+    /// that durations are spread evenly within a bucket. Returns `None` if all counts are 0.
+    pub(super) fn percentile_seconds(&self, fraction: f64) -> Option<f64> {
+        let counts = self.0.map(|count| count as f64);
+        let mut rank = fraction * counts.iter().sum::<f64>();
+        for (at, count) in counts.into_iter().enumerate() {
+            if count > 0.0 && rank <= count {
+                let low = at.checked_sub(1).map_or(0, bound_us) as f64;
+                return Some((low + (bound_us(at) as f64 - low) * rank / count) / 1e6);
+            }
+            rank -= count;
+        }
+        None
     }
 }
 

@@ -75,6 +75,21 @@ pub fn render(page: &mut Page) {
     }
 }
 
+/// The CPU time and memory of this process, as far as the operating system reports them.
+pub(crate) struct Usage {
+    pub(crate) cpu_us: Option<u64>,
+    pub(crate) resident_bytes: Option<u64>,
+}
+
+/// Reads the figures that the node's history keeps.
+pub(crate) fn usage() -> Usage {
+    let read = |path| fs::read_to_string(path).unwrap_or_default();
+    Usage {
+        cpu_us: Times::parse(&read("/proc/self/stat")).map(|times| times.cpu_us),
+        resident_bytes: field(&read("/proc/self/status"), "VmRSS:").map(|kb: u64| kb * 1024),
+    }
+}
+
 /// The times in `/proc/self/stat`, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Times {

@@ -212,6 +212,10 @@ const fn native(action: Action) -> Operation {
         Action::ClusterHotKeys => {
             op("List the keys with the most requests", Json("HotKeysReply")).query(&["limit"])
         }
+        Action::ClusterHistory => {
+            op("Read the recent load", Json("HistoryReply")).query(&["node", "seconds"])
+        }
+        Action::ClusterQuotas => op("List the quotas and their use", Json("QuotasReply")),
         Action::ClusterWhere => op("Find the replicas of a key", Json("WhereReply")).query(WHERE),
         Action::ClusterPlan => op("Compute a rebalancing plan", Json("PlanReply")),
         Action::ClusterApply => op("Apply a plan if the ring is unchanged", Json("ChangeReply"))

@@ -55,6 +55,8 @@ pub(super) fn components() -> Components {
     schemas.add::<json::ShardsReply>();
     schemas.add::<json::MovesReply>();
     schemas.add::<json::HotKeysReply>();
+    schemas.add::<json::HistoryReply>();
+    schemas.add::<json::QuotasReply>();
     schemas.add::<json::WhereReply>();
     schemas.add::<json::PlanReply>();
     schemas.add::<json::ApplyBody>();

@@ -76,6 +76,8 @@ actions! {
     ClusterShards "cluster_shards" Monitor;
     ClusterMoves "cluster_moves" Monitor;
     ClusterHotKeys "cluster_hot_keys" Monitor;
+    ClusterHistory "cluster_history" Monitor;
+    ClusterQuotas "cluster_quotas" Monitor;
     ClusterWhere "cluster_where" Read;
     ClusterPlan "cluster_plan" Read;
     ClusterApply "cluster_apply" Write;
@@ -125,6 +127,12 @@ impl Action {
     /// exempt, so that it works under overload.
     pub(crate) const fn needs_permit(self) -> bool {
         matches!(self.class(), Class::Read | Class::Write)
+    }
+
+    /// Returns whether the action reads or writes data without waiting for other clients. The table
+    /// lists the actions on data first.
+    pub(crate) const fn is_data(self) -> bool {
+        (self as usize) < (Self::NamespaceList as usize) && self.needs_permit()
     }
 
     /// Returns whether the handler checks the preconditions, against the version of one key.

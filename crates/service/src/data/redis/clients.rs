@@ -9,6 +9,7 @@ use ringwood_api::error::Code;
 use ringwood_env::{Striped, UnixMillis};
 use ringwood_redis::session::{ClientInfo, ServerFacts};
 
+use crate::telemetry::history::RequestCounts;
 use crate::telemetry::{Histogram, Page};
 
 /// The registry of connections, and their counters.
@@ -72,6 +73,19 @@ impl Clients {
             refused_connections: self.refused.load(Relaxed),
             commands: commands.into_iter().sum(),
             ..ServerFacts::default()
+        }
+    }
+
+    /// Adds the commands, the durations of data commands and the errors to `counts`.
+    pub(super) fn add_to(&self, counts: &mut RequestCounts) {
+        for stripe in self.stripes.all() {
+            counts.redis_commands += stripe.commands.load(Relaxed);
+            counts
+                .latency
+                .add(&stripe.latency[usize::from(true)].counts());
+        }
+        for (&name, &count) in lock(&self.errors).iter() {
+            counts.add_errors(Code::from_name(name).unwrap_or(Code::Internal), count);
         }
     }
 

@@ -1,5 +1,5 @@
-//! Polls other nodes for their reports: on demand for status and hot keys, and continuously for
-//! cluster-wide quotas (decision 51).
+//! Polls other nodes for their reports: on demand for status, hot keys and history, and continuously
+//! for cluster-wide quotas (decision 51).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,10 +10,12 @@ use ringwood_node::{
 };
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
+use ringwood_wire::RpcRequest;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::Member;
+use crate::telemetry::history::{HistoryReport, HistoryRequest};
 
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Longer than [`REPORT_TIMEOUT`], because a node with a hot key may be overloaded.
@@ -59,11 +61,32 @@ impl Member {
         &self,
         nodes: &[NodeId],
     ) -> Vec<(NodeId, Result<HotKeysReport, Failure>)> {
-        let until = Instant::now() + HOT_KEYS_TIMEOUT;
+        self.ask_each(nodes, HotKeysRequest, HOT_KEYS_TIMEOUT).await
+    }
+
+    /// Asks other nodes for their history, and waits up to 500 ms for the answers.
+    pub(crate) async fn histories(
+        &self,
+        nodes: &[NodeId],
+        request: HistoryRequest,
+    ) -> Vec<(NodeId, Result<HistoryReport, Failure>)> {
+        self.ask_each(nodes, request, REPORT_TIMEOUT).await
+    }
+
+    async fn ask_each<Q>(
+        &self,
+        nodes: &[NodeId],
+        request: Q,
+        within: Duration,
+    ) -> Vec<(NodeId, Result<Q::Answer, Failure>)>
+    where
+        Q: RpcRequest<Answer: Send> + Copy + Send + Sync + 'static,
+    {
+        let until = Instant::now() + within;
         let mut asking = JoinSet::new();
         for &node in nodes {
             let peers = Arc::clone(&self.peers);
-            asking.spawn(async move { (node, peers.call(node, &HotKeysRequest, until).await) });
+            asking.spawn(async move { (node, peers.call(node, &request, until).await) });
         }
         asking.join_all().await
     }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringwood_env::{Clock, SystemClock};
 use ringwood_node::{
     ClusterInput as Input, ClusterMessage, HintDelivery, JoinRequest, Node, PeerRequest,
     ProposeRequest, PullRequest, ReportRequest, ScrubRequest, ShardsRequest, StatusRequest,
@@ -117,6 +118,10 @@ impl RpcHandler for MemberRpcHandler {
             Kind::HotKeysRequest => {
                 ringwood_node::HotKeysRequest::decode(&payload).ok()?;
                 Some(self.node.hot_keys().to_vec())
+            }
+            Kind::HistoryRequest => {
+                let (request, now) = (Encoded::decode(&payload).ok()?, SystemClock.wall());
+                Some(self.driver.history.report(request, now).to_vec())
             }
             Kind::ShardsRequest => {
                 ShardsRequest::decode(&payload).ok()?;
