@@ -8,9 +8,10 @@
 //! 4. `response` encodes the result or the error, and `router` records it in `metrics`.
 //!
 //! `app` is the state that all connections share. `reservations` sets memory aside for large
-//! responses, and `openapi` describes the routes.
+//! responses, `openapi` describes the routes, and `console` serves the files of the console.
 
 pub(crate) mod app;
+mod console;
 pub(crate) mod handlers;
 pub(crate) mod limits;
 mod metrics;

@@ -398,7 +398,9 @@ fn announce(
              \x20 ringwood get greeting{at}\n\
              \x20 ringwood scan{at}\n\
              \x20 curl -T README.md {url}/kv/readme\n\
-             \x20 ringwood status{at}\n{redis}\nPress Ctrl-C to stop."
+             \x20 ringwood status{at}\n{redis}\n\
+             The console is at {url}/ui/\n\
+             Press Ctrl-C to stop."
             ),
         );
     }

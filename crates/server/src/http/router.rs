@@ -25,6 +25,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::app::App;
+use super::console;
 use super::handlers::call::{Call, is_read};
 use super::handlers::{self, raw};
 use super::limits::Limits;
@@ -181,6 +182,11 @@ async fn respond(
     let exchange =
         exchange.unwrap_or_else(|| Exchange::start(app, &headers, parts.version, &route));
     let mut body = RequestBody::new(incoming, parts.version, &headers);
+    if console::owns(parts.uri.path()) {
+        body.discard();
+        let result = console::serve(&app.hosts, &parts, &headers);
+        return exchange.finish(app, &parts.method, parts.uri.path(), result);
+    }
     let result = match admit(app, &parts, &headers, route) {
         Ok((route, principal, _permit)) => {
             let call = Call {

@@ -11,6 +11,7 @@ mod cluster;
 mod compat;
 mod conditional;
 mod connections;
+mod console;
 mod data;
 mod default_levels;
 mod disk;

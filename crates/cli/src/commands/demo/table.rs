@@ -96,6 +96,11 @@ fn footer(report: &Report) -> Vec<String> {
             "Partitioned: {partition} (`ringwood demo heal` reconnects the nodes)"
         ));
     }
+    if let Some(row) =
+        (report.rows.iter()).find(|row| Some(&row.name) == report.reported_by.as_ref())
+    {
+        lines.push(format!("The console is at {}/ui/", row.url));
+    }
     lines.push(format!("Data and logs are in {}.", report.dir));
     lines
 }
@@ -147,6 +152,7 @@ n3     none         unknown   http://127.0.0.1:7503
 States are reported by n1.
 n2: no sign for 31 s
 Partitioned: n1 | n2 (`ringwood demo heal` reconnects the nodes)
+The console is at http://127.0.0.1:7501/ui/
 Data and logs are in /d.";
         assert!(shown.starts_with(expected), "{shown}");
         assert!(shown.lines().all(|line| line.len() <= 80), "{shown}");

@@ -23,7 +23,8 @@ Ringwood: a key-value store.
   curl 'localhost:7400/v1/kv?prefix=photos/&keys_only=true'   list keys in order
 
 The JSON API is under /v1/ and is described by /openapi.json. Health checks are at /livez and
-/readyz, and metrics are at /metrics. The full reference is docs/reference/http-api.md.
+/readyz, and metrics are at /metrics. The console is at /ui/. The full reference is
+docs/reference/http-api.md.
 ";
 
 /// The liveness probe: succeeds whenever the process responds. It names a cluster member, so that

@@ -1,0 +1,215 @@
+/** @file The backup page: the schedule, the recent jobs, and the backups in a target. */
+
+import { get } from "../api/client.js";
+import { h, patch } from "../lib/dom.js";
+import { bytes, count, date, duration, sentence, words } from "../lib/format.js";
+import { button, textInput } from "../ui/controls.js";
+import { badge, card, facts, meter, pageHeader, stateBadge, table } from "../ui/layout.js";
+import { emptyState, errorState, live, loadingState } from "../ui/states.js";
+import * as forms from "./operations/backup-forms.js";
+
+/** @import { Backup, BackupStatus, Job } from "../api/types.js" */
+
+/** @param {import("../app/routes.js").Context} context */
+export function open({ session, signal }) {
+  const isAdmin = session.can("administer");
+  const overview = h("div", { class: "stack" });
+  const target = isAdmin ? targetCard(signal, () => page.refresh()) : undefined;
+  let url = "";
+  /** @type {number | undefined} */
+  let lastFinished;
+
+  async function update() {
+    const status = await get("v1/backups/status", { signal });
+    const onChange = isAdmin ? page.refresh : undefined;
+    patch(overview, scheduleCard(status, onChange), jobsCard(status.jobs, onChange));
+    url = status.last_backup?.url ?? status.schedule?.url ?? "";
+    const finished = status.jobs.find(({ state }) => state !== "running")?.number;
+    if (finished !== lastFinished) target?.reload(url);
+    lastFinished = finished;
+  }
+
+  const page = live(signal, update, overview, target?.element);
+  const start =
+    isAdmin &&
+    button("Back up now", () => forms.startBackup(url, page.refresh), { style: "primary" });
+  return [
+    pageHeader(
+      "Backups",
+      "Copies of all namespaces, in object storage or on a shared disk.",
+      start,
+    ),
+    page.element,
+  ];
+}
+
+/**
+ * @param {BackupStatus} status
+ * @param {(() => void) | undefined} onChange Missing if the user may change nothing.
+ */
+function scheduleCard({ schedule, last_backup: last, overdue }, onChange) {
+  const actions = onChange && [
+    button(
+      schedule ? "Change the schedule" : "Set a schedule",
+      () => forms.setSchedule(schedule, last?.url, onChange),
+      { style: "small" },
+    ),
+    schedule &&
+      button("Remove", () => forms.removeSchedule(onChange), {
+        style: "small danger",
+        label: "Remove the schedule",
+      }),
+  ];
+  return card(
+    { title: ["Status ", overdue && badge("Overdue", "warning")], actions },
+    facts([
+      ["Latest backup", last ? `${duration(last.age_seconds)} ago` : "None"],
+      ["Schedule", schedule ? `Every ${duration(schedule.every)}` : "None"],
+      ["Next backup", schedule && date(schedule.next_at)],
+      ["Keeps", schedule && (schedule.keep === null ? "All" : `The latest ${schedule.keep}`)],
+      ["Target", schedule?.url ?? last?.url],
+    ]),
+  );
+}
+
+/**
+ * @param {Job[]} jobs
+ * @param {(() => void) | undefined} onChange
+ */
+function jobsCard(jobs, onChange) {
+  const actions =
+    onChange &&
+    jobs[0]?.state === "running" &&
+    button("Cancel the job", () => forms.cancelJob(onChange), { style: "small danger" });
+  const rows = table(
+    "Recent jobs",
+    [
+      { title: "Job", cell: ({ kind, number }) => h("strong", {}, `${words(kind)} ${number}`) },
+      { title: "State", cell: ({ state }) => stateBadge(state) },
+      { title: "Started", cell: ({ started_at }) => date(started_at) },
+      { title: "Result", kind: "wrap", cell: jobResult },
+    ],
+    jobs,
+  );
+  return card(
+    { title: "Recent jobs", actions },
+    jobs.length > 0
+      ? rows
+      : emptyState(
+          "No jobs yet",
+          "Replication does not protect against a mistaken delete. Take a backup, and set a schedule.",
+        ),
+  );
+}
+
+/** @param {Job} job */
+function jobResult({
+  state,
+  phase,
+  partitions,
+  partitions_done: done,
+  keys,
+  bytes: size,
+  problem,
+  error,
+}) {
+  if (error) return sentence(error);
+  if (state !== "running") return `${count(keys)} keys, ${bytes(size)}`;
+  return [
+    meter(done / partitions, `${words(phase)}: ${count(done)} of ${count(partitions)} partitions`),
+    problem && `Retrying: ${problem}`,
+  ];
+}
+
+/**
+ * Lists the backups in a target. A listing reads from the object store, so it is not polled.
+ *
+ * @param {AbortSignal} signal
+ * @param {() => void} onJobStarted
+ */
+function targetCard(signal, onJobStarted) {
+  const input = textInput({
+    required: true,
+    placeholder: "s3://bucket/path",
+    "aria-label": "Target to list",
+  });
+  const list = h(
+    "div",
+    {},
+    emptyState(
+      "No target chosen",
+      "Enter the address of a target to list, verify or restore its backups.",
+    ),
+  );
+
+  async function load() {
+    const url = input.value.trim();
+    patch(list, loadingState());
+    try {
+      const { backups } = await get("v1/backups", { query: { url }, signal, isSlow: true });
+      const none = emptyState("This target has no backups", "Check the address, or take a backup.");
+      patch(list, backups.length > 0 ? backupTable(url, backups, onJobStarted) : none);
+    } catch (error) {
+      patch(list, errorState(error, load));
+    }
+  }
+
+  /** @param {string} defaultUrl */
+  function reload(defaultUrl) {
+    input.value ||= defaultUrl;
+    if (input.value) load();
+  }
+
+  /** @param {SubmitEvent} event */
+  const onsubmit = (event) => (event.preventDefault(), load());
+  const form = h(
+    "form",
+    { class: "inline-form", onsubmit },
+    input,
+    h("button", { class: "button" }, "List"),
+  );
+  return { element: card({ title: "Stored backups" }, form, list), reload };
+}
+
+/**
+ * @param {string} url
+ * @param {Backup[]} backups
+ * @param {() => void} onJobStarted
+ */
+function backupTable(url, backups, onJobStarted) {
+  /** @param {Backup} backup */
+  const actions = (backup) => [
+    button("Verify", () => forms.verify(url, backup, onJobStarted), {
+      style: "small",
+      label: `Verify ${backup.id}`,
+    }),
+    button("Restore", () => forms.restore(url, backup, onJobStarted), {
+      style: "small",
+      label: `Restore ${backup.id}`,
+    }),
+  ];
+  return table(
+    "Stored backups",
+    [
+      { title: "Backup", cell: ({ id }) => h("span", { class: "key" }, id) },
+      {
+        title: "State",
+        kind: "wrap",
+        cell: ({ state, problem }) => [stateBadge(state), problem && h("p", {}, sentence(problem))],
+      },
+      { title: "Taken", cell: ({ started_at }) => started_at !== null && date(started_at) },
+      {
+        title: "Keys",
+        kind: "number",
+        cell: ({ namespaces }) => count(namespaces.reduce((sum, { keys }) => sum + keys, 0)),
+      },
+      { title: "Size", kind: "number", cell: ({ stored_bytes }) => bytes(stored_bytes) },
+      {
+        title: "Actions",
+        kind: "actions",
+        cell: (backup) => backup.state === "complete" && actions(backup),
+      },
+    ],
+    backups.toReversed(),
+  );
+}

@@ -1,0 +1,92 @@
+/** @file The key browser of one namespace: the list of keys beside the selected key. */
+
+import { request } from "../../api/client.js";
+import { namespacePath } from "../../api/keys.js";
+import { address, updateAddress } from "../../lib/address.js";
+import { fromBase64, toBase64 } from "../../lib/bytes.js";
+import { h, replace } from "../../lib/dom.js";
+import { button } from "../../ui/controls.js";
+import { pageHeader } from "../../ui/layout.js";
+import { emptyState, errorState, loadingState } from "../../ui/states.js";
+import { editKey } from "./editor.js";
+import { keyDetails } from "./key-details.js";
+import { KeyList } from "./key-list.js";
+import { holdsValues, policyFacts } from "./policy.js";
+
+/** @import { Context } from "../../app/routes.js" */
+
+/**
+ * @param {string} name
+ * @param {Context} context
+ */
+export function openBrowser(name, context) {
+  const [body, actions] = [h("div", { class: "stack" }), h("span")];
+  async function load() {
+    replace(body, loadingState());
+    try {
+      const { content, newKey } = browser(
+        await request("GET", namespacePath(name), { signal: context.signal }),
+        context,
+      );
+      replace(body, content);
+      replace(actions, newKey);
+    } catch (error) {
+      replace(body, errorState(error, load));
+    }
+  }
+  load();
+  const title = [h("a", { class: "crumb", href: address("data") }, "Namespaces"), name];
+  return [pageHeader(title, "", actions), body];
+}
+
+/**
+ * @param {import("../../api/types.js").Namespace} namespace
+ * @param {Context} context
+ */
+function browser(namespace, { session, parameters, signal }) {
+  const details = h("div", { class: "stack key-details" });
+  const list = new KeyList(
+    namespace.name,
+    parameters.get("prefix") ?? session.identity.prefix ?? "",
+    signal,
+    (key) => {
+      select(key);
+      details.scrollIntoView({ block: "nearest" });
+    },
+  );
+
+  /** @param {Uint8Array | undefined} key */
+  function select(key) {
+    updateAddress({ key64: key && toBase64(key) });
+    list.mark(key);
+    const nothing = h(
+      "div",
+      { class: "card" },
+      emptyState("No key selected", "Select a key to see its value and its replicas."),
+    );
+    replace(details, key ? keyDetails({ namespace, key, session, signal, onChange }) : nothing);
+  }
+
+  /** @param {Uint8Array | undefined} key The key that was written, or `undefined` after a delete. */
+  function onChange(key) {
+    if (signal.aborted) return;
+    select(key);
+    list.load();
+  }
+
+  const key64 = parameters.get("key64") ?? "";
+  select(/^[\w-]+$/.test(key64) && key64.length % 4 !== 1 ? fromBase64(key64) : undefined);
+  list.load();
+  const canCreate = session.can("write") && holdsValues(namespace.policy);
+  return {
+    content: [
+      h("div", { class: "card" }, policyFacts(namespace.policy)),
+      h("div", { class: "browser" }, list.element, details),
+    ],
+    newKey:
+      canCreate &&
+      button("New key", () => editKey(namespace, { prefix: list.prefix }, onChange), {
+        style: "primary",
+      }),
+  };
+}

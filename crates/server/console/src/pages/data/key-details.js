@@ -1,0 +1,232 @@
+/** @file The selected key: its value or its siblings, the actions on it, and its replicas. */
+
+import { ApiError } from "../../api/client.js";
+import { deleteKey, readCollection, readKey, writeKey } from "../../api/keys.js";
+import { fromBase64 } from "../../lib/bytes.js";
+import { h, replace } from "../../lib/dom.js";
+import { bytes, count, date, duration, plural } from "../../lib/format.js";
+import { button } from "../../ui/controls.js";
+import { openDialog, toast } from "../../ui/dialog.js";
+import { keyText } from "../../ui/key-text.js";
+import { card, facts, table } from "../../ui/layout.js";
+import { emptyState, errorState, loadingState, notice } from "../../ui/states.js";
+import { editKey } from "./editor.js";
+import { holdsValues } from "./policy.js";
+import { replicasCard } from "./replicas.js";
+import { valueView } from "./value-view.js";
+
+/** @import { Collection, Entry } from "../../api/types.js" */
+
+/**
+ * @typedef {object} Subject
+ * @property {import("../../api/types.js").Namespace} namespace
+ * @property {Uint8Array} key
+ * @property {import("../../app/session.js").Session} session
+ * @property {AbortSignal} signal
+ * @property {(key: Uint8Array | undefined) => void} onChange Called with the key after a write, and
+ *   with `undefined` after a delete.
+ */
+
+/** A larger value makes a text area unusable. */
+const EDITABLE_BYTES_MAX = 1 << 20;
+
+/** @param {Subject} subject */
+export function keyDetails(subject) {
+  const { namespace, key, signal, onChange } = subject;
+  const [content, actions] = [
+    h("div", { class: "stack tight" }, loadingState()),
+    h("div", { class: "actions" }),
+  ];
+  const reload = button("Reload", () => onChange(key), { style: "small" });
+  describe(subject).then(
+    (view) => (replace(content, view.content), replace(actions, reload, view.actions)),
+    (error) =>
+      replace(
+        content,
+        errorState(error, () => onChange(key)),
+      ),
+  );
+  return [
+    card({ title: keyText(key), actions }, content),
+    replicasCard(namespace.name, key, signal),
+  ];
+}
+
+/** @param {Subject} subject */
+async function describe(subject) {
+  const { namespace, key, session, signal, onChange } = subject;
+  const entry = await readKey(namespace.name, key, signal).catch((error) => {
+    if (error instanceof ApiError && error.code === "WRONG_TYPE")
+      return /** @type {Entry} */ ({ type: "collection" });
+    throw error;
+  });
+  if (!entry)
+    return {
+      content: emptyState("This key does not exist", "It was deleted, or it has expired."),
+      actions: [],
+    };
+  /** @param {Entry} seen */
+  const remove = (seen) =>
+    session.can("write") &&
+    button("Delete", () => confirmDelete(subject, seen), { style: "small danger" });
+  if (entry.type) {
+    const collection = await readCollection(namespace.name, key, signal);
+    return {
+      content: collectionView(collection),
+      actions: [remove({ revision: collection.revision })],
+    };
+  }
+  if (entry.values)
+    return { content: siblingsView(subject, entry, entry.values), actions: [remove(entry)] };
+  const value = fromBase64(entry.value ?? "");
+  const edit = () => editKey(namespace, { key, replaced: entry, draft: entry }, onChange);
+  return {
+    content: [valueFacts(entry, value), valueView(value, key)],
+    actions: [canEdit(subject, value) && button("Edit", edit, { style: "small" }), remove(entry)],
+  };
+}
+
+/**
+ * @param {Subject} subject
+ * @param {Uint8Array} value
+ */
+function canEdit({ session, namespace }, value) {
+  return (
+    session.can("write") && holdsValues(namespace.policy) && value.length <= EDITABLE_BYTES_MAX
+  );
+}
+
+/**
+ * @param {Entry} entry
+ * @param {Uint8Array} value
+ */
+function valueFacts({ content_type, ttl, expires_at, revision, version, lease }, value) {
+  return facts([
+    ["Size", bytes(value.length)],
+    ["Content type", content_type],
+    [
+      "Expires",
+      expires_at
+        ? `In ${duration(ttl ?? 0)}, at ${date(expires_at)}`
+        : lease
+          ? `With lease ${lease}`
+          : "Never",
+    ],
+    revision
+      ? ["Revision", revision]
+      : ["Version", version && h("span", { class: "key" }, version)],
+  ]);
+}
+
+/**
+ * Shows concurrent values side by side, each with the ways to resolve the conflict in its favour.
+ *
+ * @param {Subject} subject
+ * @param {Entry} entry
+ * @param {Entry[]} siblings
+ */
+function siblingsView(subject, entry, siblings) {
+  const { namespace, key, session, onChange } = subject;
+  const columns = siblings.map((sibling, index) => {
+    const value = fromBase64(sibling.value ?? "");
+    const title = `Sibling ${index + 1}`;
+    const keep = () => confirmKeep(subject, entry, sibling, title);
+    const merge = () => editKey(namespace, { key, replaced: entry, draft: sibling }, onChange);
+    const actions = [
+      session.can("write") && button("Keep this one", keep, { style: "small" }),
+      canEdit(subject, value) && button("Edit and keep", merge, { style: "small" }),
+    ];
+    const heading = h("h3", {}, title, index === 0 && h("span", { class: "muted" }, " · latest"));
+    return h(
+      "section",
+      { "aria-label": title },
+      heading,
+      valueView(value, key),
+      valueFacts(sibling, value),
+      h("div", { class: "actions" }, actions),
+    );
+  });
+  const advice = session.can("write")
+    ? "Keep one of them, or edit one into a merged value."
+    : "A token that may write can resolve them.";
+  return [
+    notice("warning", `Concurrent writes left ${siblings.length} siblings`, advice),
+    h("div", { class: "siblings" }, columns),
+  ];
+}
+
+/** @param {Collection} collection */
+function collectionView({ type, length, elements, revision, expires_at }) {
+  /** @param {string} [base64] */
+  const text = (base64 = "") => keyText(fromBase64(base64), 500);
+  return [
+    facts([
+      ["Type", `Redis ${type}`],
+      [
+        "Elements",
+        count(length) + (elements.length < length ? `, the first ${elements.length} shown` : ""),
+      ],
+      ["Expires", expires_at ? date(expires_at) : "Never"],
+      ["Revision", revision],
+    ]),
+    table(
+      "Elements",
+      [
+        type === "hash" && { title: "Field", kind: "wrap", cell: ({ field }) => text(field) },
+        { title: "Value", kind: "wrap", cell: ({ value }) => text(value) },
+        type === "zset" && { title: "Score", kind: "number", cell: ({ score }) => score },
+      ],
+      elements,
+    ),
+  ];
+}
+
+/**
+ * @param {Subject} subject
+ * @param {Entry} entry
+ * @param {Entry} sibling
+ * @param {string} title
+ */
+function confirmKeep({ namespace, key, onChange }, entry, sibling, title) {
+  const others = plural((entry.values?.length ?? 1) - 1, "other value");
+  openDialog({
+    title: `Keep ${title.toLowerCase()}?`,
+    content: h("p", {}, `This discards ${others} of `, keyText(key, 200), ". It cannot be undone."),
+    action: "Keep and discard",
+    isDestructive: true,
+    async submit() {
+      const value = {
+        bytes: fromBase64(sibling.value ?? ""),
+        contentType: sibling.content_type,
+        ttl: sibling.ttl,
+      };
+      await writeKey(namespace, key, value, entry);
+      toast("Resolved the siblings");
+      onChange(key);
+    },
+  });
+}
+
+/**
+ * @param {Subject} subject
+ * @param {Entry} entry
+ */
+function confirmDelete({ namespace, key, onChange }, entry) {
+  openDialog({
+    title: "Delete this key?",
+    content: h(
+      "p",
+      {},
+      "This deletes ",
+      keyText(key, 200),
+      ` from ${namespace.name}. It cannot be undone.`,
+    ),
+    action: "Delete key",
+    isDestructive: true,
+    async submit() {
+      await deleteKey(namespace, key, entry);
+      toast("Deleted the key");
+      onChange(undefined);
+    },
+  });
+}

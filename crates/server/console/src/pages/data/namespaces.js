@@ -1,0 +1,173 @@
+/** @file The list of namespaces with their policies and quotas, and the forms to create and drop one. */
+
+import { get, request } from "../../api/client.js";
+import { namespacePath } from "../../api/keys.js";
+import { address } from "../../lib/address.js";
+import { h, patch } from "../../lib/dom.js";
+import { bytes, count, duration, words } from "../../lib/format.js";
+import { button, field, numberIn, numberInput, select, textInput } from "../../ui/controls.js";
+import { openDialog, toast, typedConfirmation } from "../../ui/dialog.js";
+import { meter, muted, pageHeader, table } from "../../ui/layout.js";
+import { emptyState, live } from "../../ui/states.js";
+import { kindOf } from "./policy.js";
+
+/** @import { Namespace, Quota } from "../../api/types.js" */
+
+const PAGE_SIZE = 100;
+
+/** @param {import("../../app/routes.js").Context} context */
+export function openNamespaces({ session, parameters, signal }) {
+  const list = h("div", { class: "card" });
+  const query = { limit: PAGE_SIZE, cursor: parameters.get("cursor") ?? undefined };
+
+  async function update() {
+    const { namespaces, cursor } = await get("v1/namespaces", { query, signal });
+    const hasQuotas = namespaces.some(
+      ({ policy }) => policy.bytes_max ?? policy.requests_per_second,
+    );
+    const { quotas } =
+      hasQuotas && session.can("monitor")
+        ? await get("v1/cluster/quotas", { signal })
+        : { quotas: [] };
+    patch(
+      list,
+      namespaces.length > 0
+        ? namespaceTable(namespaces, quotas, session, page.refresh)
+        : emptyState("No namespaces", "An administrator can create one."),
+      cursor !== null &&
+        h("footer", {}, h("a", { href: address("data", { cursor }) }, "Next page")),
+    );
+  }
+
+  const page = live(signal, update, list);
+  const create =
+    session.can("administer") &&
+    button("New namespace", () => createNamespace(page.refresh), { style: "primary" });
+  return [
+    pageHeader("Namespaces", "Each namespace has its own keys, policy and quotas.", create),
+    page.element,
+  ];
+}
+
+/**
+ * @param {Namespace[]} namespaces
+ * @param {Quota[]} quotas
+ * @param {import("../../app/session.js").Session} session
+ * @param {() => void} refresh
+ */
+function namespaceTable(namespaces, quotas, session, refresh) {
+  const used = new Map(quotas.map((quota) => [quota.namespace, quota]));
+  /** @param {string} name */
+  const link = (name) =>
+    session.can("read") ? h("a", { href: address("data", { namespace: name }) }, name) : name;
+  /** @param {string} name */
+  const drop = (name) =>
+    button("Drop", () => dropNamespace(name, refresh), {
+      style: "small danger",
+      label: `Drop ${name}`,
+    });
+  return table(
+    "Namespaces",
+    [
+      { title: "Name", cell: ({ name }) => h("strong", {}, link(name)) },
+      { title: "Kind", cell: ({ policy }) => kindOf(policy) },
+      { title: "Durability", cell: ({ policy }) => words(policy.durability) },
+      {
+        title: "Default TTL",
+        cell: ({ policy }) => (policy.default_ttl ? duration(policy.default_ttl) : muted("None")),
+      },
+      {
+        title: "Storage quota",
+        cell: ({ name, policy }) => quotaUse(used.get(name)?.bytes, policy.bytes_max, bytes),
+      },
+      {
+        title: "Requests per second",
+        cell: ({ name, policy }) =>
+          quotaUse(used.get(name)?.requests_per_second, policy.requests_per_second, count),
+      },
+      session.can("administer") && {
+        title: "Actions",
+        kind: "actions",
+        cell: ({ name }) => name !== "default" && drop(name),
+      },
+    ],
+    namespaces,
+  );
+}
+
+/**
+ * @param {number | null | undefined} used Unknown if the token may not see it.
+ * @param {number | null} limit
+ * @param {(value: number) => string} format
+ */
+function quotaUse(used, limit, format) {
+  if (limit === null) return muted("No limit");
+  if (typeof used !== "number") return `Up to ${format(limit)}`;
+  const share = used / limit;
+  return meter(
+    share,
+    `${format(used)} of ${format(limit)}`,
+    share >= 1 ? "bad" : share >= 0.8 ? "warning" : "good",
+  );
+}
+
+/** @param {() => void} onDone */
+function createNamespace(onDone) {
+  const name = textInput({ required: true });
+  const kind = select([
+    ["lww", "Last write wins"],
+    ["siblings", "Keep concurrent writes as siblings"],
+    ["strong", "Strong: linearizable, with transactions"],
+  ]);
+  const [shards, ttl, quota] = [numberInput(1), numberInput(), numberInput()];
+  const shardsField = field("Shards", shards, "A power of two. It cannot be changed later.");
+  const showShards = () => (shardsField.hidden = shards.disabled = kind.value !== "strong");
+  kind.onchange = showShards;
+  showShards();
+  openDialog({
+    title: "New namespace",
+    content: [
+      field("Name", name, "Lowercase letters, digits, dots, hyphens and underscores."),
+      field("Kind", kind, "It cannot be changed later."),
+      shardsField,
+      h(
+        "div",
+        { class: "columns" },
+        field("Default TTL in seconds", ttl, "Optional"),
+        field("Storage quota in MiB", quota, "Optional"),
+      ),
+    ],
+    action: "Create",
+    async submit() {
+      const base =
+        kind.value === "strong"
+          ? { mode: "strong", shards: numberIn(shards) }
+          : { conflicts: kind.value };
+      const policy = { ...base, default_ttl: numberIn(ttl), bytes_max: numberIn(quota, 1 << 20) };
+      await request("POST", "v1/namespaces", { body: { name: name.value.trim(), policy } });
+      toast(`Created ${name.value}`);
+      onDone();
+    },
+  });
+}
+
+/**
+ * @param {string} name
+ * @param {() => void} onDone
+ */
+function dropNamespace(name, onDone) {
+  openDialog({
+    title: `Drop ${name}?`,
+    content: [
+      h("p", {}, "This deletes all its keys and revokes its tokens. It cannot be undone."),
+      typedConfirmation(name),
+    ],
+    action: "Drop namespace",
+    isDestructive: true,
+    async submit() {
+      await request("DELETE", namespacePath(name));
+      toast(`Dropped ${name}`);
+      onDone();
+    },
+  });
+}

@@ -1,0 +1,93 @@
+/** @file The table of nodes, with the current load of each. */
+
+import { h } from "../../lib/dom.js";
+import { bytes, compact, count, duration } from "../../lib/format.js";
+import { badge, card, muted, stateBadge, table } from "../../ui/layout.js";
+
+/** @import { Cluster, History, Member } from "../../api/types.js" */
+
+const ROWS_MAX = 50;
+
+/**
+ * @param {Cluster} cluster
+ * @param {Member[]} members
+ * @param {History} history
+ * @param {(name: string) => void} showCharts
+ */
+export function nodesCard(cluster, members, history, showCharts) {
+  const loads = new Map(history.nodes.map(({ name, latest }) => [name, latest]));
+  /**
+   * Returns the column for the sum of some series.
+   *
+   * @param {string} title
+   * @param {(value: number) => string} format
+   * @param {...string} series
+   * @returns {import("../../ui/layout.js").Column<Member>}
+   */
+  const figure = (title, format, ...series) => ({
+    title,
+    kind: "number",
+    cell: ({ name }) => {
+      const values = series.flatMap((one) => loads.get(name)?.[one] ?? []);
+      return values.length > 0 ? format(values.reduce((sum, value) => sum + value)) : muted("–");
+    },
+  });
+  /** @param {Member} member */
+  const isWell = ({ state, trouble }) => Number(state === "healthy" && trouble === null);
+  const isCut = members.length > ROWS_MAX;
+  const rows = isCut
+    ? members.toSorted((a, b) => isWell(a) - isWell(b)).slice(0, ROWS_MAX)
+    : members;
+  const nodes = table(
+    "Nodes",
+    [
+      {
+        title: "Node",
+        cell: ({ name }) =>
+          h(
+            "button",
+            { class: "link", title: "Show its charts", onclick: () => showCharts(name) },
+            name,
+          ),
+      },
+      { title: "State", cell: (member) => h("div", { class: "badges" }, badges(member, cluster)) },
+      members.some(({ zone }) => zone) && { title: "Zone", cell: ({ zone }) => zone },
+      cluster.cluster !== null && {
+        title: "Address",
+        cell: (member) => muted(member.client_address),
+      },
+      { title: "Partitions", kind: "number", cell: ({ partitions }) => count(partitions) },
+      figure(
+        "Requests/s",
+        compact,
+        "reads_per_second",
+        "writes_per_second",
+        "redis_commands_per_second",
+      ),
+      figure("p99", duration, "latency_p99_seconds"),
+      figure("Memory", bytes, "memory_resident_bytes"),
+      figure("Disk used", bytes, "disk_used_bytes"),
+      figure("Disk free", bytes, "disk_writable_bytes"),
+    ],
+    rows,
+  );
+  const note = isCut && muted(`${ROWS_MAX} of ${count(members.length)}, those with problems first`);
+  return card({ title: "Nodes", actions: note }, nodes);
+}
+
+/**
+ * @param {Member} member
+ * @param {Cluster} cluster
+ */
+function badges({ name, state, why, trouble, leaving, role }, cluster) {
+  return [
+    h(
+      "span",
+      { title: trouble ?? why },
+      trouble === null ? stateBadge(state) : badge("Impaired", "warning"),
+    ),
+    leaving && badge("Leaving", "info"),
+    role === "coordinator" && badge("Coordinator"),
+    cluster.cluster !== null && name === cluster.leader && badge("Metadata leader"),
+  ];
+}

@@ -1,0 +1,187 @@
+/** @file A line chart of series over time. Its legend gives the values at the cursor, or the latest. */
+
+import { h, patch, svg } from "../lib/dom.js";
+import { clock } from "../lib/format.js";
+
+/** @typedef {(number | null)[]} Points A `null` interrupts the line. */
+/** @typedef {{ start: number, interval_ms: number, series: Record<string, Points> }} Data */
+/** @typedef {{ name: string, label: string, color: string, format?: Format }} Line */
+/** @typedef {(value: number) => string} Format */
+
+/**
+ * @typedef {object} Definition
+ * @property {string} title
+ * @property {Line[]} lines A line with its own `format` has another unit, and is only in the legend.
+ * @property {Format} format
+ * @property {number} least The lowest top of the axis, which keeps noise from looking dramatic.
+ * @property {string} [whenEmpty] Explains a chart without points.
+ * @property {boolean} [isBinary] Puts the grid lines at powers of two.
+ */
+
+const HEIGHT = 148;
+const [LEFT, RIGHT, TOP, BOTTOM] = [58, 4, 8, 22];
+/** The legend shows no value that is older than this many points. */
+const LATEST_POINTS = 3;
+
+export class Chart {
+  #definition;
+  #plot = svg("svg", { height: HEIGHT, "aria-hidden": "true" });
+  #legend = h("ul", { class: "legend" });
+  #moment = h("span", { class: "muted" });
+  #width = 0;
+  /** @type {Data} */
+  #data = { start: 0, interval_ms: 1, series: {} };
+  /** @type {number | undefined} */
+  #cursor;
+
+  /**
+   * @param {Definition} definition
+   * @param {(index: number | undefined) => void} onCursor Called when the user points at a time.
+   * @param {AbortSignal} signal
+   */
+  constructor(definition, onCursor, signal) {
+    this.#definition = definition;
+    const caption = h("figcaption", {}, h("h3", {}, definition.title), this.#moment);
+    this.element = h(
+      "figure",
+      { class: "card chart", tabindex: 0 },
+      caption,
+      this.#legend,
+      this.#plot,
+    );
+    this.#plot.onpointermove = (event) => onCursor(this.#indexAt(event.clientX));
+    this.#plot.onpointerleave = this.element.onblur = () => onCursor(undefined);
+    this.element.onkeydown = (event) => {
+      const step = { ArrowLeft: -1, ArrowRight: 1 }[event.key];
+      if (step)
+        onCursor(this.#clamped((this.#cursor ?? this.#length) + step * (event.shiftKey ? 15 : 1)));
+    };
+    const observer = new ResizeObserver(([entry]) => {
+      this.#width = entry?.contentRect.width ?? 0;
+      this.show(this.#data, this.#cursor);
+    });
+    observer.observe(this.element);
+    signal.addEventListener("abort", () => observer.disconnect());
+  }
+
+  /**
+   * @param {Data} data
+   * @param {number | undefined} cursor The index of the point that the user points at.
+   */
+  show(data, cursor) {
+    [this.#data, this.#cursor] = [data, cursor];
+    patch(this.#moment, cursor !== undefined && clock(data.start + cursor * data.interval_ms));
+    patch(
+      this.#legend,
+      this.#definition.lines.map((line) => this.#legendItem(line)),
+    );
+    if (this.#width > 0 && this.#length > 1) patch(this.#plot, this.#drawing());
+  }
+
+  get #length() {
+    return Object.values(this.#data.series)[0]?.length ?? 0;
+  }
+
+  /** @param {Line} line */
+  #legendItem({ name, label, color, format }) {
+    const points = this.#data.series[name] ?? [];
+    const latest = points.slice(-LATEST_POINTS).findLast((point) => point !== null);
+    const value = this.#cursor === undefined ? latest : points[this.#cursor];
+    const text = typeof value === "number" ? (format ?? this.#definition.format)(value) : "–";
+    return h("li", { class: format ? "" : `swatch ${color}` }, `${label} `, h("b", {}, text));
+  }
+
+  #drawing() {
+    const { lines, format, least, whenEmpty, isBinary } = this.#definition;
+    const plotted = lines
+      .filter((line) => !line.format)
+      .map(({ name, color }) => ({ color, points: this.#data.series[name] ?? [] }));
+    const values = plotted.flatMap(({ points }) => points.filter((point) => point !== null));
+    const top = axisTop(Math.max(least, ...values), isBinary);
+    /** @param {number} value */
+    const y = (value) => TOP + (HEIGHT - TOP - BOTTOM) * (1 - value / top);
+    const grid = [0, top / 2, top].map((value) => [
+      svg("line", { class: "grid", x1: LEFT, x2: this.#width - RIGHT, y1: y(value), y2: y(value) }),
+      svg(
+        "text",
+        { x: LEFT - 8, y: y(value) + 4, "text-anchor": "end" },
+        value ? format(value) : "0",
+      ),
+    ]);
+    // The first line is drawn last, so that it lies on top.
+    const curves = plotted
+      .toReversed()
+      .map(({ color, points }) => svg("g", { class: color }, this.#curve(points, y)));
+    const middle = { x: (LEFT + this.#width) / 2, y: y(top * 0.7), "text-anchor": "middle" };
+    const cursor = this.#cursor === undefined ? undefined : this.#x(this.#cursor);
+    return [
+      svg("g", {}, grid),
+      svg("g", {}, this.#timeLabels()),
+      svg("g", {}, curves),
+      values.length === 0 && svg("text", middle, whenEmpty ?? "No samples yet"),
+      cursor !== undefined &&
+        svg("line", { class: "cursor", x1: cursor, x2: cursor, y1: TOP, y2: y(0) }),
+    ];
+  }
+
+  /**
+   * @param {Points} points
+   * @param {(value: number) => number} y
+   */
+  #curve(points, y) {
+    let [line, area] = ["", ""];
+    points.forEach((value, index) => {
+      if (value === null) return;
+      const x = this.#x(index).toFixed(1);
+      const point = `${x} ${y(value).toFixed(1)}`;
+      const [starts, ends] = [index - 1, index + 1].map((at) => typeof points[at] !== "number");
+      // A point without neighbours is a line of length zero, which its round ends make visible.
+      line += starts ? `M${point}h0` : `L${point}`;
+      area += `${starts ? `M${x} ${y(0)}` : ""}L${point}${ends ? `V${y(0)}Z` : ""}`;
+    });
+    return [svg("path", { class: "area", d: area }), svg("path", { class: "line", d: line })];
+  }
+
+  /** Labels whole minutes, as many as fit. */
+  #timeLabels() {
+    const { start, interval_ms } = this.#data;
+    const span = (this.#length - 1) * interval_ms;
+    const step = 60_000 * Math.ceil(((span / 60_000) * 64) / Math.max(64, this.#width - LEFT));
+    const labels = [];
+    for (let time = Math.ceil(start / step) * step; time <= start + span; time += step) {
+      const x = this.#x((time - start) / interval_ms);
+      const attributes = { x, y: HEIGHT - 4, "text-anchor": "middle" };
+      if (x < this.#width - 16) labels.push(svg("text", attributes, clock(time).slice(0, 5)));
+    }
+    return labels;
+  }
+
+  /** @param {number} index */
+  #x(index) {
+    return LEFT + ((this.#width - LEFT - RIGHT) * index) / (this.#length - 1);
+  }
+
+  /** @param {number} clientX */
+  #indexAt(clientX) {
+    const fraction =
+      (clientX - this.#plot.getBoundingClientRect().left - LEFT) / (this.#width - LEFT - RIGHT);
+    return this.#clamped(Math.round(fraction * (this.#length - 1)));
+  }
+
+  /** @param {number} index */
+  #clamped(index) {
+    return Math.max(0, Math.min(this.#length - 1, index));
+  }
+}
+
+/**
+ * Returns the first round number from `value` on, whose half is round too.
+ *
+ * @param {number} value
+ * @param {boolean} [isBinary]
+ */
+function axisTop(value, isBinary) {
+  if (isBinary) return 2 ** Math.ceil(Math.log2(value));
+  const magnitude = 10 ** Math.floor(Math.log10(value));
+  return magnitude * ([1, 2, 3, 4, 6, 8].find((step) => step * magnitude >= value) ?? 10);
+}

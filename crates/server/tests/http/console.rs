@@ -1,0 +1,151 @@
+//! The files of the console, and the reports that it needs: the history and the use of quotas.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use ringwood_server::{ServerConfig, Tokens};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::Running;
+use crate::client::Client;
+use crate::members::Whole;
+
+const HISTORY: &str = "/v1/cluster/history";
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Reads `report` from the node `asked` until it satisfies `is_ready`. Before each attempt, it
+/// writes to `path` through the node `via`.
+async fn write_until(
+    [via, asked]: [SocketAddr; 2],
+    [path, report]: [&str; 2],
+    is_ready: impl Fn(&Value) -> bool,
+) -> Value {
+    let (mut via, mut asked) = (Client::connect(via).await, Client::connect(asked).await);
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        assert_eq!(via.put(path, &[7; 1000]).await.status, 204);
+        let reply = asked.get(report).await.json();
+        if is_ready(&reply) {
+            return reply;
+        }
+        assert!(Instant::now() < deadline, "{reply}");
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Returns the greatest point of a series, or `None` if it has no points.
+fn peak(history: &Value, series: &str) -> Option<f64> {
+    let points = history["series"][series].as_array().unwrap().iter();
+    points.filter_map(Value::as_f64).reduce(f64::max)
+}
+
+#[tokio::test]
+async fn files_need_no_token_and_are_revalidated() {
+    let config = ServerConfig {
+        tokens: Some(Tokens::parse(b"0123456789abcdef").unwrap()),
+        ..ServerConfig::default()
+    };
+    let server = Running::with(config).await;
+    let mut client = Client::connect(server.address).await;
+    assert_eq!(client.get(HISTORY).await.status, 401);
+
+    let mut tags = Vec::new();
+    for (path, media_type) in [("/ui/", "text/html"), ("/ui/main.js?x", "text/javascript")] {
+        let file = client.get(path).await;
+        assert_eq!(file.status, 200);
+        assert!(file.header("content-type").unwrap().starts_with(media_type));
+        assert_eq!(file.header("cache-control"), Some("no-cache"));
+        let policy = file.header("content-security-policy").unwrap();
+        assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"));
+        tags.push(file.header("etag").unwrap().to_owned());
+    }
+    for (tag, status) in tags.iter().zip([304, 200]) {
+        let headers = [("If-None-Match", tag.as_str())];
+        assert_eq!(
+            client.call("GET", "/ui/", &headers, b"").await.status,
+            status
+        );
+    }
+    let redirect = client.get("/ui").await;
+    assert_eq!(
+        (redirect.status, redirect.header("location")),
+        (308, Some("ui/"))
+    );
+}
+
+#[tokio::test]
+async fn other_paths_methods_and_hosts_are_refused() {
+    let server = Running::start().await;
+    let mut client = Client::connect(server.address).await;
+    for path in [
+        "/ui/../v1/cluster",
+        "/ui/lib/",
+        "/ui/%2e%2e/metrics",
+        "/uix",
+    ] {
+        assert_eq!(client.get(path).await.code(), "ROUTE_NOT_FOUND", "{path}");
+    }
+    assert_eq!(client.put("/ui/", b"x").await.code(), "METHOD_NOT_ALLOWED");
+    client
+        .send(b"GET /ui/ HTTP/1.1\r\nHost: other.example\r\n\r\n")
+        .await;
+    assert_eq!(client.answer(false).await.code(), "HOST_FORBIDDEN");
+}
+
+#[tokio::test]
+async fn history_checks_its_parameters() {
+    let server = Running::start().await;
+    let mut client = Client::connect(server.address).await;
+    for (query, points) in [("", 300), ("?seconds=1", 1), ("?seconds=600", 300)] {
+        let history = client.get(&format!("{HISTORY}{query}")).await.json();
+        assert_eq!(
+            history["series"]["cpu_cores"].as_array().unwrap().len(),
+            points
+        );
+    }
+    for (query, code) in [
+        ("seconds=0", "PARAMETER_INVALID"),
+        ("seconds=601", "PARAMETER_INVALID"),
+        ("node=n9", "NODE_NOT_FOUND"),
+    ] {
+        assert_eq!(client.get(&format!("{HISTORY}?{query}")).await.code(), code);
+    }
+}
+
+#[tokio::test]
+async fn member_reports_the_load_of_its_peer_and_then_its_absence() {
+    let first = Whole::start("n1", None).await;
+    let second = Whole::start("n2", Some(&first)).await;
+    let nodes = [second.address, first.address];
+    let mut client = Client::connect(first.address).await;
+    let policy = json!({"bytes_max": 1 << 30, "requests_per_second": 100_000});
+    let body = json!({"name": "limited", "policy": policy});
+    assert_eq!(
+        client.json("POST", "/v1/namespaces", &body).await.status,
+        201
+    );
+
+    let path = "/v1/namespaces/limited/raw/k";
+    let is_used = |reply: &Value| {
+        let figure = |name| reply["quotas"][0][name].as_u64();
+        figure("bytes") > Some(0) && figure("requests_per_second") > Some(0)
+    };
+    let quotas = write_until(nodes, [path, "/v1/cluster/quotas"], is_used).await;
+    assert_eq!(quotas["quotas"].as_array().unwrap().len(), 1);
+    assert_eq!(quotas["quotas"][0]["bytes_max"], 1 << 30);
+
+    let has_writes = |history: &Value| peak(history, "writes_per_second") > Some(0.0);
+    let history = write_until(nodes, [path, HISTORY], has_writes).await;
+    assert!(peak(&history, "latency_p99_seconds") > Some(0.0));
+    // The requests for the reports are not data requests.
+    assert_eq!(peak(&history, "reads_per_second"), Some(0.0));
+    assert_eq!(history["nodes"][1]["name"], "n2");
+    let of_first = client.get(&format!("{HISTORY}?node=n1")).await.json();
+    assert!(!has_writes(&of_first), "{of_first}");
+
+    drop(second);
+    let history = client.get(HISTORY).await.json();
+    assert_eq!(history["nodes_unreachable"], json!(["n2"]));
+    assert_eq!(history["nodes"].as_array().unwrap().len(), 1);
+}
