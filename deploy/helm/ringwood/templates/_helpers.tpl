@@ -1,0 +1,129 @@
+{{/* The prefix of all object names. It leaves room for the suffixes that Kubernetes appends. */}}
+{{- define "ringwood.name" -}}
+{{- $name := ternary .Release.Name (print .Release.Name "-ringwood") (contains "ringwood" .Release.Name) -}}
+{{- if gt (len $name) 52 -}}
+{{- fail (printf "the name %s is longer than 52 characters; choose a shorter release name" $name) -}}
+{{- end -}}
+{{- $name -}}
+{{- end -}}
+
+{{- define "ringwood.selector" -}}
+app.kubernetes.io/name: ringwood
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "ringwood.labels" -}}
+{{ include "ringwood.selector" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- end -}}
+
+{{/* The DNS domain in which each pod has its name. */}}
+{{- define "ringwood.podDomain" -}}
+{{ include "ringwood.name" . }}-peers.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{/* The names under which clients reach the Service, separated by spaces. */}}
+{{- define "ringwood.hosts" -}}
+{{- $name := include "ringwood.name" . -}}
+{{- $service := print $name "." .Release.Namespace -}}
+{{- $own := list $name $service (print $service ".svc") (print $service ".svc." .Values.clusterDomain) -}}
+{{- concat $own .Values.extraHosts | join " " -}}
+{{- end -}}
+
+{{/*
+The names and addresses in the nodes' certificate, as JSON. Nodes recognize each other by
+node.ringwood.internal, and localhost is for `kubectl port-forward`.
+*/}}
+{{- define "ringwood.certificateNames" -}}
+{{- $dns := list "node.ringwood.internal" "localhost" (print "*." (include "ringwood.podDomain" .)) -}}
+{{- $ips := list "127.0.0.1" -}}
+{{- range include "ringwood.hosts" . | splitList " " -}}
+{{- if regexMatch "^[0-9.]+$|:" . }}{{ $ips = append $ips . }}{{ else }}{{ $dns = append $dns . }}{{ end -}}
+{{- end -}}
+{{- dict "dns" $dns "ips" $ips | toJson -}}
+{{- end -}}
+
+{{- define "ringwood.authSecret" -}}
+{{ .Values.auth.existingSecret | default (print (include "ringwood.name" .) "-auth") }}
+{{- end -}}
+
+{{- define "ringwood.tlsSecret" -}}
+{{ .Values.tls.existingSecret | default (print (include "ringwood.name" .) "-tls") }}
+{{- end -}}
+
+{{/* The number of pods. An upgrade keeps the pods that the autoscaler has added. */}}
+{{- define "ringwood.replicas" -}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "ringwood.name" .) -}}
+{{- $running := dig "spec" "replicas" 0 $set | int -}}
+{{- $wanted := int .Values.replicas -}}
+{{- if or (ge $wanted $running) .Values.allowScaleDown -}}
+{{- $wanted -}}
+{{- else if .Values.autoscaling.enabled -}}
+{{- $running -}}
+{{- else -}}
+{{- fail (printf "replicas is %d, but the cluster has %d pods, which may hold data. Run `ringwood cluster leave` for the pods with the highest numbers, then upgrade with --set allowScaleDown=true" $wanted $running) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The arguments of a node, as a YAML list. */}}
+{{- define "ringwood.arguments" -}}
+{{- $name := include "ringwood.name" . -}}
+{{- $domain := include "ringwood.podDomain" . -}}
+{{- /*
+Only the first three pods can found the cluster. Pods that are added later therefore cannot found a
+second one, and adding them does not restart the others.
+*/ -}}
+{{- $founders := list -}}
+{{- range until (min 3 .Values.replicas | int) -}}
+{{- $founders = append $founders (printf "%s-%d.%s:7410" $name . $domain) -}}
+{{- end -}}
+- serve
+- --data-dir=/var/lib/ringwood/data
+- --name=$(POD_NAME)
+- --listen=0.0.0.0:7400
+{{- if .Values.redis.enabled }}
+- --resp-listen=0.0.0.0:6379
+{{- end }}
+{{- range include "ringwood.hosts" . | splitList " " }}
+- {{ print "--allowed-host=" . | quote }}
+{{- end }}
+- --token-file=/etc/ringwood/auth/tokens
+- --peer-listen=0.0.0.0:7410
+- --peer-advertise=$(POD_NAME).{{ $domain }}:7410
+- --peer-secret-file=/etc/ringwood/auth/peer-secret
+- --join={{ join "," $founders }}
+- --bootstrap-expect={{ len $founders }}
+{{- if .Values.tls.enabled }}
+- --tls-cert=/etc/ringwood/tls/tls.crt
+- --tls-key=/etc/ringwood/tls/tls.key
+- --tls-mode={{ .Values.tls.mode }}
+- --peer-tls-cert=/etc/ringwood/tls/tls.crt
+- --peer-tls-key=/etc/ringwood/tls/tls.key
+- --peer-tls-ca=/etc/ringwood/tls/ca.crt
+- --peer-tls-mode={{ .Values.tls.peerMode }}
+{{- end }}
+{{- if .Values.encryption.existingSecret }}
+- --encryption-key-file=/etc/ringwood/encryption/key
+{{- end }}
+{{- if .Values.audit.enabled }}
+- --audit-log={{ .Values.audit.path }}
+- --set=audit.rotate_size=64MiB
+{{- end }}
+{{- include "ringwood.settings" (list "" .Values.config) }}
+{{- end -}}
+
+{{/* Takes a prefix and a map of configuration keys, which may be nested, and lists a --set for each. */}}
+{{- define "ringwood.settings" -}}
+{{- $prefix := first . -}}
+{{- range $key, $value := last . -}}
+{{- if kindIs "map" $value -}}
+{{- include "ringwood.settings" (list (print $prefix $key ".") $value) -}}
+{{- else -}}
+{{- /* Helm would print a large number with an exponent. */ -}}
+{{- $text := ternary (toJson $value) (join "," $value) (kindIs "float64" $value) }}
+- {{ printf "--set=%s%s=%s" $prefix $key $text | quote }}
+{{- end -}}
+{{- end -}}
+{{- end -}}

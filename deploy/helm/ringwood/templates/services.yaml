@@ -1,0 +1,30 @@
+# The entry point for clients.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "ringwood.name" . }}
+  labels: {{- include "ringwood.labels" . | nindent 4 }}
+  annotations: {{- toYaml .Values.service.annotations | nindent 4 }}
+spec:
+  type: {{ .Values.service.type }}
+  selector: {{- include "ringwood.selector" . | nindent 4 }}
+  ports:
+    - {name: client, port: 7400, targetPort: client}
+    {{- if .Values.redis.enabled }}
+    - {name: redis, port: 6379, targetPort: redis}
+    {{- end }}
+---
+# Gives each pod a DNS name.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "ringwood.name" . }}-peers
+  labels: {{- include "ringwood.labels" . | nindent 4 }}
+spec:
+  clusterIP: None
+  # The pods must find each other before they can become ready.
+  publishNotReadyAddresses: true
+  selector: {{- include "ringwood.selector" . | nindent 4 }}
+  ports:
+    - {name: client, port: 7400, targetPort: client}
+    - {name: peer, port: 7410, targetPort: peer}

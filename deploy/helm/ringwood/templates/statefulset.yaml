@@ -1,0 +1,121 @@
+{{- $name := include "ringwood.name" . -}}
+{{- $scheme := ternary "https" "http" .Values.tls.enabled -}}
+{{- $secrets := dict "auth" (include "ringwood.authSecret" .) -}}
+{{- if .Values.tls.enabled }}{{ $_ := set $secrets "tls" (include "ringwood.tlsSecret" .) }}{{ end -}}
+{{- with .Values.encryption.existingSecret }}{{ $_ := set $secrets "encryption" . }}{{ end -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels: {{- include "ringwood.labels" . | nindent 4 }}
+spec:
+  serviceName: {{ $name }}-peers
+  replicas: {{ include "ringwood.replicas" . }}
+  # No pod is ready before the pods have found each other. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  # Gives a restarted node time to receive its hints before an update stops the next one.
+  minReadySeconds: 30
+  selector:
+    matchLabels: {{- include "ringwood.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "ringwood.selector" . | nindent 8 }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      annotations: {{- toYaml .Values.podAnnotations | nindent 8 }}
+    spec:
+      serviceAccountName: {{ $name }}
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- range $key, $value := pick .Values "nodeSelector" "tolerations" "topologySpreadConstraints" "priorityClassName" }}
+      {{- if $value }}
+      {{ $key }}: {{ toJson $value }}
+      {{- end }}
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      affinity:
+        {{- with .Values.nodeAffinity }}
+        nodeAffinity: {{- toYaml . | nindent 10 }}
+        {{- end }}
+        podAntiAffinity:
+          {{- $selector := dict "matchLabels" (include "ringwood.selector" . | fromYaml) }}
+          {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $selector }}
+          {{- if eq .Values.antiAffinity "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution: {{- list $term | toYaml | nindent 12 }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm: {{- toYaml $term | nindent 16 }}
+          {{- end }}
+      containers:
+        - name: ringwood
+          {{- $repository := required "set image.repository to an image that you built from deploy/docker/Dockerfile" .Values.image.repository }}
+          image: {{ print $repository ":" (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args: {{- include "ringwood.arguments" . | nindent 12 }}
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            # These configure client commands that run through `kubectl exec`.
+            - name: RINGWOOD_URL
+              value: {{ $scheme }}://$(POD_NAME).{{ include "ringwood.podDomain" . }}:7400
+            - name: RINGWOOD_TOKEN_FILE
+              value: /etc/ringwood/auth/tokens
+            {{- if .Values.tls.enabled }}
+            - name: RINGWOOD_CA_CERT
+              value: /etc/ringwood/tls/ca.crt
+            {{- end }}
+            {{- with .Values.extraEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+          {{- with .Values.extraEnvFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
+          ports:
+            - {name: client, containerPort: 7400}
+            - {name: peer, containerPort: 7410}
+            {{- if .Values.redis.enabled }}
+            - {name: redis, containerPort: 6379}
+            {{- end }}
+          # /livez succeeds while the node recovers or waits for its peers, so no startup probe is needed.
+          livenessProbe:
+            httpGet: {path: /livez, port: client, scheme: {{ upper $scheme }}}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 12
+          readinessProbe:
+            httpGet: {path: /readyz, port: client, scheme: {{ upper $scheme }}}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/ringwood}
+            # A Secret is mounted as a directory, so that the node sees changes to it.
+            {{- range $volume, $_ := $secrets }}
+            - {name: {{ $volume }}, mountPath: /etc/ringwood/{{ $volume }}, readOnly: true}
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+      volumes:
+        {{- range $volume, $secret := $secrets }}
+        - name: {{ $volume }}
+          secret: {secretName: {{ quote $secret }}, defaultMode: 288} # 0440
+        {{- end }}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.persistence.size }}

@@ -1,0 +1,118 @@
+image:
+  # Required. Build the image from deploy/docker/Dockerfile, and push it to your registry.
+  repository: ""
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The number of nodes. New nodes receive their share of the data automatically.
+replicas: 3
+# An upgrade refuses to lower `replicas`, because the removed pods may still hold data.
+# Decommission them with `ringwood cluster leave`, and set this for that one upgrade.
+allowScaleDown: false
+
+persistence:
+  # Kubernetes cannot change these two values of an existing StatefulSet.
+  size: 10Gi
+  # Empty selects the default class.
+  storageClass: ""
+
+# The node fits its memory budgets to the memory limit.
+resources:
+  requests: {cpu: 500m, memory: 2Gi}
+  limits: {memory: 2Gi}
+
+# Any further configuration keys, for example {storage.memory_budget: 1GiB}.
+config: {}
+# Further variables and their sources, for example the credentials of a backup target.
+extraEnv: []
+extraEnvFrom: []
+extraVolumes: []
+extraVolumeMounts: []
+
+service:
+  type: ClusterIP
+  annotations: {}
+# Names under which clients reach the cluster, besides those of the Service.
+extraHosts: []
+clusterDomain: cluster.local
+
+redis:
+  # Opens port 6379 for clients of the Redis protocol.
+  enabled: false
+
+auth:
+  # A Secret with the keys `tokens` and `peer-secret`. Without one, the chart generates them.
+  existingSecret: ""
+
+tls:
+  # TLS for clients, and mutual TLS between the nodes.
+  enabled: true
+  # Use `optional` while a running cluster moves from plain text to TLS.
+  mode: required
+  peerMode: required
+  # A Secret with the keys `tls.crt`, `tls.key` and `ca.crt`.
+  existingSecret: ""
+  # A cert-manager issuer of a private CA, for example {name: my-ca, kind: ClusterIssuer}.
+  # Without a Secret or an issuer, the chart generates a CA and a certificate.
+  issuerRef: {}
+  # The validity of a generated certificate. Raise `revision` to renew it with the same CA.
+  days: 365
+  revision: 1
+
+encryption:
+  # A Secret whose entry `key` comes from `ringwood encryption create-key`. It switches on
+  # encryption at rest. The chart never generates this key, because losing it loses the data.
+  existingSecret: ""
+
+audit:
+  enabled: false
+  # On the node's volume, the log takes up to 1.1 GiB. /dev/stdout sends it to the log collector.
+  path: /var/lib/ringwood/audit/audit.log
+
+# `required` puts each pod on its own machine. `preferred` lets pods share a machine, whose loss can
+# then take several replicas of a partition.
+antiAffinity: required
+nodeAffinity: {}
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}
+serviceAccount:
+  annotations: {}
+# On a platform that assigns users and groups itself, set the three ids to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+# Must exceed the configuration key `grace` (10 s).
+terminationGracePeriodSeconds: 60
+
+monitoring:
+  # Labels by which the Prometheus Operator selects the PodMonitor and the rules.
+  labels: {}
+  podMonitor:
+    enabled: false
+    # Required. A Secret whose entry `token` is a token with the role `monitor`.
+    tokenSecret: ""
+    interval: 15s
+  # The rules and the dashboard cover all clusters. Enable them in one release only.
+  rules:
+    enabled: false
+  dashboard:
+    # A ConfigMap for Grafana's dashboard sidecar.
+    enabled: false
+
+autoscaling:
+  # Adds nodes as the disks fill, and never removes one. It needs an adapter that offers
+  # ringwood_capacity_used_ratio as a custom metric of the pods.
+  enabled: false
+  maxReplicas: 12
+  # The average share of their capacity that the nodes may use.
+  targetPercent: 60

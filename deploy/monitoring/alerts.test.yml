@@ -1,0 +1,388 @@
+# Unit tests of the alert rules: promtool test rules alerts.test.yml
+#
+# Each test has one sample a minute. Its input stays just short of the alert's condition for 30
+# minutes, and then meets it.
+rule_files: [alerts.yml]
+
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'up{job="ringwood", instance="n1"}', values: 1x10 0x1 1x17 0x30}
+      - {series: 'up{job="other", instance="db"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: RingwoodNodeUnreachable, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodNodeUnreachable
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "Prometheus cannot scrape n1."
+              runbook: docs/operations/alerts.md#ringwoodnodeunreachable
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_build_info{job="ringwood", instance="n1"}', values: 1x30 stale}
+    alert_rule_test:
+      - {alertname: RingwoodMetricsAbsent, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodMetricsAbsent
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "No node reports metrics, so the other alerts cannot fire."
+              runbook: docs/operations/alerts.md#ringwoodmetricsabsent
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_cluster_nodes{job="ringwood", instance="n1", state="down"}', values: 0x30 1x30}
+      - {series: 'ringwood_cluster_nodes{job="ringwood", instance="n1", state="permanently_failed"}', values: 0x30 1x30}
+      - {series: 'ringwood_cluster_nodes{job="ringwood", instance="n1", state="removed"}', values: 1x60}
+      - {series: 'ringwood_cluster_nodes{job="ringwood", instance="n2", state="down"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: RingwoodNodeDown, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodNodeDown
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood}
+            exp_annotations:
+              summary: "Nodes that are down or permanently failed: 2."
+              runbook: docs/operations/alerts.md#ringwoodnodedown
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_cluster_partitions_under_replicated{job="ringwood", instance="n1"}', values: 0x19 256x40}
+    alert_rule_test:
+      - {alertname: RingwoodUnderReplicated, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodUnderReplicated
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood}
+            exp_annotations:
+              summary: "Partitions with too few replicas: 256."
+              runbook: docs/operations/alerts.md#ringwoodunderreplicated
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_cluster_partitions_stuck{job="ringwood", instance="n1"}', values: 0x30 12x30}
+    alert_rule_test:
+      - {alertname: RingwoodPartitionsStuck, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodPartitionsStuck
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood}
+            exp_annotations:
+              summary: "Partitions that have lost most of their replicas: 12."
+              runbook: docs/operations/alerts.md#ringwoodpartitionsstuck
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_cluster_has_leader{job="ringwood", instance="n1"}', values: 1x29 0 1 0x28}
+    alert_rule_test:
+      - {alertname: RingwoodNoLeader, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodNoLeader
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "n1 knows no metadata leader."
+              runbook: docs/operations/alerts.md#ringwoodnoleader
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_strong_shards_leaderless{job="ringwood", instance="n1", namespace="app"}', values: 0x29 3 0 3x28}
+    alert_rule_test:
+      - {alertname: RingwoodShardsLeaderless, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodShardsLeaderless
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood, namespace: app}
+            exp_annotations:
+              summary: "Shards without a leader in the namespace app: 3."
+              runbook: docs/operations/alerts.md#ringwoodshardsleaderless
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_cluster_shards_stuck{job="ringwood", instance="n1"}', values: 0x30 2x30}
+    alert_rule_test:
+      - {alertname: RingwoodShardsStuck, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodShardsStuck
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood}
+            exp_annotations:
+              summary: "Shards that have lost their majority: 2."
+              runbook: docs/operations/alerts.md#ringwoodshardsstuck
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_http_requests_total{job="ringwood", instance="n1", operation="raw_put", status="2xx"}', values: 0+900x60}
+      - {series: 'ringwood_http_requests_total{job="ringwood", instance="n1", operation="raw_put", status="5xx"}', values: 0+5x30 250+100x29}
+      - {series: 'ringwood_http_requests_total{job="ringwood", instance="n1", operation="readyz", status="5xx"}', values: 0+500x60}
+    alert_rule_test:
+      - {alertname: RingwoodRequestsFailing, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodRequestsFailing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood}
+            exp_annotations:
+              summary: "10% of HTTP and gRPC requests fail with a server error."
+              runbook: docs/operations/alerts.md#ringwoodrequestsfailing
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_capacity_used_ratio{job="ringwood", instance="n1"}', values: 0.69x30 0.75x30}
+    alert_rule_test:
+      - {alertname: RingwoodCapacityHigh, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodCapacityHigh
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "n1 has used 75% of its capacity."
+              runbook: docs/operations/alerts.md#ringwoodcapacityhigh
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_disk_writable_bytes{job="ringwood", instance="n1"}', values: 9000-130x60}
+      - {series: 'ringwood_disk_full{job="ringwood", instance="n1"}', values: 0x60}
+      - {series: 'ringwood_disk_writable_bytes{job="ringwood", instance="n2"}', values: 1000x60}
+      - {series: 'ringwood_disk_full{job="ringwood", instance="n2"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: RingwoodDiskFilling, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodDiskFilling
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "At its current rate, n1 runs out of disk space within 12 hours."
+              runbook: docs/operations/alerts.md#ringwooddiskfilling
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_disk_full{job="ringwood", instance="n1"}', values: 0x56 1 0 1 0}
+    alert_rule_test:
+      - {alertname: RingwoodDiskFull, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodDiskFull
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "n1 rejects puts because its disk is full."
+              runbook: docs/operations/alerts.md#ringwooddiskfull
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_store_failed{job="ringwood", instance="n1"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: RingwoodStoreFailed, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodStoreFailed
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "n1 rejects all writes after a disk error."
+              runbook: docs/operations/alerts.md#ringwoodstorefailed
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_damaged_tables{job="ringwood", instance="n1"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: RingwoodCorruption, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodCorruption
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "Corrupt files on n1: 1."
+              runbook: docs/operations/alerts.md#ringwoodcorruption
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_write_stalls_total{job="ringwood", instance="n1"}', values: 0x27 50x2 60+10x29}
+    alert_rule_test:
+      - {alertname: RingwoodWriteStalls, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodWriteStalls
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "n1 delays or rejects writes because compactions are behind."
+              runbook: docs/operations/alerts.md#ringwoodwritestalls
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_replication_lag_seconds{job="ringwood", instance="n1", peer="n3"}', values: 290x30 600x30}
+      - {series: 'ringwood_replication_lag_seconds{job="ringwood", instance="n2", peer="n3"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: RingwoodReplicationLag, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodReplicationLag
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, peer: n3}
+            exp_annotations:
+              summary: "n3 lacks writes that are up to 10m 0s old."
+              runbook: docs/operations/alerts.md#ringwoodreplicationlag
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_strong_follower_lag_entries{job="ringwood", instance="n1", namespace="app"}', values: 900x30 5000x30}
+    alert_rule_test:
+      - {alertname: RingwoodFollowerLag, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodFollowerLag
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, namespace: app}
+            exp_annotations:
+              summary: "A follower in the namespace app lacks 5000 log entries."
+              runbook: docs/operations/alerts.md#ringwoodfollowerlag
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_cluster_keys_disputed{job="ringwood", instance="n1"}', values: 0x60}
+      - {series: 'ringwood_cluster_keys_restored_total{job="ringwood", instance="n1"}', values: 4x30 5x30}
+      - {series: 'ringwood_cluster_keys_disputed{job="ringwood", instance="n2"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: RingwoodReplicasDiffered, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodReplicasDiffered
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "A scrub on n1 found keys that were silently lost or changed."
+              runbook: docs/operations/alerts.md#ringwoodreplicasdiffered
+          - exp_labels: {severity: warning, job: ringwood, instance: n2}
+            exp_annotations:
+              summary: "A scrub on n2 found keys that were silently lost or changed."
+              runbook: docs/operations/alerts.md#ringwoodreplicasdiffered
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_cluster_clock_ahead_seconds{job="ringwood", instance="n1"}', values: 0.4x30 90x30}
+      - {series: 'ringwood_cluster_clock_behind_seconds{job="ringwood", instance="n2"}', values: 50x30 90x30}
+    alert_rule_test:
+      - {alertname: RingwoodClockSkew, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodClockSkew
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "The clock of n1 differs from the other nodes by 1m 30s."
+              runbook: docs/operations/alerts.md#ringwoodclockskew
+          - exp_labels: {severity: warning, job: ringwood, instance: n2}
+            exp_annotations:
+              summary: "The clock of n2 differs from the other nodes by 1m 30s."
+              runbook: docs/operations/alerts.md#ringwoodclockskew
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_backup_overdue{job="ringwood", instance="n1"}', values: 0x30 1x30}
+      - {series: 'ringwood_backup_overdue{job="ringwood", instance="n2"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: RingwoodBackupOverdue, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodBackupOverdue
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood}
+            exp_annotations:
+              summary: "The backup schedule has completed no backup for two periods."
+              runbook: docs/operations/alerts.md#ringwoodbackupoverdue
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_backup_job_failed{job="ringwood", instance="n1"}', values: 0x14 1x45}
+    alert_rule_test:
+      - {alertname: RingwoodBackupFailed, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodBackupFailed
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood}
+            exp_annotations:
+              summary: "The latest backup, verification, prune or restore has failed."
+              runbook: docs/operations/alerts.md#ringwoodbackupfailed
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_tls_certificate_expiry_timestamp_seconds{job="ringwood", instance="n1", certificate="peer"}', values: 1211700x60}
+    alert_rule_test:
+      - {alertname: RingwoodCertificateExpiring, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodCertificateExpiring
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, instance: n1, certificate: peer}
+            exp_annotations:
+              summary: "The peer certificate of n1 expires in less than 14 days."
+              runbook: docs/operations/alerts.md#ringwoodcertificateexpiring
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_tls_certificate_expiry_timestamp_seconds{job="ringwood", instance="n1", certificate="client"}', values: 174900x60}
+    alert_rule_test:
+      - {alertname: RingwoodCertificateExpiryImminent, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodCertificateExpiryImminent
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood, instance: n1, certificate: client}
+            exp_annotations:
+              summary: "The client certificate of n1 expires in less than two days, or has expired."
+              runbook: docs/operations/alerts.md#ringwoodcertificateexpiryimminent
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_tls_reload_failing{job="ringwood", instance="n1", port="peer"}', values: 0x30 1x30}
+    alert_rule_test:
+      - {alertname: RingwoodCertificateReloadFailing, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodCertificateReloadFailing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, instance: n1, port: peer}
+            exp_annotations:
+              summary: "n1 cannot load the new certificate of its peer port."
+              runbook: docs/operations/alerts.md#ringwoodcertificatereloadfailing
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_encryption_key_file_usable{job="ringwood", instance="n1"}', values: 1x30 0x30}
+    alert_rule_test:
+      - {alertname: RingwoodEncryptionKeyUnusable, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodEncryptionKeyUnusable
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "n1 could not restart with its current key file."
+              runbook: docs/operations/alerts.md#ringwoodencryptionkeyunusable
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_audit_log_failing{job="ringwood", instance="n1"}', values: 0x30 1x30}
+      - {series: 'ringwood_audit_log_dropped_total{job="ringwood", instance="n2"}', values: 7x55 9x4}
+    alert_rule_test:
+      - {alertname: RingwoodAuditLogFailing, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodAuditLogFailing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "The audit log of n1 is unwritable or has dropped lines."
+              runbook: docs/operations/alerts.md#ringwoodauditlogfailing
+          - exp_labels: {severity: critical, job: ringwood, instance: n2}
+            exp_annotations:
+              summary: "The audit log of n2 is unwritable or has dropped lines."
+              runbook: docs/operations/alerts.md#ringwoodauditlogfailing
+
+  - interval: 1m
+    input_series:
+      - {series: 'process_open_fds{job="ringwood", instance="n1"}', values: 89x30 95x30}
+      - {series: 'process_max_fds{job="ringwood", instance="n1"}', values: 100x60}
+      - {series: 'ringwood_build_info{job="ringwood", instance="n1"}', values: 1x60}
+      - {series: 'process_open_fds{job="other", instance="db"}', values: 99x60}
+      - {series: 'process_max_fds{job="other", instance="db"}', values: 100x60}
+    alert_rule_test:
+      - {alertname: RingwoodFileDescriptorsLow, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodFileDescriptorsLow
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, instance: n1}
+            exp_annotations:
+              summary: "n1 uses 95% of its file descriptors."
+              runbook: docs/operations/alerts.md#ringwoodfiledescriptorslow
