@@ -57,7 +57,9 @@ struct Draft {
     line: Vec<u8>,
     /// The elements of the array `keys64`.
     binary_keys: Vec<u8>,
-    /// The fields that follow the keys.
+    /// The elements of the array `ranges`.
+    ranges: Vec<u8>,
+    /// The fields that follow the outcome.
     details: Vec<u8>,
     /// The number of bytes that further keys may take.
     key_budget: usize,
@@ -85,6 +87,7 @@ impl Entry {
             class: request.class,
             line,
             binary_keys: Vec::new(),
+            ranges: Vec::new(),
             details: Vec::new(),
             key_budget: KEYS_LEN_MAX,
             keys_omitted: 0,
@@ -100,30 +103,21 @@ impl Entry {
             Ok(_) => &mut draft.line,
             Err(_) => &mut draft.binary_keys,
         };
-        let fits = append_within(list, key, &mut draft.key_budget, |list| {
-            if list.ends_with(b"\"") {
-                list.push(b',');
-            }
-            match text {
-                Ok(text) => json::string(list, text),
-                Err(_) => json::binary(list, key),
-            }
+        let fits = append_within(list, key.len(), &mut draft.key_budget, |list| match text {
+            Ok(text) => json::string(list, text),
+            Err(_) => json::binary(list, key),
         });
         draft.keys_omitted += usize::from(!fits);
     }
 
-    /// Adds the bounds of the range of keys that the operation covers.
+    /// Adds a range of keys that the operation covers. `None` is an open bound.
     pub fn range(&mut self, start: Option<&[u8]>, end: Option<&[u8]>) {
-        for (name, bound) in [("start", start), ("end", end)] {
-            if let Some(bound) = bound {
-                self.bound(name, bound);
-            }
-        }
+        self.add_range(&[("start", start), ("end", end)]);
     }
 
-    /// Adds the prefix of the keys that the operation covers.
+    /// Adds a prefix whose keys the operation covers.
     pub fn prefix(&mut self, prefix: &[u8]) {
-        self.bound("prefix", prefix);
+        self.add_range(&[("prefix", Some(prefix))]);
     }
 
     /// Adds the name of an object that is not a key, such as a token or a node. Call it once.
@@ -155,43 +149,43 @@ impl Entry {
         };
         let is_change = matches!(draft.class, Class::Write | Class::Admin);
         draft.outcome = match error.outcome() {
-            _ if matches!(error.code().status(), 401 | 403) => "denied",
             Outcome::Applied if is_change => "applied",
             Outcome::Unknown if is_change => "unknown",
+            _ if matches!(error.code().status(), 401 | 403) => "denied",
             _ => "failed",
         };
         json::name_field(&mut draft.details, "code", Some(error.code().as_str()));
     }
 
-    fn bound(&mut self, name: &str, key: &[u8]) {
+    fn add_range(&mut self, bounds: &[(&str, Option<&[u8]>)]) {
         let draft = &mut *self.0;
-        let encode = |details: &mut Vec<u8>| match std::str::from_utf8(key) {
-            Ok(text) => {
-                json::field(details, name);
-                json::string(details, text);
-            }
-            Err(_) => {
-                json::field(details, &format!("{name}64"));
-                json::binary(details, key);
-            }
-        };
-        let fits = append_within(&mut draft.details, key, &mut draft.key_budget, encode);
+        let bounds = (bounds.iter()).filter_map(|&(name, key)| Some((name, key?)));
+        let len = bounds.clone().map(|(_, key)| key.len()).sum();
+        let fits = append_within(&mut draft.ranges, len, &mut draft.key_budget, |list| {
+            json::object(list, |object| {
+                bounds.for_each(|(name, key)| json::key_field(object, name, key));
+            });
+        });
         draft.keys_omitted += usize::from(!fits);
     }
 }
 
-/// Appends the encoding of `key` to `out` if it fits in `budget`, and returns whether it did.
+/// Appends an element to an array if it fits in `budget`, and returns whether it did. `len` is the
+/// size of the element's keys before they are encoded.
 fn append_within(
     out: &mut Vec<u8>,
-    key: &[u8],
+    len: usize,
     budget: &mut usize,
     encode: impl FnOnce(&mut Vec<u8>),
 ) -> bool {
     // No encoding is shorter than its key, so this check spares the work for a huge key.
-    if key.len() > *budget {
+    if len > *budget {
         return false;
     }
     let before = out.len();
+    if !matches!(out.last(), None | Some(b'[')) {
+        out.push(b',');
+    }
     encode(out);
     let Some(left) = budget.checked_sub(out.len() - before) else {
         out.truncate(before);
@@ -205,11 +199,13 @@ impl Drop for Draft {
     fn drop(&mut self) {
         let line = &mut self.line;
         line.push(b']');
-        if !self.binary_keys.is_empty() {
-            json::field(line, "keys64");
-            line.push(b'[');
-            line.extend_from_slice(&self.binary_keys);
-            line.push(b']');
+        for (name, elements) in [("keys64", &self.binary_keys), ("ranges", &self.ranges)] {
+            if !elements.is_empty() {
+                json::field(line, name);
+                line.push(b'[');
+                line.extend_from_slice(elements);
+                line.push(b']');
+            }
         }
         if self.keys_omitted > 0 {
             json::plain_field(line, "keys_omitted", self.keys_omitted);

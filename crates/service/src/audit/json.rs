@@ -34,6 +34,29 @@ pub(super) fn plain_field(line: &mut Vec<u8>, name: &str, value: impl Display) {
     display(line, value);
 }
 
+/// Appends a field whose value is a key. If the key is not UTF-8, the name gets the suffix `64`.
+pub(super) fn key_field(line: &mut Vec<u8>, name: &str, key: &[u8]) {
+    if let Ok(text) = std::str::from_utf8(key) {
+        field(line, name);
+        string(line, text);
+    } else {
+        field(line, &format!("{name}64"));
+        binary(line, key);
+    }
+}
+
+/// Appends an object with the fields that `fields` appends.
+pub(super) fn object(line: &mut Vec<u8>, fields: impl FnOnce(&mut Vec<u8>)) {
+    let start = line.len();
+    fields(line);
+    // The opening brace replaces the comma of the first field.
+    match line.get_mut(start) {
+        Some(comma) => *comma = b'{',
+        None => line.push(b'{'),
+    }
+    line.push(b'}');
+}
+
 /// Appends `value` without escaping it.
 pub(super) fn display(line: &mut Vec<u8>, value: impl Display) {
     write!(line, "{value}").expect("writing to memory cannot fail");
