@@ -52,6 +52,7 @@ struct Draft {
     queue: Arc<Queue>,
     /// Whether the line must be kept even if the queue is full.
     is_guaranteed: bool,
+    is_discarded: bool,
     class: Class,
     /// The fields of the request, followed by the elements of the array `keys`.
     line: Vec<u8>,
@@ -84,6 +85,7 @@ impl Entry {
         Self(Box::new(Draft {
             queue,
             is_guaranteed,
+            is_discarded: false,
             class: request.class,
             line,
             binary_keys: Vec::new(),
@@ -157,6 +159,11 @@ impl Entry {
         json::name_field(&mut draft.details, "code", Some(error.code().as_str()));
     }
 
+    /// Logs nothing. This is for an operation that did not run, and will get another entry.
+    pub fn discard(mut self) {
+        self.0.is_discarded = true;
+    }
+
     fn add_range(&mut self, bounds: &[(&str, Option<&[u8]>)]) {
         let draft = &mut *self.0;
         let bounds = (bounds.iter()).filter_map(|&(name, key)| Some((name, key?)));
@@ -197,6 +204,9 @@ fn append_within(
 
 impl Drop for Draft {
     fn drop(&mut self) {
+        if self.is_discarded {
+            return;
+        }
         let line = &mut self.line;
         line.push(b']');
         for (name, elements) in [("keys64", &self.binary_keys), ("ranges", &self.ranges)] {

@@ -127,6 +127,7 @@ fn level_selects_classes_and_keeps_refusals() {
         let logged: Vec<_> = classes.into_iter().filter(is_logged).collect();
         assert_eq!(logged, classes[first..]);
         drop(log.begin_refusal(&request(Class::Read)));
+        log.begin_refusal(&request(Class::Read)).discard();
         log.close();
         assert_eq!(folder.lines().len(), logged.len() + 3);
     }
