@@ -2,7 +2,7 @@
 //! failure detector that hears all of it.
 #![no_main]
 
-use ringwood_node::{HotKeysReport, ReplyBatch, RequestBatch};
+use ringwood_node::{HotKeysReport, ReplyBatch, RequestBatch, TimedBatch, TimedRequest};
 use ringwood_protocol::membership::{Detector, Input, Message, Standing, Tuning};
 use ringwood_protocol::{Time, bootstrap, consensus};
 use ringwood_types::NodeId;
@@ -23,6 +23,12 @@ libfuzzer_sys::fuzz_target!(|messages: Vec<(u8, u16, Vec<u8>)>| {
         }
         if let Ok(status) = bootstrap::Status::decode(&bytes) {
             assert_eq!(status.to_vec(), bytes);
+        }
+        if let Ok(timed) = TimedRequest::decode(&bytes) {
+            assert!(TimedRequest::decode(&timed.to_vec()).is_ok());
+        }
+        if let Ok(timed) = TimedBatch::decode(&bytes) {
+            assert!(TimedBatch::decode(&timed.to_vec()).is_ok());
         }
         if let Ok(batch) = RequestBatch::decode(&bytes) {
             assert!(RequestBatch::decode(&batch.to_vec()).is_ok());

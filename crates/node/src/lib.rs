@@ -95,9 +95,9 @@ pub use eventual::replica::stream::{
     BatchExecution, Delivery, ReplyBatch, RequestBatch, RequestStream, SentBatch, StreamTuning,
 };
 pub use eventual::replica::{
-    Deferred, GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, RangePart, RangeRequest,
-    ReplicaExecution, ReplicaHandler, ReplicaRecord, ReplicaRequest, ReplyEnvelope, StoreHint,
-    WriteGroup,
+    CancelReads, Deferred, GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, RangePart,
+    RangeRequest, ReplicaExecution, ReplicaHandler, ReplicaRecord, ReplicaRequest, ReplyEnvelope,
+    RequestTerms, StoreHint, TimedBatch, TimedRequest, WriteGroup,
 };
 pub use identity::Identity;
 pub use identity::watermark::DurableWatermark;

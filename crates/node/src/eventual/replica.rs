@@ -2,7 +2,8 @@
 //!
 //! `message` defines the requests and responses, and `encode` their wire format. `serve` is the
 //! entry point. `admission` decides whether to accept a request, `execute` runs reads, writes and
-//! hints against the store, and `range` serves scans. `stream` carries many requests in one message.
+//! hints against the store, and `range` serves scans. `stream` carries many requests in one message,
+//! and `timed` adds their remaining time.
 
 mod admission;
 mod encode;
@@ -11,9 +12,11 @@ mod message;
 mod range;
 mod serve;
 pub(crate) mod stream;
+mod timed;
 
 pub use message::{
     GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, RangePart, RangeRequest,
     ReplicaRecord, ReplicaRequest, ReplyEnvelope, StoreHint, WriteGroup,
 };
 pub use serve::{Deferred, ReplicaExecution, ReplicaHandler};
+pub use timed::{CancelReads, RequestTerms, TimedBatch, TimedRequest};

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use ringwood_env::{Clock, SystemClock, SystemRandom, UnixMillis};
-use ringwood_node::{ClusterParams, Node, PeerRequest};
+use ringwood_node::{ClusterParams, Node};
 use ringwood_protocol::topology::{NewNode, Origin, Topology, View, settled};
 use ringwood_server::peers::{PeerConfig, PeerListener, Peers, RpcHandler, VersionFloor};
 use ringwood_server::{ReplicationDriver, ServerConfig};
@@ -66,7 +66,6 @@ impl Member {
 
 /// Serves the peer requests of a node.
 struct Replica {
-    node: Node,
     ring: Arc<ReplicationDriver>,
     delay_ms: Arc<AtomicU64>,
     asked: Arc<AtomicU64>,
@@ -77,17 +76,15 @@ impl RpcHandler for Replica {
         Ok(())
     }
 
-    async fn handle_request(&self, _: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
+    async fn handle_request(&self, from: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
         self.asked.fetch_add(1, Relaxed);
         sleep(Duration::from_millis(self.delay_ms.load(Relaxed))).await;
-        let until = Instant::now() + PATIENCE;
-        if kind == Kind::ReplicaBatch {
-            let batch = Encoded::decode(&payload).unwrap();
-            return Some(self.ring.serve_batch(batch, until).await.to_vec());
-        }
-        let request = PeerRequest::decode(&payload).unwrap();
-        let reply = self.ring.serve(request, until).await;
-        Some(self.node.replica().wrap_reply(reply).to_vec())
+        self.ring.serve_peer(from, kind, payload).await
+    }
+
+    fn handle_message(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
+        assert_eq!(kind, Kind::CancelReads);
+        (self.ring).cancel_reads(from, Encoded::decode(&payload).unwrap());
     }
 }
 
@@ -127,7 +124,6 @@ impl Member {
         let slow_ms = Arc::new(AtomicU64::new(0));
         let asked = Arc::new(AtomicU64::new(0));
         let replica = Arc::new(Replica {
-            node: running.node.clone(),
             ring: Arc::clone(&running.ring),
             delay_ms: Arc::clone(&slow_ms),
             asked: Arc::clone(&asked),

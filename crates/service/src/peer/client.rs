@@ -134,7 +134,7 @@ impl Peers {
         let link = node.link(Q::KIND);
         let began = Instant::now();
         let answer = link.call(Q::KIND, question.to_vec(), deadline).await;
-        let is_timed = matches!(Q::KIND, Kind::Replica | Kind::ReplicaBatch);
+        let is_timed = matches!(Q::ANSWER, Kind::ReplicaReply | Kind::ReplicaBatchReply);
         if is_timed && matches!(answer, Ok(_) | Err(Failure::NoResponse)) {
             node.latency.add(began.elapsed());
         }

@@ -160,7 +160,12 @@ pub(super) async fn perform_handshake(
 /// Tokio runs a newly woken task next. Without the yield, the requests that one log sync completes
 /// would each be sent with a separate system call. A message that is a batch already does not wait.
 pub(super) async fn yield_for_batching(first: &Head) {
-    let batches = [Kind::ReplicaBatch, Kind::ReplicaBatchReply, Kind::Strong];
+    let batches = [
+        Kind::ReplicaBatch,
+        Kind::TimedReplicaBatch,
+        Kind::ReplicaBatchReply,
+        Kind::Strong,
+    ];
     if !batches.map(Kind::number).contains(&first.kind) {
         tokio::task::yield_now().await;
     }

@@ -2,8 +2,8 @@
 //!
 //! For a request whose replicas are on other nodes, [`Node::execute`](ringwood_node::Node::execute)
 //! returns a coordinator, which is a sans-I/O state machine. [`ReplicationDriver::drive`] sends its
-//! RPCs, sets its timers and passes the replies back. [`ReplicationDriver::serve`] is the replica
-//! side, for local and remote coordinators alike.
+//! RPCs, sets its timers and passes the replies back. `replica` serves the requests of
+//! coordinators on other nodes.
 //!
 //! Each coordinator is owned by the task of its request and needs no lock. Its requests to other
 //! nodes travel in the batches of `streams`, and the responses arrive in its `mailbox`.
@@ -15,18 +15,21 @@
 
 mod drive;
 mod mailbox;
+mod replica;
 mod streams;
 
+use std::borrow::Cow;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use ringwood_node::{
-    Deferred, Node, OpClass, PeerReply, PeerRequest, ReplicaExecution, ReplyBatch, RequestBatch,
+    Deferred, Node, OpClass, PeerReply, PeerRequest, ReplicaExecution, RequestTerms, TimedRequest,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
+use ringwood_wire::Kind;
 use tokio::time::{Instant, sleep};
 
 use crate::admission::Budget;
@@ -36,10 +39,20 @@ use crate::runtime::disk_threads::{DiskJobError, DiskThreads};
 use crate::runtime::strong::StrongRuntime;
 use crate::telemetry::Page;
 use crate::telemetry::history::History;
+use replica::QueuedRequests;
 use streams::Streams;
 
 /// How long a replica that delayed a request is tried last.
 const SLOW_FOR: Duration = Duration::from_secs(5);
+
+/// The treatment of a queued replica request whose deadline has passed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Overdue {
+    /// It still runs if a disk thread is free.
+    Run,
+    /// It never runs.
+    Drop,
+}
 
 /// Connects the node's coordinators and replica to the network, timers and disk threads.
 pub struct ReplicationDriver {
@@ -47,6 +60,9 @@ pub struct ReplicationDriver {
     /// Unset until the node has joined a cluster.
     peers: OnceLock<Arc<Peers>>,
     streams: Streams,
+    queued: QueuedRequests,
+    /// The number of coordinators that have been started.
+    coordinators: AtomicU64,
     /// The driver of strong namespaces.
     pub strong: StrongRuntime,
     /// The threads for requests that block on disk I/O.
@@ -67,6 +83,8 @@ impl ReplicationDriver {
             node,
             peers: OnceLock::new(),
             streams: Streams::default(),
+            queued: QueuedRequests::default(),
+            coordinators: AtomicU64::new(0),
             disk: DiskThreads::new(limits.blocking_reads, limits.blocking_queue),
             history: History::default(),
             background: Budget::new(limits.behind_bytes),
@@ -82,7 +100,32 @@ impl ReplicationDriver {
 
     /// Sends a replica request to another node, outside a batch, and waits for the reply until `until`.
     pub async fn ask(&self, to: NodeId, request: &PeerRequest, until: Instant) -> PeerReply {
+        (self.ask_for(self.next_coordinator(), to, request, until)).await
+    }
+
+    /// Executes a replica request of this node.
+    pub async fn serve(&self, request: PeerRequest, until: Instant) -> PeerReply {
+        let serving = self.node.replica().serve(self.node.now(), request);
+        self.await_reply(serving, until, Overdue::Run).await
+    }
+
+    /// Like [`Self::ask`], for the coordinator with this number.
+    async fn ask_for(
+        &self,
+        coordinator: u64,
+        to: NodeId,
+        request: &PeerRequest,
+        until: Instant,
+    ) -> PeerReply {
         let answer = match self.peers.get() {
+            Some(peers) if peers.supports(to, Kind::TimedReplica) => {
+                let remaining = until.saturating_duration_since(Instant::now());
+                let timed = TimedRequest {
+                    terms: RequestTerms::new(remaining, coordinator),
+                    request: Cow::Borrowed(request),
+                };
+                peers.call(to, &timed, until).await
+            }
             Some(peers) => peers.call(to, request, until).await,
             None => Err(Failure::Unreachable),
         };
@@ -91,27 +134,9 @@ impl ReplicationDriver {
         })
     }
 
-    /// Executes a replica request from a local or remote coordinator.
-    pub async fn serve(&self, request: PeerRequest, until: Instant) -> PeerReply {
-        let serving = self.node.replica().serve(self.node.now(), request);
-        self.await_reply(serving, until).await
-    }
-
-    /// Executes a batch of replica requests from another node.
-    pub async fn serve_batch(&self, batch: RequestBatch, until: Instant) -> ReplyBatch {
-        let replica = self.node.replica();
-        let mut execution = replica.serve_batch(self.node.now(), batch);
-        let deferred = execution.take_deferred().into_iter();
-        let deferred =
-            deferred.map(async |(index, one)| (index, self.await_reply(one, until).await));
-        for (index, reply) in join_all(deferred).await {
-            execution.complete(index, reply);
-        }
-        while let Some(ticket) = execution.pending_write() {
-            // `finish_batch` reports the outcome of each write.
-            let _ = ticket.await;
-        }
-        replica.finish_batch(execution)
+    /// Returns a number that no other coordinator of this process has.
+    fn next_coordinator(&self) -> u64 {
+        self.coordinators.fetch_add(1, Relaxed)
     }
 
     /// Marks a replica as slow, so that coordinators prefer others. The mark is removed when the
@@ -128,7 +153,12 @@ impl ReplicationDriver {
     }
 
     /// Waits for the log writes and disk reads that a replica request needs, and returns its reply.
-    async fn await_reply(&self, mut serving: ReplicaExecution, until: Instant) -> PeerReply {
+    async fn await_reply(
+        &self,
+        mut serving: ReplicaExecution,
+        until: Instant,
+        overdue: Overdue,
+    ) -> PeerReply {
         loop {
             let deferred = match serving {
                 ReplicaExecution::Reply(reply) => return reply,
@@ -146,6 +176,9 @@ impl ReplicationDriver {
                 }
                 ReplicaExecution::Blocking(deferred) => deferred,
             };
+            if overdue == Overdue::Drop && Instant::now() >= until {
+                return PeerReply::Failed(Failure::Overloaded);
+            }
             serving = match self.run_deferred(deferred, until).await {
                 Ok(serving) => serving,
                 Err(failure) => return PeerReply::Failed(failure),
@@ -172,6 +205,7 @@ impl ReplicationDriver {
             peers.render(&view, page);
         }
         self.streams.render(page);
+        self.queued.render(page);
         page.single(
             "ringwood_http_blocking_queue",
             "gauge",

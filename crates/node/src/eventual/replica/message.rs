@@ -106,6 +106,16 @@ impl PeerRequest {
         }
     }
 
+    /// Returns whether the request reads a key or a range, and so has no effect.
+    #[must_use]
+    pub const fn is_read(&self) -> bool {
+        match self {
+            Self::Key(inner) => matches!(inner.request, ReplicaRequest::Read),
+            Self::Range(_) => true,
+            Self::Group(_) | Self::StoreHint(_) | Self::Promise(_) => false,
+        }
+    }
+
     /// Returns whether only a node with a view may execute the request. A node that waits for its
     /// view can already hold intents.
     pub(crate) const fn needs_view(&self) -> bool {

@@ -115,6 +115,17 @@ pub enum ReplicaExecution {
 impl ReplicaExecution {
     /// The delay before retrying a request in the state [`ReplicaExecution::Early`].
     pub const EARLY: Duration = Duration::from_millis(2);
+
+    /// Returns the request if it must run again. It has had no effect so far.
+    #[must_use]
+    pub const fn queued_request(&self) -> Option<&PeerRequest> {
+        match self {
+            Self::Reply(_) | Self::Pending(..) => None,
+            Self::Behind(_, deferred) | Self::Blocking(deferred) | Self::Early(deferred) => {
+                Some(&deferred.request)
+            }
+        }
+    }
 }
 
 /// The maximum number of retries of an early request. A node that is still behind after these has

@@ -2,27 +2,22 @@
 //! or a blocking thread.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use ringwood_env::{Clock, SystemClock};
 use ringwood_node::{
-    ClusterInput as Input, ClusterMessage, HintDelivery, JoinRequest, Node, PeerRequest,
-    ProposeRequest, PullRequest, ReportRequest, ScrubRequest, ShardsRequest, StatusRequest,
+    ClusterInput as Input, ClusterMessage, HintDelivery, JoinRequest, Node, ProposeRequest,
+    PullRequest, ReportRequest, ScrubRequest, ShardsRequest, StatusRequest,
 };
 use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Refusal};
 use ringwood_wire::{Encoded, Kind};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
-use tokio::time::Instant;
 
 use super::anti_entropy::apply_hints;
 use super::command::{BackupCall, ClusterCommand};
 use crate::peer::RpcHandler;
 use crate::runtime::replication::ReplicationDriver;
-
-/// Deadline for serving a replica request. The coordinator has timed out by then.
-const REPLICA_DEADLINE: Duration = Duration::from_secs(10);
 
 /// The [`RpcHandler`] of a cluster member.
 pub(super) struct MemberRpcHandler {
@@ -61,6 +56,8 @@ impl RpcHandler for MemberRpcHandler {
         match kind {
             Kind::Replica
             | Kind::ReplicaBatch
+            | Kind::TimedReplica
+            | Kind::TimedReplicaBatch
             | Kind::Pull
             | Kind::ScrubRequest
             | Kind::HandOver
@@ -68,17 +65,8 @@ impl RpcHandler for MemberRpcHandler {
             {
                 None
             }
-            Kind::Replica => {
-                let request = PeerRequest::decode(&payload).ok()?;
-                let until = Instant::now() + REPLICA_DEADLINE;
-                let reply = self.driver.serve(request, until).await;
-                Some(self.node.replica().wrap_reply(reply).to_vec())
-            }
-            Kind::ReplicaBatch => {
-                let batch = Encoded::decode(&payload).ok()?;
-                drop(payload);
-                let until = Instant::now() + REPLICA_DEADLINE;
-                Some(self.driver.serve_batch(batch, until).await.to_vec())
+            Kind::Replica | Kind::ReplicaBatch | Kind::TimedReplica | Kind::TimedReplicaBatch => {
+                self.driver.serve_peer(from, kind, payload).await
             }
             Kind::Propose => {
                 let propose = ProposeRequest::decode(&payload).ok()?;
@@ -164,6 +152,10 @@ impl RpcHandler for MemberRpcHandler {
             Kind::Strong | Kind::StrongBulk => {
                 return self.driver.strong.receive(from, kind, payload);
             }
+            Kind::CancelReads => match Encoded::decode(&payload) {
+                Ok(cancel) => return self.driver.cancel_reads(from, cancel),
+                Err(cause) => Err(cause),
+            },
             _ => return,
         };
         match message {

@@ -4,20 +4,24 @@
 //! writes to slow replicas and read repair, then moves to a background task if the budget allows
 //! it.
 
+use std::collections::BTreeSet;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use ringwood_node::{Coordinator, Effect, PeerReply, PeerRequest, ReplicaExecution, Tag};
+use ringwood_node::{
+    CancelReads, Coordinator, Effect, PeerReply, PeerRequest, ReplicaExecution, Tag,
+};
 use ringwood_protocol::quorum::ReplicaTargets;
 use ringwood_types::{Epoch, NodeId, PartitionId};
+use ringwood_wire::{Encoded, Kind};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
-use super::ReplicationDriver;
 use super::mailbox::Mailbox;
+use super::{Overdue, ReplicationDriver};
 
 /// Estimated memory of a coordinator in bytes, excluding the values that it holds.
 const COORDINATOR_OVERHEAD: usize = 4 << 10;
@@ -29,6 +33,7 @@ impl ReplicationDriver {
     ///
     /// Writes to slow replicas and read repair continue in the background until `until` at the
     /// latest. They also continue if this future is dropped because the client has disconnected.
+    /// The reads of such a client are cancelled.
     ///
     /// # Panics
     /// If the coordinator finishes without an outcome, which is a bug.
@@ -44,6 +49,7 @@ impl ReplicationDriver {
         let mut guard = DetachOnDrop(Some(Box::new(Running {
             driver: Arc::clone(self),
             coordinator,
+            id: self.next_coordinator(),
             until,
             is_answered: false,
             requests: Vec::new(),
@@ -76,6 +82,8 @@ impl<C: Coordinator + Send + 'static> Drop for DetachOnDrop<C> {
 struct Running<C> {
     driver: Arc<ReplicationDriver>,
     coordinator: C,
+    /// The number by which replicas know this coordinator.
+    id: u64,
     /// The deadline of all work, including background work.
     until: Instant,
     is_answered: bool,
@@ -95,6 +103,7 @@ struct Running<C> {
 struct Request {
     to: NodeId,
     tag: Tag,
+    is_read: bool,
     /// Whether its duration shows if the replica is slow. That of a range read depends on the range.
     is_timed: bool,
     /// Whether a deadline of the coordinator has passed without the response.
@@ -217,10 +226,10 @@ impl<C: Coordinator + Send + 'static> Running<C> {
     }
 
     fn ask(&mut self, to: NodeId, tag: Tag, request: PeerRequest) {
-        let is_timed = !matches!(request, PeerRequest::Range(_));
+        let (is_read, is_timed) = (request.is_read(), !matches!(request, PeerRequest::Range(_)));
         let (number, until, node) = (self.requests.len(), self.until, &self.driver.node);
         if to != node.identity().node {
-            let address = self.mailbox.address(number, until);
+            let address = self.mailbox.address(self.id, number, until);
             self.driver.send(to, request, tag.is_spare(), address);
         } else {
             let serving = node.replica().serve(node.now(), request);
@@ -230,13 +239,17 @@ impl<C: Coordinator + Send + 'static> Running<C> {
             }
             let driver = Arc::clone(&self.driver);
             self.local.push(Box::pin(async move {
-                Event::Reply(number, driver.await_reply(serving, until).await)
+                Event::Reply(
+                    number,
+                    driver.await_reply(serving, until, Overdue::Run).await,
+                )
             }));
         }
         self.unanswered += 1;
         self.requests.push(Some(Request {
             to,
             tag,
+            is_read,
             is_timed,
             is_overdue: false,
         }));
@@ -257,14 +270,37 @@ impl<C: Coordinator + Send + 'static> Running<C> {
         }));
     }
 
+    /// Tells the other nodes that have not answered a read that they may drop it.
+    fn cancel_reads(&self) {
+        let Some(peers) = self.driver.peers.get() else {
+            return;
+        };
+        let reads = self.requests.iter().flatten().filter(|one| one.is_read);
+        let nodes: BTreeSet<NodeId> = reads.map(|read| read.to).collect();
+        let cancel = CancelReads {
+            coordinator: self.id,
+        };
+        for to in nodes {
+            if peers.supports(to, Kind::CancelReads) {
+                peers.send(to, Kind::CancelReads, cancel.to_vec());
+            }
+        }
+    }
+
     /// Finishes the remaining work on a background task, if the budget allows it (`ring-3`).
     fn detach(mut self: Box<Self>) {
-        if !self.is_answered {
+        let is_abandoned = !self.is_answered;
+        if is_abandoned {
             let now = self.driver.time(Instant::now());
             self.coordinator.on_abandoned(now);
+            self.cancel_reads();
         }
         self.execute_effects();
-        if self.coordinator.next_deadline().is_none() && self.is_finished() {
+        // Dropping the coordinator also drops its local reads, and the reads that are not sent yet.
+        let only_reads = || self.requests.iter().flatten().all(|one| one.is_read);
+        if self.coordinator.next_deadline().is_none()
+            && (self.is_finished() || is_abandoned && only_reads())
+        {
             return;
         }
         let len = COORDINATOR_OVERHEAD + self.coordinator.bytes_held();

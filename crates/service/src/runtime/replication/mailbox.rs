@@ -28,15 +28,23 @@ pub(super) struct ReturnAddress {
     number: usize,
     /// The coordinator waits no longer than this.
     pub(super) until: Instant,
+    /// The number of the coordinator, by which it can cancel its reads.
+    pub(super) coordinator: u64,
 }
 
 impl Mailbox {
-    /// Returns the address for the response to request `number`.
-    pub(super) fn address(self: &Arc<Self>, number: usize, until: Instant) -> ReturnAddress {
+    /// Returns the address for the response to request `number` of `coordinator`.
+    pub(super) fn address(
+        self: &Arc<Self>,
+        coordinator: u64,
+        number: usize,
+        until: Instant,
+    ) -> ReturnAddress {
         ReturnAddress {
             mailbox: Arc::downgrade(self),
             number,
             until,
+            coordinator,
         }
     }
 

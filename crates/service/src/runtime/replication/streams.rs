@@ -3,6 +3,7 @@
 //! [`RequestStream`] decides what is sent when. One task per busy peer sends its batches and
 //! delivers the responses. A peer whose protocol version has no batches gets single requests.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -11,7 +12,10 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ringwood_node::{Delivery, PeerReply, PeerRequest, RequestStream, SentBatch, StreamTuning};
+use ringwood_node::{
+    Delivery, PeerReply, PeerRequest, RequestStream, RequestTerms, SentBatch, StreamTuning,
+    TimedBatch,
+};
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
@@ -126,7 +130,8 @@ impl ReplicationDriver {
         let driver = Arc::clone(self);
         spawn(async move {
             if address.is_waiting() {
-                let reply = driver.ask(to, &request, address.until).await;
+                let reply =
+                    (driver.ask_for(address.coordinator, to, &request, address.until)).await;
                 address.deliver(reply);
             }
         });
@@ -196,9 +201,27 @@ impl ReplicationDriver {
         let count = batch.senders().len() as u64;
         self.streams.batches.fetch_add(1, Relaxed);
         self.streams.requests.fetch_add(count, Relaxed);
-        let replies = peers.call(to, batch.requests(), until).await;
+        let replies = match peers.supports(to, Kind::TimedReplicaBatch) {
+            true => peers.call(to, &with_terms(&batch), until).await,
+            false => peers.call(to, batch.requests(), until).await,
+        };
         let replica = self.node.replica();
         (batch, replies.map(|replies| replica.unwrap_batch(replies)))
+    }
+}
+
+/// Adds the remaining time and the coordinator of each request to a batch.
+fn with_terms(batch: &SentBatch<ReturnAddress>) -> TimedBatch<'_> {
+    let now = Instant::now();
+    let terms = batch.senders().iter().map(|sender| {
+        RequestTerms::new(
+            sender.until.saturating_duration_since(now),
+            sender.coordinator,
+        )
+    });
+    TimedBatch {
+        terms: terms.collect(),
+        batch: Cow::Borrowed(batch.requests()),
     }
 }
 
