@@ -48,6 +48,11 @@ impl Plant {
                 (mix.kept, mix.wipe_every) = (ConflictPolicy::PnCounter, SECOND);
                 mix.aim = Some(Aim::CountsRepeated);
             }
+            Self::Node(NodePlant::StoredTokensAccepted) => {
+                mix = mix.without_faults();
+                (mix.tokens, mix.auto_rebalance, mix.clients) = (true, true, 1);
+                (mix.crash_every, mix.faults_for) = (3 * SECOND, 20 * SECOND);
+            }
             Self::GroupTorn => (mix.batches, mix.keys) = (0.3, 5),
             Self::AllIsOne => mix.levels = 0.8,
             // Requests with TTLs, custom levels or batches use coordinators that the node creates,

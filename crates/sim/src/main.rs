@@ -34,6 +34,9 @@ struct Arguments {
     /// nodes and 15 seconds.
     #[arg(long, conflicts_with_all = ["backups", "hot_key"])]
     strong: bool,
+    /// Also create and revoke tokens.
+    #[arg(long, conflicts_with = "strong")]
+    tokens: bool,
     /// Print the configuration, the events and the report of each run.
     #[arg(long)]
     explain: bool,
@@ -54,6 +57,7 @@ impl Arguments {
         if self.strong {
             mix = mix.with_strong();
         }
+        mix.tokens = self.tokens;
         mix.faults_for = self.seconds.map_or(mix.faults_for, |count| count * SECOND);
         mix.members = self.nodes.map_or(mix.members, usize::from);
         if !self.explain {

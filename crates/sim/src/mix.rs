@@ -127,6 +127,8 @@ pub struct Mix {
     pub backups: bool,
     /// Probability that a write to the object store fails. Reads fail a tenth as often.
     pub store_failures: f64,
+    /// Whether an operator creates and revokes tokens. Seeds do not draw this.
+    pub tokens: bool,
     /// The strong namespace, if any. It is never drawn from the seed; see [`Mix::with_strong`].
     pub strong: Option<StrongMix>,
     /// A rare event to provoke. Only tests set it; it is never drawn from the seed.
@@ -332,6 +334,7 @@ impl Mix {
             outage_every: often(&random, 0.5, 5 * SECOND, 20 * SECOND),
             backups: false,
             store_failures: 0.0,
+            tokens: false,
             strong: None,
             aim: None,
             #[cfg(feature = "plant")]

@@ -83,6 +83,10 @@ pub struct Report {
     pub duplicate_siblings: u64,
     /// Proposals to force a new generation of a group that had lost its majority.
     pub forced: u64,
+    /// Tokens that were revoked.
+    pub tokens_revoked: u64,
+    /// Changes of tokens that were checked for reaching every node in time.
+    pub tokens_spread: u64,
     /// The results of the clients of the strong namespace.
     pub strong: Counts,
 }

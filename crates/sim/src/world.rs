@@ -26,6 +26,7 @@ mod requests;
 mod story;
 mod streams;
 mod strong;
+mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,6 +59,7 @@ use intents::Intents;
 use minting::Minting;
 use streams::{StreamEvent, StreamMessage, Streams};
 use strong::{StrongEvent, StrongRun};
+use tokens::{TokenEvent, TokenHistory};
 
 pub use story::Story;
 
@@ -174,6 +176,8 @@ enum Event {
     Backup(BackupEvent),
     /// An event of the strong namespace.
     Strong(StrongEvent),
+    /// A change of the tokens, or its deadline.
+    Token(TokenEvent),
 }
 
 #[derive(Clone, Copy)]
@@ -297,6 +301,7 @@ pub struct World {
     leaves_fewer: Option<NodeId>,
     backups: Backups,
     strong: StrongRun,
+    tokens: TokenHistory,
     healing: bool,
     finishing: bool,
     report: Report,
@@ -365,6 +370,7 @@ impl World {
             leaves_fewer: None,
             backups: Backups::default(),
             strong: StrongRun::default(),
+            tokens: TokenHistory::default(),
             healing: true,
             finishing: false,
             report: Report::default(),
@@ -394,6 +400,7 @@ impl World {
     fn live_on(&mut self) -> Result<Report, (u8, String)> {
         self.form()?;
         self.start_backups();
+        self.start_tokens();
         self.live_until(self.began + self.mix.faults_for);
         if let Some(broken) = self.broken.take() {
             return Err(broken);
@@ -691,6 +698,7 @@ impl World {
             Event::Stream(event) => self.on_stream_event(event),
             Event::Backup(event) => self.on_backup_event(event),
             Event::Strong(event) => self.on_strong_event(event),
+            Event::Token(event) => self.on_token_event(event),
         }
     }
 }

@@ -83,6 +83,7 @@ fn bugs_are_reported_under_their_own_invariant() {
         (Plant::ReadNotMonotonic, &[16], 200, 31),
         (Plant::SuspectGivenUp, &[20], 200, 0),
         (Plant::GroupTorn, &[24], 200, 0),
+        (Plant::Node(Node::StoredTokensAccepted), &[35], 30, 0),
         (Plant::Coordinator(Coordinator::NeverFinal), &[27], 200, 0),
     ];
     assert_detected(identity, cases);

@@ -68,6 +68,20 @@ fn hot_key_refuses_no_write_and_coalesces_reads() {
 }
 
 #[test]
+fn token_changes_spread_in_time_and_no_revoked_token_returns() {
+    let (mut revoked, mut spread) = (0, 0);
+    for seed in 0..seeds().div_ceil(12) {
+        let mut mix = Mix::draw(seed);
+        (mix.tokens, mix.clients) = (true, 1);
+        let report = World::new(mix).live();
+        let report = report.unwrap_or_else(|violation| panic!("{violation}"));
+        revoked += report.tokens_revoked;
+        spread += report.tokens_spread;
+    }
+    assert!(revoked > 0 && spread > 0);
+}
+
+#[test]
 fn a_seed_is_a_world() {
     for seed in 0..3 {
         assert_eq!(run(seed).unwrap(), run(seed).unwrap());

@@ -25,6 +25,9 @@ pub(crate) struct Arguments {
     /// Run the clients of a strong namespace instead.
     #[arg(long, conflicts_with = "backups")]
     strong: bool,
+    /// Also create and revoke tokens.
+    #[arg(long, conflicts_with = "strong")]
+    tokens: bool,
     /// Print the configuration, the events and the report of each run.
     #[arg(long)]
     explain: bool,
@@ -57,6 +60,9 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     }
     if arguments.strong {
         command.arg("--strong");
+    }
+    if arguments.tokens {
+        command.arg("--tokens");
     }
     if arguments.explain {
         command.arg("--explain");

@@ -29,5 +29,6 @@ mod scrub;
 mod siblings;
 mod streaming;
 mod strong;
+mod tokens;
 mod world;
 mod write_groups;

@@ -12,3 +12,4 @@ mod histories;
 mod injected_bugs;
 mod moves;
 mod plan;
+mod tokens;

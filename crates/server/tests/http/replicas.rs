@@ -1,11 +1,13 @@
 //! Quorum reads and writes on three nodes.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use ringwood_node::{Consistency, DEFAULT_NAMESPACE, Execution, Put, Request};
+use ringwood_node::{Consistency, DEFAULT_NAMESPACE, Execution, Policy, Put, Request};
+use ringwood_protocol::quorum::Level;
 use ringwood_server::{Limits, ServerConfig};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -248,6 +250,68 @@ async fn a_node_that_is_behind_catches_up_or_says_so() {
     members[0].hear(&members, 3);
     let stored = a.answer(false).await;
     assert_eq!((stored.status, replicas(&stored).1), (204, 3), "{stored:?}");
+}
+
+/// The namespace exists only on the coordinator, so each replica queues the read for a disk thread.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_drop_a_queued_read_after_its_cancellation_or_its_deadline() {
+    let mut config = ServerConfig::default();
+    config.limits.blocking_reads = 1;
+    let members = cluster(3, config).await;
+    let (node, ring) = (&members[0].running.node, &members[0].running.ring);
+    let namespace = (node.namespace_admin().create("late", Policy::default())).unwrap();
+    let replica = &members[1];
+    let (_release, released) = std::sync::mpsc::channel::<()>();
+    let (busy, patience) = (Arc::clone(&replica.running.ring), Duration::from_secs(600));
+    tokio::spawn(async move {
+        (busy
+            .disk
+            .run(Instant::now() + patience, move || released.recv()))
+        .await
+    });
+    let read = |timeout| {
+        let (namespace, key) = (Arc::clone(&namespace), "key".into());
+        let all = Consistency {
+            read: Level::All,
+            ..Consistency::default()
+        };
+        let Execution::ReplicatedKey(read) =
+            node.execute(node.now(), all, Request::Get { namespace, key })
+        else {
+            panic!("it has replicas");
+        };
+        let (now, until) = (Instant::now(), Instant::now() + timeout);
+        tokio::spawn(ring.drive(read.begin(ring.time(now), ring.time(until)), until))
+    };
+    let mut client = replica.client().await;
+    let mut wait_for = async |sample: &str, is_listed: bool| {
+        let until = Instant::now() + Duration::from_secs(30);
+        while String::from_utf8_lossy(&client.get("/metrics").await.body).contains(sample)
+            != is_listed
+        {
+            assert!(Instant::now() < until, "{sample}");
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    wait_for("blocking_queue 1\n", true).await;
+    // The other replica gives up on the namespace after a second, which would end the read.
+    members[2].slow_ms.store(600_000, Relaxed);
+    let abandoned = read(patience);
+    wait_for("blocking_queue 2\n", true).await;
+    abandoned.abort();
+    wait_for("dropped_total{reason=\"cancelled\"} 1\n", true).await;
+
+    // On a busy machine, a read can time out before it is sent.
+    let impatient = async {
+        loop {
+            assert!(read(Duration::from_millis(50)).await.unwrap().is_err());
+            sleep(Duration::from_millis(200)).await;
+        }
+    };
+    tokio::select! {
+        () = impatient => {}
+        () = wait_for("dropped_total{reason=\"deadline\"} 0\n", false) => {}
+    }
 }
 
 /// ring-3: a write that has started completes even if its client disconnects.

@@ -95,6 +95,7 @@ impl World {
         self.members[at].show(self.now);
         if let Some(up) = &mut self.members[at].up {
             up.cluster.handle(now, input);
+            self.check_tokens(at);
             self.carry_out(at);
         }
     }
@@ -558,6 +559,7 @@ impl World {
         }
         self.tell(|| format!("n{at} is up"));
         self.check_said(at);
+        self.note_token_floor(at);
         for group in std::mem::take(&mut self.members[at].minted_groups).into_values() {
             self.check_group(at, &group);
         }

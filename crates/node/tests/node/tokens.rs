@@ -1,0 +1,124 @@
+//! Issued tokens on a standalone node, and their way into and through a cluster.
+
+use ringwood_env::faulty::{CrashMode, FaultyDisk};
+use ringwood_node::{Node, NodeError, OfflineMember, Policy, hash_token};
+use ringwood_protocol::topology::{Command, Role, Token, TokenRefusal, TokenScope};
+
+use crate::cluster_world;
+use crate::world::{START, World};
+
+/// Returns a token whose secret is its name.
+fn token(name: &str) -> Token {
+    Token {
+        name: name.into(),
+        hash: hash_token(name.as_bytes()),
+        role: Role::Writer,
+        scope: None,
+        created_at: START,
+        expires_at: None,
+    }
+}
+
+/// Returns the names of the tokens that a node accepts, or `None` if it cannot tell.
+fn accepted(node: &Node) -> Option<String> {
+    let names = node.tokens().with(|all| {
+        let names: Vec<&str> = all.iter().map(|one| &*one.name).collect();
+        names.join(" ")
+    });
+    names.ok()
+}
+
+fn accepted_at(world: &cluster_world::World, at: usize) -> Option<String> {
+    accepted(&world.machines[at].up.as_ref().unwrap().0)
+}
+
+fn node_format(node: &Node) -> u8 {
+    let system = node.engine().keyspace("system").unwrap();
+    system.get(b"identity").unwrap().unwrap()[br#"{"format":"#.len()] - b'0'
+}
+
+#[test]
+fn standalone_changes_survive_a_power_cut_and_raise_the_node_format() {
+    let mut world = World::new();
+    let refused = world.node().tokens().create(token("Not a name"));
+    assert!(matches!(
+        refused,
+        Err(NodeError::Token(TokenRefusal::InvalidName))
+    ));
+    assert_eq!(node_format(world.node()), 1);
+    for name in ["a", "b"] {
+        world.node().tokens().create(token(name)).unwrap();
+    }
+    let version = world.node().tokens().version();
+    world.node().tokens().revoke("a").unwrap();
+    assert!(world.node().tokens().version() > version);
+    assert_eq!(accepted(world.node()).unwrap(), "b");
+
+    world.crash(CrashMode::LoseAll);
+    assert_eq!(accepted(world.node()).unwrap(), "b");
+    assert_eq!(node_format(world.node()), 5);
+}
+
+#[test]
+fn tokens_2_standalone_drop_revokes_the_tokens_of_the_namespace() {
+    let mut world = World::new();
+    let admin = world.node().namespace_admin();
+    let scope = Some(TokenScope {
+        namespace: "shop".into(),
+        namespace_id: admin.create("shop", Policy::default()).unwrap().id(),
+        prefix: String::new(),
+    });
+    let scoped = Token {
+        scope,
+        ..token("app")
+    };
+    world.node().tokens().create(scoped.clone()).unwrap();
+    admin.remove("shop").unwrap();
+    admin.create("shop", Policy::default()).unwrap();
+    assert_eq!(accepted(world.node()).unwrap(), "");
+
+    world.crash(CrashMode::LoseAll);
+    assert_eq!(accepted(world.node()).unwrap(), "");
+    let late = world.node().tokens().create(scoped);
+    assert!(matches!(late, Err(NodeError::NoSuchNamespace { .. })));
+    world.node().tokens().create(token("app")).unwrap();
+    world.restart();
+    assert_eq!(accepted(world.node()).unwrap(), "app");
+}
+
+#[test]
+fn tokens_3_tokens_follow_a_node_into_a_cluster_and_a_revoked_one_never_returns() {
+    let mut world = cluster_world::World::with_partitions(1, 4);
+    (world.machines[0].up, world.machines[0].disk) = (None, FaultyDisk::new(1));
+    let standalone = Node::open(world.config(0)).unwrap();
+    for name in ["a", "b"] {
+        standalone.tokens().create(token(name)).unwrap();
+    }
+    drop(standalone);
+    world.start(0, None);
+    world.steps(1000, |world| world.serves(0));
+    world.grow(3);
+    assert!((0..3).all(|at| accepted_at(&world, at).unwrap() == "a b"));
+    let (member, _) = world.machines[0].up.as_ref().unwrap();
+    assert!(matches!(
+        member.tokens().revoke("a"),
+        Err(NodeError::NoView)
+    ));
+
+    // Machine 2 misses the revocation, so its stored topology still has the token.
+    world.machines[2].up = None;
+    let revoke = Command::RevokeToken { name: "a".into() };
+    world.propose(1, revoke).unwrap().unwrap();
+    world.restart(2);
+    world.steps(4000, |world| accepted_at(world, 2).is_some());
+    assert!((0..3).all(|at| accepted_at(&world, at).unwrap() == "b"));
+
+    // Quorum recovery on the node that was standalone does not bring back its local records.
+    (0..3).for_each(|at| world.machines[at].up = None);
+    let survivor = OfflineMember::open(&world.config(0).engine).unwrap();
+    assert_eq!(survivor.token_count(), 1);
+    survivor.force_new_cluster().unwrap();
+    world.start(0, None);
+    world.steps(4000, |world| accepted_at(world, 0).is_some());
+    assert_eq!(accepted_at(&world, 0).unwrap(), "b");
+}
