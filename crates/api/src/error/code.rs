@@ -84,6 +84,8 @@ codes! {
         "The URL is not an `s3://`, `gs://`, `az://` or `file://` URL, or it could contain credentials.";
     Unauthorized 401 "UNAUTHORIZED" false "Authentication required"
         "The request does not carry one of the server's bearer tokens.";
+    Forbidden 403 "FORBIDDEN" false "Permission denied"
+        "The role of the token does not allow the operation, or the request reaches outside the token's namespace or prefix.";
     HostForbidden 403 "HOST_FORBIDDEN" false "Host not allowed"
         "The request uses a host name that is not in `http.allowed_hosts`.";
     OriginForbidden 403 "ORIGIN_FORBIDDEN" false "Origin not allowed"

@@ -9,8 +9,8 @@
 //! The kind also serves as the format version. The shard count lets a later release translate a
 //! cursor after the shards have been doubled, and each revision includes its shard's generation.
 //!
-//! The checksum detects a truncated or mistyped text. There is no signature, because a forged text
-//! only selects data that its sender may read anyway.
+//! The checksum detects a truncated or mistyped text. There is no signature. A forged cursor stays
+//! within the range of its request, and the service authorizes the range of a range token.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -172,6 +172,12 @@ impl RangeToken {
             range,
             states,
         }
+    }
+
+    /// Returns the keys that the token covers.
+    #[must_use]
+    pub const fn range(&self) -> &KeyRange {
+        &self.range
     }
 
     /// Returns the token's conditions, one for each shard that the scan read.
