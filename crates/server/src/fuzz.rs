@@ -137,7 +137,7 @@ impl Connections {
         let answers = self.runtime.block_on(async {
             let (client, server) = tokio::io::duplex(PIPE_LEN);
             let (mut reader, mut writer) = tokio::io::split(client);
-            let handler = Router(Arc::clone(&self.app));
+            let handler = Router::new(Arc::clone(&self.app), None);
             let serving = connection::serve(
                 server,
                 handler,

@@ -21,6 +21,7 @@ mod status;
 mod stream;
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use hyper::body::Incoming;
@@ -36,8 +37,8 @@ use crate::http::router::{ResponseFuture, Router};
 pub(crate) struct Dispatcher(Router);
 
 impl Dispatcher {
-    pub(crate) fn new(app: Arc<App>) -> Self {
-        Self(Router(app))
+    pub(crate) fn new(app: Arc<App>, client: IpAddr) -> Self {
+        Self(Router::new(app, Some(client)))
     }
 }
 
@@ -48,9 +49,9 @@ impl Service<Request<Incoming>> for Dispatcher {
 
     #[inline]
     fn call(&self, request: Request<Incoming>) -> ResponseFuture {
-        let Self(router @ Router(app)) = self;
+        let Self(router @ Router(remote)) = self;
         match request.version() == Version::HTTP_2 && is_grpc(&request) {
-            true => methods::dispatch(app, request),
+            true => methods::dispatch(remote, request),
             false => router.call(request),
         }
     }

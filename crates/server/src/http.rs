@@ -16,6 +16,7 @@ pub(crate) mod handlers;
 pub(crate) mod limits;
 mod metrics;
 mod openapi;
+pub(crate) mod remote;
 pub(crate) mod request;
 pub(crate) mod reservations;
 pub(crate) mod response;

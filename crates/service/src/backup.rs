@@ -40,7 +40,7 @@ use tokio::sync::Notify;
 use crate::admission::Deadline;
 use crate::auth::Principal;
 use crate::backend::Backend;
-use crate::context::RequestContext;
+use crate::context::{Caller, Protocol, RequestContext};
 
 pub use operations::{Backups, DEFAULT_RATE};
 pub use rescue::{Rescued, rescue};
@@ -79,8 +79,9 @@ impl BackupRuntime {
 
 /// Returns the context of a request that a job makes on its own behalf.
 fn job_context() -> RequestContext<'static> {
+    static NODE: Caller = Caller::new(Principal::Anonymous, None, Protocol::Internal);
     RequestContext {
-        principal: Principal::Anonymous,
+        caller: &NODE,
         deadline: Deadline::after(REQUEST_TIMEOUT),
         request_id: "backup-job",
     }

@@ -1,15 +1,99 @@
 //! The per-request information that a protocol adapter passes to every operation.
 
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use crate::admission::Deadline;
 use crate::auth::Principal;
 
 /// The caller, time limit and id of one request.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestContext<'a> {
-    /// The identity of the client.
-    pub principal: Principal,
+    /// The sender of the request.
+    pub caller: &'a Caller,
     /// The time at which the operation stops waiting and returns an error.
     pub deadline: Deadline,
     /// The id that links log lines to the client's request.
     pub request_id: &'a str,
+}
+
+/// The sender of one request. An adapter creates a new one for each request.
+#[derive(Debug)]
+pub struct Caller {
+    /// The identity of the client.
+    pub principal: Principal,
+    /// The address of the client, if it is known.
+    pub address: Option<IpAddr>,
+    /// The protocol of the request.
+    pub protocol: Protocol,
+    /// Whether the gate has taken on the request's line in the audit log.
+    is_logged: AtomicBool,
+}
+
+/// The protocol in which a request arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// HTTP/1.1 or HTTP/2.
+    Http,
+    /// gRPC.
+    Grpc,
+    /// The Redis protocol.
+    Redis,
+    /// The node made the request on its own behalf.
+    Internal,
+}
+
+impl<'a> RequestContext<'a> {
+    /// Returns the identity of the client.
+    #[inline]
+    #[must_use]
+    pub fn principal(&self) -> &'a Principal {
+        &self.caller.principal
+    }
+}
+
+impl Caller {
+    /// Describes the sender of a new request.
+    #[inline]
+    #[must_use]
+    pub const fn new(principal: Principal, address: Option<IpAddr>, protocol: Protocol) -> Self {
+        Self {
+            principal,
+            address,
+            protocol,
+            is_logged: AtomicBool::new(false),
+        }
+    }
+
+    pub(crate) fn is_logged(&self) -> bool {
+        self.is_logged.load(Relaxed)
+    }
+
+    pub(crate) fn set_logged(&self, is_logged: bool) {
+        self.is_logged.store(is_logged, Relaxed);
+    }
+}
+
+/// A clone continues the same request, as a stream does after its first response.
+impl Clone for Caller {
+    fn clone(&self) -> Self {
+        Self {
+            principal: self.principal.clone(),
+            is_logged: self.is_logged().into(),
+            ..*self
+        }
+    }
+}
+
+impl Protocol {
+    /// Returns the name in the audit log.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Http => "http",
+            Self::Grpc => "grpc",
+            Self::Redis => "redis",
+            Self::Internal => "internal",
+        }
+    }
 }

@@ -14,9 +14,11 @@ mod sets;
 mod strong;
 
 pub use consistency::RequestedConsistency;
+pub(crate) use counters::COUNTERS;
 pub use counters::{Counter, Counters, Increment};
 pub use kv::{Kv, PendingRead, Read, WriteOptions};
 pub use results::{BatchResults, ItemResult, Lookup, Missing, ScanPage, Written};
+pub(crate) use sets::SETS;
 pub use sets::{SetKey, Sets};
 pub use strong::{
     CollectionPage, CollectionPart, Committed, ElementRange, KeyState, LOCK_WAIT_MAX, LeaseState,

@@ -5,15 +5,18 @@
 //!
 //! 1. It calls [`Service::authenticate`] to turn the client's credentials into a principal.
 //! 2. It calls [`Service::admit`] and holds the permit until the request ends.
-//! 3. It builds a [`RequestContext`] and calls an operation, such as [`data::Kv::put`].
-//! 4. It encodes the result, or the [`ServiceError`].
+//! 3. It builds a [`RequestContext`] and calls an operation, such as `service.kv().put(..)`. The
+//!    operation passes the [gate](Guarded), which authorizes it and writes its line of the audit log.
+//! 4. It encodes the result, or the [`ServiceError`]. It reports an error that came before the
+//!    operation with [`Service::log_failure`].
 //!
 //! | Module | Subject |
 //! |---|---|
+//! | [`operations`] | The public face of every operation: its target, and what a tenant may see of its result |
 //! | [`data`] | Get, put, delete, scan, batch, counters and sets; transactions, watches, leases and locks |
 //! | [`admin`] | Namespaces, cluster views and changes, node status, verify and checkpoint |
 //! | [`backup`] | Backup, restore and their schedule, as cluster jobs |
-//! | [`auth`] | Bearer tokens and principals |
+//! | [`auth`] | Tokens, principals and permissions |
 //! | [`audit`] | The audit log and its verification |
 //! | [`network`] | Allow-lists of addresses, and trusted proxies |
 //! | [`admission`] | Deadlines, memory budgets, the in-flight limit and write backpressure |
@@ -30,14 +33,17 @@ pub mod backup;
 mod context;
 pub mod data;
 mod error;
+mod gate;
 mod housekeeping;
 pub mod network;
+pub mod operations;
 pub mod peer;
 pub mod runtime;
 mod service;
 pub mod telemetry;
 
 pub use admission::Stage;
-pub use context::RequestContext;
+pub use context::{Caller, Protocol, RequestContext};
 pub use error::{Result, ServiceError};
+pub use gate::Guarded;
 pub use service::Service;

@@ -1,7 +1,7 @@
 //! [`Service`], the entry point that protocol adapters share.
 //!
 //! The service owns the node and its runtime. It has no operations of its own: each accessor
-//! returns a small borrowed handle for one group of operations.
+//! returns a small borrowed handle for one group of operations, behind the gate.
 
 use std::sync::Arc;
 
@@ -14,13 +14,19 @@ use crate::admin::{
 };
 use crate::admission::Stage;
 use crate::admission::{Limits, RequestPermit, WaiterPermit, Waiters};
-use crate::auth::{self, Credentials, Principal, TokenStore};
+use crate::audit::AuditLog;
+use crate::auth::{
+    Authenticator, Credentials, Extent, Operation, Principal, Target, TokenCache, TokenStore,
+};
 use crate::backend::Backend;
 use crate::backup::{BackupRuntime, Backups};
+use crate::context::{Caller, RequestContext};
 use crate::data::redis::{Redis, RedisState};
 use crate::data::{Counters, Kv, Sets, Strong};
-use crate::error::Result;
+use crate::error::{Result, ServiceError};
+use crate::gate::{Gate, Guarded};
 use crate::housekeeping;
+use crate::operations::GuardedStrong;
 use crate::runtime::{Member, ReplicationDriver};
 use crate::telemetry::history::RequestCounts;
 
@@ -29,8 +35,7 @@ pub struct Service {
     backend: Arc<Backend>,
     backups: BackupRuntime,
     waiters: Waiters,
-    /// `None` disables authentication.
-    tokens: Option<TokenStore>,
+    gate: Gate,
     redis: RedisState,
     latest_plan: LatestPlan,
     maintenance_slot: MaintenanceSlot,
@@ -49,12 +54,13 @@ impl Service {
         stage: watch::Receiver<Stage>,
     ) -> Self {
         let waiters = Waiters::new(limits.requests, stage.clone());
+        let gate = Gate::new(Authenticator::new(node.clone(), tokens));
         let backend = Arc::new(Backend::new(node, limits, clock.wall(), stage));
         Self {
             backups: BackupRuntime::new(Arc::clone(&backend)),
             backend,
             waiters,
-            tokens,
+            gate,
             redis: RedisState::default(),
             latest_plan: LatestPlan::default(),
             maintenance_slot: MaintenanceSlot::default(),
@@ -64,6 +70,11 @@ impl Service {
     /// Attaches the node's cluster membership. Only the first call has an effect.
     pub fn set_member(&self, member: Member) {
         self.backend.set_member(member);
+    }
+
+    /// Attaches the audit log. Only the first call has an effect.
+    pub fn set_audit_log(&self, log: AuditLog) {
+        self.gate.set_audit_log(log);
     }
 
     /// Runs the node's periodic work and its backup jobs. The future never completes; drop it to stop the work.
@@ -88,13 +99,72 @@ impl Service {
         self.backend.replication.strong.hand_over().await;
     }
 
-    /// Identifies the client that sent `credentials`.
+    /// Identifies the client that sent `credentials` on the connection that owns `cache`.
     ///
     /// # Errors
     /// `UNAUTHORIZED` if the service has tokens and the credentials are not one of them.
+    /// `UNAVAILABLE` if the node cannot check an issued token yet.
     #[inline]
-    pub fn authenticate(&self, credentials: Credentials<'_>) -> Result<Principal> {
-        auth::authenticate(self.tokens.as_ref(), credentials)
+    pub fn authenticate(
+        &self,
+        credentials: Credentials<'_>,
+        cache: &TokenCache,
+    ) -> Result<Principal> {
+        self.gate.authenticator().authenticate(credentials, cache)
+    }
+
+    /// Checks that the token of `principal` is still valid. A stream calls this before it sends a
+    /// message for which it has waited.
+    ///
+    /// # Errors
+    /// `UNAUTHORIZED` if the token has expired or has been revoked.
+    pub fn check_token(&self, principal: &Principal) -> Result<()> {
+        self.gate.authenticator().check(principal)
+    }
+
+    /// Refuses a request early if its role rules out `operation`, so that the adapter need not read
+    /// its body. The operation still passes the gate.
+    ///
+    /// # Errors
+    /// `FORBIDDEN`.
+    #[inline]
+    pub fn check_role(&self, principal: &Principal, operation: Operation) -> Result<()> {
+        Gate::check_role(principal, operation)
+    }
+
+    /// Returns whether the audit log is on and has no line for the request of `caller` yet.
+    #[inline]
+    #[must_use]
+    pub fn is_unlogged(&self, caller: &Caller) -> bool {
+        self.gate.has_audit_log() && !caller.is_logged()
+    }
+
+    /// Writes the audit log's line for a request that has failed before it reached its operation. Does
+    /// nothing if the request has a line already. `operation` is `None` if the request matches no route.
+    pub fn log_failure(
+        &self,
+        context: &RequestContext<'_>,
+        operation: Option<Operation>,
+        (namespace, key): (Option<&str>, Option<&[u8]>),
+        error: &ServiceError,
+    ) {
+        let target = Target {
+            namespace,
+            ..Target::NONE
+        };
+        let target = target.extents(key.map(Extent::Key).into_iter());
+        if self.is_unlogged(context.caller) {
+            self.gate.log(context, operation, &target, error);
+        }
+    }
+
+    /// Passes the gate for a description of the API, which the adapter serves itself.
+    ///
+    /// # Errors
+    /// `UNAUTHORIZED`.
+    pub fn describe_api(&self, context: &RequestContext<'_>) -> Result<()> {
+        let pass = (self.gate).enter(context, Operation::ApiDescription, &Target::NONE)?;
+        pass.finish(Ok(()))
     }
 
     /// Counts a request as in flight until the permit is dropped.
@@ -136,26 +206,27 @@ impl Service {
     ///
     /// # Errors
     /// `OTHER_KIND` if the namespace is eventual.
-    pub fn strong<'a>(&'a self, namespace: &'a Arc<Namespace>) -> Result<Strong<'a>> {
-        Strong::new(&self.backend, &self.waiters, namespace)
+    pub fn strong<'a>(&'a self, namespace: &'a Arc<Namespace>) -> Result<GuardedStrong<'a>> {
+        let strong = Strong::new(&self.backend, &self.waiters, namespace)?;
+        Ok(GuardedStrong::new(self.gate.guard(strong), namespace))
     }
 
     /// Returns the operations on the keys of eventual namespaces.
     #[must_use]
-    pub fn kv(&self) -> Kv<'_> {
-        Kv::new(&self.backend)
+    pub fn kv(&self) -> Guarded<'_, Kv<'_>> {
+        self.gate.guard(Kv::new(&self.backend))
     }
 
     /// Returns the operations on counters.
     #[must_use]
-    pub fn counters(&self) -> Counters<'_> {
-        Counters::new(&self.backend)
+    pub fn counters(&self) -> Guarded<'_, Counters<'_>> {
+        self.gate.guard(Counters::new(&self.backend))
     }
 
     /// Returns the operations on sets.
     #[must_use]
-    pub fn sets(&self) -> Sets<'_> {
-        Sets::new(&self.backend)
+    pub fn sets(&self) -> Guarded<'_, Sets<'_>> {
+        self.gate.guard(Sets::new(&self.backend))
     }
 
     /// Returns the entry point for connections of the Redis protocol.
@@ -164,45 +235,80 @@ impl Service {
         Redis {
             backend: &self.backend,
             waiters: &self.waiters,
-            tokens: self.tokens.as_ref(),
+            gate: &self.gate,
             state: &self.redis,
         }
     }
 
     /// Returns the operations on namespaces.
     #[must_use]
-    pub fn namespaces(&self) -> Namespaces<'_> {
-        Namespaces::new(&self.backend)
+    pub fn namespaces(&self) -> Guarded<'_, Namespaces<'_>> {
+        self.gate.guard(Namespaces::new(&self.backend))
     }
 
     /// Returns the operations that report the state of the cluster.
     #[must_use]
-    pub fn cluster_view(&self) -> ClusterView<'_> {
-        ClusterView::new(&self.backend)
+    pub fn cluster_view(&self) -> Guarded<'_, ClusterView<'_>> {
+        self.gate.guard(ClusterView::new(&self.backend))
     }
 
     /// Returns the operations that change the cluster.
     #[must_use]
-    pub fn cluster_control(&self) -> ClusterControl<'_> {
-        ClusterControl::new(&self.backend, &self.latest_plan)
+    pub fn cluster_control(&self) -> Guarded<'_, ClusterControl<'_>> {
+        self.gate
+            .guard(ClusterControl::new(&self.backend, &self.latest_plan))
     }
 
     /// Returns the operations that verify and copy this node's store.
     #[must_use]
-    pub fn maintenance(&self) -> Maintenance<'_> {
-        Maintenance::new(&self.backend, &self.maintenance_slot)
+    pub fn maintenance(&self) -> Guarded<'_, Maintenance<'_>> {
+        self.gate
+            .guard(Maintenance::new(&self.backend, &self.maintenance_slot))
     }
 
     /// Returns the operations that back up and restore the cluster.
     #[must_use]
-    pub fn backups(&self) -> Backups<'_> {
-        Backups::new(&self.backups)
+    pub fn backups(&self) -> Guarded<'_, Backups<'_>> {
+        self.gate.guard(Backups::new(&self.backups))
     }
 
     /// Returns the operations that report this node's health and metrics.
     #[must_use]
-    pub fn status(&self) -> Status<'_> {
-        Status::new(&self.backend)
+    pub fn status(&self) -> Guarded<'_, Status<'_>> {
+        self.gate.guard(Status::new(&self.backend))
+    }
+
+    /// Returns the maximum number of items in a batch.
+    #[must_use]
+    pub fn batch_items_max(&self) -> usize {
+        self.backend.node.batch_items_max()
+    }
+
+    /// Returns the maximum number of entries in a page.
+    #[must_use]
+    pub fn page_entries_max(&self) -> usize {
+        self.backend.node.page_entries_max()
+    }
+
+    /// Returns the size, in bytes, at which a page or the values of a batch response end.
+    #[must_use]
+    pub fn page_len_max(&self) -> usize {
+        self.backend.node.page_len_max()
+    }
+
+    /// Returns the epoch of this node's ring, or `None` if the node has no ring.
+    #[must_use]
+    pub fn epoch(&self) -> Option<u64> {
+        self.backend.member()?;
+        Some(self.backend.node.view()?.epoch().get())
+    }
+
+    /// Returns `CLUSTER/NODE`, the two ids by which a client recognizes a node of the ring. A
+    /// standalone node has none.
+    #[must_use]
+    pub fn identity(&self) -> Option<String> {
+        let cluster = self.backend.member()?.peers().cluster()?;
+        Some(format!("{cluster}/{}", self.backend.node.identity().node))
     }
 
     /// Returns the node's current time, against which TTLs are measured.

@@ -12,18 +12,17 @@ use prost::Message;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_node::Namespace;
 use ringwood_service::admission::{Deadline, Reservation};
-use ringwood_service::auth::Principal;
-use ringwood_service::data::Strong;
-use ringwood_service::{RequestContext, Result, ServiceError};
+use ringwood_service::operations::GuardedStrong;
+use ringwood_service::{Caller, Protocol, RequestContext, Result, ServiceError};
 use ringwood_strong::model::limits;
 use tokio::time::Instant;
 
 use super::{message, status};
 use crate::http::app::App;
+use crate::http::remote::Remote;
 use crate::http::request::body::{Received, RequestBody};
 use crate::http::request::headers::KnownHeaders;
 use crate::http::request::request_id::{REQUEST_ID, RequestId};
-use crate::http::request::tokens;
 use crate::http::reservations;
 use crate::http::response::FullResponse;
 use crate::http::routes::Action;
@@ -50,15 +49,19 @@ pub(super) struct Call {
     client_deadline: Option<Instant>,
     /// The deadline of a unary call, or of the current step of a stream.
     deadline: Deadline,
-    principal: Principal,
-    authorization: Option<HeaderValue>,
+    caller: Caller,
     request_len: usize,
     response_memory: OnceLock<Reservation>,
 }
 
 impl Call {
-    pub(super) fn new(app: &Arc<App>, action: Option<Action>, headers: &KnownHeaders<'_>) -> Self {
-        let started_at = Instant::now();
+    pub(super) fn new(
+        remote: &Remote,
+        action: Option<Action>,
+        parts: &Parts,
+        headers: &KnownHeaders<'_>,
+    ) -> Self {
+        let (app, started_at) = (&remote.app, Instant::now());
         Self {
             app: Arc::clone(app),
             action,
@@ -66,17 +69,21 @@ impl Call {
             started_at,
             client_deadline: None,
             deadline: Deadline::new(started_at, app.limits.request_timeout),
-            principal: Principal::Anonymous,
-            authorization: headers.authorization.cloned(),
+            caller: remote.caller(Protocol::Grpc, &parts.headers),
             request_len: 0,
             response_memory: OnceLock::new(),
         }
     }
 
     /// Checks the host, the token, the message format and the deadline, in that order.
-    pub(super) fn check_head(&mut self, parts: &Parts, headers: &KnownHeaders<'_>) -> Result<()> {
+    pub(super) fn check_head(
+        &mut self,
+        remote: &Remote,
+        parts: &Parts,
+        headers: &KnownHeaders<'_>,
+    ) -> Result<()> {
         if !self.is_health_check() {
-            self.principal = self.app.identify(parts.version, &parts.uri, headers)?;
+            remote.identify(&mut self.caller, parts.version, &parts.uri, headers)?;
         }
         message::check_headers(&parts.headers)?;
         if let Some(timeout) = parts.headers.get(TIMEOUT) {
@@ -100,7 +107,7 @@ impl Call {
         let read = body.read(limit, Code::BodyTooLarge, &app.limits, &app.bodies);
         let mut received = read.await?;
         // A transaction has three lists, and each is checked against its own limit later.
-        let items_max = (app.service.kv().batch_items_max()).max(limits::OPERATIONS_MAX);
+        let items_max = (app.service.batch_items_max()).max(limits::OPERATIONS_MAX);
         self.request_len = received.bytes.len();
         let request = message::decode(&take(&mut received.bytes), items_max.saturating_mul(4))?;
         if received.was_awaited {
@@ -136,22 +143,9 @@ impl Call {
         Ok(())
     }
 
-    /// Checks the token again, so that a stream does not outlive it.
-    pub(super) fn reauthenticate(&mut self) -> Result<()> {
-        let headers = KnownHeaders {
-            authorization: self.authorization.as_ref(),
-            ..KnownHeaders::default()
-        };
-        if !self.is_health_check() {
-            let credentials = tokens::credentials(&headers);
-            self.principal = self.app.service.authenticate(credentials)?;
-        }
-        Ok(())
-    }
-
     pub(super) fn context(&self) -> RequestContext<'_> {
         RequestContext {
-            principal: self.principal,
+            caller: &self.caller,
             deadline: self.deadline,
             request_id: self.id.as_str(),
         }
@@ -171,12 +165,28 @@ impl Call {
 
     /// Looks up a namespace. An empty name means the default namespace.
     pub(super) fn namespace(&self, name: &str) -> Result<Arc<Namespace>> {
+        self.namespace_of(name, &[])
+    }
+
+    /// Like [`Call::namespace`], for a call that names one key. A refusal is logged with the key.
+    pub(super) fn namespace_of(&self, name: &str, key: &[u8]) -> Result<Arc<Namespace>> {
+        let (context, service) = (self.context(), &self.app.service);
         let name = Some(name).filter(|name| !name.is_empty());
-        self.app.service.namespaces().resolve(&self.context(), name)
+        let operation = self
+            .action
+            .expect("only a known method has a handler")
+            .operation();
+        (service.namespaces().resolve(&context, operation, name)).inspect_err(|error| {
+            let key = Some(key).filter(|key| !key.is_empty());
+            service.log_failure(&context, Some(operation), (name, key), error);
+        })
     }
 
     /// Returns the operations on `namespace` if it is strong.
-    pub(super) fn if_strong<'a>(&'a self, namespace: &'a Arc<Namespace>) -> Option<Strong<'a>> {
+    pub(super) fn if_strong<'a>(
+        &'a self,
+        namespace: &'a Arc<Namespace>,
+    ) -> Option<GuardedStrong<'a>> {
         let strong = || self.app.service.strong(namespace).ok();
         namespace.policy().is_strong().then(strong).flatten()
     }
@@ -212,6 +222,8 @@ impl Call {
 
     /// Ends a call that has sent no message. gRPC then expects the status in the head.
     pub(super) fn fail(&self, error: &ServiceError) -> FullResponse {
+        let operation = self.action.map(Action::operation);
+        (self.app.service).log_failure(&self.context(), operation, (None, None), error);
         let mut response = self.head(Some(error.code()));
         response.headers_mut().extend(self.trailers(Some(error)));
         response

@@ -15,7 +15,7 @@ use super::handlers::{
     watch,
 };
 use super::{message, stream};
-use crate::http::app::App;
+use crate::http::remote::Remote;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::router::ResponseFuture;
 use crate::http::routes::Action;
@@ -23,12 +23,12 @@ use crate::http::routes::Action;
 type Handler = fn(Call, Action, Incoming) -> ResponseFuture;
 
 /// Starts a call.
-pub(super) fn dispatch(app: &Arc<App>, request: Request<Incoming>) -> ResponseFuture {
+pub(super) fn dispatch(remote: &Remote, request: Request<Incoming>) -> ResponseFuture {
     let (parts, body) = request.into_parts();
     let headers = KnownHeaders::of(&parts.headers);
     let method = find(parts.uri.path());
-    let mut call = Call::new(app, method.map(|(action, _)| action), &headers);
-    let checked = call.check_head(&parts, &headers);
+    let mut call = Call::new(remote, method.map(|(action, _)| action), &parts, &headers);
+    let checked = call.check_head(remote, &parts, &headers);
     match checked.and_then(|()| method.ok_or_else(unknown_method)) {
         Ok((action, handler)) => handler(call, action, body),
         Err(error) => ResponseFuture::Ready(Some(call.fail(&error))),

@@ -48,11 +48,10 @@ fn rest(mut call: Call, mut source: impl Source) -> NextPart {
 
 async fn advance(call: &mut Call, source: &mut impl Source) -> Result<Option<ResponseBody>> {
     call.start_step(Instant::now())?;
-    call.reauthenticate()?;
     let Some(message) = source.next(call).await? else {
         return Ok(None);
     };
-    // The token may have been removed during the wait.
-    call.reauthenticate()?;
+    // The token may have ended during the wait.
+    call.app.service.check_token(call.context().principal())?;
     Ok(Some(call.app.reserve_body(message).await?))
 }

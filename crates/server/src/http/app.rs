@@ -1,15 +1,14 @@
-//! The state that all connections of the HTTP port share, and the checks that HTTP requests and
+//! The state that all connections of the HTTP port share, and the admission that HTTP requests and
 //! gRPC calls have in common.
 
 use std::mem::take;
 use std::sync::Arc;
 
-use hyper::{Uri, Version};
 use ringwood_api::error::Code;
 use ringwood_env::{Clock, SystemClock};
 use ringwood_node::Node;
 use ringwood_service::admission::{Budget, RequestPermit, WaiterPermit};
-use ringwood_service::auth::Principal;
+use ringwood_service::network::{AllowList, TrustedProxies};
 use ringwood_service::telemetry::LogLimiter;
 use ringwood_service::{Service, Stage};
 use tokio::sync::watch;
@@ -18,9 +17,8 @@ use tokio::time::Instant;
 use super::limits::Limits;
 use super::metrics::Metrics;
 use super::request::allowed_hosts::AllowedHosts;
-use super::request::headers::KnownHeaders;
 use super::request::request_id::RequestIds;
-use super::request::tokens::{self, Tokens};
+use super::request::tokens::Tokens;
 use super::response::FullResponse;
 use super::response::problem::{Problem, Result};
 use super::routes::Action;
@@ -32,6 +30,9 @@ pub(crate) struct App {
     pub(crate) service: Service,
     pub(crate) limits: Limits,
     pub(crate) hosts: AllowedHosts,
+    /// The clients that may send requests through a trusted proxy.
+    pub(crate) allow_from: AllowList,
+    pub(crate) trusted_proxies: TrustedProxies,
     pub(crate) metrics: Metrics,
     /// Limits the log lines about requests that failed with a 5xx status.
     pub(crate) failure_log: LogLimiter,
@@ -55,26 +56,14 @@ impl App {
             service: Service::new(node, limits.service(), tokens, &SystemClock, stage),
             bodies: Budget::new(limits.body_bytes),
             request_ids: RequestIds::new(SystemClock.wall()),
+            allow_from: AllowList::default(),
+            trusted_proxies: TrustedProxies::default(),
             metrics: Metrics::default(),
             failure_log: LogLimiter::new(),
             limits,
             hosts,
             responses,
         }
-    }
-
-    /// Checks the host, the origin and the token of a request, in that order.
-    pub(crate) fn identify(
-        &self,
-        version: Version,
-        uri: &Uri,
-        headers: &KnownHeaders<'_>,
-    ) -> Result<Principal> {
-        let host = self.hosts.check(version, uri, headers)?;
-        check_origin(headers, host)?;
-        // INVARIANT token-1
-        let principal = self.service.authenticate(tokens::credentials(headers));
-        principal.map_err(|error| tokens::challenge(&error))
     }
 
     /// Counts a request as in flight, unless its action is exempt from that limit.
@@ -130,21 +119,6 @@ impl App {
         reservation
             .map(|reservation| body.hold(reservation))
             .is_some()
-    }
-}
-
-/// Rejects cross-origin requests. Otherwise any web page that the user opens could write to a
-/// server on the same machine that has no tokens.
-fn check_origin(headers: &KnownHeaders<'_>, host: &[u8]) -> Result<()> {
-    let Some(origin) = headers.origin else {
-        return Ok(());
-    };
-    match origin.as_bytes().strip_prefix(b"http://") {
-        Some(from) if from == host => Ok(()),
-        _ => Err(Problem::new(
-            Code::OriginForbidden,
-            "requests from web pages of other origins are not allowed",
-        )),
     }
 }
 

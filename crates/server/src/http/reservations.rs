@@ -22,7 +22,7 @@ const RESERVED_ENTRIES_MAX: usize = 10_000;
 /// size that needs no reservation.
 pub(crate) fn reserve_page(app: &App, scan: &mut Scan) -> Option<Reservation> {
     let len_max = scan.limit.saturating_mul(BYTES_PER_ENTRY).max(PAGE_LEN_MIN);
-    let len_max = len_max.min(app.service.kv().page_len_max());
+    let len_max = len_max.min(app.service.page_len_max());
     let len_max = len_max.min(scan.len_max.unwrap_or(usize::MAX));
     let memory = entries::memory_for(len_max, scan.limit.min(RESERVED_ENTRIES_MAX));
     let reservation = app.responses.large.try_take(memory);
@@ -43,7 +43,7 @@ pub(crate) async fn reserve_response(
     body_len: usize,
 ) -> Result<Option<Reservation>> {
     let values = gets.saturating_mul(app.limits.value_len);
-    let values = values.min(app.service.kv().page_len_max() + app.limits.value_len);
+    let values = values.min(app.service.page_len_max() + app.limits.value_len);
     // The response repeats every key, and the unprocessed items in full.
     let len = entries::memory_for(values, items) + body_len;
     if len <= SMALL_LEN_MAX {

@@ -6,21 +6,21 @@
 
 use std::convert::Infallible;
 use std::future::Future;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use hyper::body::{Body, Incoming};
-use hyper::header::{self, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::service::Service;
 use hyper::{Method, Request, StatusCode, Version};
 use ringwood_api::error::Code;
 use ringwood_node::Node;
 use ringwood_service::admission::{Deadline, RequestPermit};
-use ringwood_service::auth::Principal;
-use ringwood_service::data::PendingRead;
-use ringwood_service::{RequestContext, Stage};
+use ringwood_service::operations::GuardedRead;
+use ringwood_service::{Caller, Protocol, RequestContext, ServiceError, Stage};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -29,14 +29,16 @@ use super::console;
 use super::handlers::call::{Call, is_read};
 use super::handlers::{self, raw};
 use super::limits::Limits;
+use super::remote::Remote;
 use super::request::allowed_hosts::AllowedHosts;
 use super::request::body::RequestBody;
 use super::request::client_hints::{self, ClientHints, EPOCH};
 use super::request::headers::KnownHeaders;
+use super::request::params;
 use super::request::preconditions::{self, Verdict};
 use super::request::query::Query;
 use super::request::request_id::{REQUEST_ID, RequestId};
-use super::request::tokens::{self, Tokens};
+use super::request::tokens::Tokens;
 use super::response::problem::{Problem, Result};
 use super::response::{FullResponse, empty};
 use super::routes::{self, Action, NoRoute, Route};
@@ -61,14 +63,20 @@ pub fn application(
     tokens: Option<Tokens>,
 ) -> impl Application {
     let hosts = AllowedHosts::default();
-    Router(Arc::new(App::new(
-        node, limits, hosts, tokens, responses, stage,
-    )))
+    let app = App::new(node, limits, hosts, tokens, responses, stage);
+    Router::new(Arc::new(app), None)
 }
 
 /// The `hyper` service that each connection holds.
 #[derive(Clone)]
-pub(crate) struct Router(pub(crate) Arc<App>);
+pub(crate) struct Router(pub(crate) Arc<Remote>);
+
+impl Router {
+    /// Returns the service for a new connection from `address`.
+    pub(crate) fn new(app: Arc<App>, address: Option<IpAddr>) -> Self {
+        Self(Arc::new(Remote::new(app, address)))
+    }
+}
 
 /// The route of a request, or the reason why it has none.
 type RouteMatch<'a> = std::result::Result<Route<'a>, NoRoute>;
@@ -79,13 +87,19 @@ impl Service<Request<Incoming>> for Router {
     type Future = ResponseFuture;
 
     fn call(&self, mut request: Request<Incoming>) -> ResponseFuture {
-        let app = &self.0;
+        let (remote, app) = (&self.0, &self.0.app);
         if !is_read(request.method()) {
-            return ResponseFuture::general(app, request, None);
+            return ResponseFuture::general(remote, request, None);
         }
         let headers = KnownHeaders::of(request.headers());
         let route = routes::find(request.method(), request.uri().path());
-        let exchange = Exchange::start(app, &headers, request.version(), &route);
+        let mut exchange = Exchange::start(
+            remote,
+            request.headers(),
+            &headers,
+            request.version(),
+            &route,
+        );
         let Ok(
             route @ Route {
                 action: Action::RawGet,
@@ -93,22 +107,24 @@ impl Service<Request<Incoming>> for Router {
             },
         ) = route
         else {
-            return ResponseFuture::general(app, request, Some(exchange));
+            return ResponseFuture::general(remote, request, Some(exchange));
         };
-        let Some(principal) = admit_to_fast_path(app, &headers, &request) else {
-            return ResponseFuture::general(app, request, Some(exchange));
-        };
-        let context = exchange.context(app, principal);
+        if !admit_to_fast_path(remote, &mut exchange.caller, &headers, &request) {
+            return ResponseFuture::general(remote, request, Some(exchange));
+        }
+        let context = exchange.context(app);
         let query = Query::new(request.uri().query());
         let found = match raw::begin(app, &context, request.method(), &headers, route, query) {
             Ok(raw::Read::Ready(found)) => Ok(found),
             Ok(raw::Read::Pending(read)) => {
                 let (app, (parts, _)) = (Arc::clone(app), request.into_parts());
                 return ResponseFuture::boxed(async move {
-                    finish_read(&app, parts, exchange, principal, read).await
+                    finish_read(&app, parts, exchange, read).await
                 });
             }
-            Ok(raw::Read::General) => return ResponseFuture::general(app, request, Some(exchange)),
+            Ok(raw::Read::General) => {
+                return ResponseFuture::general(remote, request, Some(exchange));
+            }
             Err(problem) => Err(problem),
         };
         // Reuse the allocation of the request's header map for the response.
@@ -127,27 +143,19 @@ impl Service<Request<Incoming>> for Router {
     }
 }
 
-/// Returns the principal if a raw read can take the fast path. Any request that might be rejected,
-/// or that has a body, takes the general path instead.
+/// Identifies the caller of a raw read, and returns whether the read can take the fast path. Any
+/// request that might be rejected, or that has a body, takes the general path instead.
 fn admit_to_fast_path(
-    app: &App,
+    remote: &Remote,
+    caller: &mut Caller,
     headers: &KnownHeaders<'_>,
     request: &Request<Incoming>,
-) -> Option<Principal> {
-    let is_plain = headers.origin.is_none()
-        && headers.transfer_encoding.is_none()
+) -> bool {
+    headers.transfer_encoding.is_none()
         && client_hints::check(headers).is_ok()
-        && !app.responses.is_full()
+        && !remote.app.responses.is_full()
         && request.body().is_end_stream()
-        && app
-            .hosts
-            .check(request.version(), request.uri(), headers)
-            .is_ok();
-    if !is_plain {
-        return None;
-    }
-    // INVARIANT token-1
-    app.service.authenticate(tokens::credentials(headers)).ok()
+        && (remote.identify(caller, request.version(), request.uri(), headers)).is_ok()
 }
 
 /// Completes a raw read that left the fast path because it needs the disk or other replicas.
@@ -155,16 +163,15 @@ async fn finish_read(
     app: &App,
     parts: Parts,
     exchange: Exchange,
-    principal: Principal,
-    read: PendingRead,
+    read: GuardedRead,
 ) -> FullResponse {
     let result = match app.service.admit() {
         Ok(_permit) => {
             let headers = KnownHeaders::of(&parts.headers);
-            let context = exchange.context(app, principal);
+            let context = exchange.context(app);
             raw::finish(app, &context, &parts.method, &headers, read).await
         }
-        Err(error) => Err(error.into()),
+        Err(error) => Err(read.fail(error).into()),
     };
     let result = app.reserve(result).await;
     exchange.finish(app, &parts.method, parts.uri.path(), result)
@@ -172,26 +179,27 @@ async fn finish_read(
 
 /// The general path. `exchange` is set if the fast path has already looked at the request.
 async fn respond(
-    app: &Arc<App>,
+    remote: &Remote,
     request: Request<Incoming>,
     exchange: Option<Exchange>,
 ) -> FullResponse {
-    let (parts, incoming) = request.into_parts();
+    let (app, (parts, incoming)) = (&remote.app, request.into_parts());
     let headers = KnownHeaders::of(&parts.headers);
     let route = routes::find(&parts.method, parts.uri.path());
-    let exchange =
-        exchange.unwrap_or_else(|| Exchange::start(app, &headers, parts.version, &route));
+    let mut exchange = exchange.unwrap_or_else(|| {
+        Exchange::start(remote, &parts.headers, &headers, parts.version, &route)
+    });
     let mut body = RequestBody::new(incoming, parts.version, &headers);
     if console::owns(parts.uri.path()) {
         body.discard();
         let result = console::serve(&app.hosts, &parts, &headers);
         return exchange.finish(app, &parts.method, parts.uri.path(), result);
     }
-    let result = match admit(app, &parts, &headers, route) {
-        Ok((route, principal, _permit)) => {
+    let result = match admit(remote, &mut exchange.caller, &parts, &headers, route) {
+        Ok((route, _permit)) => {
             let call = Call {
                 app,
-                context: exchange.context(app, principal),
+                context: exchange.context(app),
                 method: &parts.method,
                 headers,
                 route,
@@ -224,22 +232,22 @@ fn apply_preconditions(headers: &KnownHeaders<'_>, response: FullResponse) -> Re
     }
 }
 
-/// Checks the host, origin, token, transfer coding, timeout, route and server load, in that order.
+/// Checks the host, origin, token, transfer coding, timeout, route, role and server load, in that order.
 fn admit<'a>(
-    app: &'a App,
+    remote: &'a Remote,
+    caller: &mut Caller,
     parts: &'a Parts,
     headers: &KnownHeaders<'a>,
     route: RouteMatch<'a>,
-) -> Result<(Route<'a>, Principal, Option<RequestPermit<'a>>)> {
-    let principal = match &route {
-        Ok(route) if route.action.is_health_check() => Principal::Anonymous,
-        _ => app.identify(parts.version, &parts.uri, headers)?,
-    };
+) -> Result<(Route<'a>, Option<RequestPermit<'a>>)> {
+    if !(route.as_ref()).is_ok_and(|route| route.action.is_health_check()) {
+        remote.identify(caller, parts.version, &parts.uri, headers)?;
+    }
     check_transfer_encoding(headers)?;
     client_hints::check(headers)?;
     let route = route.map_err(no_route)?;
-    let permit = app.admit(route.action)?;
-    Ok((route, principal, permit))
+    (remote.app.service).check_role(&caller.principal, route.action.operation())?;
+    Ok((route, remote.app.admit(route.action)?))
 }
 
 /// Rejects transfer codings other than `chunked` (RFC 9112, section 6.1). `hyper` does not decode
@@ -276,6 +284,7 @@ fn no_route(reason: NoRoute) -> Box<Problem> {
 struct Exchange {
     started_at: Instant,
     id: RequestId,
+    caller: Caller,
     action: Option<Action>,
     version: Version,
     hints: ClientHints,
@@ -283,21 +292,23 @@ struct Exchange {
 
 impl Exchange {
     fn start(
-        app: &App,
+        remote: &Remote,
+        all_headers: &HeaderMap,
         headers: &KnownHeaders<'_>,
         version: Version,
         route: &RouteMatch<'_>,
     ) -> Self {
         Self {
             started_at: Instant::now(),
-            id: app.request_ids.of(headers),
+            id: remote.app.request_ids.of(headers),
+            caller: remote.caller(Protocol::Http, all_headers),
             action: route.as_ref().ok().map(|route| route.action),
             version,
             hints: ClientHints::of(headers),
         }
     }
 
-    fn context(&self, app: &App, principal: Principal) -> RequestContext<'_> {
+    fn context(&self, app: &App) -> RequestContext<'_> {
         let limit = app.limits.request_timeout;
         let shorter = self.hints.timeout_below(limit);
         let deadline = Deadline::new(self.started_at, shorter.unwrap_or(limit));
@@ -308,7 +319,7 @@ impl Exchange {
             _ => deadline.polled_periodically(),
         };
         RequestContext {
-            principal,
+            caller: &self.caller,
             deadline,
             request_id: self.id.as_str(),
         }
@@ -325,6 +336,9 @@ impl Exchange {
         let code = result.as_ref().err().map(|problem| problem.code());
         let mut response = result.unwrap_or_else(|problem| {
             app.metrics.record_error(problem.code());
+            if app.service.is_unlogged(&self.caller) {
+                self.log_failure(app, routes::find(method, path).ok(), &problem.error);
+            }
             let is_write = self.action.is_some_and(Action::is_write);
             problem.into_response(self.id.as_str(), is_write)
         });
@@ -343,7 +357,7 @@ impl Exchange {
         headers.insert(REQUEST_ID, self.id.into_header());
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, NOSNIFF);
         if let Some(known) = self.hints.epoch
-            && let Some(epoch) = app.service.cluster_view().epoch()
+            && let Some(epoch) = app.service.epoch()
             && epoch != known
             && code != Some(Code::Unauthorized.as_str())
         {
@@ -357,6 +371,18 @@ impl Exchange {
             strip_body(&mut response);
         }
         response
+    }
+
+    /// Adds a request that has not reached its operation to the audit log.
+    fn log_failure(&self, app: &App, route: Option<Route<'_>>, error: &ServiceError) {
+        let namespace = route.and_then(|route| params::namespace(route.namespace).ok()?);
+        let with_key = route.filter(|route| route.action.has_key() && !route.key.is_empty());
+        let key = with_key.and_then(|route| params::key(route.key, &mut Query::new(None)).ok());
+        let (operation, target) = (
+            self.action.map(Action::operation),
+            (namespace.as_deref(), key.as_deref()),
+        );
+        (app.service).log_failure(&self.context(app), operation, target, error);
     }
 }
 
@@ -376,9 +402,13 @@ pub(crate) enum ResponseFuture {
 }
 
 impl ResponseFuture {
-    fn general(app: &Arc<App>, request: Request<Incoming>, exchange: Option<Exchange>) -> Self {
-        let app = Arc::clone(app);
-        Self::boxed(async move { respond(&app, request, exchange).await })
+    fn general(
+        remote: &Arc<Remote>,
+        request: Request<Incoming>,
+        exchange: Option<Exchange>,
+    ) -> Self {
+        let remote = Arc::clone(remote);
+        Self::boxed(async move { respond(&remote, request, exchange).await })
     }
 
     #[inline]

@@ -68,7 +68,7 @@ impl BoundListener {
         let (listeners, hosts, config) = self.listen()?;
         let responses = Arc::new(ResponseBudget::new(config.limits.answer_bytes));
         let (stage, watched) = watch::channel(Stage::Serving);
-        let app = App::new(
+        let mut app = App::new(
             node,
             config.limits,
             hosts,
@@ -76,6 +76,10 @@ impl BoundListener {
             responses,
             watched,
         );
+        (app.allow_from, app.trusted_proxies) = (config.allow_from.clone(), config.trusted_proxies);
+        if let Some(log) = config.audit {
+            app.service.set_audit_log(log);
+        }
         Ok(Server {
             listeners,
             app: Arc::new(app),
@@ -210,14 +214,14 @@ impl Server {
         if let Protocol::Resp = protocol {
             tokio::spawn(async move {
                 let _permit = permit;
-                resp::connection::serve(stream, client.to_string(), &app, stage).await;
+                resp::connection::serve(stream, client, &app, stage).await;
             });
             return;
         }
         tokio::spawn(async move {
             let _permit = permit;
             let _counted = GaugeGuard::below(&app.metrics.connections, usize::MAX);
-            let router = Dispatcher::new(Arc::clone(&app));
+            let router = Dispatcher::new(Arc::clone(&app), client.ip());
             connection::serve(stream, router, &app.limits, &app.responses, stage).await;
         });
     }

@@ -8,6 +8,7 @@
 //! registers no timer of its own.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -15,9 +16,9 @@ use bytes::Buf;
 use ringwood_redis::command::Command;
 use ringwood_redis::resp::{RequestLimit, RequestParser};
 use ringwood_redis::session::Request;
+use ringwood_service::Stage;
 use ringwood_service::admission::Deadline;
 use ringwood_service::data::redis::{Blocked, Connection, Flow};
-use ringwood_service::{RequestContext, Stage};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -38,10 +39,14 @@ const REQUEST_OVERHEAD: usize = 128 << 10;
 /// The longest time between two polls of a connection.
 const TICK_MAX: Duration = Duration::from_secs(5);
 
-/// Serves requests from `stream` until either side closes the connection. `address` identifies
-/// the client in `CLIENT LIST`.
-pub(crate) async fn serve<T>(stream: T, address: String, app: &App, stage: watch::Receiver<Stage>)
-where
+/// Serves requests from `stream` until either side closes the connection. `address` is that of
+/// the client.
+pub(crate) async fn serve<T>(
+    stream: T,
+    address: SocketAddr,
+    app: &App,
+    stage: watch::Receiver<Stage>,
+) where
     T: AsyncRead + AsyncWrite + Unpin,
 {
     let (limits, ticks) = (&app.limits, AtomicU32::new(0));
@@ -111,8 +116,7 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
     async fn serve_requests(&mut self) -> Result<std::convert::Infallible, End> {
         let mut login_due = None;
         loop {
-            let credentials = self.connection.credentials();
-            let is_authenticated = self.app.service.authenticate(credentials).is_ok();
+            let is_authenticated = self.connection.is_authenticated();
             let parsed = self.parse(is_authenticated);
             let is_drained = matches!(parsed, Ok(true));
             while !self.requests.is_empty() {
@@ -149,8 +153,8 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
 
     /// Runs the first of the parsed requests, and those after it that can share its program.
     async fn execute(&mut self) -> Result<(), End> {
-        let (context, output) = (self.context(), &mut self.transport.output);
-        let flow = (self.connection).execute(context.as_ref(), &mut self.requests, output);
+        let (deadline, output) = (self.deadline(), &mut self.transport.output);
+        let flow = (self.connection).execute(deadline, &mut self.requests, output);
         match flow.await {
             Flow::Continue => {}
             Flow::Blocked(blocked) => Box::pin(self.wait(blocked)).await?,
@@ -172,25 +176,14 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
         self.transport.retain(len).await?;
         loop {
             self.transport.unless_closed(blocked.changed()).await?;
-            let (context, output) = (self.context(), &mut self.transport.output);
-            if (self
-                .connection
-                .retry(context.as_ref(), &mut blocked, output))
-            .await
-            {
+            let (deadline, output) = (self.deadline(), &mut self.transport.output);
+            if (self.connection.retry(deadline, &mut blocked, output)).await {
                 return Ok(());
             }
         }
     }
 
-    /// Returns the context of a request, or `None` if the client has no valid token. The token is
-    /// checked every time, so that a revoked one stops working on open connections.
-    fn context(&self) -> Option<RequestContext<'static>> {
-        let principal = self.app.service.authenticate(self.connection.credentials());
-        Some(RequestContext {
-            principal: principal.ok()?,
-            deadline: Deadline::after(self.app.limits.request_timeout).polled_periodically(),
-            request_id: "redis",
-        })
+    fn deadline(&self) -> Deadline {
+        Deadline::after(self.app.limits.request_timeout).polled_periodically()
     }
 }

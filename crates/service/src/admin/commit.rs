@@ -34,12 +34,8 @@ pub(crate) async fn commit(
         let detail = "this node is standalone; start it with --peer-listen to form a cluster that other nodes can join";
         ServiceError::new(Code::NodeAlone, detail)
     })?;
-    let RequestContext {
-        principal,
-        request_id,
-        ..
-    } = context;
-    tracing::debug!(id = request_id, ?principal, "proposing a topology change");
+    let (id, principal) = (context.request_id, context.principal().name());
+    tracing::debug!(id, ?principal, "proposing a topology change");
     let until = context.deadline.expires_at();
     let timeout = until.saturating_duration_since(Instant::now());
     let outcome = member.propose(command, timeout).await.ok_or_else(|| {

@@ -52,11 +52,7 @@ impl<'a> Namespaces<'a> {
     /// # Errors
     /// `NAMESPACE_NOT_FOUND`, or `UNAVAILABLE` if the node has not received the topology yet.
     #[inline]
-    pub fn resolve(
-        self,
-        _context: &RequestContext<'_>,
-        name: Option<&str>,
-    ) -> Result<Arc<Namespace>> {
+    pub fn resolve(self, name: Option<&str>) -> Result<Arc<Namespace>> {
         let name = name.unwrap_or(DEFAULT_NAMESPACE);
         Ok(self.backend.node.in_namespace(name, Arc::clone)?)
     }
@@ -231,7 +227,7 @@ impl<'a> Namespaces<'a> {
         data_type: DataType,
     ) -> Result<Arc<Namespace>> {
         let namespace = match name {
-            Some(_) => self.resolve(context, name)?,
+            Some(_) => self.resolve(name)?,
             None => match self.backend.node.namespace(data_type.name) {
                 Err(NodeError::NoSuchNamespace { .. }) => {
                     let policy = Policy {

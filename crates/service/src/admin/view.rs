@@ -93,21 +93,6 @@ impl<'a> ClusterView<'a> {
         ring::leadership(self.backend).await
     }
 
-    /// Returns the epoch of [`ClusterView::ring`], or `None` if this node has no such ring.
-    #[must_use]
-    pub fn epoch(self) -> Option<u64> {
-        self.backend.member()?;
-        Some(self.backend.node.view()?.epoch().get())
-    }
-
-    /// Returns `CLUSTER/NODE`, the two ids by which a client recognizes a node of the ring. A
-    /// standalone node has none.
-    #[must_use]
-    pub fn identity(self) -> Option<String> {
-        let cluster = self.backend.member()?.peers().cluster()?;
-        Some(format!("{cluster}/{}", self.backend.node.identity().node))
-    }
-
     /// Lists the shards of strong namespaces with their leaders and voters.
     pub async fn shards(self, _context: &RequestContext<'_>) -> Result<ShardsReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;

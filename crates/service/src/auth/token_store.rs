@@ -1,4 +1,4 @@
-//! The bearer tokens that a server accepts: parsing, reloading and constant-time comparison.
+//! The tokens of the token file: parsing, reloading and constant-time comparison.
 //!
 //! # Invariants
 //! - `token-2`: the time taken to reject a token reveals nothing about the valid tokens except
@@ -8,11 +8,25 @@ use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use ringwood_node::hash_token;
+use ringwood_protocol::topology::TokenHash;
 use subtle::{Choice, ConditionallySelectable, ConstantTimeEq};
+use tokio::sync::Notify;
 
 /// A non-empty list of tokens. Clones share the list and see the effect of [`TokenStore::replace`].
 #[derive(Clone)]
-pub struct TokenStore(Arc<ArcSwap<Vec<Box<[u8]>>>>);
+pub struct TokenStore(Arc<Shared>);
+
+struct Shared {
+    tokens: ArcSwap<Vec<FileToken>>,
+    changed: Notify,
+}
+
+#[derive(PartialEq, Eq)]
+struct FileToken {
+    secret: Box<[u8]>,
+    hash: TokenHash,
+}
 
 /// The reason why a token file was rejected. The message never contains the file's contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -74,38 +88,66 @@ impl TokenStore {
                     return Err(InvalidTokens::NotPlain { line });
                 }
                 len @ ..Self::LEN_MIN => return Err(InvalidTokens::TooShort { line, len }),
-                _ => tokens.push(token.into()),
+                _ => tokens.push(FileToken {
+                    secret: token.into(),
+                    hash: hash_token(token),
+                }),
             }
         }
         match tokens.is_empty() {
             true => Err(InvalidTokens::Empty),
-            false => Ok(Self(Arc::new(ArcSwap::from_pointee(tokens)))),
+            false => Ok(Self(Arc::new(Shared {
+                tokens: ArcSwap::from_pointee(tokens),
+                changed: Notify::new(),
+            }))),
         }
     }
 
     /// Atomically replaces the tokens with those of `with`. Returns whether they changed.
     pub fn replace(&self, with: &Self) -> bool {
-        let new = with.0.load_full();
-        let old = self.0.swap(Arc::clone(&new));
-        old != new
+        let new = with.0.tokens.load_full();
+        let has_changed = self.0.tokens.swap(Arc::clone(&new)) != new;
+        if has_changed {
+            self.0.changed.notify_waiters();
+        }
+        has_changed
     }
 
     /// Returns a copy of the first token, which is the one that a client sends.
     #[must_use]
     pub fn first(&self) -> Box<[u8]> {
-        self.0.load()[0].clone()
+        self.0.tokens.load()[0].secret.clone()
     }
 
-    /// Returns the position of `given` in the list.
-    pub(super) fn position(&self, given: &[u8]) -> Option<u32> {
+    /// Returns the hash of `given`, if it is one of the tokens.
+    #[must_use]
+    pub fn find(&self, given: &[u8]) -> Option<TokenHash> {
+        let tokens = self.0.tokens.load();
         // INVARIANT token-2: compare every token, even after a match.
         let (mut found, mut position) = (Choice::from(0), 0);
-        for (token, index) in self.0.load().iter().zip(0u32..) {
-            let matches = constant_time_eq(token, given);
+        for (token, index) in tokens.iter().zip(0u32..) {
+            let matches = constant_time_eq(&token.secret, given);
             position.conditional_assign(&index, matches);
             found |= matches;
         }
-        bool::from(found).then_some(position)
+        bool::from(found).then(|| tokens[position as usize].hash)
+    }
+
+    /// Returns whether the list has the token with `hash`.
+    pub(super) fn contains(&self, hash: &TokenHash) -> bool {
+        self.0.tokens.load().iter().any(|token| token.hash == *hash)
+    }
+
+    /// Waits until the list lacks the token with `hash`.
+    pub(super) async fn removed(&self, hash: &TokenHash) {
+        loop {
+            // ORDER: the future is created first, so that it sees a change that follows the check.
+            let changed = self.0.changed.notified();
+            if !self.contains(hash) {
+                return;
+            }
+            changed.await;
+        }
     }
 }
 
@@ -116,7 +158,7 @@ fn is_blank_or_comment(line: &[u8]) -> bool {
 }
 
 /// Compares eight bytes at a time, which is faster than [`ConstantTimeEq`] on slices.
-fn constant_time_eq(token: &[u8], given: &[u8]) -> Choice {
+pub(super) fn constant_time_eq(token: &[u8], given: &[u8]) -> Choice {
     if token.len() != given.len() {
         return Choice::from(0);
     }

@@ -20,7 +20,7 @@ use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 
-const COUNTERS: DataType = DataType {
+pub(crate) const COUNTERS: DataType = DataType {
     name: "counters",
     conflicts: ConflictPolicy::PnCounter,
 };

@@ -39,11 +39,11 @@ pub struct WriteOptions {
 }
 
 /// A read that [`Kv::begin_get`] has started.
-pub enum Read {
+pub enum Read<P = PendingRead> {
     /// The read completed from memory.
     Ready(Lookup),
     /// The read needs the disk or other replicas. Pass it to [`Kv::finish_get`].
-    Pending(PendingRead),
+    Pending(P),
     /// The namespace is strong. Read the key with [`Strong::get`](super::Strong::get).
     Strong,
 }
@@ -202,21 +202,13 @@ impl<'a> Kv<'a> {
             .await
     }
 
-    /// Returns the maximum number of items in a batch.
-    #[must_use]
-    pub fn batch_items_max(self) -> usize {
-        self.backend.node.batch_items_max()
-    }
-
     /// Returns the maximum number of entries in a page.
-    #[must_use]
-    pub fn page_entries_max(self) -> usize {
+    pub(super) fn page_entries_max(self) -> usize {
         self.backend.node.page_entries_max()
     }
 
     /// Returns the size, in bytes, at which a page or the values of a batch response end.
-    #[must_use]
-    pub fn page_len_max(self) -> usize {
+    pub(super) fn page_len_max(self) -> usize {
         self.backend.node.page_len_max()
     }
 

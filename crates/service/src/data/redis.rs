@@ -5,6 +5,7 @@
 //! | Module | Subject |
 //! |---|---|
 //! | `connection` | Takes the steps of a session: pipelines, transactions, `SELECT`, `FLUSHALL` |
+//! | `access` | The permission and the audit line of each command |
 //! | `database` | Runs commands in one namespace, usually as one program on the leader of a shard |
 //! | `eventual`, `sharded` | Commands in eventual namespaces, and commands that span shards |
 //! | `blocking` | Commands that wait for an element |
@@ -12,6 +13,7 @@
 //! | `clients` | The open connections, and the metrics |
 //! | `errors` | The Redis form of a [`ServiceError`](crate::ServiceError) |
 
+mod access;
 mod blocking;
 mod clients;
 mod connection;
@@ -21,14 +23,12 @@ mod eventual;
 mod scan;
 mod sharded;
 
+use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 
-use ringwood_env::UnixMillis;
-use ringwood_redis::session::{ClientInfo, Host, ServerFacts};
-
 use crate::admission::Waiters;
-use crate::auth::{self, Credentials, TokenStore};
 use crate::backend::Backend;
+use crate::gate::Gate;
 use crate::telemetry::Page;
 use crate::telemetry::history::RequestCounts;
 
@@ -55,7 +55,7 @@ impl RedisState {
 pub struct Redis<'a> {
     pub(crate) backend: &'a Backend,
     pub(crate) waiters: &'a Waiters,
-    pub(crate) tokens: Option<&'a TokenStore>,
+    pub(crate) gate: &'a Gate,
     pub(crate) state: &'a RedisState,
 }
 
@@ -63,9 +63,12 @@ impl<'a> Redis<'a> {
     /// Registers the connection of the client at `address`. A transaction may queue
     /// `transaction_len_max` bytes.
     #[must_use]
-    pub fn connect(self, address: String, transaction_len_max: usize) -> Connection<'a> {
-        let client = self.state.clients.register(address, self.now());
-        Connection::new(self, client, transaction_len_max)
+    pub fn connect(self, address: SocketAddr, transaction_len_max: usize) -> Connection<'a> {
+        let client = self
+            .state
+            .clients
+            .register(address.to_string(), self.backend.node.now());
+        Connection::new(self, client, address.ip(), transaction_len_max)
     }
 
     /// Counts a connection that the connection limit kept out.
@@ -81,29 +84,5 @@ impl<'a> Redis<'a> {
     /// Appends the metrics of the Redis listener to `page`.
     pub fn render_metrics(self, page: &mut Page) {
         self.state.clients.render(page);
-    }
-}
-
-impl Host for Redis<'_> {
-    fn accepts(&self, token: Option<&[u8]>) -> bool {
-        let credentials = token.map_or(Credentials::Missing, Credentials::Token);
-        auth::authenticate(self.tokens, credentials).is_ok()
-    }
-
-    fn now(&self) -> UnixMillis {
-        self.backend.node.now()
-    }
-
-    fn clients(&self) -> Vec<ClientInfo> {
-        self.state.clients.list()
-    }
-
-    fn facts(&self) -> ServerFacts {
-        ServerFacts {
-            process_id: std::process::id(),
-            uptime_seconds: self.now().saturating_sub(self.backend.started_at()) / 1000,
-            value_len_max: self.backend.admission.limits.value_len,
-            ..self.state.clients.facts()
-        }
     }
 }

@@ -25,7 +25,7 @@ use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 
-const SETS: DataType = DataType {
+pub(crate) const SETS: DataType = DataType {
     name: "sets",
     conflicts: ConflictPolicy::OrSet,
 };
@@ -210,6 +210,11 @@ impl SetKey {
         Ok(Self {
             prefix: [key, b"\0"].concat().into(),
         })
+    }
+
+    /// Returns the key as the client gave it.
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.prefix[..self.prefix.len() - 1]
     }
 
     /// Translates a change into deletes and puts of element keys.

@@ -70,14 +70,11 @@ impl<'a> Strong<'a> {
     }
 
     /// Applies the namespace's default to the time to live of a write.
-    ///
-    /// # Errors
-    /// `TTL_INVALID` if the number of seconds is out of range.
-    pub fn expiry(self, ttl: Ttl) -> Result<Expiry> {
+    pub(crate) fn expiry(namespace: &Namespace, ttl: Ttl) -> Result<Expiry> {
         let seconds = match ttl {
             Ttl::Never => None,
             Ttl::Until(time) => return Ok(Expiry::At { time }),
-            Ttl::Default => self.namespace.policy().default_ttl,
+            Ttl::Default => namespace.policy().default_ttl,
             Ttl::Seconds(seconds @ 1..=TTL_SECONDS_MAX) => Some(seconds.unsigned_abs()),
             Ttl::Seconds(seconds) => {
                 let limit = TTL_SECONDS_MAX;

@@ -12,7 +12,7 @@ use ringwood_protocol::quorum::Level;
 
 use super::*;
 use crate::admission::Deadline;
-use crate::context::RequestContext;
+use crate::context::{Caller, Protocol};
 use crate::data::{Counter, Increment, Lookup, Read, SetKey, WriteOptions};
 
 fn service_on(disk: &FaultyDisk, tokens: Option<TokenStore>) -> Service {
@@ -29,8 +29,9 @@ fn service() -> Service {
 }
 
 fn context(timeout_ms: u64) -> RequestContext<'static> {
+    static CALLER: Caller = Caller::new(Principal::Anonymous, None, Protocol::Http);
     RequestContext {
-        principal: Principal::Anonymous,
+        caller: &CALLER,
         deadline: Deadline::after(Duration::from_millis(timeout_ms)),
         request_id: "test",
     }
@@ -42,7 +43,9 @@ async fn put(service: &Service, context: &RequestContext<'_>) -> Result<()> {
         value: "value".into(),
         ..Put::default()
     };
-    let namespace = service.namespaces().resolve(context, None)?;
+    let namespace = service
+        .namespaces()
+        .resolve(context, Operation::Put, None)?;
     let written = service
         .kv()
         .put(context, namespace, put, WriteOptions::default());
@@ -150,21 +153,35 @@ async fn increment_with_an_id_counts_once_and_is_unknown_without_a_quorum() {
 
 #[tokio::test]
 async fn authentication_identifies_the_token() {
-    assert_eq!(
-        service().authenticate(Credentials::Missing).unwrap(),
-        Principal::Anonymous
-    );
+    let cache = TokenCache::default();
+    let principal = service().authenticate(Credentials::Missing, &cache);
+    assert_eq!(principal.unwrap(), Principal::Anonymous);
     let tokens = TokenStore::parse(b"0123456789abcdef\nfedcba9876543210").unwrap();
     let service = service_on(&FaultyDisk::new(1), Some(tokens));
-    let principal = service.authenticate(Credentials::Token(b"fedcba9876543210"));
-    assert_eq!(principal.unwrap(), Principal::Token { index: 1 });
+    let principal = service.authenticate(Credentials::Token(b"fedcba9876543210"), &cache);
+    assert_eq!(principal.unwrap().name().unwrap(), "file:3465f6e6");
     for rejected in [
         Credentials::Missing,
         Credentials::Token(b"0123456789abcdeX"),
     ] {
-        assert_eq!(
-            service.authenticate(rejected).unwrap_err().code(),
-            Code::Unauthorized
-        );
+        let error = service.authenticate(rejected, &cache).unwrap_err();
+        assert_eq!(error.code(), Code::Unauthorized);
     }
+}
+
+/// An adapter may hold a principal for as long as an upload takes.
+#[tokio::test]
+async fn access_2_operation_is_refused_once_its_token_is_removed() {
+    let tokens = TokenStore::parse(b"0123456789abcdef").unwrap();
+    let service = service_on(&FaultyDisk::new(1), Some(tokens.clone()));
+    let credentials = Credentials::Token(b"0123456789abcdef");
+    let principal = service.authenticate(credentials, &TokenCache::default());
+    let context = RequestContext {
+        caller: &Caller::new(principal.unwrap(), None, Protocol::Http),
+        ..context(60_000)
+    };
+    put(&service, &context).await.unwrap();
+    tokens.replace(&TokenStore::parse(b"fedcba9876543210").unwrap());
+    let error = put(&service, &context).await.unwrap_err();
+    assert_eq!(error.code(), Code::Unauthorized);
 }

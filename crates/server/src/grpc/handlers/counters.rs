@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use ringwood_node::{Namespace, ReplicaAcks};
 use ringwood_proto::v1 as pb;
-use ringwood_service::data::{Counter, Increment, Strong};
+use ringwood_service::data::{Counter, Increment};
+use ringwood_service::operations::GuardedStrong;
 use ringwood_service::{Result, ServiceError};
 use ringwood_strong::model::{OpResult, Operation};
 use ringwood_types::Incarnation;
@@ -18,7 +19,7 @@ pub(in crate::grpc) async fn get(
     request: pb::GetCounterRequest,
 ) -> Result<pb::GetCounterResponse> {
     let (context, name) = (call.context(), non_empty(request.namespace.as_str()));
-    if let Some(namespace) = strong_namespace(call, name)? {
+    if let Some(namespace) = strong_namespace(call, name, &request.key)? {
         let strong = call.app.service.strong(&namespace)?;
         let options = options::strong_read(request.options)?;
         let state = strong.get(&context, request.key, options).await?;
@@ -45,7 +46,7 @@ pub(in crate::grpc) async fn increment(
     request: pb::IncrementCounterRequest,
 ) -> Result<pb::IncrementCounterResponse> {
     let (context, name) = (call.context(), non_empty(request.namespace.as_str()));
-    if let Some(namespace) = strong_namespace(call, name)? {
+    if let Some(namespace) = strong_namespace(call, name, &request.key)? {
         return strong_increment(call, call.app.service.strong(&namespace)?, request).await;
     }
     options::reject_strong_only(&[
@@ -70,7 +71,7 @@ pub(in crate::grpc) async fn increment(
 
 async fn strong_increment(
     call: &Call,
-    strong: Strong<'_>,
+    strong: GuardedStrong<'_>,
     request: pb::IncrementCounterRequest,
 ) -> Result<pb::IncrementCounterResponse> {
     if request.actor.is_some() {
@@ -102,7 +103,7 @@ pub(in crate::grpc) async fn delete(
 ) -> Result<pb::DeleteCounterResponse> {
     let (context, name) = (call.context(), non_empty(request.namespace.as_str()));
     let key = request.key;
-    if let Some(namespace) = strong_namespace(call, name)? {
+    if let Some(namespace) = strong_namespace(call, name, &key)? {
         let strong = call.app.service.strong(&namespace)?;
         let (delete, checks) = (Operation::Delete { key }, options::checks(request.checks)?);
         let write = options::idempotent_write(request.options)?;
@@ -124,8 +125,8 @@ pub(in crate::grpc) async fn delete(
 }
 
 /// Returns the namespace if the request names one, and that one is strong.
-fn strong_namespace(call: &Call, name: Option<&str>) -> Result<Option<Arc<Namespace>>> {
-    let namespace = name.map(|name| call.namespace(name)).transpose()?;
+fn strong_namespace(call: &Call, name: Option<&str>, key: &[u8]) -> Result<Option<Arc<Namespace>>> {
+    let namespace = name.map(|name| call.namespace_of(name, key)).transpose()?;
     Ok(namespace.filter(|namespace| namespace.policy().is_strong()))
 }
 

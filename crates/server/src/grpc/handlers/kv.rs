@@ -11,7 +11,10 @@ use super::values;
 use crate::grpc::call::Call;
 
 pub(in crate::grpc) async fn get(call: &Call, request: pb::GetRequest) -> Result<pb::GetResponse> {
-    let (context, namespace) = (call.context(), call.namespace(&request.namespace)?);
+    let (context, namespace) = (
+        call.context(),
+        call.namespace_of(&request.namespace, &request.key)?,
+    );
     if let Some(strong) = call.if_strong(&namespace) {
         let options = options::strong_read(request.options)?;
         let state = strong.get(&context, request.key, options).await?;
@@ -29,7 +32,10 @@ pub(in crate::grpc) async fn get(call: &Call, request: pb::GetRequest) -> Result
 }
 
 pub(in crate::grpc) async fn put(call: &Call, request: pb::PutRequest) -> Result<pb::PutResponse> {
-    let (context, namespace) = (call.context(), call.namespace(&request.namespace)?);
+    let (context, namespace) = (
+        call.context(),
+        call.namespace_of(&request.namespace, &request.key)?,
+    );
     let put = Put {
         key: request.key,
         value: request.value,
@@ -57,7 +63,10 @@ pub(in crate::grpc) async fn delete(
     call: &Call,
     request: pb::DeleteRequest,
 ) -> Result<pb::DeleteResponse> {
-    let (context, namespace) = (call.context(), call.namespace(&request.namespace)?);
+    let (context, namespace) = (
+        call.context(),
+        call.namespace_of(&request.namespace, &request.key)?,
+    );
     let (key, covered) = (request.key, non_empty(request.context));
     if let Some(strong) = call.if_strong(&namespace) {
         Strong::reject_context(covered.as_deref())?;

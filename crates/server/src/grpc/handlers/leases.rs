@@ -83,7 +83,7 @@ pub(in crate::grpc) async fn lock(
     call: &Call,
     request: pb::AcquireLockRequest,
 ) -> Result<pb::AcquireLockResponse> {
-    let namespace = call.namespace(&request.namespace)?;
+    let namespace = call.namespace_of(&request.namespace, &request.key)?;
     let strong = call.app.service.strong(&namespace)?;
     let lock = LockRequest {
         key: request.key,
@@ -100,7 +100,10 @@ pub(in crate::grpc) async fn unlock(
     call: &Call,
     request: pb::ReleaseLockRequest,
 ) -> Result<pb::ReleaseLockResponse> {
-    let (context, namespace) = (call.context(), call.namespace(&request.namespace)?);
+    let (context, namespace) = (
+        call.context(),
+        call.namespace_of(&request.namespace, &request.key)?,
+    );
     let strong = call.app.service.strong(&namespace)?;
     let write = options::idempotent_write(request.options)?;
     let token = Revision::new(request.token);

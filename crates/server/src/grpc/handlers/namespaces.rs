@@ -51,7 +51,7 @@ pub(in crate::grpc) async fn get(
 ) -> Result<pb::GetNamespaceResponse> {
     let (context, namespace) = (call.context(), call.namespace(&request.name)?);
     let namespaces = call.app.service.namespaces();
-    let namespace = Some(describe(namespaces.describe(&context, &namespace).await));
+    let namespace = Some(describe(namespaces.describe(&context, &namespace).await?));
     Ok(pb::GetNamespaceResponse { namespace })
 }
 
@@ -60,7 +60,7 @@ pub(in crate::grpc) async fn list(
     request: pb::ListNamespacesRequest,
 ) -> Result<pb::ListNamespacesResponse> {
     let (context, service) = (call.context(), &call.app.service);
-    let limit = options::page_size(request.page_size, service.kv().page_entries_max());
+    let limit = options::page_size(request.page_size, service.page_entries_max());
     let cursor = non_empty(request.cursor.as_str());
     let page = service.namespaces().list(&context, limit, cursor).await?;
     Ok(pb::ListNamespacesResponse {

@@ -35,7 +35,7 @@ pub(in crate::grpc) struct Scanner {
 }
 
 pub(in crate::grpc) fn open(call: &Call, request: pb::ScanRequest) -> Result<Scanner> {
-    let page_size_max = call.app.service.kv().page_entries_max();
+    let page_size_max = call.app.service.page_entries_max();
     Ok(Scanner {
         namespace: call.namespace(&request.namespace)?,
         scan: Scan {

@@ -3,6 +3,7 @@
 use ringwood_node::Put;
 use ringwood_proto::v1 as pb;
 use ringwood_service::data::{Requirement, Strong};
+use ringwood_service::operations::GuardedStrong;
 use ringwood_service::{Result, ServiceError};
 use ringwood_strong::model::{LeaseId, OpResult, Operation};
 
@@ -58,7 +59,7 @@ fn condition(given: pb::Condition) -> Result<Requirement> {
     }
 }
 
-fn operation(strong: Strong<'_>, given: pb::Operation) -> Result<Operation> {
+fn operation(strong: GuardedStrong<'_>, given: pb::Operation) -> Result<Operation> {
     use pb::operation::Kind;
     let missing =
         || invalid("an operation needs one of get, put, delete, delete_range and increment");

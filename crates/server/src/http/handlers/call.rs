@@ -65,7 +65,8 @@ impl<'a> Call<'a> {
         }
         let name = self.namespace_name()?;
         let namespaces = self.app.service.namespaces();
-        Ok(namespaces.resolve(&self.context, name.as_deref())?)
+        let operation = self.route.action.operation();
+        Ok(namespaces.resolve(&self.context, operation, name.as_deref())?)
     }
 
     /// Returns the namespace if it is strong, and the route has a handler for that mode. The default
@@ -106,7 +107,7 @@ impl<'a> Call<'a> {
 
     /// Returns the parameter `limit`, or the default size of a page.
     pub(super) fn page_limit(&mut self) -> Result<usize> {
-        let default = || DEFAULT_PAGE_LEN.min(self.app.service.kv().page_entries_max());
+        let default = || DEFAULT_PAGE_LEN.min(self.app.service.page_entries_max());
         Ok(params::limit(&mut self.query)?.unwrap_or_else(default))
     }
 

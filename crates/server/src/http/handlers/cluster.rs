@@ -37,7 +37,7 @@ pub(super) fn ring(call: Call<'_>) -> Result<FullResponse> {
 pub(super) async fn leadership(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let view = call.app.service.cluster_view();
-    Ok(json::ok(&view.leadership(&call.context).await))
+    Ok(json::ok(&view.leadership(&call.context).await?))
 }
 
 pub(super) async fn shards(call: Call<'_>) -> Result<FullResponse> {

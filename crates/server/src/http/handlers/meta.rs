@@ -32,7 +32,7 @@ docs/reference/http-api.md.
 pub(super) fn live(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let mut response = text(PLAIN_TEXT, "ok\n");
-    if let Some(identity) = call.app.service.cluster_view().identity() {
+    if let Some(identity) = call.app.service.identity() {
         let identity = HeaderValue::try_from(identity).expect("ids are valid in a header");
         response.headers_mut().insert(NODE, identity);
     }
@@ -76,9 +76,9 @@ pub(super) async fn metrics(call: Call<'_>) -> Result<FullResponse> {
     app.service.redis().render_metrics(&mut page);
     process_metrics::render(&mut page);
     let status = app.service.status();
-    status.render_metrics(&call.context, &mut page).await;
+    status.render_metrics(&call.context, &mut page).await?;
     let backups = app.service.backups();
-    backups.render_metrics(&call.context, &mut page).await;
+    backups.render_metrics(&call.context, &mut page).await?;
     Ok(text(
         "text/plain; version=0.0.4; charset=utf-8",
         page.into_text(),
@@ -87,11 +87,13 @@ pub(super) async fn metrics(call: Call<'_>) -> Result<FullResponse> {
 
 pub(super) fn openapi(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
+    call.app.service.describe_api(&call.context)?;
     Ok(text("application/json", openapi::document()))
 }
 
 pub(super) fn welcome(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
+    call.app.service.describe_api(&call.context)?;
     Ok(text(PLAIN_TEXT, WELCOME))
 }
 

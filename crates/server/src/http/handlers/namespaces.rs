@@ -34,7 +34,7 @@ pub(super) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let namespaces = call.app.service.namespaces();
     Ok(json::ok(
-        &namespaces.describe(&call.context, &namespace).await,
+        &namespaces.describe(&call.context, &namespace).await?,
     ))
 }
 

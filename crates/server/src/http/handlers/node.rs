@@ -9,7 +9,7 @@ use crate::http::response::{FullResponse, json};
 
 pub(super) fn get(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
-    Ok(json::ok(&call.app.service.status().node(&call.context)))
+    Ok(json::ok(&call.app.service.status().node(&call.context)?))
 }
 
 pub(super) async fn checkpoint(mut call: Call<'_>) -> Result<FullResponse> {

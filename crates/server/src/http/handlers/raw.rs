@@ -15,7 +15,8 @@ use ringwood_api::json::{Encoding, EntryReply};
 use ringwood_env::UnixMillis;
 use ringwood_node::{Entry, Put, ReplicaAcks};
 use ringwood_service::RequestContext;
-use ringwood_service::data::{self, Lookup, PendingRead};
+use ringwood_service::data::{self, Lookup};
+use ringwood_service::operations::GuardedRead;
 use ringwood_types::ContextToken;
 
 use super::call::Call;
@@ -43,7 +44,7 @@ pub(crate) enum Read {
     /// The read completed from memory.
     Ready(Found),
     /// The read needs the disk or other replicas. Pass it to [`finish`].
-    Pending(PendingRead),
+    Pending(GuardedRead),
     /// The namespace is strong, or the request has further parameters. Dispatch it like any other.
     General,
 }
@@ -77,7 +78,7 @@ pub(crate) async fn finish(
     context: &RequestContext<'_>,
     method: &Method,
     headers: &KnownHeaders<'_>,
-    read: PendingRead,
+    read: GuardedRead,
 ) -> Result<FullResponse> {
     let lookup = app.service.kv().finish_get(context, read).await?;
     Ok(Found::of(lookup, method, headers)?.into_response(HeaderMap::new()))

@@ -8,7 +8,8 @@
 
 use std::fmt;
 
-use hyper::header::{self, HeaderValue};
+use hyper::header;
+use ringwood_api::error::Code;
 use ringwood_service::ServiceError;
 use ringwood_service::auth::{Credentials, InvalidTokens, TokenStore};
 
@@ -74,16 +75,18 @@ pub(crate) fn credentials<'a>(headers: &KnownHeaders<'a>) -> Credentials<'a> {
 }
 
 /// Extends an authentication error with instructions for sending a token over HTTP.
-pub(crate) fn challenge(error: &ServiceError) -> Box<Problem> {
+pub(crate) fn challenge(error: ServiceError) -> Box<Problem> {
+    if error.code() != Code::Unauthorized {
+        return error.into();
+    }
     let detail = format!("{error}; send `Authorization: Bearer TOKEN`");
-    let scheme = HeaderValue::from_static("Bearer");
-    Problem::new(error.code(), detail).header(header::WWW_AUTHENTICATE, scheme)
+    Problem::new(error.code(), detail)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use hyper::header::{AUTHORIZATION, HeaderMap};
+    use hyper::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 
     const OLD: &str = "0123456789abcdef";
     const NEW: &str = "correct-horse/battery+staple==";
@@ -98,7 +101,7 @@ mod tests {
             headers.append(AUTHORIZATION, HeaderValue::from_str(value).unwrap());
         }
         let credentials = credentials(&KnownHeaders::of(&headers));
-        ringwood_service::auth::authenticate(Some(&tokens.0), credentials).is_ok()
+        matches!(credentials, Credentials::Token(token) if tokens.0.find(token).is_some())
     }
 
     #[test]

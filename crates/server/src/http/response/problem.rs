@@ -105,6 +105,9 @@ impl Problem {
             header::CONTENT_TYPE,
             HeaderValue::from_static("application/problem+json"),
         );
+        if self.code() == Code::Unauthorized {
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
         if let Some(wait) = self.error.retry_after() {
             // The header has whole seconds. Round up, because an early retry would fail again.
             let seconds = u16::try_from(wait.as_millis().div_ceil(1000).max(1));

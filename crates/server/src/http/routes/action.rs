@@ -1,5 +1,7 @@
 //! The table of the operations that routes perform, with the name and the class of each.
 
+use ringwood_service::auth::Operation;
+
 /// The treatment that the router gives to an action.
 #[derive(Clone, Copy)]
 enum Class {
@@ -17,9 +19,9 @@ enum Class {
     Probe,
 }
 
-/// Defines [`Action`] from rows of variant, name and [`Class`].
+/// Defines [`Action`] from rows of variant, name, [`Class`] and the service's [`Operation`].
 macro_rules! actions {
-    ($($variant:ident $name:literal $class:ident;)*) => {
+    ($($variant:ident $name:literal $class:ident $operation:ident;)*) => {
         /// The operation that a route performs.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Action { $($variant,)* }
@@ -33,6 +35,11 @@ macro_rules! actions {
                 match self { $(Self::$variant => $name,)* }
             }
 
+            /// Returns the operation of the service that the handler calls.
+            pub(crate) const fn operation(self) -> Operation {
+                match self { $(Self::$variant => Operation::$operation,)* }
+            }
+
             const fn class(self) -> Class {
                 match self { $(Self::$variant => Class::$class,)* }
             }
@@ -41,74 +48,74 @@ macro_rules! actions {
 }
 
 actions! {
-    RawPut "raw_put" Write;
-    RawGet "raw_get" Read;
-    RawDelete "raw_delete" Write;
-    JsonPut "put" Write;
-    JsonGet "get" Read;
-    JsonDelete "delete" Write;
-    Scan "scan" Read;
-    Batch "batch" Write;
-    CounterGet "counter_get" Read;
-    CounterIncrement "counter_count" Write;
-    CounterDelete "counter_delete" Write;
-    SetGet "set_get" Read;
-    SetChange "set_change" Write;
-    Txn "txn" Write;
-    CollectionGet "collection_get" Read;
-    CollectionPut "collection_put" Write;
-    Watch "watch" WaitingRead;
-    LeaseGrant "lease_grant" Write;
-    LeaseGet "lease_get" Read;
-    LeaseKeepAlive "lease_keep_alive" Read;
-    LeaseRevoke "lease_revoke" Write;
-    LockAcquire "lock_acquire" WaitingWrite;
-    LockRelease "lock_release" Write;
-    NamespaceList "namespace_list" Read;
-    NamespaceCreate "namespace_create" Write;
-    NamespaceGet "namespace_get" Read;
-    NamespaceSet "namespace_set" Write;
-    NamespaceDrop "namespace_drop" Write;
-    ClusterGet "cluster_get" Monitor;
-    ClusterNodes "cluster_nodes" Monitor;
-    ClusterPartitions "cluster_partitions" Monitor;
-    ClusterRing "cluster_ring" Monitor;
-    ClusterShards "cluster_shards" Monitor;
-    ClusterMoves "cluster_moves" Monitor;
-    ClusterHotKeys "cluster_hot_keys" Monitor;
-    ClusterHistory "cluster_history" Monitor;
-    ClusterQuotas "cluster_quotas" Monitor;
-    ClusterWhere "cluster_where" Read;
-    ClusterPlan "cluster_plan" Read;
-    ClusterApply "cluster_apply" Write;
-    ClusterLeave "cluster_leave" Write;
-    ClusterRemove "cluster_remove" Write;
-    ClusterReplace "cluster_replace" Write;
-    ClusterAcceptLoss "cluster_accept_loss" Write;
-    ClusterRebalance "cluster_rebalance" Write;
-    ClusterCancel "cluster_cancel" Write;
-    ClusterRepair "cluster_repair" Read;
-    ClusterStay "cluster_stay" Write;
-    ClusterSettings "cluster_settings" Monitor;
-    ClusterSet "cluster_set" Write;
-    NodeGet "node_get" Monitor;
-    NodeLeadership "node_leadership" Monitor;
-    NodeCheckpoint "node_checkpoint" Write;
-    NodeVerify "node_verify" Read;
-    BackupList "backup_list" Read;
-    BackupCreate "backup_create" Write;
-    BackupStatus "backup_status" Monitor;
-    BackupVerify "backup_verify" Write;
-    BackupPrune "backup_prune" Write;
-    BackupRestore "backup_restore" Write;
-    BackupCancel "backup_cancel" Write;
-    BackupSchedule "backup_schedule" Write;
-    BackupUnschedule "backup_unschedule" Write;
-    Live "livez" Probe;
-    Ready "readyz" Probe;
-    Metrics "metrics" Monitor;
-    OpenApi "openapi" Monitor;
-    Welcome "welcome" Monitor;
+    RawPut "raw_put" Write Put;
+    RawGet "raw_get" Read Get;
+    RawDelete "raw_delete" Write Delete;
+    JsonPut "put" Write Put;
+    JsonGet "get" Read Get;
+    JsonDelete "delete" Write Delete;
+    Scan "scan" Read Scan;
+    Batch "batch" Write Batch;
+    CounterGet "counter_get" Read CounterGet;
+    CounterIncrement "counter_count" Write CounterIncrement;
+    CounterDelete "counter_delete" Write CounterDelete;
+    SetGet "set_get" Read SetGet;
+    SetChange "set_change" Write SetChange;
+    Txn "txn" Write Txn;
+    CollectionGet "collection_get" Read CollectionGet;
+    CollectionPut "collection_put" Write CollectionPut;
+    Watch "watch" WaitingRead Watch;
+    LeaseGrant "lease_grant" Write LeaseGrant;
+    LeaseGet "lease_get" Read LeaseGet;
+    LeaseKeepAlive "lease_keep_alive" Read LeaseKeepAlive;
+    LeaseRevoke "lease_revoke" Write LeaseRevoke;
+    LockAcquire "lock_acquire" WaitingWrite LockAcquire;
+    LockRelease "lock_release" Write LockRelease;
+    NamespaceList "namespace_list" Read NamespaceList;
+    NamespaceCreate "namespace_create" Write NamespaceCreate;
+    NamespaceGet "namespace_get" Read NamespaceGet;
+    NamespaceSet "namespace_set" Write NamespaceSet;
+    NamespaceDrop "namespace_drop" Write NamespaceDrop;
+    ClusterGet "cluster_get" Monitor ClusterGet;
+    ClusterNodes "cluster_nodes" Monitor ClusterNodes;
+    ClusterPartitions "cluster_partitions" Monitor ClusterPartitions;
+    ClusterRing "cluster_ring" Monitor ClusterRing;
+    ClusterShards "cluster_shards" Monitor ClusterShards;
+    ClusterMoves "cluster_moves" Monitor ClusterMoves;
+    ClusterHotKeys "cluster_hot_keys" Monitor ClusterHotKeys;
+    ClusterHistory "cluster_history" Monitor ClusterHistory;
+    ClusterQuotas "cluster_quotas" Monitor ClusterQuotas;
+    ClusterWhere "cluster_where" Read ClusterWhere;
+    ClusterPlan "cluster_plan" Read ClusterPlan;
+    ClusterApply "cluster_apply" Write ClusterApply;
+    ClusterLeave "cluster_leave" Write ClusterLeave;
+    ClusterRemove "cluster_remove" Write ClusterRemove;
+    ClusterReplace "cluster_replace" Write ClusterReplace;
+    ClusterAcceptLoss "cluster_accept_loss" Write ClusterAcceptLoss;
+    ClusterRebalance "cluster_rebalance" Write ClusterRebalance;
+    ClusterCancel "cluster_cancel" Write ClusterCancel;
+    ClusterRepair "cluster_repair" Read ClusterRepair;
+    ClusterStay "cluster_stay" Write ClusterStay;
+    ClusterSettings "cluster_settings" Monitor ClusterSettings;
+    ClusterSet "cluster_set" Write ClusterSet;
+    NodeGet "node_get" Monitor NodeGet;
+    NodeLeadership "node_leadership" Monitor NodeLeadership;
+    NodeCheckpoint "node_checkpoint" Write NodeCheckpoint;
+    NodeVerify "node_verify" Read NodeVerify;
+    BackupList "backup_list" Read BackupList;
+    BackupCreate "backup_create" Write BackupCreate;
+    BackupStatus "backup_status" Monitor BackupStatus;
+    BackupVerify "backup_verify" Write BackupVerify;
+    BackupPrune "backup_prune" Write BackupPrune;
+    BackupRestore "backup_restore" Write BackupRestore;
+    BackupCancel "backup_cancel" Write BackupCancel;
+    BackupSchedule "backup_schedule" Write BackupSchedule;
+    BackupUnschedule "backup_unschedule" Write BackupUnschedule;
+    Live "livez" Probe HealthCheck;
+    Ready "readyz" Probe HealthCheck;
+    Metrics "metrics" Monitor Metrics;
+    OpenApi "openapi" Monitor ApiDescription;
+    Welcome "welcome" Monitor ApiDescription;
 }
 
 impl Action {
@@ -133,6 +140,24 @@ impl Action {
     /// lists the actions on data first.
     pub(crate) const fn is_data(self) -> bool {
         (self as usize) < (Self::NamespaceList as usize) && self.needs_permit()
+    }
+
+    /// Returns whether the path names a key.
+    pub(crate) const fn has_key(self) -> bool {
+        use Action::{
+            CollectionGet, CollectionPut, CounterGet, LockAcquire, LockRelease, SetChange, SetGet,
+        };
+        let is_other = matches!(
+            self,
+            CollectionGet
+                | CollectionPut
+                | CounterGet
+                | LockAcquire
+                | LockRelease
+                | SetChange
+                | SetGet
+        );
+        is_other || self.checks_preconditions()
     }
 
     /// Returns whether the handler checks the preconditions, against the version of one key.

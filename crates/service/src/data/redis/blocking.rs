@@ -24,9 +24,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::database::{Database, Position};
 use super::errors;
 use crate::admission::{Deadline, GaugeGuard, WaiterPermit};
-use crate::auth::Principal;
-use crate::context::RequestContext;
+use crate::context::{Caller, RequestContext};
 use crate::error::{Result, ServiceError};
+use crate::gate::Pass;
 
 /// The maximum number of keys that one command can wait for.
 const KEYS_MAX: usize = 1024;
@@ -47,7 +47,9 @@ pub struct Blocked<'a> {
     database: Database<'a>,
     command: Command,
     protocol: Protocol,
-    principal: Principal,
+    caller: Caller,
+    /// The line of the audit log, until the command ends.
+    pub(super) pass: Option<Pass>,
     deadline: Deadline,
     /// The end of the wait. `None` waits for ever.
     until: Option<Instant>,
@@ -89,7 +91,8 @@ impl<'a> Blocked<'a> {
             database,
             command: command.clone(),
             protocol,
-            principal: context.principal,
+            caller: context.caller.clone(),
+            pass: None,
             deadline: context.deadline,
             watched: Position::new(),
             failure: None,
@@ -107,7 +110,7 @@ impl<'a> Blocked<'a> {
     /// the caller can check that the client is still connected right before the attempt.
     pub async fn changed(&mut self) {
         let context = RequestContext {
-            principal: self.principal,
+            caller: &self.caller,
             deadline: self.deadline.restarted(),
             request_id: "redis",
         };
@@ -130,9 +133,10 @@ impl<'a> Blocked<'a> {
             };
             self.database.position(&context, self.place.led()).await
         };
+        let change = (self.database.redis.gate).while_valid(context.principal(), change);
         tokio::select! {
             () = timeout => {}
-            position = change => match position {
+            position = change => match position.flatten() {
                 Ok(position) => (self.watched, self.failure) = (position, None),
                 Err(error) => self.fail(error),
             },

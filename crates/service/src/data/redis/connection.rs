@@ -2,8 +2,13 @@
 //!
 //! Consecutive data commands run as one program, so a pipeline costs one log entry and one sync.
 //! Every other request goes through the [`Session`], which says what remains to be done.
+//!
+//! No command reaches the session or a database before the gate has allowed it, except those that
+//! need no token. A queued command is logged when its transaction runs.
 
 use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,13 +20,15 @@ use ringwood_redis::resp::{Output, Protocol, Reply};
 use ringwood_redis::session::{self, ClientInfo, DatabaseSize, Host, Request, Session, Step};
 use tokio::time::Instant;
 
+use super::access::{self, ClientView};
 use super::blocking::{Attempt, Blocked};
 use super::database::{Database, Watches};
 use super::{Redis, errors, scan};
 use crate::admission::Deadline;
-use crate::auth::Credentials;
-use crate::context::RequestContext;
+use crate::auth::{Credentials, Extent, Operation, Principal, Target, TokenCache, policy};
+use crate::context::{self, Caller, RequestContext};
 use crate::error::{Result, ServiceError};
+use crate::gate::Pass;
 
 /// How long `INFO` waits for the sizes of the databases. Clients send `INFO` to check that the
 /// server is ready, so an unavailable shard must not hold it up.
@@ -34,6 +41,10 @@ const REQUESTS_KEPT: usize = 64;
 pub struct Connection<'a> {
     redis: Redis<'a>,
     session: Session,
+    address: IpAddr,
+    /// Identifies the connection in logs.
+    request_id: Arc<str>,
+    token_cache: TokenCache,
     watches: Watches,
     /// The commands of the running pipeline. Kept for its allocation.
     batch: Vec<Command>,
@@ -55,9 +66,17 @@ pub enum Flow<'a> {
 }
 
 impl<'a> Connection<'a> {
-    pub(super) fn new(redis: Redis<'a>, client: ClientInfo, transaction_len_max: usize) -> Self {
+    pub(super) fn new(
+        redis: Redis<'a>,
+        client: ClientInfo,
+        address: IpAddr,
+        transaction_len_max: usize,
+    ) -> Self {
         Self {
             redis,
+            address,
+            request_id: format!("redis-{}", client.id()).into(),
+            token_cache: TokenCache::default(),
             session: Session::new(client, transaction_len_max),
             watches: Watches::default(),
             batch: Vec::new(),
@@ -66,10 +85,10 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Returns the credentials that the client has sent with `AUTH` or `HELLO`.
+    /// Returns whether the client has a valid token, or needs none.
     #[must_use]
-    pub fn credentials(&self) -> Credentials<'_> {
-        (self.session.token()).map_or(Credentials::Missing, Credentials::Token)
+    pub fn is_authenticated(&self) -> bool {
+        self.authenticate().is_ok()
     }
 
     /// Returns the protocol version for replies.
@@ -85,24 +104,40 @@ impl<'a> Connection<'a> {
     }
 
     /// Takes requests from the front of `requests`, runs them, and appends their replies to `output`.
-    /// Call it until `requests` is empty. `context` is `None` if the client is not authenticated.
+    /// Call it until `requests` is empty.
     pub async fn execute(
         &mut self,
-        context: Option<&RequestContext<'_>>,
+        deadline: Deadline,
         requests: &mut VecDeque<Request>,
         output: &mut Output,
     ) -> Flow<'a> {
         let (started, waiting) = (Instant::now(), requests.len());
-        let is_plain = |request: &mut Request| self.session.can_pipeline(request);
-        while context.is_some()
-            && self.batch.len() < self.window
+        let (caller, request_id) = (self.caller(), Arc::clone(&self.request_id));
+        let context = &RequestContext {
+            caller: &caller,
+            deadline,
+            request_id: &request_id,
+        };
+        let is_allowed = |command: &Command| {
+            let target = access::target(command, self.session.database());
+            policy::decide(
+                &caller.principal,
+                access::operation(command.spec()),
+                &target,
+            )
+            .is_ok()
+        };
+        let is_plain = |request: &mut Request| {
+            self.session.can_pipeline(request) && request.as_ref().is_ok_and(is_allowed)
+        };
+        while self.batch.len() < self.window
             && let Some(Ok(command)) = requests.pop_front_if(is_plain)
         {
             self.batch.push(command);
         }
         let is_data = !self.batch.is_empty();
         let mut flow = Flow::Continue;
-        if let Some(context) = context.filter(|_| is_data) {
+        if is_data {
             let done = self.pipeline(context, output).await;
             self.window = match done < self.batch.len() {
                 true => 2 * done + 1,
@@ -127,33 +162,64 @@ impl<'a> Connection<'a> {
     /// Attempts a blocking command again. Returns whether it has ended; `output` then has its reply.
     pub async fn retry(
         &mut self,
-        context: Option<&RequestContext<'_>>,
+        deadline: Deadline,
         blocked: &mut Blocked<'a>,
         output: &mut Output,
     ) -> bool {
-        let reply = match context {
-            Some(context) => blocked.retry(context).await.transpose(),
-            None => Some(Ok(session::NOT_AUTHENTICATED.into())),
+        let result = match self.authenticate() {
+            Ok(principal) => {
+                let context = RequestContext {
+                    caller: &self.caller_of(principal),
+                    deadline,
+                    request_id: &self.request_id,
+                };
+                blocked.retry(&context).await.transpose()
+            }
+            Err(error) => Some(Err(error)),
         };
-        let reply = reply.map(|reply| reply.unwrap_or_else(|error| self.failure(&error, true)));
+        let reply = result.map(|result| self.conclude(blocked.pass.take(), result, true));
         (reply.map(|reply| output.push(reply, self.protocol()))).is_some()
+    }
+
+    /// Identifies the client. The token is checked for every batch, so that a revoked one stops
+    /// working on open connections.
+    fn authenticate(&self) -> Result<Principal> {
+        let credentials = (self.session.token()).map_or(Credentials::Missing, Credentials::Token);
+        (self.redis.gate.authenticator()).authenticate(credentials, &self.token_cache)
+    }
+
+    fn caller(&self) -> Caller {
+        self.caller_of(self.authenticate().unwrap_or(Principal::Unidentified))
+    }
+
+    fn caller_of(&self, principal: Principal) -> Caller {
+        Caller::new(principal, Some(self.address), context::Protocol::Redis)
     }
 
     /// Runs the first commands of the batch, and returns how many have a reply.
     async fn pipeline(&mut self, context: &RequestContext<'_>, output: &mut Output) -> usize {
-        let protocol = self.protocol();
+        let (gate, protocol, selected) =
+            (self.redis.gate, self.protocol(), self.session.database());
         let mut commands = match self.alone {
             0 => &self.batch[..],
             _ => &self.batch[..1],
         };
         self.alone = self.alone.saturating_sub(1);
+        let mut passes = Vec::new().into_iter();
         let ran = async {
             let _permit = self.redis.backend.admission.admit()?;
-            let database = Database::open(self.redis, context, self.session.database()).await?;
+            let database = Database::open(self.redis, context, selected).await?;
             commands = database.first_program(commands);
-            database.pipeline(context, commands, protocol, output).await
+            passes = access::begin_all(gate, context, commands, selected)?.into_iter();
+            let answer = |reply| {
+                if let Some(pass) = passes.next() {
+                    access::record(pass, &reply);
+                }
+                output.push(reply, protocol);
+            };
+            database.pipeline(context, commands, protocol, answer).await
         };
-        match ran.await {
+        let done = match ran.await {
             Ok(done) => done,
             // One bad command must not fail its neighbours.
             Err(error) if commands.len() > 1 && errors::may_concern_one_command(&error) => {
@@ -164,54 +230,208 @@ impl<'a> Connection<'a> {
             // allows that.
             Err(error) => {
                 let reply = self.failure(&error, writes(commands));
-                for _ in commands {
+                for command in commands {
+                    match passes.next() {
+                        Some(pass) => pass.record(Some(&error)),
+                        None => {
+                            let operation = Some(access::operation(command.spec()));
+                            gate.log(
+                                context,
+                                operation,
+                                &access::target(command, selected),
+                                &error,
+                            );
+                        }
+                    }
                     output.push(reply.clone(), protocol);
                 }
                 commands.len()
             }
-        }
+        };
+        passes.for_each(Pass::discard);
+        done
     }
 
     /// Handles a request that is not a part of a pipeline.
     async fn step(
         &mut self,
-        context: Option<&RequestContext<'_>>,
+        context: &RequestContext<'_>,
         request: Request,
         output: &mut Output,
     ) -> Flow<'a> {
+        let request = request.and_then(|command| match self.authorize(context, &command) {
+            Ok(()) => Ok(command),
+            Err(error) => {
+                // The client may have sent its transaction already, and counts on the watch.
+                self.watches.is_broken |= command.spec().id == Id::Watch;
+                Err(errors::to_reply(
+                    &self.authenticate().err().unwrap_or(error),
+                    false,
+                ))
+            }
+        });
         let may_change_client = request.as_ref().is_ok_and(changes_client);
-        let step = self.session.handle(request, context.is_some(), &self.redis);
         let mut flow = Flow::Continue;
-        let reply = match (step, context) {
-            (Step::Reply(reply), _) => reply,
-            (Step::Unwatch(reply), _) => {
+        let reply = match self.handle(context, request) {
+            Step::Reply(reply) => reply,
+            Step::Unwatch(reply) => {
                 self.watches = Watches::default();
                 reply
             }
-            (Step::Quit, _) => {
+            Step::Quit => {
                 flow = Flow::Quit;
                 Reply::OK
             }
-            (Step::Run(_) | Step::Exec(_), None) => session::NOT_AUTHENTICATED.into(),
-            (Step::Run(command), Some(context)) => match self.run(context, &command).await {
-                Ok(Attempt::Done(reply)) => reply,
-                Ok(Attempt::Blocked(blocked)) => return Flow::Blocked(blocked),
-                Err(error) => {
-                    // The client may have sent its transaction already, and counts on the watch.
-                    self.watches.is_broken |= command.spec().id == Id::Watch;
-                    self.failure(&error, command.spec().writes())
-                }
+            Step::Run(command) => match self.run_logged(context, &command).await {
+                Attempt::Done(reply) => reply,
+                Attempt::Blocked(blocked) => return Flow::Blocked(blocked),
             },
-            (Step::Exec(commands), Some(context)) => {
-                let reply = self.exec(context, &commands).await;
-                reply.unwrap_or_else(|error| self.failure(&error, writes(&commands)))
-            }
+            Step::Exec(commands) => self.exec_logged(context, &commands).await,
         };
         if may_change_client {
             self.redis.state.clients.update(self.session.client());
         }
         output.push(reply, self.protocol());
         flow
+    }
+
+    /// Asks the gate whether the client may send `command`. The gate logs a refusal.
+    fn authorize(&self, context: &RequestContext<'_>, command: &Command) -> Result<()> {
+        let spec = command.spec();
+        if matches!(spec.id, Id::Auth | Id::Hello | Id::Quit | Id::Reset) {
+            return Ok(());
+        }
+        let database = self.database_of(command);
+        let target = access::target(command, &database);
+        (self.redis.gate).authorize(context, access::operation(spec), &target)
+    }
+
+    /// Returns the database that `command` uses or selects.
+    fn database_of(&self, command: &Command) -> session::Database {
+        let chosen = command
+            .args()
+            .get(1)
+            .filter(|_| command.spec().id == Id::Select);
+        let chosen = chosen.and_then(|arg| session::Database::parse(arg).ok());
+        chosen.unwrap_or_else(|| self.session.database().clone())
+    }
+
+    /// Passes a request to the session, and logs it if the session answers it.
+    fn handle(&mut self, context: &RequestContext<'_>, request: Request) -> Step {
+        let spec = request.as_ref().ok().map(Command::spec);
+        let view = self.view(context);
+        let is_authenticated = context.principal().role().is_some();
+        let step = self.session.handle(request, is_authenticated, &view);
+        let (spec, reply) = match (spec, &step) {
+            (None, _) | (_, Step::Run(_) | Step::Exec(_)) => return step,
+            (_, Step::Reply(Reply::Status("QUEUED"))) => return step,
+            (Some(spec), Step::Reply(reply) | Step::Unwatch(reply)) => (spec, reply),
+            (Some(spec), Step::Quit) => (spec, &Reply::OK),
+        };
+        let (gate, target) = (self.redis.gate, access::named(spec));
+        if let Some(refusal) = view.refusal.take() {
+            gate.log(context, Some(Operation::RedisSession), &target, &refusal);
+            // `WRONGPASS` would be untrue if this node cannot check the token yet.
+            return match refusal.code() {
+                Code::Unauthorized => step,
+                _ => Step::Reply(self.failure(&refusal, false)),
+            };
+        }
+        let mut caller = context.caller.clone();
+        if matches!(spec.id, Id::Auth | Id::Hello) {
+            self.token_cache = TokenCache::default();
+            caller = self.caller();
+        }
+        let context = RequestContext {
+            caller: &caller,
+            ..*context
+        };
+        if let Ok(pass) = gate.begin(&context, access::operation(spec), &target) {
+            access::record(pass, reply);
+        }
+        step
+    }
+
+    fn view(&self, context: &RequestContext<'_>) -> ClientView<'a> {
+        ClientView::new(self.redis, self.session.client(), context.principal())
+    }
+
+    /// Calls [`Connection::run`] and logs the command. One that blocks is logged when it ends.
+    async fn run_logged(&mut self, context: &RequestContext<'_>, command: &Command) -> Attempt<'a> {
+        let (spec, database) = (command.spec(), self.database_of(command));
+        let target = access::target(command, &database);
+        let (pass, result) =
+            match (self.redis.gate).begin(context, access::operation(spec), &target) {
+                Err(error) => (None, Err(error)),
+                Ok(pass) => match self.run(context, command).await {
+                    Ok(Attempt::Blocked(mut blocked)) => {
+                        blocked.pass = Some(pass);
+                        return Attempt::Blocked(blocked);
+                    }
+                    Ok(Attempt::Done(reply)) => (Some(pass), Ok(reply)),
+                    Err(error) => (Some(pass), Err(error)),
+                },
+            };
+        self.watches.is_broken |= spec.id == Id::Watch && result.is_err();
+        Attempt::Done(self.conclude(pass, result, spec.writes()))
+    }
+
+    /// Calls [`Connection::exec`], and logs each command of the transaction and then `EXEC`.
+    async fn exec_logged(&mut self, context: &RequestContext<'_>, commands: &[Command]) -> Reply {
+        let watches = std::mem::take(&mut self.watches);
+        let (pass, passes) = match self.begin_exec(context, commands, &watches) {
+            Ok(passes) => passes,
+            Err(error) => return self.failure(&error, false),
+        };
+        let result = self.exec(context, commands, &watches).await;
+        let aborted = ServiceError::new(Code::PreconditionFailed, "a watched key has changed");
+        for (index, pass) in passes.into_iter().enumerate() {
+            match &result {
+                Ok(Reply::Array(replies)) => access::record(pass, &replies[index]),
+                Ok(_) => pass.record(Some(&aborted)),
+                Err(error) => pass.record(Some(error)),
+            }
+        }
+        self.conclude(Some(pass), result, writes(commands))
+    }
+
+    /// Returns the passes of `EXEC` and of its commands, which were authorized when they were queued.
+    /// `EXEC` reads the watched keys, and the client may have changed its token since `WATCH`.
+    fn begin_exec(
+        &self,
+        context: &RequestContext<'_>,
+        commands: &[Command],
+        watches: &Watches,
+    ) -> Result<(Pass, Vec<Pass>)> {
+        let (gate, database) = (self.redis.gate, self.session.database());
+        let (operation, namespace) = match watches.is_empty() {
+            true => (Operation::RedisSession, None),
+            false => (Operation::RedisRead, Some(database.namespace())),
+        };
+        let target = Target {
+            namespace,
+            command: Some("exec"),
+            ..Target::NONE
+        };
+        let pass = gate.enter(
+            context,
+            operation,
+            &target.extents(watches.keys().map(Extent::Key)),
+        )?;
+        match access::begin_all(gate, context, commands, database) {
+            Ok(passes) => Ok((pass, passes)),
+            Err(error) => pass.finish(Err(error)),
+        }
+    }
+
+    /// Logs the result of a command, and returns its reply.
+    fn conclude(&self, pass: Option<Pass>, result: Result<Reply>, writes: bool) -> Reply {
+        match (pass, &result) {
+            (Some(pass), Ok(reply)) => access::record(pass, reply),
+            (Some(pass), Err(error)) => pass.record(Some(error)),
+            (None, _) => {}
+        }
+        result.unwrap_or_else(|error| self.failure(&error, writes))
     }
 
     /// Runs a command that the session cannot answer.
@@ -242,8 +462,12 @@ impl<'a> Connection<'a> {
     }
 
     /// Runs the data commands of a transaction atomically, and then its connection commands.
-    async fn exec(&mut self, context: &RequestContext<'_>, commands: &[Command]) -> Result<Reply> {
-        let watches = std::mem::take(&mut self.watches);
+    async fn exec(
+        &mut self,
+        context: &RequestContext<'_>,
+        commands: &[Command],
+        watches: &Watches,
+    ) -> Result<Reply> {
         let _permit = self.redis.backend.admission.admit()?;
         let is_data = |command: &Command| command.spec().scope != Scope::Connection;
         let data: Vec<_> = commands
@@ -254,7 +478,7 @@ impl<'a> Connection<'a> {
         let mut results = Vec::new().into_iter();
         if !data.is_empty() || !watches.is_empty() {
             let database = Database::open(self.redis, context, self.session.database()).await?;
-            match (database.transaction(context, &data, &watches, self.protocol())).await? {
+            match (database.transaction(context, &data, watches, self.protocol())).await? {
                 Some(replies) => results = replies.into_iter(),
                 None => return Ok(Reply::NullArray),
             }
@@ -266,7 +490,7 @@ impl<'a> Connection<'a> {
                 Id::Info => Some(self.info(context, &command.args()[1..]).await),
                 // The session queues it only for the database that is selected already.
                 Id::Select => Some(Reply::OK),
-                _ => self.session.answer(command, &self.redis),
+                _ => self.session.answer(command, &self.view(context)),
             };
             replies.push(reply.ok_or_else(ServiceError::unexpected_write_reply)?);
         }
@@ -311,7 +535,8 @@ impl<'a> Connection<'a> {
 
     async fn info(&self, context: &RequestContext<'_>, sections: &[Bytes]) -> Reply {
         let mut sizes = Vec::new();
-        if session::info_lists_databases(sections) {
+        let principal = context.principal();
+        if session::info_lists_databases(sections) && principal.prefix_scope().is_none() {
             let context = RequestContext {
                 deadline: Deadline::after(INFO_TIMEOUT),
                 ..*context
@@ -319,6 +544,7 @@ impl<'a> Connection<'a> {
             for namespace in self.redis.backend.node.namespace_admin().all() {
                 let name = namespace.name().to_owned();
                 if let Some(number) = session::Database::number_of(&name)
+                    && principal.sees_namespace(&name)
                     && let Some(keys @ 1..) =
                         Database::of(self.redis, namespace).size(&context).await
                 {
@@ -331,7 +557,7 @@ impl<'a> Connection<'a> {
             }
             sizes.sort_by_key(|size| size.number);
         }
-        session::info(sections, &self.redis.facts(), &sizes)
+        session::info(sections, &self.view(context).facts(), &sizes)
     }
 
     /// Counts an error of the store and returns its reply.

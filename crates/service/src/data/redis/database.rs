@@ -16,12 +16,12 @@ use ringwood_api::error::Code;
 use ringwood_node::Namespace;
 use ringwood_redis::command::{Command, Scope};
 use ringwood_redis::program::{Batch, pack};
-use ringwood_redis::resp::{Output, Protocol, Reply};
+use ringwood_redis::resp::{Protocol, Reply};
 use ringwood_redis::session;
 use ringwood_strong::model::{Revision, ShardId, Sharding, limits};
 use ringwood_types::NamespaceId;
 
-use super::{Redis, eventual, sharded};
+use super::{Redis, access, eventual, sharded};
 use crate::admin::Namespaces;
 use crate::context::RequestContext;
 use crate::data::strong::{Strong, Watched};
@@ -57,6 +57,11 @@ impl Watches {
         self.len
     }
 
+    /// Returns the watched keys.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> + Clone {
+        self.keys.iter().map(|watched| &watched.key[..])
+    }
+
     /// Returns whether the next transaction is unconditional.
     pub(super) fn is_empty(&self) -> bool {
         self.keys.is_empty() && !self.is_broken
@@ -74,10 +79,11 @@ impl<'a> Database<'a> {
         database: &session::Database,
     ) -> Result<Self> {
         let (namespaces, name) = (Namespaces::new(redis.backend), database.namespace());
-        let namespace = match namespaces.resolve(context, Some(name)) {
+        let namespace = match namespaces.resolve(Some(name)) {
             Err(error)
                 if error.code() == Code::NamespaceNotFound && database.number().is_some() =>
             {
+                access::check_creation(context.principal(), database)?;
                 let created = Box::pin(namespaces.for_redis_database(context, name)).await;
                 // Whatever became of the namespace, the client's command has not run.
                 created.map_err(|error| ServiceError::new(error.code(), error.to_string()))?
@@ -107,14 +113,14 @@ impl<'a> Database<'a> {
         &commands[..=rest.iter().take_while(fits).count()]
     }
 
-    /// Runs the commands that [`Database::first_program`] has returned, and appends their replies
-    /// to `output`. Returns how many have run, which is at least one.
+    /// Runs the commands that [`Database::first_program`] has returned, and passes their replies
+    /// to `answer`. Returns how many have run, which is at least one.
     pub(super) async fn pipeline(
         &self,
         context: &RequestContext<'_>,
         commands: &[Command],
         protocol: Protocol,
-        output: &mut Output,
+        mut answer: impl FnMut(Reply),
     ) -> Result<usize> {
         if let Some(strong) = self.as_strong()
             && let Some(shard) = only_shard(&strong.sharding(), &commands[..1], &[])
@@ -126,12 +132,12 @@ impl<'a> Database<'a> {
             let done = replies.len();
             count_keys(strong, &commands[..done]);
             for reply in replies {
-                output.push(Reply::Encoded(reply), protocol);
+                answer(Reply::Encoded(reply));
             }
             return Ok(done);
         }
         let reply = Box::pin(self.run(context, &commands[0], protocol)).await?;
-        output.push(reply, protocol);
+        answer(reply);
         Ok(1)
     }
 

@@ -6,6 +6,7 @@
 
 use ringwood_api::error::{Code, Outcome};
 use ringwood_redis::resp::ErrorReply;
+use ringwood_redis::session::NOT_AUTHENTICATED;
 
 use crate::error::ServiceError;
 
@@ -14,6 +15,8 @@ use crate::error::ServiceError;
 pub(super) fn to_reply(error: &ServiceError, writes: bool) -> ErrorReply {
     let code = error.code();
     let detail = match code {
+        Code::Unauthorized => return NOT_AUTHENTICATED,
+        Code::Forbidden => return ErrorReply::new(format!("NOPERM {error}")),
         // The usual text recommends an idempotency key, which a Redis client cannot send.
         Code::WriteUnconfirmed => {
             "the shard did not confirm the write; read the keys before a retry"

@@ -69,15 +69,20 @@ pub(super) async fn scan(
     ]))
 }
 
-/// Reads the keys after `position` that have the fixed prefix of the pattern. Returns them with
-/// their types, and the next position.
+/// Reads the keys after `position` that are in the caller's scope, and that have the fixed prefix of
+/// the pattern if that is narrower. Returns them with their types, and the next position.
 async fn page(
     database: &Database<'_>,
     context: &RequestContext<'_>,
     position: Option<String>,
     options: &ScanOptions,
 ) -> Result<(Vec<(Bytes, Kind)>, Option<String>)> {
-    let (kv, prefix) = (Kv::new(database.redis.backend), options.pattern.prefix());
+    let own = context.principal().scope().map_or("", |scope| scope.prefix);
+    let prefix = Some(options.pattern.prefix()).filter(|it| it.starts_with(own.as_bytes()));
+    let (kv, prefix) = (
+        Kv::new(database.redis.backend),
+        prefix.unwrap_or(own.as_bytes()),
+    );
     let count = usize::try_from(options.count).unwrap_or(usize::MAX);
     let scan = Scan {
         prefix: (!prefix.is_empty()).then(|| Bytes::copy_from_slice(prefix)),

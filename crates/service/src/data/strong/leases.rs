@@ -166,7 +166,8 @@ impl Strong<'_> {
         Ok(self.write(context, delete, &checks, write).await?.with(()))
     }
 
-    fn place_lease(self, target: LeaseTarget) -> Result<NewLease> {
+    /// Returns the id or the position that `target` selects.
+    pub(crate) fn place_lease(self, target: LeaseTarget) -> Result<NewLease> {
         let sharding = self.layout().sharding;
         match target {
             LeaseTarget::Id(id) => Ok(NewLease::Chosen { id }),

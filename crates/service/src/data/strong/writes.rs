@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
-use ringwood_node::{BatchItem, NodeError, Put, Ttl};
+use ringwood_node::{BatchItem, Namespace, NodeError, Put, Ttl};
 use ringwood_protocol::quorum::Level;
 use ringwood_strong::client::{RangeToken, Request, Response};
 use ringwood_strong::model::{
@@ -64,10 +64,11 @@ pub type StrongBatch = Committed<Vec<Result<OpResult>>>;
 
 impl Strong<'_> {
     /// Builds the operation for a put. A key with a lease does not get the namespace's default TTL.
-    ///
-    /// # Errors
-    /// `TTL_INVALID`, or `CONTEXT_INVALID` if the put has a causal context.
-    pub fn put_operation(self, put: Put, lease: Option<LeaseId>) -> Result<Operation> {
+    pub(crate) fn put_operation(
+        namespace: &Namespace,
+        put: Put,
+        lease: Option<LeaseId>,
+    ) -> Result<Operation> {
         Self::reject_context(put.context.as_deref())?;
         let ttl = match (put.ttl, lease) {
             (Ttl::Default, Some(_)) => Ttl::Never,
@@ -77,7 +78,7 @@ impl Strong<'_> {
             key: put.key,
             value: put.value,
             content_type: put.content_type.filter(|name| !name.is_empty()),
-            expiry: self.expiry(ttl)?,
+            expiry: Self::expiry(namespace, ttl)?,
             lease,
         };
         Ok(Operation::Put { put })
@@ -235,7 +236,7 @@ impl Strong<'_> {
     fn item_operation(self, item: BatchItem) -> Result<Operation> {
         let operation = match item {
             BatchItem::Get { key } => Operation::Get { key },
-            BatchItem::Put(put) => self.put_operation(put, None)?,
+            BatchItem::Put(put) => Self::put_operation(self.namespace, put, None)?,
             BatchItem::Delete { key, context } => {
                 Self::reject_context(context.as_deref())?;
                 Operation::Delete { key }

@@ -6,7 +6,8 @@ use ringwood_api::json::{self as api, CollectionBody, CollectionReply, Collectio
 use ringwood_node::Scan;
 use ringwood_redis::collection::Element;
 use ringwood_service::ServiceError;
-use ringwood_service::data::{CollectionPart, ElementRange, Strong};
+use ringwood_service::data::{CollectionPart, ElementRange};
+use ringwood_service::operations::GuardedStrong;
 
 use super::{options, records};
 use crate::http::handlers::call::Call;
@@ -16,7 +17,7 @@ use crate::http::request::params;
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, json};
 
-pub(super) async fn get(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn get(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let key = Bytes::copy_from_slice(&call.key()?);
     let offset = call.query.take_number("offset", 0, u64::MAX)?.unwrap_or(0);
     let mut size = Scan {
@@ -52,7 +53,7 @@ pub(super) async fn get(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullRe
     Ok(response)
 }
 
-pub(super) async fn put(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn put(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let key = Bytes::copy_from_slice(&call.key()?);
     let write = options::write(&mut call)?;
     call.query.finish()?;

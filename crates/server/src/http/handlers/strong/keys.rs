@@ -12,7 +12,8 @@ use ringwood_api::error::Code;
 use ringwood_api::json::{CountBody, CounterReply};
 use ringwood_node::{Put, Ttl};
 use ringwood_service::ServiceError;
-use ringwood_service::data::{Committed, KeyState, Strong, StrongWrite};
+use ringwood_service::data::{Committed, KeyState, StrongWrite};
+use ringwood_service::operations::GuardedStrong;
 use ringwood_strong::model::{Check, LeaseId, OpResult, Operation, Record, limits};
 
 use super::{options, records};
@@ -29,7 +30,7 @@ const CREATE_REVISION: HeaderName = HeaderName::from_static("ringwood-create-rev
 const NAMESPACE_ID: HeaderName = HeaderName::from_static("ringwood-namespace-id");
 const LEASE: HeaderName = HeaderName::from_static("ringwood-lease");
 
-pub(super) async fn raw_get(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn raw_get(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let (_, state) = read(&mut call, strong).await?;
     let mut headers = HeaderMap::with_capacity(12);
     headers.extend(records::read_headers(&state));
@@ -49,7 +50,10 @@ pub(super) async fn raw_get(mut call: Call<'_>, strong: Strong<'_>) -> Result<Fu
     Ok(raw::respond(headers, content_type, record.value, wanted))
 }
 
-pub(super) async fn json_get(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn json_get(
+    mut call: Call<'_>,
+    strong: GuardedStrong<'_>,
+) -> Result<FullResponse> {
     let encoding = params::encoding(&mut call.query)?;
     let (key, state) = read(&mut call, strong).await?;
     let headers = records::read_headers(&state);
@@ -67,7 +71,10 @@ pub(super) async fn json_get(mut call: Call<'_>, strong: Strong<'_>) -> Result<F
     Ok(response)
 }
 
-pub(super) async fn counter_get(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn counter_get(
+    mut call: Call<'_>,
+    strong: GuardedStrong<'_>,
+) -> Result<FullResponse> {
     let (_, state) = read(&mut call, strong).await?;
     let value = state.counter()?.ok_or_else(|| not_found(&state))?.into();
     let mut response = json::ok(&CounterReply { value });
@@ -75,7 +82,7 @@ pub(super) async fn counter_get(mut call: Call<'_>, strong: Strong<'_>) -> Resul
     Ok(response)
 }
 
-async fn read(call: &mut Call<'_>, strong: Strong<'_>) -> Result<(Bytes, KeyState)> {
+async fn read(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<(Bytes, KeyState)> {
     let key = Bytes::copy_from_slice(&call.key()?);
     let options = options::read(call)?;
     call.query.finish()?;
@@ -123,7 +130,7 @@ impl KeyWrite {
     }
 }
 
-pub(super) async fn raw_put(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn raw_put(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let target = KeyWrite::decode(&mut call)?;
     let (mut put, lease) = target.decode_put(&mut call)?;
     put.content_type = params::content_type(&call.headers)?;
@@ -148,7 +155,10 @@ pub(super) async fn raw_put(mut call: Call<'_>, strong: Strong<'_>) -> Result<Fu
     Ok(records::with_write_headers(response, &done))
 }
 
-pub(super) async fn json_put(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn json_put(
+    mut call: Call<'_>,
+    strong: GuardedStrong<'_>,
+) -> Result<FullResponse> {
     let encoding = params::encoding(&mut call.query)?;
     let target = KeyWrite::decode(&mut call)?;
     let (mut put, lease) = target.decode_put(&mut call)?;
@@ -160,18 +170,21 @@ pub(super) async fn json_put(mut call: Call<'_>, strong: Strong<'_>) -> Result<F
     Ok(json_written(&target.key, &done))
 }
 
-pub(super) async fn raw_delete(call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn raw_delete(call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let (_, done) = delete(call, strong).await?;
     let response = empty(StatusCode::NO_CONTENT);
     Ok(records::with_write_headers(response, &done))
 }
 
-pub(super) async fn json_delete(call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn json_delete(call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let (key, done) = delete(call, strong).await?;
     Ok(json_written(&key, &done))
 }
 
-async fn delete(mut call: Call<'_>, strong: Strong<'_>) -> Result<(Bytes, Committed<OpResult>)> {
+async fn delete(
+    mut call: Call<'_>,
+    strong: GuardedStrong<'_>,
+) -> Result<(Bytes, Committed<OpResult>)> {
     let KeyWrite { key, checks, write } = KeyWrite::decode(&mut call)?;
     call.query.finish()?;
     let delete = Operation::Delete { key: key.clone() };
@@ -184,7 +197,10 @@ fn json_written(key: &[u8], done: &Committed<OpResult>) -> FullResponse {
     records::with_write_headers(json::ok(&reply), done)
 }
 
-pub(super) async fn increment(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn increment(
+    mut call: Call<'_>,
+    strong: GuardedStrong<'_>,
+) -> Result<FullResponse> {
     let KeyWrite {
         key,
         checks,

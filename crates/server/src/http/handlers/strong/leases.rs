@@ -6,7 +6,8 @@ use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_api::json::{LeaseBody, LeaseReply, LockBody, LockReply, RevokeReply};
 use ringwood_node::Ttl;
-use ringwood_service::data::{LeaseState, LeaseTarget, Strong};
+use ringwood_service::data::{LeaseState, LeaseTarget};
+use ringwood_service::operations::GuardedStrong;
 use ringwood_strong::client::LockRequest;
 
 use super::{options, records};
@@ -18,7 +19,7 @@ use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, json};
 use crate::http::routes::Action;
 
-pub(super) async fn grant(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn grant(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let write = options::write(&mut call)?;
     call.query.finish()?;
     let body: LeaseBody = parse(&call.read_json().await?.bytes)?;
@@ -41,7 +42,7 @@ pub(super) async fn grant(mut call: Call<'_>, strong: Strong<'_>) -> Result<Full
 }
 
 /// Describes a lease, and on the route `keep-alive` first restarts its timer.
-pub(super) async fn get(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn get(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let lease = options::lease_id(call.route.key)?;
     let NoArguments {} = call.arguments().await?;
     let keep_alive = call.route.action == Action::LeaseKeepAlive;
@@ -58,7 +59,7 @@ fn respond(state: LeaseState) -> FullResponse {
     })
 }
 
-pub(super) async fn revoke(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn revoke(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let lease = options::lease_id(call.route.key)?;
     let write = options::write(&mut call)?;
     call.query.finish()?;
@@ -70,7 +71,7 @@ pub(super) async fn revoke(mut call: Call<'_>, strong: Strong<'_>) -> Result<Ful
     Ok(records::with_write_headers(response, &done))
 }
 
-pub(super) async fn lock(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn lock(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let _permit = call.app.admit_waiter()?;
     let key = Bytes::copy_from_slice(&call.key()?);
     let encoding = params::encoding(&mut call.query)?;
@@ -89,7 +90,7 @@ pub(super) async fn lock(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullR
     Ok(json::ok(&LockReply { token }))
 }
 
-pub(super) async fn unlock(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn unlock(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let key = Bytes::copy_from_slice(&call.key()?);
     let write = options::write(&mut call)?;
     let token = options::revision_parameter(&mut call.query, "token")?;

@@ -1,7 +1,7 @@
 //! Handlers for many keys of a strong namespace: scans and batches.
 
 use ringwood_api::json::{ItemReply, KeyText, PageReply};
-use ringwood_service::data::Strong;
+use ringwood_service::operations::GuardedStrong;
 use ringwood_strong::model::{Item, OpResult};
 
 use super::{options, records};
@@ -12,7 +12,7 @@ use crate::http::request::params;
 use crate::http::response::FullResponse;
 use crate::http::response::problem::Result;
 
-pub(super) async fn scan(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn scan(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let mut scan = kv::decode_scan(&mut call)?;
     let (limit, keys_only) = (scan.limit, scan.keys_only);
     let encoding = params::encoding(&mut call.query)?;
@@ -36,7 +36,7 @@ pub(super) async fn scan(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullR
     Ok(kv::page_response(reply, dialect, limit, reservation))
 }
 
-pub(super) async fn batch(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn batch(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let write = options::write(&mut call)?;
     let encoding = params::encoding(&mut call.query)?;
     call.query.finish()?;

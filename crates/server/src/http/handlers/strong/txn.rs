@@ -12,6 +12,7 @@ use ringwood_env::UnixMillis;
 use ringwood_node::Put;
 use ringwood_service::ServiceError;
 use ringwood_service::data::{Requirement, Strong};
+use ringwood_service::operations::GuardedStrong;
 use ringwood_strong::model::{Check, Comparison, OpResult, Operation};
 
 use super::{options, records};
@@ -23,7 +24,7 @@ use crate::http::response::FullResponse;
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
 
-pub(super) async fn run(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn run(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let write = options::write(&mut call)?;
     let encoding = params::encoding(&mut call.query)?;
     call.query.finish()?;
@@ -138,7 +139,11 @@ fn check(given: &TxnCondition, encoding: Encoding) -> Result<Check> {
     })
 }
 
-fn operation(strong: Strong<'_>, given: &TxnOperation, encoding: Encoding) -> Result<Operation> {
+fn operation(
+    strong: GuardedStrong<'_>,
+    given: &TxnOperation,
+    encoding: Encoding,
+) -> Result<Operation> {
     reject_foreign_fields(given)?;
     let key = || decode_key(given.key.as_deref(), given.key64.as_deref());
     let ttl = params::json_ttl(given.ttl.as_ref())?;

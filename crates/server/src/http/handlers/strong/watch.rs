@@ -16,18 +16,17 @@ use ringwood_api::json::{self as api, Encoding, EntryReply, EventOp, WatchEvent,
 use ringwood_env::UnixMillis;
 use ringwood_node::Namespace;
 use ringwood_service::admission::{Deadline, WaiterPermit};
-use ringwood_service::data::Strong;
-use ringwood_service::{RequestContext, ServiceError};
+use ringwood_service::operations::GuardedStrong;
+use ringwood_service::{Caller, RequestContext, ServiceError};
 use ringwood_strong::client::WatchCursor;
 use ringwood_strong::model::{Change, DeleteCause, Event, KeyRange};
 
 use super::records;
 use crate::http::app::App;
 use crate::http::handlers::call::Call;
-use crate::http::request::headers::KnownHeaders;
 use crate::http::request::json::decode_optional_key;
+use crate::http::request::params;
 use crate::http::request::query::Query;
-use crate::http::request::{params, tokens};
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, entries};
@@ -37,7 +36,7 @@ use crate::http::transport::response_body::{NextPart, ResponseBody};
 const HEARTBEAT: Duration = Duration::from_secs(5);
 const NDJSON: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 
-pub(super) async fn open(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullResponse> {
+pub(super) async fn open(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let range = range(&mut call.query)?;
     let cursor = call.query.take("cursor")?;
     let cursor = cursor.as_deref().map(str::parse::<WatchCursor>).transpose();
@@ -54,7 +53,7 @@ pub(super) async fn open(mut call: Call<'_>, strong: Strong<'_>) -> Result<FullR
         cursor: first.cursor,
         encoding,
         request_id: call.context.request_id.to_owned(),
-        authorization: call.headers.authorization.cloned(),
+        caller: call.context.caller.clone(),
         _permit: permit,
     };
     let line = watcher.line(first.events, &watcher.cursor, None);
@@ -92,7 +91,7 @@ struct Watcher {
     cursor: WatchCursor,
     encoding: Encoding,
     request_id: String,
-    authorization: Option<HeaderValue>,
+    caller: Caller,
     _permit: WaiterPermit,
 }
 
@@ -115,28 +114,16 @@ impl Watcher {
     async fn advance(&mut self) -> Result<ResponseBody> {
         let strong = self.app.service.strong(&self.namespace)?;
         let (range, cursor) = (self.range.clone(), Some(self.cursor.clone()));
-        let context = self.context()?;
+        let context = RequestContext {
+            caller: &self.caller,
+            deadline: Deadline::after(self.app.limits.request_timeout),
+            request_id: &self.request_id,
+        };
         let page = strong.events(&context, range, cursor, HEARTBEAT).await?;
-        // The token may have been removed during the wait.
-        self.context()?;
         let line = self.line(page.events, &page.cursor, None);
         let line = self.app.reserve_body(line).await?;
         self.cursor = page.cursor;
         Ok(line)
-    }
-
-    /// Authenticates the client again, so that a stream does not outlive its token.
-    fn context(&self) -> Result<RequestContext<'_>> {
-        let headers = KnownHeaders {
-            authorization: self.authorization.as_ref(),
-            ..KnownHeaders::default()
-        };
-        let credentials = tokens::credentials(&headers);
-        Ok(RequestContext {
-            principal: self.app.service.authenticate(credentials)?,
-            deadline: Deadline::after(self.app.limits.request_timeout),
-            request_id: &self.request_id,
-        })
     }
 
     fn line(

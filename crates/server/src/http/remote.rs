@@ -1,0 +1,91 @@
+//! [`Remote`]: the client at the other end of one connection, and the checks that identify it.
+//!
+//! HTTP requests and gRPC calls share these checks.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use hyper::{Uri, Version};
+use ringwood_api::error::Code;
+use ringwood_service::auth::{Principal, TokenCache};
+use ringwood_service::{Caller, Protocol};
+
+use super::app::App;
+use super::request::headers::KnownHeaders;
+use super::request::tokens;
+use super::response::problem::{Problem, Result};
+
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+
+/// The state that the requests of one connection share.
+pub(crate) struct Remote {
+    pub(crate) app: Arc<App>,
+    /// `None` if the connection is not a socket.
+    address: Option<IpAddr>,
+    /// Whether the address is that of a trusted proxy.
+    is_proxy: bool,
+    tokens: TokenCache,
+}
+
+impl Remote {
+    pub(crate) fn new(app: Arc<App>, address: Option<IpAddr>) -> Self {
+        Self {
+            is_proxy: address.is_some_and(|address| app.trusted_proxies.contains(address)),
+            app,
+            address,
+            tokens: TokenCache::default(),
+        }
+    }
+
+    /// Returns the sender of a request, not yet identified.
+    #[inline]
+    pub(crate) fn caller(&self, protocol: Protocol, headers: &HeaderMap) -> Caller {
+        let address = match self.address {
+            Some(proxy) if self.is_proxy => {
+                let hops = headers.get_all(FORWARDED_FOR).iter();
+                (self.app.trusted_proxies).client_address(proxy, hops.map(HeaderValue::as_bytes))
+            }
+            address => address,
+        };
+        Caller::new(Principal::Unidentified, address, protocol)
+    }
+
+    /// Checks the forwarded address, the host, the origin and the token of a request, in that order.
+    /// Sets the principal of `caller`.
+    #[inline]
+    pub(crate) fn identify(
+        &self,
+        caller: &mut Caller,
+        version: Version,
+        uri: &Uri,
+        headers: &KnownHeaders<'_>,
+    ) -> Result<()> {
+        if self.is_proxy {
+            self.app.allow_from.check_forwarded(caller.address)?;
+        }
+        let host = self.app.hosts.check(version, uri, headers)?;
+        check_origin(headers, host)?;
+        // INVARIANT token-1
+        let principal = (self.app.service).authenticate(tokens::credentials(headers), &self.tokens);
+        caller.principal = principal.map_err(tokens::challenge)?;
+        Ok(())
+    }
+}
+
+/// Rejects cross-origin requests. Otherwise any web page that the user opens could write to a
+/// server on the same machine that has no tokens.
+fn check_origin(headers: &KnownHeaders<'_>, host: &[u8]) -> Result<()> {
+    let Some(origin) = headers.origin else {
+        return Ok(());
+    };
+    // Either scheme counts, because a proxy may have ended the TLS connection.
+    let origin = origin.as_bytes();
+    match (origin.strip_prefix(b"https://")).or_else(|| origin.strip_prefix(b"http://")) {
+        Some(from) if from == host => Ok(()),
+        _ => Err(Problem::new(
+            Code::OriginForbidden,
+            "requests from web pages of other origins are not allowed",
+        )),
+    }
+}

@@ -1,0 +1,169 @@
+//! The table of operations, with the name, the audit class and the permission of each.
+//!
+//! The gate takes an [`Operation`], and the table has no row without a [`Permission`]. An operation
+//! that declares no permission therefore does not compile.
+
+use ringwood_protocol::topology::Role;
+
+use crate::audit::Class;
+
+/// The right that an operation requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Permission {
+    /// A health check. It needs no credentials, and the audit log omits it.
+    Probe,
+    /// Any valid token. The result shows nothing outside the token's scope.
+    Connect,
+    /// Seeing that a namespace exists, and its policy.
+    Describe,
+    /// Reading keys.
+    Read,
+    /// Writing keys.
+    Write,
+    /// Changing the policy of a namespace.
+    Configure,
+    /// Seeing the keys of all namespaces.
+    ReadAll,
+    /// Writing the keys of all namespaces.
+    WriteAll,
+    /// Seeing the status and the metrics of the cluster.
+    Monitor,
+    /// Changing the cluster, its namespaces, its backups and its tokens.
+    Administer,
+}
+
+impl Permission {
+    /// Returns the roles that have the permission.
+    pub(super) const fn roles(self) -> &'static [Role] {
+        use Role::{Admin, Monitor, Reader, Writer};
+        match self {
+            Self::Probe | Self::Connect | Self::Describe => &[Admin, Writer, Reader, Monitor],
+            Self::Read | Self::ReadAll => &[Admin, Writer, Reader],
+            Self::Write | Self::WriteAll => &[Admin, Writer],
+            Self::Monitor => &[Admin, Monitor],
+            Self::Configure | Self::Administer => &[Admin],
+        }
+    }
+}
+
+/// Defines [`Operation`] from rows of variant, name, [`Class`] and [`Permission`].
+macro_rules! operations {
+    ($($variant:ident $name:literal $class:ident $permission:ident;)*) => {
+        /// Something that a client can ask the service to do.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Operation {
+            $(#[doc = concat!("`", $name, "`, with the permission `", stringify!($permission), "`.")]
+            $variant,)*
+        }
+
+        impl Operation {
+            /// Every operation.
+            pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
+
+            /// Returns the name in the audit log and in errors.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self { $(Self::$variant => $name,)* }
+            }
+
+            /// Returns the class by which the audit log can be narrowed.
+            #[must_use]
+            pub const fn class(self) -> Class {
+                match self { $(Self::$variant => Class::$class,)* }
+            }
+
+            pub(crate) const fn permission(self) -> Permission {
+                match self { $(Self::$variant => Permission::$permission,)* }
+            }
+        }
+    };
+}
+
+operations! {
+    Get "get" Read Read;
+    Put "put" Write Write;
+    Delete "delete" Write Write;
+    Scan "scan" Read Read;
+    Batch "batch" Write Write;
+    BatchRead "batch_read" Read Read;
+    CounterGet "counter_get" Read Read;
+    CounterIncrement "counter_increment" Write Write;
+    CounterDelete "counter_delete" Write Write;
+    SetGet "set_get" Read Read;
+    SetChange "set_change" Write Write;
+    Txn "txn" Write Write;
+    TxnRead "txn_read" Read Read;
+    CollectionGet "collection_get" Read Read;
+    CollectionPut "collection_put" Write Write;
+    Watch "watch" Read Read;
+    LeaseGrant "lease_grant" Write Write;
+    LeaseGet "lease_get" Read Read;
+    LeaseKeepAlive "lease_keep_alive" Write Write;
+    LeaseRevoke "lease_revoke" Write Write;
+    LockAcquire "lock_acquire" Write Write;
+    LockRelease "lock_release" Write Write;
+    RedisRead "redis_read" Read Read;
+    RedisWrite "redis_write" Write Write;
+    RedisFlushAll "redis_flush_all" Write WriteAll;
+    RedisSelect "redis_select" Read Describe;
+    RedisSession "redis_session" Monitoring Connect;
+    NamespaceList "namespace_list" Read Connect;
+    NamespaceGet "namespace_get" Read Describe;
+    NamespaceCreate "namespace_create" Admin Administer;
+    NamespaceSet "namespace_set" Admin Configure;
+    NamespaceDrop "namespace_drop" Admin Administer;
+    ClusterGet "cluster_get" Monitoring Monitor;
+    ClusterNodes "cluster_nodes" Monitoring Monitor;
+    ClusterPartitions "cluster_partitions" Monitoring Monitor;
+    ClusterRing "cluster_ring" Monitoring Connect;
+    ClusterShards "cluster_shards" Monitoring Monitor;
+    ClusterMoves "cluster_moves" Monitoring Monitor;
+    ClusterSettings "cluster_settings" Monitoring Monitor;
+    ClusterHistory "cluster_history" Monitoring Monitor;
+    ClusterQuotas "cluster_quotas" Monitoring Monitor;
+    ClusterHotKeys "cluster_hot_keys" Read ReadAll;
+    ClusterWhere "cluster_where" Read Read;
+    ClusterPlan "cluster_plan" Admin Administer;
+    ClusterApply "cluster_apply" Admin Administer;
+    ClusterRebalance "cluster_rebalance" Admin Administer;
+    ClusterCancel "cluster_cancel" Admin Administer;
+    ClusterLeave "cluster_leave" Admin Administer;
+    ClusterStay "cluster_stay" Admin Administer;
+    ClusterRemove "cluster_remove" Admin Administer;
+    ClusterReplace "cluster_replace" Admin Administer;
+    ClusterAcceptLoss "cluster_accept_loss" Admin Administer;
+    ClusterRepair "cluster_repair" Admin Administer;
+    ClusterSet "cluster_set" Admin Administer;
+    NodeGet "node_get" Monitoring Connect;
+    NodeLeadership "node_leadership" Monitoring Connect;
+    NodeCheckpoint "node_checkpoint" Admin Administer;
+    NodeVerify "node_verify" Admin Administer;
+    BackupStatus "backup_status" Monitoring Monitor;
+    BackupList "backup_list" Admin Administer;
+    BackupCreate "backup_create" Admin Administer;
+    BackupVerify "backup_verify" Admin Administer;
+    BackupPrune "backup_prune" Admin Administer;
+    BackupRestore "backup_restore" Admin Administer;
+    BackupCancel "backup_cancel" Admin Administer;
+    BackupSchedule "backup_schedule" Admin Administer;
+    BackupUnschedule "backup_unschedule" Admin Administer;
+    TokenCreate "token_create" Admin Administer;
+    TokenList "token_list" Admin Administer;
+    TokenRevoke "token_revoke" Admin Administer;
+    WhoAmI "whoami" Monitoring Connect;
+    Metrics "metrics" Monitoring Monitor;
+    ApiDescription "api_description" Monitoring Connect;
+    HealthCheck "health_check" Monitoring Probe;
+}
+
+impl Operation {
+    /// Returns the operation that a batch or a transaction is if it writes nothing. Any other
+    /// operation is returned unchanged.
+    pub(crate) const fn without_writes(self) -> Self {
+        match self {
+            Self::Batch => Self::BatchRead,
+            Self::Txn => Self::TxnRead,
+            other => other,
+        }
+    }
+}

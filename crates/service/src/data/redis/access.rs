@@ -1,0 +1,200 @@
+//! Takes Redis commands through the gate, and shows each client only its own part of the server.
+//!
+//! The command table names the keys of every command and says whether it writes, so the permission of
+//! a command follows from its row. A command whose keys are not known needs the whole database.
+
+use std::cell::Cell;
+
+use ringwood_api::error::Code;
+use ringwood_env::UnixMillis;
+use ringwood_redis::command::{Command, Id, Scope, Spec};
+use ringwood_redis::resp::Reply;
+use ringwood_redis::session::{ClientInfo, Database, Host, ServerFacts};
+
+use super::Redis;
+use crate::auth::{Credentials, Extent, Extents, Operation, Principal, Role, Target, TokenCache};
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+use crate::gate::{Gate, Pass};
+
+/// Returns the operation that a command is.
+#[inline]
+pub(super) fn operation(spec: &Spec) -> Operation {
+    use Id::{
+        Auth, Client, Config, Discard, Echo, Exec, Hello, Info, Multi, Ping, Quit, ReadOnly,
+        ReadWrite, Reset, Time, Unwatch,
+    };
+    match spec.id {
+        Auth
+        | Client
+        | Id::Command
+        | Config
+        | Discard
+        | Echo
+        | Exec
+        | Hello
+        | Info
+        | Multi
+        | Ping
+        | Quit
+        | ReadOnly
+        | ReadWrite
+        | Reset
+        | Time
+        | Unwatch => Operation::RedisSession,
+        Id::Select => Operation::RedisSelect,
+        Id::FlushAll => Operation::RedisFlushAll,
+        _ if spec.writes() => Operation::RedisWrite,
+        _ => Operation::RedisRead,
+    }
+}
+
+/// Returns the target of a command in `database`. For `SELECT`, that is the database to select.
+#[inline]
+pub(super) fn target<'a>(
+    command: &'a Command,
+    database: &'a Database,
+) -> Target<'a, impl Extents<'a>> {
+    let spec = command.spec();
+    let is_global = matches!(
+        operation(spec),
+        Operation::RedisSession | Operation::RedisFlushAll
+    );
+    let range = match spec.id {
+        _ if spec.scope == Scope::Keys || is_global => None,
+        // `SCAN` narrows its range to the caller's scope.
+        Id::Scan | Id::Select | Id::Watch => None,
+        Id::Keys => (command.args()[1]
+            .split(|byte| b"*?[\\".contains(byte))
+            .next())
+        .map(Extent::Prefix),
+        _ => Some(Extent::ALL),
+    };
+    let target = Target {
+        namespace: (!is_global).then(|| database.namespace()),
+        ..named(spec)
+    };
+    target.extents(command.keys().map(|key| Extent::Key(key)).chain(range))
+}
+
+/// Returns a target that has only the name of a command.
+pub(super) fn named(spec: &'static Spec) -> Target<'static> {
+    Target {
+        command: Some(spec.name),
+        ..Target::NONE
+    }
+}
+
+/// Starts the lines of the audit log for `commands`, which are authorized. Without a log it returns
+/// no passes.
+pub(super) fn begin_all(
+    gate: &Gate,
+    context: &RequestContext<'_>,
+    commands: &[Command],
+    database: &Database,
+) -> Result<Vec<Pass>> {
+    let mut passes = Vec::new();
+    for command in commands.iter().take_while(|_| gate.has_audit_log()) {
+        match gate.begin(
+            context,
+            operation(command.spec()),
+            &target(command, database),
+        ) {
+            Ok(pass) => passes.push(pass),
+            Err(error) => {
+                passes.into_iter().for_each(Pass::discard);
+                return Err(error);
+            }
+        }
+    }
+    Ok(passes)
+}
+
+/// Records the outcome of a command that has `reply`.
+pub(super) fn record(pass: Pass, reply: &Reply) {
+    let text = match reply {
+        Reply::Error(error) => Some(error.text().as_bytes()),
+        Reply::Encoded(bytes) => bytes.strip_prefix(b"-"),
+        _ => None,
+    };
+    let error = text.map(|text| match text.starts_with(b"WRONGTYPE") {
+        true => ServiceError::new(Code::WrongType, "the key has another type"),
+        false => ServiceError::new(Code::ParameterInvalid, "the command failed"),
+    });
+    pass.record(error.as_ref());
+}
+
+/// Checks that `principal` may create a numbered database by using it. A reader may create only
+/// database 0, so that it cannot use up the namespaces.
+pub(super) fn check_creation(principal: &Principal, database: &Database) -> Result<()> {
+    if principal.role() == Some(Role::Reader) && database.number() != Some(0) {
+        let detail = format!(
+            "namespace {:?} does not exist, and the role reader cannot create it; write to the \
+             database first",
+            database.namespace()
+        );
+        return Err(ServiceError::new(Code::Forbidden, detail));
+    }
+    Ok(())
+}
+
+/// The server as one client sees it. A client that may not monitor sees no other client.
+pub(super) struct ClientView<'a> {
+    redis: Redis<'a>,
+    client_id: u64,
+    sees_others: bool,
+    /// The reason why a token that the client has offered was refused.
+    pub(super) refusal: Cell<Option<ServiceError>>,
+}
+
+impl<'a> ClientView<'a> {
+    pub(super) fn new(redis: Redis<'a>, client: &ClientInfo, principal: &Principal) -> Self {
+        Self {
+            redis,
+            client_id: client.id(),
+            sees_others: principal.may_monitor(),
+            refusal: Cell::new(None),
+        }
+    }
+}
+
+impl Host for ClientView<'_> {
+    fn accepts(&self, token: Option<&[u8]>) -> bool {
+        let authenticator = self.redis.gate.authenticator();
+        let Some(token) = token else {
+            return !authenticator.is_enforced();
+        };
+        let principal =
+            authenticator.authenticate(Credentials::Token(token), &TokenCache::default());
+        principal
+            .map_err(|error| self.refusal.set(Some(error)))
+            .is_ok()
+    }
+
+    fn now(&self) -> UnixMillis {
+        self.redis.backend.node.now()
+    }
+
+    fn clients(&self) -> Vec<ClientInfo> {
+        let mut clients = self.redis.state.clients.list();
+        clients.retain(|client| self.sees_others || client.id() == self.client_id);
+        clients
+    }
+
+    fn facts(&self) -> ServerFacts {
+        let backend = self.redis.backend;
+        let counts = match self.sees_others {
+            true => self.redis.state.clients.facts(),
+            false => ServerFacts {
+                clients: 1,
+                ..ServerFacts::default()
+            },
+        };
+        ServerFacts {
+            process_id: std::process::id(),
+            uptime_seconds: self.now().saturating_sub(backend.started_at()) / 1000,
+            value_len_max: backend.admission.limits.value_len,
+            ..counts
+        }
+    }
+}

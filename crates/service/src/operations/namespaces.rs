@@ -1,0 +1,115 @@
+//! The guarded operations on namespaces.
+
+use std::sync::Arc;
+
+use ringwood_api::error::Code;
+use ringwood_api::json::{NamespaceList, NamespaceReply};
+use ringwood_node::{DEFAULT_NAMESPACE, Namespace, Policy, PolicyChange};
+
+use crate::admin::Namespaces;
+use crate::auth::{Operation, Target};
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+use crate::gate::Guarded;
+
+guarded!(Namespaces {
+    NamespaceCreate: fn create(
+        name: String, policy: Policy, requested_replicas: Option<u8>
+    ) -> NamespaceReply<Policy>,
+        Target::namespace(&name);
+    NamespaceDrop: fn remove(name: &str) -> (), Target::namespace(name);
+});
+
+#[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
+impl Guarded<'_, Namespaces<'_>> {
+    /// Runs [`Namespaces::resolve`] for a request that goes on to run `operation`. A caller that may
+    /// not run it there learns nothing about the namespace.
+    #[inline]
+    pub fn resolve(
+        self,
+        context: &RequestContext<'_>,
+        operation: Operation,
+        name: Option<&str>,
+    ) -> Result<Arc<Namespace>> {
+        let target = Target::namespace(name.unwrap_or(DEFAULT_NAMESPACE));
+        self.prepare(context, operation, &target)?.resolve(name)
+    }
+
+    /// Runs [`Namespaces::describe`].
+    pub async fn describe(
+        self,
+        context: &RequestContext<'_>,
+        namespace: &Namespace,
+    ) -> Result<NamespaceReply<Policy>> {
+        let target = Target::namespace(namespace.name());
+        let (namespaces, pass) = self.enter(context, Operation::NamespaceGet, target)?;
+        pass.finish(Ok(namespaces.describe(context, namespace).await))
+    }
+
+    /// Runs [`Namespaces::list`]. A caller with a scope gets only its own namespace.
+    pub async fn list(
+        self,
+        context: &RequestContext<'_>,
+        limit: usize,
+        cursor: Option<&str>,
+    ) -> Result<NamespaceList<Policy>> {
+        let (namespaces, pass) = self.enter(context, Operation::NamespaceList, Target::NONE)?;
+        let Some(scope) = context.principal().scope() else {
+            return pass.finish(namespaces.list(context, limit, cursor).await);
+        };
+        pass.finish(match namespaces.resolve(Some(scope.namespace)) {
+            Ok(own) => Ok(NamespaceList {
+                namespaces: vec![namespaces.describe(context, &own).await],
+                cursor: None,
+            }),
+            Err(error) => Err(error),
+        })
+    }
+
+    /// Runs [`Namespaces::update`]. A caller with a scope cannot change the limits of its namespace.
+    pub async fn update(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        change: PolicyChange,
+    ) -> Result<NamespaceReply<Policy>> {
+        let (operation, target) = (Operation::NamespaceSet, Target::namespace(name));
+        let namespaces = self.step(context, operation, target.clone())?;
+        if let Some(field) =
+            changed_limit(&change).filter(|_| context.principal().scope().is_some())
+        {
+            let detail = format!(
+                "the token is limited to namespace {name:?}, so it cannot change the limit {field}; \
+                 use an admin token without a namespace"
+            );
+            let error = ServiceError::new(Code::Forbidden, detail);
+            self.gate().log(context, Some(operation), &target, &error);
+            return Err(error);
+        }
+        let pass = self.gate().begin(context, operation, &target)?;
+        pass.finish(namespaces.update(context, name, change).await)
+    }
+}
+
+/// Returns the first field of `change` that limits the resources of the namespace.
+fn changed_limit(change: &PolicyChange) -> Option<&'static str> {
+    // The pattern has no `..`, so that a new field must be classified here.
+    let PolicyChange {
+        history_seconds,
+        value_len_max,
+        requests_per_second,
+        bytes_max,
+        default_ttl: _,
+        durability: _,
+        read_consistency: _,
+        write_consistency: _,
+        sloppy: _,
+    } = change;
+    let limits = [
+        ("history_seconds", history_seconds.is_some()),
+        ("value_len_max", value_len_max.is_some()),
+        ("requests_per_second", requests_per_second.is_some()),
+        ("bytes_max", bytes_max.is_some()),
+    ];
+    (limits.into_iter()).find_map(|(field, is_changed)| is_changed.then_some(field))
+}

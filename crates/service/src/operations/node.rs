@@ -1,0 +1,58 @@
+//! The guarded operations on this node: its status, its metrics and its maintenance.
+
+use std::path::PathBuf;
+
+use ringwood_api::json::{
+    CheckpointReply, HistoryReply, HotKeysReply, NodeReply, NodeState, QuotasReply, VerifyReply,
+};
+
+use crate::admin::{Maintenance, Status};
+use crate::auth::{Operation, Target};
+use crate::context::RequestContext;
+use crate::error::Result;
+use crate::gate::Guarded;
+use crate::telemetry::Page;
+
+guarded!(Status {
+    HealthCheck: fn readiness() -> NodeState, Target::NONE;
+    ClusterHotKeys: fn hot_keys(limit: Option<usize>) -> HotKeysReply, Target::NONE;
+    ClusterHistory: fn history(node: Option<&str>, seconds: Option<u64>) -> HistoryReply,
+        Target::NONE;
+    ClusterQuotas: fn quotas() -> QuotasReply, Target::NONE;
+});
+
+#[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
+impl Guarded<'_, Status<'_>> {
+    /// Runs [`Status::node`]. Every client needs the limits, but only a caller that may monitor the
+    /// cluster gets the details of the store.
+    pub fn node(self, context: &RequestContext<'_>) -> Result<NodeReply> {
+        let (status, pass) = self.enter(context, Operation::NodeGet, Target::NONE)?;
+        let node = status.node(context);
+        pass.finish(Ok(match context.principal().may_monitor() {
+            true => node,
+            false => NodeReply {
+                node: node.node,
+                version: node.version,
+                state: node.state,
+                state_since: node.state_since,
+                started_at: node.started_at,
+                limits: node.limits,
+                ..NodeReply::default()
+            },
+        }))
+    }
+
+    /// Runs [`Status::render_metrics`], and adds the metrics of the audit log.
+    pub async fn render_metrics(self, context: &RequestContext<'_>, page: &mut Page) -> Result<()> {
+        let (status, pass) = self.enter(context, Operation::Metrics, Target::NONE)?;
+        status.render_metrics(context, page).await;
+        self.gate().render_metrics(page);
+        pass.finish(Ok(()))
+    }
+}
+
+guarded!(Maintenance {
+    NodeCheckpoint: fn checkpoint(to: PathBuf) -> CheckpointReply,
+        Target::subject(&to.to_string_lossy());
+    NodeVerify: fn verify() -> VerifyReply, Target::NONE;
+});
