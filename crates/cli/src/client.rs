@@ -72,8 +72,10 @@ impl From<Level> for Consistency {
 /// The values of the global options. `None` leaves the choice to the server.
 #[derive(Clone, Default)]
 pub(crate) struct Options {
-    /// The servers, each as `http://host:port`.
+    /// The servers, each as `http://host:port` or `https://host:port`.
     pub(crate) servers: Vec<String>,
+    /// The trusted CAs in PEM format, instead of the system's.
+    pub(crate) ca_cert: Option<String>,
     pub(crate) token: Option<String>,
     pub(crate) namespace: String,
     pub(crate) level: Option<Level>,
@@ -118,6 +120,9 @@ impl Client {
             .timeout(Duration::MAX);
         if let Some(token) = &options.token {
             builder = builder.token(token);
+        }
+        if let Some(pem) = &options.ca_cert {
+            builder = builder.ca_cert(pem);
         }
         let sdk = builder.build()?;
         let mut data = sdk.namespace(&options.namespace);
@@ -223,6 +228,14 @@ impl Client {
     /// Like [`Self::post`], with `DELETE` and without a body.
     pub(crate) fn delete_json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         self.sdk.request(Method::Delete, path).wait()?.json()
+    }
+}
+
+/// Returns the `--url` for the node at `address`, given the URL of another node. It keeps TLS.
+pub(crate) fn url_like(other: &str, address: &str) -> String {
+    match other.starts_with("https://") {
+        true => format!("https://{address}"),
+        false => address.to_owned(),
     }
 }
 

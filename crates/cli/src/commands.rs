@@ -15,6 +15,7 @@
 //! | `audit` | Verify an audit log |
 //! | `bench` | Generate YCSB workloads |
 //! | `repl` | Run the other commands from an interactive prompt |
+//! | `cert` | Create and inspect TLS certificates |
 //! | `config` | Print the effective configuration |
 //!
 //! `retry` and `idempotency` are not commands. They hold the backoff and the `--idempotency-key`
@@ -23,6 +24,7 @@
 pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod bench;
+pub(crate) mod cert;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod counters;

@@ -9,6 +9,7 @@
 //! | `schema`, `ranges`, `keys` | The keys: defaults, valid ranges, spellings and types |
 //! | `sources`, `file`, `environment`, `cgroup` | The layers |
 //! | `address`, `audit`, `cluster`, `log_filter`, `network`, `paths`, `token_file`, `units` | Particular values |
+//! | `tls`, `tls_flags`, `pem_file`, `secret_file` | Certificates and keys, and their reloading |
 //! | `error` | The error messages |
 //! | `target` | The options of client commands |
 
@@ -23,17 +24,22 @@ mod keys;
 mod log_filter;
 mod network;
 pub(crate) mod paths;
+pub(crate) mod pem_file;
 mod ranges;
 #[cfg(test)]
 mod reference;
 mod schema;
+pub(crate) mod secret_file;
 mod sources;
 pub(crate) mod target;
 #[cfg(test)]
 mod tests;
+mod tls;
+mod tls_flags;
 pub(crate) mod token_file;
 pub(crate) mod units;
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -55,6 +61,7 @@ pub(crate) use schema::LogFormat;
 use schema::RawStorage;
 use sources::DEFAULT;
 pub(crate) use sources::{Loaded, Sources};
+pub(crate) use tls::TlsFiles;
 use units::Bytes;
 
 /// The default of `limits.connections` for `dev`.
@@ -76,8 +83,10 @@ pub(crate) struct Config {
     pub(crate) audit: Option<AuditConfig>,
     /// The file from which the server reloads its tokens.
     pub(crate) token_file: Option<PathBuf>,
-    /// Secret files that all users of this machine can read.
-    pub(crate) world_readable_secrets: Vec<PathBuf>,
+    /// The files from which the server reloads its certificates.
+    pub(crate) tls_files: TlsFiles,
+    /// One warning for each secret file that all users of this machine can read.
+    pub(crate) world_readable_secrets: Vec<String>,
     /// One message for each value that was corrected or ignored.
     pub(crate) warnings: Vec<String>,
     pub(crate) log_filter: String,
@@ -145,6 +154,8 @@ impl Loaded {
         let files = [
             &mut self.raw.http.token_file.0,
             &mut self.raw.cluster.peer_secret_file.0,
+            &mut self.raw.tls.key.0,
+            &mut self.raw.cluster.peer_tls_key.0,
         ];
         for file in files.into_iter().flatten() {
             *file = paths::expand(Path::new(file)).display().to_string();
@@ -355,10 +366,13 @@ impl Loaded {
         server.limits.request_timeout = limits.request_timeout.into();
         server.limits.idle_timeout = limits.idle_timeout.into();
         let mut warnings = [&self.ignored[..], &self.warnings[..]].concat();
+        let tls = self.tls(&mut warnings)?;
+        server.tls = tls.clients;
         Ok(Config {
             node,
             server,
-            member: self.member(&mut warnings)?,
+            member: self.member(tls.peers, &mut warnings)?,
+            tls_files: tls.files,
             audit: self.audit(&mut warnings)?,
             world_readable_secrets: self.world_readable_secrets(),
             warnings,
@@ -368,16 +382,17 @@ impl Loaded {
         })
     }
 
-    fn world_readable_secrets(&self) -> Vec<PathBuf> {
+    fn world_readable_secrets(&self) -> Vec<String> {
         let files = [
             &self.raw.http.token_file,
             &self.raw.cluster.peer_secret_file,
+            &self.raw.tls.key,
+            &self.raw.cluster.peer_tls_key,
         ];
         let files = files.into_iter().filter_map(|file| file.0.as_ref());
-        files
-            .map(PathBuf::from)
-            .filter(|file| token_file::is_world_readable(file))
-            .collect()
+        let files = BTreeSet::from_iter(files.map(Path::new));
+        let warnings = files.into_iter().map(secret_file::permission_warning);
+        warnings.flatten().collect()
     }
 }
 

@@ -112,6 +112,8 @@ enum Command {
     Cluster(commands::cluster::Cluster),
     #[command(subcommand)]
     Audit(commands::audit::Audit),
+    #[command(subcommand)]
+    Cert(commands::cert::Cert),
     Repl(commands::repl::Repl),
     Verify(commands::offline::Verify),
     Repair(commands::offline::Repair),
@@ -208,6 +210,7 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Health(health) => health.run(&target.client()?, output),
         Command::Cluster(cluster) => cluster.run(&target.client()?, output),
         Command::Audit(audit) => audit.run(output),
+        Command::Cert(cert) => cert.run(output),
         Command::Repl(repl) => repl.run(&target, output, &parser()),
         Command::Verify(verify) => verify.run(&target, output),
         Command::Repair(repair) => repair.run(output),

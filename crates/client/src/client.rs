@@ -39,14 +39,14 @@ impl Client {
         Self::builder([address]).connect().await
     }
 
-    /// Starts to configure a client. Each address is `host:port` or an `http://` URL of a node or a
-    /// load balancer. Without a scheme, the default port is 7400.
+    /// Starts to configure a client. Each address is `host:port` or an `http://` or `https://` URL
+    /// of a node or a load balancer. Without a scheme, the default port is 7400.
+    ///
+    /// With an `https://` address or a [CA certificate](ClientBuilder::ca_cert), the client uses TLS
+    /// for all addresses and for the nodes that it discovers. An `http://` URL is then an error.
     pub fn builder(addresses: impl IntoIterator<Item: AsRef<str>>) -> ClientBuilder {
-        ClientBuilder::new(
-            addresses
-                .into_iter()
-                .map(|one| Address::parse(one.as_ref())),
-        )
+        let addresses = addresses.into_iter().map(|one| one.as_ref().to_owned());
+        ClientBuilder::new(addresses.collect())
     }
 
     /// Returns a handle for a namespace. It sends no request, so the namespace need not exist yet.
@@ -76,13 +76,15 @@ impl Client {
     /// # Errors
     /// [`ErrorKind::InvalidConfig`](crate::ErrorKind::InvalidConfig) if the address is invalid.
     pub fn pinned(&self, address: &str) -> Result<Self> {
+        let address = Address::parse(address, self.scope.executor.config.uses_tls)?;
         let config = Config {
+            uses_tls: address.tls_name.is_some(),
             routing: Routing::Failover,
             attempt_timeout: Duration::MAX,
             ..self.scope.executor.config.clone()
         };
         let scope = Scope {
-            executor: Executor::new(vec![Address::parse(address)?], config),
+            executor: Executor::new(vec![address], config),
             cache: None,
             ..self.scope.clone()
         };
@@ -90,7 +92,7 @@ impl Client {
         Ok(Self { scope, limits })
     }
 
-    /// Returns the configured addresses, as `http://host:port`.
+    /// Returns the configured addresses, as URLs such as `http://host:port`.
     pub fn addresses(&self) -> impl ExactSizeIterator<Item = &str> {
         let seeds = self.scope.executor.router.seeds.iter();
         seeds.map(|seed| seed.address.url.as_str())

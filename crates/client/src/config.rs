@@ -1,5 +1,7 @@
 //! The settings of a client. [`ClientBuilder`](crate::ClientBuilder) documents each of them.
 
+use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::header::HeaderValue;
@@ -27,10 +29,29 @@ impl Routing {
     }
 }
 
+/// The CAs that may issue the certificate of a server.
+#[derive(Clone)]
+pub(crate) enum Trust {
+    System,
+    Only(Arc<rustls::ClientConfig>),
+}
+
+impl fmt::Debug for Trust {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            Self::System => "System",
+            Self::Only(_) => "Only(…)",
+        })
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     /// Marked as sensitive, so that `Debug` hides it.
     pub(crate) authorization: Option<HeaderValue>,
+    /// Whether all addresses use TLS, even those without a scheme.
+    pub(crate) uses_tls: bool,
+    pub(crate) trust: Trust,
     pub(crate) routing: Routing,
     pub(crate) zone: Option<String>,
     pub(crate) connect_timeout: Duration,
@@ -46,6 +67,8 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             authorization: None,
+            uses_tls: false,
+            trust: Trust::System,
             routing: Routing::default(),
             zone: None,
             connect_timeout: Duration::from_secs(2),

@@ -43,6 +43,9 @@ pub enum ErrorKind {
     UnexpectedResponse,
     /// An address, the token or another setting of the client is invalid.
     InvalidConfig,
+    /// The server's certificate was rejected, or the server does not use TLS. The request was not
+    /// sent. The client tries its other addresses, but does not retry this one.
+    Tls,
 }
 
 impl Error {
@@ -116,7 +119,7 @@ impl Error {
     /// depends on its [outcome](Error::outcome).
     #[must_use]
     pub fn is_transient(&self) -> bool {
-        self.0.problem.retryable || self.is_node_failure()
+        self.0.problem.retryable || (self.is_node_failure() && self.0.kind != ErrorKind::Tls)
     }
 
     /// Returns the HTTP status, if there was a response.
@@ -143,7 +146,7 @@ impl Error {
         non_empty(&self.0.problem.request_id)
     }
 
-    /// Returns the address of the last attempt, as `http://host:port`.
+    /// Returns the address of the last attempt, as a URL such as `http://host:port`.
     #[must_use]
     pub fn address(&self) -> Option<&str> {
         self.0.address.as_deref()
@@ -202,10 +205,11 @@ impl Error {
         self
     }
 
-    /// Returns whether the node is down or stopping, so that another node may succeed.
+    /// Returns whether the node is down, stopping or misconfigured, so that another node may succeed.
     pub(crate) fn is_node_failure(&self) -> bool {
         match self.0.kind {
             ErrorKind::Unreachable | ErrorKind::ConnectionLost | ErrorKind::TimedOut => true,
+            ErrorKind::Tls => true,
             ErrorKind::Rejected => self.is(Code::Unavailable),
             // A proxy reports that the server behind it is down or slow.
             ErrorKind::UnexpectedResponse => matches!(self.0.problem.status, 502..=504),
@@ -225,6 +229,7 @@ impl fmt::Display for Error {
             ErrorKind::Rejected => return self.0.problem.fmt(out),
             ErrorKind::InvalidConfig => out.write_str(why),
             ErrorKind::Unreachable => write!(out, "cannot reach {url}: {why}"),
+            ErrorKind::Tls => write!(out, "cannot connect securely to {url}: {why}"),
             ErrorKind::ConnectionLost => write!(out, "lost the connection to {url}: {why}"),
             ErrorKind::TimedOut => write!(out, "no response from {url}: {why}"),
             ErrorKind::Redirected => write!(out, "{url} redirects to {why}"),

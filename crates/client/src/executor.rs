@@ -104,9 +104,10 @@ impl Executor {
                 let is_strong = self.is_strong(&call, retry.deadline).await;
                 next = retry.after_mode_check(is_strong, Instant::now());
             }
+            let may_pass = failure.error.is_transient() || failure.error.is_node_failure();
             match next {
                 Next::RetryAt(time) => next_start = Some(time),
-                _ if failure.error.is_transient() && !running.is_empty() => next_start = None,
+                _ if may_pass && !running.is_empty() => next_start = None,
                 _ => return Err(retry.conclude(failure.error)),
             }
         }

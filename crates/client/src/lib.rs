@@ -21,6 +21,11 @@
 //! stores its key. If it cannot reach the nodes, it keeps using the addresses that it was given,
 //! which may be load balancers. See [`Routing`].
 //!
+//! # TLS
+//!
+//! An `https://` address turns on TLS for all connections, and the server's certificate is verified
+//! against the CAs of the operating system. [`ClientBuilder::ca_cert`] trusts a private CA instead.
+//!
 //! # Retries
 //!
 //! All attempts of an operation share one timeout. The client retries a read after any transient

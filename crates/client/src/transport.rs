@@ -2,14 +2,20 @@
 //!
 //! The client has its own pool for two reasons. It must know whether a failed request was sent, and
 //! it must verify the identity of a discovered node on every new connection.
+//!
+//! # Invariants
+//! - `transport-1`: a client with an `https://` address or a CA certificate uses TLS for every
+//!   connection, including those to discovered nodes.
 
 mod address;
 mod connection;
 mod endpoint;
 mod response;
+mod tls;
 
 pub(crate) use address::Address;
 pub(crate) use connection::Body;
 pub(crate) use endpoint::Endpoint;
 pub use response::Response;
 pub(crate) use response::{BODY_LEN_MAX, Expected};
+pub(crate) use tls::trust_only;

@@ -25,8 +25,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use hyper::body::Incoming;
+use hyper::header::HeaderValue;
 use hyper::service::Service;
 use hyper::{Method, Request, Version, header};
+use ringwood_service::ServiceError;
 
 use crate::http::app::App;
 use crate::http::response::FullResponse;
@@ -50,15 +52,28 @@ impl Service<Request<Incoming>> for Dispatcher {
     #[inline]
     fn call(&self, request: Request<Incoming>) -> ResponseFuture {
         let Self(router @ Router(remote)) = self;
-        match request.version() == Version::HTTP_2 && is_grpc(&request) {
+        match is_grpc(&request) {
             true => methods::dispatch(remote, request),
             false => router.call(request),
         }
     }
 }
 
-/// Returns whether an HTTP/2 request is a gRPC call. A `PUT` may store a value with the same type.
-fn is_grpc(request: &Request<Incoming>) -> bool {
+/// Returns whether a request is a gRPC call. A `PUT` may store a value with the same type.
+#[inline]
+pub(crate) fn is_grpc(request: &Request<Incoming>) -> bool {
     let content_type = || request.headers().get(header::CONTENT_TYPE);
-    request.method() == Method::POST && content_type().and_then(message::format).is_some()
+    request.version() == Version::HTTP_2
+        && request.method() == Method::POST
+        && content_type().and_then(message::format).is_some()
+}
+
+/// Builds the response to a call that is refused before it reaches the adapter.
+pub(crate) fn refusal(error: &ServiceError, request_id: &str) -> FullResponse {
+    let mut response = FullResponse::default();
+    let headers = response.headers_mut();
+    let content_type = HeaderValue::from_static(message::CONTENT_TYPE);
+    headers.insert(header::CONTENT_TYPE, content_type);
+    status::add_error(headers, error, false, request_id);
+    response
 }

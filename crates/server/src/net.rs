@@ -1,6 +1,8 @@
-//! Sockets: binds the listener, accepts and limits connections, and shuts down gracefully.
+//! Sockets: binds the listener, accepts and limits connections, starts TLS, and shuts down gracefully.
 
+mod acceptor;
 pub(crate) mod config;
 mod file_limit;
+mod fixed_response;
 pub(crate) mod listener;
 pub(crate) mod server;

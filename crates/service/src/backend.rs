@@ -25,6 +25,7 @@ use crate::admission::{Admission, Deadline, Limits, Stage};
 use crate::error::{Result, ServiceError};
 use crate::runtime::{DiskJobError, Member, ReplicationDriver};
 use crate::telemetry::Health;
+use crate::tls::ClientTls;
 
 /// How often to check whether this node has applied a topology.
 const EPOCH_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -35,6 +36,7 @@ pub(crate) struct Backend {
     pub(crate) replication: Arc<ReplicationDriver>,
     pub(crate) admission: Admission,
     member: OnceLock<Member>,
+    pub(crate) client_tls: OnceLock<ClientTls>,
     health: Health,
     stage: watch::Receiver<Stage>,
 }
@@ -50,6 +52,7 @@ impl Backend {
             replication: Arc::new(ReplicationDriver::new(node.clone(), &limits)),
             admission: Admission::new(limits),
             member: OnceLock::new(),
+            client_tls: OnceLock::new(),
             health: Health::new(started_at),
             node,
             stage,

@@ -22,6 +22,7 @@
 //! | [`admission`] | Deadlines, memory budgets, the in-flight limit and write backpressure |
 //! | [`runtime`] | Runs the node's sans-I/O state machines on Tokio |
 //! | [`peer`] | RPC between nodes |
+//! | [`tls`] | Certificates, TLS for clients, and mutual TLS between nodes |
 //! | [`telemetry`] | Metrics, health state and log rate limiting |
 
 pub mod admin;
@@ -41,6 +42,7 @@ pub mod peer;
 pub mod runtime;
 mod service;
 pub mod telemetry;
+pub mod tls;
 
 pub use admission::Stage;
 pub use context::{Caller, Protocol, RequestContext};

@@ -1,11 +1,11 @@
-//! The peer transport: RPCs and one-way messages between nodes, over TCP.
+//! The peer transport: RPCs and one-way messages between nodes, over TCP or mutual TLS.
 //!
 //! - Outgoing: [`Peers`] (in `client`) keeps one `link` per node and message class. `calls` matches
 //!   responses to the requests on a link.
 //! - Incoming: [`PeerListener`] (in `listener`) accepts connections and passes requests to an
 //!   [`RpcHandler`]. `generations` detects two processes that run with the same node id.
-//! - Both directions use `connection` for framing and the handshake. `version_floor` refuses
-//!   releases that the cluster has left behind.
+//! - Both directions use `connection` for framing and the handshake, and `socket` for TCP and TLS
+//!   below it. `version_floor` refuses releases that the cluster has left behind.
 //! - [`join_call`] and `poll_seed` send the requests that a node may make before it is a member.
 //! - [`FaultProxy`] simulates network partitions for demonstrations and tests.
 //!
@@ -27,17 +27,19 @@
 mod calls;
 mod client;
 mod connection;
+mod error;
 mod fault_proxy;
 mod generations;
 mod join;
 mod link;
 mod listener;
+mod socket;
 #[cfg(test)]
 mod tests;
 mod version_floor;
 
 pub use client::Peers;
-pub use connection::ConnectionError;
+pub use error::ConnectionError;
 pub use fault_proxy::{BlockedRoutes, FaultProxy, Route};
 pub use join::{join_call, node_at};
 pub(crate) use join::{poll_seed, version_at};
@@ -49,6 +51,8 @@ use std::time::Duration;
 
 use ringwood_env::Random;
 use ringwood_wire::handshake::{Challenge, Local};
+
+use crate::tls::PeerTls;
 
 /// Maximum bytes of queued requests, or of requests and responses in progress, on one connection.
 const BYTES_MAX: usize = 32 << 20;
@@ -71,6 +75,8 @@ pub struct PeerConfig {
     pub random: Arc<dyn Random>,
     /// Restricts the protocol versions of `local`.
     pub floor: VersionFloor,
+    /// `None` sends and accepts only plain text.
+    pub tls: Option<PeerTls>,
 }
 
 impl PeerConfig {

@@ -29,6 +29,7 @@ use crate::housekeeping;
 use crate::operations::GuardedStrong;
 use crate::runtime::{Member, ReplicationDriver};
 use crate::telemetry::history::RequestCounts;
+use crate::tls::ClientTls;
 
 /// The operations of one node, independent of any protocol.
 pub struct Service {
@@ -75,6 +76,12 @@ impl Service {
     /// Attaches the audit log. Only the first call has an effect.
     pub fn set_audit_log(&self, log: AuditLog) {
         self.gate.set_audit_log(log);
+    }
+
+    /// Attaches the TLS configuration of the client ports, for its metrics. Only the first call has
+    /// an effect.
+    pub fn set_client_tls(&self, tls: ClientTls) {
+        let _ = self.backend.client_tls.set(tls);
     }
 
     /// Runs the node's periodic work and its backup jobs. The future never completes; drop it to stop the work.

@@ -82,6 +82,8 @@ codes! {
         "`Content-Range` marks the body as a part of a value; send the whole value.";
     BackupUrlInvalid 400 "BACKUP_URL_INVALID" false "Invalid backup URL"
         "The URL is not an `s3://`, `gs://`, `az://` or `file://` URL, or it could contain credentials.";
+    TlsRequired 400 "TLS_REQUIRED" false "TLS required"
+        "The request was sent in plain text to a port that accepts only TLS.";
     Unauthorized 401 "UNAUTHORIZED" false "Authentication required"
         "The request does not carry one of the server's bearer tokens.";
     Forbidden 403 "FORBIDDEN" false "Permission denied"

@@ -60,6 +60,10 @@ impl ErrorExt for Error {
             ErrorKind::Unreachable => {
                 Some("start a server with `ringwood dev`, or select another one with --url")
             }
+            ErrorKind::Tls => Some(
+                "--ca-cert must name the server's CA, and --url a host in its certificate; for a \
+                 server without TLS, use http://",
+            ),
             ErrorKind::Redirected => {
                 Some("set --url to a Ringwood node, or to a proxy that does not redirect")
             }
@@ -119,6 +123,9 @@ fn help_for(code: Code) -> Option<&'static str> {
         ),
         Code::Unauthorized => {
             Some("provide a valid token with --token-file or RINGWOOD_TOKEN_FILE")
+        }
+        Code::TlsRequired => {
+            Some("start --url with https://, and name a private CA with --ca-cert")
         }
         Code::HostForbidden => Some(
             "use an IP address or localhost, or start the server with --allowed-host for \

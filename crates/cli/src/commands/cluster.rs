@@ -298,7 +298,8 @@ fn ensure_not_connected_node(client: &Client, name: &str) -> Result<()> {
         "{name} is the server that this command is connected to, and it stops once it has left, \
          so --wait cannot work; nothing was changed"
     ));
-    Err(match other.map(|node| &node.client_address) {
+    let other = other.map(|node| crate::client::url_like(client.base(), &node.client_address));
+    Err(match other {
         Some(other) => error.with_help(format!("connect to another node with --url {other}")),
         None => error,
     }

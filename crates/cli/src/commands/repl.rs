@@ -20,7 +20,7 @@ use anyhow::{Context, Result};
 use clap::{Arg, ArgMatches, Args, Command};
 
 use crate::client::Client;
-use crate::config::target::{SLOPPY, TOKEN_FILE, Target};
+use crate::config::target::{CA_CERT, SLOPPY, TOKEN_FILE, Target};
 use crate::interrupt;
 use crate::outcome::Outcome;
 use crate::ui::help;
@@ -209,6 +209,9 @@ impl Session {
             .env("RINGWOOD_OUTPUT", format);
         if let Some(file) = &self.target.token_file {
             command.env(TOKEN_FILE, file);
+        }
+        if let Some(file) = &self.target.ca_cert {
+            command.env(CA_CERT, file);
         }
         if let Some(level) = self.target.consistency {
             command.env("RINGWOOD_CONSISTENCY", level.as_str());

@@ -97,17 +97,26 @@ impl Serve {
                 format,
                 format_args!(
                     "no --config FILE or RINGWOOD_CONFIG was given; using flags, environment \
-                     variables and defaults\n  data directory: {}\n  listening on http://{}, \
+                     variables and defaults\n  data directory: {}\n  listening on {}://{}, \
                      {}\n  `ringwood config show --origin` prints all settings",
                     absolute(data_dir)
                         .unwrap_or_else(|_| data_dir.clone())
                         .display(),
+                    schemes(&config.server).0,
                     config.server.listen,
                     describe_access(&config.server),
                 ),
             );
         }
         serve(config, load, format, false)
+    }
+}
+
+/// Returns the URL schemes of the HTTP port and of the Redis port.
+const fn schemes(config: &ServerConfig) -> (&'static str, &'static str) {
+    match config.tls {
+        Some(_) => ("https", "rediss"),
+        None => ("http", "redis"),
     }
 }
 
@@ -139,15 +148,8 @@ fn serve(
     };
     let log = Log::start(&config)?;
     let systemd = Systemd::starting(&runtime);
-    for warning in &config.warnings {
+    for warning in config.warnings.iter().chain(&config.world_readable_secrets) {
         tracing::warn!("{warning}");
-    }
-    for file in &config.world_readable_secrets {
-        let file = file.display();
-        tracing::warn!(
-            "all users of this machine can read {file}, which contains a secret; run `chmod o-r \
-             {file}`"
-        );
     }
     let audit_log = config.audit.as_ref().map(AuditLog::open).transpose()?;
     config.server.audit = audit_log.clone();
@@ -155,7 +157,16 @@ fn serve(
     if let Some((file, tokens)) = tokens.clone() {
         token_file::follow(file, tokens);
     }
-    runtime.spawn(Reloader { load, log, tokens }.run(hangups));
+    let tls_files = config.tls_files.clone();
+    tls_files.clone().follow();
+    let reloader = Reloader {
+        load,
+        log,
+        tokens,
+        tls_files,
+    };
+    runtime.spawn(reloader.run(hangups));
+    let schemes = schemes(&config.server);
     let data_dir = config.node.engine.path.clone();
     let node = runtime.block_on(async {
         tokio::pin!(stop);
@@ -203,7 +214,7 @@ fn serve(
                 member.wait_for_topology().await;
             }
             systemd.ready();
-            announce(format, hints, addresses, &data_dir, started)?;
+            announce(format, hints, schemes, addresses, &data_dir, started)?;
             if let Some(address) = founds {
                 // A founder restarted with an empty disk would silently create a second, empty
                 // cluster.
@@ -350,12 +361,13 @@ fn has_store(data_dir: &Path) -> Result<bool> {
 fn announce(
     format: Format,
     hints: bool,
+    (http, redis): (&str, &str),
     (address, resp_address): (SocketAddr, Option<SocketAddr>),
     data_dir: &Path,
     started: Instant,
 ) -> Result<()> {
-    let url = format!("http://{address}");
-    let resp_url = resp_address.map(|address| format!("redis://{address}"));
+    let url = format!("{http}://{address}");
+    let resp_url = resp_address.map(|address| format!("{redis}://{address}"));
     if format == Format::Json {
         let took_ms = started.elapsed().as_millis();
         let mut ready = serde_json::json!({
@@ -385,7 +397,7 @@ fn announce(
     if hints {
         let redis = resp_url.map(|url| format!("  redis-cli -u {url} set visits 1\n"));
         let redis = redis.unwrap_or_default();
-        let at = if address.port() == 7400 {
+        let at = if address.port() == 7400 && http == "http" {
             String::new()
         } else {
             format!(" --url {url}")

@@ -11,6 +11,7 @@ use ringwood_node::PartitionCount;
 use ringwood_server::PeerSecret;
 use ringwood_service::network::Port;
 use ringwood_service::runtime::MemberConfig;
+use ringwood_service::tls::PeerTls;
 
 use super::address::{self, PEER_PORT};
 use super::error::ConfigError;
@@ -29,6 +30,7 @@ impl Loaded {
     /// Builds the cluster options. Returns `None` if no peer address is set.
     pub(super) fn member(
         &self,
+        tls: Option<PeerTls>,
         warnings: &mut Vec<String>,
     ) -> Result<Option<MemberConfig>, ConfigError> {
         let cluster = &self.raw.cluster;
@@ -65,6 +67,7 @@ impl Loaded {
             secret: secret
                 .transpose()
                 .map_err(|why| self.invalid("cluster.peer_secret_file", why))?,
+            tls,
             insecure: self.raw.insecure,
         }))
     }

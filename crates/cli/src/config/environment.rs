@@ -17,6 +17,7 @@ const NON_KEY_VARIABLES: &[&str] = &[
     "CONSISTENCY",
     "SLOPPY",
     "TOKEN_FILE",
+    "CA_CERT",
     "CONFIG",
     "FENCING_TOKEN",
     "LEASE",

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use clap::ValueEnum;
 use ringwood_api::json::object;
 use ringwood_service::audit::{AuditConfig, Level, OnFailure};
+use ringwood_service::tls::NodeName;
 use serde::{Deserialize, Serialize};
 
 use crate::config::units::{ByteRate, Bytes, Names, OptionalText, Span};
@@ -35,6 +36,8 @@ pub(crate) struct Raw {
     pub(super) cluster: RawCluster,
     #[serde(deserialize_with = "object")]
     pub(super) http: RawHttp,
+    #[serde(deserialize_with = "object")]
+    pub(super) tls: RawTls,
     #[serde(deserialize_with = "object")]
     pub(super) storage: RawStorage,
     #[serde(deserialize_with = "object")]
@@ -81,8 +84,21 @@ pub(crate) struct RawCluster {
     /// Share of the data that the node stores, relative to other nodes. A coordinator ignores it.
     pub(super) weight: u32,
     /// File with the secret that all nodes of the cluster share, at least 16 bytes long. A
-    /// `cluster.peer_listen` beyond loopback requires it or `insecure`.
+    /// `cluster.peer_listen` beyond loopback requires it, mutual TLS or `insecure`.
     pub(super) peer_secret_file: OptionalText,
+    /// PEM file with this node's certificate for mutual TLS between nodes, followed by its
+    /// intermediate CAs. The node reloads its TLS files when they change.
+    pub(super) peer_tls_cert: OptionalText,
+    /// PEM file with the private key of `cluster.peer_tls_cert`.
+    pub(super) peer_tls_key: OptionalText,
+    /// PEM file with the CAs that issue the certificates of nodes.
+    pub(super) peer_tls_ca: OptionalText,
+    /// DNS name that the certificates of all nodes list, and no other certificate of those CAs. It
+    /// is never resolved.
+    pub(super) peer_tls_name: String,
+    /// With `cluster.peer_tls_cert`: `required`, or `optional` to also talk to nodes without TLS
+    /// while a cluster moves to it.
+    pub(super) peer_tls_mode: TlsMode,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -97,6 +113,19 @@ pub(crate) struct RawHttp {
     /// File of bearer tokens, one per line. Clients of all protocols must send one of them. The
     /// server reloads the file when it changes.
     pub(super) token_file: OptionalText,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub(crate) struct RawTls {
+    /// PEM file with the certificate of the client ports, followed by its intermediate CAs. The
+    /// server reloads this file and the key when they change.
+    pub(super) cert: OptionalText,
+    /// PEM file with the private key of `tls.cert`.
+    pub(super) key: OptionalText,
+    /// With `tls.cert`: `required`, or `optional` to also accept plain text while clients move to
+    /// TLS.
+    pub(super) mode: TlsMode,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -211,6 +240,17 @@ pub(crate) enum Role {
     Coordinator,
 }
 
+/// Whether a port with a certificate also accepts plain text.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum TlsMode {
+    /// Only TLS is accepted.
+    #[default]
+    Required,
+    /// Plain text is accepted too.
+    Optional,
+}
+
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -233,6 +273,7 @@ impl Default for Raw {
             grace: Span(10_000),
             cluster: RawCluster::default(),
             http: RawHttp::default(),
+            tls: RawTls::default(),
             storage: RawStorage::default(),
             limits: RawLimits::default(),
             log: RawLog::default(),
@@ -255,6 +296,11 @@ impl Default for RawCluster {
             role: Role::Data,
             weight: 100,
             peer_secret_file: OptionalText::default(),
+            peer_tls_cert: OptionalText::default(),
+            peer_tls_key: OptionalText::default(),
+            peer_tls_ca: OptionalText::default(),
+            peer_tls_name: NodeName::DEFAULT.into(),
+            peer_tls_mode: TlsMode::default(),
         }
     }
 }

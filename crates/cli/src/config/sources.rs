@@ -14,6 +14,7 @@ use super::keys::{Kind, defaults, variable};
 use super::network::NetworkFlags;
 use super::ranges::PARTITIONS_MAX;
 use super::schema::{Raw, Role};
+use super::tls_flags::TlsFlags;
 use super::units::Bytes;
 use super::{cgroup, file, paths};
 
@@ -63,6 +64,9 @@ pub(crate) struct Sources {
 
     #[command(flatten)]
     pub(crate) cluster: ClusterFlags,
+
+    #[command(flatten)]
+    pub(crate) tls: TlsFlags,
 
     #[command(flatten)]
     pub(crate) network: NetworkFlags,
@@ -277,6 +281,7 @@ impl Sources {
         };
         let mut flags: Vec<_> = given.into_iter().filter_map(flag).collect();
         let named = self.network.values().into_iter().chain(self.audit.values());
+        let named = named.chain(self.tls.values());
         flags.extend(named.filter_map(|(name, key, value)| {
             Some(Layer::of_key(format!("flag {name}"), key, value?))
         }));

@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use clap::builder::NonEmptyStringValueParser;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args};
+use ringwood_service::tls::CertificateInfo;
 
 use crate::client::{Client, Level, Options};
-use crate::config::token_file;
+use crate::config::{pem_file, token_file};
 use crate::outcome::UsageError;
 
 /// The default port of the HTTP API.
@@ -19,6 +20,8 @@ const URL: &str = "RINGWOOD_URL";
 const NAMESPACE: &str = "RINGWOOD_NAMESPACE";
 /// The variable that names a client's token file. Servers use `RINGWOOD_HTTP_TOKEN_FILE` instead.
 pub(crate) const TOKEN_FILE: &str = "RINGWOOD_TOKEN_FILE";
+/// The variable that sets the default of `--ca-cert`.
+pub(crate) const CA_CERT: &str = "RINGWOOD_CA_CERT";
 /// The variable that sets the default of `--sloppy`.
 pub(crate) const SLOPPY: &str = "RINGWOOD_SLOPPY";
 /// The variables that `lock` sets for its program.
@@ -29,14 +32,14 @@ pub(crate) const LEASE: &str = "RINGWOOD_LEASE";
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = crate::ui::help::GLOBAL)]
 pub(crate) struct Target {
-    /// Server address (host:port, with or without http://). For failover, give several, separated
-    /// by commas or by repeating --url.
+    /// Server address (host:port, with or without http:// or https://). For failover, give several,
+    /// separated by commas or by repeating --url.
     #[arg(
         long,
         global = true,
         env = URL,
         value_delimiter = ',',
-        default_value = "http://127.0.0.1:7400"
+        default_value = "127.0.0.1:7400"
     )]
     pub(crate) url: Vec<String>,
 
@@ -56,6 +59,11 @@ pub(crate) struct Target {
     // Clap does not read the variable, because it would also apply to the server's `--token-file`.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
+
+    /// Use TLS, and trust the CAs in this PEM file instead of the system's. [env: RINGWOOD_CA_CERT]
+    // Clap does not read the variable, because unlike the flag it yields to an http:// address.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) ca_cert: Option<PathBuf>,
 
     /// Replicas that each read and write needs. The default is the namespace's level, or else a
     /// quorum. `eventual` is an alias of `one`, and `strong` of `quorum`. In a strong namespace, a
@@ -107,10 +115,12 @@ impl Target {
                 format!("{variable} is empty; set a value, or unset it to use the default");
             return Err(UsageError::new(message).into());
         }
+        let ca_cert = self.ca_cert()?;
         let options = Options {
             token: self.token()?,
             sloppy: self.sloppy()?,
-            servers: self.bases()?,
+            servers: self.bases(ca_cert.is_some() || self.has_scheme("https"))?,
+            ca_cert,
             namespace: self.namespace.clone(),
             level: self.consistency,
         };
@@ -133,18 +143,39 @@ impl Target {
         }
     }
 
-    /// Returns the server URLs, normalized to `http://host:port`.
-    fn bases(&self) -> Result<Vec<String>, UsageError> {
+    /// Returns the server URLs, normalized to `scheme://host:port`.
+    fn bases(&self, uses_tls: bool) -> Result<Vec<String>, UsageError> {
         let base = |url: &String| {
-            base_of(url).map_err(|why| {
+            base_of(url, uses_tls).map_err(|why| {
                 UsageError::new(format!(
                     "--url {:?} {why}; use an address such as localhost:7400 or \
-                     http://127.0.0.1:7400",
+                     https://db.example:7400",
                     without_user(url)
                 ))
             })
         };
         self.url.iter().map(base).collect()
+    }
+
+    /// Returns whether any address starts with `scheme`.
+    fn has_scheme(&self, scheme: &str) -> bool {
+        let mut parts = self.url.iter().filter_map(|url| url.split_once("://"));
+        parts.any(|(given, _)| given.trim().eq_ignore_ascii_case(scheme))
+    }
+
+    /// Reads the file of `--ca-cert`, or else that of its variable.
+    fn ca_cert(&self) -> Result<Option<String>, UsageError> {
+        let variable = std::env::var_os(CA_CERT).filter(|name| !name.is_empty());
+        let variable = variable.filter(|_| !self.has_scheme("http"));
+        let Some(file) = self.ca_cert.clone().or(variable.map(PathBuf::from)) else {
+            return Ok(None);
+        };
+        let unusable = |why| UsageError::new(format!("cannot use the CA certificate {why}"));
+        let text = pem_file::read(&file).map_err(unusable)?;
+        match CertificateInfo::of_pem(&text) {
+            Ok(_) => Ok(Some(text)),
+            Err(why) => Err(unusable(format!("{}: {why}", file.display()))),
+        }
     }
 
     /// Reads the first token of the token file, if one is given.
@@ -169,24 +200,15 @@ fn without_user(url: &str) -> String {
     }
 }
 
-/// Normalizes an address to `http://host:port`, or explains why it is invalid.
-fn base_of(url: &str) -> Result<String, String> {
+/// Normalizes an address to `scheme://host:port`, or explains why it is invalid. An address without
+/// a scheme gets https if the command `uses_tls`.
+fn base_of(url: &str, uses_tls: bool) -> Result<String, String> {
     let url = url.trim();
     let (scheme, rest) = match url.split_once("://") {
         Some((scheme, rest)) => (Some(scheme), rest),
         None => (None, url),
     };
-    match scheme.map(str::to_ascii_lowercase).as_deref() {
-        None | Some("http") => {}
-        Some("https") => {
-            return Err("requires TLS, which Ringwood does not support".to_owned());
-        }
-        Some(other) => {
-            return Err(format!(
-                "has the scheme {other:?}, but only http is supported"
-            ));
-        }
-    }
+    let prefix = scheme_of(scheme, uses_tls)?;
     let authority = rest.trim_end_matches('/');
     if authority.is_empty() {
         return Err("has no host".to_owned());
@@ -209,13 +231,27 @@ fn base_of(url: &str) -> Result<String, String> {
         return Err("has an invalid host".to_owned());
     }
     match (port, port.and_then(|port| port.parse::<u16>().ok())) {
-        (Some(_), Some(1..)) => Ok(format!("http://{authority}")),
+        (Some(_), Some(1..)) => Ok(format!("{prefix}://{authority}")),
         (Some(port), _) => Err(format!(
             "has the port {port:?}, which is not between 1 and 65535"
         )),
-        // With an explicit scheme, a missing port means port 80, as in any URL.
-        (None, _) if scheme.is_some() => Ok(format!("http://{authority}")),
-        (None, _) => Ok(format!("http://{authority}:{PORT}")),
+        // With an explicit scheme, a missing port means 80 or 443, as in any URL.
+        (None, _) if scheme.is_some() => Ok(format!("{prefix}://{authority}")),
+        (None, _) => Ok(format!("{prefix}://{authority}:{PORT}")),
+    }
+}
+
+/// Returns the scheme to use for an address with the `given` one.
+fn scheme_of(given: Option<&str>, uses_tls: bool) -> Result<&'static str, String> {
+    match (given.map(str::to_ascii_lowercase).as_deref(), uses_tls) {
+        (Some("https"), _) | (None, true) => Ok("https"),
+        (Some("http") | None, false) => Ok("http"),
+        (Some("http"), true) => {
+            Err("is plain text, but --ca-cert or another address asks for TLS".to_owned())
+        }
+        (Some(other), _) => Err(format!(
+            "has the scheme {other:?}, but only http and https are supported"
+        )),
     }
 }
 
@@ -242,8 +278,9 @@ mod tests {
             ("[::1]", "http://[::1]:7400"),
             (" db.example:80 ", "http://db.example:80"),
             ("http://proxy.example", "http://proxy.example"),
+            ("HTTPS://proxy.example/", "https://proxy.example"),
         ] {
-            assert_eq!(base_of(given).as_deref(), Ok(base), "{given}");
+            assert_eq!(base_of(given, false).as_deref(), Ok(base), "{given}");
         }
     }
 
@@ -264,7 +301,6 @@ mod tests {
             ("", "no host"),
             ("http://", "no host"),
             (":7400", "no host"),
-            ("https://localhost:7400", "TLS"),
             ("ftp://localhost", "ftp"),
             ("localhost:7400/kv/a", "path"),
             ("http://localhost:7400?x=1", "path"),
@@ -275,7 +311,7 @@ mod tests {
             ("localhost:http", "port"),
             ("local host:7400", "host"),
         ] {
-            let refused = base_of(given).unwrap_err();
+            let refused = base_of(given, false).unwrap_err();
             assert!(refused.contains(why), "{given}: {refused}");
         }
     }

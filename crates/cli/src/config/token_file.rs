@@ -1,8 +1,6 @@
 //! Reads the file of bearer tokens and reloads it when it changes. A server accepts any token in
 //! the file, and a client sends the first.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
@@ -26,12 +24,6 @@ pub(crate) fn read(path: &Path) -> Result<Tokens, String> {
     // A lone carriage return ends a line too. Otherwise a comment would hide the tokens after it.
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     Tokens::parse(text.as_bytes()).map_err(|error| invalid(error.to_string()))
-}
-
-/// Returns whether all users of this machine can read the file.
-pub(crate) fn is_world_readable(path: &Path) -> bool {
-    let permissions = fs::metadata(path).map(|found| found.permissions());
-    permissions.is_ok_and(|found: Permissions| found.mode() & 0o004 != 0)
 }
 
 /// Starts a thread that reloads `tokens` from the file, so that tokens can be rotated without a

@@ -65,7 +65,7 @@ fn commands_exit_with_the_documented_codes() {
         ),
         (2, &["namespace", "drop", "pets"]),
         (2, &["-n", "", "get", "there"]),
-        (2, &["--url", "https://localhost", "get", "there"]),
+        (2, &["--url", "ftp://localhost", "get", "there"]),
         (2, &["--url", "localhost:port", "get", "there"]),
         (2, &["-o", "xml", "get", "there"]),
         (2, &["verify", "/no/such/directory"]),

@@ -33,5 +33,6 @@ mod siblings;
 mod strong;
 mod support;
 mod terminal;
+mod tls;
 mod tokens;
 mod upgrade;

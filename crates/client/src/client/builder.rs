@@ -11,7 +11,7 @@ use crate::config::{Config, Routing};
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::Executor;
 use crate::scope::{DEFAULT_NAMESPACE, Scope};
-use crate::transport::Address;
+use crate::transport::{Address, trust_only};
 
 /// Above the server's default of 10 seconds, so that a failed request leaves time for a retry.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -20,17 +20,24 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct ClientBuilder {
-    /// The addresses, or the first invalid setting.
-    addresses: Result<Vec<Address>>,
+    /// The addresses, or an invalid setting.
+    addresses: Result<Addresses>,
     config: Config,
     timeout: Duration,
 }
 
+/// Addresses that are well-formed, and so contain no password. Their scheme is still open.
+type Addresses = Vec<String>;
+
 impl ClientBuilder {
-    pub(super) fn new(addresses: impl Iterator<Item = Result<Address>>) -> Self {
+    pub(super) fn new(addresses: Vec<String>) -> Self {
+        let config = Config {
+            uses_tls: addresses.iter().any(|one| Address::is_https(one)),
+            ..Config::default()
+        };
         Self {
-            addresses: addresses.collect(),
-            config: Config::default(),
+            addresses: parse(&addresses, &config).map(|_| addresses),
+            config,
             timeout: DEFAULT_TIMEOUT,
         }
     }
@@ -45,6 +52,16 @@ impl ClientBuilder {
                 self.config.authorization = Some(header);
             }
             _ => self.addresses = Err(invalid("the token must be one line of printable ASCII")),
+        }
+        self
+    }
+
+    /// Uses TLS, and trusts only the CAs in `pem`, which is the content of a PEM file. By default,
+    /// an `https://` address is verified against the CAs of the operating system.
+    pub fn ca_cert(mut self, pem: impl AsRef<[u8]>) -> Self {
+        match trust_only(pem.as_ref()) {
+            Ok(trust) => (self.config.trust, self.config.uses_tls) = (trust, true),
+            Err(error) => self.addresses = Err(error),
         }
         self
     }
@@ -74,7 +91,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the time for resolving a name and opening a connection. The default is 2 seconds.
+    /// Sets the time for resolving a name and opening a connection, with its TLS handshake. The
+    /// default is 2 seconds.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.config.connect_timeout = timeout;
         self
@@ -122,9 +140,10 @@ impl ClientBuilder {
     /// Creates the client without any I/O. It discovers the cluster after its first response.
     ///
     /// # Errors
-    /// [`ErrorKind::InvalidConfig`] if an address or the token is invalid, or there is no address.
+    /// [`ErrorKind::InvalidConfig`] if an address, the token or the CA certificate is invalid, or
+    /// there is no address.
     pub fn build(self) -> Result<Client> {
-        let addresses = self.addresses?;
+        let addresses = parse(&self.addresses?, &self.config)?;
         if addresses.is_empty() {
             return Err(invalid("a client needs at least one address"));
         }
@@ -154,6 +173,11 @@ impl ClientBuilder {
         executor.fetch_ring(*timeout).await?;
         Ok(client)
     }
+}
+
+fn parse(addresses: &[String], config: &Config) -> Result<Vec<Address>> {
+    let parse = |text: &String| Address::parse(text, config.uses_tls);
+    addresses.iter().map(parse).collect()
 }
 
 fn invalid(detail: &str) -> Error {

@@ -84,7 +84,7 @@ impl Executor {
         }
         let outcome = match error.kind() {
             ErrorKind::Rejected => error.outcome(),
-            ErrorKind::Unreachable | ErrorKind::Redirected => Outcome::NotApplied,
+            ErrorKind::Unreachable | ErrorKind::Tls | ErrorKind::Redirected => Outcome::NotApplied,
             _ if progress.may_be_sent => Outcome::Unknown,
             _ => Outcome::NotApplied,
         };

@@ -65,7 +65,7 @@ impl RingCopy {
         let known: HashMap<_, _> = known.map(|one| (&one.endpoint.identity, one)).collect();
         let node = |node: &RingNode| {
             let identity = Some(format!("{cluster}/{}", node.id));
-            let address = Address::parse(&node.address).ok()?;
+            let address = Address::parse(&node.address, config.uses_tls).ok()?;
             let (endpoint, leadership) = match known.get(&identity).copied() {
                 Some(old) if old.endpoint.address.url == address.url => {
                     (Arc::clone(&old.endpoint), Arc::clone(&old.leadership))

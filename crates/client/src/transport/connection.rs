@@ -16,12 +16,12 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
 use super::address::Address;
+use super::tls::{self, Stream};
+use crate::config::Trust;
 use crate::error::{Error, ErrorKind, Result};
 
-/// The byte stream below HTTP. Only [`Connection::open`] depends on its type.
-type Stream = TokioIo<TcpStream>;
 /// `None` once the connection has closed.
-type Driver = Option<Box<http1::Connection<Stream, Full<Bytes>>>>;
+type Driver = Option<Box<http1::Connection<TokioIo<Stream>, Full<Bytes>>>>;
 
 pub(crate) struct Connection {
     sender: http1::SendRequest<Full<Bytes>>,
@@ -35,11 +35,15 @@ pub(crate) struct Body {
 }
 
 impl Connection {
-    pub(super) async fn open(address: &Address) -> Result<Self> {
+    pub(super) async fn open(address: &Address, trust: &Trust) -> Result<Self> {
         let failed = |why: &dyn std::error::Error| Error::of_kind(ErrorKind::Unreachable, why);
         let stream = TcpStream::connect(address.socket.as_str()).await;
         let stream = stream.map_err(|error| failed(&error))?;
         stream.set_nodelay(true).map_err(|error| failed(&error))?;
+        let stream = match &address.tls_name {
+            Some(name) => Box::pin(tls::connect(stream, name, trust)).await?,
+            None => Stream::Plain(stream),
+        };
         let handshake = http1::handshake(TokioIo::new(stream)).await;
         let (sender, driver) = handshake.map_err(|error| failed(&error))?;
         let driver = Some(Box::new(driver));

@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 
 use super::address::Address;
 use super::connection::{Body, Connection};
-use crate::config::Config;
+use crate::config::{Config, Trust};
 use crate::error::{Error, ErrorKind, Result};
 use crate::time::backoff;
 
@@ -38,6 +38,7 @@ pub(crate) struct Endpoint {
     pub(crate) address: Address,
     /// The `Ringwood-Node` header of a discovered node. A configured address has none.
     pub(crate) identity: Option<String>,
+    trust: Trust,
     connect_timeout: Duration,
     slots: Semaphore,
     in_flight: AtomicUsize,
@@ -70,6 +71,7 @@ impl Endpoint {
         Arc::new(Self {
             address,
             identity,
+            trust: config.trust.clone(),
             connect_timeout: config.connect_timeout,
             slots: Semaphore::new(config.connections_per_node.clamp(1, Semaphore::MAX_PERMITS)),
             in_flight: AtomicUsize::new(0),
@@ -101,7 +103,7 @@ impl Endpoint {
         self.slots.acquire().await.ok()
     }
 
-    /// Returns an idle connection, or else opens one. An error is always `Unreachable`.
+    /// Returns an idle connection, or else opens one. An error is `Unreachable` or `Tls`.
     pub(crate) async fn connection(&self) -> Result<Connection> {
         loop {
             let idle = self.state().idle.pop_back();
@@ -175,13 +177,17 @@ impl Endpoint {
 
     async fn open(&self, with_check: bool) -> Result<Connection> {
         let opening = async {
-            let connection = Connection::open(&self.address).await?;
+            let connection = Connection::open(&self.address, &self.trust).await?;
             match with_check {
                 true => self.check(connection).await,
                 false => Ok(connection),
             }
         };
         match timeout(self.connect_timeout, opening).await {
+            // The client has not chosen a discovered address, so it just avoids an unusable one.
+            Ok(Err(error)) if error.kind() == ErrorKind::Tls && self.identity.is_none() => {
+                Err(error)
+            }
             Ok(opened) => opened.map_err(|error| unreachable(error.detail())),
             Err(_) => Err(unreachable("timed out")),
         }

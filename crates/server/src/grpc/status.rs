@@ -95,6 +95,7 @@ fn status_code(code: Code) -> tonic::Code {
         Code::BodyTooLarge | Code::LeaseLimitReached | Code::NamespacesExhausted => {
             Grpc::ResourceExhausted
         }
+        Code::TlsRequired => Grpc::FailedPrecondition,
         Code::CorruptData => Grpc::DataLoss,
         _ => match code.status() {
             401 => Grpc::Unauthenticated,

@@ -33,8 +33,8 @@ pub struct Limits {
     /// Memory for replication to slow replicas and for read repair, which continue after the
     /// response. Work that does not fit is left to anti-entropy repair.
     pub behind_bytes: usize,
-    /// Time allowed from the first to the last byte of a request head. On HTTP/2 it also applies to
-    /// every frame other than `DATA`.
+    /// Time allowed from the first to the last byte of a request head. It also applies to the TLS
+    /// handshake, and on HTTP/2 to every frame other than `DATA`.
     pub head_timeout: Duration,
     /// How far a request body may fall behind [`Limits::body_rate`].
     pub body_timeout: Duration,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ringwood_service::audit::AuditLog;
 use ringwood_service::network::{AllowList, TrustedProxies};
+use ringwood_service::tls::ClientTls;
 
 use crate::http::limits::Limits;
 use crate::http::request::allowed_hosts::is_name;
@@ -24,6 +25,8 @@ pub struct ServerConfig {
     /// Every request except a health check must carry one of these tokens. `None` disables
     /// authentication.
     pub tokens: Option<Tokens>,
+    /// The certificate of both ports. `None` serves plain text. Requests may use its host names.
+    pub tls: Option<ClientTls>,
     /// Allows serving other machines without authentication.
     pub insecure: bool,
     /// The addresses from which clients may connect.
@@ -56,6 +59,7 @@ impl Default for ServerConfig {
             resp_listen: None,
             allowed_hosts: Vec::new(),
             tokens: None,
+            tls: None,
             insecure: false,
             allow_from: AllowList::default(),
             trusted_proxies: TrustedProxies::default(),

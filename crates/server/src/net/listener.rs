@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use ringwood_service::auth::ExposedPort;
 use tokio::net::{TcpListener, TcpSocket};
 
+use super::acceptor::warn_of_plain_text;
 use super::config::ServerConfig;
 use super::file_limit::connection_limit;
 use crate::http::limits::Limits;
@@ -65,8 +66,9 @@ impl BoundListener {
         let mut hosts = validate(&config)?;
         for address in addresses(&config) {
             ExposedPort::Clients(address).warn(config.tokens.is_some());
+            warn_of_plain_text(address, config.tls.as_ref());
         }
-        if listen.ip().is_unspecified() && config.allowed_hosts.is_empty() {
+        if listen.ip().is_unspecified() && config.allowed_hosts.is_empty() && config.tls.is_none() {
             tracing::info!(
                 "clients on other machines must use an IP address; to let them use a host name, add it \
                  to http.allowed_hosts"
@@ -75,6 +77,7 @@ impl BoundListener {
         config.limits.connections = connection_limit(config.limits.connections);
         let http = Port::bind(listen)?;
         hosts.set_listen_address(http.address);
+        hosts.set_certificate(config.tls.clone());
         Ok(Self {
             http,
             resp: config.resp_listen.map(Port::bind).transpose()?,

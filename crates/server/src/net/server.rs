@@ -19,10 +19,12 @@ use ringwood_service::Stage;
 use ringwood_service::admission::GaugeGuard;
 use ringwood_service::network::AllowList;
 use ringwood_service::runtime::{Member, ReplicationDriver};
+use ringwood_service::tls::{ClientProtocol as Protocol, Stream};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::timeout;
 
+use super::acceptor::{Acceptor, close_with};
 use super::config::ServerConfig;
 use super::listener::{BindError, BoundListener, Listeners, validate};
 use crate::grpc::Dispatcher;
@@ -36,6 +38,8 @@ use crate::resp;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How long to wait for connection tasks to end after they were told to close immediately.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum number of TLS handshakes that run only to report the connection limit.
+const TLS_REFUSALS_MAX: usize = 32;
 
 /// A listening server. Connections wait in the kernel's queue until [`Server::serve`] runs.
 pub struct Server {
@@ -45,14 +49,9 @@ pub struct Server {
     address: SocketAddr,
     resp_address: Option<SocketAddr>,
     allow_from: AllowList,
+    acceptor: Acceptor,
+    tls_refusals: Arc<Semaphore>,
     grace: Duration,
-}
-
-/// The protocol of a port.
-#[derive(Clone, Copy)]
-enum Protocol {
-    Http,
-    Resp,
 }
 
 impl BoundListener {
@@ -68,6 +67,7 @@ impl BoundListener {
         let (listeners, hosts, config) = self.listen()?;
         let responses = Arc::new(ResponseBudget::new(config.limits.answer_bytes));
         let (stage, watched) = watch::channel(Stage::Serving);
+        let acceptor = Acceptor::new(&config);
         let mut app = App::new(
             node,
             config.limits,
@@ -80,6 +80,9 @@ impl BoundListener {
         if let Some(log) = config.audit {
             app.service.set_audit_log(log);
         }
+        if let Some(tls) = config.tls {
+            app.service.set_client_tls(tls);
+        }
         Ok(Server {
             listeners,
             app: Arc::new(app),
@@ -87,6 +90,8 @@ impl BoundListener {
             address,
             resp_address,
             allow_from: config.allow_from,
+            acceptor,
+            tls_refusals: Arc::new(Semaphore::new(TLS_REFUSALS_MAX)),
             grace: config.grace,
         })
     }
@@ -193,7 +198,7 @@ impl Server {
             }
             match Arc::clone(permits).try_acquire_owned() {
                 Ok(permit) => self.spawn(stream, client, protocol, permit),
-                Err(_) => self.refuse(stream, protocol),
+                Err(_) => self.refuse(stream, client, protocol),
             }
         }
     }
@@ -211,9 +216,11 @@ impl Server {
             return;
         }
         let (app, stage) = (Arc::clone(&self.app), self.stage.subscribe());
+        let opening = self.open(stream, client, protocol);
         if let Protocol::Resp = protocol {
             tokio::spawn(async move {
                 let _permit = permit;
+                let Some(stream) = opening.await else { return };
                 resp::connection::serve(stream, client, &app, stage).await;
             });
             return;
@@ -221,12 +228,30 @@ impl Server {
         tokio::spawn(async move {
             let _permit = permit;
             let _counted = GaugeGuard::below(&app.metrics.connections, usize::MAX);
+            let Some(stream) = opening.await else { return };
             let router = Dispatcher::new(Arc::clone(&app), client.ip());
             connection::serve(stream, router, &app.limits, &app.responses, stage).await;
         });
     }
 
-    fn refuse(&self, stream: TcpStream, protocol: Protocol) {
+    /// Returns the future that starts a connection. A shutdown does not wait for a handshake.
+    fn open(
+        &self,
+        stream: TcpStream,
+        client: SocketAddr,
+        protocol: Protocol,
+    ) -> impl Future<Output = Option<Stream>> + use<> {
+        let (acceptor, mut stage) = (self.acceptor.clone(), self.stage.subscribe());
+        async move {
+            tokio::select! {
+                biased;
+                stream = acceptor.open(stream, client, protocol) => stream,
+                _ = stage.changed() => None,
+            }
+        }
+    }
+
+    fn refuse(&self, stream: TcpStream, client: SocketAddr, protocol: Protocol) {
         let error = match protocol {
             Protocol::Http => {
                 self.app.metrics.connections_refused.fetch_add(1, Relaxed);
@@ -237,9 +262,18 @@ impl Server {
                 resp::connection::OVERLOAD_REPLY.to_vec()
             }
         };
-        // The send buffer of a new connection has room. If the write fails, the client sees a close.
-        // Tokio would not write before it has polled the new socket.
-        let _ = (stream.into_std()).and_then(|mut stream| stream.write(&error));
+        if !self.acceptor.has_tls() {
+            // The send buffer of a new connection has room. If the write fails, the client sees a
+            // close. Tokio would not write before it has polled the new socket.
+            let _ = (stream.into_std()).and_then(|mut stream| stream.write(&error));
+        } else if let Ok(permit) = Arc::clone(&self.tls_refusals).try_acquire_owned() {
+            let opening = self.open(stream, client, protocol);
+            tokio::spawn(async move {
+                let _permit = permit;
+                let Some(stream) = opening.await else { return };
+                close_with(stream, &error).await;
+            });
+        }
     }
 }
 

@@ -239,13 +239,19 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
 
     /// Sends the remaining replies, and closes the connection so that the client can read them.
     pub(super) async fn close(mut self) {
-        if self.flush().await.is_ok() && self.stream.shutdown().await.is_ok() {
-            drop((self.input, self.retained));
+        if self.flush().await.is_err() {
+            return;
+        }
+        drop((self.input, self.retained));
+        let mut stream = self.stream;
+        let linger = async {
+            // With TLS, this sends a message, which a full socket delays.
+            stream.shutdown().await?;
             // Closing with unread input would reset the connection, and a client that is still
             // writing an oversized request would never read its error.
-            let (mut rest, mut sink) = (self.stream.take(LINGER_LEN), tokio::io::sink());
-            let _ = timeout(LINGER_TIME, tokio::io::copy(&mut rest, &mut sink)).await;
-        }
+            tokio::io::copy(&mut stream.take(LINGER_LEN), &mut tokio::io::sink()).await
+        };
+        let _ = timeout(LINGER_TIME, linger).await;
     }
 
     /// Closes the connection of a stopping server. An idle client has no reply to lose.

@@ -220,5 +220,6 @@ fn peer_config(at: usize, node: NodeId) -> PeerConfig {
         },
         random: Arc::new(SystemRandom),
         floor: VersionFloor::default(),
+        tls: None,
     }
 }

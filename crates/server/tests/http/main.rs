@@ -29,6 +29,7 @@ mod service;
 mod sets;
 mod siblings;
 mod strong;
+mod tls;
 mod tokens;
 mod traffic;
 

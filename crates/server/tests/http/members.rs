@@ -56,6 +56,7 @@ pub(crate) fn config(name: &str, join: Option<&Whole>) -> MemberConfig {
         zone: String::new(),
         weight: 100,
         secret: None,
+        tls: None,
         insecure: false,
     }
 }
@@ -246,6 +247,7 @@ async fn peers_5_a_member_stops_once_another_has_met_a_later_start_of_it() {
         local,
         random,
         floor: VersionFloor::default(),
+        tls: None,
     });
     let to = first.member.inspect(|cluster| cluster.id()).await.unwrap();
     later.set_address(to, &first.peer_address);

@@ -11,11 +11,13 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use ringwood_service::tls::Mode;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
 use crate::members::{self, Whole};
+use crate::tls::TestCa;
 use crate::{Running, resp};
 
 const INTRODUCTION: &str = "\
@@ -60,7 +62,7 @@ async fn reference_page_lists_every_metric() {
     for name in ["server", "service"] {
         collect_metric_names(&crates.join(name).join("src"), &mut names);
     }
-    let standalone = Running::start().await;
+    let standalone = Running::with(TestCa::new().server(Mode::Optional)).await;
     let on_standalone = scrape(standalone.address).await;
     standalone.stop().await;
     let on_member = scrape_member(&names).await;
@@ -124,7 +126,9 @@ fn collect_metric_names(directory: &Path, names: &mut BTreeSet<String>) {
 
 /// Runs a cluster of two nodes until one of them has a sample of every metric in `names`.
 async fn scrape_member(names: &BTreeSet<String>) -> Families {
-    let first = Whole::with(members::config("n1", None), resp::config()).await;
+    let (ca, mut member) = (TestCa::new(), members::config("n1", None));
+    member.tls = Some(ca.peer(Mode::Optional));
+    let first = Whole::with(member, ca.server(Mode::Optional)).await;
     first.must("settings", json!({"replicas": 2})).await;
     let _second = Whole::start("n2", Some(&first)).await;
     first.must("rebalance", json!({})).await;

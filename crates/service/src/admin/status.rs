@@ -139,6 +139,8 @@ impl<'a> Status<'a> {
             "Start time of the server, in seconds since the Unix epoch.",
             backend.started_at() / 1000,
         );
+        let peer_tls = backend.member().and_then(|member| member.peers().tls());
+        crate::tls::render_metrics(backend.client_tls.get(), peer_tls, page);
         engine_metrics::render(&backend.node, page);
         cluster_metrics::render_routing(&backend.node, page);
         // A node that has left its cluster still reports the metrics above.

@@ -1,7 +1,7 @@
 //! The start-up check that refuses to expose an unauthenticated port to other machines.
 //!
-//! The client port needs a token and the peer port needs a shared secret, unless the port is bound
-//! to a loopback address or the operator passed `--insecure`.
+//! The client port needs a token and the peer port needs mutual TLS or a shared secret, unless the
+//! port is bound to a loopback address or the operator passed `--insecure`.
 
 use std::net::SocketAddr;
 
@@ -18,8 +18,9 @@ pub enum ExposedPort {
     /// The port for other nodes.
     #[error(
         "refusing to listen for peers on {0} without authentication: other machines could join the \
-         cluster and read and write all data. Give all nodes a secret (--peer-secret-file), listen \
-         on a loopback address (127.0.0.1, [::1]), or pass --insecure"
+         cluster and read and write all data. Require TLS between nodes (--peer-tls-cert), give all \
+         nodes a secret (--peer-secret-file), listen on a loopback address (127.0.0.1, [::1]), or \
+         pass --insecure"
     )]
     Peers(SocketAddr),
 }

@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::link::Link;
 use super::{PeerConfig, VersionFloor};
 use crate::telemetry::{Histogram, Page, label};
+use crate::tls::PeerTls;
 
 /// The addresses of the other nodes and the outgoing connections to them.
 #[derive(Debug)]
@@ -61,6 +62,11 @@ impl Peers {
     #[must_use]
     pub const fn version_floor(&self) -> &VersionFloor {
         &self.config.floor
+    }
+
+    /// Returns the TLS configuration of peer connections, if they have one.
+    pub(crate) const fn tls(&self) -> Option<&PeerTls> {
+        self.config.tls.as_ref()
     }
 
     /// Sets the address (`host:port`) of a node. Connections are opened on demand, and the host

@@ -1,87 +1,29 @@
-//! A TCP connection between nodes: the handshake, reading frames, and writing with a stall timeout.
+//! A connection between nodes: the handshake, reading frames, and writing with a stall timeout.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use ringwood_wire::frame::{Decoder, Frame, FrameError, Head};
+use ringwood_wire::frame::{Decoder, Frame, Head};
 use ringwood_wire::handshake::{
     self, Failure, Handshake, Identity, Message, PAYLOAD_LEN_MAX, Peer, Progress, Refusal,
 };
-use ringwood_wire::kind::NotUnderstood;
-use ringwood_wire::{Kind, Malformed, Versions};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use ringwood_wire::{Kind, Versions};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::time::timeout;
+
+use super::error::ConnectionError;
+use super::socket;
+use crate::tls::{PeerTls, Stream};
 
 const CHUNK_LEN: usize = 64 << 10;
 
-/// The reason why a peer connection ended or could not be established.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ConnectionError {
-    /// A socket operation failed.
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    /// The received bytes are not valid frames.
-    #[error(transparent)]
-    Frame(#[from] FrameError),
-    /// The peer closed the connection.
-    #[error("the peer closed the connection")]
-    Closed,
-    /// The peer closed the connection in the middle of a message.
-    #[error("the peer closed the connection in the middle of a message")]
-    Truncated,
-    /// One side refused the handshake.
-    #[error(transparent)]
-    Handshake(#[from] Failure),
-    /// Connecting or the handshake timed out.
-    #[error("the peer did not complete the handshake within {} s", handshake::TIMEOUT.as_secs())]
-    HandshakeTimeout,
-    /// The peer sent a message of an unknown kind.
-    #[error(transparent)]
-    NotUnderstood(#[from] NotUnderstood),
-    /// The peer sent a message that is not valid at this point.
-    #[error("the peer sent an unexpected message of kind {0}")]
-    Unexpected(Kind),
-    /// A request number was not greater than the previous one.
-    #[error("the peer repeated a request number")]
-    Replayed,
-    /// A response could not be decoded.
-    #[error("cannot decode a message of kind {kind}: {cause}")]
-    Malformed {
-        /// The kind of the response.
-        kind: Kind,
-        /// The position at which decoding failed.
-        cause: Malformed,
-    },
-    /// The peer does not support the request.
-    #[error("the peer does not support this request")]
-    Unsupported,
-    /// The response did not arrive before the deadline.
-    #[error("the peer did not respond in time")]
-    TimedOut,
-    /// The peer sent nothing while a response was due.
-    #[error("the peer has sent nothing for {} s", super::STALL_TIMEOUT.as_secs())]
-    Silent,
-    /// The peer stopped reading.
-    #[error("the peer has read nothing for {} s", super::STALL_TIMEOUT.as_secs())]
-    WriteStalled,
-    /// The connection was idle for too long.
-    #[error("the connection was idle")]
-    Idle,
-    /// The peer knows a later process with this node's id. Holds the generation of that process.
-    #[error("another process is running with this node's id")]
-    Replaced(u64),
-    /// This node closed the connection because it has no further use for it.
-    #[error("the connection is no longer needed")]
-    Dropped,
-}
+/// The write half of a connection. One task uses both halves, so their lock is never contended.
+pub(super) type Writer = WriteHalf<Stream>;
 
 /// The read half of a connection, decoded into frames.
 pub(super) struct Incoming {
-    read: OwnedReadHalf,
+    read: ReadHalf<Stream>,
     decoder: Decoder,
     /// Total bytes received, which the liveness checks watch.
     pub(super) received: Arc<AtomicU64>,
@@ -121,7 +63,7 @@ impl Incoming {
 /// A connection whose handshake has completed.
 pub(super) struct Connection {
     pub(super) incoming: Incoming,
-    pub(super) write: OwnedWriteHalf,
+    pub(super) write: Writer,
     pub(super) peer: Peer,
 }
 
@@ -131,24 +73,21 @@ pub(super) type Admit<'a> = &'a (dyn Fn(&Identity) -> Result<(), Refusal> + Send
 /// Connects to `address` (`host:port`) and performs the handshake.
 pub(super) async fn dial(
     address: &str,
+    tls: Option<&PeerTls>,
     handshake: Handshake,
     hello: Message,
 ) -> Result<Connection, ConnectionError> {
-    let stream = timeout(handshake::TIMEOUT, TcpStream::connect(address))
-        .await
-        .map_err(|_| ConnectionError::HandshakeTimeout)??;
+    let stream = socket::connect(address, tls).await?;
     perform_handshake(stream, handshake, Some(hello), &|_| Ok(())).await
 }
 
 /// Performs the handshake within its timeout. `first` is the hello of the connecting side.
 pub(super) async fn perform_handshake(
-    stream: TcpStream,
+    stream: Stream,
     handshake: Handshake,
     first: Option<Message>,
     admit: Admit<'_>,
 ) -> Result<Connection, ConnectionError> {
-    // Disable Nagle's algorithm, which would make responses wait for delayed TCP acknowledgements.
-    stream.set_nodelay(true)?;
     let exchange_handshake = exchange_handshake(stream, handshake, first, admit);
     timeout(handshake::TIMEOUT, exchange_handshake)
         .await
@@ -172,10 +111,7 @@ pub(super) async fn yield_for_batching(first: &Head) {
 }
 
 /// Writes and clears `bytes`. Times out only if the peer stops reading, not if it reads slowly.
-pub(super) async fn write(
-    to: &mut OwnedWriteHalf,
-    bytes: &mut Vec<u8>,
-) -> Result<(), ConnectionError> {
+pub(super) async fn write(to: &mut Writer, bytes: &mut Vec<u8>) -> Result<(), ConnectionError> {
     let mut rest = &bytes[..];
     while !rest.is_empty() {
         let written = timeout(super::STALL_TIMEOUT, to.write(rest)).await;
@@ -184,18 +120,20 @@ pub(super) async fn write(
             len => rest = &rest[len..],
         }
     }
+    let flushed = timeout(super::STALL_TIMEOUT, to.flush()).await;
+    flushed.map_err(|_| ConnectionError::WriteStalled)??;
     bytes.clear();
     bytes.shrink_to(2 * super::WRITE_LEN);
     Ok(())
 }
 
 async fn exchange_handshake(
-    stream: TcpStream,
+    stream: Stream,
     mut handshake: Handshake,
     first: Option<Message>,
     admit: Admit<'_>,
 ) -> Result<Connection, ConnectionError> {
-    let (read, mut write) = stream.into_split();
+    let (read, mut write) = tokio::io::split(stream);
     let mut incoming = Incoming {
         read,
         decoder: Decoder::new(PAYLOAD_LEN_MAX),
@@ -234,15 +172,16 @@ async fn exchange_handshake(
 }
 
 /// Sends the reason for a refusal, on a best-effort basis.
-async fn send_refusal(write: &mut OwnedWriteHalf, failure: Failure) -> ConnectionError {
+async fn send_refusal(write: &mut Writer, failure: Failure) -> ConnectionError {
     if let Some(message) = failure.message_to_send() {
         let _ = send_message(write, &message).await;
     }
     failure.into()
 }
 
-async fn send_message(write: &mut OwnedWriteHalf, message: &Message) -> io::Result<()> {
+async fn send_message(write: &mut Writer, message: &Message) -> io::Result<()> {
     let mut bytes = Vec::new();
     message.kind().frame(message.payload()).write(&mut bytes);
-    write.write_all(&bytes).await
+    write.write_all(&bytes).await?;
+    write.flush().await
 }

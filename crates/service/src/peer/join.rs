@@ -9,7 +9,8 @@ use ringwood_wire::{Encoded, Kind, RpcRequest};
 use tokio::time::{Instant, timeout_at};
 
 use super::PeerConfig;
-use super::connection::{self, Connection, ConnectionError};
+use super::connection::{self, Connection};
+use super::error::ConnectionError;
 
 /// Sends one request to `address` (`host:port`) over a new connection.
 ///
@@ -27,7 +28,11 @@ pub async fn join_call<Q: RpcRequest>(
 ) -> Result<Q::Answer, ConnectionError> {
     let call = async {
         let (handshake, hello) = Handshake::dial(config.local(), None, config.challenge());
-        call(connection::dial(address, handshake, hello).await?, question).await
+        call(
+            connection::dial(address, config.tls.as_ref(), handshake, hello).await?,
+            question,
+        )
+        .await
     };
     timeout_at(deadline, call)
         .await
@@ -44,7 +49,7 @@ pub(crate) async fn poll_seed(
 ) -> Result<Option<Status>, ConnectionError> {
     let poll = async {
         let (handshake, hello) = Handshake::dial_seed(config.local(), config.challenge());
-        let connection = connection::dial(address, handshake, hello).await?;
+        let connection = connection::dial(address, config.tls.as_ref(), handshake, hello).await?;
         match connection.peer.identity.cluster {
             Some(_) => Ok(None),
             None => call(connection, status).await.map(Some),
@@ -58,7 +63,9 @@ pub(crate) async fn poll_seed(
 /// Performs a handshake with `address` and returns the id of the node there.
 pub async fn node_at(address: &str, config: &PeerConfig) -> Option<NodeId> {
     let (handshake, hello) = Handshake::dial(config.local(), None, config.challenge());
-    let connection = connection::dial(address, handshake, hello).await.ok()?;
+    let connection = connection::dial(address, config.tls.as_ref(), handshake, hello)
+        .await
+        .ok()?;
     connection.peer.identity.node
 }
 
@@ -66,7 +73,9 @@ pub async fn node_at(address: &str, config: &PeerConfig) -> Option<NodeId> {
 /// protocol version that both nodes support.
 pub(crate) async fn version_at(address: &str, config: &PeerConfig) -> Option<u16> {
     let (handshake, hello) = Handshake::dial_seed(config.local(), config.challenge());
-    let connection = connection::dial(address, handshake, hello).await.ok()?;
+    let connection = connection::dial(address, config.tls.as_ref(), handshake, hello)
+        .await
+        .ok()?;
     Some(connection.peer.version)
 }
 

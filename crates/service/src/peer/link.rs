@@ -13,13 +13,13 @@ use ringwood_types::NodeId;
 use ringwood_wire::frame::{Frame, Head};
 use ringwood_wire::handshake::{Handshake, Refusal};
 use ringwood_wire::{Encoded, Kind};
-use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, interval, sleep, timeout_at};
 
 use super::calls::Calls;
-use super::connection::{self, Connection, ConnectionError, Incoming};
+use super::connection::{self, Connection, Incoming, Writer};
+use super::error::ConnectionError;
 use super::{BYTES_MAX, IDLE_TIMEOUT, PeerConfig, STALL_TIMEOUT, WRITE_LEN, cost};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -271,11 +271,11 @@ async fn dial(
     address: &str,
 ) -> Result<Connection, ConnectionError> {
     let (handshake, hello) = Handshake::dial(config.local(), Some(node), config.challenge());
-    connection::dial(address, handshake, hello).await
+    connection::dial(address, config.tls.as_ref(), handshake, hello).await
 }
 
 async fn send(
-    write: &mut OwnedWriteHalf,
+    write: &mut Writer,
     first: Option<Outgoing>,
     outgoing: &mut mpsc::UnboundedReceiver<Outgoing>,
     calls: &Calls,

@@ -19,16 +19,17 @@ use ringwood_wire::frame::{Frame, Head};
 use ringwood_wire::handshake::{Failure, Handshake, Identity, Peer, Refusal, Refused, TIMEOUT};
 use ringwood_wire::kind::NotUnderstood;
 use ringwood_wire::{Encoded, Kind};
-use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::connection::{self, Connection, ConnectionError, Incoming};
+use super::connection::{self, Connection, Incoming, Writer};
+use super::error::ConnectionError;
 use super::generations::Generations;
-use super::{BYTES_MAX, CALL_OVERHEAD, IDLE_TIMEOUT, PeerConfig, WRITE_LEN, cost};
+use super::{BYTES_MAX, CALL_OVERHEAD, IDLE_TIMEOUT, PeerConfig, WRITE_LEN, cost, socket};
 use crate::network::AllowList;
+use crate::tls::HandshakeError;
 
 /// Maximum open connections, including unauthenticated ones.
 const CONNECTIONS_MAX: usize = 4096;
@@ -190,6 +191,7 @@ impl PeerListener {
                     why @ (ConnectionError::Closed
                     | ConnectionError::Dropped
                     | ConnectionError::Idle
+                    | ConnectionError::Tls(HandshakeError::Unused)
                     | ConnectionError::Handshake(Failure {
                         why: Refused::ByPeer(Refusal::NoCluster),
                     })) => {
@@ -222,8 +224,12 @@ async fn serve_connection<O: RpcHandler>(
         }
         handler.admit(peer)
     };
+    let establish = async {
+        let stream = socket::accept(stream, config.tls.as_ref()).await?;
+        connection::perform_handshake(stream, handshake, None, &admit).await
+    };
     let established = tokio::select! {
-        established = connection::perform_handshake(stream, handshake, None, &admit) => established,
+        established = establish => established,
         _ = evicted => Err(ConnectionError::Dropped),
     };
     let connection = match established {
@@ -418,7 +424,7 @@ fn empty_response(kind: Kind, number: u64) -> Frame {
 }
 
 async fn send_responses(
-    write: &mut OwnedWriteHalf,
+    write: &mut Writer,
     mut pending: mpsc::Receiver<PendingResponse>,
 ) -> ConnectionError {
     let mut bytes = Vec::new();

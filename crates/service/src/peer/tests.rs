@@ -20,10 +20,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{PeerConfig, PeerListener, Peers, RpcHandler, VersionFloor};
+use super::{ConnectionError, PeerConfig, PeerListener, Peers, RpcHandler, VersionFloor};
+use crate::tls::Stream;
 
 mod limits;
 mod messages;
+mod tls;
 mod unauthenticated;
 
 const SERVER: NodeId = NodeId::new(2);
@@ -44,6 +46,7 @@ fn config(node: u64, cluster: u128, secret: Option<&[u8]>) -> PeerConfig {
         },
         random: Arc::new(SystemRandom),
         floor: VersionFloor::default(),
+        tls: None,
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reloads the token file and the log filter on SIGHUP.
+//! Reloads the TLS files, the token file and the log filter on SIGHUP.
 //!
 //! Other settings need a restart. The peer secret is among them, because all nodes would have to
 //! change it at the same moment. A file that is invalid changes nothing and never stops the server.
@@ -11,7 +11,7 @@ use tokio::signal::unix::Signal;
 use tokio::task::block_in_place;
 
 use super::log::Log;
-use crate::config::{Config, token_file};
+use crate::config::{Config, TlsFiles, token_file};
 
 /// The parts of a running server that a reload changes.
 pub(super) struct Reloader<Load> {
@@ -19,6 +19,7 @@ pub(super) struct Reloader<Load> {
     pub(super) load: Load,
     pub(super) log: Log,
     pub(super) tokens: Option<(PathBuf, Tokens)>,
+    pub(super) tls_files: TlsFiles,
 }
 
 impl<Load: Fn() -> Result<Config>> Reloader<Load> {
@@ -30,6 +31,8 @@ impl<Load: Fn() -> Result<Config>> Reloader<Load> {
     }
 
     fn reload(&self) {
+        // This logs its own result.
+        self.tls_files.reload();
         // The tokens come first, so that a mistake in the configuration cannot delay a revocation.
         if let Some((path, tokens)) = &self.tokens {
             match token_file::read(path) {

@@ -2,6 +2,7 @@
 
 mod backups;
 mod cluster;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -8,6 +8,7 @@ mod cluster;
 mod intents;
 mod placement;
 mod shards;
+mod tls;
 
 use std::time::Duration;
 
@@ -46,6 +47,7 @@ pub(super) fn detect(now: &Reading, before: Option<&Reading>) -> Vec<Warning> {
         nearly_full(now),
     ];
     let mut warnings: Vec<_> = states.into_iter().flatten().collect();
+    warnings.extend(tls::detect(now));
     warnings.extend(cluster::detect(now));
     warnings.extend(shards::detect(&now.cluster.summary.shards));
     warnings.extend(intents::detect(now));

@@ -7,12 +7,14 @@
 //!
 //! # Invariants
 //! - `host-1`: apart from the health checks, no handler sees a request unless it names exactly one
-//!   host, and that host is an IP address, `localhost` or a configured name.
+//!   host, and that host is an IP address, `localhost`, a configured name or a name in the
+//!   server's certificate.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use hyper::header::{self, HeaderValue};
 use hyper::{Uri, Version};
+use ringwood_service::tls::ClientTls;
 
 use crate::http::request::headers::KnownHeaders;
 use crate::http::response::problem::{Problem, Result};
@@ -28,6 +30,7 @@ pub(crate) struct AllowedHosts {
     names: Vec<String>,
     /// The listen address as text, which nearly all requests name exactly.
     usual: Option<String>,
+    certificate: Option<ClientTls>,
 }
 
 impl AllowedHosts {
@@ -43,7 +46,7 @@ impl AllowedHosts {
             Some(host) => Err(host.clone()),
             None => Ok(Self {
                 names: allowed.to_vec(),
-                usual: None,
+                ..Self::default()
             }),
         }
     }
@@ -51,6 +54,11 @@ impl AllowedHosts {
     /// Enables the fast path for requests that name the listen address.
     pub(crate) fn set_listen_address(&mut self, address: SocketAddr) {
         self.usual = Some(address.to_string());
+    }
+
+    /// Also allows the names in the server's current certificate.
+    pub(crate) fn set_certificate(&mut self, tls: Option<ClientTls>) {
+        self.certificate = tls;
     }
 
     /// Returns the host and port of a request if the host is allowed.
@@ -86,6 +94,12 @@ impl AllowedHosts {
                 .names
                 .iter()
                 .any(|name| name.as_bytes().eq_ignore_ascii_case(host))
+            || self.is_in_certificate(host)
+    }
+
+    fn is_in_certificate(&self, host: &[u8]) -> bool {
+        let name = str::from_utf8(host).ok().filter(|host| is_name(host));
+        (self.certificate.as_ref().zip(name)).is_some_and(|(tls, name)| tls.covers(name))
     }
 }
 

@@ -5,7 +5,7 @@
 //! The responses reveal nothing about the node, so they need no token.
 
 use std::convert::Infallible;
-use std::future::{Future, ready};
+use std::future::Future;
 use std::io;
 use std::os::fd::AsFd;
 use std::time::Duration;
@@ -13,24 +13,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::header::{self, HeaderValue};
-use hyper::service::service_fn;
 use hyper::{Method, Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo};
-use hyper_util::server::conn::auto::Builder;
 use ringwood_api::error::Code;
-use ringwood_env::{Random, SystemRandom};
-use ringwood_service::network::AllowList;
+use ringwood_service::tls::ClientProtocol;
 use tokio::net::{TcpListener, TcpSocket};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::{BACKLOG, BindError, BoundListener};
-use crate::http::request::request_id::REQUEST_ID;
 use crate::http::response::problem::Problem;
 use crate::http::transport::response_body::ResponseBody;
+use crate::net::acceptor::Acceptor;
+use crate::net::config::ServerConfig;
+use crate::net::fixed_response;
 
-/// The time after which a connection is closed.
-const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failed `accept`, which usually means a lack of file descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const DETAIL: &str =
@@ -51,7 +47,7 @@ impl BoundListener {
         let listener = listener.map_err(|source| BindError::Io { address, source })?;
         tokio::select! {
             result = startup => Ok(result),
-            never = accept(listener, self.config.limits.connections, &self.config.allow_from) => match never {},
+            never = accept(listener, &self.config) => match never {},
         }
     }
 
@@ -64,31 +60,25 @@ impl BoundListener {
     }
 }
 
-async fn accept(
-    listener: TcpListener,
-    connections_max: usize,
-    allow_from: &AllowList,
-) -> Infallible {
+async fn accept(listener: TcpListener, config: &ServerConfig) -> Infallible {
     let mut connections = Connections::default();
     loop {
         while connections.0.try_join_next().is_some() {}
-        if connections.0.len() >= connections_max {
+        if connections.0.len() >= config.limits.connections {
             connections.0.join_next().await;
         }
-        let Ok((stream, client)) = listener.accept().await else {
+        let Ok((socket, client)) = listener.accept().await else {
             sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        if !allow_from.admits(client.ip()) {
+        if !config.allow_from.admits(client.ip()) {
             continue;
         }
+        let acceptor = Acceptor::new(config);
         connections.0.spawn(async move {
-            let mut builder = Builder::new(TokioExecutor::new());
-            builder.http1().keep_alive(false);
-            let service = service_fn(|request| ready(Ok::<_, Infallible>(respond(&request))));
-            let connection = builder.serve_connection(TokioIo::new(stream), service);
-            // A failed connection concerns only its client.
-            let _ = timeout(CONNECTION_TIMEOUT, connection).await;
+            if let Some(stream) = acceptor.open(socket, client, ClientProtocol::Http).await {
+                fixed_response::serve(stream, respond).await;
+            }
         });
     }
 }
@@ -103,25 +93,13 @@ impl Drop for Connections {
     }
 }
 
-fn respond(request: &Request<Incoming>) -> Response<ResponseBody> {
+fn respond(request: &Request<Incoming>, request_id: &str) -> Response<ResponseBody> {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-    let request_id = format!("{:016x}", SystemRandom.next_u64());
-    let mut response = if is_read && request.uri().path() == "/livez" {
-        let mut response = Response::new(ResponseBody::from(Bytes::from_static(b"ok\n")));
-        let text = HeaderValue::from_static("text/plain; charset=utf-8");
-        response.headers_mut().insert(header::CONTENT_TYPE, text);
-        response
-    } else {
-        Problem::new(Code::Unavailable, DETAIL).into_response(&request_id, !is_read)
-    };
-    let headers = response.headers_mut();
-    // Clients fail over only if this header shows that a node, and not a proxy, has refused.
-    let request_id = HeaderValue::from_str(&request_id).expect("digits are valid in a header");
-    headers.insert(REQUEST_ID, request_id);
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-    headers.insert(
-        header::X_CONTENT_TYPE_OPTIONS,
-        HeaderValue::from_static("nosniff"),
-    );
+    if !is_read || request.uri().path() != "/livez" {
+        return Problem::new(Code::Unavailable, DETAIL).into_response(request_id, !is_read);
+    }
+    let mut response = Response::new(ResponseBody::from(Bytes::from_static(b"ok\n")));
+    let text = HeaderValue::from_static("text/plain; charset=utf-8");
+    response.headers_mut().insert(header::CONTENT_TYPE, text);
     response
 }

@@ -40,6 +40,7 @@ async fn gate_2_earlier_release_is_refused_in_the_handshake() {
         },
         random: Arc::new(SystemRandom),
         floor: VersionFloor::default(),
+        tls: None,
     };
     let until = Instant::now() + PATIENCE;
     let refused = join_call(&first.peer_address, &old, &ReportRequest, until).await;

@@ -37,7 +37,8 @@ async fn dialled() -> (Arc<Peers>, Connection) {
     let (stream, _) = listener.accept().await.unwrap();
     let config = config(2, 7, None);
     let handshake = Handshake::accept(config.local.clone(), config.challenge());
-    let connection = connection::perform_handshake(stream, handshake, None, &|_| Ok(())).await;
+    let connection =
+        connection::perform_handshake(Stream::Plain(stream), handshake, None, &|_| Ok(())).await;
     let mut connection = connection.unwrap();
     connection.incoming.next().await.unwrap();
     (peers, connection)

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::*;
 use crate::peer::connection::{self, Connection};
-use crate::peer::{ConnectionError, join_call};
+use crate::peer::join_call;
 
 type Told = (NodeId, Kind, Vec<u8>);
 
@@ -87,7 +87,7 @@ pub(super) async fn established(
     address: SocketAddr,
 ) -> Result<Connection, ConnectionError> {
     let (handshake, hello) = Handshake::dial(config.local.clone(), None, config.challenge());
-    connection::dial(&address.to_string(), handshake, hello).await
+    connection::dial(&address.to_string(), config.tls.as_ref(), handshake, hello).await
 }
 
 pub(super) fn question(number: u64) -> Vec<u8> {
@@ -291,7 +291,8 @@ async fn liar(answer: impl Fn(u64) -> Vec<u8> + Send + 'static) -> SocketAddr {
             let config = config(2, 7, None);
             let handshake = Handshake::accept(config.local.clone(), config.challenge());
             let Ok(mut connection) =
-                connection::perform_handshake(stream, handshake, None, &|_| Ok(())).await
+                connection::perform_handshake(Stream::Plain(stream), handshake, None, &|_| Ok(()))
+                    .await
             else {
                 continue;
             };

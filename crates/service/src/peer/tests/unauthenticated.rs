@@ -5,8 +5,8 @@ use ringwood_wire::handshake::{Handshake, Message, PAYLOAD_LEN_MAX, TIMEOUT};
 
 use super::messages::{established, question};
 use super::*;
+use crate::peer::connection;
 use crate::peer::listener::UNAUTHENTICATED_MAX;
-use crate::peer::{ConnectionError, connection};
 
 fn framed(message: &Message) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -71,7 +71,8 @@ async fn peers_3_large_message_before_the_handshake_is_rejected() {
     let (stream, _) = listener.accept().await.unwrap();
     let config = config(2, 7, None);
     let handshake = Handshake::accept(config.local.clone(), config.challenge());
-    let why = connection::perform_handshake(stream, handshake, None, &|_| Ok(())).await;
+    let why =
+        connection::perform_handshake(Stream::Plain(stream), handshake, None, &|_| Ok(())).await;
     assert!(matches!(
         why,
         Err(ConnectionError::Frame(FrameError::TooLong { .. }))

@@ -39,10 +39,10 @@ use super::cluster_task::{ClusterTask, PendingReplies};
 use super::command::ClusterCommand;
 use super::rpc_handler::MemberRpcHandler;
 use super::topology_applier::TopologyApplier;
-use crate::auth::ExposedPort;
 use crate::peer::{PeerConfig, PeerListener, Peers, VersionFloor, node_at, version_at};
 use crate::runtime::replication::ReplicationDriver;
 use crate::runtime::strong::ClusterLink;
+use crate::tls::PeerTls;
 
 pub use config::MemberConfig;
 pub use error::JoinError;
@@ -59,6 +59,7 @@ pub struct Joining {
     listener: PeerListener,
     site: NodeInfo,
     secret: Option<Secret>,
+    tls: Option<PeerTls>,
     seeds: Seeds,
     file: RecordFile,
     /// Whether the node has no store yet.
@@ -88,7 +89,7 @@ impl Joining {
     ) -> Result<Self, JoinError> {
         config.check()?;
         let address = config.listen;
-        ExposedPort::Peers(address).warn(config.secret.is_some());
+        config.warn();
         let listen = |source| JoinError::Listen { address, source };
         let listener = PeerListener::bind(address).await.map_err(listen)?;
         let listener = listener.with_allow_list(config.allow_from.clone());
@@ -115,6 +116,7 @@ impl Joining {
             listener,
             site,
             secret: config.secret,
+            tls: config.tls,
             seeds,
             file,
             is_new,
@@ -172,6 +174,7 @@ impl Joining {
             },
             random: Arc::new(SystemRandom),
             floor: VersionFloor::default(),
+            tls: self.tls.clone(),
         }
     }
 

@@ -175,7 +175,7 @@ fn degraded(now: &Reading, member: &NodeRow) -> Option<Warning> {
             format!("{} is reachable, but {trouble}.", member.name),
             format!(
                 "Run `ringwood status --url {}` for details.",
-                member.client_address
+                crate::client::url_like(&now.url, &member.client_address)
             ),
         ),
     };

@@ -12,6 +12,7 @@ use ringwood_wire::handshake::Secret;
 use super::error::JoinError;
 use crate::auth::ExposedPort;
 use crate::network::AllowList;
+use crate::tls::{Mode, PeerTls};
 
 /// The peer port that a default name does not mention.
 const USUAL_PEER_PORT: &str = "7410";
@@ -41,10 +42,12 @@ pub struct MemberConfig {
     /// The node's share of the data relative to other nodes. The usual value is 100. See also
     /// [`Self::COORDINATOR_WEIGHT`].
     pub weight: u32,
-    /// The secret shared by all nodes. Without one, any process that can reach the peer port has
-    /// full access to the cluster.
+    /// The secret shared by all nodes. Unless it has one or requires TLS, the node gives any
+    /// process that can reach the peer port full access to the cluster.
     pub secret: Option<Secret>,
-    /// Allows a peer port without a secret on an address other than loopback.
+    /// Mutual TLS between nodes. A secret is checked in addition.
+    pub tls: Option<PeerTls>,
+    /// Allows a peer port without authentication on an address other than loopback.
     pub insecure: bool,
 }
 
@@ -57,12 +60,35 @@ impl MemberConfig {
     /// # Errors
     /// [`JoinError::OpenPort`] or [`JoinError::UnspecifiedAddress`].
     pub fn check(&self) -> Result<(), JoinError> {
-        ExposedPort::Peers(self.listen).check(self.secret.is_some(), self.insecure)?;
+        ExposedPort::Peers(self.listen).check(self.is_authenticated(), self.insecure)?;
         let has_address = self.advertise.is_some() || self.bootstrap_expect.is_some();
         match self.listen.ip().is_unspecified() && !has_address {
             true => Err(JoinError::UnspecifiedAddress(self.listen)),
             false => Ok(()),
         }
+    }
+
+    /// Logs a warning if other machines can use the peer port without authentication or without TLS.
+    pub(super) fn warn(&self) {
+        let address = self.listen;
+        ExposedPort::Peers(address).warn(self.is_authenticated());
+        match self.tls.as_ref().map(PeerTls::mode) {
+            _ if address.ip().is_loopback() => {}
+            Some(Mode::Required) => {}
+            Some(Mode::Optional) => tracing::warn!(
+                "the peer port {address} still accepts plain text; once all nodes have \
+                 certificates, remove --peer-tls-mode optional"
+            ),
+            None => tracing::warn!(
+                "the peer port {address} uses plain text, so others on the network can read and \
+                 alter the data that nodes exchange; set --peer-tls-cert, --peer-tls-key and \
+                 --peer-tls-ca"
+            ),
+        }
+    }
+
+    fn is_authenticated(&self) -> bool {
+        self.secret.is_some() || self.tls.as_ref().map(PeerTls::mode) == Some(Mode::Required)
     }
 
     /// Describes the node `id`, which other nodes reach at `peer_address` and clients at `clients`.

@@ -43,6 +43,7 @@ fn config(member: Option<NodeId>) -> PeerConfig {
         local,
         random,
         floor: crate::peer::VersionFloor::default(),
+        tls: None,
     }
 }
 

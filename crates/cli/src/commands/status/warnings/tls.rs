@@ -1,0 +1,58 @@
+//! Detects certificates that expire soon, and certificate files that the node cannot reload.
+
+use std::time::Duration;
+
+use crate::commands::status::reading::Reading;
+use crate::ui::human;
+
+use super::Warning;
+
+/// How long before its expiry a certificate is reported. Automatic renewal usually comes earlier.
+const NOTICE: Duration = Duration::from_secs(14 * 86_400);
+const RENEW: &str = "Renew it; the node loads the new files without a restart. See \"Renew \
+    certificates\" in docs/deployment/tls.md.";
+const ROTATE: &str = "See \"Replace the CA\" in docs/deployment/tls.md.";
+
+/// Returns the warnings about this node's certificates.
+pub(super) fn detect(now: &Reading) -> impl Iterator<Item = Warning> {
+    let warnings = [
+        expiring(now, "client", "The certificate of the client ports", RENEW),
+        expiring(now, "peer", "The certificate of the peer port", RENEW),
+        expiring(now, "peer_ca", "The CA of the nodes' certificates", ROTATE),
+        not_reloaded(now, "client", "client ports"),
+        not_reloaded(now, "peer", "peer port"),
+    ];
+    warnings.into_iter().flatten()
+}
+
+fn expiring(now: &Reading, label: &str, subject: &str, action: &str) -> Option<Warning> {
+    let name =
+        format!("ringwood_tls_certificate_expiry_timestamp_seconds{{certificate=\"{label}\"}}");
+    let expires_ms = human::round(*now.metrics.get(&name)? * 1000.0);
+    let date = human::timestamp(expires_ms);
+    let left = expires_ms
+        .checked_sub(now.unix_ms)
+        .map(Duration::from_millis);
+    let message = match left {
+        Some(left) if left >= NOTICE => return None,
+        Some(left) => format!("{subject} expires in {}, at {date}.", human::duration(left)),
+        None => format!("{subject} expired at {date}."),
+    };
+    Some(Warning {
+        severe: left.is_none(),
+        message,
+        action: action.to_owned(),
+    })
+}
+
+fn not_reloaded(now: &Reading, label: &str, port: &str) -> Option<Warning> {
+    let name = format!("ringwood_tls_reload_failing{{port=\"{label}\"}}");
+    (now.value(&name) > 0.0).then(|| Warning {
+        severe: false,
+        message: format!(
+            "The TLS files of the {port} cannot be loaded. The node uses the previous ones, and \
+             would not start again."
+        ),
+        action: "See the server's log for the cause, and correct the files.".to_owned(),
+    })
+}

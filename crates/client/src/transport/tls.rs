@@ -1,0 +1,171 @@
+//! TLS for `https://` addresses: the trusted CAs, the handshake, and the stream below HTTP.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::{CertificateError, ClientConfig, RootCertStore};
+use tokio::io::{AsyncRead, AsyncWrite, BufReader, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::sync::OnceCell;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use crate::config::Trust;
+use crate::error::{Error, ErrorKind, Result};
+
+/// The size of the read buffer below TLS, in bytes. It holds a record of the maximum size, which
+/// rustls alone would read with five system calls.
+const READ_BUFFER_LEN: usize = 17 << 10;
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// Trusts exactly the CAs in `pem`.
+pub(crate) fn trust_only(pem: &[u8]) -> Result<Trust> {
+    let invalid = |why: &str| Error::of_kind(ErrorKind::InvalidConfig, why);
+    let mut roots = RootCertStore::empty();
+    for der in CertificateDer::pem_slice_iter(pem.strip_prefix(BYTE_ORDER_MARK).unwrap_or(pem)) {
+        let added = der.ok().and_then(|der| roots.add(der).ok());
+        added.ok_or_else(|| invalid("a CA certificate is damaged or incomplete"))?;
+    }
+    match roots.is_empty() {
+        true => Err(invalid(
+            "the CA certificate is not in PEM format, which starts with -----BEGIN CERTIFICATE-----",
+        )),
+        false => Ok(Trust::Only(config(roots))),
+    }
+}
+
+/// Performs the handshake with the server `name`.
+pub(super) async fn connect(
+    socket: TcpStream,
+    name: &ServerName<'static>,
+    trust: &Trust,
+) -> Result<Stream> {
+    let config = match trust {
+        Trust::System => system_config().await?,
+        Trust::Only(config) => Arc::clone(config),
+    };
+    let socket = BufReader::with_capacity(READ_BUFFER_LEN, socket);
+    let handshake = TlsConnector::from(config).connect(name.clone(), socket);
+    match handshake.await.map_err(io::Error::downcast) {
+        Ok(stream) => Ok(Stream::Tls(Box::new(stream))),
+        Err(Ok(rejection)) => Err(Error::of_kind(ErrorKind::Tls, explain(&rejection))),
+        Err(Err(error)) => Err(Error::of_kind(
+            ErrorKind::Unreachable,
+            format_args!("the connection ended during the TLS handshake ({error})"),
+        )),
+    }
+}
+
+/// Returns the configuration that trusts the CAs of the operating system. A process reads them once.
+async fn system_config() -> Result<Arc<ClientConfig>> {
+    static CONFIG: OnceCell<Arc<ClientConfig>> = OnceCell::const_new();
+    let load = async || {
+        let found = tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await;
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(found.map(|found| found.certs).unwrap_or_default());
+        let why = "this machine has no CA certificates with which to verify the server";
+        match roots.is_empty() {
+            true => Err(Error::of_kind(ErrorKind::Tls, why)),
+            false => Ok(config(roots)),
+        }
+    };
+    CONFIG.get_or_try_init(load).await.cloned()
+}
+
+fn config(roots: RootCertStore) -> Arc<ClientConfig> {
+    #[allow(deprecated)] // `ring` has no post-quantum key exchange, but builds much faster.
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("the provider supports the default versions")
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    config.alpn_protocols = vec![b"http/1.1".to_vec()];
+    Arc::new(config)
+}
+
+fn explain(error: &rustls::Error) -> String {
+    use CertificateError::{BadSignature, UnknownIssuer};
+    use rustls::Error::{InvalidCertificate, InvalidMessage};
+    match error {
+        InvalidCertificate(UnknownIssuer | BadSignature) => {
+            "the server's certificate was not issued by a trusted CA".to_owned()
+        }
+        InvalidCertificate(why) => format!("the server's certificate is invalid: {why}"),
+        InvalidMessage(_) => "the server does not use TLS on this port".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+/// A connection with or without TLS.
+pub(super) enum Stream {
+    Plain(TcpStream),
+    Tls(Box<TlsStream<BufReader<TcpStream>>>),
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
+            Self::Tls(stream) => Pin::new(stream).poll_read(context, buffer).map_err(shorten),
+        }
+    }
+}
+
+/// Replaces the message of rustls for a server that has closed the connection abruptly.
+fn shorten(error: io::Error) -> io::Error {
+    match error.kind() {
+        kind @ io::ErrorKind::UnexpectedEof => io::Error::new(kind, "the connection was closed"),
+        _ => error,
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
+            Self::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
+        }
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(context, slices),
+            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_flush(context),
+            Self::Tls(stream) => Pin::new(stream).poll_flush(context),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::Plain(stream) => Pin::new(stream).poll_shutdown(context),
+            Self::Tls(stream) => Pin::new(stream).poll_shutdown(context),
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! TLS for the client ports and between nodes (decision 88).
+//!
+//! - [`ClientTls`] holds the certificate of the client ports, and [`PeerTls`] the certificate and
+//!   the trusted CAs for mutual TLS between nodes. Both can be [replaced](Reloadable) at any time.
+//! - `port` has what they share: it tells TLS from plain text by the first byte of a connection,
+//!   and counts the results. Either kind of connection becomes a [`Stream`].
+//! - `certificate` parses and checks PEM files, and [`Authority`] creates them.
+//!
+//! This module reads no files. The caller passes their text, and passes it again when it changes.
+//!
+//! # Invariants
+//! - `tls-1`: in [`Mode::Required`], no request or peer message travels in plain text.
+//! - `tls-2`: the other side of a TLS connection between nodes has a certificate that a trusted CA
+//!   has issued, and that lists exactly the [`NodeName`].
+//! - `tls-3`: a replacement takes effect whole or not at all, and closes no connection.
+
+mod authority;
+mod certificate;
+mod clients;
+mod error;
+mod metrics;
+mod peers;
+mod port;
+mod stream;
+#[cfg(test)]
+pub(crate) mod tests;
+
+pub use authority::{Authority, Issued, Validity};
+pub use certificate::{CertificateInfo, PemFiles};
+pub use clients::{ClientProtocol, ClientTls};
+pub use error::{HandshakeError, InvalidPem, PemFile};
+pub(crate) use metrics::render as render_metrics;
+pub use peers::{NodeName, PeerTls};
+pub use port::{Accepted, Mode, Reloadable};
+pub use stream::Stream;
