@@ -11,6 +11,7 @@
 //! - **After a failed sync, the state of all bytes written since the last successful sync is
 //!   unknown.** Do not retry the sync: the kernel may have dropped the pages and marked them clean.
 
+use std::any::Any;
 use std::fmt::Debug;
 use std::io;
 use std::path::{Component, Path, PathBuf};
@@ -146,6 +147,12 @@ pub trait Disk: Debug + Send + Sync + 'static {
 
     /// Returns the process's limit on open files, if there is one. The default is `None`.
     fn open_files_max(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns the value that a user of the disk has attached to it, if any. The storage engine
+    /// attaches its encryption keys. The default is `None`.
+    fn attachment(&self) -> Option<&dyn Any> {
         None
     }
 }

@@ -24,6 +24,7 @@
 //!   report quotas, so the free space that it reports when a quota rejects a write counts as
 //!   withheld until the caller [resets it](LatchedDisk::forget_withheld).
 
+use std::any::Any;
 use std::error::Error;
 use std::fmt;
 use std::io;
@@ -202,6 +203,10 @@ impl Disk for LatchedDisk {
 
     fn open_files_max(&self) -> Option<u64> {
         self.disk.open_files_max()
+    }
+
+    fn attachment(&self) -> Option<&dyn Any> {
+        self.disk.attachment()
     }
 }
 

@@ -10,7 +10,8 @@
 //! | [`Random`] | [`SystemRandom`] | `SeededRandom` |
 //!
 //! [`disk`] states the durability contract. [`LatchedDisk`] wraps any disk and rejects all changes
-//! after the first failure. [`Counter`] is a statistics counter for many threads.
+//! after the first failure. [`encryption`] encrypts stored data (feature `encryption`). [`Counter`]
+//! is a statistics counter for many threads.
 //!
 //! Within the Ringwood workspace, Clippy's `disallowed_methods` flags the main file and clock
 //! functions of `std`. The command-line program opts out of that lint for its own files, such as
@@ -19,6 +20,7 @@
 pub mod clock;
 mod counter;
 pub mod disk;
+pub mod encryption;
 #[cfg(feature = "faulty")]
 pub mod faulty;
 pub mod latch;

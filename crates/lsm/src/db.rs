@@ -3,6 +3,8 @@
 //! Both are thin, reference-counted wrappers around [`Store`]. This module owns the lifetime of the
 //! background threads and of the directory lock.
 
+mod keys;
+
 use std::fmt;
 use std::io;
 use std::ops::Bound;
@@ -110,6 +112,7 @@ impl Db {
     /// - [`Error::Locked`] if the store is already open.
     /// - [`Error::NotFound`] if there is no store and the options do not allow creating one.
     /// - [`Error::UnsupportedFormat`] if this build cannot read the store's format.
+    /// - [`Error::Encryption`] if the key is missing or wrong.
     /// - [`Error::Corruption`] or [`Error::Io`] if the manifest or the log cannot be read.
     ///
     /// A failed open does not change the stored data.

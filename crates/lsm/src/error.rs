@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ringwood_env::encryption::KeyId;
 use ringwood_env::is_too_many_files;
 
 use crate::key::SeqNo;
@@ -30,6 +31,43 @@ pub enum TargetProblem {
     /// The operating system returned an error.
     #[error(transparent)]
     Refused(Arc<io::Error>),
+}
+
+/// The reason why a store's keys do not allow an operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum EncryptionProblem {
+    /// The store is encrypted, and the options have no key.
+    #[error("is encrypted, and no master key was given")]
+    MissingKey,
+    /// None of the given keys is the store's master key.
+    #[error("is encrypted with master key {needed}, but the given key is {given}")]
+    WrongKey {
+        /// The id of the store's master key.
+        needed: KeyId,
+        /// The id of the master key in the options.
+        given: KeyId,
+    },
+    /// The store is not encrypted; see
+    /// [`Encryption::encrypt_existing`](crate::Encryption::encrypt_existing).
+    #[error("is not encrypted")]
+    NotEncrypted,
+    /// The store is encrypted, and the file with its data keys is missing.
+    #[error(
+        "is encrypted, but its file KEYRING is missing; put that file back, or restore a backup"
+    )]
+    KeyringMissing,
+    /// Both copies of the data keys are corrupt.
+    #[error("has a corrupt file KEYRING; replace that file by a copy, or restore a backup")]
+    KeyringCorrupt,
+    /// The manifest needs a data key that the file `KEYRING` does not have.
+    #[error(
+        "needs a data key that its file KEYRING lacks; that file or the manifest is outdated or belongs to another store"
+    )]
+    KeyringMismatch,
+    /// The data key cannot be rotated until the previous rewrite is complete.
+    #[error("is still being rewritten with its current data key; retry when that is complete")]
+    RewriteInProgress,
 }
 
 /// The error of an engine operation.
@@ -235,6 +273,16 @@ pub enum Error {
     /// The store was closed.
     #[error("the store is closed")]
     Closed,
+
+    /// A key is missing or wrong, or the store's keys do not allow the operation. Nothing was
+    /// changed.
+    #[error("the store in {} {problem}", path.display())]
+    Encryption {
+        /// The store's directory.
+        path: PathBuf,
+        /// The reason.
+        problem: EncryptionProblem,
+    },
 }
 
 impl Error {
@@ -245,6 +293,11 @@ impl Error {
             path: path.to_owned(),
             source: Arc::new(source),
         }
+    }
+
+    pub(crate) fn encryption(directory: &Path, problem: EncryptionProblem) -> Self {
+        let path = directory.to_owned();
+        Self::Encryption { path, problem }
     }
 
     /// Whether the cause is a missing permission or file descriptor. Such an error is not evidence
@@ -277,7 +330,8 @@ impl Error {
 pub struct Corruption {
     /// The file.
     pub file: PathBuf,
-    /// Byte offset at which the corrupt part starts.
+    /// Byte offset at which the corrupt part starts. In an encrypted table or value log, it counts
+    /// decrypted bytes.
     pub offset: u64,
     /// The kind of corruption.
     pub kind: CorruptionKind,
@@ -317,6 +371,9 @@ pub enum CorruptionKind {
     /// A synced record on which later records depend is missing.
     #[error("a synced record is missing")]
     MissingRecord,
+    /// In an encrypted store, the bytes were altered, or were not encrypted with the store's keys.
+    #[error("the bytes were altered, or were not encrypted with this store's keys")]
+    Authentication,
 }
 
 impl Corruption {

@@ -3,6 +3,7 @@
 //! ```text
 //! LOCK              locked while a process has the store open
 //! CURRENT           the format version and the name of the current manifest
+//! KEYRING           the wrapped data keys of an encrypted store
 //! MANIFEST-000001   the list of tables and log segments
 //! 000002.log        a segment of the write-ahead log
 //! 000003.sst        a table (SSTable)
@@ -68,6 +69,7 @@ impl FileNumbers {
 pub(crate) enum FileKind {
     Lock,
     Current,
+    Keyring,
     Manifest(FileNumber),
     Log(FileNumber),
     Table(FileNumber),
@@ -94,6 +96,7 @@ impl FileKind {
         match name {
             "LOCK" => Some(Self::Lock),
             "CURRENT" => Some(Self::Current),
+            "KEYRING" => Some(Self::Keyring),
             "RESERVE" => Some(Self::Reserve),
             _ if name.ends_with(".tmp") => Some(Self::Temporary),
             _ => {
@@ -115,16 +118,19 @@ impl FileKind {
 /// not.
 #[must_use]
 pub fn is_store_file(name: &str) -> bool {
-    use FileKind::{Current, Log, Manifest, Table, ValueLog};
+    use FileKind::{Current, Keyring, Log, Manifest, Table, ValueLog};
     matches!(
         FileKind::parse(name),
-        Some(Current | Manifest(_) | Log(_) | Table(_) | ValueLog(_))
+        Some(Current | Keyring | Manifest(_) | Log(_) | Table(_) | ValueLog(_))
     )
 }
 
 pub(crate) const LOCK: &str = "LOCK";
 pub(crate) const CURRENT: &str = "CURRENT";
+pub(crate) const KEYRING: &str = "KEYRING";
 pub(crate) const RESERVE: &str = "RESERVE";
+/// The subdirectory in which a repair keeps corrupt files.
+pub(crate) const LOST: &str = "lost";
 
 pub(crate) fn manifest_path(directory: &Path, number: FileNumber) -> PathBuf {
     directory.join(format!("MANIFEST-{number}"))

@@ -26,6 +26,7 @@
 //! | Scan a range, read a consistent state | [`Iter`], [`Snapshot`] |
 //! | Expire keys (TTL) | [`Keyspace::put_expiring`] |
 //! | Follow changes | [`ChangeFeed`] |
+//! | Encrypt at rest, rotate keys | [`Encryption`], [`Db::rotate_master_key`], [`Db::rotate_data_key`] |
 //! | Back up, check, salvage | [`Db::checkpoint`], [`verify()`], [`repair()`] |
 //!
 //! # Guarantees
@@ -56,6 +57,7 @@
 //! | `range_tombstone` | Range deletes |
 //! | `cache`, `tables` | The block cache and the cache of open files |
 //! | `background`, `compaction` | Job scheduling, flushes, compactions, value log GC |
+//! | `encryption` | The keys of an encrypted store, and its encrypted tables |
 //! | `recovery` | Opening a store and replaying the WAL |
 //! | `admin` | Checkpoint, verify, repair, clock reset |
 //! | `memory`, `space`, `time` | The memory budget, full-disk handling, expiry |
@@ -69,6 +71,7 @@ mod compaction;
 mod compat;
 mod cursor;
 mod db;
+mod encryption;
 mod error;
 mod feed;
 mod files;
@@ -106,7 +109,8 @@ pub use compat::Kind;
 pub use compat::{USUALLY_AHEAD, give_back_memory};
 pub use cursor::ReadTier;
 pub use db::{Db, Keyspace, Update};
-pub use error::{Corruption, CorruptionKind, Error, Result, TargetProblem};
+pub use encryption::{Encryption, master_key_id};
+pub use error::{Corruption, CorruptionKind, EncryptionProblem, Error, Result, TargetProblem};
 pub use feed::{Change, ChangeFeed, FeedPosition, Operation};
 pub use files::is_store_file;
 pub use fresh_volume::is_fresh_volume_entry;
@@ -119,11 +123,13 @@ pub use options::{
 };
 pub use read::{ReadOptions, ValueEntry};
 pub use recovery::{OpenReport, TornLog};
+pub use ringwood_env::encryption::{Key as EncryptionKey, KeyId};
 pub use snapshot::Snapshot;
 pub use statistics::{
     CheckpointProgress, KeyspaceStatistics, LATENCY_BOUNDS_US, Latency, LevelStatistics, Statistics,
 };
 pub use store::jobs::Job;
+pub use store::rotation::{EncryptionStatus, RewriteProgress};
 pub use write::ticket::Ticket;
 
 // The names of these types before 0.3.0.

@@ -11,6 +11,9 @@
 //!   if the open then fails.
 //! - recovery-2: the sequence numbers of writes lost in a torn tail are never reissued.
 
+mod directory;
+mod unlock;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
@@ -19,8 +22,12 @@ use std::time::Duration;
 
 use ringwood_env::{Clock, Disk, DiskLock, LatchedDisk, OpenMode, UnixMillis};
 
+use self::directory::enter_directory;
+pub(crate) use self::directory::{lock_store, lock_to_read, sync_name};
+pub(crate) use self::unlock::{Purpose, Unlocked, unlock};
 use crate::batch::{BatchReader, StoreTag};
 use crate::cache::BlockCache;
+use crate::encryption::data_len;
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::{self, DataFile, FileKind, FileNumber};
 use crate::key::SeqNo;
@@ -36,8 +43,9 @@ use crate::sstable::ValueLogMeta;
 use crate::statistics::Counters;
 use crate::store::jobs::Jobs;
 use crate::store::keyspaces::{Keyspaces, OpenKeyspace};
+use crate::store::rotation::Rotation;
 use crate::store::view::LoggedMemtable;
-use crate::store::{Contents, Limits, Log, Store, apply};
+use crate::store::{Contents, Limits, Log, Store, apply, log_tag_len};
 use crate::tables::TableCache;
 use crate::time::clock::ForwardClock;
 use crate::time::expiry::Expiry;
@@ -121,10 +129,12 @@ pub(crate) fn open(
     time: TimeSource,
 ) -> Result<(Arc<Store>, Box<dyn DiskLock>, OpenReport)> {
     options.validate()?;
+    let lock = enter_directory(&LatchedDisk::new(Arc::clone(&options.disk)), &options)?;
+    let mut unlocked = unlock(&options, Purpose::of(&options))?;
+    let options = unlocked.options.clone();
     let disk = Arc::new(LatchedDisk::new(Arc::clone(&options.disk)));
-    let lock = enter_directory(&*disk, &options)?;
     let allowance = DiskAllowance::of(&disk, &options.path);
-    let (mut manifest, created) = open_manifest(&disk, &options)?;
+    let (mut manifest, created) = open_manifest(&disk, &options, &mut unlocked)?;
     let state = manifest.state().clone();
     check_manifest_is_latest(&*disk, &options, &state)?;
     let clock = Arc::new(ForwardClock::new(
@@ -142,7 +152,7 @@ pub(crate) fn open(
 
     let mut report = OpenReport {
         created,
-        healed: manifest.damage().to_vec(),
+        healed: [manifest.damage(), unlocked.damage.as_slice()].concat(),
         known_time: state.clock_high,
         last_change: state.last_seq,
         place: lock.identity(),
@@ -188,8 +198,13 @@ pub(crate) fn open(
         expired_until(&keyspaces, report.known_time, clock.wall())
     };
 
+    let reserve = Reserve::open(Arc::clone(&options.disk), &options.path);
     if !options.read_only {
+        if unlocked.needs_rewrite() {
+            let _none_yet = segments.stop_recycling_below(manifest.numbers().next());
+        }
         remove_leftovers(&*disk, &options, &manifest, &mut segments)?;
+        unlocked.prepare_writes(&*disk, &mut manifest, &reserve)?;
     }
     let number = manifest.numbers().issue();
     let mut edits = Vec::new();
@@ -212,7 +227,6 @@ pub(crate) fn open(
         edits,
         releasing,
     };
-    let reserve = Reserve::open(Arc::clone(&options.disk), &options.path);
     let segment = match options.read_only {
         true => None,
         false => opening.begin_log(&disk, &options, &reserve, &mut manifest, &mut segments)?,
@@ -236,13 +250,14 @@ pub(crate) fn open(
         None => LogWriter::without_segment(number, recovered.end, next_seq),
     };
     let manifest = Arc::new(Mutex::new(manifest));
+    let rotation = (unlocked.keyring).map(|(keyring, how)| Rotation::new(keyring, &how, number));
     let store = Arc::new(Store {
         tag: StoreTag::unused(),
         tables,
         commit: CommitQueue::new(
             next_seq,
             has_log_thread,
-            payload_len_max(options.log_segment_len),
+            payload_len_max(options.log_segment_len) - log_tag_len(rotation.as_ref()),
             Arc::clone(&budget),
         )
         .recovered(report.last_change),
@@ -254,6 +269,7 @@ pub(crate) fn open(
         jobs: Jobs::new(options.threads > 0),
         counters: Counters::default(),
         checkpointing: Mutex::default(),
+        rotation,
         options,
         disk,
         clock,
@@ -410,116 +426,6 @@ fn first_needed_log(keyspaces: &Keyspaces) -> Option<FileNumber> {
 /// Number of obsolete log segments kept for recycling.
 const SEGMENTS_KEPT: usize = 4;
 
-fn enter_directory(disk: &dyn Disk, options: &Options) -> Result<Box<dyn DiskLock>> {
-    if options.read_only {
-        return lock_to_read(disk, options);
-    }
-    if !options.create {
-        return lock_store(disk, options);
-    }
-    let path = &options.path;
-    match disk.read_dir(path) {
-        Ok(_) => {}
-        Err(error) if error.kind() == io::ErrorKind::NotFound => create_directory(disk, path)?,
-        Err(error) => return Err(Error::io("list", path, error)),
-    }
-    lock_directory(disk, options, Disk::lock)
-}
-
-/// Locks the directory exclusively if it contains a store or the remains of one. Checking first
-/// avoids leaving a lock file in an unrelated directory.
-pub(crate) fn lock_store(disk: &dyn Disk, options: &Options) -> Result<Box<dyn DiskLock>> {
-    if options.read_only {
-        return Err(Error::ReadOnly);
-    }
-    find_store(disk, options)?;
-    lock_directory(disk, options, Disk::lock)
-}
-
-/// Like [`lock_store`], but takes a shared lock. A copy in which no lock file can be created is
-/// read without a lock.
-pub(crate) fn lock_to_read(disk: &dyn Disk, options: &Options) -> Result<Box<dyn DiskLock>> {
-    #[derive(Debug)]
-    struct Unlocked;
-    impl DiskLock for Unlocked {}
-
-    find_store(disk, options)?;
-    let is_missing = || disk.file_len(&options.file(files::LOCK)).is_err();
-    match lock_directory(disk, options, Disk::lock_shared) {
-        Err(Error::Io { source, .. })
-            if source.kind() == io::ErrorKind::ReadOnlyFilesystem
-                || source.kind() == io::ErrorKind::PermissionDenied && is_missing() =>
-        {
-            Ok(Box::new(Unlocked))
-        }
-        locked => locked,
-    }
-}
-
-fn find_store(disk: &dyn Disk, options: &Options) -> Result<()> {
-    let path = &options.path;
-    let names = disk.read_dir(path).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => Error::NotFound { path: path.clone() },
-        _ => Error::io("list", path, error),
-    })?;
-    let is_ours = |name: &str| FileKind::parse(name).is_some_and(|kind| kind != FileKind::Lock);
-    if !names.iter().any(|entry| is_ours(&entry.name)) {
-        return Err(Error::NotFound { path: path.clone() });
-    }
-    Ok(())
-}
-
-/// Locks the directory of a store for this process.
-fn lock_directory(
-    disk: &dyn Disk,
-    options: &Options,
-    lock: impl Fn(&(dyn Disk + 'static), &Path) -> io::Result<Box<dyn DiskLock>>,
-) -> Result<Box<dyn DiskLock>> {
-    let lock_path = options.file(files::LOCK);
-    lock(disk, &lock_path).map_err(|error| match error.kind() {
-        io::ErrorKind::WouldBlock => Error::Locked {
-            path: lock_path.clone(),
-        },
-        _ => Error::io("lock", &lock_path, error),
-    })
-}
-
-/// Creates a directory and its missing parents, durably.
-pub(crate) fn create_directory(disk: &dyn Disk, path: &Path) -> Result<()> {
-    // ORDER: each directory entry is synced before anything is created below it. A directory that
-    // an interrupted run left unsynced is therefore empty.
-    let is_unsure = |path: &Path| match disk.read_dir(path) {
-        Ok(entries) => Ok(entries.is_empty()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(true),
-        // A directory that we cannot list was not created by us. Treat it as non-empty.
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(false),
-        Err(error) => Err(Error::io("list", path, error)),
-    };
-    let mut unsure = Vec::new();
-    for path in path.ancestors().filter(|path| !path.as_os_str().is_empty()) {
-        if !is_unsure(path)? {
-            break;
-        }
-        unsure.push(path);
-    }
-    unsure.into_iter().rev().try_for_each(|path| {
-        disk.create_dir_all(path)
-            .map_err(|error| Error::io("create", path, error))?;
-        sync_name(disk, path)
-    })
-}
-
-/// Makes the directory entry of `path` durable by syncing its parent.
-pub(crate) fn sync_name(disk: &dyn Disk, path: &Path) -> Result<()> {
-    let parent = match path.parent() {
-        None => return Ok(()), // the root
-        Some(parent) if parent.as_os_str().is_empty() => Path::new("."),
-        Some(parent) => parent,
-    };
-    disk.sync_dir(parent)
-        .map_err(|error| Error::io("sync", parent, error))
-}
-
 /// Fails if a written log segment is missing from the manifest. Every segment is listed before it
 /// is written, so the manifest must be an older copy or truncated.
 pub(crate) fn check_manifest_is_latest(
@@ -559,7 +465,11 @@ pub(crate) fn unlisted_logs(
     Ok(unlisted)
 }
 
-fn open_manifest(disk: &Arc<LatchedDisk>, options: &Options) -> Result<(Manifest, bool)> {
+fn open_manifest(
+    disk: &Arc<LatchedDisk>,
+    options: &Options,
+    unlocked: &mut Unlocked,
+) -> Result<(Manifest, bool)> {
     let disk = Arc::clone(disk) as Arc<dyn Disk>;
     if options.read_only {
         return Ok((
@@ -573,6 +483,7 @@ fn open_manifest(disk: &Arc<LatchedDisk>, options: &Options) -> Result<(Manifest
             let identity = u128::from(random.next_u64()) << 64 | u128::from(random.next_u64());
             // An interrupted run may have created the directory without syncing it.
             sync_name(&*disk, &options.path)?;
+            unlocked.save_keyring(&*disk)?;
             Ok((Manifest::create(disk, &options.path, identity)?, true))
         }
         manifest => Ok((manifest?, false)),
@@ -629,7 +540,9 @@ fn open_value_logs(
     let mut logs = Vec::new();
     for number in numbers {
         let path = files::value_log_path(&options.path, number);
-        let len = match options.disk.file_len(&path) {
+        let len = match (options.disk.file_len(&path))
+            .and_then(|len| data_len(&*options.disk, &path, len))
+        {
             Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
             len => len.map_err(|error| Error::io("get the size of", &path, error))?,
         };
@@ -777,7 +690,7 @@ fn remove_leftovers(
             Some(FileKind::Log(number)) => !segments.retire(number, entry.len),
             // The manifest removes its own predecessors.
             Some(FileKind::Manifest(_) | FileKind::Lock | FileKind::Current) => false,
-            Some(FileKind::Reserve) | None => false,
+            Some(FileKind::Keyring | FileKind::Reserve) | None => false,
         };
         if leftover {
             let path = options.file(&entry.name);

@@ -10,6 +10,7 @@ pub(crate) mod jobs;
 pub(crate) mod keyspaces;
 mod limits;
 mod log;
+pub(crate) mod rotation;
 pub(crate) mod view;
 
 use std::cell::OnceCell;
@@ -20,6 +21,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use ringwood_env::encryption::TAG_LEN;
 use ringwood_env::{Clock, Disk, LatchedDisk};
 
 pub(crate) use self::contents::Contents;
@@ -36,6 +38,7 @@ use crate::snapshot::SnapshotList;
 use crate::statistics::Counters;
 use crate::store::jobs::{Jobs, Sealed};
 use crate::store::keyspaces::{Keyspaces, OpenKeyspace};
+use crate::store::rotation::Rotation;
 use crate::store::view::LoggedMemtable;
 use crate::tables::TableCache;
 use crate::time::clock::ForwardClock;
@@ -63,6 +66,13 @@ pub(crate) struct Store {
     pub(crate) counters: Counters,
     /// Held while a checkpoint captures its list of files.
     pub(crate) checkpointing: Mutex<()>,
+    /// `None` if the store is not encrypted.
+    pub(crate) rotation: Option<Rotation>,
+}
+
+/// The bytes that encryption adds to the payload of a log frame.
+pub(crate) fn log_tag_len(rotation: Option<&Rotation>) -> usize {
+    rotation.map_or(0, |_| TAG_LEN)
 }
 
 /// After a write stall of this length, writers get an error if the background work is failing.
@@ -152,7 +162,8 @@ impl Store {
         for keyspace in batch.keyspaces() {
             self.check_keyspace(keyspace)?;
         }
-        let limit = payload_len_max(self.options.log_segment_len);
+        let limit =
+            payload_len_max(self.options.log_segment_len) - log_tag_len(self.rotation.as_ref());
         if batch.encoded_len() > limit {
             return Err(Error::BatchTooLarge {
                 len: batch.encoded_len(),
@@ -171,7 +182,7 @@ impl Store {
         Ok(())
     }
 
-    fn disk_full(&self) -> Error {
+    pub(crate) fn disk_full(&self) -> Error {
         let path = self.options.path.clone();
         Error::DiskFull { path }
     }
@@ -307,6 +318,7 @@ impl Store {
         if self.disk.failure().is_some() {
             return;
         }
+        let _names = self.hold_file_names();
         match self.options.disk.remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 tracing::warn!(path = %path.display(), %error, "cannot remove an obsolete file; the next open will retry");

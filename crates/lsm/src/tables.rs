@@ -49,10 +49,20 @@ impl<R> Deref for OpenFile<R> {
 
 /// A table or a value log.
 trait Close: Send + Sync {
+    fn number(&self) -> FileNumber;
+    fn close(&self);
     fn close_if_unused(&self) -> bool;
 }
 
 impl<M: FileMeta> Close for LiveFile<M> {
+    fn number(&self) -> FileNumber {
+        self.name().number()
+    }
+
+    fn close(&self) {
+        Self::close(self);
+    }
+
     fn close_if_unused(&self) -> bool {
         Self::close_if_unused(self)
     }
@@ -148,6 +158,20 @@ impl TableCache {
     /// Evicts the cached blocks of a deleted file.
     pub(crate) fn forget(&self, number: FileNumber) {
         self.blocks.remove_file(number);
+    }
+
+    /// Closes a file that was replaced by one with the same data. The next read opens the new one.
+    pub(crate) fn close(&self, number: FileNumber) {
+        let mut opened = lock(&self.opened);
+        let Opened { ring, memory } = &mut *opened;
+        ring.retain(|(file, bytes)| {
+            let replaced = file.upgrade().filter(|file| file.number() == number);
+            if let Some(file) = &replaced {
+                file.close();
+                memory.shrink(*bytes);
+            }
+            replaced.is_none()
+        });
     }
 
     /// Releases the memory charged for files that are not in any version.

@@ -1,7 +1,8 @@
 //! Checkpoints: consistent copies of an open store.
 //!
 //! A checkpoint flushes the memtables, so that the copy needs no log. It then hard-links the tables
-//! and value logs, or copies them if linking is impossible, and writes a new manifest.
+//! and value logs, or copies them if linking is impossible, and writes a new manifest. The
+//! checkpoint of an encrypted store gets a copy of the keyring.
 //!
 //! # Invariants
 //! - checkpoint-1: the copy contains every change up to one sequence number and none after it, in
@@ -18,6 +19,7 @@ use std::sync::atomic::Ordering;
 
 use ringwood_env::{Disk, LatchedDisk, OpenMode};
 
+use crate::encryption::data_len;
 use crate::error::{Corruption, CorruptionKind, Error, Result, TargetProblem};
 use crate::files::DataFile;
 use crate::fresh_volume::is_fresh_volume_entry;
@@ -25,6 +27,7 @@ use crate::manifest::{Manifest, State, Version};
 use crate::recovery;
 use crate::statistics::CheckpointProgress;
 use crate::store::Store;
+use crate::store::rotation::Rotation;
 use crate::util::locks::lock;
 use crate::util::rate_limiter::IoPriority;
 
@@ -41,6 +44,7 @@ pub(crate) fn make(
     mut progress: impl FnMut(CheckpointProgress),
 ) -> Result<()> {
     let target = Target::check(store, directory)?;
+    let old_key = store.rotation.as_ref().map(Rotation::keep_old_key);
     let mut note = |now: CheckpointProgress| {
         *lock(&store.counters.checkpoint_progress) = Some(now);
         progress(now);
@@ -52,6 +56,7 @@ pub(crate) fn make(
     store.commit.deliver_notifications();
     let made = captured.and_then(|captured| target.fill(store, &captured, &mut note));
     *lock(&store.counters.checkpoint_progress) = None;
+    drop(old_key);
     made.map_err(|cause| Error::CheckpointNotMade {
         path: directory.to_owned(),
         cause: Arc::new(cause),
@@ -161,6 +166,10 @@ impl Target {
             // The files' directory entries are synced with the manifest's, before it becomes
             // current.
             self.sync_names()?;
+            if let Some(rotation) = &store.rotation {
+                // ORDER: after the files, which a rewrite may have moved to a new key meanwhile.
+                rotation.keyring.save(&*self.disk, &self.directory)?;
+            }
             let disk = Arc::clone(&self.disk) as Arc<dyn Disk>;
             Manifest::create_with(disk, &self.directory, captured.state.clone()).map(drop)
         });
@@ -208,10 +217,12 @@ impl Target {
         }
         for (file, len) in &mut files {
             let path = file.path(&store.options.path);
-            let found = store.options.disk.file_len(&path);
-            let found = found.map_err(|error| Error::io("get the size of", &path, error))?;
-            if found < *len {
-                return Err(Corruption::new(&path, found, CorruptionKind::Truncated).into());
+            let disk = &*store.options.disk;
+            let (found, data) = (disk.file_len(&path))
+                .and_then(|found| Ok((found, data_len(disk, &path, found)?)))
+                .map_err(|error| Error::io("get the size of", &path, error))?;
+            if data < *len {
+                return Err(Corruption::new(&path, data, CorruptionKind::Truncated).into());
             }
             *len = found;
         }
@@ -243,7 +254,10 @@ impl Target {
     fn put_file(&self, store: &Store, file: DataFile, copied: &mut dyn FnMut(u64)) -> Result<bool> {
         let from = file.path(&store.options.path);
         let to = file.path(&self.directory);
-        match self.disk.hard_link(&from, &to) {
+        let names = store.hold_file_names();
+        let linked = self.disk.hard_link(&from, &to);
+        drop(names);
+        match linked {
             Ok(()) => Ok(false),
             Err(error) if may_be_copied(error.kind()) => {
                 self.copy(store, &from, &to, copied)?;

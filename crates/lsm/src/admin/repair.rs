@@ -35,7 +35,7 @@ use crate::files::FileNumbers;
 use crate::key::SeqNo;
 use crate::manifest::{Edit, Manifest, State, next_unused_number};
 use crate::options::Options;
-use crate::recovery::{SEQ_GAP, lock_store};
+use crate::recovery::{Purpose, SEQ_GAP, lock_store, unlock};
 use lost::Quarantined;
 
 /// The results of [`repair`].
@@ -104,14 +104,18 @@ pub struct KeyRange {
 ///
 /// # Errors
 /// [`Error::NotFound`], [`Error::Locked`], [`Error::UnsupportedFormat`] or [`Error::Io`];
-/// [`Error::InvalidOption`] or [`Error::ReadOnly`] for unsuitable options. No further data was
-/// lost, and the repair can be run again.
+/// [`Error::Encryption`] for a missing or wrong key; [`Error::InvalidOption`] or
+/// [`Error::ReadOnly`] for unsuitable options. No further data was lost, and the repair can be run
+/// again.
 pub fn repair(options: &Options) -> Result<RepairReport> {
     options.validate()?;
+    let _lock = lock_store(&*options.disk, options)?;
+    let unlocked = unlock(options, Purpose::Inspect)?;
+    let options = &unlocked.options;
     let disk = Arc::new(LatchedDisk::new(Arc::clone(&options.disk))) as Arc<dyn Disk>;
-    let _lock = lock_store(&*disk, options)?;
     let mut context = RepairContext::new(disk, options)?;
     let catalog = catalog::read(&mut context)?;
+    context.report.healed.extend(unlocked.damage.clone());
     let mut state = if catalog.is_trusted {
         tables::repair(&mut context, &catalog.state)?
     } else {

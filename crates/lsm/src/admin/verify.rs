@@ -14,13 +14,14 @@ use ringwood_env::{Disk, OpenMode};
 use crate::batch::BatchReader;
 use crate::cache::BlockCache;
 use crate::cursor::{BlockRead, Cursor};
+use crate::encryption::{Keyring, keyring_file};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::{self, FileKind, FileNumber};
 use crate::key::InternalKey;
 use crate::manifest::{KeyspaceState, Manifest, ObsoleteFiles, Reading, State, Table, Version};
 use crate::memory::slice::Slice;
 use crate::options::Options;
-use crate::recovery::{self, TornLog};
+use crate::recovery::{self, Purpose, TornLog};
 use crate::sstable::{
     self, Block, BlockKind, LostBytes, Pointer, TableMeta, TableOwner, TableReader, ValueLogReader,
     Window,
@@ -67,13 +68,16 @@ impl VerifyReport {
 /// For an open store, use [`Db::verify`](crate::Db::verify).
 ///
 /// # Errors
-/// [`Error::NotFound`], [`Error::Locked`] or [`Error::UnsupportedFormat`]; [`Error::Io`] if the
-/// directory cannot be listed, a permission is missing, or no file descriptor is available.
+/// [`Error::NotFound`], [`Error::Locked`] or [`Error::UnsupportedFormat`]; [`Error::Encryption`] if
+/// the store cannot be decrypted; [`Error::Io`] if the directory cannot be listed, a permission is
+/// missing, or no file descriptor is available.
 /// Corruption is listed in the report and is not an error.
 pub fn verify(options: &Options) -> Result<VerifyReport> {
-    let disk = Arc::clone(&options.disk);
-    let _lock = recovery::lock_to_read(&*disk, options)?;
+    let _lock = recovery::lock_to_read(&*options.disk, options)?;
+    let unlocked = recovery::unlock(options, Purpose::Inspect)?;
+    let (options, disk) = (&unlocked.options, Arc::clone(&unlocked.options.disk));
     let mut check = Check::new(&*disk, options);
+    check.report.healed.extend(unlocked.damage.clone());
     let reading = match Manifest::read(&*disk, &options.path) {
         Ok(reading) => reading,
         Err(error) => {
@@ -100,6 +104,9 @@ impl Store {
         let (reading, _pinned) = {
             // While the manifest is locked, the views list the same tables as the manifest.
             let _manifest = self.manifest();
+            if let Some(rotation) = &self.rotation {
+                check.keyring(&rotation.keyring)?;
+            }
             let keyspaces = self.contents.keyspaces.all();
             let versions: Vec<_> = keyspaces.values().map(|one| one.version()).collect();
             (Manifest::read(&*self.disk, &self.options.path), versions)
@@ -300,6 +307,24 @@ impl<'a> Check<'a> {
         Ok(())
     }
 
+    /// Checks that the file `KEYRING` has the keys that the open store uses.
+    fn keyring(&mut self, keyring: &Keyring) -> Result<()> {
+        let path = self.options.file(files::KEYRING);
+        let kind = match keyring_file::read(self.disk, &self.options.path) {
+            Ok(Some(stored)) => {
+                if stored.unwrap_keys(&keyring.master()).ok() == Some(keyring.data_keys()) {
+                    self.report.healed.extend(stored.damage);
+                    return Ok(());
+                }
+                CorruptionKind::Foreign
+            }
+            Ok(None) => CorruptionKind::MissingFile,
+            Err(Error::Encryption { .. }) => CorruptionKind::Checksum,
+            Err(error) => return self.problem(error),
+        };
+        self.problem(Corruption::new(&path, 0, kind).into())
+    }
+
     fn manifest(&mut self, reading: &Reading) {
         let report = &mut self.report;
         report.files += 2;
@@ -422,7 +447,7 @@ impl<'a> Check<'a> {
         let first = corruption_of(first)?;
         let is_missing = first.kind == CorruptionKind::MissingFile;
         let kind = match first.kind {
-            CorruptionKind::Unreadable => CorruptionKind::Unreadable,
+            kind @ (CorruptionKind::Unreadable | CorruptionKind::Authentication) => kind,
             _ => CorruptionKind::Checksum,
         };
         self.problem(first.into())?;

@@ -2,7 +2,8 @@
 //!
 //! Work that writers wait for comes first. The order is: writing the log, persisting the expiry
 //! bound, preparing a log segment, reclaiming space, flushing, trimming the log, deleting obsolete
-//! tables, compacting, and surveying quiet keyspaces for dead data.
+//! tables, compacting, rewriting files with the current data key, and surveying quiet keyspaces for
+//! dead data.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -38,10 +39,13 @@ impl Store {
             if self.jobs.stopping.load(Ordering::Acquire) {
                 return None;
             }
+            let until_rewrite = job_state.next_rewrite.checked_sub(self.clock.monotonic());
             if let Some(job) = self.find_job(&mut job_state, role) {
                 return Some(job);
             }
-            let waited = self.jobs.changed.wait_timeout(job_state, RETRY_AFTER);
+            let pause = until_rewrite.filter(|pause| !pause.is_zero());
+            let pause = pause.map_or(RETRY_AFTER, |pause| pause.min(RETRY_AFTER));
+            let waited = self.jobs.changed.wait_timeout(job_state, pause);
             job_state = waited.unwrap_or_else(PoisonError::into_inner).0;
             if self.limits.space.is_low() {
                 self.check_space();
@@ -95,10 +99,12 @@ impl Store {
             job_state.removing = true;
             return Some(self.jobs.job(Work::RemoveTables, ClaimKind::Removing));
         }
+        // The steps of a rewrite are short, so it proceeds while all other workers compact.
         if role == Role::Urgent || now < job_state.compaction_backoff {
-            return None;
+            return self.rewrite_job(job_state, now);
         }
         self.find_compaction(job_state, &keyspaces, now)
+            .or_else(|| self.rewrite_job(job_state, now))
             .or_else(|| self.survey_job(job_state, now))
     }
 
@@ -232,6 +238,7 @@ impl Store {
             Work::Flush(keyspace) => self.flush_keyspace(keyspace),
             Work::Compact(keyspace, plan) => self.compact(keyspace, plan),
             Work::PersistTime => self.expiry.persist_ahead(),
+            Work::Rewrite => self.rewrite(),
             Work::RemoveTables => {
                 self.remove_files(&self.contents.obsolete.take());
                 Ok(())
@@ -277,6 +284,7 @@ impl Store {
             Work::Compact(keyspace, _) => {
                 job_state.keyspace_backoff.entry(keyspace.id).or_default()
             }
+            Work::Rewrite => &mut job_state.next_rewrite,
             _ => &mut job_state.flush_backoff,
         };
         // Without threads, the caller decides when to retry.

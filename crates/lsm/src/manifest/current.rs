@@ -19,7 +19,7 @@ use ringwood_env::{Disk, OpenMode};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::{CURRENT, FileNumber};
 use crate::manifest::frame::crc32c;
-use crate::manifest::{FORMAT_VERSION, FORMATS_READ};
+use crate::manifest::{ENCRYPTED_FORMAT, FORMATS_READ};
 
 const TEMPORARY: &str = "CURRENT.tmp";
 
@@ -60,7 +60,7 @@ pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<Current> {
         return Err(Error::UnsupportedFormat {
             path: path.to_owned(),
             found: format,
-            supported: FORMAT_VERSION,
+            supported: ENCRYPTED_FORMAT,
         });
     }
     let damaged = first != second;
@@ -68,7 +68,12 @@ pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<Current> {
 }
 
 /// Writes the temporary file that will make `manifest` current. A failure changes nothing.
-pub(super) fn prepare(disk: &dyn Disk, directory: &Path, manifest: FileNumber) -> Result<()> {
+pub(super) fn prepare(
+    disk: &dyn Disk,
+    directory: &Path,
+    format: u32,
+    manifest: FileNumber,
+) -> Result<()> {
     let temporary = directory.join(TEMPORARY);
     match disk.remove_file(&temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -76,7 +81,7 @@ pub(super) fn prepare(disk: &dyn Disk, directory: &Path, manifest: FileNumber) -
         }
         _ => {}
     }
-    let content = line(FORMAT_VERSION, manifest).repeat(2);
+    let content = line(format, manifest).repeat(2);
     let file = disk
         .open(&temporary, OpenMode::CreateNew)
         .map_err(|error| Error::io("create", &temporary, error))?;
@@ -101,6 +106,7 @@ pub(super) fn switch(disk: &dyn Disk, directory: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::manifest::FORMAT_VERSION;
 
     fn read(bytes: &[u8]) -> Result<Current> {
         decode(Path::new("CURRENT"), bytes)
@@ -137,10 +143,10 @@ mod tests {
     #[test]
     fn other_formats_and_two_opinions_are_refused() {
         let seven = FileNumber::new(7);
-        let newer = line(FORMAT_VERSION + 1, seven).repeat(2);
+        let newer = line(ENCRYPTED_FORMAT + 1, seven).repeat(2);
         assert!(matches!(
             read(newer.as_bytes()),
-            Err(Error::UnsupportedFormat { found: 4, .. })
+            Err(Error::UnsupportedFormat { found: 5, .. })
         ));
         let two = line(1, seven) + &line(1, FileNumber::new(8));
         assert!(matches!(read(two.as_bytes()), Err(Error::Corruption(_))));

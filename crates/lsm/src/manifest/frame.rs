@@ -48,7 +48,7 @@ fn u64_at(bytes: &[u8], at: usize) -> Option<u64> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) format: u32,
-    /// The id of the encryption key, or 0 if the records are not encrypted.
+    /// Always 0. Each record of an encrypted manifest names its own key.
     pub(super) key_id: u32,
     pub(super) number: FileNumber,
 }
@@ -145,6 +145,8 @@ fn magics(bytes: &[u8], at: usize) -> impl Iterator<Item = usize> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Record<'a> {
     pub(super) payload: &'a [u8],
+    pub(super) index: u64,
+    pub(super) chain: u32,
     pub(super) offset: usize,
     /// The offset of the end of the second copy.
     pub(super) end: usize,
@@ -210,6 +212,8 @@ impl<'a> Records<'a> {
         self.chain = copy.checksum;
         Ok(Some(Record {
             payload: copy.payload,
+            index: copy.index,
+            chain: copy.chain,
             offset,
             end: self.at,
         }))

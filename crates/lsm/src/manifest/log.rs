@@ -2,7 +2,7 @@
 //!
 //! The file starts with a *checkpoint*, a record that describes the whole state. When the appended
 //! edits grow too large, a new file with a new checkpoint replaces it. The encodings are in
-//! `frame.rs` (records), `edit.rs` (edits) and `current.rs` (`CURRENT`).
+//! `frame.rs` (records), `edit.rs` (edits), `cipher.rs` (encryption) and `current.rs` (`CURRENT`).
 //!
 //! # Invariants
 //! - `manifest-1`: the edits of one [`Manifest::append`] are recovered atomically.
@@ -19,25 +19,28 @@
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 
+use std::borrow::Cow;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ringwood_env::encryption::SEAL_OVERHEAD;
 use ringwood_env::{DirEntry, Disk, DiskFile, OpenMode};
 
-use crate::error::{Corruption, CorruptionKind, Error, Result};
-use crate::files::{CURRENT, FileKind, FileNumber, FileNumbers, manifest_path};
+use crate::encryption::{DataKeys, data_keys_of};
+use crate::error::{Corruption, CorruptionKind, EncryptionProblem, Error, Result};
+use crate::files::{CURRENT, FileKind, FileNumber, FileNumbers, KEYRING, manifest_path};
 use crate::manifest::edit::Edit;
 use crate::manifest::frame::{self, Damage, Header, Records};
 use crate::manifest::state::State;
-use crate::manifest::{FORMAT_VERSION, FORMATS_READ, current};
+use crate::manifest::{ENCRYPTED_FORMAT, FORMAT_VERSION, FORMATS_READ, cipher, current};
 
 /// Bytes of appended edits that trigger a new checkpoint. The threshold grows with the checkpoint's
 /// size.
 const CHECKPOINT_AFTER: u64 = 1 << 20;
 const CHECKPOINT_RATIO: u64 = 4;
-/// A newly created manifest is at most this large, and the manifest of a used store is larger.
+/// A newly created plain manifest is at most this large, and the manifest of a used store is larger.
 const UNUSED_LEN: u64 = 256;
 
 /// The current manifest, open for appending.
@@ -89,7 +92,7 @@ impl Manifest {
     ///
     /// # Errors
     /// [`Error::NotFound`] if there is no store; [`Error::Corruption`] if its files are corrupt or
-    /// incomplete; [`Error::UnsupportedFormat`]; [`Error::Io`].
+    /// incomplete; [`Error::UnsupportedFormat`]; [`Error::Encryption`]; [`Error::Io`].
     pub(crate) fn open(disk: Arc<dyn Disk>, directory: &Path) -> Result<Self> {
         Self::open_as(disk, directory, OpenMode::Write)
     }
@@ -155,14 +158,14 @@ impl Manifest {
     /// that stopped the read, if any.
     ///
     /// # Errors
-    /// [`Error::Io`] or [`Error::UnsupportedFormat`].
+    /// [`Error::Io`], [`Error::UnsupportedFormat`] or [`Error::Encryption`].
     pub(crate) fn salvage(disk: &dyn Disk, path: &Path) -> Result<(State, Option<Corruption>)> {
         let Some(bytes) = read_file(disk, path)? else {
             let missing = Corruption::new(path, 0, CorruptionKind::MissingFile);
             return Ok((State::default(), Some(missing)));
         };
         let mut state = State::default();
-        match replay_into(&mut state, path, &bytes) {
+        match replay_into(&mut state, data_keys_of(disk).as_ref(), path, &bytes) {
             Ok(_) => Ok((state, None)),
             Err(Error::Corruption(damage)) => Ok((state, Some(damage))),
             Err(error) => Err(error),
@@ -215,16 +218,7 @@ impl Manifest {
     /// # Panics
     /// If an edit contradicts the state, which is a bug in the caller. Nothing has been written.
     pub(crate) fn append(&mut self, edits: &[Edit]) -> Result<()> {
-        if let Some(cause) = &self.failed {
-            let cause = Arc::clone(cause);
-            return Err(Error::Failed { cause });
-        }
-        let mut state = self.state.clone();
-        for edit in self.deferred.iter().chain(edits) {
-            if let Err(invalid) = state.apply(edit) {
-                panic!("{invalid}: {edit:?}");
-            }
-        }
+        let mut state = self.state_after(edits)?;
         // Upgrade the format first. An older build would take the new table for corrupt and lose
         // its values in a repair.
         let adds_table = |edit| matches!(edit, &Edit::AddTable { .. });
@@ -249,6 +243,35 @@ impl Manifest {
         self.deferred.clear();
         self.state = state;
         Ok(())
+    }
+
+    /// Like [`Manifest::append`], but always switches to a new file, which has only the active data
+    /// key.
+    pub(crate) fn rewrite(&mut self, edits: &[Edit]) -> Result<()> {
+        let state = self.state_after(edits)?;
+        self.checkpoint(state)
+    }
+
+    /// Switches to an encrypted file if the store has keys and the current file is plain.
+    pub(crate) fn encrypt_if_plain(&mut self) -> Result<()> {
+        match self.format != ENCRYPTED_FORMAT && data_keys_of(&*self.disk).is_some() {
+            true => self.rewrite(&[]),
+            false => Ok(()),
+        }
+    }
+
+    fn state_after(&self, edits: &[Edit]) -> Result<State> {
+        if let Some(cause) = &self.failed {
+            let cause = Arc::clone(cause);
+            return Err(Error::Failed { cause });
+        }
+        let mut state = self.state.clone();
+        for edit in self.deferred.iter().chain(edits) {
+            if let Err(invalid) = state.apply(edit) {
+                panic!("{invalid}: {edit:?}");
+            }
+        }
+        Ok(state)
     }
 
     /// Rejects all further appends, with [`Error::Closed`] as the cause.
@@ -283,8 +306,10 @@ impl Manifest {
 
     fn write(&mut self, payload: &[u8]) -> Result<()> {
         let Position { end, index, chain } = self.position;
+        let keys = data_keys_of(&*self.disk);
+        assert_eq!(keys.is_some(), self.format == ENCRYPTED_FORMAT, "crypt-2");
         let mut record = Vec::new();
-        let chain = frame::encode_record(&mut record, index, chain, payload);
+        let chain = encode_record(&mut record, keys.as_ref(), index, chain, payload);
         if let Err(error) = self.file.write_at(&record, end) {
             let error = Error::io("write", &self.path, error);
             // Part of the record, or one whole copy, may have been written. It must not be
@@ -317,7 +342,7 @@ impl Manifest {
         let disk = Arc::clone(&self.disk);
         let numbers = Arc::clone(&self.numbers);
         let fresh = Fresh::write(&*disk, &self.directory, &numbers, state)?;
-        let ready = current::prepare(&*disk, &self.directory, fresh.number);
+        let ready = current::prepare(&*disk, &self.directory, fresh.format, fresh.number);
         if let Err(error) = ready {
             // Nothing has changed yet, so the current file remains usable.
             let _ = self.disk.remove_file(&fresh.path);
@@ -338,7 +363,7 @@ impl Manifest {
         state: State,
     ) -> Result<Self> {
         let fresh = Fresh::write(&*disk, directory, &numbers, state)?;
-        current::prepare(&*disk, directory, fresh.number)?;
+        current::prepare(&*disk, directory, fresh.format, fresh.number)?;
         current::switch(&*disk, directory)?;
         remove_others(&*disk, directory, fresh.number);
         Ok(fresh.into_manifest(disk, directory, numbers))
@@ -347,6 +372,7 @@ impl Manifest {
 
 /// A durable manifest file with a checkpoint, which is not current yet.
 struct Fresh {
+    format: u32,
     number: FileNumber,
     path: PathBuf,
     file: Arc<dyn DiskFile>,
@@ -363,7 +389,8 @@ impl Fresh {
     ) -> Result<Self> {
         let number = numbers.issue();
         state.next_file = state.next_file.max(numbers.next());
-        let (bytes, chain) = encode_checkpoint(number, &state);
+        let keys = data_keys_of(disk);
+        let (bytes, chain) = encode_checkpoint(keys.as_ref(), number, &state);
         let path = manifest_path(directory, number);
         let file = disk
             .open(&path, OpenMode::CreateNew)
@@ -383,6 +410,7 @@ impl Fresh {
             chain,
         };
         Ok(Self {
+            format: format_for(keys.as_ref()),
             number,
             path,
             file,
@@ -406,7 +434,7 @@ impl Fresh {
             path: self.path,
             position: self.position,
             checkpoint_end: self.position.end,
-            format: FORMAT_VERSION,
+            format: self.format,
             no_checkpoint_before: 0,
             damage: Vec::new(),
             deferred: Vec::new(),
@@ -416,9 +444,9 @@ impl Fresh {
 }
 
 /// Encodes a whole file for `state`. Also returns the checksum that the next record chains to.
-fn encode_checkpoint(number: FileNumber, state: &State) -> (Vec<u8>, u32) {
+fn encode_checkpoint(keys: Option<&DataKeys>, number: FileNumber, state: &State) -> (Vec<u8>, u32) {
     let header = Header {
-        format: FORMAT_VERSION,
+        format: format_for(keys),
         key_id: 0,
         number,
     };
@@ -428,8 +456,24 @@ fn encode_checkpoint(number: FileNumber, state: &State) -> (Vec<u8>, u32) {
         edit.encode_to(&mut payload);
     }
     let mut bytes = [header, header].concat();
-    let chain = frame::encode_record(&mut bytes, 0, chain, &payload);
+    let chain = encode_record(&mut bytes, keys, 0, chain, &payload);
     (bytes, chain)
+}
+
+/// Like [`frame::encode_record`], but encrypts the payload if the store has keys.
+fn encode_record(
+    out: &mut Vec<u8>,
+    keys: Option<&DataKeys>,
+    index: u64,
+    chain: u32,
+    payload: &[u8],
+) -> u32 {
+    let sealed = keys.map(|keys| cipher::seal(keys, index, chain, payload));
+    frame::encode_record(out, index, chain, sealed.as_deref().unwrap_or(payload))
+}
+
+fn format_for(keys: Option<&DataKeys>) -> u32 {
+    keys.map_or(FORMAT_VERSION, |_| ENCRYPTED_FORMAT)
 }
 
 /// The result of [`Manifest::read`].
@@ -465,16 +509,21 @@ struct CurrentFile {
 impl CurrentFile {
     /// `names` is the listing of `directory`.
     fn read(disk: &dyn Disk, directory: &Path, names: &[DirEntry]) -> Result<Self> {
+        let keys = data_keys_of(disk);
+        // INVARIANT crypt-3: check this first, because the other files may be corrupt.
+        if keys.is_none() && names.iter().any(|entry| entry.name == KEYRING) {
+            return Err(Error::encryption(directory, EncryptionProblem::MissingKey));
+        }
         let current_path = directory.join(CURRENT);
         let Some(bytes) = read_file(disk, &current_path)? else {
-            return Err(without_current(directory, names));
+            return Err(without_current(directory, names, keys.as_ref()));
         };
         let current = current::decode(&current_path, &bytes)?;
         let path = manifest_path(directory, current.manifest);
         let Some(bytes) = read_file(disk, &path)? else {
             return Err(Corruption::new(&path, 0, CorruptionKind::MissingFile).into());
         };
-        let mut replayed = replay(&path, &bytes)?;
+        let mut replayed = replay(keys.as_ref(), &path, &bytes)?;
         if replayed.number != current.manifest {
             return Err(Corruption::new(&path, 0, CorruptionKind::Encoding).into());
         }
@@ -491,32 +540,32 @@ impl CurrentFile {
 }
 
 /// Replays a manifest's bytes. `path` is used in errors.
-fn replay(path: &Path, bytes: &[u8]) -> Result<Replayed> {
+fn replay(keys: Option<&DataKeys>, path: &Path, bytes: &[u8]) -> Result<Replayed> {
     let mut state = State::default();
-    let replayed = replay_into(&mut state, path, bytes)?;
+    let replayed = replay_into(&mut state, keys, path, bytes)?;
     Ok(Replayed { state, ..replayed })
 }
 
 /// Like [`replay`], but applies the edits to `state`, which keeps the partial result after an
 /// error. The state in the returned value is empty.
-fn replay_into(state: &mut State, path: &Path, bytes: &[u8]) -> Result<Replayed> {
+fn replay_into(
+    state: &mut State,
+    keys: Option<&DataKeys>,
+    path: &Path,
+    bytes: &[u8],
+) -> Result<Replayed> {
     let corruption = |(offset, kind): Damage| Corruption::new(path, offset as u64, kind);
     let (header, mut records) = Records::begin(bytes).map_err(corruption)?;
-    if !FORMATS_READ.contains(&header.format) {
-        return Err(Error::UnsupportedFormat {
-            path: path.to_owned(),
-            found: header.format,
-            supported: FORMAT_VERSION,
-        });
-    }
-    if header.key_id != 0 {
-        return Err(corruption((0, CorruptionKind::Encoding)).into());
-    }
+    let keys = check_header(header, keys, path)?;
     let mut checkpoint_end = None;
     let mut appended = None;
     while let Some(record) = records.next().map_err(corruption)? {
         let senseless = || corruption((record.offset, CorruptionKind::Encoding));
-        for edit in Edit::decode_all(record.payload).map_err(|_| senseless())? {
+        let payload = match keys {
+            Some(keys) => Cow::Owned(cipher::open(keys, path, &record)?),
+            None => Cow::Borrowed(record.payload),
+        };
+        for edit in Edit::decode_all(&payload).map_err(|_| senseless())? {
             state.apply(&edit).map_err(|_| senseless())?;
         }
         if checkpoint_end.is_some() {
@@ -547,14 +596,41 @@ fn replay_into(state: &mut State, path: &Path, bytes: &[u8]) -> Result<Replayed>
     })
 }
 
+/// Checks that the file can be read. Returns the keys if its records are encrypted.
+fn check_header<'k>(
+    header: Header,
+    keys: Option<&'k DataKeys>,
+    path: &Path,
+) -> Result<Option<&'k DataKeys>> {
+    if !FORMATS_READ.contains(&header.format) {
+        return Err(Error::UnsupportedFormat {
+            path: path.to_owned(),
+            found: header.format,
+            supported: ENCRYPTED_FORMAT,
+        });
+    }
+    let corrupt = |kind| Err(Corruption::new(path, 0, kind).into());
+    match (header.format == ENCRYPTED_FORMAT, keys) {
+        _ if header.key_id != 0 => corrupt(CorruptionKind::Encoding),
+        (true, Some(_)) => Ok(keys),
+        (true, None) => Err(Error::encryption(
+            path.parent().unwrap_or(path),
+            EncryptionProblem::KeyringMissing,
+        )),
+        (false, Some(keys)) if !keys.accepts_plain() => corrupt(CorruptionKind::Authentication),
+        (false, _) => Ok(None),
+    }
+}
+
 /// The error for a directory without `CURRENT`.
-fn without_current(directory: &Path, names: &[DirEntry]) -> Error {
+fn without_current(directory: &Path, names: &[DirEntry], keys: Option<&DataKeys>) -> Error {
+    let unused_len = UNUSED_LEN + keys.map_or(0, |_| 2 * SEAL_OVERHEAD as u64);
     let belongs_to_a_store = names
         .iter()
         .any(|entry| match FileKind::parse(&entry.name) {
             Some(FileKind::Log(_) | FileKind::Table(_) | FileKind::ValueLog(_)) => true,
             // A manifest of its initial size was left by a crash before CURRENT was written.
-            Some(FileKind::Manifest(_)) => entry.len > UNUSED_LEN,
+            Some(FileKind::Manifest(_)) => entry.len > unused_len,
             _ => false,
         });
     if belongs_to_a_store {

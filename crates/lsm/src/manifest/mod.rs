@@ -4,6 +4,7 @@
 //! stores the edits on disk. A [`Version`] is an immutable set of one keyspace's tables that
 //! readers hold. A [`Table`] holds one table's metadata and, while the file is open, its reader.
 
+mod cipher;
 mod current;
 mod edit;
 mod frame;
@@ -31,9 +32,12 @@ pub(crate) const LEVELS: usize = 7;
 /// The bottom level.
 pub(crate) const BOTTOM: usize = LEVELS - 1;
 
-/// The format version of the manifest, and so of the whole directory. Version 2 added value logs.
-/// Version 3 added the checks that detect tables and value logs from another store.
+/// The format version of a plain manifest, and so of the whole directory. Version 2 added value
+/// logs. Version 3 added the checks that detect tables and value logs from another store.
 pub(crate) const FORMAT_VERSION: u32 = 3;
 
+/// The format version of an encrypted store. It has the contents of [`FORMAT_VERSION`].
+const ENCRYPTED_FORMAT: u32 = 4;
+
 /// The readable format versions. An older directory is upgraded by its first change.
-const FORMATS_READ: std::ops::RangeInclusive<u32> = 1..=FORMAT_VERSION;
+const FORMATS_READ: std::ops::RangeInclusive<u32> = 1..=ENCRYPTED_FORMAT;

@@ -88,9 +88,14 @@ impl<M: FileMeta> LiveFile<M> {
     pub(crate) fn close_if_unused(&self) -> bool {
         let unused = !self.used.swap(false, Ordering::Relaxed);
         if unused {
-            self.reader.store(None);
+            self.close();
         }
         unused
+    }
+
+    /// Closes the file. Reads in progress continue.
+    pub(crate) fn close(&self) {
+        self.reader.store(None);
     }
 
     /// The file's metadata.

@@ -150,6 +150,11 @@ impl Reservation {
         }
     }
 
+    /// Reserves `bytes` more for the same consumer, separately.
+    pub(crate) fn another(&self, bytes: usize) -> Self {
+        self.budget.reserve(self.consumer, bytes)
+    }
+
     pub(crate) fn grow(&mut self, by: usize) {
         self.set(self.bytes + by);
     }

@@ -353,9 +353,8 @@ impl ReadAhead {
                     .max(handle.end()),
             )
         };
-        self.offset = start;
-        let len = usize::try_from(end - start).map_err(|_| table.file.malformed(start))?;
-        table.file.read_into(&mut self.bytes, start, len)?;
+        let block = handle.offset..handle.end();
+        self.offset = table.file.read_ahead(&mut self.bytes, start..end, block)?;
         if !backward && self.window >= READ_AHEAD_MAX {
             let next = window.min(data_end.saturating_sub(end));
             if next > 0 {

@@ -2,10 +2,11 @@
 
 use std::borrow::Cow;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ringwood_env::{Disk, DiskFile, OpenMode};
+use ringwood_env::{Disk, DiskFile};
 
 use super::codec::decompress;
 use super::format::{
@@ -14,6 +15,7 @@ use super::format::{
 };
 use super::payload::Payload;
 use crate::cursor::ReadTier;
+use crate::encryption::{altered_page, open_data};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileNumber;
 
@@ -32,14 +34,10 @@ pub(super) struct TableFile {
 
 impl TableFile {
     pub(super) fn open(disk: &dyn Disk, path: &Path, number: FileNumber) -> Result<Self> {
-        let file = disk
-            .open(path, OpenMode::Read)
-            .map_err(|error| match error.kind() {
-                io::ErrorKind::NotFound => {
-                    Corruption::new(path, 0, CorruptionKind::MissingFile).into()
-                }
-                _ => Error::io("open", path, error),
-            })?;
+        let file = open_data(disk, path, number).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => Corruption::new(path, 0, CorruptionKind::MissingFile).into(),
+            _ => Error::io("open", path, error),
+        })?;
         let len = file.len().map_err(|error| Error::io("read", path, error))?;
         Ok(Self {
             file,
@@ -82,7 +80,32 @@ impl TableFile {
         bytes.clear();
         match read {
             Ok(_) => Err(self.corrupt(offset, CorruptionKind::Truncated)),
-            Err(error) => Err(Error::io("read", &self.path, error)),
+            Err(error) => Err(match altered_page(&error) {
+                Some(page) => self.corrupt(page.start.max(offset), CorruptionKind::Authentication),
+                None => Error::io("read", &self.path, error),
+            }),
+        }
+    }
+
+    /// Like [`TableFile::read_into`] for the bytes `wanted`, of which only the part `needed` must
+    /// be authentic. Returns the offset of the bytes that were read.
+    pub(super) fn read_ahead(
+        &self,
+        bytes: &mut Vec<u8>,
+        wanted: Range<u64>,
+        needed: Range<u64>,
+    ) -> Result<u64> {
+        let mut read = |range: Range<u64>| {
+            let len = usize::try_from(range.end - range.start);
+            let len = len.map_err(|_| self.malformed(range.start))?;
+            self.read_into(bytes, range.start, len)
+                .map(|()| range.start)
+        };
+        match read(wanted) {
+            Err(Error::Corruption(damage)) if damage.kind == CorruptionKind::Authentication => {
+                read(needed)
+            }
+            outcome => outcome,
         }
     }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use ringwood_env::{Disk, DiskFile, OpenMode};
 
 use super::format::{BlockHandle, BlockKind, Encoding, append_block, len_u32};
+use crate::encryption::{PageWriter, keyring_of};
 use crate::error::{Error, Result};
 use crate::files::{FileNumber, SYNCED_EVERY};
 
@@ -17,6 +18,8 @@ pub(super) struct Output {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
     number: FileNumber,
+    /// `None` for a plain file.
+    pages: Option<PageWriter>,
     buffer: Vec<u8>,
     written: u64,
     synced: u64,
@@ -33,6 +36,7 @@ impl Output {
             file,
             path: path.to_owned(),
             number,
+            pages: keyring_of(disk).map(|keyring| PageWriter::new(keyring, number)),
             buffer: Vec::with_capacity(BUFFER_LEN + BUFFER_LEN / 16),
             written: 0,
             synced: 0,
@@ -100,9 +104,11 @@ impl Output {
 
     fn flush(&mut self) -> Result<()> {
         let len = self.buffer.len();
-        self.file
-            .write_at(&self.buffer, self.written)
-            .map_err(|error| self.failed("write", error))?;
+        let written = match &mut self.pages {
+            Some(pages) => pages.write(&*self.file, &self.buffer),
+            None => self.file.write_at(&self.buffer, self.written),
+        };
+        written.map_err(|error| self.failed("write", error))?;
         self.written += len as u64;
         self.buffer.clear();
         Ok(())
@@ -113,9 +119,13 @@ impl Output {
         self.file.sync().map_err(|error| self.failed("sync", error))
     }
 
-    /// Flushes and syncs the file. Returns its size.
+    /// Flushes and syncs the file. Returns its size before encryption.
     pub(super) fn finish(mut self) -> Result<u64> {
         self.flush()?;
+        if let Some(pages) = &mut self.pages {
+            let written = pages.finish(&*self.file);
+            written.map_err(|error| self.failed("write", error))?;
+        }
         self.sync()?;
         Ok(self.written)
     }

@@ -412,9 +412,9 @@ struct Tail {
 
 impl Tail {
     fn read(file: &TableFile) -> Result<Self> {
-        let len = file.len.min(TAIL_LEN);
-        let offset = file.len - len;
-        let bytes = file.read(offset, usize::try_from(len).expect("at most 16 KiB"))?;
+        let last = |len| file.len.saturating_sub(len)..file.len;
+        let mut bytes = Vec::new();
+        let offset = file.read_ahead(&mut bytes, last(TAIL_LEN), last(FOOTER_LEN as u64))?;
         Ok(Self { offset, bytes })
     }
 

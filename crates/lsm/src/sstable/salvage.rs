@@ -10,13 +10,14 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use ringwood_env::Disk;
+use ringwood_env::{Disk, DiskFile};
 
 use super::block::{Block, BlockCursor, DataBlock};
 use super::file::TableFile;
 use super::format::{BLOCK_HEADER_LEN, BlockHeader, BlockKind, FOOTER_LEN, HEADER_LEN};
 use super::properties::TableProperties;
 use super::tombstones::parse_tombstones;
+use crate::encryption::altered_page;
 use crate::error::Result;
 use crate::files::FileNumber;
 use crate::key::InternalKey;
@@ -250,16 +251,28 @@ impl Window<'_> {
         self.bytes.resize(len, 0);
         if self.file.file.read_at(&mut self.bytes, at).is_err() {
             for (i, piece) in self.bytes.chunks_mut(PIECE_LEN).enumerate() {
-                piece.fill(0);
-                if self
-                    .file
-                    .file
-                    .read_at(piece, at + (i * PIECE_LEN) as u64)
-                    .is_err()
-                {
-                    piece.fill(0);
-                }
+                read_piece(&*self.file.file, piece, at + (i * PIECE_LEN) as u64);
             }
         }
+    }
+}
+
+/// Fills `piece` from the offset `at`, with zeros for the parts that cannot be read.
+fn read_piece(file: &dyn DiskFile, piece: &mut [u8], at: u64) {
+    piece.fill(0);
+    let Err(error) = file.read_at(piece, at) else {
+        return;
+    };
+    piece.fill(0);
+    // Only this page of an encrypted file is lost.
+    if let Some(page) = altered_page(&error) {
+        let len = piece.len();
+        let place = |offset: u64| {
+            usize::try_from(offset.saturating_sub(at))
+                .unwrap_or(len)
+                .min(len)
+        };
+        read_piece(file, &mut piece[..place(page.start)], at);
+        read_piece(file, &mut piece[place(page.end)..], page.end);
     }
 }

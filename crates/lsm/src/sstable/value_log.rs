@@ -35,7 +35,7 @@ const WINDOW_LEN_MAX: u64 = 64 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ValueLogMeta {
     pub(crate) number: FileNumber,
-    /// Length of the file in bytes.
+    /// Length of the file in bytes, before encryption.
     pub(crate) len: u64,
 }
 

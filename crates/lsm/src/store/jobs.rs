@@ -49,6 +49,8 @@ pub(crate) enum Work {
     RemoveTables,
     /// Persist a new expiry bound before readers need it.
     PersistTime,
+    /// Run one step of the rewrite that retires an old data key.
+    Rewrite,
 }
 
 /// The next step of a manual compaction.
@@ -91,6 +93,7 @@ pub(crate) struct JobState {
     pub(crate) removing: bool,
     pub(crate) persisting_time: bool,
     pub(crate) surveying: bool,
+    pub(crate) rewriting: bool,
     pub(crate) flushing: BTreeSet<KeyspaceNumber>,
     pub(crate) compacting: BTreeMap<KeyspaceNumber, InProgress>,
     /// Monotonic times until which jobs back off after a failure. Compactions have their own time,
@@ -105,6 +108,8 @@ pub(crate) struct JobState {
     /// Monotonic times of the next checks for dead data and for unused space.
     pub(crate) next_survey: Duration,
     pub(crate) next_space_check: Duration,
+    /// The monotonic time before which the rewrite pauses, for its rate limit or after a failure.
+    pub(crate) next_rewrite: Duration,
     /// The failure count and the last error of each kind of work.
     failures: BTreeMap<WorkKind, (u64, Error)>,
     /// The kinds whose last job failed, each with the value of `failure_count` at that time.
@@ -160,6 +165,7 @@ pub(crate) enum ClaimKind {
     Removing,
     PersistingTime,
     Surveying,
+    Rewriting,
     Flushing(KeyspaceNumber),
     Compacting(KeyspaceNumber, JobId),
 }
@@ -261,6 +267,7 @@ impl Work {
             | Self::ReclaimSpace
             | Self::Survey(_)
             | Self::RemoveTables
+            | Self::Rewrite
             | Self::PersistTime => WorkKind::Other,
         }
     }
@@ -385,6 +392,7 @@ impl Drop for Claim {
             ClaimKind::Removing => job_state.removing = false,
             ClaimKind::PersistingTime => job_state.persisting_time = false,
             ClaimKind::Surveying => job_state.surveying = false,
+            ClaimKind::Rewriting => job_state.rewriting = false,
             ClaimKind::Flushing(id) => {
                 job_state.flushing.remove(id);
             }
@@ -409,6 +417,7 @@ impl fmt::Debug for Job {
             Work::Flush(keyspace) => write!(f, "flush {:?}", keyspace.name),
             Work::Compact(keyspace, plan) => write!(f, "compact {:?}: {plan:?}", keyspace.name),
             Work::RemoveTables => write!(f, "remove obsolete tables"),
+            Work::Rewrite => write!(f, "rewrite with the current data key"),
             Work::PersistTime => write!(f, "note the time"),
         }
     }

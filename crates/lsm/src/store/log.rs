@@ -13,7 +13,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
 use ringwood_env::Clock;
 
-use super::Store;
+use super::{Store, log_tag_len};
 use crate::error::Result;
 use crate::files::{self, FileNumber};
 use crate::injected_bugs::{Pause, Plant, is_planted, pause};
@@ -214,7 +214,7 @@ impl Store {
     }
 
     /// Makes all logged writes durable.
-    pub(super) fn sync_log(&self) -> Result<()> {
+    pub(crate) fn sync_log(&self) -> Result<()> {
         let begin = self.clock.monotonic();
         let result = self.log().sync();
         self.counters
@@ -233,7 +233,7 @@ impl Store {
             let durability = log.has_begun().then(|| log.durability());
             drop(log);
             lock(&self.log.segments).expect(durability.unwrap_or_default());
-            let len = segment_len_for(frame.payload_len());
+            let len = segment_len_for(frame.payload_len() + log_tag_len(self.rotation.as_ref()));
             if self.limits.space.is_full() {
                 self.check_space_for_segment(len)?;
             }

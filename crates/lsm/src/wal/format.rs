@@ -5,11 +5,13 @@
 //! ```text
 //! segment header      twice in the page, at 0 and at 2048
 //!                  0  magic "RINGWLOG"
-//!                  8  version u32 = 1 | reserved u32
+//!                  8  version u32 | reserved u32  1: plain, 2: encrypted
 //!                 16  number u64                 the file's: its generation
 //!                 24  length u64                 of the whole file
 //!                 32  salt u32                   random for each use of the file
 //!                 36  checksum u32               of bytes 0..36
+//!  if encrypted   40  label 24 | tag 16
+//!                 80  checksum u32               of bytes 0..80
 //!
 //! frame            0  header checksum u32        of bytes 4..64
 //!                  4  payload checksum u32
@@ -19,7 +21,7 @@
 //!                 28  entries u32
 //!                 32  time u64                   milliseconds since the Unix epoch
 //!                 40  durable: segment u64 | offset u64
-//!                 56  flags u8 | reserved u8 | encryption key id u16 = 0
+//!                 56  flags u8 | reserved u8 | reserved u16
 //!                 60  payload hash u32           0: none, in frames of earlier builds
 //!                 64  payload                    batches, one after another
 //! ```
@@ -28,10 +30,12 @@
 //!
 //! A frame starts at the next multiple of 8 bytes after the previous frame, or on the next page if
 //! the previous frame has flag 1. Flag 2 marks a clean close. A frame without entries is a
-//! *marker*, which carries only its watermark. See also `docs/internals/file-formats.md`.
+//! *marker*, which carries only its watermark. In an encrypted segment, every payload is a
+//! ciphertext followed by its tag. See also `docs/internals/file-formats.md`.
 
 use crc_fast::{CrcAlgorithm, Digest};
 use ringwood_env::disk::DIRECT_ALIGNMENT;
+use ringwood_env::encryption::{Label, TAG_LEN};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::files::FileNumber;
@@ -49,16 +53,18 @@ pub(crate) const FIRST_FRAME: u64 = PAGE_LEN as u64;
 pub(crate) const RESERVED_LEN: u64 = 2 * PAGE_LEN as u64;
 
 const MAGIC: [u8; 8] = *b"RINGWLOG";
-/// The format version that is written, and the newest that can be read.
-pub(crate) const VERSION: u32 = 1;
+const PLAIN_VERSION: u32 = 1;
+/// The format version of an encrypted segment, and the newest that can be read.
+pub(crate) const VERSION: u32 = 2;
 const SEGMENT_HEADER_LEN: usize = 40;
+const SEALED_HEADER_LEN: usize = SEGMENT_HEADER_LEN + Label::LEN + TAG_LEN + 4;
 /// The offsets of the two copies of a segment's header.
 const COPIES_AT: [usize; 2] = [0, PAGE_LEN / 2];
 
 const FLAG_PAGE_ALIGNED: u8 = 1;
 const FLAG_END: u8 = 2;
 
-const _: () = assert!(SEGMENT_HEADER_LEN <= PAGE_LEN);
+const _: () = assert!(SEALED_HEADER_LEN <= PAGE_LEN / 2);
 const _: () = assert!(FRAME_HEADER_LEN.is_multiple_of(FRAME_ALIGNMENT));
 const _: () = assert!(PAGE_LEN.is_multiple_of(FRAME_ALIGNMENT));
 
@@ -94,6 +100,16 @@ pub(crate) struct SegmentHeader {
     /// The seed of the frames' checksums. Clients cannot know it, so a stored value cannot imitate
     /// a frame after the segment is recycled (`wal-1`).
     pub(crate) salt: u32,
+    /// `None` in a plain segment.
+    pub(crate) seal: Option<HeaderSeal>,
+}
+
+/// The additional fields in the header of an encrypted segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct HeaderSeal {
+    pub(crate) label: Label,
+    /// Authenticates the header.
+    pub(crate) tag: [u8; TAG_LEN],
 }
 
 /// The reason why a page is not a valid segment header.
@@ -105,15 +121,20 @@ pub(crate) enum SegmentHeaderFault {
 }
 
 impl SegmentHeader {
-    pub(crate) fn encode(&self) -> [u8; SEGMENT_HEADER_LEN] {
-        let mut bytes = [0; SEGMENT_HEADER_LEN];
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut bytes = vec![0; SEGMENT_HEADER_LEN];
         bytes[..8].copy_from_slice(&MAGIC);
-        put_u32(&mut bytes, 8, VERSION);
+        put_u32(&mut bytes, 8, self.seal.map_or(PLAIN_VERSION, |_| VERSION));
         put_u64(&mut bytes, 16, self.number.get());
         put_u64(&mut bytes, 24, self.len);
         put_u32(&mut bytes, 32, self.salt);
         let sum = checksum(0, &bytes[..36]);
         put_u32(&mut bytes, 36, sum);
+        if let Some(seal) = self.seal {
+            bytes.extend(seal.label.0);
+            bytes.extend(seal.tag);
+            bytes.extend(checksum(0, &bytes).to_le_bytes());
+        }
         bytes
     }
 
@@ -152,14 +173,22 @@ impl SegmentHeader {
         if u32_at(copy, 36) != checksum(0, &copy[..36]) {
             return Err(SegmentHeaderFault::Checksum);
         }
-        let version = u32_at(copy, 8);
-        if version != VERSION {
-            return Err(SegmentHeaderFault::Version(version));
-        }
+        let seal = match u32_at(copy, 8) {
+            PLAIN_VERSION => None,
+            VERSION if u32_at(copy, 80) != checksum(0, &copy[..80]) => {
+                return Err(SegmentHeaderFault::Checksum);
+            }
+            VERSION => Some(HeaderSeal {
+                label: Label(std::array::from_fn(|at| copy[40 + at])),
+                tag: std::array::from_fn(|at| copy[64 + at]),
+            }),
+            version => return Err(SegmentHeaderFault::Version(version)),
+        };
         Ok(Self {
             number: FileNumber::new(u64_at(copy, 16)),
             len: u64_at(copy, 24),
             salt: u32_at(copy, 32),
+            seal,
         })
     }
 }
@@ -189,8 +218,18 @@ pub(crate) struct FrameHeader {
 
 impl FrameHeader {
     pub(crate) fn encode(&self, salt: u32) -> [u8; FRAME_HEADER_LEN] {
-        let mut bytes = [0; FRAME_HEADER_LEN];
+        let mut bytes = self.without_checksums();
         put_u32(&mut bytes, 4, self.payload_checksum);
+        put_u32(&mut bytes, 60, self.payload_hash);
+        let sum = checksum(salt, &bytes[4..]);
+        put_u32(&mut bytes, 0, sum);
+        bytes
+    }
+
+    /// The encoded header with zeros for its checksums and its hash. The tag of an encrypted frame
+    /// authenticates these bytes.
+    pub(crate) fn without_checksums(&self) -> [u8; FRAME_HEADER_LEN] {
+        let mut bytes = [0; FRAME_HEADER_LEN];
         put_u64(&mut bytes, 8, self.log.get());
         put_u64(&mut bytes, 16, self.first_seq.get());
         put_u32(&mut bytes, 24, self.payload_len);
@@ -199,9 +238,6 @@ impl FrameHeader {
         put_u64(&mut bytes, 40, self.durable.log.get());
         put_u64(&mut bytes, 48, self.durable.offset);
         bytes[56] = u8::from(self.page_aligned) * FLAG_PAGE_ALIGNED + u8::from(self.end) * FLAG_END;
-        put_u32(&mut bytes, 60, self.payload_hash);
-        let sum = checksum(salt, &bytes[4..]);
-        put_u32(&mut bytes, 0, sum);
         bytes
     }
 
@@ -347,6 +383,7 @@ mod tests {
             number: LOG,
             len: 1 << 16,
             salt: 3,
+            seal: None,
         };
         let page: [u8; PAGE_LEN] = segment.to_page().try_into().unwrap();
         assert_eq!(SegmentHeader::decode(&page), Ok(segment));

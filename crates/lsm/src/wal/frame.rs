@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use ringwood_env::encryption::TAG_LEN;
+
 use super::format::{FRAME_HEADER_LEN, FrameHeader, PAGE_LEN};
 use crate::batch::BatchReader;
 use crate::memory::budget::{Consumer, MemoryBudget, Reservation, allocated_len};
@@ -22,6 +24,8 @@ pub(crate) struct Frame {
     count: u32,
     /// The charge to the memory budget. `None` for short-lived frames.
     reserved: Option<Reservation>,
+    /// The buffer for the ciphertext. The plain text is still needed for the memtables.
+    encrypted: Option<Box<Frame>>,
 }
 
 impl Frame {
@@ -31,6 +35,7 @@ impl Frame {
             len: FRAME_HEADER_LEN,
             count: 0,
             reserved: None,
+            encrypted: None,
         }
     }
 
@@ -71,6 +76,27 @@ impl Frame {
         if self.memory.len() > KEPT_LEN {
             self.replace_memory(PageAligned::new(KEPT_LEN));
         }
+        if let Some(encrypted) = &mut self.encrypted {
+            encrypted.clear();
+        }
+    }
+
+    /// Returns a copy whose payload `seal` has encrypted in place, followed by the tag that it
+    /// returns.
+    pub(crate) fn encrypted(&mut self, seal: impl FnOnce(&mut [u8]) -> [u8; TAG_LEN]) -> &mut Self {
+        let mut copy = self.encrypted.take().unwrap_or_else(|| {
+            let mut copy = Box::new(Self::new());
+            let bytes = copy.memory.allocated();
+            copy.reserved = self.reserved.as_ref().map(|own| own.another(bytes));
+            copy
+        });
+        (copy.len, copy.count) = (FRAME_HEADER_LEN, 0);
+        // Include the tag and the padding, so that a large buffer does not double for them.
+        copy.reserve((self.len + TAG_LEN).next_multiple_of(PAGE_LEN));
+        copy.push(self.payload(), self.count);
+        let tag = seal(&mut copy.memory.bytes_mut()[FRAME_HEADER_LEN..copy.len]);
+        copy.push(&tag, 0);
+        self.encrypted.insert(copy)
     }
 
     /// The entries, in order.

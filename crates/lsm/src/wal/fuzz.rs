@@ -54,6 +54,8 @@ pub(crate) fn fuzz_log_header(bytes: &[u8]) {
     let _ = SegmentHeader::decode(&page);
     let sum = checksum(0, &page[..36]);
     page[36..40].copy_from_slice(&sum.to_le_bytes());
+    let sum = checksum(0, &page[..80]);
+    page[80..84].copy_from_slice(&sum.to_le_bytes());
     if let Ok(header) = SegmentHeader::decode(&page) {
         let mut again = [0; PAGE_LEN];
         let encoded = header.encode();
@@ -68,8 +70,9 @@ fn segment_of(frames: &[u8]) -> Vec<u8> {
         number: LOG,
         len: len as u64,
         salt: SALT,
+        seal: None,
     };
-    let mut bytes = header.encode().to_vec();
+    let mut bytes = header.encode();
     bytes.resize(PAGE_LEN, 0);
     bytes.extend_from_slice(frames);
     bytes.resize(len, 0);

@@ -5,6 +5,7 @@
 //! - [`format`](mod@format) defines the bytes on disk, and [`frame`] buffers a group so that it can
 //!   be written without a copy.
 //! - [`writer`] appends frames, and [`segment`] creates and recycles segments.
+//! - [`cipher`] derives the keys of encrypted segments.
 //! - [`segment_reader`] finds the frames of one segment, and [`crc_correct`] corrects single bytes.
 //! - [`reader`] replays the log and detects a torn tail, and [`recover`](mod@recover) makes the
 //!   replayed frames durable.
@@ -32,6 +33,7 @@
 //!    unacknowledged write that is recovered intact. Without this rule, corruption of the last
 //!    frame could not be distinguished from a torn write.
 
+mod cipher;
 mod crc_correct;
 pub(crate) mod format;
 pub(crate) mod frame;

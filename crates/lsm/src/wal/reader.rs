@@ -39,13 +39,15 @@ pub(crate) struct RecoveredFrame<'a> {
     pub(crate) file: &'a Path,
     /// The position of the frame.
     pub(crate) position: LogPosition,
+    /// The size of the frame in the file.
+    len: u64,
 }
 
 impl<'a> RecoveredFrame<'a> {
     /// The position of the end of the frame.
     pub(crate) fn end(&self) -> LogPosition {
         LogPosition {
-            offset: self.position.offset + (FRAME_HEADER_LEN + self.payload.len()) as u64,
+            offset: self.position.offset + self.len,
             ..self.position
         }
     }
@@ -67,6 +69,7 @@ impl<'a> RecoveredFrame<'a> {
                 log: header.log,
                 offset,
             },
+            len: header.frame_len(),
         })
     }
 }
@@ -148,7 +151,7 @@ pub(super) fn replay_file(
     replay: &mut dyn FnMut(RecoveredFrame<'_>) -> Result<()>,
 ) -> Result<Recovered> {
     let mut recovery = Recovery::new(std::slice::from_ref(segment));
-    let mut reader = SegmentReader::new(file, segment, Vec::new())?;
+    let mut reader = SegmentReader::new(file, None, segment, Vec::new())?;
     recovery.segment(&mut reader, segment.end, replay)?;
     Ok(recovery.finish())
 }

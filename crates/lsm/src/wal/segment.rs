@@ -21,8 +21,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringwood_env::encryption::{Sealer, TAG_LEN};
 use ringwood_env::{Disk, DiskFile, OpenMode, Random};
 
+use super::cipher::new_header;
 use super::format::{
     FIRST_FRAME, FRAME_HEADER_LEN, LogPosition, PAGE_LEN, RESERVED_LEN, SegmentHeader, to_usize,
 };
@@ -62,6 +64,8 @@ pub(crate) struct Segment {
     pub(super) cached: Arc<dyn DiskFile>,
     /// The handle for direct, synchronous I/O, or `None` if the file system does not support it.
     pub(super) direct: Option<Arc<dyn DiskFile>>,
+    /// `None` in a plain segment.
+    pub(super) sealer: Option<Arc<Sealer>>,
 }
 
 impl Segment {
@@ -88,9 +92,9 @@ impl Segment {
         let file = disk
             .open(&temporary, OpenMode::CreateNew)
             .map_err(|error| Error::io("create", &temporary, error))?;
-        let header = SegmentHeader { number, len, salt };
+        let (header, sealer) = new_header(disk, number, len, salt);
         fill(&*file, &header, durability).map_err(|error| Error::io("write", &temporary, error))?;
-        Self::publish(disk, directory, header, &temporary)
+        Self::publish(disk, directory, header, sealer, &temporary)
     }
 
     /// Reuses the obsolete segment `old` of `len` bytes as segment `number`. Recovery must not need
@@ -107,7 +111,7 @@ impl Segment {
         salt: u32,
     ) -> Result<Self> {
         let old_path = log_path(directory, old);
-        let header = SegmentHeader { number, len, salt };
+        let (header, sealer) = new_header(disk, number, len, salt);
         let file = disk
             .open(&old_path, OpenMode::Write)
             .map_err(|error| Error::io("open", &old_path, error))?;
@@ -119,7 +123,7 @@ impl Segment {
         // Drop cached pages. Read-ahead caches large folios, in which small writes cost four times
         // as much as in pages that the writes themselves bring in.
         file.will_not_need(0, len);
-        Self::publish(disk, directory, header, &old_path)
+        Self::publish(disk, directory, header, sealer, &old_path)
     }
 
     /// Renames the finished file `from` to its final name and opens it.
@@ -127,6 +131,7 @@ impl Segment {
         disk: &dyn Disk,
         directory: &Path,
         header: SegmentHeader,
+        sealer: Option<Arc<Sealer>>,
         from: &Path,
     ) -> Result<Self> {
         let path = log_path(directory, header.number);
@@ -147,6 +152,7 @@ impl Segment {
             path,
             cached,
             direct,
+            sealer,
         })
     }
 
@@ -156,6 +162,11 @@ impl Segment {
 
     pub(crate) fn len(&self) -> u64 {
         self.header.len
+    }
+
+    /// The size of the payload that this segment stores for `payload_len` bytes of batches.
+    pub(super) fn stored_len(&self, payload_len: usize) -> usize {
+        payload_len + self.sealer.as_ref().map_or(0, |_| TAG_LEN)
     }
 }
 
@@ -200,6 +211,8 @@ pub(crate) struct SegmentPool {
     durability: Durability,
     kept_max: usize,
     obsolete: VecDeque<(FileNumber, u64)>,
+    /// Segments below this number are not recycled.
+    recycled_from: FileNumber,
     /// The size of every segment that may be live.
     lens: BTreeMap<FileNumber, u64>,
     ends: BTreeMap<FileNumber, u64>,
@@ -229,6 +242,7 @@ impl SegmentPool {
             durability: Durability::Synced,
             kept_max,
             obsolete: VecDeque::new(),
+            recycled_from: FileNumber::default(),
             lens: BTreeMap::new(),
             ends: BTreeMap::new(),
             last_seqs: BTreeMap::new(),
@@ -244,11 +258,20 @@ impl SegmentPool {
         self.forget(number);
         let keep = self.durability == Durability::Synced
             && len == self.len
+            && number >= self.recycled_from
             && self.obsolete.len() < self.kept_max;
         if keep {
             self.obsolete.push_back((number, len));
         }
         keep
+    }
+
+    /// Stops recycling all existing segments, which are those below `next`. A recycled file keeps
+    /// old bytes, and these must not outlive their data key. The caller deletes the result.
+    #[must_use]
+    pub(crate) fn stop_recycling_below(&mut self, next: FileNumber) -> Vec<FileNumber> {
+        self.recycled_from = next;
+        self.obsolete.drain(..).map(|(number, _)| number).collect()
     }
 
     /// Records the size of a segment that is live or about to be.

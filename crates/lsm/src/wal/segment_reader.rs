@@ -1,18 +1,21 @@
-//! Reads the frames of one log segment, verifying their checksums and correcting single-byte
-//! errors.
+//! Reads the frames of one log segment, verifying their checksums, correcting single-byte
+//! errors and decrypting their payloads.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ringwood_env::encryption::Opener;
 use ringwood_env::{Disk, DiskFile, OpenMode};
 
+use super::cipher;
 use super::crc_correct::{self, CorrectedHeader};
 use super::format::{
     self, FIRST_FRAME, FRAME_ALIGNMENT, FRAME_HEADER_LEN, FrameHeader, NO_HASH, PAGE_LEN,
     SegmentHeader, SegmentHeaderFault, checksum, payload_hash, to_usize,
 };
+use crate::encryption::{DataKeys, data_keys_of};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::files::FileNumber;
 
@@ -41,17 +44,24 @@ pub(super) struct SegmentReader<'a> {
     window_start: u64,
     /// The offset of each corrected frame, mapped to the offset of its corrected byte.
     corrected: BTreeMap<u64, u64>,
+    /// `None` in a plain segment.
+    opener: Option<Opener>,
+    /// The last payload that was decrypted. The window keeps the ciphertext, which recovery may
+    /// write back.
+    decrypted: Vec<u8>,
 }
 
 impl<'a> SegmentReader<'a> {
     /// Opens a segment and checks its header. `window` is a buffer to reuse.
     pub(super) fn open(disk: &dyn Disk, segment: &'a LiveSegment, window: Vec<u8>) -> Result<Self> {
-        Self::new(open(disk, &segment.path)?, segment, window)
+        let file = open(disk, &segment.path)?;
+        Self::new(file, data_keys_of(disk).as_ref(), segment, window)
     }
 
     /// Like [`SegmentReader::open`], but accepts a truncated segment.
     pub(super) fn open_cut(disk: &dyn Disk, segment: &'a LiveSegment) -> Result<Self> {
-        let (mut reader, len) = Self::begin(open(disk, &segment.path)?, segment, Vec::new())?;
+        let (file, keys) = (open(disk, &segment.path)?, data_keys_of(disk));
+        let (mut reader, len) = Self::begin(file, keys.as_ref(), segment, Vec::new())?;
         reader.limit = reader.limit.min(len);
         Ok(reader)
     }
@@ -64,10 +74,11 @@ impl<'a> SegmentReader<'a> {
 
     pub(super) fn new(
         file: Arc<dyn DiskFile>,
+        keys: Option<&DataKeys>,
         segment: &'a LiveSegment,
         window: Vec<u8>,
     ) -> Result<Self> {
-        let (reader, len) = Self::begin(file, segment, window)?;
+        let (reader, len) = Self::begin(file, keys, segment, window)?;
         if len < reader.header.len {
             return Err(Corruption::new(reader.path, len, CorruptionKind::Truncated).into());
         }
@@ -77,6 +88,7 @@ impl<'a> SegmentReader<'a> {
     /// Returns a reader and the file's size.
     fn begin(
         file: Arc<dyn DiskFile>,
+        keys: Option<&DataKeys>,
         segment: &'a LiveSegment,
         mut window: Vec<u8>,
     ) -> Result<(Self, u64)> {
@@ -103,6 +115,8 @@ impl<'a> SegmentReader<'a> {
                 });
             }
         };
+        let opener =
+            cipher::opener(keys, &header).map_err(|kind| Corruption::new(path, 0, kind))?;
         window.clear();
         let reader = Self {
             file,
@@ -112,6 +126,8 @@ impl<'a> SegmentReader<'a> {
             window,
             window_start: FIRST_FRAME,
             corrected: BTreeMap::new(),
+            opener,
+            decrypted: Vec::new(),
         };
         Ok((reader, len))
     }
@@ -125,14 +141,27 @@ impl<'a> SegmentReader<'a> {
         self.window
     }
 
-    /// The header and payload of the intact frame at `offset`, if there is one.
+    /// The header and the batches of the intact frame at `offset`, if there is one.
     pub(super) fn frame(&mut self, offset: u64) -> Result<Option<(FrameHeader, &[u8])>> {
-        let frame = self.frame_bytes(offset)?;
-        Ok(frame.map(|(header, bytes)| (header, &bytes[FRAME_HEADER_LEN..])))
+        let Some((header, _)) = self.frame_bytes(offset)? else {
+            return Ok(None);
+        };
+        let start = to_usize(offset - self.window_start) + FRAME_HEADER_LEN;
+        let payload = &self.window[start..][..to_usize(header.payload_len.into())];
+        let Some(opener) = &self.opener else {
+            return Ok(Some((header, payload)));
+        };
+        payload.clone_into(&mut self.decrypted);
+        match opener.open(offset, &header.without_checksums(), &mut self.decrypted) {
+            Ok(batches) => Ok(Some((header, batches))),
+            Err(_) => {
+                Err(Corruption::new(self.path, offset, CorruptionKind::Authentication).into())
+            }
+        }
     }
 
-    /// Like `frame`, but the returned bytes include the header. INVARIANT wal-7: a corrected frame
-    /// counts as intact.
+    /// Like `frame`, but returns the stored bytes, including the header. INVARIANT wal-7: a
+    /// corrected frame counts as intact.
     pub(super) fn frame_bytes(&mut self, offset: u64) -> Result<Option<(FrameHeader, &[u8])>> {
         let intact = match self.intact(offset)? {
             None => self.correct(offset)?,

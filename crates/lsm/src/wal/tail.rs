@@ -6,6 +6,7 @@ use ringwood_env::Disk;
 
 use super::format::FrameHeader;
 use super::segment_reader::{LiveSegment, SegmentReader, open};
+use crate::encryption::data_keys_of;
 use crate::error::{Error, Result};
 
 /// A reader of one segment, up to its `end` if that is set.
@@ -17,7 +18,7 @@ impl<'a> Tail<'a> {
         // INVARIANT wal-5: disable read-ahead, so that pages awaiting direct writes stay out of the
         // cache.
         file.will_read_at_random();
-        SegmentReader::new(file, segment, Vec::new()).map(Self)
+        SegmentReader::new(file, data_keys_of(disk).as_ref(), segment, Vec::new()).map(Self)
     }
 
     /// Syncs the bytes that a previous process left in a segment.

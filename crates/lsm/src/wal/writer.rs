@@ -133,12 +133,14 @@ impl LogWriter {
     }
 
     /// Whether the frame fits in the current segment. An empty segment holds
-    /// [`payload_len_max`](super::format::payload_len_max) bytes.
+    /// [`payload_len_max`](super::format::payload_len_max) bytes, including the tag if it is
+    /// encrypted.
     pub(crate) fn fits(&self, frame: &Frame) -> bool {
-        let end = self.offset + (FRAME_HEADER_LEN + frame.payload_len()) as u64;
-        let end = end.next_multiple_of(PAGE_LEN as u64) + RESERVED_LEN;
-        let segment = self.segment.as_ref();
-        segment.is_some_and(|segment| end <= segment.len())
+        self.segment.as_ref().is_some_and(|segment| {
+            let len = FRAME_HEADER_LEN + segment.stored_len(frame.payload_len());
+            let end = (self.offset + len as u64).next_multiple_of(PAGE_LEN as u64);
+            end + RESERVED_LEN <= segment.len()
+        })
     }
 
     /// Whether there is a segment to write to.
@@ -290,7 +292,7 @@ impl LogWriter {
 
     fn append(&mut self, frame: &mut Frame, durability: Durability, end: bool) -> Result<()> {
         self.check_open()?;
-        let header = self.header_of(frame, durability, end);
+        let (header, frame) = self.encode(frame, durability, end);
         let appended = match durability {
             Durability::Synced if !self.is_dirty() => self.write_durably(frame, &header),
             Durability::Synced => self
@@ -315,12 +317,19 @@ impl LogWriter {
         segment.expect("nothing fits into a log that has not begun")
     }
 
-    fn header_of(&self, frame: &Frame, durability: Durability, end: bool) -> FrameHeader {
-        let salt = self.segment().header.salt;
-        FrameHeader {
-            payload_checksum: checksum(salt, frame.payload()),
-            payload_hash: payload_hash(salt, frame.payload()),
-            payload_len: u32::try_from(frame.payload_len()).expect("at most a segment's length"),
+    /// Returns the header and the payload to write, which is encrypted if the segment is.
+    fn encode<'f>(
+        &self,
+        frame: &'f mut Frame,
+        durability: Durability,
+        end: bool,
+    ) -> (FrameHeader, &'f mut Frame) {
+        let segment = self.segment();
+        let stored_len = segment.stored_len(frame.payload_len());
+        let mut header = FrameHeader {
+            payload_checksum: 0,
+            payload_hash: 0,
+            payload_len: u32::try_from(stored_len).expect("at most a segment's length"),
             log: self.number,
             first_seq: self.next_seq,
             count: frame.count(),
@@ -328,7 +337,16 @@ impl LogWriter {
             durable: self.durable,
             page_aligned: durability == Durability::Synced,
             end,
-        }
+        };
+        let stored = match &segment.sealer {
+            Some(sealer) => frame.encrypted(|payload| {
+                sealer.seal(self.offset, &header.without_checksums(), payload)
+            }),
+            None => frame,
+        };
+        header.payload_checksum = checksum(segment.header.salt, stored.payload());
+        header.payload_hash = payload_hash(segment.header.salt, stored.payload());
+        (header, stored)
     }
 
     /// Writes a frame to new pages. It is durable on return.

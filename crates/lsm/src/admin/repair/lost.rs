@@ -9,9 +9,8 @@ use std::path::{Path, PathBuf};
 use ringwood_env::{Disk, OpenMode};
 
 use crate::error::{Error, Result};
-use crate::files::CURRENT;
+use crate::files::{CURRENT, LOST};
 
-const DIRECTORY: &str = "lost";
 /// Bytes copied per read. A read error loses this many bytes.
 const PIECE_LEN: usize = 4 << 10;
 
@@ -32,7 +31,7 @@ pub(super) fn keep(
     if files.is_empty() {
         return Ok(Vec::new());
     }
-    let lost = directory.join(DIRECTORY);
+    let lost = directory.join(LOST);
     disk.create_dir_all(&lost)
         .map_err(|error| Error::io("create", &lost, error))?;
     sync_dir(disk, directory)?;

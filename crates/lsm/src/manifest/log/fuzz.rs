@@ -14,9 +14,9 @@ use crate::manifest::{FORMAT_VERSION, FORMATS_READ, current};
 /// # Panics
 /// Where a checkpoint does not.
 pub(crate) fn file(path: &Path, bytes: &[u8]) {
-    if let Ok(replayed) = replay(path, bytes) {
-        let (written, _) = encode_checkpoint(replayed.number, &replayed.state);
-        let read = replay(path, &written).expect("a checkpoint is read back");
+    if let Ok(replayed) = replay(None, path, bytes) {
+        let (written, _) = encode_checkpoint(None, replayed.number, &replayed.state);
+        let read = replay(None, path, &written).expect("a checkpoint is read back");
         assert!(read.damage.is_empty());
         assert_eq!(format!("{:?}", read.state), format!("{:?}", replayed.state));
     }

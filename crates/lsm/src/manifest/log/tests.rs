@@ -92,7 +92,7 @@ fn frame_1_any_one_changed_byte_changes_nothing() {
         for flip in [1, 0x80, 0xff] {
             let mut changed = bytes.clone();
             changed[at] ^= flip;
-            let replayed = replay(path, &changed).unwrap();
+            let replayed = replay(None, path, &changed).unwrap();
             assert_eq!(show(&replayed.state), states[3], "byte {at}");
             assert_eq!(replayed.damage.len(), 1, "byte {at}");
         }
@@ -104,7 +104,7 @@ fn a_file_cut_anywhere_says_what_it_said_at_some_time() {
     let (bytes, states) = four_records();
     let mut reached = 0;
     for cut in 0..=bytes.len() {
-        match replay(Path::new("m"), &bytes[..cut]) {
+        match replay(None, Path::new("m"), &bytes[..cut]) {
             Ok(replayed) => {
                 let state = show(&replayed.state);
                 let state = states.iter().position(|known| *known == state);
@@ -132,7 +132,7 @@ fn frame_2_damage_in_the_middle_is_named_and_never_skipped() {
         let mut zeroed = bytes.clone();
         zeroed[*offset..*end].fill(0);
         if i == spans.len() - 1 {
-            let replayed = replay(path, &zeroed).unwrap();
+            let replayed = replay(None, path, &zeroed).unwrap();
             assert_eq!(show(&replayed.state), states[2], "only a tail");
             assert_eq!(replayed.damage.len(), 1);
             continue;
@@ -142,7 +142,7 @@ fn frame_2_damage_in_the_middle_is_named_and_never_skipped() {
             (zeroed, CorruptionKind::Checksum),
             (removed, CorruptionKind::MissingRecord),
         ] {
-            let error = replay(path, &bytes).map(|_| ()).unwrap_err();
+            let error = replay(None, path, &bytes).map(|_| ()).unwrap_err();
             let Error::Corruption(corruption) = error else {
                 panic!("{error}");
             };
@@ -309,7 +309,7 @@ fn another_format_is_refused() {
     };
     let bytes = [header.encode().0; 2].concat();
     assert!(matches!(
-        replay(Path::new("m"), &bytes),
+        replay(None, Path::new("m"), &bytes),
         Err(Error::UnsupportedFormat {
             found: 4,
             supported: 3,

@@ -102,7 +102,7 @@ impl Store {
     }
 
     /// Releases the segments below `needed`, in one manifest record with the edits `others`.
-    pub(super) fn release_logs(&self, needed: FileNumber, others: &[Edit]) -> Result<()> {
+    pub(crate) fn release_logs(&self, needed: FileNumber, others: &[Edit]) -> Result<()> {
         let mut manifest = self.manifest();
         let before = manifest.state().all_logs();
         let edits = [others, &self.releasing_logs(&manifest, needed)].concat();
@@ -133,8 +133,19 @@ impl Store {
         self.discard_logs(unwanted);
     }
 
+    /// Ensures that no existing segment is recycled. Returns a number above all of theirs.
+    pub(in crate::store) fn stop_recycling_segments(&self) -> FileNumber {
+        let mut segments = lock(&self.log.segments);
+        // Segments get their numbers under this lock.
+        let next = self.contents.numbers.next();
+        let unwanted = segments.stop_recycling_below(next);
+        drop(segments);
+        self.discard_logs(unwanted);
+        next
+    }
+
     /// Moves to a new segment and seals the memtables, so that all older segments are released.
-    pub(super) fn restart_log(&self) -> Result<()> {
+    pub(crate) fn restart_log(&self) -> Result<()> {
         let segment = {
             let mut segments = lock(&self.log.segments);
             if segments.is_preparing() {

@@ -4,11 +4,11 @@ use super::*;
 use crate::manifest::frame::HEADER_LEN;
 
 fn checkpoint(number: u64) -> (Vec<u8>, u32) {
-    encode_checkpoint(FileNumber::new(number), &State::default())
+    encode_checkpoint(None, FileNumber::new(number), &State::default())
 }
 
 fn damage(bytes: &[u8]) -> Option<CorruptionKind> {
-    match replay(Path::new("m"), bytes).err()? {
+    match replay(None, Path::new("m"), bytes).err()? {
         Error::Corruption(found) => Some(found.kind),
         other => panic!("{other}"),
     }
