@@ -140,9 +140,9 @@ impl AuditLog {
         self.0.close();
     }
 
-    /// Appends the metrics of the log to `page`.
-    pub fn render(&self, page: &mut Page) {
-        let stats = self.0.queue.stats();
+    /// Appends the metrics of a node's log to `page`. Without a log, they are all 0.
+    pub fn render(log: Option<&Self>, page: &mut Page) {
+        let stats = log.map(|log| log.0.queue.stats()).unwrap_or_default();
         page.single(
             "ringwood_audit_log_lines_total",
             "counter",

@@ -215,9 +215,7 @@ impl Gate {
 
     /// Appends the metrics of the audit log to `page`.
     pub(crate) fn render_metrics(&self, page: &mut Page) {
-        if let Some(log) = self.audit_log.get() {
-            log.render(page);
-        }
+        AuditLog::render(self.audit_log.get(), page);
     }
 }
 

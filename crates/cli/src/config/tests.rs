@@ -350,3 +350,24 @@ fn value_size_limit_is_clamped_to_fit_a_log_segment() {
         "{warning}"
     );
 }
+
+#[test]
+fn invalid_networks_and_audit_settings_name_their_key() {
+    for (setting, why) in [
+        ("allow_from=192.0.2.0/24,db.example", "\"db.example\""),
+        ("cluster.peer_allow_from=192.0.2.7/24", "192.0.2.0/24"),
+        ("http.trusted_proxies=::1/129", "not an IP address"),
+        ("audit.log=ringwood-data/audit.log", "data directory"),
+        ("audit.log=logs/", "logs/audit.log"),
+        ("audit.log=-", "/dev/stdout"),
+        ("audit.level=everything", "writes"),
+        ("audit.rotate_size=100", "4KiB"),
+    ] {
+        let result = set(&[setting]).and_then(|loaded| loaded.check());
+        let error = result.unwrap_err().to_string();
+        let (key, _) = setting.split_once('=').unwrap();
+        assert!(error.contains(key) && error.contains(why), "{error}");
+    }
+    let without_log = set(&["audit.on_failure=refuse"]).unwrap().check().unwrap();
+    assert!(without_log.warnings[0].contains("nothing is audited"));
+}

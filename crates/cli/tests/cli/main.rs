@@ -5,6 +5,7 @@
 // The tests use real files and real time, and a failed `unwrap` is a test failure.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
 
+mod audit;
 mod backup;
 mod bootstrap;
 mod client;

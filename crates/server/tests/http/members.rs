@@ -31,7 +31,7 @@ const ANY_PORT: &str = "127.0.0.1:0";
 pub(crate) struct Whole {
     pub(crate) address: SocketAddr,
     pub(crate) resp_address: Option<SocketAddr>,
-    peer_address: String,
+    pub(crate) peer_address: String,
     member: Member,
     runtime: Option<Runtime>,
     _directory: TempDir,

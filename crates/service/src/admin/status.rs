@@ -12,6 +12,7 @@ use super::{cluster_metrics, history, hot_keys, quotas, shard_metrics};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
+use crate::network::Port;
 use crate::telemetry::{Page, engine_metrics};
 
 /// The operations that report this node's health and metrics.
@@ -142,6 +143,9 @@ impl<'a> Status<'a> {
         let peer_tls = backend.member().and_then(|member| member.peers().tls());
         crate::tls::render_metrics(backend.client_tls.get(), peer_tls, page);
         engine_metrics::render(&backend.node, page);
+        if let Some(member) = backend.member() {
+            member.allow_from.render(Port::Peers, page);
+        }
         cluster_metrics::render_routing(&backend.node, page);
         // A node that has left its cluster still reports the metrics above.
         if let Ok(snapshot) = ClusterSnapshot::take(backend).await {

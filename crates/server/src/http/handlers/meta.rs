@@ -4,6 +4,7 @@ use bytes::Bytes;
 use hyper::Response;
 use hyper::header::{self, HeaderName, HeaderValue};
 use ringwood_api::json::NodeState;
+use ringwood_service::network::Port;
 use ringwood_service::telemetry::{Page, process_metrics};
 
 use super::call::Call;
@@ -74,6 +75,7 @@ pub(super) async fn metrics(call: Call<'_>) -> Result<FullResponse> {
         app.service.waiter_count(),
     );
     app.service.redis().render_metrics(&mut page);
+    app.allow_from.render(Port::Clients, &mut page);
     process_metrics::render(&mut page);
     let status = app.service.status();
     status.render_metrics(&call.context, &mut page).await?;
