@@ -1,13 +1,14 @@
 import js from "@eslint/js";
 import globals from "globals";
 
+const SOURCE = "**/console/src/**";
 const MARKUP_SINKS = ["innerHTML", "outerHTML", "insertAdjacentHTML", "setHTMLUnsafe", "write"];
 
 export default [
   js.configs.recommended,
   { rules: { eqeqeq: "error", "prefer-const": "error" } },
   {
-    files: ["src/**"],
+    files: [SOURCE],
     languageOptions: { globals: globals.browser },
     rules: {
       "no-restricted-properties": [
@@ -17,5 +18,5 @@ export default [
     },
   },
   // These files run in Node.js, and pass some of their functions to the browser.
-  { ignores: ["src/**"], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
+  { ignores: [SOURCE], languageOptions: { globals: { ...globals.node, ...globals.browser } } },
 ];

@@ -22,11 +22,13 @@ export const keyOf = ({ key, key64 }) =>
 /**
  * Returns up to `limit` keys. The server may end a page early, so this follows a few cursors.
  *
- * @param {string} namespace
+ * @param {Namespace} namespace
  * @param {{ prefix: string, cursor: string | undefined, limit: number }} range
  * @param {AbortSignal} signal
  */
-export async function listKeys(namespace, { prefix, cursor, limit }, signal) {
+export async function listKeys({ name, policy }, { prefix, cursor, limit }, signal) {
+  // Only a scan with values reveals the keys that have siblings.
+  const keys_only = String(policy.conflicts !== "siblings");
   /** @type {Entry[]} */
   const items = [];
   for (let attempt = 0; attempt < 5 && items.length < limit; attempt++) {
@@ -34,9 +36,9 @@ export async function listKeys(namespace, { prefix, cursor, limit }, signal) {
       prefix: prefix || undefined,
       cursor,
       limit: limit - items.length,
-      keys_only: "true",
+      keys_only,
     };
-    const page = await request("GET", `${namespacePath(namespace)}/kv`, { query, signal });
+    const page = await request("GET", `${namespacePath(name)}/kv`, { query, signal });
     items.push(...page.items);
     cursor = page.cursor ?? undefined;
     if (cursor === undefined) break;
@@ -102,7 +104,7 @@ export async function writeKey({ name, policy }, key, { bytes, contentType, ttl 
     value: toBase64(bytes),
     content_type: contentType,
     ttl: ttl ?? (policy.default_ttl && !replaced?.lease ? "never" : undefined),
-    context: isStrong ? undefined : replaced?.context,
+    context: takesContext(policy) ? replaced?.context : undefined,
   };
   const headers = isStrong ? { "If-Match": `"${replaced?.revision ?? 0}"` } : undefined;
   await request("PUT", `${namespacePath(name)}/kv/`, { query, headers, body });
@@ -119,9 +121,17 @@ export async function deleteKey({ name, policy }, key, { revision, context }) {
   /** @type {Record<string, string>} */
   const headers = {};
   if (policy.mode === "strong") headers["If-Match"] = `"${revision}"`;
-  else if (context) headers["Ringwood-Context"] = context;
+  else if (takesContext(policy) && context) headers["Ringwood-Context"] = context;
   await request("DELETE", `${namespacePath(name)}/kv/`, {
     query: { key64: toBase64(key) },
     headers,
   });
 }
+
+/**
+ * Counters and sets merge concurrent changes by themselves, and refuse a causal context.
+ *
+ * @param {Namespace["policy"]} policy
+ */
+const takesContext = ({ mode, conflicts }) =>
+  mode === "eventual" && !/-(counter|set)$/.test(conflicts);

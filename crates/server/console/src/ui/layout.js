@@ -52,7 +52,7 @@ export function card({ title, actions }, ...content) {
 }
 
 /**
- * Returns a table that scrolls sideways if it is too wide. The first column names the row.
+ * Returns a table whose first column names the row. In a narrow window each row becomes a block.
  *
  * @template Row
  * @param {string} label
@@ -72,7 +72,9 @@ export function table(label, allColumns, rows) {
     h(
       "tr",
       {},
-      columns.map(({ cell, kind }) => h("td", { class: kind }, cell(row))),
+      columns.map(({ title, cell, kind }) =>
+        h("td", { class: kind, "data-title": title }, cell(row)),
+      ),
     ),
   );
   const element = h(

@@ -44,9 +44,9 @@ export function openBrowser(name, context) {
  * @param {Context} context
  */
 function browser(namespace, { session, parameters, signal }) {
-  const details = h("div", { class: "stack key-details" });
+  const details = h("div", { class: "stack key-details", tabindex: -1 });
   const list = new KeyList(
-    namespace.name,
+    namespace,
     parameters.get("prefix") ?? session.identity.prefix ?? "",
     signal,
     (key) => {
@@ -72,6 +72,8 @@ function browser(namespace, { session, parameters, signal }) {
     if (signal.aborted) return;
     select(key);
     list.load();
+    // The button that had the focus is gone. A dialog that is still open would keep the focus.
+    setTimeout(() => details.focus({ preventScroll: true }));
   }
 
   const key64 = parameters.get("key64") ?? "";

@@ -4,13 +4,12 @@ import { keyOf, listKeys } from "../../api/keys.js";
 import { updateAddress } from "../../lib/address.js";
 import { toBase64 } from "../../lib/bytes.js";
 import { h, patch } from "../../lib/dom.js";
-import { duration } from "../../lib/format.js";
 import { button, textInput } from "../../ui/controls.js";
 import { keyText } from "../../ui/key-text.js";
 import { badge, muted } from "../../ui/layout.js";
 import { emptyState, errorState, loadingState } from "../../ui/states.js";
 
-/** @import { Entry } from "../../api/types.js" */
+/** @import { Entry, Namespace } from "../../api/types.js" */
 
 const PAGE_SIZE = 50;
 /** A search starts when the user has not typed for this long. */
@@ -36,7 +35,7 @@ export class KeyList {
   #loading = new AbortController();
 
   /**
-   * @param {string} namespace
+   * @param {Namespace} namespace
    * @param {string} prefix
    * @param {AbortSignal} signal
    * @param {(key: Uint8Array) => void} onSelect
@@ -129,7 +128,6 @@ export class KeyList {
       keyText(key, 200),
       item.values && badge(`${item.values.length} siblings`, "warning"),
       item.type && badge(item.type),
-      item.ttl !== undefined && badge(`TTL ${duration(item.ttl)}`),
     );
   }
 

@@ -159,12 +159,12 @@ function labels({ list }, { radii, thickness }) {
 function centre(ring) {
   const [text, tone] = verdict(ring);
   return [
-    svg("text", { class: "figure", y: -14 }, count(ring.slices.length)),
+    svg("text", { class: "figure", y: -30 }, count(ring.slices.length)),
     svg(
       "text",
-      { class: "caption", y: 16 },
+      { class: "caption", y: 14 },
       `partitions × ${plural(ring.cluster.replicas, "replica")}`,
     ),
-    svg("text", { class: `verdict ${tone}`, y: 52 }, text),
+    svg("text", { class: `verdict ${tone}`, y: 50 }, text),
   ];
 }

@@ -24,8 +24,8 @@ import { compareNames } from "../../lib/format.js";
  */
 
 const TRACKS_MAX = 16;
-/** The hues of the nodes run from green to pink. Red and amber are left to signal trouble. */
-const [HUE_FIRST, HUE_LAST] = [175, 325];
+/** The hues of the nodes run from green to violet. Red and amber are left to signal trouble. */
+const [HUE_FIRST, HUE_LAST] = [172, 308];
 /** Nodes share colours beyond this number, which bounds the number of paths in the picture. */
 const HUES_MAX = 24;
 
@@ -169,5 +169,5 @@ function healthOf({ replicas, under_replicated }, copies, move) {
 function color(index, nodes) {
   const hues = Math.min(nodes, HUES_MAX);
   const position = Math.floor((index * hues) / nodes) / Math.max(1, hues - 1);
-  return `oklch(0.66 0.145 ${Math.round(HUE_FIRST + (HUE_LAST - HUE_FIRST) * position)})`;
+  return `oklch(0.69 0.155 ${Math.round(HUE_FIRST + (HUE_LAST - HUE_FIRST) * position)})`;
 }

@@ -84,15 +84,11 @@ export function nodeList({ cluster, nodes }, filter, highlighted, highlight) {
         onclick: () => highlight(isOn ? undefined : node.name),
       },
       swatch(node),
-      h(
-        "span",
-        {},
-        h("strong", {}, node.name),
-        h("small", {}, detail, led ? ` · leads ${plural(led, "shard")}` : ""),
-      ),
+      h("strong", {}, node.name),
       node.state !== "healthy"
         ? stateBadge(node.state)
         : cluster.cluster !== null && node.name === cluster.leader && badge("Metadata leader"),
+      h("small", {}, detail, led ? ` · leads ${plural(led, "shard")}` : ""),
     );
   }
   return [
