@@ -1,0 +1,153 @@
+"""Installs and upgrades the Helm chart on a Kubernetes API server, and runs the nodes of its pods.
+
+Usage: chart.py BINARY
+"""
+
+import json
+import ssl
+import sys
+import tempfile
+from pathlib import Path
+
+import httpx
+
+from containers import Container, Runtime, wait_for_cluster
+from kubernetes import CORE, NAMESPACE, Kubernetes, api_server
+from nodes import PATIENCE
+from programs import DEPLOY, documents, expect_failure, run
+from rules import RULES
+
+CHART = DEPLOY / "helm/ringwood"
+IMAGE = "--set=image.repository=ringwood"
+SECURED = (
+    "--set=encryption.existingSecret=encryption,audit.enabled=true,redis.enabled=true",
+    "--set=autoscaling.enabled=true,monitoring.dashboard.enabled=true",
+    "--set=extraHosts={db.example,203.0.113.7}",
+    '--set-json=config={"limits": {"value_len": 4194304}, "log.format": "json"}',
+)
+MARKER = "a value that must not appear on an encrypted volume"
+
+
+def main(binary: Path, folder: Path) -> None:
+    runtime = Runtime(binary, folder)
+    check_templates(binary)
+    with api_server(binary, folder / "kubernetes") as kubernetes:
+        check_plain_release(runtime, kubernetes)
+        print("Helm chart without TLS: ok")
+        run(binary, "encryption", "create-key", folder / "key")
+        key = {"key": (folder / "key").read_text()}
+        secret = {"metadata": {"name": "encryption"}, "stringData": key}
+        kubernetes.call("POST", f"{CORE}/secrets", secret)
+        check_secured_release(runtime, kubernetes)
+        print("Helm chart with TLS, encryption and an audit log: ok")
+
+
+def check_templates(binary: Path) -> None:
+    """Checks refusals, and the objects that the API server could not accept without an operator."""
+    [chart] = documents((CHART / "Chart.yaml").read_text())
+    assert run(binary, "--version").split()[1] == chart["appVersion"] == chart["version"]
+    run("helm", "lint", "--strict", CHART, IMAGE)
+    expect_failure("set image.repository", "helm", "template", CHART)
+    for message, values in [
+        ("replicaCount", "replicaCount=5"),
+        ("tokenSecret", "monitoring.podMonitor.enabled=true"),
+        ("choose one source", "tls.existingSecret=mine,tls.issuerRef.name=ca"),
+    ]:
+        expect_failure(message, "helm", "template", CHART, IMAGE, f"--set={values}")
+
+    values = "auth.existingSecret=mine,tls.issuerRef.name=ca,monitoring.rules.enabled=true"
+    values += ",monitoring.podMonitor.enabled=true,monitoring.podMonitor.tokenSecret=monitor"
+    rendered = documents(run("helm", "template", CHART, IMAGE, f"--set={values}"))
+    specs = {document["kind"]: document.get("spec", {}) for document in rendered}
+    assert "Secret" not in specs
+    assert [specs["PrometheusRule"]] == documents(RULES.read_text())
+    tls = specs["PodMonitor"]["podMetricsEndpoints"][0]["tlsConfig"]
+    assert tls["serverName"] in specs["Certificate"]["dnsNames"]
+    assert tls["ca"]["secret"]["name"] == specs["Certificate"]["secretName"]
+
+
+def check_plain_release(runtime: Runtime, kubernetes: Kubernetes) -> None:
+    name, upgrade = "plain-ringwood", helm_upgrade("plain", "--set=tls.enabled=false")
+    run(*upgrade)
+    pods = [runtime.create(kubernetes.pod(name, ordinal)) for ordinal in range(3)]
+    with runtime.running(*pods):
+        use(kubernetes, name, pods)
+    expect_failure("cluster leave", *upgrade, "--set=replicas=2")
+    run(*upgrade, "--set=replicas=2,allowScaleDown=true")
+    assert kubernetes.stateful_set(name)["replicas"] == 2
+
+
+def check_secured_release(runtime: Runtime, kubernetes: Kubernetes) -> None:
+    name, upgrade = "ringwood", helm_upgrade("ringwood", *SECURED)
+
+    def state() -> dict[str, object]:
+        kept = {kind: kubernetes.secret(f"{name}-{kind}") for kind in ("auth", "ca", "tls")}
+        return {**kept, "template": kubernetes.stateful_set(name)["template"]}
+
+    run(*upgrade)
+    installed = state()
+    dashboard = kubernetes.call("GET", f"{CORE}/configmaps/{name}-dashboard")["data"]
+    assert json.loads(dashboard["ringwood.json"])["panels"]
+    pods = [runtime.create(kubernetes.pod(name, ordinal)) for ordinal in range(3)]
+    with runtime.running(*pods):
+        use(kubernetes, name, pods)
+
+        # The new pod has a renewed certificate, and the running pods still have the first one.
+        run(*upgrade, "--set=replicas=4,tls.revision=2")
+        renewed = state()
+        assert [key for key in installed if installed[key] != renewed[key]] == ["tls"]
+        added = runtime.create(kubernetes.pod(name, 3))
+        with runtime.running(added):
+            wait_for_cluster([*pods, added])
+            assert added.ringwood("get", "greeting").strip() == MARKER
+            pods[0].stop()
+    check_volume(pods[0])
+
+    run(*upgrade, "--set=tls.revision=2")
+    assert state() == renewed, "an upgrade must keep the secrets"
+    assert kubernetes.stateful_set(name)["replicas"] == 4, "an upgrade must keep the added pods"
+    run("helm", "uninstall", name)
+    run(*upgrade)
+    assert all(state()[key] == installed[key] for key in ("auth", "ca")), "secrets must outlive it"
+
+
+def helm_upgrade(release: str, *flags: str) -> list[str]:
+    return ["helm", "upgrade", "--install", release, str(CHART), IMAGE, *flags]
+
+
+def use(kubernetes: Kubernetes, name: str, pods: list[Container]) -> None:
+    """Checks the probes, and reads through the Service's name what a command in a pod wrote."""
+    wait_for_cluster(pods)
+    stateful_set = kubernetes.stateful_set(name)
+    assert stateful_set["podManagementPolicy"] == "Parallel"
+    [container] = stateful_set["template"]["spec"]["containers"]
+    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
+    origin = ""
+    for kind in "livenessProbe", "readinessProbe":
+        probe = container[kind]["httpGet"]
+        origin = f"{probe['scheme'].lower()}://{pods[1].address}:{ports[probe['port']]}"
+        # Like the kubelet, this sends no token and does not verify the certificate.
+        url = origin + probe["path"]
+        httpx.get(url, verify=False, timeout=PATIENCE, trust_env=False).raise_for_status()
+
+    pods[0].ringwood("put", "greeting", MARKER)
+    host, trust = f"{name}.{NAMESPACE}.svc", ssl.create_default_context()
+    if origin.startswith("https"):
+        trust.load_verify_locations(cadata=kubernetes.secret(f"{name}-tls")["ca.crt"].decode())
+    token = kubernetes.secret(f"{name}-auth")["tokens"].decode()
+    headers = {"Host": host, "Authorization": f"Bearer {token}"}
+    with httpx.Client(verify=trust, timeout=PATIENCE, trust_env=False) as client:
+        url = f"{origin}/kv/greeting"
+        assert client.get(url, headers=headers, extensions={"sni_hostname": host}).text == MARKER
+
+
+def check_volume(pod: Container) -> None:
+    [volume] = pod.spec.volumes.values()
+    assert "greeting" in (volume / "audit/audit.log").read_text()
+    files = [file for file in (volume / "data").rglob("*") if file.is_file()]
+    assert files and not any(MARKER.encode() in file.read_bytes() for file in files)
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as temporary:
+        main(Path(sys.argv[1]), Path(temporary))

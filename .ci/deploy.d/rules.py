@@ -1,0 +1,38 @@
+"""Runs the unit tests of the alert rules, and checks that each alert has tests and a runbook.
+
+Usage: rules.py
+"""
+
+import re
+from typing import Any
+
+from programs import DEPLOY, ROOT, documents, run
+
+RULES = DEPLOY / "monitoring/alerts.yml"
+TESTS = DEPLOY / "monitoring/alerts.test.yml"
+RUNBOOKS = "docs/operations/alerts.md"
+
+
+def alerts() -> list[dict[str, Any]]:
+    [rules] = documents(RULES.read_text())
+    return [rule for group in rules["groups"] for rule in group["rules"]]
+
+
+def main() -> None:
+    [tests] = documents(TESTS.read_text())
+    cases = [case for test in tests["tests"] for case in test["alert_rule_test"]]
+    outcomes = {(case["alertname"], bool(case["exp_alerts"])) for case in cases}
+    names = [alert["alert"] for alert in alerts()]
+    for name, alert in zip(names, alerts(), strict=True):
+        assert (name, True) in outcomes, f"{name} has no test in which it fires"
+        assert (name, False) in outcomes, f"{name} has no test in which it stays quiet"
+        assert alert["annotations"]["runbook"] == f"{RUNBOOKS}#{name.lower()}"
+    sections = re.findall(r"^### (Ringwood\w+)$", (ROOT / RUNBOOKS).read_text(), re.MULTILINE)
+    assert sections == names, f"{RUNBOOKS} needs one section for each alert, in the same order"
+    run("promtool", "check", "rules", RULES)
+    run("promtool", "test", "rules", TESTS)
+    print(f"alert rules: {len(names)} alerts have a firing case, a quiet case and a runbook")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,42 @@
+# Installs Python's tools and Prometheus below the target folder, and puts them on the PATH. The
+# scripts in .ci read this file with `.`, from the root of the repository.
+source=$PWD/.ci/interop.d
+mkdir -p "${CARGO_TARGET_DIR:-target}/interop"
+work=$(realpath "${CARGO_TARGET_DIR:-target}/interop")
+export PATH=$work/venv/bin:$work/conda/bin:$work/prometheus/usr/bin:$work/prometheus/bin:$PATH
+export PYTHONPYCACHEPREFIX=$work/cache/python RUFF_CACHE_DIR=$work/cache/ruff
+
+install_python_tools() {
+    # The copy of the requirements marks a complete installation of these versions.
+    cmp --silent "$source/requirements.txt" "$work/venv/requirements.txt" && return
+    rm -rf "$work/venv"
+    hash -r
+    python3 -m venv "$work/venv"
+    "$work/venv/bin/pip" install --quiet --disable-pip-version-check \
+        --requirement "$source/requirements.txt"
+    cp "$source/requirements.txt" "$work/venv/"
+}
+
+# Unpacks Debian's package. Installing it would start a Prometheus server.
+unpack_prometheus() (
+    command -v apt-get >/dev/null || return
+    cd "$work"
+    rm -f prometheus_*.deb
+    { apt-get download prometheus || { apt-get update && apt-get download prometheus; }; } \
+        >apt.log 2>&1 &&
+        dpkg-deb --extract prometheus_*.deb prometheus &&
+        rm prometheus_*.deb
+)
+
+install_promtool() {
+    command -v promtool >/dev/null && return
+    unpack_prometheus || true
+    if ! command -v promtool >/dev/null && command -v micromamba >/dev/null; then
+        rm -rf "$work/prometheus"
+        micromamba create --quiet --yes --prefix "$work/prometheus" --channel conda-forge prometheus
+    fi
+    if ! command -v promtool >/dev/null; then
+        echo 'cannot install promtool; install Prometheus and put promtool on the PATH' >&2
+        return 1
+    fi
+}
