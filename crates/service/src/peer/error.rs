@@ -28,6 +28,12 @@ pub enum ConnectionError {
          --peer-tls-ca"
     )]
     PeerUsesTls,
+    /// The peer closed the connection during the TLS handshake, which this node requires.
+    #[error(
+        "the peer closed the connection during the TLS handshake; if it has no certificate, give \
+         it one, or start this node with --peer-tls-mode optional"
+    )]
+    TlsUnanswered,
     /// The peer has sent plain text, which this node refuses.
     #[error(
         "the peer does not use TLS, which this node requires; give it a certificate, or move the \

@@ -28,6 +28,7 @@ pub(super) async fn connect(
             match Box::pin(tls.connect(connect_tcp(address).await?)).await {
                 // INVARIANT tls-1
                 Err(HandshakeError::Closed) if tls.mode() == Mode::Optional => {}
+                Err(HandshakeError::Closed) => return Err(ConnectionError::TlsUnanswered),
                 result => return Ok(result?),
             }
         }

@@ -15,7 +15,6 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::peer::{ConnectionError, PeerConfig, node_at, poll_seed};
-use crate::tls::HandshakeError;
 
 /// The time limit for the lookups of a round, and again for its polls.
 const TIMEOUT: Duration = handshake::TIMEOUT;
@@ -264,11 +263,7 @@ fn diagnose(error: &ConnectionError) -> String {
             "runs an earlier release, which cannot found a cluster with --partitions; upgrade it"
                 .to_owned()
         }
-        ConnectionError::Tls(HandshakeError::Closed) => {
-            "closes the connection during the TLS handshake; if that node has no certificate, give \
-             it one, or start this node with --peer-tls-mode optional"
-                .to_owned()
-        }
+        ConnectionError::TlsUnanswered => format!("failed the handshake: {error}"),
         error if error.is_refusal() => format!("failed the handshake: {error}"),
         error => format!(
             "does not respond ({error}); check that the node is running, that this is its \
