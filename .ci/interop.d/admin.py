@@ -37,7 +37,11 @@ from ringwood_client.api.default import (
     node_verify_post_v_1_cluster_nodes_self_verify,
     openapi_get_openapi_json,
     readyz_get_readyz,
+    token_create_post_v_1_tokens,
+    token_list_get_v_1_tokens,
+    token_revoke_delete_v_1_tokens_name,
     welcome_get,
+    whoami_get_v_1_whoami,
 )
 
 from nodes import wait_until
@@ -55,6 +59,17 @@ def use_namespaces(client: Client) -> None:
     listed = expect(models.NamespaceList, namespace_list_get_v_1_namespaces.sync(client=client))
     assert "pets" in [namespace.name for namespace in listed.namespaces]
     expect(models.DropReply, namespace_drop_delete_v_1_namespaces_ns.sync("pets", client=client))
+
+
+def use_tokens(client: Client) -> None:
+    body = models.TokenBody("app", models.Role.READER, namespace="default", expires_in=60)
+    created = token_create_post_v_1_tokens.sync(client=client, body=body)
+    assert expect(models.NewTokenReply, created).token.startswith("rwt_")
+    listed = expect(models.TokenList, token_list_get_v_1_tokens.sync(client=client))
+    assert [(token.name, token.namespace) for token in listed.tokens] == [("app", "default")]
+    expect(models.RevokeTokenReply, token_revoke_delete_v_1_tokens_name.sync("app", client=client))
+    me = expect(models.WhoAmIReply, whoami_get_v_1_whoami.sync(client=client))
+    assert me.role == models.Role.ADMIN
 
 
 def use_node(client: Client) -> None:

@@ -63,6 +63,7 @@ def connect(url: str, contract: Contract) -> Client:
 def use_any_node(client: Client) -> None:
     use_data(client)
     admin.use_namespaces(client)
+    admin.use_tokens(client)
     admin.use_node(client)
     admin.use_cluster_views(client)
 

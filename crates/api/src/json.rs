@@ -61,8 +61,8 @@ pub use quota::{QuotaRow, QuotasReply};
 pub use ring::{LeadershipReply, RingNamespace, RingNode, RingReply};
 pub use strict_json::{Object, object, objects};
 pub use token::{
-    IdentityKind, NewTokenReply, RevokeTokenReply, Role, TokenBody, TokenList, TokenRow,
-    WhoAmIReply,
+    IdentityKind, NewTokenReply, RevokeTokenReply, Role, SECRET_PREFIX, TokenBody, TokenList,
+    TokenRow, WhoAmIReply,
 };
 pub use txn::{
     Comparison, TxnBody, TxnCondition, TxnOp, TxnOperation, TxnReply, TxnResult, TxnStatus,

@@ -8,6 +8,7 @@
 //! | `kv`, `counters`, `namespaces` | Read and write data through the HTTP API |
 //! | `lock` | Run another program while holding a lock |
 //! | `import_export` | Bulk loads and dumps that resume after an interruption |
+//! | `token` | Issue and revoke tokens, and show the identity in use |
 //! | `backup` | Back up and restore a whole cluster |
 //! | `status`, `health`, `cluster` | Monitor and administer running nodes |
 //! | `offline` | Verify, repair, copy and recover a data directory |
@@ -41,6 +42,7 @@ pub(crate) mod repl;
 mod retry;
 pub(crate) mod serve;
 pub(crate) mod status;
+pub(crate) mod token;
 
 use anyhow::Result;
 

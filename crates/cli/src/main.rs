@@ -114,6 +114,10 @@ enum Command {
     Audit(commands::audit::Audit),
     #[command(subcommand)]
     Cert(commands::cert::Cert),
+    #[command(subcommand)]
+    Token(commands::token::Token),
+    #[command(name = "whoami")]
+    WhoAmI(commands::token::WhoAmI),
     Repl(commands::repl::Repl),
     Verify(commands::offline::Verify),
     Repair(commands::offline::Repair),
@@ -137,7 +141,7 @@ fn main() -> ExitCode {
         .try_get_matches()
         .and_then(|matches| {
             let mut arguments = Arguments::from_arg_matches(&matches)?;
-            arguments.target.note_empty_variable(&matches);
+            arguments.target.note_sources(&matches);
             Ok(arguments)
         });
     let arguments = match parsed {
@@ -211,6 +215,8 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Cluster(cluster) => cluster.run(&target.client()?, output),
         Command::Audit(audit) => audit.run(output),
         Command::Cert(cert) => cert.run(output),
+        Command::Token(token) => token.run(&target, output),
+        Command::WhoAmI(whoami) => whoami.run(&target.client()?, output),
         Command::Repl(repl) => repl.run(&target, output, &parser()),
         Command::Verify(verify) => verify.run(&target, output),
         Command::Repair(repair) => repair.run(output),

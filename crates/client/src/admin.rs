@@ -1,7 +1,9 @@
-//! Descriptions of namespaces and of the cluster.
+//! Descriptions of namespaces, of tokens and of the cluster.
 //!
 //! States and modes are text, because newer servers add values. A field that an older server does
 //! not report has its default value.
+
+mod tokens;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +13,8 @@ use serde_json::{Map, Value};
 
 use crate::model::Consistency;
 use crate::time::whole_seconds;
+
+pub use tokens::{Identity, NewToken, Revocation, Role, TokenInfo, TokenSpec};
 
 /// The policy of a new namespace, or a change to the policy of an existing one. A field that is not
 /// set has the server's default, or keeps its value.

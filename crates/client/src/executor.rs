@@ -21,7 +21,7 @@ use ringwood_api::json::NamespaceReply;
 use tokio::time::{Instant, sleep_until};
 
 use self::attempt::Received;
-pub(crate) use self::call::{Call, Effect, namespace_path};
+pub(crate) use self::call::{Call, Effect, namespace_path, token_path};
 use self::discovery::Discovery;
 use self::retry::{Next, Retry};
 use crate::config::Config;

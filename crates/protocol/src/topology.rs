@@ -59,7 +59,7 @@ pub use group::{
 };
 pub use model::{
     AutoRebalance, Namespace, Node, NodeRole, NodeState, Partition, REPLICAS_MAX, Register,
-    Replica, RetiredIncarnation, RetirementStage, Settings, Stage, Transition, majority,
+    Replica, RetiredIncarnation, RetirementStage, Settings, Stage, Transition, is_name, majority,
 };
 pub use plan::{Load, Move, MoveReason, Plan};
 pub use state::{DEFAULT_NAMESPACE, Origin, Topology, Violation};

@@ -1,8 +1,9 @@
-//! The administrative operations: namespaces, the cluster, and the node itself.
+//! The administrative operations: namespaces, tokens, the cluster, and the node itself.
 //!
 //! | Handle | Operations |
 //! |---|---|
 //! | [`Namespaces`] | Create, list, change and drop namespaces |
+//! | [`Tokens`] | Create, list and revoke issued tokens |
 //! | [`ClusterView`] | Report nodes, partitions, shards, moves, settings and the location of a key |
 //! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; start a repair |
 //! | [`Status`] | Report this node's state, readiness and metrics, and the cluster's hot keys, history and quotas |
@@ -29,6 +30,7 @@ mod shard_metrics;
 mod shards;
 mod snapshot;
 mod status;
+mod tokens;
 mod view;
 
 pub(crate) use commit::commit;
@@ -40,4 +42,5 @@ pub use namespaces::Namespaces;
 pub(crate) use plan::LatestPlan;
 pub(crate) use settings::describe as describe_settings;
 pub use status::Status;
+pub use tokens::Tokens;
 pub use view::ClusterView;

@@ -38,6 +38,7 @@ mod namespaces;
 mod node;
 mod strong;
 mod targets;
+mod tokens;
 
 pub use eventual::GuardedRead;
 pub use strong::GuardedStrong;

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use crate::admin::{
     ClusterControl, ClusterView, LatestPlan, Maintenance, MaintenanceSlot, Namespaces, Status,
+    Tokens,
 };
 use crate::admission::Stage;
 use crate::admission::{Limits, RequestPermit, WaiterPermit, Waiters};
@@ -251,6 +252,13 @@ impl Service {
     #[must_use]
     pub fn namespaces(&self) -> Guarded<'_, Namespaces<'_>> {
         self.gate.guard(Namespaces::new(&self.backend))
+    }
+
+    /// Returns the operations on issued tokens.
+    #[must_use]
+    pub fn tokens(&self) -> Guarded<'_, Tokens<'_>> {
+        let enforced = self.gate.authenticator().is_enforced();
+        self.gate.guard(Tokens::new(&self.backend, enforced))
     }
 
     /// Returns the operations that report the state of the cluster.

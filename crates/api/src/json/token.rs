@@ -5,10 +5,12 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+/// The prefix of the secret of every issued token. No token name contains it.
+pub const SECRET_PREFIX: &str = "rwt_";
+
 /// The set of operations that a token allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Role {
     /// Reads data.
     Reader,
@@ -34,7 +36,6 @@ impl fmt::Display for Role {
 /// A token to create.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct TokenBody {
     /// 1 to 63 characters from `a-z`, `0-9`, `.`, `_` and `-`, starting with a letter or digit.
     pub name: String,
@@ -50,20 +51,6 @@ pub struct TokenBody {
     /// The lifetime in seconds. Without it, the token does not expire.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_in: Option<u64>,
-}
-
-impl TokenBody {
-    /// Describes a token that has no scope and does not expire.
-    #[must_use]
-    pub fn new(name: impl Into<String>, role: Role) -> Self {
-        Self {
-            name: name.into(),
-            role,
-            namespace: None,
-            prefix: None,
-            expires_in: None,
-        }
-    }
 }
 
 /// An issued token, without its secret.
@@ -134,7 +121,6 @@ pub struct RevokeTokenReply {
 /// The way in which a client was identified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum IdentityKind {
     /// The node checks no tokens, and every client is an administrator.
     Anonymous,
@@ -149,8 +135,8 @@ pub enum IdentityKind {
 pub struct WhoAmIReply {
     /// The way in which the client was identified.
     pub kind: IdentityKind,
-    /// The name of the issued token, or `null`.
-    pub name: Option<String>,
+    /// The name under which the audit log lists the client. For an issued token, it is its name.
+    pub name: String,
     /// The operations that the client may use.
     pub role: Role,
     /// The namespace to which the client is limited, or `null`.

@@ -86,6 +86,7 @@ fn help_for(code: Code) -> Option<&'static str> {
              client, or with `ringwood export ndjson --prefix KEY`",
         ),
         Code::NamespaceNotFound => Some("`ringwood namespace list` lists the namespaces"),
+        Code::TokenNotFound => Some("`ringwood token list` lists the issued tokens"),
         Code::Siblings => Some(
             "`ringwood get KEY -o json` shows the siblings and their context; `ringwood \
              put KEY VALUE --context CONTEXT` replaces them with one value",

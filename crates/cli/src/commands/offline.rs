@@ -435,10 +435,17 @@ impl Recover {
                  start empty, and transactions across shards may be left partial."
             ),
         };
+        let tokens = match survivor.token_count() {
+            0 => String::new(),
+            count => format!(
+                " It would keep its {count} issued tokens, including any whose revocation it has \
+                 missed; check `ringwood token list` afterwards."
+            ),
+        };
         let cost = format!(
             "{name} would become the only node of a new cluster, with the {whole} of {partitions} \
              partitions that are complete on its disk. Data that only other nodes held would be \
-             lost, including acknowledged writes.{strong} Never start these nodes with their old \
+             lost, including acknowledged writes.{strong}{tokens} Never start these nodes with their old \
              data directories again: {others}"
         );
         if !self.yes

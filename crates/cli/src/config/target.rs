@@ -94,18 +94,29 @@ pub(crate) struct Target {
     /// The variable for the server or the namespace that is empty, with no option to override it.
     #[arg(skip)]
     empty_variable: Option<&'static str>,
+
+    /// Whether the namespace was given on the command line.
+    #[arg(skip)]
+    is_namespace_typed: bool,
 }
 
 impl Target {
-    /// Records whether the server or the namespace has its default only because its variable is
-    /// empty. That is usually a mistake in a script, and the default could select the wrong data.
-    pub(crate) fn note_empty_variable(&mut self, matches: &ArgMatches) {
+    /// Records where the server and the namespace come from. One that has its default only because
+    /// its variable is empty is usually a mistake in a script, and could select the wrong data.
+    pub(crate) fn note_sources(&mut self, matches: &ArgMatches) {
+        self.is_namespace_typed =
+            matches.value_source("namespace") == Some(ValueSource::CommandLine);
         let mut options = [("url", URL), ("namespace", NAMESPACE)].into_iter();
         let empty = options.find(|(option, variable)| {
             matches.value_source(option) == Some(ValueSource::DefaultValue)
                 && std::env::var_os(variable).is_some_and(|value| value.is_empty())
         });
         self.empty_variable = empty.map(|(_, variable)| variable);
+    }
+
+    /// Returns the namespace if it was given on the command line, and not by a variable or by default.
+    pub(crate) fn typed_namespace(&self) -> Option<&str> {
+        self.is_namespace_typed.then_some(&self.namespace)
     }
 
     /// Creates a client. It connects on first use.

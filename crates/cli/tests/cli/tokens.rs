@@ -283,3 +283,55 @@ fn invalid_token_files_are_rejected_without_leaking_tokens() {
     let shown = run(command.env("RINGWOOD_TOKEN_FILE", "/nowhere"));
     assert_eq!(shown.code, 0, "{shown:?}");
 }
+
+#[test]
+fn token_create_prints_only_the_secret_and_takes_only_a_typed_namespace() {
+    let directory = tempfile::tempdir().unwrap();
+    let (server, root) = guarded(directory.path());
+    let as_holder = |file: &Path, line: &str| {
+        let mut command = server.command(&line.split(' ').collect::<Vec<_>>());
+        let command = command.env("RINGWOOD_NAMESPACE", "default");
+        run(command.env("RINGWOOD_TOKEN_FILE", file))
+    };
+    for (name, options, namespace) in [
+        ("wide", "--expires 90d", Value::Null),
+        ("narrow", "-n default --prefix a/", "default".into()),
+    ] {
+        let created = as_holder(
+            &root,
+            &format!("token create {name} --role writer {options}"),
+        );
+        assert_eq!((created.out.len(), &*created.err), (53, ""), "{created:?}");
+        let file = secret(directory.path(), name, &created.out);
+        let me = as_holder(&file, "whoami -o json").json();
+        assert!(me["name"] == name && me["namespace"] == namespace, "{me}");
+        assert!(!as_holder(&root, "token list -o json").out.contains("rwt_"));
+        let by_secret = as_holder(&root, &format!("token revoke {}", created.out.trim()));
+        assert!(by_secret.code == 2 && !by_secret.err.contains("rwt_"));
+    }
+    let listed = as_holder(&root, "token list -n default").out;
+    assert!(
+        listed.contains("narrow") && !listed.contains("wide"),
+        "{listed}"
+    );
+    for (line, code) in [
+        ("token create other --role reader --prefix a/", 2),
+        ("token create wide --role reader", 4),
+        ("token revoke wide", 0),
+        ("token revoke wide", 3),
+    ] {
+        let ran = as_holder(&root, line);
+        assert_eq!((ran.code, &*ran.out), (code, ""), "{line}: {ran:?}");
+    }
+    assert_eq!(as_holder(&directory.path().join("wide"), "whoami").code, 2);
+    assert!(!server.log().contains("rwt_"));
+}
+
+#[test]
+fn token_create_warns_that_a_node_without_a_token_file_is_open() {
+    let directory = tempfile::tempdir().unwrap();
+    let server = Server::start(directory.path());
+    let created = server.run(&["token", "create", "app", "--role", "reader"]);
+    assert!(created.code == 0 && created.out.starts_with("rwt_"));
+    assert!(created.err.contains("no --token-file"), "{created:?}");
+}

@@ -36,6 +36,8 @@ use crate::storage::catalog::{self, Catalog};
 
 const PREFIX: &[u8] = b"token/";
 const PREFIX_END: &[u8] = b"token0";
+/// An upper bound on the encoded size of a token, in bytes.
+const RECORD_LEN_MAX: usize = 512;
 
 /// Returns the hash under which a token's secret is stored. A secret is random and too long to
 /// guess, so it needs neither a salt nor a slow hash function.
@@ -99,6 +101,13 @@ impl TokenRegistry<'_> {
     #[must_use]
     pub fn version(self) -> u64 {
         self.shared.tokens.version.load(Acquire)
+    }
+
+    /// Returns the number of tokens for which this node's log has room. A snapshot of the metadata
+    /// holds all tokens, and must fit in one batch.
+    #[must_use]
+    pub const fn capacity(self) -> usize {
+        self.shared.limits.batch_len_max / 2 / RECORD_LEN_MAX
     }
 
     /// Calls `listener` after every change, until it returns `false`. It must not block.

@@ -394,7 +394,8 @@ pub const fn majority(count: usize) -> usize {
 
 /// Returns whether `name` is valid for a node, a namespace or a token: 1 to 63 of `a`–`z`, `0`–`9`,
 /// `.`, `_` and `-`, beginning with a letter or a digit.
-pub(super) fn is_name(name: &str) -> bool {
+#[must_use]
+pub fn is_name(name: &str) -> bool {
     let head = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let tail = |byte: u8| head(byte) || b"._-".contains(&byte);
     (1..=63).contains(&name.len())

@@ -13,6 +13,7 @@ mod node;
 pub(crate) mod raw;
 mod sets;
 pub(crate) mod strong;
+mod tokens;
 
 use self::call::Call;
 use super::request::preconditions;
@@ -61,6 +62,10 @@ pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
         Action::NamespaceGet => namespaces::get(call).await,
         Action::NamespaceSet => namespaces::update(call).await,
         Action::NamespaceDrop => namespaces::remove(call).await,
+        Action::TokenList => tokens::list(call),
+        Action::TokenCreate => Box::pin(tokens::create(call)).await,
+        Action::TokenRevoke => Box::pin(tokens::revoke(call)).await,
+        Action::WhoAmI => tokens::whoami(call),
         Action::ClusterGet => cluster::summary(call).await,
         Action::ClusterNodes => cluster::nodes(call).await,
         Action::ClusterPartitions => cluster::partitions(call).await,

@@ -70,7 +70,7 @@ fn add(paths: &mut Paths, path: &str, method: &Method, action: Action) {
     for (status, response) in messages::responses(&described, method) {
         operation = operation.response(status, response);
     }
-    for name in ["ns", "key", "id"] {
+    for name in ["ns", "key", "id", "name"] {
         if path.contains(&format!("{{{name}}}")) {
             operation = operation.parameter(parameter(name, ParameterIn::Path));
         }

@@ -12,8 +12,8 @@ pub(crate) use self::action::Action;
 
 /// A group of paths that support the same methods.
 ///
-/// A path consists of literal segments, `{ns}` and `{id}` for one segment each, and `{key}` for the
-/// rest of the path including slashes.
+/// A path consists of literal segments, `{ns}`, `{id}` and `{name}` for one segment each, and
+/// `{key}` for the rest of the path including slashes.
 pub(crate) struct Resource {
     pub(crate) paths: &'static [&'static str],
     pub(crate) methods: &'static [(Method, Action)],
@@ -140,6 +140,21 @@ pub(crate) const RESOURCES: &[Resource] = &[
             (Method::PUT, Action::NamespaceSet),
             (Method::DELETE, Action::NamespaceDrop),
         ],
+    },
+    Resource {
+        paths: &["/v1/tokens"],
+        methods: &[
+            (Method::GET, Action::TokenList),
+            (Method::POST, Action::TokenCreate),
+        ],
+    },
+    Resource {
+        paths: &["/v1/tokens/{name}"],
+        methods: &[(Method::DELETE, Action::TokenRevoke)],
+    },
+    Resource {
+        paths: &["/v1/whoami"],
+        methods: &[(Method::GET, Action::WhoAmI)],
     },
     Resource {
         paths: &["/v1/cluster"],
@@ -324,7 +339,7 @@ pub(crate) struct Route<'a> {
     pub(crate) action: Action,
     pub(crate) dialect: Dialect,
     pub(crate) namespace: Option<&'a str>,
-    /// The part of the path that matches `{key}` or `{id}`.
+    /// The part of the path that matches `{key}`, `{id}` or `{name}`.
     pub(crate) key: &'a str,
 }
 
@@ -396,6 +411,7 @@ fn capture<'a>(pattern: &str, path: &'a str) -> Option<Captured<'a>> {
         // The last literal can also be a key, as in `PUT /api/v1/kv/range`.
         "" if rest.is_empty() => path.rsplit('/').next()?,
         pattern if !pattern.starts_with('{') => return None,
+        "{name}" => Some(rest).filter(|name| !name.is_empty() && !name.contains('/'))?,
         pattern if pattern.starts_with("{id}") => {
             let id = rest.strip_suffix(&pattern["{id}".len()..]);
             id.filter(|id| !id.is_empty() && !id.contains('/'))?

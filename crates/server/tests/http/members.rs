@@ -2,6 +2,7 @@
 
 mod features;
 mod shards;
+mod tokens;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -100,7 +100,7 @@ async fn everything_described_is_there() {
     let description = client.get("/openapi.json").await.json();
     for (path, operations) in description["paths"].as_object().unwrap() {
         let path = path.replace("{ns}", "s").replace("{key}", "k");
-        let path = path.replace("{id}", "1");
+        let path = path.replace("{id}", "1").replace("{name}", "a");
         // Only a strong namespace accepts all parameters. One of the routes drops it.
         let strong = br#"{"name":"s","policy":{"mode":"strong"}}"#;
         client.call("POST", "/v1/namespaces", &[], strong).await;

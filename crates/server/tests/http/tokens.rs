@@ -33,7 +33,7 @@ async fn token_1_every_route_asks_but_health() {
     let mut asked = 0;
     for (path, operations) in described["paths"].as_object().unwrap() {
         let path = path.replace("{ns}", "default").replace("{key}", "a");
-        let path = path.replace("{id}", "1");
+        let path = path.replace("{id}", "1").replace("{name}", "a");
         for method in operations.as_object().unwrap().keys() {
             let method = method.to_uppercase();
             for headers in [&[][..], &[("Authorization", &*wrong)]] {

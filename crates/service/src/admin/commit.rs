@@ -3,11 +3,12 @@
 //! Nodes apply a committed command asynchronously. Without the waits in this module, a client's
 //! next request could reach a node that does not know about the change yet.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome};
-use ringwood_protocol::topology::{self, Command, Topology};
-use ringwood_types::Epoch;
+use ringwood_protocol::topology::{self, Command, NodeState, Topology};
+use ringwood_types::{Epoch, NodeId};
 use tokio::time::{Instant, sleep};
 
 use super::snapshot::ClusterSnapshot;
@@ -62,6 +63,22 @@ pub(super) async fn wait_for_peers(backend: &Backend, epoch: Epoch) {
     wait_until_applied(backend, |_| Some(epoch)).await;
 }
 
+/// Waits like [`wait_for_peers`], and returns the sorted names of the members that have not confirmed
+/// `epoch`, including those that are down.
+///
+/// # Errors
+/// `UNAVAILABLE`, with the outcome `applied`, if this node cannot ask the others.
+pub(super) async fn unconfirmed_members(backend: &Backend, epoch: Epoch) -> Result<Vec<String>> {
+    let confirmed = wait_until_applied(backend, |_| Some(epoch)).await;
+    let snapshot = ClusterSnapshot::take(backend).await;
+    let snapshot = snapshot.map_err(|error| error.with_outcome(Outcome::Applied))?;
+    let members = (snapshot.topology.nodes()).filter(|node| node.state != NodeState::Removed);
+    let unconfirmed = members.filter(|node| !confirmed.contains(&node.id));
+    let mut names: Vec<String> = unconfirmed.map(|node| node.name.clone()).collect();
+    names.sort_unstable();
+    Ok(names)
+}
+
 /// Waits until all healthy nodes know a namespace that another request has created, or for
 /// [`PROPAGATION_TIMEOUT`].
 pub(super) async fn wait_for_namespace(backend: &Backend, name: &str) {
@@ -73,26 +90,32 @@ pub(super) async fn wait_for_namespace(backend: &Backend, name: &str) {
 }
 
 /// Waits until `epoch_of` finds the change in this node's topology, and then until all healthy nodes
-/// have applied the epoch that it returned.
-async fn wait_until_applied(backend: &Backend, epoch_of: impl Fn(&Topology) -> Option<Epoch>) {
+/// have applied the epoch that it returned. Returns the nodes that have confirmed it.
+async fn wait_until_applied(
+    backend: &Backend,
+    epoch_of: impl Fn(&Topology) -> Option<Epoch>,
+) -> BTreeSet<NodeId> {
     let until = Instant::now() + PROPAGATION_TIMEOUT;
-    let mut goal = None;
+    let (mut goal, mut confirmed) = (None, BTreeSet::new());
     while Instant::now() < until {
         let Ok(snapshot) = ClusterSnapshot::take(backend).await else {
-            return;
+            break;
         };
         goal = goal.or_else(|| epoch_of(&snapshot.topology));
         if let Some(goal) = goal {
             let reports = snapshot.reports(backend).await;
             // A node without a report may be slow. A node without an epoch serves no requests.
-            let has_applied = |node| {
-                let report = reports.get(&node);
-                report.is_some_and(|report| report.epoch.is_none_or(|epoch| epoch >= goal))
-            };
-            if snapshot.healthy_nodes().all(has_applied) {
-                return;
+            let applied = (reports.into_iter())
+                .filter(|(_, report)| report.epoch.is_none_or(|epoch| epoch >= goal));
+            confirmed.extend(applied.map(|(node, _)| node));
+            if snapshot
+                .healthy_nodes()
+                .all(|node| confirmed.contains(&node))
+            {
+                break;
             }
         }
         sleep(PEER_POLL_INTERVAL).await;
     }
+    confirmed
 }

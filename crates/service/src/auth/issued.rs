@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use ring::rand::{SecureRandom, SystemRandom};
 use ringwood_api::error::Code;
+use ringwood_api::json::SECRET_PREFIX;
 use ringwood_node::{Node, NodeError, hash_token};
 use ringwood_protocol::topology::{Token, TokenHash};
 use tokio::sync::watch;
@@ -16,10 +17,9 @@ use tokio::time::timeout;
 
 use crate::error::{Result, ServiceError};
 
-const PREFIX: &str = "rwt_";
 /// The number of random bytes in a secret. The whole secret fits in one block of SHA-256.
 const RANDOM_LEN: usize = 24;
-const SECRET_LEN: usize = PREFIX.len() + 2 * RANDOM_LEN;
+const SECRET_LEN: usize = SECRET_PREFIX.len() + 2 * RANDOM_LEN;
 /// The longest wait before an expiry is checked again. The wall clock can jump, but timers do not.
 const EXPIRY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -34,7 +34,7 @@ impl Secret {
             let detail = "the operating system provided no random numbers for the token";
             ServiceError::new(Code::Internal, detail)
         })?;
-        let mut text = String::from(PREFIX);
+        let mut text = String::from(SECRET_PREFIX);
         for byte in random {
             write!(text, "{byte:02x}").expect("a string accepts every write");
         }
@@ -74,7 +74,7 @@ impl IssuedTokens {
     /// issued token, and this node cannot know which tokens have been revoked.
     #[inline]
     pub fn find(&self, secret: &[u8]) -> Result<Option<Arc<Token>>> {
-        if secret.len() != SECRET_LEN || !secret.starts_with(PREFIX.as_bytes()) {
+        if secret.len() != SECRET_LEN || !secret.starts_with(SECRET_PREFIX.as_bytes()) {
             return Ok(None);
         }
         let hash = hash_token(secret);

@@ -7,6 +7,9 @@ use ringwood_protocol::topology::{Role, Token, TokenHash};
 
 use super::scope::Scope;
 
+/// The name of [`Principal::Anonymous`] in logs. No issued token may have it.
+pub(crate) const ANONYMOUS: &str = "anonymous";
+
 /// The identity of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Principal {
@@ -69,7 +72,7 @@ impl Principal {
     pub fn name(&self) -> Option<Cow<'_, str>> {
         Some(match self {
             Self::Unidentified => return None,
-            Self::Anonymous => "anonymous".into(),
+            Self::Anonymous => ANONYMOUS.into(),
             Self::File { hash } => {
                 let [a, b, c, d, ..] = hash.0;
                 format!("file:{:08x}", u32::from_be_bytes([a, b, c, d])).into()

@@ -200,6 +200,16 @@ const fn native(action: Action) -> Operation {
         Action::NamespaceSet => op("Change the policy of a namespace", Json("NamespaceReply"))
             .body(Json("PolicyChange")),
         Action::NamespaceDrop => op("Drop a namespace and all its keys", Json("DropReply")),
+        Action::TokenList => op("List the issued tokens", Json("TokenList")),
+        Action::TokenCreate => op(
+            "Create a token and return its secret",
+            Json("NewTokenReply"),
+        )
+        .body(Json("TokenBody"))
+        .status("201")
+        .reply_headers(&["Cache-Control"]),
+        Action::TokenRevoke => op("Revoke a token", Json("RevokeTokenReply")),
+        Action::WhoAmI => op("Describe the identity of the client", Json("WhoAmIReply")),
         Action::ClusterGet => op("Summarize the cluster", Json("ClusterReply")),
         Action::ClusterNodes => op("List the nodes and their states", Json("NodesReply")),
         Action::ClusterPartitions => op(

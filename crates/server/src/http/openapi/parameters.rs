@@ -27,6 +27,7 @@ fn path_segment(name: &str) -> (Type, &'static str) {
         "ns" => "The namespace",
         "key" => "The key: the rest of the path, percent-encoded",
         "id" => "The id of the lease",
+        "name" => "The name of the token",
         _ => unreachable!("the path segment {name} has no description"),
     };
     (Type::String, about)
@@ -139,7 +140,7 @@ pub(super) fn response_header(name: &str) -> Header {
         "Idempotent-Replayed" => (String, "`true` if this is the result of an earlier request"),
         "Accept-Ranges" => (String, "`bytes`, for a value larger than 16 KiB"),
         "Content-Range" => (String, "The returned byte range and the value's length"),
-        "Cache-Control" => (String, "`no-cache`: a cache must revalidate the response"),
+        "Cache-Control" => (String, "`no-cache` for a value, or `no-store` for a secret"),
         "Preference-Applied" => (String, "The preference of `Prefer` that was followed"),
         "Location" => (String, "The path of the new resource"),
         "Retry-After" => (Integer, "The seconds to wait before a retry"),

@@ -43,6 +43,11 @@ pub(super) fn components() -> Components {
     schemas.add::<json::NamespaceReply>();
     schemas.add::<json::NamespaceList>();
     schemas.add::<json::DropReply>();
+    schemas.add::<json::TokenBody>();
+    schemas.add::<json::NewTokenReply>();
+    schemas.add::<json::TokenList>();
+    schemas.add::<json::RevokeTokenReply>();
+    schemas.add::<json::WhoAmIReply>();
     schemas.add::<json::NodeReply>();
     schemas.add::<json::CheckpointBody>();
     schemas.add::<json::CheckpointReply>();

@@ -13,6 +13,8 @@ enum Class {
     WaitingRead,
     /// A write that waits for other clients. It counts against the same limit.
     WaitingWrite,
+    /// A write that must work under overload, because it can end the overload.
+    UrgentWrite,
     /// A read that must work under overload.
     Monitor,
     /// A health check. It must work under overload and for any client.
@@ -76,6 +78,10 @@ actions! {
     NamespaceGet "namespace_get" Read NamespaceGet;
     NamespaceSet "namespace_set" Write NamespaceSet;
     NamespaceDrop "namespace_drop" Write NamespaceDrop;
+    TokenList "token_list" Monitor TokenList;
+    TokenCreate "token_create" Write TokenCreate;
+    TokenRevoke "token_revoke" UrgentWrite TokenRevoke;
+    WhoAmI "whoami" Monitor WhoAmI;
     ClusterGet "cluster_get" Monitor ClusterGet;
     ClusterNodes "cluster_nodes" Monitor ClusterNodes;
     ClusterPartitions "cluster_partitions" Monitor ClusterPartitions;
@@ -121,7 +127,10 @@ actions! {
 impl Action {
     /// Returns whether the action changes state, in which case its errors report an outcome.
     pub(crate) const fn is_write(self) -> bool {
-        matches!(self.class(), Class::Write | Class::WaitingWrite)
+        matches!(
+            self.class(),
+            Class::Write | Class::WaitingWrite | Class::UrgentWrite
+        )
     }
 
     /// Returns whether the action is a health check. These need no token and no allowed host,

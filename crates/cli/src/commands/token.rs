@@ -1,0 +1,261 @@
+//! The `token` commands, which issue and revoke tokens, and the `whoami` command.
+
+use std::io;
+
+use anyhow::{Result, anyhow};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand, ValueEnum};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use ringwood_api::json::{
+    self, IdentityKind, NewTokenReply, RevokeTokenReply, SECRET_PREFIX, TokenBody, TokenRow,
+    WhoAmIReply,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::client::{Client, Reply};
+use crate::config::target::Target;
+use crate::config::units::Seconds;
+use crate::outcome::{Outcome, UsageError};
+use crate::ui::human;
+use crate::ui::output::{self, Format};
+
+const NOT_ENFORCED: &str = "this node has no --token-file, so it accepts every client as an \
+    administrator and ignores issued tokens; start every node with --token-file to enforce them";
+
+/// Create, list and revoke tokens.
+#[derive(Subcommand, Debug)]
+pub(crate) enum Token {
+    Create(Create),
+    /// List the issued tokens, without their secrets.
+    ///
+    /// With --namespace, lists only the tokens that are limited to that namespace. The tokens of a
+    /// server's --token-file are not listed.
+    #[command(visible_alias = "ls")]
+    List,
+    /// Revoke a token.
+    ///
+    /// Every reachable node refuses the token within two seconds, also on open connections.
+    Revoke {
+        /// Name of the token.
+        #[arg(value_parser = NonEmptyStringValueParser::new())]
+        name: String,
+    },
+}
+
+/// Create a token and print it once.
+///
+/// The token applies to all namespaces, unless --namespace is given on the command line.
+/// RINGWOOD_NAMESPACE has no effect here. Dropping a namespace revokes its tokens.
+#[derive(Args, Debug)]
+pub(crate) struct Create {
+    /// Name of the token: 1 to 63 characters from a-z, 0-9, '.', '_' and '-'.
+    name: String,
+    /// Operations that the token allows.
+    #[arg(long, value_enum)]
+    role: Role,
+    /// Limit a reader or a writer to the keys with this prefix. Requires --namespace.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
+    /// Lifetime of the token, such as 90d or 12h. By default it does not expire.
+    #[arg(long, value_name = "DURATION")]
+    expires: Option<Seconds>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Role {
+    /// Reads data.
+    Reader,
+    /// Reads and writes data.
+    Writer,
+    /// Also administers the cluster, or only the namespace of --namespace.
+    Admin,
+    /// Reads metrics and status, and no data.
+    Monitor,
+}
+
+/// Show the name, the role and the scope of the token in use.
+#[derive(Args, Debug)]
+pub(crate) struct WhoAmI {}
+
+/// The response to a list request, with each token as the server sent it.
+#[derive(Deserialize, Serialize)]
+struct List {
+    tokens: Vec<Reply<TokenRow>>,
+    enforced: bool,
+}
+
+impl Token {
+    /// Runs the subcommand.
+    pub(crate) fn run(self, target: &Target, format: Format) -> Result<Outcome> {
+        let (client, namespace) = (target.client()?, target.typed_namespace());
+        match self {
+            Self::Create(create) => create.run(&client, namespace, format)?,
+            Self::List => list(&client, namespace, format)?,
+            Self::Revoke { name } => revoke(&client, &name, format)?,
+        }
+        Ok(Outcome::Done)
+    }
+}
+
+impl Create {
+    fn run(self, client: &Client, namespace: Option<&str>, format: Format) -> Result<()> {
+        if self.prefix.is_some() && namespace.is_none() {
+            let error = UsageError::new("--prefix requires --namespace on the command line");
+            let help = "add `--namespace default` for the default namespace";
+            return Err(error.with_help(help).into());
+        }
+        let body = TokenBody {
+            name: self.name,
+            role: self.role.into(),
+            namespace: namespace.map(str::to_owned),
+            prefix: self.prefix,
+            expires_in: self.expires.map(|Seconds(seconds)| seconds),
+        };
+        let created: Reply<NewTokenReply> = client.post("/v1/tokens", &body)?;
+        let printed = match format {
+            Format::Json => output::json(&mut io::stdout(), &created),
+            Format::Table => {
+                output::text(format_args!("{}\n", output::single_line(&created.token)))
+            }
+        };
+        // Unlike other commands, this one reports a closed pipe, because the secret is lost.
+        printed.map_err(|error| {
+            let name = &body.name;
+            anyhow!(
+                "token {name} was created, but its secret could not be printed ({error}); run \
+                 `ringwood token revoke {name}` and create it again"
+            )
+        })?;
+        confirm_creation(&created, format);
+        Ok(())
+    }
+}
+
+impl From<Role> for json::Role {
+    fn from(role: Role) -> Self {
+        match role {
+            Role::Reader => Self::Reader,
+            Role::Writer => Self::Writer,
+            Role::Admin => Self::Admin,
+            Role::Monitor => Self::Monitor,
+        }
+    }
+}
+
+impl WhoAmI {
+    /// Runs the command.
+    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        let me: Reply<WhoAmIReply> = client.get_json("/v1/whoami")?;
+        output::show(format, &me, |me| {
+            let source = match me.kind {
+                IdentityKind::Anonymous => "none; this node accepts every client",
+                IdentityKind::File => "from the node's token file",
+                IdentityKind::Issued => "issued",
+            };
+            let rows = [
+                ("name", me.name.clone()),
+                ("token", source.to_owned()),
+                ("role", me.role.to_string()),
+                (
+                    "scope",
+                    scope(me.namespace.as_deref(), me.prefix.as_deref()),
+                ),
+                ("expires", expiry(me.expires_at)),
+            ];
+            (rows.map(|(label, value)| vec![label.to_owned(), value])).into()
+        })?;
+        Ok(Outcome::Done)
+    }
+}
+
+fn confirm_creation(created: &NewTokenReply, format: Format) {
+    let token = &created.details;
+    let scope = scope(token.namespace.as_deref(), token.prefix.as_deref());
+    output::note(
+        format,
+        format_args!(
+            "created token {}: {}, {scope}, expires {}. Store it now; it cannot be shown again",
+            token.name,
+            token.role,
+            expiry(token.expires_at)
+        ),
+    );
+    if !created.enforced {
+        output::warn(format, NOT_ENFORCED);
+    }
+    if !created.unconfirmed_nodes.is_empty() {
+        let nodes = created.unconfirmed_nodes.join(", ");
+        let warning = format!(
+            "these nodes have not confirmed the token, and refuse it until they catch up: {nodes}"
+        );
+        output::warn(format, &warning);
+    }
+}
+
+fn list(client: &Client, namespace: Option<&str>, format: Format) -> Result<()> {
+    let mut list: List = client.get_json("/v1/tokens")?;
+    (list.tokens).retain(|one| namespace.is_none() || one.namespace.as_deref() == namespace);
+    if list.tokens.is_empty() && format == Format::Table {
+        output::note(format, "there are no issued tokens");
+        return Ok(());
+    }
+    output::show(format, &list, |list| {
+        let header = ["NAME", "ROLE", "SCOPE", "CREATED", "EXPIRES"].map(str::to_owned);
+        let rows = list.tokens.iter().map(|token| row(token));
+        [header].into_iter().chain(rows).map(Vec::from).collect()
+    })?;
+    if !list.enforced && !list.tokens.is_empty() {
+        output::warn(format, NOT_ENFORCED);
+    }
+    Ok(())
+}
+
+fn revoke(client: &Client, name: &str, format: Format) -> Result<()> {
+    // Keep a secret out of the request path, which proxies log.
+    if name.contains(SECRET_PREFIX) {
+        let error = UsageError::new("this is the secret of a token, but `revoke` takes its name");
+        let help = "`ringwood whoami --token-file FILE` shows the name of the token in FILE";
+        return Err(error.with_help(help).into());
+    }
+    let path = format!("/v1/tokens/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
+    let revoked: Reply<RevokeTokenReply> = client.delete_json(&path)?;
+    match format {
+        Format::Json => output::json(&mut io::stdout(), &revoked)?,
+        Format::Table => output::note(format, format_args!("revoked token {name}")),
+    }
+    if !revoked.unconfirmed_nodes.is_empty() {
+        let warning = format!(
+            "these nodes have not confirmed the revocation: {}. A node that is running but cut off \
+             from the cluster accepts the token until it catches up; stop it if clients can reach it",
+            revoked.unconfirmed_nodes.join(", ")
+        );
+        output::warn(format, &warning);
+    }
+    Ok(())
+}
+
+fn row(token: &TokenRow) -> [String; 5] {
+    let expires = match token.expired {
+        true => format!("{} (expired)", expiry(token.expires_at)),
+        false => expiry(token.expires_at),
+    };
+    [
+        token.name.clone(),
+        token.role.to_string(),
+        scope(token.namespace.as_deref(), token.prefix.as_deref()),
+        human::timestamp(token.created_at),
+        expires,
+    ]
+}
+
+fn scope(namespace: Option<&str>, prefix: Option<&str>) -> String {
+    match (namespace, prefix) {
+        (None, _) => "all namespaces".to_owned(),
+        (Some(namespace), None) => format!("namespace {namespace}"),
+        (Some(namespace), Some(prefix)) => format!("namespace {namespace}, prefix {prefix:?}"),
+    }
+}
+
+fn expiry(expires_at: Option<u64>) -> String {
+    expires_at.map_or_else(|| "never".to_owned(), human::timestamp)
+}

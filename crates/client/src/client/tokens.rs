@@ -1,0 +1,62 @@
+//! The methods of [`Client`] that manage tokens. They need servers of release 0.8.0 or later.
+
+use serde::Deserialize;
+
+use super::Client;
+use crate::admin::{Identity, NewToken, Revocation, TokenInfo, TokenSpec};
+use crate::error::Result;
+use crate::executor::token_path;
+use crate::request::Method;
+
+impl Client {
+    /// Creates a token. Only this call returns its secret.
+    ///
+    /// ```no_run
+    /// # async fn example(admin: ringwood_client::Client) -> ringwood_client::Result<()> {
+    /// use ringwood_client::admin::{Role, TokenSpec};
+    ///
+    /// let spec = TokenSpec::new(Role::Writer).namespace("shop").prefix("carts/");
+    /// let secret = admin.create_token("checkout", spec).await?.secret;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// `TOKEN_EXISTS`, `TOKEN_INVALID`, `TOKEN_LIMIT_REACHED`, `NAMESPACE_NOT_FOUND`, or the errors
+    /// of any write. After an unknown outcome, the client does not repeat the request. The token
+    /// may then exist although its secret is lost, so revoke it and create it again.
+    pub async fn create_token(&self, name: &str, spec: TokenSpec) -> Result<NewToken> {
+        let mut body = spec.0;
+        body.insert("name".to_owned(), name.into());
+        let request = self.request(Method::Post, "/v1/tokens");
+        request.json(&body).await?.json()
+    }
+
+    /// Lists the issued tokens in name order, including expired ones.
+    ///
+    /// # Errors
+    /// The errors of any read.
+    pub async fn tokens(&self) -> Result<Vec<TokenInfo>> {
+        #[derive(Deserialize)]
+        struct List {
+            tokens: Vec<TokenInfo>,
+        }
+        Ok(self.get::<List>("/v1/tokens").await?.tokens)
+    }
+
+    /// Revokes the token with this name.
+    ///
+    /// # Errors
+    /// `TOKEN_NOT_FOUND`, or the errors of any write.
+    pub async fn revoke_token(&self, name: &str) -> Result<Revocation> {
+        (self.request(Method::Delete, &token_path(name)).await?).json()
+    }
+
+    /// Returns the identity and the rights of this client.
+    ///
+    /// # Errors
+    /// The errors of any read.
+    pub async fn whoami(&self) -> Result<Identity> {
+        self.get("/v1/whoami").await
+    }
+}
