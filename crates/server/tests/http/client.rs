@@ -222,7 +222,9 @@ impl Http2 {
 
     /// Like [`Http2::connect`], with the given flow-control window for each response.
     pub(crate) async fn with_window(address: SocketAddr, window: u32) -> Self {
-        let io = TokioIo::new(TcpStream::connect(address).await.unwrap());
+        let stream = TcpStream::connect(address).await.unwrap();
+        stream.set_nodelay(true).unwrap();
+        let io = TokioIo::new(stream);
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
             .initial_stream_window_size(window)
             .handshake(io)

@@ -1,6 +1,7 @@
 //! Tests of the server over loopback, with correct, malformed, slow and concurrent clients.
 #![allow(clippy::unwrap_used)] // a test that cannot go on fails
 
+mod access;
 mod addresses;
 mod admin;
 mod answers;

@@ -55,7 +55,7 @@ async fn until_metric(address: SocketAddr, name: &str, check: impl Fn(u64) -> bo
 }
 
 /// Encodes a command whose arguments are separated by single spaces.
-fn encode(command: &str) -> String {
+pub(crate) fn encode(command: &str) -> String {
     let bulk = |arg: &str| format!("${}\r\n{arg}\r\n", arg.len());
     let args: Vec<_> = command.split(' ').map(bulk).collect();
     format!("*{}\r\n{}", args.len(), args.concat())
@@ -81,7 +81,7 @@ impl Redis {
 
     /// Sends the commands as one pipeline, and checks their replies. An expected error may be only
     /// the start of the error.
-    async fn expect(&mut self, exchanges: &[(&str, &str)]) {
+    pub(crate) async fn expect(&mut self, exchanges: &[(&str, &str)]) {
         let commands = exchanges.iter().map(|(command, _)| encode(command));
         self.write(commands.collect::<String>()).await;
         for (command, expected) in exchanges {
@@ -92,17 +92,17 @@ impl Redis {
         }
     }
 
-    async fn call(&mut self, command: &str) -> String {
+    pub(crate) async fn call(&mut self, command: &str) -> String {
         self.write(encode(command)).await;
         self.reply().await
     }
 
-    async fn write(&mut self, bytes: impl AsRef<[u8]>) {
+    pub(crate) async fn write(&mut self, bytes: impl AsRef<[u8]>) {
         let written = timeout(PATIENCE, self.0.write_all(bytes.as_ref())).await;
         written.expect("the server reads").unwrap();
     }
 
-    async fn reply(&mut self) -> String {
+    pub(crate) async fn reply(&mut self) -> String {
         timeout(PATIENCE, self.read()).await.expect("a reply")
     }
 
