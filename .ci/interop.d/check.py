@@ -16,6 +16,7 @@ import admin
 from backups import use_backups
 from contract import Contract
 from data import use_data
+from encryption import key_file, use_encryption
 from metrics import check_metrics
 from nodes import PATIENCE, node
 from replies import expect, expect_problem
@@ -49,6 +50,15 @@ def main(binary: Path) -> None:
                 "ringwood_quorum_failures_total",
             )
     print("cluster member: ok")
+
+    with (
+        key_file() as keys,
+        node(binary, "--encryption-key-file", str(keys)) as url,
+        connect(url, contract) as client,
+    ):
+        use_encryption(client, keys)
+        check_metrics(scrape(client), "ringwood_encryption_keys_info")
+    print("encrypted node: ok")
 
     unused = contract.unused_actions()
     assert not unused, f"add a check that uses each of these operations: {sorted(unused)}"

@@ -10,7 +10,8 @@ use ringwood_env::UnixMillis;
 use ringwood_node::Namespace;
 use ringwood_types::Ring;
 
-use crate::document;
+use crate::cipher::Cipher;
+use crate::document::{self, Document, Envelope};
 use crate::error::{Error, Result};
 use crate::id::BackupId;
 use crate::layout;
@@ -36,7 +37,7 @@ pub enum State {
     Complete(Plan, Manifest),
     /// The backup is running or was interrupted.
     Incomplete(Plan),
-    /// The plan or the manifest is corrupt or has a newer format.
+    /// The plan or the manifest is corrupt, has a newer format, or needs a key that this node lacks.
     Unreadable(Error),
 }
 
@@ -47,6 +48,15 @@ impl Entry {
         match &self.state {
             State::Complete(plan, _) | State::Incomplete(plan) => Some(plan),
             State::Unreadable(_) => None,
+        }
+    }
+
+    /// Returns the id of the key that encrypts the backup, if it is known to have one.
+    #[must_use]
+    pub fn key(&self) -> Option<&str> {
+        match &self.state {
+            State::Unreadable(Error::MissingKey { key, .. }) => Some(key),
+            _ => self.plan()?.key.as_deref(),
         }
     }
 
@@ -103,7 +113,7 @@ pub(crate) async fn read_entries(store: &impl Store, ids: &[BackupId]) -> Result
 
 async fn read_entry(store: &impl Store, id: BackupId) -> Result<Option<Entry>> {
     let state = match read_plan(store, &id).await {
-        Ok(plan) => match document::read(store, &layout::manifest(&id)).await {
+        Ok(plan) => match read_manifest(store, &plan).await {
             Ok(manifest) => Ok(State::Complete(plan, manifest)),
             Err(Error::Missing { .. }) => Ok(State::Incomplete(plan)),
             Err(error) => Err(error),
@@ -113,6 +123,7 @@ async fn read_entry(store: &impl Store, id: BackupId) -> Result<Option<Entry>> {
     };
     let state = match state {
         Err(error) if error.is_damage() => State::Unreadable(error),
+        Err(error @ Error::MissingKey { .. }) => State::Unreadable(error),
         state => state?,
     };
     Ok(Some(Entry { id, state }))
@@ -123,17 +134,41 @@ async fn read_entry(store: &impl Store, id: BackupId) -> Result<Option<Entry>> {
 /// # Errors
 /// [`Error::UnknownBackup`] if the plan does not exist, or the errors of a read.
 pub async fn read_plan(store: &impl Store, id: &BackupId) -> Result<Plan> {
-    match document::read(store, &layout::plan(id)).await {
-        Err(Error::Missing { .. }) => Err(Error::UnknownBackup(id.clone())),
-        plan => plan,
-    }
+    let name = layout::plan(id);
+    let stored = match store::get(store, &name, None).await {
+        Err(Error::Missing { .. }) => return Err(Error::UnknownBackup(id.clone())),
+        fetched => fetched?.content,
+    };
+    let envelope = Envelope::parse(&name, &stored)?;
+    Ok(Plan {
+        key: envelope.key.map(str::to_owned),
+        ..envelope.decode(Cipher::find(store, envelope.key, &name)?)?
+    })
+}
+
+async fn read_manifest(store: &impl Store, plan: &Plan) -> Result<Manifest> {
+    let name = layout::manifest(&plan.id);
+    let stored = store::get(store, &name, None).await?.content;
+    Envelope::parse(&name, &stored)?.decode(plan.cipher(store)?)
+}
+
+/// Writes the plan or the manifest of the backup that `plan` describes.
+async fn write(
+    store: &impl Store,
+    plan: &Plan,
+    name: &str,
+    document: &impl Document,
+) -> Result<()> {
+    let content = document::encode(document, plan.cipher(store)?, name);
+    store::put(store, name, content).await
 }
 
 /// Returns a complete backup: the one with this id, or else the latest.
 ///
 /// # Errors
 /// Fails if there is no such backup. It also fails if the latest backup is unreadable or lacks
-/// partitions, or the recent ones come from several clusters. The choice is then the operator's.
+/// partitions, if it is plain although the store has a key, or if the recent ones come from several
+/// clusters. The choice is then the operator's.
 pub async fn find(store: &impl Store, id: Option<&BackupId>) -> Result<(Plan, Manifest)> {
     let entry = match id {
         Some(id) => {
@@ -142,7 +177,11 @@ pub async fn find(store: &impl Store, id: Option<&BackupId>) -> Result<(Plan, Ma
         }
         None => latest(recent(store).await?)?,
     };
-    entry.into_complete()
+    let (plan, manifest) = entry.into_complete()?;
+    match id.is_none() && plan.key.is_none() && !store.keys().is_empty() {
+        true => Err(Error::PlainLatest(plan.id)),
+        false => Ok((plan, manifest)),
+    }
 }
 
 fn latest(mut entries: Vec<Entry>) -> Result<Entry> {
@@ -166,7 +205,8 @@ fn latest(mut entries: Vec<Entry>) -> Result<Entry> {
 
 /// Begins a backup of the cluster that has this ring, by writing its plan.
 ///
-/// Unless `full` is set, the backup builds on the latest complete backup of the same cluster.
+/// The backup is encrypted with the store's first key, if there is one. Unless `full` is set, it
+/// builds on the latest complete backup that has the same cluster and the same key.
 ///
 /// # Errors
 /// Fails if the store fails. The plan may exist; prune removes it later.
@@ -177,14 +217,16 @@ pub async fn begin(
     now: UnixMillis,
     full: bool,
 ) -> Result<Plan> {
-    let mut plan = Plan::new(id, ring, now);
+    let mut plan = Plan::new(store, id, ring, now);
     let earlier = recent(store).await?.into_iter();
     let mut earlier = earlier.filter_map(|entry| entry.into_complete().ok());
-    if let Some((_, base)) = earlier.rfind(|(base, _)| !full && base.cluster == plan.cluster) {
+    // INVARIANT backup-5: the base has the same key, or both backups are plain.
+    let can_share = |base: &Plan| base.cluster == plan.cluster && base.key == plan.key;
+    if let Some((_, base)) = earlier.rfind(|(base, _)| !full && can_share(base)) {
         (plan.base, plan.base_parts) = (Some(base.id), base.parts);
     }
     let name = layout::plan(&plan.id);
-    store::put(store, &name, document::encode(&plan)).await?;
+    write(store, &plan, &name, &plan).await?;
     // INVARIANT backup-3: if the base still exists now, any prune that removes it will see this
     // plan. Otherwise its objects may be gone. No partition has been assigned yet, so the plan can
     // still change.
@@ -192,7 +234,7 @@ pub async fn begin(
         && !store::exists(store, &layout::plan(base)).await?
     {
         (plan.base, plan.base_parts) = (None, Vec::new());
-        store::put(store, &name, document::encode(&plan)).await?;
+        write(store, &plan, &name, &plan).await?;
     }
     Ok(plan)
 }
@@ -210,9 +252,9 @@ pub async fn begin_offline(
 ) -> Result<Plan> {
     let plan = Plan {
         missing_partitions,
-        ..Plan::new(id, ring, stopped_at)
+        ..Plan::new(store, id, ring, stopped_at)
     };
-    store::put(store, &layout::plan(&plan.id), document::encode(&plan)).await?;
+    write(store, &plan, &layout::plan(&plan.id), &plan).await?;
     Ok(plan)
 }
 
@@ -256,7 +298,7 @@ pub async fn commit(
             add_part(&mut manifest, &index);
         }
     }
-    store::put(store, &layout::manifest(id), document::encode(&manifest)).await?;
+    write(store, &plan, &layout::manifest(id), &manifest).await?;
     // Without its plan the backup is not listed, and prune may have deleted its objects.
     match store::exists(store, &layout::plan(id)).await? {
         true => Ok(manifest),
@@ -279,6 +321,8 @@ pub async fn withdraw(store: &impl Store, id: &BackupId) -> Result<()> {
 async fn uploaded_parts(store: &impl Store, plan: &Plan) -> Result<Vec<String>> {
     let folder = format!("{}/{}", layout::PARTS, plan.id);
     let names = store::list(store, &folder).await?.into_iter();
+    // INVARIANT backup-5: an index that was not written with the plan's key is ignored.
+    let names = names.filter(|name| layout::key(name) == plan.key.as_deref());
     let parts = names.filter_map(|name| Some((u32::from(layout::partition(&name)?.get()), name)));
     let mut parts: BTreeMap<u32, String> = parts.collect();
     let take = |partition| {
@@ -302,7 +346,7 @@ fn describe(namespace: &Namespace) -> NamespaceEntry {
 
 /// Adds the sizes of one partition to the manifest.
 fn add_part(manifest: &mut Manifest, index: &PartIndex) {
-    manifest.uploaded_bytes += document::encode(index).len() as u64;
+    manifest.uploaded_bytes += index.stored_len;
     manifest.collections.extend(&index.collections);
     for segment in index.segments() {
         manifest.stored_bytes += segment.len;

@@ -2,26 +2,31 @@
 //!
 //! # Format
 //! ```text
-//! CHECKSUM " ringwood-backup " FORMAT "\n" JSON
+//! formats 1 and 2   CHECKSUM " ringwood-backup " FORMAT "\n" JSON
+//! format 3          CHECKSUM " ringwood-backup 3\n" KEY-ID "\n" sealed JSON
 //! ```
 //! `CHECKSUM` is the XXH3-128 of all bytes after it, as 32 hexadecimal digits. Every format keeps
-//! this first line, so a reader can tell a corrupt document from a newer one.
+//! this first line, so a reader can tell a corrupt document from a newer one, and from one whose
+//! key it lacks.
 
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::cipher::Cipher;
 use crate::error::{Error, Result};
-use crate::layout::checksum;
-use crate::store::{self, Store};
+use crate::layout::{self, checksum};
 
-/// The newest version of the backup format that this build reads. It adds collections.
-pub const FORMAT: u32 = 2;
-/// The format of a document that refers to no collection, which every release reads.
+/// The newest version of the backup format that this build reads. It adds encryption.
+pub const FORMAT: u32 = 3;
+/// The format of a plain document that refers to collections.
+const COLLECTIONS_FORMAT: u32 = 2;
+/// The format of any other plain document, which every release reads.
 const FIRST_FORMAT: u32 = 1;
 
 const CHECKSUM_LEN: usize = 32;
 const MAGIC: &str = " ringwood-backup ";
+const SECTION: &str = "document";
 
 /// A document, which is written in the lowest format that describes it.
 pub(crate) trait Document: Serialize {
@@ -31,45 +36,75 @@ pub(crate) trait Document: Serialize {
     }
 }
 
-pub(crate) fn encode(document: &impl Document) -> Bytes {
-    let format = match document.has_collections() {
-        true => FORMAT,
-        false => FIRST_FORMAT,
+/// Returns the content of the object with this [stem](layout::stem).
+pub(crate) fn encode(document: &impl Document, cipher: Cipher<'_>, stem: &str) -> Bytes {
+    let head = match (cipher.key_id(), document.has_collections()) {
+        (Some(key), _) => format!("{MAGIC}{FORMAT}\n{key}\n"),
+        (None, true) => format!("{MAGIC}{COLLECTIONS_FORMAT}\n"),
+        (None, false) => format!("{MAGIC}{FIRST_FORMAT}\n"),
     };
-    let json = serde_json::to_string(document).expect("documents always serialize");
-    let checked = format!("{MAGIC}{format}\n{json}\n");
-    (checksum(checked.as_bytes()) + &checked).into()
+    let json = serde_json::to_string(document).expect("documents always serialize") + "\n";
+    let checked = [head.into(), cipher.seal(stem, SECTION, json.into())].concat();
+    [checksum(&checked).into(), checked].concat().into()
 }
 
-pub(crate) async fn read<T: DeserializeOwned>(store: &impl Store, name: &str) -> Result<T> {
-    decode(name, &store::get(store, name, None).await?.content)
+/// A stored document whose checksum and format version are valid.
+pub(crate) struct Envelope<'a> {
+    name: &'a str,
+    /// The id of the key, if the document is encrypted.
+    pub(crate) key: Option<&'a str>,
+    body: Bytes,
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(name: &str, stored: &[u8]) -> Result<T> {
-    let checked = stored.split_at_checked(CHECKSUM_LEN);
-    let checked = checked.filter(|(sum, checked)| *sum == checksum(checked).as_bytes());
-    let (_, checked) =
-        checked.ok_or_else(|| Error::corrupt(name, "its checksum does not match"))?;
-    match split_format(checked) {
-        Some((FIRST_FORMAT..=FORMAT, json)) => {
-            serde_json::from_str(json).map_err(|why| Error::corrupt(name, why))
+impl<'a> Envelope<'a> {
+    pub(crate) fn parse(name: &'a str, stored: &'a Bytes) -> Result<Self> {
+        let checked = stored.split_at_checked(CHECKSUM_LEN);
+        let checked = checked.filter(|(sum, checked)| *sum == checksum(checked).as_bytes());
+        let (_, checked) =
+            checked.ok_or_else(|| Error::corrupt(name, "its checksum does not match"))?;
+        let (key, body) = match split_format(checked) {
+            Some((FIRST_FORMAT..=COLLECTIONS_FORMAT, json)) => (None, json),
+            Some((FORMAT, rest)) => {
+                let line = split_line(rest).filter(|(key, _)| layout::is_key_id(key));
+                let (key, sealed) = line.ok_or_else(|| Error::corrupt(name, "it names no key"))?;
+                (Some(key), sealed)
+            }
+            Some((found, _)) if found > FORMAT => {
+                return Err(Error::NewerFormat {
+                    object: name.to_owned(),
+                    found,
+                    supported: FORMAT,
+                });
+            }
+            _ => return Err(Error::corrupt(name, "it has no valid format version")),
+        };
+        let body = stored.slice_ref(body);
+        Ok(Self { name, key, body })
+    }
+
+    /// Decodes a document of a backup that uses `cipher`.
+    ///
+    /// INVARIANT backup-5: a plain document is refused in an encrypted backup, because forging one
+    /// needs no key.
+    pub(crate) fn decode<T: DeserializeOwned>(&self, cipher: Cipher<'_>) -> Result<T> {
+        if self.key != cipher.key_id().as_deref() {
+            let why = "its encryption differs from that of its backup";
+            return Err(Error::corrupt(self.name, why));
         }
-        Some((found, _)) if found > FORMAT => Err(Error::NewerFormat {
-            object: name.to_owned(),
-            found,
-            supported: FORMAT,
-        }),
-        _ => Err(Error::corrupt(name, "it has no valid format version")),
+        let json = cipher.open(self.name, SECTION, self.body.clone())?;
+        serde_json::from_slice(&json).map_err(|why| Error::corrupt(self.name, why))
     }
 }
 
-/// Returns the format version and the text after the first line, which is empty if a newer format
-/// continues with binary data.
-fn split_format(checked: &[u8]) -> Option<(u32, &str)> {
-    let rest = checked.strip_prefix(MAGIC.as_bytes())?;
-    let (format, body) = rest.split_at(rest.iter().position(|&byte| byte == b'\n')?);
-    let format = str::from_utf8(format).ok()?.parse().ok()?;
-    Some((format, str::from_utf8(body).unwrap_or_default()))
+/// Returns the format version and the bytes after the first line.
+fn split_format(checked: &[u8]) -> Option<(u32, &[u8])> {
+    let (format, rest) = split_line(checked.strip_prefix(MAGIC.as_bytes())?)?;
+    Some((format.parse().ok()?, rest))
+}
+
+fn split_line(bytes: &[u8]) -> Option<(&str, &[u8])> {
+    let end = bytes.iter().position(|&byte| byte == b'\n')?;
+    Some((str::from_utf8(&bytes[..end]).ok()?, &bytes[end + 1..]))
 }
 
 #[cfg(test)]
@@ -78,15 +113,19 @@ mod tests {
 
     impl Document for [&str; 2] {}
 
+    fn decode(stored: &[u8]) -> Result<Vec<String>> {
+        Envelope::parse("x", &Bytes::copy_from_slice(stored))?.decode(Cipher::PLAIN)
+    }
+
     #[test]
     fn every_changed_or_missing_byte_is_reported_as_corruption() {
-        let stored = encode(&["a", "b"]);
-        assert_eq!(decode::<Vec<String>>("x", &stored).unwrap(), ["a", "b"]);
+        let stored = encode(&["a", "b"], Cipher::PLAIN, "x");
+        assert_eq!(decode(&stored).unwrap(), ["a", "b"]);
         for at in 0..stored.len() {
             let mut changed = stored.to_vec();
             changed[at] ^= 3;
             for damaged in [&changed[..], &stored[..at]] {
-                let error = decode::<Vec<String>>("x", damaged).unwrap_err();
+                let error = decode(damaged).unwrap_err();
                 assert!(matches!(error, Error::Corrupt { .. }), "{at}: {error}");
             }
         }
@@ -94,9 +133,8 @@ mod tests {
 
     #[test]
     fn newer_format_is_not_reported_as_corruption() {
-        let checked = b" ringwood-backup 3\n\xff\x00";
-        let stored = [checksum(checked).as_bytes(), checked].concat();
-        let error = decode::<()>("x", &stored).unwrap_err();
-        assert!(matches!(error, Error::NewerFormat { found: 3, .. }));
+        let checked = b" ringwood-backup 4\n\xff\x00";
+        let error = decode(&[checksum(checked).as_bytes(), checked].concat()).unwrap_err();
+        assert!(matches!(error, Error::NewerFormat { found: 4, .. }));
     }
 }

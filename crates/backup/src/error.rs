@@ -51,6 +51,34 @@ pub enum Error {
         supported: u32,
     },
 
+    /// An object is encrypted with a key that this node does not have.
+    #[error("{object} is encrypted with the backup key {key}, {}", match .has_other_keys {
+        true => "which is not in the backup key file; add that key to the end of the file",
+        false => "and no backup key is configured; give the key file with --backup-key-file",
+    })]
+    MissingKey {
+        /// The name of the object.
+        object: String,
+        /// The id of the key.
+        key: String,
+        /// Whether the node has any backup key.
+        has_other_keys: bool,
+    },
+
+    /// A node that has a backup key was asked to write a plain backup.
+    #[error(
+        "this node has a backup key, so it refuses to write a backup that is not encrypted; give \
+         all nodes the same --backup-key-file"
+    )]
+    PlainUpload,
+
+    /// The latest backup is plain, so a node that has a backup key cannot authenticate it.
+    #[error(
+        "the latest backup, {0}, is not encrypted, so the backup key cannot authenticate it; to \
+         use it anyway, name it by its id"
+    )]
+    PlainLatest(BackupId),
+
     /// The target holds no complete backup.
     #[error("the target holds no complete backup")]
     NoBackups,

@@ -7,6 +7,9 @@
 //! parts/ID/PARTITION-CHECKSUM   a part index: the layers of one partition
 //! data/ID/PARTITION-CHECKSUM    a segment of keys and values
 //! ```
+//! In an encrypted backup, the last two have the id of the key as a further folder:
+//! `data/ID/KEY-ID/PARTITION-CHECKSUM`. The checksum is then that of the encrypted content.
+//!
 //! `ID` is the backup that wrote the object, its *owner*. Later backups may refer to the object.
 //! A name that ends in the checksum of its content never gets other content, so two nodes can work
 //! on the same partition without harm.
@@ -16,6 +19,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::id::BackupId;
 
+/// The number of hexadecimal digits in the id of a key.
+const KEY_ID_LEN: usize = 16;
 pub(crate) const CATALOG: &str = "catalog";
 pub(crate) const PARTS: &str = "parts";
 pub(crate) const DATA: &str = "data";
@@ -33,14 +38,37 @@ pub(crate) fn manifest(id: &BackupId) -> String {
     format!("{CATALOG}/{id}.manifest")
 }
 
-/// Returns the name of a part index or a segment with this content.
-pub(crate) fn content_name(
+/// Returns the [`stem`] of a new part index or segment.
+pub(crate) fn content_stem(
     folder: &str,
     id: &BackupId,
+    key: Option<&str>,
     partition: PartitionId,
-    content: &[u8],
 ) -> String {
-    format!("{folder}/{id}/{:05}-{}", partition.get(), checksum(content))
+    let key = key.map(|key| format!("{key}/")).unwrap_or_default();
+    format!("{folder}/{id}/{key}{:05}", partition.get())
+}
+
+/// Returns the name of a part index or a segment with this content.
+pub(crate) fn content_name(stem: &str, content: &[u8]) -> String {
+    format!("{stem}-{}", checksum(content))
+}
+
+/// Returns the part of an object's name that does not depend on its content.
+pub(crate) fn stem(name: &str) -> &str {
+    match name.starts_with(CATALOG) {
+        true => name,
+        false => name.rsplit_once('-').map_or(name, |(stem, _)| stem),
+    }
+}
+
+/// Returns the id of the key of a part index or a segment, or `None` if it is plain.
+pub(crate) fn key(name: &str) -> Option<&str> {
+    name.split('/').nth(2).filter(|folder| is_key_id(folder))
+}
+
+pub(crate) fn is_key_id(text: &str) -> bool {
+    text.len() == KEY_ID_LEN && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// Returns whether `content` is the content from which a name was derived.

@@ -83,6 +83,9 @@ impl Ledger {
         let running = self.running.get_or_insert_with(|| {
             self.last_job += 1;
             job.number = self.last_job;
+            if let Some(schedule) = self.schedule.as_mut().filter(|_| job.is_scheduled()) {
+                schedule.is_encrypted |= job.key.is_some();
+            }
             job
         });
         if is_busy { Err(running) } else { Ok(running) }

@@ -10,6 +10,7 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `layout`, `document`, `manifest`, `segment` | The stored format |
+//! | `cipher` | Encrypts and authenticates objects |
 //! | `layers` | Merges a partition's full and incremental layers |
 //! | [`catalog`] | Begins, commits and lists backups |
 //! | `upload`, `restore`, `verify` | The work on one partition |
@@ -26,8 +27,11 @@
 //! - `backup-3`: prune deletes no object that a complete or a running backup refers to.
 //! - `backup-4`: a strong namespace is read at one cut, which contains no part of a transaction. Its
 //!   restore starts a later generation, so that no revision is issued twice.
+//! - `backup-5`: every object of an encrypted backup is encrypted with the key that its plan names.
+//!   Backups share objects only if both are plain or both have the same key.
 
 pub mod catalog;
+mod cipher;
 mod dispatcher;
 mod document;
 mod error;

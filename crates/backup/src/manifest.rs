@@ -10,7 +10,8 @@ use ringwood_strong::injected_bugs::{Plant, is_planted};
 use ringwood_types::{PartitionId, Ring};
 use serde::{Deserialize, Serialize};
 
-use crate::document::{self, Document};
+use crate::cipher::Cipher;
+use crate::document::{Document, Envelope};
 use crate::error::{Error, Result};
 use crate::id::{BackupId, ClusterTag};
 use crate::layout;
@@ -34,13 +35,22 @@ pub struct Plan {
     /// The number of partitions whose keys a rescue could not find.
     #[serde(default)]
     pub missing_partitions: u32,
+    /// The id of the key that encrypts the backup, or `None` for a plain backup. It is stored in
+    /// the plan's envelope.
+    #[serde(skip)]
+    pub key: Option<String>,
 }
 
 impl Document for Plan {}
 
 impl Plan {
-    /// Returns the plan of a full backup.
-    pub(crate) fn new(id: BackupId, ring: Ring, started_at: UnixMillis) -> Self {
+    /// Returns the plan of a full backup, which is encrypted if the store has a key.
+    pub(crate) fn new(
+        store: &impl Store,
+        id: BackupId,
+        ring: Ring,
+        started_at: UnixMillis,
+    ) -> Self {
         Self {
             id,
             cluster: ClusterTag::of(ring),
@@ -49,7 +59,18 @@ impl Plan {
             base: None,
             base_parts: Vec::new(),
             missing_partitions: 0,
+            key: Cipher::current(store).key_id(),
         }
+    }
+
+    /// Returns the cipher of the backup's objects.
+    pub(crate) fn cipher<'a>(&self, store: &'a impl Store) -> Result<Cipher<'a>> {
+        Cipher::find(store, self.key.as_deref(), &layout::plan(&self.id))
+    }
+
+    /// Returns the [stem](layout::stem) of the objects that a partition adds to `folder`.
+    pub(crate) fn stem(&self, folder: &str, partition: PartitionId) -> String {
+        layout::content_stem(folder, &self.id, self.key.as_deref(), partition)
     }
 }
 
@@ -155,6 +176,9 @@ pub(crate) struct PartIndex {
     /// The ids of the namespaces that have a collection in any layer, even a deleted one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) collections: BTreeSet<u32>,
+    /// The size of the object from which the index was read.
+    #[serde(skip)]
+    pub(crate) stored_len: u64,
 }
 
 impl Document for PartIndex {
@@ -200,9 +224,13 @@ impl Usage {
 impl PartIndex {
     pub(crate) async fn read(store: &impl Store, name: &str) -> Result<Self> {
         let stored = store::get(store, name, None).await?.content;
-        let index = document::decode(name, &stored)?;
+        let index = Envelope::parse(name, &stored)?.decode(Cipher::of_object(store, name)?)?;
+        let stored_len = stored.len() as u64;
         match layout::has_content(name, &stored) {
-            true => Ok(index),
+            true => Ok(Self {
+                stored_len,
+                ..index
+            }),
             false => Err(Error::corrupt(name, "it has the content of another object")),
         }
     }

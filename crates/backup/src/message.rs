@@ -7,6 +7,7 @@
 //! ```text
 //! Request   1 Probe: URL text | flag, [backup id text]
 //!           2 Work: job varint | phase u8 | partition u16
+//!           3 CheckKey: flag, [key id text]
 //! Report    1 Running: bytes varint | 2 Done: keys, bytes, uploaded bytes: varint each
 //!           3 Failed: cause text | is transient
 //! ```
@@ -43,6 +44,12 @@ pub enum Request {
     Work {
         /// The task.
         task: Task,
+    },
+    /// Checks that the node has the backup key that a job needs. It is sent only in a cluster that
+    /// supports encrypted backups.
+    CheckKey {
+        /// The id of the key. With `None`, the job writes a plain backup, so the node must have no key.
+        key: Option<String>,
     },
 }
 
@@ -87,6 +94,7 @@ encoded_fields!(Tally {
 encoded_variants!(Request {
     1 => Probe { url, backup },
     2 => Work { task },
+    3 => CheckKey { key },
 });
 encoded_variants!(Report {
     1 => Running { bytes },

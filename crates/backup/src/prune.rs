@@ -14,6 +14,9 @@
 //! A backup that begins after step 3 checks that its base still exists, so the base was listed.
 //! If a backup is removed during steps 3 and 4, they are repeated, because it may be the base of a
 //! backup that the listing missed.
+//!
+//! Prune cannot read a backup whose key it lacks. That backup refers only to objects with the same
+//! key (`backup-5`), so prune keeps all of those.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -118,12 +121,7 @@ pub async fn prune(
         candidates.extend(store::list(store, folder).await?);
     }
     let needed = mark(store).await?;
-    // An object with a foreign name has no owner and is never deleted.
-    let is_garbage = |name: &&String| {
-        let owner = layout::owner(name);
-        owner.is_some_and(|id| !needed.owners.contains(&id)) && !needed.objects.contains(*name)
-    };
-    let garbage = candidates.iter().filter(is_garbage);
+    let garbage = candidates.iter().filter(|name| !needed.contains(name));
     let deletes: Vec<_> = garbage.map(|name| store::delete(store, name)).collect();
     Ok(Pruned {
         backups: removed.len() as u64,
@@ -136,7 +134,18 @@ pub async fn prune(
 struct Needed {
     /// All objects of these backups.
     owners: BTreeSet<BackupId>,
+    /// All objects that are encrypted with these keys.
+    keys: BTreeSet<String>,
     objects: BTreeSet<String>,
+}
+
+impl Needed {
+    fn contains(&self, name: &str) -> bool {
+        // An object with a foreign name has no owner and is never deleted.
+        layout::owner(name).is_none_or(|id| self.owners.contains(&id))
+            || layout::key(name).is_some_and(|key| self.keys.contains(key))
+            || self.objects.contains(name)
+    }
 }
 
 /// Finds the needed objects for a catalog that did not change in the meantime.
@@ -163,6 +172,10 @@ async fn needed_by(store: &impl Store, catalog_names: &[String]) -> Result<Neede
         let (parts, is_complete) = match entry.state {
             State::Complete(_, manifest) => (manifest.parts, true),
             State::Incomplete(plan) => (plan.base_parts, false),
+            State::Unreadable(Error::MissingKey { key, .. }) => {
+                needed.keys.insert(key);
+                (Vec::new(), false)
+            }
             State::Unreadable(cause) => return Err(unprunable(&entry.id, cause)),
         };
         for names in parts.chunks(PARTS_IN_MEMORY) {

@@ -16,19 +16,20 @@
 //!
 //! The last field of each line occurs only in a collection. Its head is an entry with a type, and
 //! each of its rows follows as an entry with a row key.
+//!
+//! In an encrypted backup, each of the two frames is sealed separately.
 
 use std::io::{self, Read, Write};
 
 use bytes::{Buf, Bytes};
 use ringwood_env::UnixMillis;
 use ringwood_strong::model::Kind;
-use ringwood_types::PartitionId;
 use ringwood_wire::{Encoded, Reader, Writer};
 use xxhash_rust::xxh3::xxh3_128;
 use zstd::stream::{Decoder, Encoder};
 
+use crate::cipher::Cipher;
 use crate::error::{Error, Result};
-use crate::id::BackupId;
 use crate::layout;
 use crate::manifest::SegmentRef;
 use crate::store::{self, Store};
@@ -39,6 +40,8 @@ const SEGMENT_LEN: usize = 8 << 20;
 const COMPRESSION_LEVEL: i32 = 1;
 /// The limit on the length of an entry, well above the largest value.
 const ENTRY_LEN_MAX: u32 = 64 << 20;
+const KEY_SECTION: &str = "keys";
+const VALUE_SECTION: &str = "values";
 const IN_MEMORY: &str = "compressing into memory cannot fail";
 
 /// A key with its namespace. Segments are sorted by it.
@@ -199,12 +202,13 @@ impl SegmentWriter {
         self.encoded_len >= SEGMENT_LEN
     }
 
-    /// Returns the description and the content of the segment.
-    pub(crate) fn finish(self, id: &BackupId, partition: PartitionId) -> (SegmentRef, Bytes) {
-        let keys = self.keys.finish().expect(IN_MEMORY);
-        let content = [&keys[..], &self.values.finish().expect(IN_MEMORY)].concat();
+    /// Returns the description and the content of the segment, whose name begins with `stem`.
+    pub(crate) fn finish(self, cipher: Cipher<'_>, stem: &str) -> (SegmentRef, Bytes) {
+        let keys = cipher.seal(stem, KEY_SECTION, self.keys.finish().expect(IN_MEMORY));
+        let values = cipher.seal(stem, VALUE_SECTION, self.values.finish().expect(IN_MEMORY));
+        let content = [&keys[..], &values].concat();
         let segment = SegmentRef {
-            name: layout::content_name(layout::DATA, id, partition, &content),
+            name: layout::content_name(stem, &content),
             len: content.len() as u64,
             keys_len: keys.len() as u64,
             keys_checksum: layout::checksum(&keys),
@@ -242,7 +246,7 @@ pub(crate) struct SegmentReader {
 }
 
 impl SegmentReader {
-    /// Downloads a segment and verifies the checksum of the downloaded bytes.
+    /// Downloads a segment and verifies and decrypts the downloaded bytes.
     pub(crate) async fn fetch(
         store: &impl Store,
         segment: &SegmentRef,
@@ -268,13 +272,17 @@ impl SegmentReader {
             return Err(Error::corrupt(name, "its checksum does not match"));
         }
         let values = Some(keys.split_off(keys_len)).filter(|_| sections == Sections::All);
-        let open = |section: Bytes| {
-            Decoder::with_buffer(section.reader()).map_err(|why| Error::corrupt(name, why))
+        let cipher = Cipher::of_object(store, name)?;
+        let open = |section: &str, stored: Bytes| {
+            let frame = cipher.open(name, section, stored)?;
+            Decoder::with_buffer(frame.reader()).map_err(|why| Error::corrupt(name, why))
         };
         Ok(Self {
             name: name.clone(),
-            keys: open(keys)?,
-            values: values.map(open).transpose()?,
+            keys: open(KEY_SECTION, keys)?,
+            values: values
+                .map(|values| open(VALUE_SECTION, values))
+                .transpose()?,
             entries_left: segment.entries,
         })
     }

@@ -3,6 +3,7 @@
 use std::future::Future;
 
 use bytes::Bytes;
+use ringwood_env::encryption::Key;
 
 use crate::error::{Error, Result};
 
@@ -30,6 +31,12 @@ pub trait Store: Sync {
 
     /// Deletes an object.
     fn delete(&self, name: &str) -> impl Future<Output = Result<(), StoreError>> + Send;
+
+    /// Returns the backup keys. The first one encrypts new backups, and each of them opens the
+    /// backups that it has encrypted. Without a key, new backups are plain.
+    fn keys(&self) -> &[Key] {
+        &[]
+    }
 }
 
 /// The result of a read.

@@ -13,6 +13,7 @@ use ringwood_strong::client::{ScanCursor, WatchCursor};
 use ringwood_strong::model::{Item, RowPage};
 use ringwood_types::PartitionId;
 
+use crate::cipher::Cipher;
 use crate::document;
 use crate::error::{Error, Result};
 use crate::injected_bugs::{InjectedBug, is_injected};
@@ -72,13 +73,17 @@ pub trait Source: Sync {
 /// is uploaded. The values of the base are not read, so only a verification finds damage to them.
 ///
 /// # Errors
-/// Fails if the source or the store fails. The call can be repeated, on any node.
+/// [`Error::PlainUpload`] if the backup is plain although the store has a key. Also fails if the
+/// source or the store fails. The call can be repeated, on any node.
 pub async fn upload_partition(
     store: &impl Store,
     source: &impl Source,
     plan: &Plan,
     partition: PartitionId,
 ) -> Result<Tally> {
+    if plan.key.is_none() && !store.keys().is_empty() {
+        return Err(Error::PlainUpload);
+    }
     for _ in 0..NEW_CUTS_MAX {
         match upload_once(store, source, plan, partition).await {
             Err(error @ Error::CutLost(_)) => {
@@ -123,6 +128,7 @@ async fn upload_changes(
     let mut upload = Upload {
         store,
         plan,
+        cipher: plan.cipher(store)?,
         partition,
         base: Merged::new(store, base, Sections::Keys, |_| true),
         base_head: None,
@@ -147,6 +153,7 @@ async fn upload_changes(
 struct Upload<'a, S> {
     store: &'a S,
     plan: &'a Plan,
+    cipher: Cipher<'a>,
     partition: PartitionId,
     base: Merged<'a, S>,
     /// The first key of the base that has not been compared yet.
@@ -265,7 +272,8 @@ impl<S: Store> Upload<'_, S> {
 
     /// Adds the open segment to the layer, and returns its name and content.
     fn seal_segment(&mut self) -> Option<(String, Bytes)> {
-        let (segment, content) = self.segment.take()?.finish(&self.plan.id, self.partition);
+        let stem = self.plan.stem(layout::DATA, self.partition);
+        let (segment, content) = self.segment.take()?.finish(self.cipher, &stem);
         let name = segment.name.clone();
         self.layer.push(segment);
         Some((name, content))
@@ -278,7 +286,8 @@ impl<S: Store> Upload<'_, S> {
         if !self.layer.is_empty() {
             self.index.layers.push(self.layer);
         }
-        let index = document::encode(&self.index);
+        let stem = self.plan.stem(layout::PARTS, self.partition);
+        let index = document::encode(&self.index, self.cipher, &stem);
         let total = self.index.total();
         let tally = Tally {
             keys: total.keys,
@@ -286,7 +295,7 @@ impl<S: Store> Upload<'_, S> {
             uploaded_bytes: uploaded + index.len() as u64,
         };
         // INVARIANT backup-2: a part index exists only if all its segments do.
-        let name = layout::content_name(layout::PARTS, &self.plan.id, self.partition, &index);
+        let name = layout::content_name(&stem, &index);
         objects.push((name, index));
         if is_injected(InjectedBug::ManifestBeforeData) {
             objects.reverse();

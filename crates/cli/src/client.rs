@@ -161,6 +161,15 @@ impl Client {
         })
     }
 
+    /// Returns a client for the server at `address`, a `host:port`, with the current server's scheme.
+    pub(crate) fn at(&self, address: &str) -> Result<Self> {
+        let (scheme, _) = self.base().split_once("://").unwrap_or(("http", ""));
+        Self::new(Options {
+            servers: vec![format!("{scheme}://{address}")],
+            ..self.options.clone()
+        })
+    }
+
     /// Returns the SDK's handle of the selected namespace, with the consistency options.
     pub(crate) const fn data(&self) -> &Namespace {
         &self.data

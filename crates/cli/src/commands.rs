@@ -14,6 +14,7 @@
 //! | `offline` | Verify, repair, copy and recover a data directory |
 //! | `man_pages` | Write the manual pages |
 //! | `audit` | Verify an audit log |
+//! | `encryption` | Create key files, and rotate the keys of running nodes |
 //! | `bench` | Generate YCSB workloads |
 //! | `repl` | Run the other commands from an interactive prompt |
 //! | `cert` | Create and inspect TLS certificates |
@@ -30,6 +31,7 @@ pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod counters;
 pub(crate) mod demo;
+pub(crate) mod encryption;
 pub(crate) mod health;
 mod idempotency;
 pub(crate) mod import_export;

@@ -10,6 +10,7 @@
 //! | `sources`, `file`, `environment`, `cgroup` | The layers |
 //! | `address`, `audit`, `cluster`, `log_filter`, `network`, `paths`, `token_file`, `units` | Particular values |
 //! | `tls`, `tls_flags`, `pem_file`, `secret_file` | Certificates and keys, and their reloading |
+//! | `key_file`, `encryption` | Encryption keys, for the server and the offline commands |
 //! | `error` | The error messages |
 //! | `target` | The options of client commands |
 
@@ -17,9 +18,11 @@ mod address;
 mod audit;
 mod cgroup;
 mod cluster;
+pub(crate) mod encryption;
 mod environment;
 mod error;
 mod file;
+pub(crate) mod key_file;
 mod keys;
 mod log_filter;
 mod network;
@@ -54,6 +57,7 @@ use serde::Serialize;
 use tracing_subscriber::EnvFilter;
 
 use address::{Address, CLIENT_PORT, PEER_PORT, RESP_PORT};
+use encryption::ServerKeys;
 pub(crate) use error::ConfigError;
 use keys::flatten;
 use ranges::numbers;
@@ -87,6 +91,8 @@ pub(crate) struct Config {
     pub(crate) tls_files: TlsFiles,
     /// One warning for each secret file that all users of this machine can read.
     pub(crate) world_readable_secrets: Vec<String>,
+    /// The key files. [`ServerKeys::unlock`] adds the master keys to the options of `node`.
+    pub(crate) keys: ServerKeys,
     /// One message for each value that was corrected or ignored.
     pub(crate) warnings: Vec<String>,
     pub(crate) log_filter: String,
@@ -152,6 +158,8 @@ impl Loaded {
         self.raw.data_dir = data_dir;
         self.warn("data_dir", warning);
         let files = [
+            &mut self.raw.encryption_key_file.0,
+            &mut self.raw.backup_key_file.0,
             &mut self.raw.http.token_file.0,
             &mut self.raw.cluster.peer_secret_file.0,
             &mut self.raw.tls.key.0,
@@ -374,6 +382,7 @@ impl Loaded {
             member: self.member(tls.peers, &mut warnings)?,
             tls_files: tls.files,
             audit: self.audit(&mut warnings)?,
+            keys: self.server_keys()?,
             world_readable_secrets: self.world_readable_secrets(),
             warnings,
             token_file,
@@ -384,6 +393,8 @@ impl Loaded {
 
     fn world_readable_secrets(&self) -> Vec<String> {
         let files = [
+            &self.raw.encryption_key_file,
+            &self.raw.backup_key_file,
             &self.raw.http.token_file,
             &self.raw.cluster.peer_secret_file,
             &self.raw.tls.key,

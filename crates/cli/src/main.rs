@@ -118,6 +118,8 @@ enum Command {
     Token(commands::token::Token),
     #[command(name = "whoami")]
     WhoAmI(commands::token::WhoAmI),
+    #[command(subcommand)]
+    Encryption(commands::encryption::Encryption),
     Repl(commands::repl::Repl),
     Verify(commands::offline::Verify),
     Repair(commands::offline::Repair),
@@ -217,6 +219,7 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Cert(cert) => cert.run(output),
         Command::Token(token) => token.run(&target, output),
         Command::WhoAmI(whoami) => whoami.run(&target.client()?, output),
+        Command::Encryption(encryption) => encryption.run(&target, output),
         Command::Repl(repl) => repl.run(&target, output, &parser()),
         Command::Verify(verify) => verify.run(&target, output),
         Command::Repair(repair) => repair.run(output),

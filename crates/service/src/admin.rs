@@ -8,6 +8,7 @@
 //! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; start a repair |
 //! | [`Status`] | Report this node's state, readiness and metrics, and the cluster's hot keys, history and quotas |
 //! | [`Maintenance`] | Verify this node's store and take a checkpoint |
+//! | [`Encryption`] | Rotate the master key and the data key of this node |
 //!
 //! A cluster operation starts from a `ClusterSnapshot`, an immutable copy of this node's view of
 //! the cluster. A standalone node presents itself as a cluster of one.
@@ -15,6 +16,7 @@
 mod cluster_metrics;
 mod commit;
 mod control;
+mod encryption;
 mod history;
 mod hot_keys;
 mod locate;
@@ -35,6 +37,8 @@ mod view;
 
 pub(crate) use commit::commit;
 pub use control::ClusterControl;
+pub use encryption::Encryption;
+pub(crate) use encryption::follow_key_file;
 pub(crate) use maintenance::MaintenanceSlot;
 pub use maintenance::{Maintenance, damage, verify_reply};
 pub(crate) use namespaces::DataType;

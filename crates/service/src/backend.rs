@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::admission::{Admission, Deadline, Limits, Stage};
+use crate::encryption::{KeyFile, KeyFiles, MasterKeyFile};
 use crate::error::{Result, ServiceError};
 use crate::runtime::{DiskJobError, Member, ReplicationDriver};
 use crate::telemetry::Health;
@@ -37,6 +38,8 @@ pub(crate) struct Backend {
     pub(crate) admission: Admission,
     member: OnceLock<Member>,
     pub(crate) client_tls: OnceLock<ClientTls>,
+    master_key_file: OnceLock<Arc<MasterKeyFile>>,
+    backup_key_file: OnceLock<Arc<dyn KeyFile>>,
     health: Health,
     stage: watch::Receiver<Stage>,
 }
@@ -53,6 +56,8 @@ impl Backend {
             admission: Admission::new(limits),
             member: OnceLock::new(),
             client_tls: OnceLock::new(),
+            master_key_file: OnceLock::new(),
+            backup_key_file: OnceLock::new(),
             health: Health::new(started_at),
             node,
             stage,
@@ -66,6 +71,23 @@ impl Backend {
 
     pub(crate) fn set_member(&self, member: Member) {
         let _ = self.member.set(member);
+    }
+
+    pub(crate) fn set_key_files(&self, files: KeyFiles) {
+        if let Some(file) = files.master {
+            let _ = self.master_key_file.set(Arc::new(MasterKeyFile::new(file)));
+        }
+        if let Some(file) = files.backup {
+            let _ = self.backup_key_file.set(file);
+        }
+    }
+
+    pub(crate) fn master_key_file(&self) -> Option<&Arc<MasterKeyFile>> {
+        self.master_key_file.get()
+    }
+
+    pub(crate) fn backup_key_file(&self) -> Option<&dyn KeyFile> {
+        self.backup_key_file.get().map(Arc::as_ref)
     }
 
     pub(crate) fn started_at(&self) -> UnixMillis {

@@ -16,10 +16,12 @@
 //! | `members` | Sends requests to the workers |
 //! | `namespaces` | Checks, creates and finishes the namespaces of a restore |
 //! | `target` | URLs, credentials and the object store client |
+//! | `keys` | Reads this node's backup keys, and checks them against a job |
 //! | `report` | Converts results to their API form |
 //! | `rescue` | Makes a backup from the directories of stopped nodes |
 
 mod assignment;
+mod keys;
 mod leader;
 mod members;
 mod namespaces;
@@ -41,11 +43,13 @@ use crate::admission::Deadline;
 use crate::auth::Principal;
 use crate::backend::Backend;
 use crate::context::{Caller, Protocol, RequestContext};
+use crate::error::Result;
 
 pub use operations::{Backups, DEFAULT_RATE};
 pub use rescue::{Rescued, rescue};
 
 use register::LedgerRegister;
+use target::{Target, TargetUrl};
 use worker::Worker;
 
 /// The time limit of each read, write and metadata change that a job makes.
@@ -85,6 +89,11 @@ fn job_context() -> RequestContext<'static> {
         deadline: Deadline::after(REQUEST_TIMEOUT),
         request_id: "backup-job",
     }
+}
+
+/// Opens a target with the backup keys of this node.
+fn open_target(backend: &Backend, url: &TargetUrl) -> Result<Target> {
+    Ok(Target::open(url, &[backend.node.data_dir()])?.with_keys(keys::read(backend)?))
 }
 
 fn new_backup_id(now: UnixMillis) -> BackupId {

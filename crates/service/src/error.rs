@@ -177,6 +177,10 @@ fn code_of_engine(error: &lsm::Error) -> Code {
         } => Code::TargetExists,
         lsm::Error::CheckpointTarget { .. } => Code::PathInvalid,
         lsm::Error::CheckpointNotMade { cause, .. } => code_of_engine(cause),
+        lsm::Error::Encryption {
+            problem: lsm::EncryptionProblem::RewriteInProgress,
+            ..
+        } => Code::RewriteInProgress,
         lsm::Error::Io { .. } => Code::IoError,
         _ => Code::Internal,
     }

@@ -33,6 +33,7 @@ mod backend;
 pub mod backup;
 mod context;
 pub mod data;
+pub mod encryption;
 mod error;
 mod gate;
 mod housekeeping;

@@ -10,8 +10,8 @@ use ringwood_node::{Namespace, Node};
 use tokio::sync::watch;
 
 use crate::admin::{
-    ClusterControl, ClusterView, LatestPlan, Maintenance, MaintenanceSlot, Namespaces, Status,
-    Tokens,
+    ClusterControl, ClusterView, Encryption, LatestPlan, Maintenance, MaintenanceSlot, Namespaces,
+    Status, Tokens, follow_key_file,
 };
 use crate::admission::Stage;
 use crate::admission::{Limits, RequestPermit, WaiterPermit, Waiters};
@@ -24,6 +24,7 @@ use crate::backup::{BackupRuntime, Backups};
 use crate::context::{Caller, RequestContext};
 use crate::data::redis::{Redis, RedisState};
 use crate::data::{Counters, Kv, Sets, Strong};
+use crate::encryption::KeyFiles;
 use crate::error::{Result, ServiceError};
 use crate::gate::{Gate, Guarded};
 use crate::housekeeping;
@@ -85,9 +86,18 @@ impl Service {
         let _ = self.backend.client_tls.set(tls);
     }
 
+    /// Names the files from which the node reads its keys. Call it once, before the node serves.
+    pub fn set_key_files(&self, files: KeyFiles) {
+        self.backend.set_key_files(files);
+    }
+
     /// Runs the node's periodic work and its backup jobs. The future never completes; drop it to stop the work.
     pub async fn run_housekeeping(&self) {
-        tokio::join!(housekeeping::run(&self.backend), self.backups.run());
+        tokio::join!(
+            housekeeping::run(&self.backend),
+            self.backups.run(),
+            follow_key_file(&self.backend)
+        );
     }
 
     /// Samples the node's load for its history. `requests` returns the totals of HTTP and gRPC. The
@@ -279,6 +289,12 @@ impl Service {
     pub fn maintenance(&self) -> Guarded<'_, Maintenance<'_>> {
         self.gate
             .guard(Maintenance::new(&self.backend, &self.maintenance_slot))
+    }
+
+    /// Returns the operations that rotate this node's keys.
+    #[must_use]
+    pub fn encryption(&self) -> Guarded<'_, Encryption<'_>> {
+        self.gate.guard(Encryption::new(&self.backend))
     }
 
     /// Returns the operations that back up and restore the cluster.

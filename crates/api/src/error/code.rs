@@ -182,6 +182,14 @@ codes! {
         "A cluster runs one backup, verification, prune or restore at a time.";
     NamespaceNotEmpty 409 "NAMESPACE_NOT_EMPTY" false "The namespace has data"
         "A restore would replace an existing namespace, and the request does not allow that.";
+    NotEncrypted 409 "NOT_ENCRYPTED" false "The node is not encrypted"
+        "The node was started without `encryption_key_file`, so it has no key to rotate.";
+    RewriteInProgress 409 "REWRITE_IN_PROGRESS" false "Files are being rewritten"
+        "The data key cannot be rotated until all files are encrypted with the current one.";
+    KeyFileInvalid 409 "KEY_FILE_INVALID" false "A key file cannot be used"
+        "The node cannot read its `encryption_key_file` or `backup_key_file`, or the file does not consist of keys.";
+    BackupKeyMismatch 409 "BACKUP_KEY_MISMATCH" false "The backup key does not fit"
+        "A node lacks the key of an encrypted backup, or has a backup key although the backup is not encrypted.";
     UpgradeRequired 409 "UPGRADE_REQUIRED" false "A node must be upgraded"
         "The operation needs a newer version of Ringwood on one of the nodes.";
     KeyTooLarge 413 "KEY_TOO_LARGE" false "The key is too large"

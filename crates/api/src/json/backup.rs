@@ -116,6 +116,8 @@ pub struct BackupRow {
     pub problem: Option<String>,
     /// A tag that identifies the cluster that was backed up.
     pub cluster: Option<String>,
+    /// The id of the backup key, if the backup is encrypted.
+    pub key_id: Option<String>,
     /// The time of the cut.
     pub started_at: Option<u64>,
     /// When the backup was completed.
@@ -207,6 +209,8 @@ pub struct JobReply {
     pub url: String,
     /// The backup that the job writes or reads.
     pub backup: Option<String>,
+    /// The id of the backup key, if that backup is encrypted.
+    pub key_id: Option<String>,
     /// The namespaces that a restore writes.
     pub namespaces: Vec<String>,
     /// Whether the schedule started the job.

@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::encryption::EncryptionState;
+
 /// The status of a node.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(default)]
@@ -30,6 +32,9 @@ pub struct NodeReply {
     /// The progress of the running checkpoint, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointState>,
+    /// The state of encryption at rest, if the data directory is encrypted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<EncryptionState>,
 }
 
 /// The health state of a node.

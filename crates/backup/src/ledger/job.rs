@@ -20,6 +20,9 @@ pub struct Job {
     pub rate: u64,
     /// The operation and its arguments.
     pub work: Work,
+    /// The id of the key of the backup that the job writes or reads, if that backup is encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
     /// When the job began.
     pub started_at: UnixMillis,
     /// The current phase, or the last one of a finished job.
@@ -149,12 +152,19 @@ impl Job {
             url,
             rate,
             work,
+            key: None,
             started_at: now,
             phase,
             progress: Progress::new(partitions.unwrap_or(0)),
             pruned: None,
             ending: None,
         }
+    }
+
+    /// Returns this job with the id of its backup's key.
+    #[must_use]
+    pub fn with_key(self, key: Option<String>) -> Self {
+        Self { key, ..self }
     }
 
     /// Returns whether the schedule started the job.

@@ -20,6 +20,9 @@ pub struct Schedule {
     pub keep: Option<u32>,
     /// The throttle of each node, in bytes per second.
     pub rate: u64,
+    /// Whether the schedule has started an encrypted backup. It then never starts a plain one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_encrypted: bool,
     /// The cut of the latest backup to this target, or else the time when the schedule was set.
     pub(super) satisfied_at: UnixMillis,
     /// The start of the first period that has no backup yet.
@@ -36,6 +39,7 @@ impl Schedule {
             every,
             keep,
             rate,
+            is_encrypted: false,
             satisfied_at: now,
             due_at: now,
             retry_at: None,

@@ -69,3 +69,13 @@ fn fixture_of_format_1_restores_whole() {
     assert!(plan.base.is_some());
     assert_eq!(restored(&store, &plan.id), expected);
 }
+
+#[test]
+fn fixture_of_format_3_restores_whole_with_its_key() {
+    let current = Memory::default().with_keys(&[3]);
+    let expected = history(&current).contents();
+    let store = fixture(3, &current).with_keys(&[3]);
+    let (plan, _) = run(catalog::find(&store, None)).unwrap();
+    assert!(plan.base.is_some() && plan.key.is_some());
+    assert_eq!(restored(&store, &plan.id), expected);
+}

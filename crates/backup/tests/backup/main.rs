@@ -5,6 +5,7 @@
 
 mod collections;
 mod damage;
+mod encryption;
 mod format;
 mod pruning;
 mod round_trip;

@@ -16,6 +16,7 @@ use ringwood_backup::{
     BackupId, ClusterTag, Fetched, Manifest, Plan, Replicas, RequestError, Result, Store,
     StoreError, catalog, restore_partition, upload_partition, verify_partition,
 };
+use ringwood_env::encryption::Key;
 use ringwood_node::{
     ConflictPolicy, Consistency, Durability, Execution, Namespace, Node, NodeConfig, NodeError,
     Policy, Put, Reply, Request, Scan, Ttl,
@@ -54,12 +55,19 @@ async fn suspend() {
     .await;
 }
 
+/// The objects, and the backup keys.
 #[derive(Default)]
-pub(crate) struct Memory(pub(crate) Mutex<BTreeMap<String, Bytes>>);
+pub(crate) struct Memory(pub(crate) Mutex<BTreeMap<String, Bytes>>, Vec<Key>);
 
 impl Memory {
     pub(crate) fn with(objects: BTreeMap<String, Bytes>) -> Self {
-        Self(Mutex::new(objects))
+        Self(Mutex::new(objects), Vec::new())
+    }
+
+    /// Returns a copy with other keys. Each key consists of one repeated byte.
+    pub(crate) fn with_keys(&self, keys: &[u8]) -> Self {
+        let keys = keys.iter().map(|&byte| Key::from_bytes(&[byte; 32]));
+        Self(Mutex::new(self.objects()), keys.collect())
     }
 
     pub(crate) fn objects(&self) -> BTreeMap<String, Bytes> {
@@ -68,6 +76,10 @@ impl Memory {
 }
 
 impl Store for Memory {
+    fn keys(&self) -> &[Key] {
+        &self.1
+    }
+
     async fn put(&self, name: &str, content: Bytes) -> Result<(), StoreError> {
         suspend().await;
         self.0.lock().unwrap().insert(name.to_owned(), content);

@@ -8,7 +8,7 @@
 
 pub(super) mod describe;
 mod job;
-mod progress;
+pub(super) mod progress;
 mod rescue;
 mod restore;
 mod rows;

@@ -21,6 +21,7 @@ use ringwood_service::admin::verify_reply;
 use serde_json::{Value, json};
 
 use crate::client::{Client, Reply};
+use crate::config::encryption::KeyOption;
 use crate::config::paths;
 use crate::config::target::Target;
 use crate::outcome::{Outcome, unreadable};
@@ -37,6 +38,8 @@ pub(crate) struct Verify {
     /// Data directory to verify.
     #[arg(value_parser = path())]
     data_dir: PathBuf,
+    #[command(flatten)]
+    key: KeyOption,
 }
 
 /// Salvage a corrupt data directory and list the lost data.
@@ -48,6 +51,8 @@ pub(crate) struct Repair {
     /// Data directory to repair.
     #[arg(value_parser = path())]
     data_dir: PathBuf,
+    #[command(flatten)]
+    key: KeyOption,
 }
 
 /// Reset the time of a data directory after the clock was set too far ahead.
@@ -64,6 +69,8 @@ pub(crate) struct ResetClock {
     /// Data directory of the stopped node.
     #[arg(value_parser = path())]
     data_dir: PathBuf,
+    #[command(flatten)]
+    key: KeyOption,
 }
 
 /// Create a new cluster from one surviving node.
@@ -86,6 +93,8 @@ pub(crate) struct Recover {
     /// Skip the confirmation prompt.
     #[arg(short, long)]
     yes: bool,
+    #[command(flatten)]
+    key: KeyOption,
 }
 
 /// Mark a copied data directory as up to date.
@@ -101,6 +110,8 @@ pub(crate) struct Vouch {
     /// The copied data directory.
     #[arg(value_parser = path())]
     data_dir: PathBuf,
+    #[command(flatten)]
+    key: KeyOption,
 }
 
 /// Create a consistent copy of a data directory.
@@ -118,6 +129,8 @@ pub(crate) struct Checkpoint {
     /// Destination directory. It must be empty or not exist.
     #[arg(value_parser = path())]
     to: PathBuf,
+    #[command(flatten)]
+    key: KeyOption,
 }
 
 /// Parses a path, and expands `~` as the server does.
@@ -125,18 +138,13 @@ fn path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().map(|path| paths::expand(&path))
 }
 
-fn options(data_dir: &Path) -> Options {
+/// Returns the options that open an existing directory, with its key if it is encrypted.
+fn options(data_dir: &Path, key: &KeyOption, format: Format) -> Result<Options> {
+    fs::read_dir(data_dir).map_err(|error| unreadable(data_dir, error))?;
     let mut options = Options::new(data_dir);
     options.create = false;
     options.expiry_filters = ringwood_node::expiry_filters();
-    options
-}
-
-/// Fails with a usage error if the directory does not exist.
-fn require_directory(data_dir: &Path) -> Result<()> {
-    fs::read_dir(data_dir)
-        .map(drop)
-        .map_err(|error| unreadable(data_dir, error))
+    key.read(format)?.unlock(options)
 }
 
 /// Finds the server, among those given by `--url`, that has the directory open.
@@ -179,8 +187,8 @@ impl Verify {
     /// # Errors
     /// If the directory holds no store, or is locked by a process that `--url` does not name.
     pub(crate) fn run(self, target: &Target, format: Format) -> Result<Outcome> {
-        require_directory(&self.data_dir)?;
-        let report = match ringwood_lsm::verify(&options(&self.data_dir)) {
+        let options = options(&self.data_dir, &self.key, format)?;
+        let report = match ringwood_lsm::verify(&options) {
             Ok(report) => serde_json::to_value(verify_reply(&report))?,
             Err(Error::Locked { .. }) => {
                 server_of(&self.data_dir, target)?
@@ -228,17 +236,17 @@ impl Repair {
     /// # Errors
     /// If the directory is in use or cannot be written. It is unchanged in that case.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
-        require_directory(&self.data_dir)?;
-        let report = ringwood_lsm::repair(&options(&self.data_dir))
+        let options = options(&self.data_dir, &self.key, format)?;
+        let report = ringwood_lsm::repair(&options)
             .with_context(|| format!("cannot repair {}", self.data_dir.display()))?;
         let names = match report.lost.is_empty() {
             true => UserKeys::default(),
             // Report the losses even if the namespace catalog is unreadable.
-            false => UserKeys::read(options(&self.data_dir)).unwrap_or_default(),
+            false => UserKeys::read(options.clone()).unwrap_or_default(),
         };
         output::show(format, &describe_repair(&report, &names), repair_rows)?;
         if !report.lost.is_empty() || report.manifest_rebuilt {
-            self.note_losses(format)?;
+            Self::note_losses(&options, format)?;
         }
         Ok(if report.lost.is_empty() {
             Outcome::Done
@@ -250,9 +258,9 @@ impl Repair {
     /// Marks the directory of a cluster member as incomplete. Its clocks still cover the lost
     /// versions, so anti-entropy would never restore them. The shards of a node without peers skip
     /// the revisions that they may have lost.
-    fn note_losses(&self, format: Format) -> Result<()> {
-        ringwood_node::mark_lost_revisions(&options(&self.data_dir))?;
-        let member = match OfflineMember::open(&options(&self.data_dir)) {
+    fn note_losses(options: &Options, format: Format) -> Result<()> {
+        ringwood_node::mark_lost_revisions(options)?;
+        let member = match OfflineMember::open(options) {
             Err(OpenError::NoCluster { .. }) => return Ok(()),
             member => member?,
         };
@@ -373,8 +381,8 @@ impl ResetClock {
     /// # Errors
     /// If the directory is in use or corrupt. Its time is unchanged in that case.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
-        require_directory(&self.data_dir)?;
-        let reset = ringwood_node::reset_clock(&options(&self.data_dir)).with_context(|| {
+        let options = options(&self.data_dir, &self.key, format)?;
+        let reset = ringwood_node::reset_clock(&options).with_context(|| {
             let directory = self.data_dir.display();
             format!(
                 "cannot reset the time of {directory} (no data was lost, and the command can \
@@ -416,8 +424,8 @@ impl Recover {
     /// If the directory is in use, corrupt, or not a cluster member's. It is unchanged in that
     /// case.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
-        require_directory(&self.data_dir)?;
-        let survivor = OfflineMember::open(&options(&self.data_dir))
+        let options = options(&self.data_dir, &self.key, format)?;
+        let survivor = OfflineMember::open(&options)
             .with_context(|| format!("cannot recover {}", self.data_dir.display()))?;
         let (name, others) = (survivor.name().to_owned(), survivor.others().join(", "));
         if survivor.is_coordinator() {
@@ -488,8 +496,8 @@ impl Vouch {
     /// # Errors
     /// If the directory is in use, corrupt, known to be stale, or not a cluster member's.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
-        require_directory(&self.data_dir)?;
-        let member = OfflineMember::open(&options(&self.data_dir))
+        let options = options(&self.data_dir, &self.key, format)?;
+        let member = OfflineMember::open(&options)
             .with_context(|| format!("cannot vouch for {}", self.data_dir.display()))?;
         let name = member.name().to_owned();
         if member.is_stale() {
@@ -554,8 +562,8 @@ impl Checkpoint {
     /// If the directory is corrupt or is locked by a process that `--url` does not name, or if the
     /// copy cannot be written.
     pub(crate) fn run(self, target: &Target, format: Format) -> Result<Outcome> {
-        require_directory(&self.data_dir)?;
-        match Db::open(options(&self.data_dir)) {
+        let options = options(&self.data_dir, &self.key, format)?;
+        match Db::open(options) {
             Ok(db) => {
                 let shown = progress_bar();
                 db.checkpoint_with(&self.to, |now| {

@@ -167,6 +167,7 @@ fn serve(
     };
     runtime.spawn(reloader.run(hangups));
     let schemes = schemes(&config.server);
+    config.node.engine = config.keys.unlock(config.node.engine)?;
     let data_dir = config.node.engine.path.clone();
     let node = runtime.block_on(async {
         tokio::pin!(stop);
@@ -198,6 +199,7 @@ fn serve(
         };
         let founds = joining.as_ref().and_then(Joining::bootstrap_address);
         let server = door.into_server(node.clone()).map_err(bind_error)?;
+        server.set_key_files(config.keys.files);
         let member = match joining {
             Some(joining) => Some(joining.member(&node, server.replication()).await?),
             None => {

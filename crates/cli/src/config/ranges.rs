@@ -54,6 +54,8 @@ pub(super) fn numbers(raw: &mut Raw) -> Vec<Number<'_>> {
         key("storage.background_threads", &mut s.background_threads, 1..=256).clamps(ANY),
         key("storage.background_rate", &mut s.background_rate, 64 * KIB..=TIB)
             .or_zero().clamps(ANY),
+        key("storage.encryption_rewrite_rate", &mut s.encryption_rewrite_rate, 64 * KIB..=TIB)
+            .or_zero(),
         key("storage.block_len", &mut s.block_len, KIB..=64 * KIB),
         key("storage.filter_bits_per_key", &mut s.filter_bits_per_key, 0..=32),
         key("storage.table_len", &mut s.table_len, 4 * KIB..=GIB).clamps(4 * KIB..=u64::MAX),

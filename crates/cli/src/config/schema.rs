@@ -18,6 +18,12 @@ use crate::config::units::{ByteRate, Bytes, Names, OptionalText, Span};
 pub(crate) struct Raw {
     /// Directory that holds the node's data. Only one server can use it at a time.
     pub(super) data_dir: PathBuf,
+    /// File with the master key that encrypts the data directory, and below it any earlier keys. A
+    /// plain directory is encrypted in place. The node follows changes of the file.
+    pub(super) encryption_key_file: OptionalText,
+    /// File with the key that encrypts backups, and below it the keys of earlier backups. All nodes
+    /// need the same keys. The node reads the file for each backup job.
+    pub(super) backup_key_file: OptionalText,
     /// Address (`host:port`) of the HTTP API. An address beyond loopback requires
     /// `http.token_file` or `insecure`.
     pub(super) listen: String,
@@ -142,6 +148,9 @@ pub(crate) struct RawStorage {
     pub(super) background_threads: usize,
     /// Combined write rate of flushes and compactions, such as `20MiB/s`. 0 means no limit.
     pub(super) background_rate: ByteRate,
+    /// Rate at which files are rewritten when a directory is encrypted in place or gets a new data
+    /// key. 0 means no limit.
+    pub(super) encryption_rewrite_rate: ByteRate,
     /// Size of a data block before compression. Applies to new stores only.
     pub(super) block_len: Bytes,
     /// Compression of all levels except the lowest: `none`, `lz4`, or `zstd:1` to `zstd:19`.
@@ -266,6 +275,8 @@ impl Default for Raw {
     fn default() -> Self {
         Self {
             data_dir: "ringwood-data".into(),
+            encryption_key_file: OptionalText::default(),
+            backup_key_file: OptionalText::default(),
             listen: "127.0.0.1:7400".into(),
             resp_listen: OptionalText::default(),
             insecure: false,
@@ -312,6 +323,7 @@ impl Default for RawStorage {
             memtable_len: Bytes(0),
             background_threads: 2,
             background_rate: ByteRate(0),
+            encryption_rewrite_rate: ByteRate(64 << 20),
             block_len: Bytes(4 << 10),
             compression: "lz4".into(),
             bottom_compression: "lz4".into(),

@@ -35,6 +35,15 @@ pub(crate) struct Sources {
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
 
+    /// File with the master key that encrypts the data directory. `ringwood encryption create-key`
+    /// creates one. A directory that is not encrypted yet is encrypted in place.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) encryption_key_file: Option<PathBuf>,
+
+    /// File with the key that encrypts backups. All nodes need the same key.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) backup_key_file: Option<PathBuf>,
+
     /// Address (host:port) of the HTTP API. Port 0 selects a free port.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) listen: Option<String>,
@@ -258,6 +267,11 @@ impl Sources {
             ),
             ("cluster.weight", weight.map(Value::from)),
             ("cluster.peer_secret_file", text(peer_secret_file)),
+            (
+                "encryption_key_file",
+                path(self.encryption_key_file.as_ref()),
+            ),
+            ("backup_key_file", path(self.backup_key_file.as_ref())),
             ("data_dir", path(self.data_dir.as_ref())),
             ("http.token_file", path(self.token_file.as_ref())),
             ("insecure", self.insecure.then(|| Value::from(true))),

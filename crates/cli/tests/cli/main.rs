@@ -17,6 +17,7 @@ mod csv;
 mod damage;
 mod data_dir;
 mod deployment;
+mod encryption;
 mod exit_codes;
 mod hangup;
 mod hot_key;

@@ -5,6 +5,7 @@ pub(crate) mod batch;
 pub(crate) mod call;
 mod cluster;
 mod counters;
+mod encryption;
 mod kv;
 mod load;
 mod meta;
@@ -90,6 +91,8 @@ pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
         Action::ClusterSet => cluster::update_settings(call).await,
         Action::NodeGet => node::get(call),
         Action::NodeLeadership => Box::pin(cluster::leadership(call)).await,
+        Action::NodeRotateMasterKey => encryption::rotate_master_key(call).await,
+        Action::NodeRotateDataKey => encryption::rotate_data_key(call).await,
         Action::NodeCheckpoint => node::checkpoint(call).await,
         Action::NodeVerify => node::verify(call).await,
         // These futures are large. Without the boxes, every request would carry their size.

@@ -256,6 +256,14 @@ pub(crate) const RESOURCES: &[Resource] = &[
         methods: &[(Method::POST, Action::NodeCheckpoint)],
     },
     Resource {
+        paths: &["/v1/cluster/nodes/self/encryption/rotate-master-key"],
+        methods: &[(Method::POST, Action::NodeRotateMasterKey)],
+    },
+    Resource {
+        paths: &["/v1/cluster/nodes/self/encryption/rotate-data-key"],
+        methods: &[(Method::POST, Action::NodeRotateDataKey)],
+    },
+    Resource {
         paths: &["/v1/cluster/nodes/self/verify"],
         methods: &[(Method::POST, Action::NodeVerify)],
     },

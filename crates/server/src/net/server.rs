@@ -17,6 +17,7 @@ use ringwood_api::error::Code;
 use ringwood_node::Node;
 use ringwood_service::Stage;
 use ringwood_service::admission::GaugeGuard;
+use ringwood_service::encryption::KeyFiles;
 use ringwood_service::network::AllowList;
 use ringwood_service::runtime::{Member, ReplicationDriver};
 use ringwood_service::tls::{ClientProtocol as Protocol, Stream};
@@ -138,6 +139,11 @@ impl Server {
     /// Attaches the node's cluster membership. Only the first call has an effect.
     pub fn set_member(&self, member: Member) {
         self.app.service.set_member(member);
+    }
+
+    /// Names the files from which the node reads its keys. Call it once, before [`Server::serve`].
+    pub fn set_key_files(&self, files: KeyFiles) {
+        self.app.service.set_key_files(files);
     }
 
     /// Serves until `shutdown` completes, then drains the connections and hands over the leadership

@@ -8,7 +8,7 @@ use ringwood_api::json::{
 use ringwood_node::NodeError;
 
 use super::snapshot::ClusterSnapshot;
-use super::{cluster_metrics, history, hot_keys, quotas, shard_metrics};
+use super::{cluster_metrics, encryption, history, hot_keys, quotas, shard_metrics};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -48,6 +48,7 @@ impl<'a> Status<'a> {
                 batch_len: limits.batch_len,
                 value_len: limits.value_len,
             },
+            encryption: encryption::describe(self.backend),
             checkpoint: checkpoint.map(|progress| CheckpointState {
                 tables: progress.tables,
                 tables_done: progress.tables_done,
@@ -146,6 +147,7 @@ impl<'a> Status<'a> {
         if let Some(member) = backend.member() {
             member.allow_from.render(Port::Peers, page);
         }
+        encryption::render_metrics(backend, page);
         cluster_metrics::render_routing(&backend.node, page);
         // A node that has left its cluster still reports the metrics above.
         if let Ok(snapshot) = ClusterSnapshot::take(backend).await {

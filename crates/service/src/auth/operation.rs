@@ -138,6 +138,8 @@ operations! {
     NodeLeadership "node_leadership" Monitoring Connect;
     NodeCheckpoint "node_checkpoint" Admin Administer;
     NodeVerify "node_verify" Admin Administer;
+    NodeRotateMasterKey "node_rotate_master_key" Admin Administer;
+    NodeRotateDataKey "node_rotate_data_key" Admin Administer;
     BackupStatus "backup_status" Monitoring Monitor;
     BackupList "backup_list" Admin Administer;
     BackupCreate "backup_create" Admin Administer;

@@ -16,12 +16,12 @@ use ringwood_node::Cluster;
 use ringwood_types::{NodeId, PartitionId};
 use tokio::time::{Instant, interval_at, sleep, timeout};
 
-use super::BackupRuntime;
 use super::members::Members;
 use super::namespaces::RestoredNamespaces;
 use super::operations::Backups;
 use super::report::cluster_settings;
-use super::target::{Target, TargetUrl};
+use super::target::TargetUrl;
+use super::{BackupRuntime, open_target};
 use crate::error::{Result, ServiceError};
 
 /// How often a node checks whether it leads a job.
@@ -181,7 +181,7 @@ impl PhaseRunner<'_> {
     /// Runs a phase that needs no other node.
     async fn run_alone(&self) -> Result<Job> {
         let (backend, mut job) = (&*self.runtime.backend, self.job.clone());
-        let target = Target::open(&TargetUrl::parse(&job.url)?, &[backend.node.data_dir()])?;
+        let target = open_target(backend, &TargetUrl::parse(&job.url)?)?;
         let (own, now) = (
             ClusterTag::of(backend.node.identity().ring),
             backend.node.now(),

@@ -8,7 +8,7 @@ use ringwood_backup::{BackupId, Report, Request};
 use ringwood_node::Cluster;
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::swim::State;
-use ringwood_protocol::topology::BASELINE_PROTOCOL;
+use ringwood_protocol::topology::{BASELINE_PROTOCOL, Feature};
 use ringwood_types::NodeId;
 use tokio::time::Instant;
 
@@ -66,6 +66,33 @@ impl Members<'_> {
             }
             None => Ok(self.0.worker.handle(request).await),
         }
+    }
+
+    /// Checks that the other healthy nodes have the backup key with the id `key`. With `None`, checks
+    /// that none has a backup key, so that a plain backup is intended.
+    ///
+    /// A node that does not respond and has the wrong keys fails the job at its first task.
+    pub(super) async fn check_key(self, key: Option<&str>) -> Result<()> {
+        let node = &self.0.backend.node;
+        if key.is_none() && !node.supports(Feature::EncryptedBackups) {
+            return Ok(());
+        }
+        node.require(Feature::EncryptedBackups)?;
+        let others = self.healthy().await.into_iter();
+        let checks = others
+            .filter(|node| *node != self.me())
+            .map(|node| async move {
+                let key = key.map(str::to_owned);
+                let report = self.send(node, Request::CheckKey { key }, PROBE_MARGIN);
+                (node, report.await)
+            });
+        for (node, report) in join_all(checks).await {
+            if let Ok(Report::Failed { cause, .. }) = report {
+                let detail = self.attribute(node, cause);
+                return Err(ServiceError::new(Code::BackupKeyMismatch, detail));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the other nodes can use a target, and see the plan of `backup` in it.

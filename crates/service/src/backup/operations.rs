@@ -14,7 +14,7 @@ use ringwood_backup::{BackupId, Error, Manifest, Plan, Retention, catalog};
 use super::members::Members;
 use super::namespaces::RestoredNamespaces;
 use super::target::{Target, TargetUrl, promptly};
-use super::{BackupRuntime, new_backup_id, report};
+use super::{BackupRuntime, keys, new_backup_id, open_target, report};
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 use crate::telemetry::Page;
@@ -83,10 +83,8 @@ impl<'a> Backups<'a> {
                 is_scheduled: false,
                 keep: None,
             };
-            start_in(
-                ledger,
-                Job::new(url.to_string(), rate, work, plan.started_at),
-            )
+            let job = Job::new(url.to_string(), rate, work, plan.started_at);
+            start_in(ledger, job.with_key(plan.key.clone()))
         };
         self.begin_backup(&url, body.full, start).await
     }
@@ -106,7 +104,7 @@ impl<'a> Backups<'a> {
             id: plan.id,
             partitions: plan.partitions,
         };
-        self.start(&url, rate, work).await
+        self.start(&url, rate, work, plan.key).await
     }
 
     /// Starts to remove backups and the objects that only they need.
@@ -136,7 +134,8 @@ impl<'a> Backups<'a> {
             return Err(Error::UnknownBackup(unknown.clone()).into());
         }
         Members(self.runtime).probe(&url, ids.last()).await?;
-        self.start(&url, DEFAULT_RATE, Work::Prune(retention)).await
+        self.start(&url, DEFAULT_RATE, Work::Prune(retention), None)
+            .await
     }
 
     /// Starts a restore, or resumes the interrupted restore of the same backup and namespaces.
@@ -158,7 +157,8 @@ impl<'a> Backups<'a> {
         let ledger = self.runtime.ledger.read().await?.ledger;
         let namespaces = RestoredNamespaces::new(&self.runtime.backend, &manifest);
         let restore = namespaces.plan(body, plan.partitions, &ledger).await?;
-        self.start(&url, rate, Work::Restore(restore)).await
+        self.start(&url, rate, Work::Restore(restore), plan.key)
+            .await
     }
 
     /// Cancels the running job. A cancelled backup is removed from its target.
@@ -192,11 +192,10 @@ impl<'a> Backups<'a> {
             let now = plan.started_at;
             let mut schedule = Schedule::new(url.to_string(), every, keep, rate, now);
             let is_idle = ledger.running().is_none();
+            schedule.is_encrypted = plan.key.is_some();
             if is_idle {
-                start_in(
-                    ledger,
-                    schedule.begin(plan.id.clone(), plan.partitions, now),
-                )?;
+                let job = schedule.begin(plan.id.clone(), plan.partitions, now);
+                start_in(ledger, job.with_key(plan.key.clone()))?;
             }
             ledger.schedule = Some(schedule);
             Ok((!is_idle).then(|| plan.id.clone()))
@@ -226,7 +225,7 @@ impl<'a> Backups<'a> {
         let Some(due) = self.runtime.ledger.read().await?.ledger.schedule.clone() else {
             return Ok(());
         };
-        let start = |ledger: &mut Ledger, id: &BackupId, now| {
+        let start = |ledger: &mut Ledger, id: &BackupId, key, now| {
             let partitions = self.runtime.backend.node.identity().ring.partitions().get();
             let schedule = ledger
                 .schedule
@@ -236,16 +235,19 @@ impl<'a> Backups<'a> {
                 ServiceError::new(Code::ChangedMeanwhile, "the schedule has changed")
             })?;
             let job = schedule.begin(id.clone(), partitions, now);
-            start_in(ledger, job).map(drop)
+            start_in(ledger, job.with_key(key)).map(drop)
         };
         let url = TargetUrl::parse(&due.url)?;
-        let with_plan = |ledger: &mut Ledger, plan: &Plan| start(ledger, &plan.id, plan.started_at);
+        let with_plan = |ledger: &mut Ledger, plan: &Plan| {
+            keys::check_schedule(&due, plan.key.as_deref())?;
+            start(ledger, &plan.id, plan.key.clone(), plan.started_at)
+        };
         let Err(error) = self.begin_backup(&url, false, with_plan).await else {
             return Ok(());
         };
         let fail = |ledger: &mut Ledger| {
             let now = self.now();
-            start(ledger, &new_backup_id(now), now)?;
+            start(ledger, &new_backup_id(now), None, now)?;
             ledger.end(now, ledger::Outcome::Failed(error.to_string()));
             Ok(())
         };
@@ -277,7 +279,13 @@ impl<'a> Backups<'a> {
         start: impl Fn(&mut Ledger, &Plan) -> Result<T>,
     ) -> Result<T> {
         let node = &self.runtime.backend.node;
-        let target = Target::create(url, &[node.data_dir()])?;
+        let keys = keys::read(&self.runtime.backend)?;
+        let key = keys.first().map(|key| key.id().to_string());
+        Members(self.runtime).check_key(key.as_deref()).await?;
+        if key.is_none() && node.engine().encryption_status().is_some() {
+            tracing::warn!(%url, "the data directory is encrypted, but the backup is not; set backup_key_file");
+        }
+        let target = Target::create(url, &[node.data_dir()])?.with_keys(keys);
         let (id, ring, now) = (new_backup_id(self.now()), node.identity().ring, self.now());
         let plan = promptly(catalog::begin(&target, id, ring, now, full)).await?;
         let started = async {
@@ -303,12 +311,21 @@ impl<'a> Backups<'a> {
         let id = id.map(parse_id).transpose()?;
         self.check_idle().await?;
         let (plan, manifest) = promptly(catalog::find(&self.open(url)?, id.as_ref())).await?;
+        if let Some(key) = &plan.key {
+            Members(self.runtime).check_key(Some(key)).await?;
+        }
         Members(self.runtime).probe(url, Some(&plan.id)).await?;
         Ok((plan, manifest))
     }
 
-    async fn start(self, url: &TargetUrl, rate: u64, work: Work) -> Result<JobReply> {
-        let job = Job::new(url.to_string(), rate, work, self.now());
+    async fn start(
+        self,
+        url: &TargetUrl,
+        rate: u64,
+        work: Work,
+        key: Option<String>,
+    ) -> Result<JobReply> {
+        let job = Job::new(url.to_string(), rate, work, self.now()).with_key(key);
         let start = |ledger: &mut Ledger| start_in(ledger, job.clone());
         let started = self.runtime.ledger.update(start).await?;
         self.runtime.job_started.notify_one();
@@ -322,7 +339,7 @@ impl<'a> Backups<'a> {
     }
 
     fn open(self, url: &TargetUrl) -> Result<Target> {
-        Target::open(url, &[self.runtime.backend.node.data_dir()])
+        open_target(&self.runtime.backend, url)
     }
 
     fn now(self) -> u64 {

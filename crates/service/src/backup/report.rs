@@ -19,6 +19,7 @@ pub(super) fn backup(entry: &Entry) -> BackupRow {
     let mut row = BackupRow {
         id: entry.id.to_string(),
         cluster: plan.map(|plan| plan.cluster.to_string()),
+        key_id: entry.key().map(str::to_owned),
         started_at: plan.map(|plan| plan.started_at),
         base: plan.and_then(|plan| plan.base.as_ref().map(ToString::to_string)),
         ..BackupRow::default()
@@ -91,6 +92,7 @@ pub(super) fn job(job: &Job) -> JobReply {
         phase: format!("{:?}", job.phase).to_lowercase(),
         url: job.url.clone(),
         backup: job.work.backup().map(ToString::to_string),
+        key_id: job.key.clone(),
         namespaces: targets.map(|target| target.name.clone()).collect(),
         scheduled: job.is_scheduled(),
         resumed: restore.is_some_and(|restore| restore.resumes.is_some()),
@@ -164,6 +166,9 @@ impl From<Error> for ServiceError {
             | Error::Incomplete(_)
             | Error::Withdrawn(_) => Code::BackupNotFound,
             Error::SeveralClusters(_) | Error::Partial(_) => Code::ParameterInvalid,
+            Error::MissingKey { .. } | Error::PlainUpload | Error::PlainLatest(_) => {
+                Code::BackupKeyMismatch
+            }
             Error::ValueTooLarge { .. } => Code::ValueTooLarge,
             _ if error.is_transient() => Code::Unavailable,
             Error::Cluster { .. } => Code::ClusterRefused,

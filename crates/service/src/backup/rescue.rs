@@ -21,6 +21,7 @@ use ringwood_types::PartitionId;
 use super::new_backup_id;
 use super::report::{self, cluster_settings};
 use super::target::{Target, TargetUrl};
+use crate::encryption::Keys;
 use crate::error::{Result, ServiceError};
 
 /// A page of a strong namespace ends once its keys and values reach this many bytes.
@@ -44,7 +45,8 @@ pub struct Rescued {
     pub shards_below_quorum: usize,
 }
 
-/// Reads one directory for each element of `directories`, and writes a backup to `url`.
+/// Reads one directory for each element of `directories`, and writes a backup to `url`. The first
+/// of `backup_keys` encrypts it.
 ///
 /// `on_progress` receives the number of finished partitions and the total. The future blocks its
 /// thread on disk I/O.
@@ -55,6 +57,7 @@ pub struct Rescued {
 pub async fn rescue(
     directories: &[Options],
     url: &str,
+    backup_keys: Option<&Keys>,
     allow_missing: bool,
     mut on_progress: impl FnMut(u32, u32),
 ) -> Result<Rescued> {
@@ -78,7 +81,8 @@ pub async fn rescue(
         return Err(ServiceError::new(Code::LastCopy, detail));
     }
     let paths: Vec<&Path> = directories.iter().map(|one| &*one.path).collect();
-    let target = Target::create(&url, &paths)?;
+    let keys = backup_keys.map(|keys| keys.all().to_vec());
+    let target = Target::create(&url, &paths)?.with_keys(keys.unwrap_or_default());
     let cut = cluster.stopped_at().unwrap_or(now).min(now);
     // A backup without a shard is partial too, although the shard's home partition may be present.
     let lost = u32::try_from(missing.max(shards_missing)).unwrap_or(partitions);

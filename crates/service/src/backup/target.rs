@@ -18,9 +18,11 @@ use object_store::path::Path as ObjectPath;
 use object_store::{GetOptions, MultipartUpload, ObjectStoreExt};
 use ringwood_api::error::Code;
 use ringwood_backup::{BackupId, Error, Fetched, Plan, Store, StoreError, catalog};
+use ringwood_lsm::EncryptionKey;
 
 use crate::error::{Result, ServiceError};
 
+pub(super) use client::blocking;
 pub(super) use location::TargetUrl;
 
 use client::Client;
@@ -35,6 +37,7 @@ pub(super) const PROMPT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) struct Target {
     client: Client,
     url: TargetUrl,
+    keys: Vec<EncryptionKey>,
 }
 
 impl Target {
@@ -43,6 +46,7 @@ impl Target {
         Ok(Self {
             client: Client::new(url, data_dirs, false)?,
             url: url.clone(),
+            keys: Vec::new(),
         })
     }
 
@@ -51,7 +55,13 @@ impl Target {
         Ok(Self {
             client: Client::new(url, data_dirs, true)?,
             url: url.clone(),
+            keys: Vec::new(),
         })
+    }
+
+    /// Sets the backup keys. The first one encrypts new backups.
+    pub(super) fn with_keys(self, keys: Vec<EncryptionKey>) -> Self {
+        Self { keys, ..self }
     }
 
     /// Reads a plan that another node has written or read. This proves that both use the same store.
@@ -100,6 +110,10 @@ impl Target {
 }
 
 impl Store for Target {
+    fn keys(&self) -> &[EncryptionKey] {
+        &self.keys
+    }
+
     async fn put(&self, name: &str, content: Bytes) -> Result<(), StoreError> {
         let path = self.path(name);
         let written = match content.len() >= 2 * PART_LEN && self.url.directory().is_none() {

@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 use super::assignment::{Assignment, TaskReplicas, Throttle};
 use super::register::LedgerRegister;
 use super::target::{Target, TargetUrl, promptly};
+use super::{keys, open_target};
 use crate::backend::Backend;
 use crate::error::{Result, ServiceError};
 
@@ -70,6 +71,9 @@ impl Worker {
         match request {
             Request::Probe { url, backup } => report(self.probe(&url, backup).await),
             Request::Work { task } => self.poll(task).await,
+            Request::CheckKey { key } => {
+                report(keys::check(&self.backend, key.as_deref()).map(|()| Tally::default()))
+            }
         }
     }
 
@@ -77,9 +81,13 @@ impl Worker {
         let target = Target::open(&TargetUrl::parse(url)?, &[self.backend.node.data_dir()])?;
         match backup.and_then(|id| id.parse().ok()) {
             Some(id) => match promptly(target.shared_plan(&id)).await {
-                // A damaged plan is visible too, and a prune may be about to remove it.
-                Err(error) if error.code() != Code::BackupUnreadable => return Err(error),
-                _ => {}
+                // A damaged or encrypted plan is visible too, and a prune may be about to remove it.
+                Err(error)
+                    if matches!(
+                        error.code(),
+                        Code::BackupUnreadable | Code::BackupKeyMismatch
+                    ) => {}
+                plan => drop(plan?),
             },
             None => drop(promptly(catalog::ids(&target)).await?),
         }
@@ -190,7 +198,7 @@ impl Worker {
             return Ok(Arc::clone(session));
         }
         let url = TargetUrl::parse(&job.url)?;
-        let target = Target::open(&url, &[self.backend.node.data_dir()])?;
+        let target = open_target(&self.backend, &url)?;
         let id = job.work.backup().ok_or(Error::Revoked)?;
         let plan = target.shared_plan(id).await?;
         let manifest = match job.work {

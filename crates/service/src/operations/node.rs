@@ -1,12 +1,13 @@
-//! The guarded operations on this node: its status, its metrics and its maintenance.
+//! The guarded operations on this node: its status, its metrics, its maintenance and its keys.
 
 use std::path::PathBuf;
 
 use ringwood_api::json::{
-    CheckpointReply, HistoryReply, HotKeysReply, NodeReply, NodeState, QuotasReply, VerifyReply,
+    CheckpointReply, EncryptionState, HistoryReply, HotKeysReply, NodeReply, NodeState,
+    QuotasReply, VerifyReply,
 };
 
-use crate::admin::{Maintenance, Status};
+use crate::admin::{Encryption, Maintenance, Status};
 use crate::auth::{Operation, Target};
 use crate::context::RequestContext;
 use crate::error::Result;
@@ -55,4 +56,9 @@ guarded!(Maintenance {
     NodeCheckpoint: fn checkpoint(to: PathBuf) -> CheckpointReply,
         Target::subject(&to.to_string_lossy());
     NodeVerify: fn verify() -> VerifyReply, Target::NONE;
+});
+
+guarded!(Encryption {
+    NodeRotateMasterKey: fn rotate_master_key() -> EncryptionState, Target::NONE;
+    NodeRotateDataKey: fn rotate_data_key() -> EncryptionState, Target::NONE;
 });

@@ -13,6 +13,15 @@ use crate::ui::human;
 /// The rate that stands for `--rate 0`: the largest integer that every JSON parser reads exactly.
 pub(super) const UNLIMITED: u64 = (1 << 53) - 1;
 
+/// The warning for a plain backup of encrypted data, and its remedy.
+pub(crate) const PLAIN_BACKUP: &str = "The data directory is encrypted, but the backup is not.";
+pub(crate) const PLAIN_BACKUP_ACTION: &str =
+    "To encrypt backups, give a key with --backup-key-file.";
+
+pub(crate) fn wrote_plain_backup(job: &JobReply) -> bool {
+    job.kind == "backup" && job.key_id.is_none()
+}
+
 pub(crate) fn is_running(job: &JobReply) -> bool {
     job.state == "running"
 }
@@ -81,7 +90,12 @@ fn result(job: &JobReply) -> String {
     let work = match job.kind.as_str() {
         "backup" => {
             let uploaded = human::bytes(job.uploaded_bytes);
-            Some(format!("backup {id} holds {data}; uploaded {uploaded}"))
+            let key = job.key_id.as_ref();
+            let key = key.map(|key| format!(", encrypted with the key {key}"));
+            let key = key.unwrap_or_default();
+            Some(format!(
+                "backup {id} holds {data}; uploaded {uploaded}{key}"
+            ))
         }
         "verify" => Some(format!("backup {id} is intact and holds {data}")),
         "restore" => {

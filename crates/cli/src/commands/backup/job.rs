@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use ringwood_api::error::Code;
-use ringwood_api::json::{BackupStatus, JobReply};
+use ringwood_api::json::{BackupStatus, JobReply, NodeReply};
 use serde::Serialize;
 
 use super::describe;
@@ -102,6 +102,7 @@ pub(super) fn run(
         false => explain(error).context("the job may have started (see `ringwood backup status`)"),
     };
     let started: Reply<JobReply> = client.post(path, body).map_err(not_started)?;
+    warn_if_plain(client, &started, format);
     if detach {
         let text = format!("{} has started. {HOW_TO_FOLLOW}.", describe::name(&started));
         return print(format, &started, &text);
@@ -113,6 +114,19 @@ pub(super) fn run(
         print(format, json, &describe::job(ended.job()))?;
     }
     ended.require_success()
+}
+
+/// Warns if `job` writes a plain backup although the server is encrypted.
+pub(super) fn warn_if_plain(client: &Client, job: &JobReply, format: Format) {
+    let node = || client.get_json::<NodeReply>("/v1/cluster/nodes/self");
+    if describe::wrote_plain_backup(job) && node().is_ok_and(|node| node.encryption.is_some()) {
+        warn_of_plain_backup(format);
+    }
+}
+
+pub(super) fn warn_of_plain_backup(format: Format) {
+    let (message, action) = (describe::PLAIN_BACKUP, describe::PLAIN_BACKUP_ACTION);
+    output::warn(format, &format!("{message} {action}"));
 }
 
 /// Fetches the jobs and the schedule.

@@ -14,7 +14,7 @@ use crate::ui::output::{self, Format};
 const SPARSE: Duration = Duration::from_secs(10);
 
 /// The progress display of one job. Dropping it removes the bar.
-pub(super) struct Progress {
+pub(crate) struct Progress {
     format: Format,
     bar: Option<ProgressBar>,
     next_line: Instant,
@@ -22,7 +22,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    pub(super) fn new(format: Format) -> Self {
+    pub(crate) fn new(format: Format) -> Self {
         let has_bar = format == Format::Table && !output::is_quiet() && io::stderr().is_terminal();
         let bar = has_bar.then(|| {
             let style = ProgressStyle::with_template("[{bar:10}] {wide_msg}");
@@ -50,7 +50,7 @@ impl Progress {
     }
 
     /// Shows that `done` of `all` steps are finished.
-    pub(super) fn update(&mut self, done: u32, all: u32, text: &str) {
+    pub(crate) fn update(&mut self, done: u32, all: u32, text: &str) {
         let text = output::single_line(text);
         if let Some(bar) = &self.bar {
             bar.set_length(all.max(1).into());
@@ -63,7 +63,7 @@ impl Progress {
     }
 
     /// Prints a warning, unless it repeats the previous one or follows it closely.
-    pub(super) fn warn(&mut self, warning: &str) {
+    pub(crate) fn warn(&mut self, warning: &str) {
         let is_noise = |(last, at): &(String, Instant)| last == warning || at.elapsed() < SPARSE;
         if self.last_warning.as_ref().is_some_and(is_noise) {
             return;

@@ -1,5 +1,6 @@
 //! The `backup rescue` command, which makes a backup from data directories without a server.
 
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -12,6 +13,7 @@ use serde_json::json;
 use super::progress::Progress;
 use super::{describe, job, rows};
 use crate::client::ClientError;
+use crate::config::encryption::{KeyOption, read_option};
 use crate::config::paths;
 use crate::outcome::unreadable;
 use crate::ui::human;
@@ -36,13 +38,23 @@ pub(crate) struct Rescue {
     /// Continue if a partition or a shard has no replica in the directories. Its keys are lost.
     #[arg(long)]
     allow_missing: bool,
+    #[command(flatten)]
+    key: KeyOption,
+    /// File with the key that encrypts the backup.
+    #[arg(long, env = "RINGWOOD_BACKUP_KEY_FILE", value_name = "FILE")]
+    backup_key_file: Option<OsString>,
 }
 
 impl Rescue {
     /// Writes the backup, and warns about the partitions that may be incomplete.
     pub(super) fn run(self, format: Format) -> Result<()> {
-        let directories = self.directories.iter().map(|path| options(path));
+        let master_keys = self.key.read(format)?;
+        let backup_keys = read_option(self.backup_key_file.as_ref(), format)?.map(|(_, keys)| keys);
+        let directories = (self.directories.iter()).map(|path| master_keys.unlock(options(path)?));
         let directories: Vec<Options> = directories.collect::<Result<_>>()?;
+        if backup_keys.is_none() && directories.iter().any(|one| one.encryption().is_some()) {
+            job::warn_of_plain_backup(format);
+        }
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
@@ -52,7 +64,13 @@ impl Rescue {
             progress.update(done, all, &format!("uploaded {done} of {all} partitions"));
         };
         let rescued = runtime
-            .block_on(rescue(&directories, &self.target, self.allow_missing, show))
+            .block_on(rescue(
+                &directories,
+                &self.target,
+                backup_keys.as_ref(),
+                self.allow_missing,
+                show,
+            ))
             .map_err(|error| ClientError::new(error.code(), error.detail()))?;
         report(&rescued, format)
     }

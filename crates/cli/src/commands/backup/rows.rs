@@ -9,9 +9,13 @@ use crate::ui::human;
 const TAG_LEN: usize = 8;
 
 pub(super) fn backups(backups: &[BackupRow]) -> Vec<Vec<String>> {
-    let head = [
+    let mut head = vec![
         "id", "state", "cluster", "keys", "data", "stored", "uploaded",
     ];
+    let key_column = head.len();
+    if backups.iter().any(|backup| backup.key_id.is_some()) {
+        head.push("encryption key");
+    }
     let rows = backups.iter().map(|backup| {
         let tag = backup.cluster.as_deref().unwrap_or_default();
         let tag = tag.chars().take(TAG_LEN).collect();
@@ -21,9 +25,13 @@ pub(super) fn backups(backups: &[BackupRow]) -> Vec<Vec<String>> {
             row.push(human::count(keys));
             row.extend([bytes, backup.stored_bytes, backup.uploaded_bytes].map(human::bytes));
         }
+        if let Some(key) = &backup.key_id {
+            row.resize(key_column, String::new());
+            row.push(key.clone());
+        }
         row
     });
-    let head = head.map(str::to_owned).to_vec();
+    let head = head.into_iter().map(str::to_owned).collect();
     std::iter::once(head).chain(rows).collect()
 }
 

@@ -61,6 +61,9 @@ impl Schedule {
         // If another job is running, the first backup waits for it, and there is nothing to follow.
         let first = status.jobs.first();
         let first = first.filter(|job| job.scheduled && describe::is_running(job));
+        if let Some(first) = first {
+            job::warn_if_plain(client, first, format);
+        }
         match first.filter(|_| !self.detach.detach) {
             None => Ok(show(&status)?),
             Some(first) => {

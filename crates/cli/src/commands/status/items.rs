@@ -1,9 +1,10 @@
 //! The resource section of the status page: data, disk, memory, cache, levels, log, clients and
 //! backups.
 
-use ringwood_api::json::{BackupStatus, NodeState};
+use ringwood_api::json::{BackupStatus, EncryptionState, NodeState};
 
 use crate::commands::backup::describe;
+use crate::commands::encryption;
 use crate::ui::human;
 use crate::ui::terminal::{Line, Style, wrap};
 
@@ -105,8 +106,19 @@ fn items(now: &Reading, figures: &Figures) -> Vec<Item> {
             bar: Some(share(checkpoint.bytes_done, lossy(checkpoint.bytes))),
         });
     }
+    items.extend(now.node.encryption.as_ref().map(encryption_item));
     items.extend(now.backups.iter().flat_map(backups));
     items
+}
+
+fn encryption_item(state: &EncryptionState) -> Item {
+    let rewrite = state.rewrite.as_ref();
+    let files = rewrite.map_or_else(|| "all files".to_owned(), encryption::describe::rewrite);
+    Item {
+        name: "encryption",
+        text: format!("{files}; master key {}", state.master_key),
+        bar: rewrite.map(|one| share(one.bytes_done, lossy(one.bytes))),
+    }
 }
 
 /// Returns the running backup job, the last backup and the schedule, as far as they exist.

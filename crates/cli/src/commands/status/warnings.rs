@@ -5,6 +5,7 @@
 
 mod backups;
 mod cluster;
+mod encryption;
 mod intents;
 mod placement;
 mod shards;
@@ -53,6 +54,9 @@ pub(super) fn detect(now: &Reading, before: Option<&Reading>) -> Vec<Warning> {
     warnings.extend(intents::detect(now));
     warnings.extend(placement::detect(now));
     warnings.extend(now.backups.iter().flat_map(backups::detect));
+    if let Some(state) = &now.node.encryption {
+        warnings.extend(encryption::detect(state, now.backups.as_ref()));
+    }
     if let Some(before) = before.filter(|before| before.node.started_at == now.node.started_at) {
         warnings.extend(counter_increases(now, before));
     }

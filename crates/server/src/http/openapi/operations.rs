@@ -261,6 +261,14 @@ const fn native(action: Action) -> Operation {
         Action::NodeCheckpoint => op("Take a checkpoint of this node", Json("CheckpointReply"))
             .body(Json("CheckpointBody")),
         Action::NodeVerify => op("Verify all checksums on this node", Json("VerifyReply")),
+        Action::NodeRotateMasterKey => op(
+            "Switch this node to the first key of its key file",
+            Json("EncryptionState"),
+        ),
+        Action::NodeRotateDataKey => op(
+            "Start to rewrite this node's files with a new data key",
+            Json("EncryptionState"),
+        ),
         Action::BackupList => {
             op("List the backups in a target", Json("BackupList")).query(&["url"])
         }

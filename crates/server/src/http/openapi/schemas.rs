@@ -51,6 +51,7 @@ pub(super) fn components() -> Components {
     schemas.add::<json::NodeReply>();
     schemas.add::<json::CheckpointBody>();
     schemas.add::<json::CheckpointReply>();
+    schemas.add::<json::EncryptionState>();
     schemas.add::<json::VerifyReply>();
     schemas.add::<json::ClusterReply>();
     schemas.add::<json::NodesReply>();

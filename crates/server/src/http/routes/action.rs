@@ -108,6 +108,8 @@ actions! {
     NodeLeadership "node_leadership" Monitor NodeLeadership;
     NodeCheckpoint "node_checkpoint" Write NodeCheckpoint;
     NodeVerify "node_verify" Read NodeVerify;
+    NodeRotateMasterKey "node_rotate_master_key" Write NodeRotateMasterKey;
+    NodeRotateDataKey "node_rotate_data_key" Write NodeRotateDataKey;
     BackupList "backup_list" Read BackupList;
     BackupCreate "backup_create" Write BackupCreate;
     BackupStatus "backup_status" Monitor BackupStatus;

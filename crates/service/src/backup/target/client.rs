@@ -41,7 +41,7 @@ impl Client {
 
 /// Runs file system calls, which never return if a network mount hangs. The runtime moves its other
 /// tasks to another thread first, so the node keeps serving.
-fn blocking<T>(calls: impl FnOnce() -> T) -> T {
+pub(crate) fn blocking<T>(calls: impl FnOnce() -> T) -> T {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(calls),
         _ => calls(),

@@ -5,13 +5,15 @@
 //!
 //! # Format
 //! The file `BOOTSTRAP` in the data directory: `format u8 = 1 | Record | flag, [BootstrapState]`.
+//! The join response has a secret, so an encrypted node writes `format u8 = 2 | sealed bytes of
+//! format 1`, with its master key.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ringwood_env::{Disk, DiskLock, OpenMode};
-use ringwood_lsm::Options;
+use ringwood_lsm::{Encryption, EncryptionKey, Options};
 use ringwood_node::BootstrapState;
 use ringwood_protocol::bootstrap::{Phase, Record};
 use ringwood_wire::{Encoded, encoded_fields};
@@ -25,6 +27,7 @@ pub(super) const NAMES: [&str; 2] = [NAME, TEMPORARY_NAME];
 /// The storage engine's lock file. Sharing it also excludes a process that opens a store here.
 const LOCK_NAME: &str = "LOCK";
 const FORMAT: u8 = 1;
+const SEALED_FORMAT: u8 = 2;
 /// The largest file that is read, in bytes.
 const LEN_MAX: u64 = 16 << 20;
 
@@ -50,11 +53,15 @@ impl Progress {
 pub(super) struct RecordFile {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
+    /// The master keys of an encrypted node, the current one first.
+    keys: Vec<EncryptionKey>,
 }
 
 impl RecordFile {
     pub(super) fn new(engine: &Options) -> Self {
+        let keys = engine.encryption().into_iter().flat_map(Encryption::keys);
         Self {
+            keys: keys.cloned().collect(),
             disk: Arc::clone(&engine.disk),
             directory: engine.path.clone(),
         }
@@ -85,7 +92,7 @@ impl RecordFile {
 
     /// Replaces the file. It is durable on return.
     pub(super) async fn store(&self, progress: &Progress) -> Result<(), JoinError> {
-        let (file, bytes) = (self.clone(), (FORMAT, progress.clone()).to_vec());
+        let (file, bytes) = (self.clone(), self.seal((FORMAT, progress.clone()).to_vec()));
         let written = spawn_blocking(move || file.write(&bytes)).await;
         let written = written.unwrap_or_else(|ended| Err(io::Error::other(ended)));
         written.map_err(|error| self.error(error))
@@ -105,13 +112,33 @@ impl RecordFile {
         let len = usize::try_from(file.len()?.min(LEN_MAX)).map_err(io::Error::other)?;
         let mut bytes = vec![0; len];
         let len = file.read_at(&mut bytes, 0)?;
-        match <(u8, Progress)>::decode(&bytes[..len]) {
+        match <(u8, Progress)>::decode(&self.unseal(&bytes[..len])?) {
             Ok((FORMAT, progress)) => Ok(progress),
             _ => Err(io::Error::other(
                 "the file is damaged or from a later release; empty the data directory and start \
                  the node again",
             )),
         }
+    }
+
+    fn seal(&self, plain: Vec<u8>) -> Vec<u8> {
+        match self.keys.first() {
+            Some(key) => [vec![SEALED_FORMAT], key.seal(NAME.as_bytes(), &plain)].concat(),
+            None => plain,
+        }
+    }
+
+    fn unseal(&self, stored: &[u8]) -> io::Result<Vec<u8>> {
+        let [SEALED_FORMAT, sealed @ ..] = stored else {
+            return Ok(stored.to_vec());
+        };
+        let open = |key: &EncryptionKey| key.open(NAME.as_bytes(), sealed).ok();
+        self.keys.iter().find_map(open).ok_or_else(|| {
+            io::Error::other(
+                "the file is encrypted with a key that was not given, or is damaged; start the node \
+                 with its --encryption-key-file, or else empty the data directory",
+            )
+        })
     }
 
     fn write(&self, bytes: &[u8]) -> io::Result<()> {
@@ -166,7 +193,28 @@ mod tests {
         RecordFile {
             disk: Arc::new(disk.clone()),
             directory: "volume/data".into(),
+            keys: Vec::new(),
         }
+    }
+
+    #[tokio::test]
+    async fn record_of_an_encrypted_node_opens_only_with_its_key() {
+        let disk = FaultyDisk::new(1);
+        let with_keys = |keys: &[u8]| RecordFile {
+            keys: Vec::from_iter(
+                keys.iter()
+                    .map(|&key| EncryptionKey::from_bytes(&[key; 32])),
+            ),
+            ..file_on(&disk)
+        };
+        let _lock = with_keys(&[]).lock().unwrap();
+        let progress = Progress {
+            record: Record::new(NodeId::new(7), 1),
+            welcome: None,
+        };
+        with_keys(&[1]).store(&progress).await.unwrap();
+        assert!(with_keys(&[]).load().is_err() && with_keys(&[2]).load().is_err());
+        assert_eq!(with_keys(&[2, 1]).load().unwrap(), Some(progress));
     }
 
     #[tokio::test]
