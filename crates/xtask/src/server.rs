@@ -127,6 +127,11 @@ impl Server {
         binary.clone_into(&mut self.program.binary);
     }
 
+    /// Adds settings of the form `KEY=VALUE` for the next restart.
+    pub(crate) fn add_settings(&mut self, settings: impl IntoIterator<Item = String>) {
+        self.program.settings.extend(settings);
+    }
+
     /// Restarts the server with the same address and data.
     pub(crate) fn restart(&mut self) -> Result<()> {
         let address = self.url.trim_start_matches("http://");

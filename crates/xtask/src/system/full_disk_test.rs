@@ -1,7 +1,8 @@
 //! The full-disk test: repeatedly fills a server's small file system and empties it with deletes.
 //!
 //! After the deletes the server must soon accept writes again. No acknowledged write may be lost,
-//! even if the server is killed while the disk is full.
+//! even if the server is killed while the disk is full. If the store is encrypted, each kill also
+//! interrupts a key rotation.
 //!
 //! The file systems are mounted in a private mount namespace and disappear with it. This requires
 //! root.
@@ -18,6 +19,7 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use ureq::Agent;
 
+use super::encryption::{Encryption, Mode};
 use crate::server::Server;
 use crate::{binary, http};
 
@@ -46,6 +48,12 @@ pub(crate) struct Arguments {
     /// File system type: `ext4` (on a loop device) or `tmpfs`.
     #[arg(long, default_value = "ext4")]
     file_system: String,
+    /// Seed for the encryption mode of each file system, and for the key rotations.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Encryption at rest. By default, the seed chooses a mode.
+    #[arg(long, value_enum)]
+    encryption: Option<Mode>,
     /// The profile to build the binary with.
     #[arg(long, default_value = "release")]
     profile: String,
@@ -59,18 +67,29 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let binary = binary::build(root, &arguments.profile)?;
     let directory = tempfile::tempdir()?;
     let mut figures = Vec::new();
+    let seed = (arguments.seed).unwrap_or_else(|| u64::from(std::process::id()));
     for megabytes in &arguments.megabytes {
+        let encryption = Encryption::new(arguments.encryption, seed ^ megabytes, directory.path())?;
+        let mode = encryption.mode();
+        eprintln!("full disk test: seed {seed}, {megabytes} MB, encryption {mode:?}");
         let mounted = Mounted::new(directory.path(), &arguments.file_system, *megabytes)?;
-        let of_size = fill_and_empty(&binary, &mounted, directory.path(), *megabytes, arguments)
-            .with_context(|| {
-                let log = fs::read_to_string(directory.path().join("server.log"));
-                let log = log.unwrap_or_default();
-                let lines: Vec<_> = log.lines().rev().take(20).collect();
-                format!(
-                    "{megabytes} MB; the server's last lines:\n{}",
-                    lines.join("\n")
-                )
-            })?;
+        let of_size = fill_and_empty(
+            &binary,
+            &mounted,
+            directory.path(),
+            *megabytes,
+            encryption,
+            arguments,
+        )
+        .with_context(|| {
+            let log = fs::read_to_string(directory.path().join("server.log"));
+            let log = log.unwrap_or_default();
+            let lines: Vec<_> = log.lines().rev().take(20).collect();
+            format!(
+                "{megabytes} MB; the server's last lines:\n{}",
+                lines.join("\n")
+            )
+        })?;
         eprintln!("full disk test: {of_size}");
         figures.push(of_size);
     }
@@ -143,9 +162,11 @@ fn fill_and_empty(
     mounted: &Mounted,
     logs: &Path,
     megabytes: u64,
+    mut encryption: Encryption,
     arguments: &Arguments,
 ) -> Result<Value> {
-    let settings = ["storage.memory_budget=64MiB".to_owned()];
+    let mut settings = vec!["storage.memory_budget=64MiB".to_owned()];
+    settings.extend(encryption.setting());
     let mut server = Server::start_beside(binary, &mounted.at, logs, &settings)?;
     let mut client = Client::new(server.url(), arguments.value_bytes);
     let kept: Vec<_> = (0..4)
@@ -165,8 +186,7 @@ fn fill_and_empty(
         let state = client.readiness()?;
         ensure!(state.contains("full"), "it is full, and says {state:?}");
         if cycle % 3 == 1 {
-            server.kill()?;
-            server.restart()?;
+            encryption.crash(&mut server)?;
             client.url = server.url().to_owned();
         }
         client.check_all()?;
@@ -183,6 +203,8 @@ fn fill_and_empty(
             client.delete(key)?;
         }
     }
+    encryption.wait_for_rewrite(&server)?;
+    client.check_all()?;
     client.check_gone()?;
     server.stop()?;
     let (least, most) = (stored.iter().min(), stored.iter().max());
@@ -193,6 +215,7 @@ fn fill_and_empty(
     );
     Ok(json!({
         "megabytes": megabytes,
+        "encryption": encryption.figures(),
         "cycles": arguments.cycles,
         "values_least": least,
         "values_most": most,

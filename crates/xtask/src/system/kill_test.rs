@@ -5,7 +5,8 @@
 //!
 //! The test runs the real binary and verifies it with an independent HTTP client and hashes, so a
 //! bug in the binary cannot hide itself. The work is divided into equal parts with one kill at a
-//! random point in each, so that the kills interrupt work in progress.
+//! random point in each, so that the kills interrupt work in progress. If the store is
+//! encrypted, each kill also interrupts a key rotation.
 
 mod check;
 mod files;
@@ -26,6 +27,7 @@ use files::PREFIX;
 pub(crate) use check::Reader;
 pub(crate) use files::Files;
 
+use super::encryption::{Encryption, Mode};
 use crate::binary;
 use crate::draw::Draw;
 use crate::server::Server;
@@ -53,6 +55,9 @@ pub(crate) struct Arguments {
     /// Seed for the kill points and the choice of files to delete.
     #[arg(long)]
     seed: Option<u64>,
+    /// Encryption at rest. By default, the seed chooses a mode.
+    #[arg(long, value_enum)]
+    encryption: Option<Mode>,
     /// The profile to build the binary with.
     #[arg(long, default_value = "release")]
     profile: String,
@@ -68,6 +73,7 @@ struct Run<'a> {
     directory: PathBuf,
     files: Files,
     server: Server,
+    encryption: Encryption,
     draw: Draw,
 }
 
@@ -83,20 +89,26 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let seed = arguments
         .seed
         .unwrap_or_else(|| u64::from(std::process::id()));
-    eprintln!("kill test: seed {seed}, in {}", directory.display());
+    let encryption = Encryption::new(arguments.encryption, seed, &directory)?;
+    eprintln!(
+        "kill test: seed {seed}, encryption {:?}, in {}",
+        encryption.mode(),
+        directory.display()
+    );
     let files = Files::gather(
         arguments.dir.as_deref(),
         arguments.files,
         &directory.join("files"),
     )?;
     eprintln!("kill test: {} files, {} bytes", files.len(), files.bytes());
-    let server = Server::start(&binary, &directory)?;
+    let server = Server::start_with(&binary, &directory, encryption.setting().as_slice())?;
     let mut run = Run {
         arguments,
         binary,
         directory,
         files,
         server,
+        encryption,
         draw: Draw(seed),
     };
     let figures = run.all(seed)?;
@@ -119,13 +131,14 @@ impl Run<'_> {
         checked += Reader::new(self.server.url()).check(&kept, &gone)?;
 
         // Check again after a restart, when all data must come from the disk.
-        self.server.kill()?;
-        self.server.restart()?;
+        self.encryption.crash(&mut self.server)?;
+        self.encryption.wait_for_rewrite(&self.server)?;
         checked += Reader::new(self.server.url()).check(&kept, &gone)?;
         self.server.stop()?;
         self.verify()?;
         Ok(json!({
             "seed": seed,
+            "encryption": self.encryption.figures(),
             "files": self.files.len(),
             "bytes": self.files.bytes(),
             "server_kills": self.server.kills(),
@@ -148,7 +161,7 @@ impl Run<'_> {
         let mut watch = Watch::new();
         loop {
             if importing.is_done()? {
-                self.server.kill_times(server_kills.len())?;
+                (server_kills.iter()).try_for_each(|_| self.encryption.crash(&mut self.server))?;
                 return Ok((runs, importing.summary()?));
             }
             let acknowledged = importing.acknowledged();
@@ -156,8 +169,7 @@ impl Run<'_> {
             if server_kills.last().is_some_and(|&at| acknowledged >= at) {
                 server_kills.pop();
                 thread::sleep(Duration::from_micros(self.draw.below(20_000)));
-                self.server.kill()?;
-                self.server.restart()?;
+                self.encryption.crash(&mut self.server)?;
             }
             if client_kills.last().is_some_and(|&at| acknowledged >= at) {
                 client_kills.pop();
@@ -183,7 +195,7 @@ impl Run<'_> {
         let mut kills = self.moments_of(self.arguments.kills, keys.len());
         let (next, acknowledged) = (AtomicU64::new(0), AtomicU64::new(0));
         let url = self.server.url().to_owned();
-        let (server, draw) = (&mut self.server, &mut self.draw);
+        let (server, encryption, draw) = (&mut self.server, &mut self.encryption, &mut self.draw);
         thread::scope(|scope| {
             for _ in 0..CLIENTS {
                 scope.spawn(|| {
@@ -207,11 +219,10 @@ impl Run<'_> {
                 if kills.last().is_some_and(|&at| done >= at) {
                     kills.pop();
                     thread::sleep(Duration::from_micros(draw.below(20_000)));
-                    server.kill()?;
-                    server.restart()?;
+                    encryption.crash(server)?;
                 }
                 if done == keys.len() as u64 {
-                    return server.kill_times(kills.len());
+                    return kills.iter().try_for_each(|_| encryption.crash(server));
                 }
                 thread::sleep(POLL);
             }
@@ -219,7 +230,9 @@ impl Run<'_> {
     }
 
     fn verify(&self) -> Result<()> {
+        let key_file = self.encryption.key_file();
         let verified = Command::new(&self.binary)
+            .envs(key_file.map(|file| ("RINGWOOD_ENCRYPTION_KEY_FILE", file)))
             .args(["--output", "json", "verify"])
             .arg(self.server.data_dir())
             .output()?;
