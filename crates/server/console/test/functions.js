@@ -5,6 +5,7 @@ import { test } from "node:test";
 import { fromBase64, fromHex, toBase64, toHex, toText } from "../src/lib/bytes.js";
 import { bytes, duration } from "../src/lib/format.js";
 import { indentJson } from "../src/lib/json.js";
+import { nodeFindings } from "../src/pages/overview/node-findings.js";
 import { Geometry } from "../src/pages/ring/geometry.js";
 
 export function functions() {
@@ -37,6 +38,28 @@ export function functions() {
       "60 min",
       "7 days",
     ]);
+  });
+
+  test("a node's metrics reveal a full disk, and certificates that expire soon", () => {
+    const expiry = (name, days) =>
+      `ringwood_tls_certificate_expiry_timestamp_seconds{certificate="${name}"} ${Date.now() / 1000 + days * 86_400}`;
+    const page = [
+      "# HELP ringwood_disk_full 1 if",
+      "ringwood_disk_full 1",
+      "ringwood_store_failed 0",
+      expiry("client", 3),
+      expiry("peer", -1),
+      expiry("peer_ca", 15),
+    ];
+    assert.deepEqual(
+      Array.from(nodeFindings(page.join("\n"), "n1"), ({ title }) => title),
+      [
+        "The disk of n1 is full",
+        "The client certificate of n1 expires in 3 days",
+        "The peer certificate of n1 has expired",
+      ],
+    );
+    assert.deepEqual([...nodeFindings("", "n1")], []);
   });
 
   test("the point of a partition leads back to that partition", () => {

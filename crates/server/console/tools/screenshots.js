@@ -1,10 +1,11 @@
 /**
  * @file Takes a screenshot of every page: wide and narrow, light and dark, healthy and degraded. The
- * picture `ring.png` is the one in the README.
+ * picture `ring.webp` is the one in the README.
  *
  * Usage: node tools/screenshots.js RINGWOOD FOLDER
  */
 
+import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { launch, newTab, signIn } from "../test/support/browser.js";
 import { until } from "../test/support/cluster.js";
@@ -28,6 +29,7 @@ const SIZES = { wide: { width: 1360, height: 860 }, narrow: { width: 390, height
 
 const [binary, folder] = process.argv.slice(2);
 if (!folder) throw new Error("usage: node tools/screenshots.js RINGWOOD FOLDER");
+mkdirSync(folder, { recursive: true });
 const cluster = await exampleCluster(binary);
 const browser = await launch();
 const page = await newTab(browser, cluster.url);
@@ -61,13 +63,17 @@ await cluster.kill("n5");
 await until("n5 is down", async () => (await cluster.call("GET", "v1/cluster")).nodes.down > 0);
 await shootPages("degraded");
 
-await cluster.call("PUT", "v1/cluster/settings", { streaming_throughput: 1 << 16 });
+// With more data and a low throttle, the moves last until they are in the picture.
+await cluster.call("PUT", "v1/cluster/settings", { streaming_throughput: 1 << 20 });
+for (let file = 0; file < 128; file++)
+  await cluster.put("default", `files/${file}`, Buffer.alloc(300_000, file));
 await cluster.addNode("zone-b");
 await open(PAGES.rebalance);
 await press("Preview a plan");
 await shoot("plan");
 await cluster.call("POST", "v1/cluster/replace", { old: "n5", new: "n7" });
 await open(PAGES.ring);
+await page.locator(".ring .flow").waitFor({ state: "attached" });
 await shoot("ring-healing");
 
 clearInterval(load);
@@ -88,7 +94,9 @@ async function shootRing() {
   await page.setViewportSize({ width: 1200, height: 750 });
   await page.emulateMedia({ colorScheme: "dark" });
   await open("#/ring?partition=21");
-  await page.screenshot({ path: join(folder, "ring.png") });
+  const session = await page.context().newCDPSession(page);
+  const { data } = await session.send("Page.captureScreenshot", { format: "webp", quality: 92 });
+  writeFileSync(join(folder, "ring.webp"), data, "base64");
 }
 
 /** @param {string} address */

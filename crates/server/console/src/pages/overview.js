@@ -1,6 +1,6 @@
 /** @file The overview: the cluster's health, the conditions that need attention, charts and nodes. */
 
-import { get } from "../api/client.js";
+import { get, request } from "../api/client.js";
 import { updateAddress } from "../lib/address.js";
 import { h, patch } from "../lib/dom.js";
 import { compareNames, names, plural } from "../lib/format.js";
@@ -11,67 +11,86 @@ import { live } from "../ui/states.js";
 import { CHARTS } from "./overview/charts.js";
 import { findings } from "./overview/findings.js";
 import { HistoryFeed, lastMinutes } from "./overview/history.js";
+import { nodeFindings } from "./overview/node-findings.js";
 import { nodesCard } from "./overview/nodes.js";
 import { healthSummary, tiles } from "./overview/summary.js";
 
 /** @import { History, Member } from "../api/types.js" */
 
+/** Rendering the metrics costs a node more than all other reports of this page. */
+const METRICS_INTERVAL_MS = 30_000;
+
 /** @param {import("../app/routes.js").Context} context */
 export function open({ parameters, signal }) {
-  const subtitle = h("span");
-  const summary = h("div", { class: "stack" });
-  const nodes = h("div");
-  const clusterFeed = new HistoryFeed(undefined, signal);
+  const [subtitle, summary, nodes] = [h("span"), h("div", { class: "stack" }), h("div")];
+  const load = stateLoader(signal);
   const charts = chartsSection(signal, chooseNode);
-  /** @type {HistoryFeed | undefined} */
-  let nodeFeed = parameters.has("node")
-    ? new HistoryFeed(parameters.get("node") ?? "", signal)
-    : undefined;
-  /** @type {import("../api/types.js").Reports["v1/cluster/nodes/self"] | undefined} */
-  let self;
+  const chosen = parameters.get("node");
+  let nodeFeed = chosen ? new HistoryFeed(chosen, signal) : undefined;
 
   /** @param {string} name Empty for the whole cluster. */
   function chooseNode(name) {
     nodeFeed = name ? new HistoryFeed(name, signal) : undefined;
     updateAddress({ node: name });
+    charts.focus();
     page.refresh();
   }
 
   async function update() {
-    let cluster, members, backups, history;
-    [cluster, { nodes: members }, backups, history, self] = await Promise.all([
-      get("v1/cluster", { signal }),
-      get("v1/cluster/nodes", { signal }),
-      // The metadata leader keeps this status, so it is missing when the overview matters most.
-      get("v1/backups/status", { signal }).catch(() => undefined),
-      clusterFeed.update(),
-      self ?? get("v1/cluster/nodes/self", { signal }),
-    ]);
-    members = members
-      .filter(({ state }) => state !== "removed")
-      .sort((a, b) => compareNames(a.name, b.name));
-    if (!members.some(({ name }) => name === nodeFeed?.node)) nodeFeed = undefined;
-    const servedBy = members.find(({ id }) => id === self?.node)?.name;
+    const state = await load();
+    const { cluster, members, history, self, metrics } = state;
+    const servedBy = members.find(({ id }) => id === self.node)?.name ?? self.node;
     const kind = cluster.cluster
       ? `${plural(members.length, "node")}, as seen by ${servedBy}`
       : "Standalone node";
     patch(subtitle, `${kind} · Ringwood ${self.version}`);
     patch(
       summary,
-      healthSummary(cluster, findings({ cluster, members, backups, history })),
+      healthSummary(cluster, findings(state, nodeFindings(metrics, servedBy))),
       tiles(cluster, history),
     );
-    patch(
-      nodes,
-      nodesCard(cluster, members, history, (name) => (chooseNode(name), charts.focus())),
-    );
-    const feed = nodeFeed;
+    patch(nodes, nodesCard(cluster, members, history, chooseNode));
+    const feed = members.some(({ name }) => name === nodeFeed?.node) ? nodeFeed : undefined;
     charts.show((await feed?.update()) ?? history, members, feed?.node ?? "");
     return members.length;
   }
 
   const page = live(signal, update, summary, charts.element, nodes);
   return [pageHeader("Overview", subtitle), page.element];
+}
+
+/**
+ * Returns a function that loads all reports of the overview.
+ *
+ * @param {AbortSignal} signal
+ */
+function stateLoader(signal) {
+  const feed = new HistoryFeed(undefined, signal);
+  let metrics = { text: "", loadedAt: -Infinity };
+
+  async function loadMetrics() {
+    if (performance.now() - metrics.loadedAt < METRICS_INTERVAL_MS) return;
+    metrics = {
+      text: await request("GET", "metrics", { signal, isText: true }),
+      loadedAt: performance.now(),
+    };
+  }
+
+  return async () => {
+    const [cluster, { nodes }, self, history, backups] = await Promise.all([
+      get("v1/cluster", { signal }),
+      get("v1/cluster/nodes", { signal }),
+      get("v1/cluster/nodes/self", { signal }),
+      feed.update(),
+      // The overview matters most during an outage, and must not depend on this report.
+      get("v1/backups/status", { signal }).catch(() => undefined),
+      loadMetrics(),
+    ]);
+    const members = nodes
+      .filter(({ state }) => state !== "removed")
+      .sort((a, b) => compareNames(a.name, b.name));
+    return { cluster, members, self, history, backups, metrics: metrics.text };
+  };
 }
 
 /**

@@ -47,6 +47,7 @@ const EMBEDDED: &[(&str, &[u8])] = embed! {
     "pages/overview/charts.js"
     "pages/overview/findings.js"
     "pages/overview/history.js"
+    "pages/overview/node-findings.js"
     "pages/overview/nodes.js"
     "pages/overview/summary.js"
     "pages/rebalance.js"

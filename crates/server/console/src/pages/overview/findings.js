@@ -20,14 +20,17 @@ const FREE_SHARE_MIN = 0.2;
  * Returns the findings, the most severe first.
  *
  * @param {State} state
+ * @param {Iterable<Finding>} ofServingNode
  */
-export function findings({ cluster, members, backups, history }) {
-  return [
+export function findings({ cluster, members, backups, history }, ofServingNode) {
+  const all = [
     ...outages(cluster),
     ...memberProblems(members, cluster),
     ...risks(cluster, history),
     ...backupProblems(backups),
+    ...ofServingNode,
   ];
+  return all.sort((a, b) => Number(b.tone === "bad") - Number(a.tone === "bad"));
 }
 
 /**
