@@ -1,9 +1,11 @@
 //! The operations that clients can call, each with its [`Operation`](crate::auth::Operation) and
 //! its target.
 //!
-//! The modules `data`, `admin` and `backup` implement the operations and know nothing of roles. The
-//! methods here are the only way to them. Each passes the [gate](crate::Guarded), and removes from
-//! its request or its result whatever lies outside the caller's scope.
+//! The modules `data`, `admin` and `backup` implement the operations, and the methods here are the
+//! only way to them. Redis commands are the exception: `data::redis` takes them through the gate.
+//!
+//! Each method passes the [gate](crate::Guarded), and removes from its request or its result
+//! whatever lies outside the caller's scope.
 //!
 //! To add an operation, add its row to the table in `auth::operation`, a method here, and its case
 //! to the access matrix in the server's tests.

@@ -117,10 +117,12 @@ pub(super) fn record(pass: Pass, reply: &Reply) {
         Reply::Encoded(bytes) => bytes.strip_prefix(b"-"),
         _ => None,
     };
-    let error = text.map(|text| match text.starts_with(b"WRONGTYPE") {
-        true => ServiceError::new(Code::WrongType, "the key has another type"),
-        false => ServiceError::new(Code::ParameterInvalid, "the command failed"),
+    let code = text.map(|text| match text {
+        _ if text.starts_with(b"WRONGTYPE") => Code::WrongType,
+        _ if text.starts_with(b"NOAUTH") => Code::Unauthorized,
+        _ => Code::ParameterInvalid,
     });
+    let error = code.map(|code| ServiceError::new(code, "the command failed"));
     pass.record(error.as_ref());
 }
 

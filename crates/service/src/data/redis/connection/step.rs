@@ -1,0 +1,339 @@
+//! The requests of a Redis connection that are not part of a pipeline: the commands of the session,
+//! transactions, blocking commands, and every command that the gate refuses.
+//!
+//! No command reaches the session or a database before the gate has allowed it, except those that
+//! need no token. A queued command is logged when its transaction runs.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_api::error::{Code, Outcome};
+use ringwood_node::Creator;
+use ringwood_redis::command::args::{Keyword, SYNTAX};
+use ringwood_redis::command::{Command, Id, Scope};
+use ringwood_redis::resp::{Output, Reply};
+use ringwood_redis::session::{self, DatabaseSize, Host, Request, Step};
+
+use super::{Connection, Flow, writes};
+use crate::admission::Deadline;
+use crate::auth::{Extent, Operation, Target, TokenCache};
+use crate::context::RequestContext;
+use crate::data::redis::access::{self, ClientView};
+use crate::data::redis::blocking::{Attempt, Blocked};
+use crate::data::redis::database::{Database, Watches};
+use crate::data::redis::{errors, scan};
+use crate::error::{Result, ServiceError};
+use crate::gate::Pass;
+
+/// How long `INFO` waits for the sizes of the databases. Clients send `INFO` to check that the
+/// server is ready, so an unavailable shard must not hold it up.
+const INFO_TIMEOUT: Duration = Duration::from_millis(250);
+
+impl<'a> Connection<'a> {
+    /// Handles a request that is not a part of a pipeline.
+    pub(super) async fn step(
+        &mut self,
+        context: &RequestContext<'_>,
+        request: Request,
+        output: &mut Output,
+    ) -> Flow<'a> {
+        let request = request.and_then(|command| match self.authorize(context, &command) {
+            Ok(()) => Ok(command),
+            Err(error) => {
+                // The client may have sent its transaction already, and counts on the watch.
+                self.watches.is_broken |= command.spec().id == Id::Watch;
+                Err(errors::to_reply(
+                    &self.authenticate().err().unwrap_or(error),
+                    false,
+                ))
+            }
+        });
+        let may_change_client = request.as_ref().is_ok_and(changes_client);
+        let mut flow = Flow::Continue;
+        let reply = match self.handle(context, request) {
+            Step::Reply(reply) => reply,
+            Step::Unwatch(reply) => {
+                self.watches = Watches::default();
+                reply
+            }
+            Step::Quit => {
+                flow = Flow::Quit;
+                Reply::OK
+            }
+            Step::Run(command) => match self.run_logged(context, &command).await {
+                Attempt::Done(reply) => reply,
+                Attempt::Blocked(blocked) => return Flow::Blocked(blocked),
+            },
+            Step::Exec(commands) => self.exec_logged(context, &commands).await,
+        };
+        if may_change_client {
+            self.redis.state.clients.update(self.session.client());
+        }
+        output.push(reply, self.protocol());
+        flow
+    }
+
+    /// Asks the gate whether the client may send `command`. The gate logs a refusal.
+    fn authorize(&self, context: &RequestContext<'_>, command: &Command) -> Result<()> {
+        let spec = command.spec();
+        if matches!(spec.id, Id::Auth | Id::Hello | Id::Quit | Id::Reset) {
+            return Ok(());
+        }
+        let database = self.database_of(command);
+        let target = access::target(command, &database);
+        (self.redis.gate).authorize(context, access::operation(spec), &target)
+    }
+
+    /// Returns the database that `command` uses or selects.
+    fn database_of(&self, command: &Command) -> session::Database {
+        let chosen = command
+            .args()
+            .get(1)
+            .filter(|_| command.spec().id == Id::Select);
+        let chosen = chosen.and_then(|arg| session::Database::parse(arg).ok());
+        chosen.unwrap_or_else(|| self.session.database().clone())
+    }
+
+    /// Passes a request to the session, and logs it if the session answers it.
+    fn handle(&mut self, context: &RequestContext<'_>, request: Request) -> Step {
+        let spec = request.as_ref().ok().map(Command::spec);
+        let view = self.view(context);
+        let is_authenticated = context.principal().role().is_some();
+        let step = self.session.handle(request, is_authenticated, &view);
+        let (spec, reply) = match (spec, &step) {
+            (None, _) | (_, Step::Run(_) | Step::Exec(_)) => return step,
+            (_, Step::Reply(Reply::Status("QUEUED"))) => return step,
+            (Some(spec), Step::Reply(reply) | Step::Unwatch(reply)) => (spec, reply),
+            (Some(spec), Step::Quit) => (spec, &Reply::OK),
+        };
+        let (gate, target) = (self.redis.gate, access::named(spec));
+        if let Some(refusal) = view.refusal.take() {
+            gate.log(context, Some(Operation::RedisSession), &target, &refusal);
+            // `WRONGPASS` would be untrue if this node cannot check the token yet.
+            return match refusal.code() {
+                Code::Unauthorized => step,
+                _ => Step::Reply(self.failure(&refusal, false)),
+            };
+        }
+        let mut caller = context.caller.clone();
+        if matches!(spec.id, Id::Auth | Id::Hello) {
+            self.token_cache = TokenCache::default();
+            caller = self.caller();
+        }
+        let context = RequestContext {
+            caller: &caller,
+            ..*context
+        };
+        if let Ok(pass) = gate.begin(&context, access::operation(spec), &target) {
+            access::record(pass, reply);
+        }
+        step
+    }
+
+    fn view(&self, context: &RequestContext<'_>) -> ClientView<'a> {
+        ClientView::new(self.redis, self.session.client(), context.principal())
+    }
+
+    /// Calls [`Connection::run`] and logs the command. One that blocks is logged when it ends.
+    async fn run_logged(&mut self, context: &RequestContext<'_>, command: &Command) -> Attempt<'a> {
+        let (spec, database) = (command.spec(), self.database_of(command));
+        let target = access::target(command, &database);
+        let (pass, result) =
+            match (self.redis.gate).begin(context, access::operation(spec), &target) {
+                Err(error) => (None, Err(error)),
+                Ok(pass) => match self.run(context, command).await {
+                    Ok(Attempt::Blocked(mut blocked)) => {
+                        blocked.pass = Some(pass);
+                        return Attempt::Blocked(blocked);
+                    }
+                    Ok(Attempt::Done(reply)) => (Some(pass), Ok(reply)),
+                    Err(error) => (Some(pass), Err(error)),
+                },
+            };
+        self.watches.is_broken |= spec.id == Id::Watch && result.is_err();
+        Attempt::Done(self.conclude(pass, result, spec.writes()))
+    }
+
+    /// Calls [`Connection::exec`], and logs each command of the transaction and then `EXEC`.
+    async fn exec_logged(&mut self, context: &RequestContext<'_>, commands: &[Command]) -> Reply {
+        let watches = std::mem::take(&mut self.watches);
+        let (pass, passes) = match self.begin_exec(context, commands, &watches) {
+            Ok(passes) => passes,
+            Err(error) => return self.failure(&error, false),
+        };
+        let result = self.exec(context, commands, &watches).await;
+        let aborted = ServiceError::new(Code::PreconditionFailed, "a watched key has changed");
+        for (index, pass) in passes.into_iter().enumerate() {
+            match &result {
+                Ok(Reply::Array(replies)) => access::record(pass, &replies[index]),
+                Ok(_) => pass.record(Some(&aborted)),
+                Err(error) => pass.record(Some(error)),
+            }
+        }
+        self.conclude(Some(pass), result, writes(commands))
+    }
+
+    /// Returns the passes of `EXEC` and of its commands, which were authorized when they were queued.
+    /// `EXEC` reads the watched keys, and the client may have changed its token since `WATCH`.
+    fn begin_exec(
+        &self,
+        context: &RequestContext<'_>,
+        commands: &[Command],
+        watches: &Watches,
+    ) -> Result<(Pass, Vec<Pass>)> {
+        let (gate, database) = (self.redis.gate, self.session.database());
+        let (operation, namespace) = match watches.is_empty() {
+            true => (Operation::RedisSession, None),
+            false => (Operation::RedisRead, Some(database.namespace())),
+        };
+        let target = Target {
+            namespace,
+            command: Some("exec"),
+            ..Target::NONE
+        };
+        let pass = gate.enter(
+            context,
+            operation,
+            &target.extents(watches.keys().map(Extent::Key)),
+        )?;
+        match access::begin_all(gate, context, commands, database) {
+            Ok(passes) => Ok((pass, passes)),
+            Err(error) => pass.finish(Err(error)),
+        }
+    }
+
+    /// Runs a command that the session cannot answer.
+    async fn run(
+        &mut self,
+        context: &RequestContext<'_>,
+        command: &Command,
+    ) -> Result<Attempt<'a>> {
+        let _permit = self.redis.backend.admission.admit()?;
+        let (redis, args) = (self.redis, &command.args()[1..]);
+        let selected = self.session.database().clone();
+        let database = Database::open(redis, context, &selected);
+        Ok(Attempt::Done(match command.spec().id {
+            Id::Info => self.info(context, args).await,
+            Id::Select => self.select(&args[0])?,
+            Id::FlushAll => self.flush_all(context, args).await?,
+            Id::Scan => scan::scan(&database.await?, context, args).await?,
+            Id::Watch => {
+                let database = database.await?;
+                database.watch(context, args, &mut self.watches).await?;
+                Reply::OK
+            }
+            _ => {
+                let database = database.await?;
+                return Blocked::attempt(database, context, command, self.protocol()).await;
+            }
+        }))
+    }
+
+    /// Runs the data commands of a transaction atomically, and then its connection commands.
+    async fn exec(
+        &mut self,
+        context: &RequestContext<'_>,
+        commands: &[Command],
+        watches: &Watches,
+    ) -> Result<Reply> {
+        let _permit = self.redis.backend.admission.admit()?;
+        let is_data = |command: &Command| command.spec().scope != Scope::Connection;
+        let data: Vec<_> = commands
+            .iter()
+            .filter(|one| is_data(one))
+            .cloned()
+            .collect();
+        let mut results = Vec::new().into_iter();
+        if !data.is_empty() || !watches.is_empty() {
+            let database = Database::open(self.redis, context, self.session.database()).await?;
+            match (database.transaction(context, &data, watches, self.protocol())).await? {
+                Some(replies) => results = replies.into_iter(),
+                None => return Ok(Reply::NullArray),
+            }
+        }
+        let mut replies = Vec::with_capacity(commands.len());
+        for command in commands {
+            let reply = match command.spec().id {
+                _ if is_data(command) => results.next(),
+                Id::Info => Some(self.info(context, &command.args()[1..]).await),
+                // The session queues it only for the database that is selected already.
+                Id::Select => Some(Reply::OK),
+                _ => self.session.answer(command, &self.view(context)),
+            };
+            replies.push(reply.ok_or_else(ServiceError::unexpected_write_reply)?);
+        }
+        Ok(Reply::Array(replies))
+    }
+
+    fn select(&mut self, arg: &[u8]) -> Result<Reply> {
+        let database = match session::Database::parse(arg) {
+            Ok(database) => database,
+            Err(error) => return Ok(error.into()),
+        };
+        if database.number().is_none() {
+            self.redis.backend.node.namespace(database.namespace())?;
+        }
+        self.session.select(database);
+        Ok(Reply::OK)
+    }
+
+    /// Clears the namespaces that a Redis listener has created, one after another.
+    async fn flush_all(&self, context: &RequestContext<'_>, args: &[Bytes]) -> Result<Reply> {
+        match args {
+            [] => {}
+            [mode] if matches!(&*Keyword::new(mode), b"sync" | b"async") => {}
+            _ => return Ok(SYNTAX.into()),
+        }
+        let namespaces = self.redis.backend.node.namespace_admin().all();
+        let own =
+            (namespaces.into_iter()).filter(|one| one.policy().created_by == Some(Creator::Redis));
+        for (cleared, namespace) in own.enumerate() {
+            let context = RequestContext {
+                deadline: context.deadline.restarted(),
+                ..*context
+            };
+            match Database::of(self.redis, namespace).flush(&context).await {
+                Err(error) if error.code() == Code::NamespaceNotFound => {}
+                Err(error) if cleared > 0 => return Err(error.with_outcome(Outcome::Unknown)),
+                flushed => flushed?,
+            }
+        }
+        Ok(Reply::OK)
+    }
+
+    async fn info(&self, context: &RequestContext<'_>, sections: &[Bytes]) -> Reply {
+        let mut sizes = Vec::new();
+        let principal = context.principal();
+        if session::info_lists_databases(sections) && principal.prefix_scope().is_none() {
+            let context = RequestContext {
+                deadline: Deadline::after(INFO_TIMEOUT),
+                ..*context
+            };
+            for namespace in self.redis.backend.node.namespace_admin().all() {
+                let name = namespace.name().to_owned();
+                if let Some(number) = session::Database::number_of(&name)
+                    && principal.sees_namespace(&name)
+                    && let Some(keys @ 1..) =
+                        Database::of(self.redis, namespace).size(&context).await
+                {
+                    sizes.push(DatabaseSize {
+                        number,
+                        namespace: name,
+                        keys,
+                    });
+                }
+            }
+            sizes.sort_by_key(|size| size.number);
+        }
+        session::info(sections, &self.view(context).facts(), &sizes)
+    }
+}
+
+/// Returns whether `command` may change the connection's line in `CLIENT LIST`.
+fn changes_client(command: &Command) -> bool {
+    let id = command.spec().id;
+    matches!(
+        id,
+        Id::Client | Id::Exec | Id::Hello | Id::Reset | Id::Select
+    )
+}
