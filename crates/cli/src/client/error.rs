@@ -44,6 +44,7 @@ impl ErrorExt for Error {
                 408 | 429 | 503 | 504 | 507 => Outcome::Unavailable,
                 // The code 4 would tell a script that another client has written first.
                 _ if self.is(Code::ConditionUnsupported) => Outcome::Error,
+                _ if self.is(Code::Forbidden) => Outcome::Usage,
                 // The request is invalid on any server, or its token is missing or wrong.
                 400 | 401 | 413 | 414 | 416 | 422 | 431 => Outcome::Usage,
                 _ => Outcome::Error,
@@ -125,6 +126,7 @@ fn help_for(code: Code) -> Option<&'static str> {
         Code::Unauthorized => {
             Some("provide a valid token with --token-file or RINGWOOD_TOKEN_FILE")
         }
+        Code::Forbidden => Some("`ringwood whoami` shows the role and the scope of the token"),
         Code::TlsRequired => {
             Some("start --url with https://, and name a private CA with --ca-cert")
         }
@@ -148,6 +150,7 @@ mod tests {
             (Code::ConditionUnsupported, Outcome::Error),
             (Code::TtlInvalid, Outcome::Usage),
             (Code::Unauthorized, Outcome::Usage),
+            (Code::Forbidden, Outcome::Usage),
             (Code::RouteNotFound, Outcome::Error),
             (Code::DiskFull, Outcome::Unavailable),
             (Code::IoError, Outcome::Error),
