@@ -29,7 +29,8 @@ pub(crate) enum Namespace {
     Set(Named),
     /// Drop a namespace and all its keys.
     ///
-    /// Asks for confirmation on a terminal and requires --yes otherwise.
+    /// Also revokes the tokens that are limited to it. Asks for confirmation on a terminal and
+    /// requires --yes otherwise.
     Drop {
         /// Name of the namespace.
         name: String,

@@ -85,7 +85,9 @@ impl Restore {
             Some(name) => format!("namespace {name:?}"),
             None => "every namespace that is also in the backup".to_owned(),
         };
-        let cost = format!("--overwrite deletes all current keys of {replaced}");
+        let cost = format!(
+            "--overwrite deletes all current keys of {replaced}, and revokes any token that is limited to a replaced namespace"
+        );
         confirm::ask(
             &format!("{cost}. Continue?"),
             &format!("{cost}; nothing was restored"),
