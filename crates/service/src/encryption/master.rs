@@ -131,9 +131,8 @@ impl MasterKeyFile {
 
 fn switch(db: &Db, keys: &Keys) -> Result<(), NodeError> {
     let key = keys.current();
-    if let Some(previous) = key_in_use(db).filter(|in_use| *in_use != key.id()) {
+    if key_in_use(db) != Some(key.id()) {
         db.rotate_master_key(key)?;
-        tracing::info!(%previous, current = %key.id(), "rotated the master key");
     }
     Ok(())
 }

@@ -10,6 +10,10 @@ pub(crate) fn rewrite(rewrite: &RewriteState) -> String {
         true => "encrypting",
         false => "rewriting",
     };
+    // The engine lists its files only after it has replaced its log.
+    if rewrite.files == 0 {
+        return format!("{activity}: the write-ahead log");
+    }
     format!(
         "{activity}: {} of {}, {} of {} files",
         human::bytes(rewrite.bytes_done),

@@ -2,6 +2,7 @@
 
 mod backups;
 mod cluster;
+mod encryption;
 mod tls;
 
 use std::collections::BTreeMap;

@@ -104,6 +104,9 @@ impl Cluster {
         self.eventually(&format!("put {key} {value}"));
         self.eventually(&format!("put large-{phase} {large}{}", "x".repeat(5000)));
         self.eventually(&format!("put -n bank {strong_key} {strong_value}"));
+        let token = marker(phase, "token");
+        self.eventually(&format!("token create {token} --role reader"));
+        self.markers.push(token);
         // This overflows the memtables, so that the markers also reach tables and value logs.
         for _ in 0..3 {
             self.eventually(&format!("put {key}-filler {}", "x".repeat(100_000)));
@@ -183,6 +186,12 @@ fn cluster_encrypted_in_place_has_no_marker_in_any_file_checkpoint_or_backup() {
         cluster.site.state(cluster.node(index), "status --wait");
     }
     cluster.write("encrypted");
+    // A node stores only the hash of a secret, so the control can find only the names of tokens.
+    let secret = cluster
+        .site
+        .run(cluster.node(0), "token create app --role reader")
+        .out;
+    cluster.markers.push(secret.trim().to_owned());
     cluster.write_hint("encrypted", &hinted, outsider);
     let checkpoint = format!("checkpoint @n{outsider} @copy");
     cluster.site.run(cluster.node(outsider), &checkpoint);
