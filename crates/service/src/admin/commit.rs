@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome};
-use ringwood_protocol::topology::{self, Command, NodeState, Topology};
+use ringwood_protocol::topology::{self, Command, Topology};
 use ringwood_types::{Epoch, NodeId};
 use tokio::time::{Instant, sleep};
 
@@ -58,25 +58,10 @@ pub(crate) async fn commit(
     Ok(outcome)
 }
 
-/// Waits until all healthy nodes have applied `epoch`, or for [`PROPAGATION_TIMEOUT`].
-pub(super) async fn wait_for_peers(backend: &Backend, epoch: Epoch) {
-    wait_until_applied(backend, |_| Some(epoch)).await;
-}
-
-/// Waits like [`wait_for_peers`], and returns the sorted names of the members that have not confirmed
-/// `epoch`, including those that are down.
-///
-/// # Errors
-/// `UNAVAILABLE`, with the outcome `applied`, if this node cannot ask the others.
-pub(super) async fn unconfirmed_members(backend: &Backend, epoch: Epoch) -> Result<Vec<String>> {
-    let confirmed = wait_until_applied(backend, |_| Some(epoch)).await;
-    let snapshot = ClusterSnapshot::take(backend).await;
-    let snapshot = snapshot.map_err(|error| error.with_outcome(Outcome::Applied))?;
-    let members = (snapshot.topology.nodes()).filter(|node| node.state != NodeState::Removed);
-    let unconfirmed = members.filter(|node| !confirmed.contains(&node.id));
-    let mut names: Vec<String> = unconfirmed.map(|node| node.name.clone()).collect();
-    names.sort_unstable();
-    Ok(names)
+/// Waits until all healthy nodes have applied `epoch`, or for [`PROPAGATION_TIMEOUT`]. Returns the
+/// nodes that have confirmed it.
+pub(super) async fn wait_for_peers(backend: &Backend, epoch: Epoch) -> BTreeSet<NodeId> {
+    wait_until_applied(backend, |_| Some(epoch)).await
 }
 
 /// Waits until all healthy nodes know a namespace that another request has created, or for

@@ -14,10 +14,12 @@ use ringwood_api::json::{
 };
 use ringwood_node::{NodeError, TTL_SECONDS_MAX};
 use ringwood_protocol::topology::{
-    Command, Feature, Refused, Role, TOKENS_MAX, Token, TokenRefusal, TokenScope, is_name,
+    Command, Feature, NodeState, Refused, Role, TOKENS_MAX, Token, TokenRefusal, TokenScope,
+    is_name,
 };
 
-use super::commit::{commit, unconfirmed_members};
+use super::commit::{commit, wait_for_peers};
+use super::snapshot::ClusterSnapshot;
 use crate::auth::{ANONYMOUS, Principal, Secret};
 use crate::backend::Backend;
 use crate::context::RequestContext;
@@ -49,7 +51,7 @@ impl<'a> Tokens<'a> {
         self.backend.node.require(Feature::Tokens)?;
         let secret = Secret::generate()?;
         let token = self.define(body, &secret)?;
-        self.check_room()?;
+        self.check_room(&token.name)?;
         let details = describe(&token, token.created_at);
         let changed = self.change(context, Change::Create(token)).await;
         let unconfirmed_nodes = changed.map_err(explain_unknown_outcome)?;
@@ -183,11 +185,13 @@ impl<'a> Tokens<'a> {
         }
     }
 
-    /// Applies the lower limit of a node with small log segments.
-    fn check_room(self) -> Result<()> {
+    /// Applies the lower limit of a node with small log segments. A name that exists needs no room.
+    fn check_room(self, name: &str) -> Result<()> {
         let registry = self.backend.node.tokens();
         let limit = registry.capacity();
-        if limit >= TOKENS_MAX || registry.with(|all| all.len())? < limit {
+        if limit >= TOKENS_MAX
+            || registry.with(|all| all.len() < limit || all.named(name).is_some())?
+        {
             return Ok(());
         }
         let detail = format!(
@@ -216,6 +220,8 @@ impl<'a> Tokens<'a> {
             Change::Create(token) => Command::CreateToken { token },
             Change::Revoke(name) => Command::RevokeToken { name },
         };
+        // Nothing may fail after the commit, because an error would discard the secret.
+        let topology = ClusterSnapshot::take(self.backend).await?.topology;
         let applied = commit(self.backend, &context, command).await?;
         let applied = applied.map_err(|refused| match refused {
             Refused::UnknownNamespace { .. } => {
@@ -224,7 +230,12 @@ impl<'a> Tokens<'a> {
             }
             refused => refused.into(),
         })?;
-        unconfirmed_members(self.backend, applied.epoch).await
+        let confirmed = wait_for_peers(self.backend, applied.epoch).await;
+        let members = (topology.nodes()).filter(|node| node.state != NodeState::Removed);
+        let unconfirmed = members.filter(|node| !confirmed.contains(&node.id));
+        let mut names: Vec<String> = unconfirmed.map(|node| node.name.clone()).collect();
+        names.sort_unstable();
+        Ok(names)
     }
 }
 

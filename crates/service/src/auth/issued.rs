@@ -148,7 +148,7 @@ impl IssuedTokens {
 }
 
 fn unavailable(_: NodeError) -> ServiceError {
-    let detail = "this node cannot check issued tokens, because it has no current cluster metadata; \
-                  retry shortly or use another node";
+    let detail = "this node cannot check issued tokens, because it has not heard from its cluster \
+                  since it started, or its disk is full or has failed; retry shortly or use another node";
     ServiceError::new(Code::Unavailable, detail)
 }

@@ -5,17 +5,35 @@ use ringwood_api::json::{
 };
 
 use crate::admin::Tokens;
-use crate::auth::{Operation, Target};
+use crate::auth::{Extent, Operation, Target};
 use crate::context::RequestContext;
 use crate::error::Result;
 use crate::gate::Guarded;
 
 guarded!(Tokens {
-    TokenCreate: fn create(body: &TokenBody) -> NewTokenReply, Target::subject(loggable(&body.name));
     TokenRevoke: fn revoke(name: &str) -> RevokeTokenReply, Target::subject(loggable(name));
 });
 
 impl Guarded<'_, Tokens<'_>> {
+    /// Runs [`Tokens::create`]. The audit log gets the name, the role and the scope of the token.
+    ///
+    /// # Errors
+    /// Those of the gate and of that method.
+    pub async fn create(
+        self,
+        context: &RequestContext<'_>,
+        body: &TokenBody,
+    ) -> Result<NewTokenReply> {
+        let subject = format!("{} ({})", loggable(&body.name), body.role);
+        let target = Target {
+            namespace: body.namespace.as_deref(),
+            ..Target::subject(&subject)
+        };
+        let prefix = body.prefix.iter().map(|one| Extent::Prefix(one.as_bytes()));
+        let (tokens, pass) = self.enter(context, Operation::TokenCreate, target.extents(prefix))?;
+        pass.finish(tokens.create(context, body).await)
+    }
+
     /// Runs [`Tokens::list`].
     ///
     /// # Errors

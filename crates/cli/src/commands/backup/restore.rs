@@ -29,8 +29,9 @@ pub(crate) struct Restore {
     /// Restore the namespace given by -n under this name.
     #[arg(long = "as", value_name = "NEW")]
     new_name: Option<String>,
-    /// Delete the data that the restored namespaces have now. Asks for confirmation on a terminal
-    /// and requires --yes otherwise.
+    /// Delete the data that the restored namespaces have now. Except in `default`, this also revokes
+    /// the tokens that are limited to them. Asks for confirmation on a terminal and requires --yes
+    /// otherwise.
     #[arg(long)]
     overwrite: bool,
     /// Continue a failed or cancelled restore. Within an hour, repeating the command without
