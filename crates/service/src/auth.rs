@@ -33,5 +33,5 @@ pub(crate) use principal::ANONYMOUS;
 pub use principal::Principal;
 pub use ringwood_protocol::topology::Role;
 pub(crate) use scope::Extent;
-pub use scope::Scope;
+pub use scope::{Scope, ScopeKey};
 pub use token_store::{InvalidTokens, TokenStore};

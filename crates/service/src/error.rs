@@ -92,7 +92,14 @@ impl From<NodeError> for ServiceError {
             ringwood_node::Outcome::Applied => Outcome::Applied,
             ringwood_node::Outcome::Unknown => Outcome::Unknown,
         };
-        let converted = Self::new(code_of(&error), error.to_string());
+        let detail = match &error {
+            // The stored size would tell a tenant about the others in its namespace.
+            NodeError::QuotaExceeded { name, limit, .. } => {
+                format!("namespace {name:?} has reached its quota of {limit} bytes")
+            }
+            _ => error.to_string(),
+        };
+        let converted = Self::new(code_of(&error), detail);
         Self {
             outcome,
             retry_after: error.retry_after().or(converted.retry_after),

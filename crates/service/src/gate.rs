@@ -59,8 +59,8 @@ impl<'a, T> Guarded<'a, T> {
         Ok((self.handle, self.gate.enter(context, operation, &target)?))
     }
 
-    /// Authorizes a step that prepares `operation`, and logs nothing. A batch or a transaction may
-    /// turn out to write nothing.
+    /// Authorizes a step that prepares `operation`, and logs nothing. It assumes that a batch or a
+    /// transaction only reads, because its items are not known yet.
     #[inline]
     pub(crate) fn prepare(
         self,
@@ -116,8 +116,8 @@ impl Gate {
         Guarded { gate: self, handle }
     }
 
-    /// Makes the part of the decision that needs no target. A batch or a transaction may turn out to
-    /// write nothing.
+    /// Makes the part of the decision that needs no target. It assumes that a batch or a
+    /// transaction only reads, because its items are not known yet.
     #[inline]
     pub(crate) fn check_role(principal: &Principal, operation: Operation) -> Result<()> {
         policy::decide_by_role(principal, operation.without_writes())

@@ -3,6 +3,7 @@
 //!
 //! The modules `data`, `admin` and `backup` implement the operations, and the methods here are the
 //! only way to them. Redis commands are the exception: `data::redis` takes them through the gate.
+//! The replication driver serves other nodes, and no adapter may use it for a client.
 //!
 //! Each method passes the [gate](crate::Guarded), and removes from its request or its result
 //! whatever lies outside the caller's scope.

@@ -159,6 +159,11 @@ impl Entry {
         json::name_field(&mut draft.details, "code", Some(error.code().as_str()));
     }
 
+    /// Logs a failure that changed nothing and has no error code, such as Redis's `WRONGTYPE`.
+    pub fn reject(mut self) {
+        self.0.outcome = "failed";
+    }
+
     /// Logs nothing. This is for an operation that did not run, and will get another entry.
     pub fn discard(mut self) {
         self.0.is_discarded = true;

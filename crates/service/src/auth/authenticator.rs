@@ -14,6 +14,7 @@ use ringwood_protocol::topology::Token;
 
 use super::issued::IssuedTokens;
 use super::principal::Principal;
+use super::scope::ScopeKey;
 use super::token_store::{TokenStore, constant_time_eq};
 use crate::error::{Result, ServiceError};
 
@@ -44,6 +45,7 @@ pub(crate) struct Authenticator {
     /// `None` disables authentication.
     file: Option<TokenStore>,
     issued: IssuedTokens,
+    scope_key: ScopeKey,
     node: Node,
 }
 
@@ -52,6 +54,7 @@ impl Authenticator {
         Self {
             file,
             issued: IssuedTokens::new(node.clone()),
+            scope_key: ScopeKey::new(node.identity().cursor_secret()),
             node,
         }
     }
@@ -89,7 +92,11 @@ impl Authenticator {
                 cached.version.store(version, Relaxed);
             }
             let token = Arc::clone(&cached.token);
-            return Ok(Principal::Issued { token, version });
+            return Ok(Principal::Issued {
+                token,
+                version,
+                key: self.scope_key,
+            });
         }
         match file.find(secret) {
             Some(hash) => Ok(Principal::File { hash }),
@@ -102,7 +109,7 @@ impl Authenticator {
     pub(crate) fn check(&self, principal: &Principal) -> Result<()> {
         match (principal, &self.file) {
             (Principal::File { hash }, Some(file)) if !file.contains(hash) => Err(removed()),
-            (Principal::Issued { token, version }, _) => {
+            (Principal::Issued { token, version, .. }, _) => {
                 self.check_issued(token, *version).map(drop)
             }
             _ => Ok(()),
@@ -144,7 +151,11 @@ impl Authenticator {
             token: Arc::clone(&token),
             version: version.into(),
         });
-        Ok(Principal::Issued { token, version })
+        Ok(Principal::Issued {
+            token,
+            version,
+            key: self.scope_key,
+        })
     }
 
     /// Checks that this node has the namespace for which a token was issued.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ringwood_protocol::topology::{Role, Token, TokenHash};
 
-use super::scope::Scope;
+use super::scope::{Scope, ScopeKey};
 
 /// The name of [`Principal::Anonymous`] in logs. No issued token may have it.
 pub(crate) const ANONYMOUS: &str = "anonymous";
@@ -28,6 +28,8 @@ pub enum Principal {
         token: Arc<Token>,
         /// A version of the set of issued tokens that contained the token.
         version: u64,
+        /// The cluster's key for the lease ids of a scope.
+        key: ScopeKey,
     },
 }
 
@@ -48,7 +50,7 @@ impl Principal {
     #[must_use]
     pub fn scope(&self) -> Option<Scope<'_>> {
         match self {
-            Self::Issued { token, .. } => token.scope.as_ref().map(Scope::from),
+            Self::Issued { token, key, .. } => Some(Scope::new(token.scope.as_ref()?, key)),
             _ => None,
         }
     }

@@ -12,8 +12,11 @@
 //! ```text
 //! position (16 bits) | serial (24 bits) | tag (24 bits)
 //! ```
-//! The tag is the start of the SHA-256 hash of `"lease"`, the prefix and the id without its tag.
-//! The serial is random, so the id is valid for a given other prefix with a probability of 2^-24.
+//! The tag is the start of the SHA-256 hash of the [`ScopeKey`], `"lease"`, the prefix and the id
+//! without its tag. An id is valid for a given other prefix with a probability of 2^-24, and a tenant
+//! cannot compute for which ids that is so.
+
+use std::fmt;
 
 use bytes::Bytes;
 use ring::digest::{self, SHA256};
@@ -29,7 +32,12 @@ pub struct Scope<'a> {
     pub namespace: &'a str,
     /// The prefix of the keys. If it is empty, the scope is the whole namespace.
     pub prefix: &'a str,
+    key: &'a ScopeKey,
 }
+
+/// The secret that keeps a tenant from computing the lease ids of another.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct ScopeKey([u8; 16]);
 
 /// A part of a namespace that an operation uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,17 +55,31 @@ impl Extent<'_> {
     pub(crate) const ALL: Self = Self::Prefix(b"");
 }
 
-impl<'a> From<&'a TokenScope> for Scope<'a> {
-    #[inline]
-    fn from(scope: &'a TokenScope) -> Self {
-        Self {
-            namespace: &scope.namespace,
-            prefix: &scope.prefix,
-        }
+impl ScopeKey {
+    /// Derives the key from the secret that all nodes of a cluster share.
+    pub(super) fn new(cluster_secret: &[u8; 32]) -> Self {
+        let hash = digest::digest(&SHA256, &[&b"scope"[..], cluster_secret].concat());
+        Self(*(hash.as_ref().first_chunk()).expect("SHA-256 yields 32 bytes"))
     }
 }
 
-impl Scope<'_> {
+/// Hides the key.
+impl fmt::Debug for ScopeKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ScopeKey(…)")
+    }
+}
+
+impl<'a> Scope<'a> {
+    #[inline]
+    pub(super) fn new(scope: &'a TokenScope, key: &'a ScopeKey) -> Self {
+        Self {
+            namespace: &scope.namespace,
+            prefix: &scope.prefix,
+            key,
+        }
+    }
+
     /// Returns whether all of `extent` is in the scope, given that it is in the same namespace.
     #[inline]
     pub(crate) fn contains(self, extent: Extent<'_>) -> bool {
@@ -102,6 +124,7 @@ impl Scope<'_> {
     fn hash(self, purpose: &[u8; 5], data: &[u8]) -> [u8; 32] {
         let prefix_len = (self.prefix.len() as u64).to_be_bytes();
         let mut hash = digest::Context::new(&SHA256);
+        hash.update(&self.key.0);
         for part in [purpose, &prefix_len[..], self.prefix.as_bytes(), data] {
             hash.update(part);
         }
@@ -112,14 +135,18 @@ impl Scope<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
+
     use ringwood_strong::model::KeyRange;
 
     use super::*;
 
     fn scope(prefix: &str) -> Scope<'_> {
+        static KEY: LazyLock<ScopeKey> = LazyLock::new(|| ScopeKey::new(&[7; 32]));
         Scope {
             namespace: "shared",
             prefix,
+            key: &KEY,
         }
     }
 
@@ -171,8 +198,8 @@ mod tests {
     /// Nodes of different releases must derive the same ids and keys.
     #[test]
     fn derived_names_are_stable() {
-        assert_eq!(scope("a/").lease(1, 2).get(), 0x0001_0000_023b_3c52);
-        assert_eq!(scope("a/").idempotency_key(b"k")[..4], [204, 237, 254, 67]);
+        assert_eq!(scope("a/").lease(1, 2).get(), 0x0001_0000_0228_363d);
+        assert_eq!(scope("a/").idempotency_key(b"k")[..4], [250, 33, 136, 216]);
         let (one, other) = (scope("a"), scope("ab"));
         assert_ne!(one.idempotency_key(b"bc"), other.idempotency_key(b"c"));
     }

@@ -53,6 +53,13 @@ impl Pass {
         self.finish(result)
     }
 
+    /// Records a failure that has no error code.
+    pub(crate) fn record_rejection(self) {
+        if let Some(entry) = self.0 {
+            entry.reject();
+        }
+    }
+
     /// Records nothing, because the operation did not run and will get another pass.
     pub(crate) fn discard(self) {
         if let Some(entry) = self.0 {

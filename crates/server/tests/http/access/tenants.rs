@@ -84,7 +84,7 @@ async fn lease_belongs_to_its_prefix_and_its_grant_can_be_retried() {
     );
 }
 
-/// An idempotency key determines the id of a lease, so one server reveals the id for another.
+/// An idempotency key determines the id of a lease, so a dropped namespace reveals it for its successor.
 #[tokio::test]
 async fn grant_passes_over_an_id_that_is_taken() {
     let (leases, retry) = (
@@ -96,9 +96,13 @@ async fn grant_passes_over_an_id_that_is_taken() {
             .await;
         text(&user.client.answer(false).await.json()["lease"])
     };
-    let (first, second) = (Secured::start().await, Secured::start().await);
-    let taken = grant(&mut first.tenant("a").await).await;
-    let mut tenant = second.tenant("a").await;
+    let secured = Secured::start().await;
+    let taken = grant(&mut secured.tenant("a").await).await;
+    let mut root = secured.user(ROOT).await;
+    root.ok("DELETE", STRONG_PATH, Value::Null).await;
+    secured.create(STRONG, json!({"mode": "strong"})).await;
+    let token = secured.issue("next", Role::Writer, Some((STRONG, "a/")));
+    let mut tenant = secured.user(&token).await;
     tenant
         .ok("POST", &leases, json!({"ttl": 600, "id": taken}))
         .await;

@@ -112,18 +112,11 @@ pub(super) fn begin_all(
 
 /// Records the outcome of a command that has `reply`.
 pub(super) fn record(pass: Pass, reply: &Reply) {
-    let text = match reply {
-        Reply::Error(error) => Some(error.text().as_bytes()),
-        Reply::Encoded(bytes) => bytes.strip_prefix(b"-"),
-        _ => None,
-    };
-    let code = text.map(|text| match text {
-        _ if text.starts_with(b"WRONGTYPE") => Code::WrongType,
-        _ if text.starts_with(b"NOAUTH") => Code::Unauthorized,
-        _ => Code::ParameterInvalid,
-    });
-    let error = code.map(|code| ServiceError::new(code, "the command failed"));
-    pass.record(error.as_ref());
+    match reply {
+        Reply::Error(_) => pass.record_rejection(),
+        Reply::Encoded(bytes) if bytes.starts_with(b"-") => pass.record_rejection(),
+        _ => pass.record(None),
+    }
 }
 
 /// Checks that `principal` may create a numbered database by using it. A reader may create only

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ringwood_api::error::Code;
 use ringwood_redis::command::Command;
 use ringwood_redis::resp::{Output, Protocol, Reply};
 use ringwood_redis::session::{ClientInfo, Request, Session};
@@ -74,10 +75,11 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Returns whether the client has a valid token, or needs none.
+    /// Returns whether the client has a valid token, or needs none. A token that was accepted earlier
+    /// still counts while this node cannot check it, so that its commands get a temporary error.
     #[must_use]
     pub fn is_authenticated(&self) -> bool {
-        self.authenticate().is_ok()
+        !(self.authenticate()).is_err_and(|error| error.code() == Code::Unauthorized)
     }
 
     /// Returns the protocol version for replies.

@@ -107,9 +107,13 @@ impl<'a> Connection<'a> {
             (Some(spec), Step::Quit) => (spec, &Reply::OK),
         };
         let (gate, target) = (self.redis.gate, access::named(spec));
-        if let Some(refusal) = view.refusal.take() {
+        // `HELLO` also needs a token, unless it brings one.
+        let lacks_token =
+            matches!(reply, Reply::Error(error) if error.text().starts_with("NOAUTH"));
+        let lacking = || lacks_token.then(|| self.authenticate().err()).flatten();
+        if let Some(refusal) = view.refusal.take().or_else(lacking) {
             gate.log(context, Some(Operation::RedisSession), &target, &refusal);
-            // `WRONGPASS` would be untrue if this node cannot check the token yet.
+            // The session's reply would be untrue if this node cannot check the token yet.
             return match refusal.code() {
                 Code::Unauthorized => step,
                 _ => Step::Reply(self.failure(&refusal, false)),
