@@ -1,19 +1,26 @@
 /** @file Starts the console: identifies the user, and then shows the shell or the sign-in form. */
 
-import { onUnauthorized } from "./api/client.js";
+import { ApiError, onUnauthorized } from "./api/client.js";
 import { forgetToken, hasToken, identify } from "./app/session.js";
 import { showShell } from "./app/shell.js";
 import { showSignIn } from "./app/sign-in.js";
 import { applyTheme } from "./app/theme.js";
+import { h, replace } from "./lib/dom.js";
+import { closeDialogs } from "./ui/dialog.js";
+import { errorState } from "./ui/states.js";
 
+const EXPIRED = "The token has expired or was revoked. Sign in with another one.";
+
+/** Dialogs are outside this element, so unsaved text survives the end of a session. */
+const root = document.body.appendChild(h("div"));
 /** Aborting it stops all requests and timers of the signed-in user. */
 let visit = new AbortController();
 
 /** @param {import("./app/session.js").Session} session */
 function enter(session) {
   visit = new AbortController();
-  onUnauthorized(() => leave("The token has expired or was revoked. Sign in with another one."));
-  showShell(session, visit.signal, () => leave());
+  onUnauthorized(() => leave(EXPIRED));
+  showShell(root, session, visit.signal, () => leave());
 }
 
 /** @param {string} [reason] */
@@ -21,11 +28,18 @@ function leave(reason) {
   visit.abort();
   onUnauthorized(undefined);
   forgetToken();
-  showSignIn(enter, reason);
+  closeDialogs();
+  showSignIn(root, enter, reason);
+}
+
+async function start() {
+  try {
+    enter(await identify());
+  } catch (error) {
+    if (error instanceof ApiError && error.status === 401) leave(hasToken() ? EXPIRED : undefined);
+    else replace(root, h("main", { class: "sign-in" }, errorState(error, start)));
+  }
 }
 
 applyTheme();
-identify().then(enter, (/** @type {import("./api/client.js").ApiError} */ error) => {
-  if (error.status !== 401) showSignIn(enter, error.message);
-  else leave(hasToken() ? "The token has expired or was revoked." : undefined);
-});
+start();

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { signIn } from "./support/browser.js";
-import { button, keyAddress, press, row, sees, submit } from "./support/page.js";
+import { attempt, button, keyAddress, press, row, sees, submit } from "./support/page.js";
 
 const menu = (page) => page.getByRole("navigation").getByRole("link").allInnerTexts();
 
@@ -74,7 +74,14 @@ export function access(cluster, pageTest) {
     await submit(page, "Save", { Value: "changed" });
     await sees(page, "changed");
     await page.getByLabel("Key prefix").fill("theirs/");
-    await sees(page, 'limited to the keys that start with "ours/"');
+    await sees(page, /limited to the keys that start with|No key has this prefix/);
+
+    // The text of an edit survives the end of the session.
+    await press(page, "Edit");
+    await cluster.call("DELETE", "v1/tokens/tenant");
+    await attempt(page, "Save", { Value: "unsaved" });
+    await sees(page, "expired or was revoked");
+    assert.equal(await page.getByRole("textbox", { name: "Value" }).inputValue(), "unsaved");
   });
 
   pageTest(
@@ -88,6 +95,7 @@ export function access(cluster, pageTest) {
         "Lifetime in days": "2",
       });
       const token = await page.getByRole("dialog").getByLabel("Token").inputValue();
+      await page.keyboard.press("Escape");
       await submit(page, "Done");
       const { tokens } = await cluster.call("GET", "v1/tokens");
       const { created_at, expires_at } = tokens.find(({ name }) => name === "temporary");

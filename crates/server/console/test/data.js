@@ -141,23 +141,33 @@ export function data(cluster, pageTest) {
     await sees(page, "The value is not hexadecimal");
   });
 
-  pageTest("an edit does not overwrite a change that it has not seen", "#/data", async (page) => {
-    for (const namespace of ["plain", "bank"]) {
-      await cluster.put(namespace, "balance", "10");
-      await page.goto(keyAddress(namespace, "balance"));
-      await page.getByRole("heading", { name: namespace }).waitFor();
-      await press(page, "Edit");
-      await cluster.put(namespace, "balance", "20");
-      await attempt(page, "Save", { Value: "11" });
-      await sees(page, "The key has changed");
-      await press(page, "Cancel");
-      await press(page, "Reload");
-      await press(page, "Edit");
-      assert.equal(await page.getByRole("textbox", { name: "Value" }).inputValue(), "20");
-      await submit(page, "Save", { Value: "21" });
-      assert.equal(await text(namespace, "balance"), "21");
-    }
-  });
+  pageTest(
+    "an edit or a delete does not destroy a change that the user has not seen",
+    "#/data",
+    async (page) => {
+      for (const namespace of ["plain", "bank"]) {
+        await cluster.put(namespace, "balance", "10");
+        await page.goto(keyAddress(namespace, "balance"));
+        await page.getByRole("heading", { name: namespace }).waitFor();
+        await press(page, "Edit");
+        await cluster.put(namespace, "balance", "20");
+        await attempt(page, "Save", { Value: "11" });
+        await sees(page, "The key has changed");
+        await page.keyboard.press("Escape");
+        assert.equal(await page.getByRole("textbox", { name: "Value" }).inputValue(), "11");
+        await press(page, "Cancel");
+        await press(page, "Delete");
+        await attempt(page, "Delete key");
+        await sees(page.getByRole("dialog").getByRole("alert"), /./);
+        await press(page, "Cancel");
+        await press(page, "Reload");
+        await press(page, "Edit");
+        assert.equal(await page.getByRole("textbox", { name: "Value" }).inputValue(), "20");
+        await submit(page, "Save", { Value: "21" });
+        assert.equal(await text(namespace, "balance"), "21");
+      }
+    },
+  );
 
   pageTest(
     "siblings are resolved by keeping one or by merging, and a later write survives",

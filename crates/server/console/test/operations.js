@@ -27,6 +27,7 @@ export function operations(cluster, pageTest) {
         "Hours between backups": "6",
         "Backups to keep": "3",
       });
+      await submit(page, "Save and delete");
       await sees(page, "Every 6 h");
       await press(page, "Remove the schedule");
       await submit(page, "Remove the schedule");

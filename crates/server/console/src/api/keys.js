@@ -8,6 +8,11 @@ import { ApiError, request } from "./client.js";
 
 /** @import { Collection, Entry, KeyFields, Namespace } from "./types.js" */
 
+const CHANGED =
+  "The key has changed since it was loaded, so nothing was saved. Copy your text, cancel, and reload the key.";
+const EXISTS =
+  "This key exists, so nothing was saved. Choose another key, or edit the existing one.";
+
 /** @param {string} namespace */
 export const namespacePath = (namespace) => `v1/namespaces/${encodeURIComponent(namespace)}`;
 
@@ -28,7 +33,7 @@ export const keyOf = ({ key, key64 }) =>
  */
 export async function listKeys({ name, policy }, { prefix, cursor, limit }, signal) {
   // Only a scan with values reveals the keys that have siblings.
-  const keys_only = String(policy.conflicts !== "siblings");
+  const withValues = policy.conflicts === "siblings";
   /** @type {Entry[]} */
   const items = [];
   for (let attempt = 0; attempt < 5 && items.length < limit; attempt++) {
@@ -36,12 +41,12 @@ export async function listKeys({ name, policy }, { prefix, cursor, limit }, sign
       prefix: prefix || undefined,
       cursor,
       limit: limit - items.length,
-      keys_only,
+      keys_only: String(!withValues),
     };
     const page = await request("GET", `${namespacePath(name)}/kv`, { query, signal });
     items.push(...page.items);
     cursor = page.cursor ?? undefined;
-    if (cursor === undefined) break;
+    if (cursor === undefined || (withValues && items.length > 0)) break;
   }
   return { items, cursor };
 }
@@ -57,7 +62,12 @@ export async function listKeys({ name, policy }, { prefix, cursor, limit }, sign
 export async function readKey(namespace, key, signal) {
   try {
     const query = { key64: toBase64(key) };
-    return await request("GET", `${namespacePath(namespace)}/kv/`, { query, signal });
+    /** @type {Entry} */
+    const entry = await request("GET", `${namespacePath(namespace)}/kv/`, { query, signal });
+    for (const one of entry.values ?? [entry]) {
+      if (one.ttl !== undefined) one.deadline = Date.now() + one.ttl * 1000;
+    }
+    return entry;
   } catch (error) {
     if (error instanceof ApiError && error.code === "KEY_NOT_FOUND") return undefined;
     throw error;
@@ -78,7 +88,21 @@ export function readCollection(namespace, key, signal) {
 }
 
 /**
- * Stores a value in place of the versions in `replaced`, or as a new key.
+ * Returns the seconds that a value has left, or `undefined` if it does not expire.
+ *
+ * @param {Entry} entry
+ * @throws If the value has expired since it was read. Writing it again would revive it.
+ */
+export function timeLeft({ deadline }) {
+  if (deadline === undefined) return undefined;
+  const seconds = Math.ceil((deadline - Date.now()) / 1000);
+  if (seconds <= 0)
+    throw new Error("The value has expired since it was loaded, so nothing was saved.");
+  return seconds;
+}
+
+/**
+ * Stores a value in place of the versions in `seen`, or as a new key.
  *
  * A strong namespace checks atomically that the key is unchanged, and one with siblings keeps a
  * concurrent write. Any other namespace gets a check just before the write, which catches all but the
@@ -87,46 +111,58 @@ export function readCollection(namespace, key, signal) {
  * @param {Namespace} namespace
  * @param {Uint8Array} key
  * @param {{ bytes: Uint8Array, contentType: string | undefined, ttl: number | undefined }} value
- * @param {Entry | undefined} replaced
+ * @param {Entry | undefined} seen
  */
-export async function writeKey({ name, policy }, key, { bytes, contentType, ttl }, replaced) {
-  const isStrong = policy.mode === "strong";
-  const keepsConcurrentWrite = policy.conflicts === "siblings" && replaced !== undefined;
-  if (!keepsConcurrentWrite && (await readKey(name, key))?.version !== replaced?.version) {
-    throw new Error(
-      replaced
-        ? "The key has changed since it was loaded, so nothing was saved. Reload the key and edit it again."
-        : "This key exists, so nothing was saved. Choose another key, or edit the existing one.",
-    );
-  }
+export async function writeKey({ name, policy }, key, { bytes, contentType, ttl }, seen) {
+  const replaced = seen && policy.conflicts === "siblings" ? seen : await readKey(name, key);
+  const value = toBase64(bytes);
+  // An earlier attempt with an unknown outcome may have stored this value.
+  const isRepeated =
+    replaced?.value !== undefined && toBase64(fromBase64(replaced.value)) === value;
+  if (!isRepeated && !isSame(replaced, seen)) throw new Error(seen ? CHANGED : EXISTS);
   const query = { key64: toBase64(key), lease: replaced?.lease };
   const body = {
-    value: toBase64(bytes),
+    value,
     content_type: contentType,
     ttl: ttl ?? (policy.default_ttl && !replaced?.lease ? "never" : undefined),
     context: takesContext(policy) ? replaced?.context : undefined,
   };
-  const headers = isStrong ? { "If-Match": `"${replaced?.revision ?? 0}"` } : undefined;
+  const headers =
+    policy.mode === "strong" ? { "If-Match": `"${replaced?.revision ?? 0}"` } : undefined;
   await request("PUT", `${namespacePath(name)}/kv/`, { query, headers, body });
 }
 
 /**
- * Deletes the versions in `entry`, as far as the namespace can tell them from later ones.
+ * Deletes the versions in `seen`. It guards against concurrent writes like {@link writeKey}.
  *
  * @param {Namespace} namespace
  * @param {Uint8Array} key
- * @param {Entry} entry
+ * @param {Entry} seen
  */
-export async function deleteKey({ name, policy }, key, { revision, context }) {
+export async function deleteKey({ name, policy }, key, seen) {
   /** @type {Record<string, string>} */
   const headers = {};
-  if (policy.mode === "strong") headers["If-Match"] = `"${revision}"`;
-  else if (takesContext(policy) && context) headers["Ringwood-Context"] = context;
+  if (policy.mode === "strong") headers["If-Match"] = `"${seen.revision}"`;
+  if (takesContext(policy) && seen.context) headers["Ringwood-Context"] = seen.context;
+  if (takesContext(policy) && policy.conflicts !== "siblings") {
+    const current = await readKey(name, key);
+    if (current && !isSame(current, seen)) {
+      throw new Error(
+        "The key has changed since it was loaded, so it was not deleted. Cancel, and reload it.",
+      );
+    }
+  }
   await request("DELETE", `${namespacePath(name)}/kv/`, {
     query: { key64: toBase64(key) },
     headers,
   });
 }
+
+/**
+ * @param {Entry | undefined} a
+ * @param {Entry | undefined} b
+ */
+const isSame = (a, b) => !a === !b && a?.version === b?.version;
 
 /**
  * Counters and sets merge concurrent changes by themselves, and refuse a causal context.

@@ -30,7 +30,7 @@ export interface Rights {
 
 export interface Identity extends Rights {
   kind: "anonymous" | "file" | "issued";
-  name: string | null;
+  name: string;
 }
 
 export interface Token extends Rights {
@@ -170,6 +170,8 @@ export interface Entry extends KeyFields {
   lease?: string;
   context?: string;
   ttl?: number;
+  /** Added by the console: the expiry on the browser's clock, which may differ from the server's. */
+  deadline?: number;
   expires_at?: number;
 }
 
@@ -219,6 +221,7 @@ export interface Backup {
   problem: string | null;
   started_at: number | null;
   namespaces: { name: string; keys: number }[];
+  key_id: string | null;
   stored_bytes: number;
 }
 

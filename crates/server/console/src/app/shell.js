@@ -3,6 +3,7 @@
 import { address, currentAddress } from "../lib/address.js";
 import { h, replace, svg } from "../lib/dom.js";
 import { button } from "../ui/controls.js";
+import { closeDialogs } from "../ui/dialog.js";
 import { emptyState } from "../ui/states.js";
 import { ROUTES } from "./routes.js";
 import { themeSwitch } from "./theme.js";
@@ -11,11 +12,12 @@ import { themeSwitch } from "./theme.js";
 /** @import { Session } from "./session.js" */
 
 /**
+ * @param {Element} root
  * @param {Session} session
  * @param {AbortSignal} signal Aborts when the user signs out.
  * @param {() => void} signOut
  */
-export function showShell(session, signal, signOut) {
+export function showShell(root, session, signal, signOut) {
   const allowed = ROUTES.filter((route) => session.can(route.needs));
   const nav = h("nav", { "aria-label": "Pages" });
   const main = h("main", { tabindex: -1 });
@@ -31,7 +33,7 @@ export function showShell(session, signal, signOut) {
     "Ringwood",
   );
   const sidebar = h("header", { class: "sidebar" }, skip, brand, nav, account(session, signOut));
-  replace(document.body, h("div", { class: "shell" }, sidebar, main));
+  replace(root, h("div", { class: "shell" }, sidebar, main));
 
   let visit = new AbortController();
   /** @param {HashChangeEvent} [event] */
@@ -42,7 +44,7 @@ export function showShell(session, signal, signOut) {
     const { page, parameters } = currentAddress();
     const route = page === "" ? allowed[0] : ROUTES.find((one) => one.page === page);
     document.title = `${route?.title ?? "Not found"} · Ringwood`;
-    document.querySelectorAll("dialog").forEach((dialog) => dialog.close());
+    closeDialogs();
     replace(nav, links(allowed, route));
     const open = await opener(route, allowed);
     if (pageSignal.aborted) return;
@@ -102,7 +104,7 @@ function account({ identity }, signOut) {
   const scope = identity.namespace ? ` in ${identity.namespace}` : "";
   const isSignedIn = identity.kind !== "anonymous";
   const [name, role] = isSignedIn
-    ? [identity.name ?? "Token file", identity.role + scope]
+    ? [identity.name, identity.role + scope]
     : ["No sign-in", "This node has no tokens"];
   return h(
     "div",

@@ -9,10 +9,11 @@ const REFUSED =
   "The node does not accept this token. Check that it is complete and has not expired.";
 
 /**
+ * @param {Element} root
  * @param {(session: import("./session.js").Session) => void} onSignedIn
  * @param {string} [reason] Explains why the user has to sign in again.
  */
-export function showSignIn(onSignedIn, reason) {
+export function showSignIn(root, onSignedIn, reason) {
   const input = h("input", { type: "password", required: true, autocomplete: "current-password" });
   const problem = h("p", { class: "form-error", role: "alert" }, reason);
 
@@ -54,6 +55,6 @@ export function showSignIn(onSignedIn, reason) {
     h("button", { class: "button primary" }, "Sign in"),
   );
   document.title = "Sign in · Ringwood";
-  replace(document.body, h("main", { class: "sign-in" }, form));
+  replace(root, h("main", { class: "sign-in" }, form));
   input.focus();
 }

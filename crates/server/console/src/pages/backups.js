@@ -191,7 +191,14 @@ function backupTable(url, backups, onJobStarted) {
   return table(
     "Stored backups",
     [
-      { title: "Backup", cell: ({ id }) => h("span", { class: "key" }, id) },
+      {
+        title: "Backup",
+        cell: ({ id, key_id }) => [
+          h("span", { class: "key" }, id),
+          " ",
+          key_id && h("span", { title: `Backup key ${key_id}` }, badge("Encrypted")),
+        ],
+      },
       {
         title: "State",
         kind: "wrap",

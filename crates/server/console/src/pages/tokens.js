@@ -51,7 +51,7 @@ export function open({ session, signal }) {
 
 /**
  * @param {Token[]} tokens
- * @param {string | null} ownName
+ * @param {string} ownName
  * @param {() => void} onChange
  */
 function tokenTable(tokens, ownName, onChange) {
@@ -100,7 +100,7 @@ function createToken(onDone) {
     ["reader", "Reader: reads data"],
     ["writer", "Writer: reads and writes data"],
     ["monitor", "Monitor: sees status and metrics, but no data"],
-    ["admin", "Admin: may do everything"],
+    ["admin", "Admin: manages the cluster, or one namespace"],
   ]);
   const [namespace, prefix] = [
     textInput({ placeholder: "All" }),
@@ -112,7 +112,12 @@ function createToken(onDone) {
     content: [
       field("Name", name, "Lowercase letters, digits, dots, hyphens and underscores."),
       field("Role", role),
-      h("div", { class: "columns" }, field("Namespace", namespace), field("Key prefix", prefix)),
+      h(
+        "div",
+        { class: "columns" },
+        field("Namespace", namespace),
+        field("Key prefix", prefix, "For a reader or writer in a namespace"),
+      ),
       field("Lifetime in days", days),
     ],
     action: "Create",
@@ -127,16 +132,19 @@ function createToken(onDone) {
         ...scope,
         expires_in: numberIn(days, 86_400),
       };
-      const { token } = await request("POST", "v1/tokens", { body });
+      const { token, unconfirmed_nodes: late } = await request("POST", "v1/tokens", { body });
       // The form closes first, so that the focus returns to the page after the second dialog.
-      setTimeout(() => showSecret(token));
+      setTimeout(() => showSecret(token, late));
       onDone();
     },
   });
 }
 
-/** @param {string} token */
-function showSecret(token) {
+/**
+ * @param {string} token
+ * @param {string[]} late The nodes that have not confirmed the token.
+ */
+function showSecret(token, late) {
   const secret = textInput({
     class: "key",
     readonly: true,
@@ -153,6 +161,12 @@ function showSecret(token) {
     content: [
       h("p", {}, "The cluster stores only its hash, and cannot show it again."),
       h("div", { class: "inline-form" }, field("Token", secret), isSecureContext && copy),
+      late.length > 0 &&
+        h(
+          "p",
+          {},
+          `The token works on ${names(late)} once the cluster has reached ${late.length > 1 ? "these nodes" : "that node"}.`,
+        ),
     ],
     action: "Done",
     dismissal: "",
@@ -183,12 +197,25 @@ function revokeToken(name, isOwn, onDone) {
         "DELETE",
         `v1/tokens/${encodeURIComponent(name)}`,
       );
-      toast(
-        late.length > 0
-          ? `Revoked ${name}. Not confirmed by ${names(late)}, where it may work until they catch up.`
-          : `Revoked ${name}`,
-      );
+      if (late.length > 0) setTimeout(() => warnOfLateNodes(name, late));
+      else toast(`Revoked ${name}`);
       onDone();
     },
+  });
+}
+
+/**
+ * @param {string} name
+ * @param {string[]} late
+ */
+function warnOfLateNodes(name, late) {
+  const risk =
+    "A node that is running, but cut off from the cluster, accepts the token until it has caught up. Stop such a node if that is not acceptable.";
+  openDialog({
+    title: `Revoked ${name}`,
+    content: notice("warning", `Not confirmed by ${names(late)}`, risk),
+    action: "Done",
+    dismissal: "",
+    submit: async () => {},
   });
 }

@@ -7,6 +7,11 @@ import { messageOf } from "./states.js";
 /** @import { Child } from "../lib/dom.js" */
 
 const TOAST_MS = 5000;
+/**
+ * Marks a dialog that only its own buttons close: it holds edited text, shows something for the only
+ * time, or waits for the outcome of a request.
+ */
+const GUARDED = "data-guarded";
 
 /**
  * @typedef {object} Form
@@ -39,15 +44,22 @@ export function openDialog({
   const cancel = button(dismissal, () => dialog.close());
   const footer = h("footer", { class: "actions" }, dismissal && cancel, confirm);
   const form = h("form", { onsubmit }, h("h2", {}, title), content, problem, footer);
-  const dialog = h("dialog", { class: isWide && "wide", "aria-label": title }, form);
+  const dialog = h("dialog", { class: isWide && "wide", "aria-label": title, tabindex: -1 }, form);
   dialog.onclose = () => dialog.remove();
-  // A request cannot be recalled, so the dialog stays to report its outcome.
-  dialog.oncancel = (event) => cancel.disabled && event.preventDefault();
+  const guard = () => dialog.toggleAttribute(GUARDED, true);
+  if (!dismissal) guard();
+  form.querySelector("textarea")?.addEventListener("input", guard);
+  dialog.onkeydown = (event) => {
+    if (event.key === "Escape" && dialog.hasAttribute(GUARDED)) event.preventDefault();
+  };
 
   /** @param {SubmitEvent} event */
   async function onsubmit(event) {
     event.preventDefault();
+    const wasGuarded = dialog.hasAttribute(GUARDED);
+    guard();
     confirm.disabled = cancel.disabled = true;
+    dialog.focus();
     replace(problem);
     try {
       await submit();
@@ -55,6 +67,7 @@ export function openDialog({
     } catch (error) {
       if (!dialog.open) return toast(messageOf(error));
       replace(problem, messageOf(error));
+      dialog.toggleAttribute(GUARDED, wasGuarded);
       confirm.disabled = cancel.disabled = false;
       confirm.focus();
     }
@@ -62,6 +75,13 @@ export function openDialog({
 
   document.body.append(dialog);
   dialog.showModal();
+}
+
+/** Closes the dialogs, except those whose content would be lost. */
+export function closeDialogs() {
+  for (const dialog of document.querySelectorAll("dialog")) {
+    if (!dialog.hasAttribute(GUARDED)) dialog.close();
+  }
 }
 
 /**

@@ -1,6 +1,6 @@
 /** @file The form that creates a key, changes its value, or merges its siblings. */
 
-import { writeKey } from "../../api/keys.js";
+import { timeLeft, writeKey } from "../../api/keys.js";
 import { fromBase64, fromHex, fromText, toHex, toText } from "../../lib/bytes.js";
 import { h } from "../../lib/dom.js";
 import { field, numberIn, numberInput, select, textInput } from "../../ui/controls.js";
@@ -50,7 +50,7 @@ export function editKey(namespace, { prefix, key, replaced, draft }, onSaved) {
       const written = {
         bytes: value.read(),
         contentType: contentType.value.trim() || undefined,
-        ttl: numberIn(ttl),
+        ttl: draft && ttl.value === ttl.defaultValue ? timeLeft(draft) : numberIn(ttl),
       };
       await writeKey(namespace, target, written, replaced);
       toast(siblings ? "Resolved the siblings" : "Saved the value");

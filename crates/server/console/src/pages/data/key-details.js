@@ -1,7 +1,7 @@
 /** @file The selected key: its value or its siblings, the actions on it, and its replicas. */
 
 import { ApiError } from "../../api/client.js";
-import { deleteKey, readCollection, readKey, writeKey } from "../../api/keys.js";
+import { deleteKey, readCollection, readKey, timeLeft, writeKey } from "../../api/keys.js";
 import { fromBase64 } from "../../lib/bytes.js";
 import { h, replace } from "../../lib/dom.js";
 import { bytes, count, date, duration, plural } from "../../lib/format.js";
@@ -198,7 +198,7 @@ function confirmKeep({ namespace, key, onChange }, entry, sibling, title) {
       const value = {
         bytes: fromBase64(sibling.value ?? ""),
         contentType: sibling.content_type,
-        ttl: sibling.ttl,
+        ttl: timeLeft(sibling),
       };
       await writeKey(namespace, key, value, entry);
       toast("Resolved the siblings");

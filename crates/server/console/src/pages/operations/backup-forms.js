@@ -103,7 +103,7 @@ export function setSchedule(schedule, lastUrl, onDone) {
   const url = textInput({ required: true, value: schedule?.url ?? lastUrl });
   const hours = numberInput(schedule ? schedule.every / 3600 : 24, {
     required: true,
-    min: 0,
+    min: 0.001,
     step: "any",
   });
   const keep = numberInput(schedule?.keep, { placeholder: "All" });
@@ -115,15 +115,38 @@ export function setSchedule(schedule, lastUrl, onDone) {
     title: "Backup schedule",
     content: [field("Target", url, TARGET_HINT), h("div", { class: "columns" }, limits)],
     action: "Save the schedule",
-    submit() {
+    async submit() {
       const body = {
         url: url.value.trim(),
         every: numberIn(hours, 3600),
         keep: numberIn(keep),
         rate: schedule?.rate,
       };
-      return request("PUT", "v1/backups/schedule", { body }).then(onDone);
+      const save = () => request("PUT", "v1/backups/schedule", { body }).then(onDone);
+      const keptSoFar = (body.url === schedule?.url && schedule.keep) || Infinity;
+      const { keep: kept = Infinity } = body;
+      if (kept < keptSoFar) setTimeout(() => confirmPruning(body.url, kept, save));
+      else await save();
     },
+  });
+}
+
+/**
+ * @param {string} url
+ * @param {number} kept
+ * @param {() => Promise<void>} save
+ */
+function confirmPruning(url, kept, save) {
+  openDialog({
+    title: "Delete older backups?",
+    content: h(
+      "p",
+      {},
+      `After each backup, the schedule deletes this cluster's backups in ${url}, except the latest ${kept}. That includes the existing ones.`,
+    ),
+    action: "Save and delete",
+    isDestructive: true,
+    submit: save,
   });
 }
 
