@@ -57,7 +57,7 @@ pub(crate) enum Encryption {
     Status {
         #[command(flatten)]
         nodes: Nodes,
-        /// Wait until no rewrite is running.
+        /// Wait until all files are encrypted with the current data key. Fails for a plain node.
         #[arg(short, long)]
         wait: bool,
     },

@@ -22,6 +22,7 @@ use ringwood_service::runtime::{Joining, MemberConfig};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::spawn_blocking;
 
+use crate::config::paths::LOCK_FILE;
 use crate::config::token_file;
 use crate::config::{Config, Sources};
 use crate::interrupt;
@@ -33,8 +34,6 @@ use log::Log;
 use reload::Reloader;
 use systemd::Systemd;
 
-/// The lock file, which an aborted start leaves in an unused data directory.
-const LOCK_FILE: &str = "LOCK";
 /// Maximum number of unrelated files that an error lists.
 const FOREIGN_SHOWN: usize = 5;
 /// How long shutdown waits for tasks whose clients were disconnected.

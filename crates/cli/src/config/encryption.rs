@@ -6,7 +6,7 @@
 
 use std::ffi::OsString;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, absolute};
 use std::sync::Arc;
 
 use anyhow::Result;
@@ -16,13 +16,12 @@ use ringwood_service::encryption::{KeyFile, KeyFiles, Keys};
 
 use super::error::ConfigError;
 use super::key_file::KeyPath;
+use super::paths::{LOCK_FILE, holds_store};
 use super::secret_file::permission_warning;
 use super::sources::Loaded;
 use super::units::OptionalText;
 use crate::outcome::UsageError;
 use crate::ui::output::{self, Format};
-
-const LOCK_FILE: &str = "LOCK";
 
 /// The `--encryption-key-file` option of the offline commands.
 #[derive(Args, Debug)]
@@ -118,7 +117,8 @@ impl ServerKeys {
         let keys = file.map(KeyFile::read_durably).transpose();
         let keys = keys.map_err(unusable)?;
         // If the id cannot be read, the engine reports the damage.
-        if let Ok(Some(needed)) = master_key_id(&options)
+        let needed = master_key_id(&options);
+        if let Ok(Some(needed)) = needed
             && keys.as_ref().and_then(|keys| keys.find(needed)).is_none()
         {
             return Err(missing_key(&options.path, needed, file).into());
@@ -126,6 +126,13 @@ impl ServerKeys {
         let Some(keys) = keys else {
             return Ok(options);
         };
+        if matches!(needed, Ok(None)) && holds_store(&options.path) {
+            tracing::warn!(
+                "{} is not encrypted yet, so the node encrypts it in place; `ringwood encryption \
+                 status` shows the progress",
+                options.path.display()
+            );
+        }
         let encryption = with_previous(&keys).encrypt_existing(true);
         Ok(options.encrypted(encryption.rewrite_rate(self.rewrite_rate)))
     }
@@ -135,7 +142,10 @@ impl Loaded {
     /// Checks that the configured key files can be read.
     pub(super) fn server_keys(&self) -> Result<ServerKeys, ConfigError> {
         let file = |key: &str, path: &OptionalText| {
-            let file = path.0.as_ref().map(|path| check(KeyPath::new(path)));
+            let file = path
+                .0
+                .as_ref()
+                .map(|path| check(KeyPath::new(path), &self.raw.data_dir));
             file.transpose().map_err(|why| self.invalid(key, why))
         };
         let rate = self.raw.storage.encryption_rewrite_rate.0;
@@ -149,7 +159,15 @@ impl Loaded {
     }
 }
 
-fn check(file: KeyPath) -> Result<Arc<dyn KeyFile>, String> {
+fn check(file: KeyPath, data_dir: &Path) -> Result<Arc<dyn KeyFile>, String> {
+    if let (Ok(path), Ok(data_dir)) = (absolute(file.path()), absolute(data_dir))
+        && path.starts_with(data_dir)
+    {
+        return Err(format!(
+            "{file} is inside the data directory, and would be stolen or lost with it; move it \
+             elsewhere"
+        ));
+    }
     if !file.is_rereadable() {
         return Err(format!(
             "{file} is not a regular file, and the node must be able to read it again"

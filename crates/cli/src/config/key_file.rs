@@ -22,7 +22,7 @@ use super::paths;
 use crate::text_input::TextReader;
 
 /// The size of the largest key file, in bytes.
-const LEN_MAX: usize = 64 << 10;
+pub(crate) const LEN_MAX: usize = 64 << 10;
 const HOW_TO_CREATE: &str = "a key is 64 hexadecimal digits or the base64 of 32 bytes, as written \
     by `ringwood encryption create-key` or `openssl rand -hex 32`";
 

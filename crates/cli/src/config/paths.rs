@@ -6,6 +6,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+/// The lock file of a data directory. An aborted start leaves it in an unused directory.
+pub(crate) const LOCK_FILE: &str = "LOCK";
+
 /// Replaces a leading `~` with the home directory, unless the literal path exists.
 pub(crate) fn expand(path: &Path) -> PathBuf {
     let expanded = in_home(path).filter(|_| !path.exists());

@@ -16,7 +16,7 @@ use serde_json::json;
 use zeroize::Zeroizing;
 
 use crate::config::encryption::{unusable, warn_if_exposed};
-use crate::config::key_file::KeyPath;
+use crate::config::key_file::{KeyPath, LEN_MAX};
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::output::{self, Format};
 
@@ -45,6 +45,11 @@ pub(super) fn add(file: &KeyPath, format: Format) -> Result<Outcome> {
     directory.lock().with_context(cannot)?;
     let (previous, _) = file.load().map_err(unusable)?;
     let text = Zeroizing::new([&**key_line(&key), &**previous].concat());
+    if text.len() > LEN_MAX {
+        let message = format!("{file} would exceed 64 KiB, and was not changed");
+        let help = "remove the earlier keys that are not needed any more";
+        return Err(UsageError::new(message).with_help(help).into());
+    }
     replace(&real, &text).with_context(cannot)?;
     warn_if_exposed(file, format);
     let advice = "Update your safe copy of the file. Remove an earlier key only when no node, \

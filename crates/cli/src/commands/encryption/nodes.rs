@@ -20,6 +20,7 @@ use crate::outcome::Outcome;
 use crate::ui::output::{self, Format};
 
 const NODE_PATH: &str = "/v1/cluster/nodes/self";
+const NOT_ENCRYPTED: &str = "the node is not encrypted; restart it with --encryption-key-file";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time limit of each request. It exceeds the server's default, and bounds the delay of Ctrl-C.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -69,7 +70,11 @@ impl Nodes {
     ) -> Result<Outcome> {
         let send = |(name, client): (String, Client)| {
             let client = client.with_timeout(TIMEOUT);
-            let state = request.send(&client);
+            let state = request.send(&client).and_then(|state| match state {
+                // A script takes the end of the wait as proof that all files are encrypted.
+                None if wait => Err(ClientError::new(Code::NotEncrypted, NOT_ENCRYPTED)),
+                state => Ok(state),
+            });
             Node {
                 name,
                 client,

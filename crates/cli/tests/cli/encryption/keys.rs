@@ -51,7 +51,11 @@ fn key_file_is_private_is_never_overwritten_and_is_never_printed() {
     let serve = "dev --listen 127.0.0.1:0 --data-dir @new --encryption-key-file";
     site.fails(None, &format!("{serve} @password"), 2, "is not a key");
     site.fails(None, &format!("{serve} @absent"), 2, "No such file");
+    site.fails(None, &format!("{serve} @new/key"), 2, "inside the data");
     assert!(!site.path("new").exists());
+
+    fs::write(site.path("long"), text + &"\n".repeat(65_400)).unwrap();
+    site.fails(None, "encryption add-key @long", 2, "would exceed");
 }
 
 #[test]
@@ -100,6 +104,7 @@ fn offline_command_with_a_key_leaves_a_plain_directory_plain() {
     let site = Site::new();
     site.new_key("create", "key");
     let node = site.start("data", "");
+    site.fails(&node, "encryption status --wait", 4, "not encrypted");
     site.fails(&node, "encryption rotate-data-key", 4, "not encrypted");
     site.fails(&node, "encryption rotate-master-key", 4, "not encrypted");
     drop(node);
