@@ -20,7 +20,9 @@ from rules import RULES
 CHART = DEPLOY / "helm/ringwood"
 IMAGE = "--set=image.repository=ringwood"
 SECURED = (
-    "--set=encryption.existingSecret=encryption,audit.enabled=true,redis.enabled=true",
+    "--set=encryption.existingSecret=encryption,encryption.backupSecret=backup",
+    "--set=audit.enabled=true,audit.path=/var/lib/ringwood/audit/audit.log",
+    "--set=redis.enabled=true,service.type=LoadBalancer",
     "--set=autoscaling.enabled=true,monitoring.dashboard.enabled=true",
     "--set=extraHosts={db.example,203.0.113.7}",
     '--set-json=config={"limits": {"value_len": 4194304}, "log.format": "json"}',
@@ -34,10 +36,11 @@ def main(binary: Path, folder: Path) -> None:
     with api_server(binary, folder / "kubernetes") as kubernetes:
         check_plain_release(runtime, kubernetes)
         print("Helm chart without TLS: ok")
-        run(binary, "encryption", "create-key", folder / "key")
-        key = {"key": (folder / "key").read_text()}
-        secret = {"metadata": {"name": "encryption"}, "stringData": key}
-        kubernetes.call("POST", f"{CORE}/secrets", secret)
+        for name in "encryption", "backup":
+            run(binary, "encryption", "create-key", folder / name)
+            key = {"key": (folder / name).read_text()}
+            secret = {"metadata": {"name": name}, "stringData": key}
+            kubernetes.call("POST", f"{CORE}/secrets", secret)
         check_secured_release(runtime, kubernetes)
         print("Helm chart with TLS, encryption and an audit log: ok")
 
@@ -72,8 +75,9 @@ def check_plain_release(runtime: Runtime, kubernetes: Kubernetes) -> None:
     pods = [runtime.create(kubernetes.pod(name, ordinal)) for ordinal in range(3)]
     with runtime.running(*pods):
         use(kubernetes, name, pods)
-    expect_failure("cluster leave", *upgrade, "--set=replicas=2")
-    run(*upgrade, "--set=replicas=2,allowScaleDown=true")
+    upgrade.append(f"--set=decommissioned={{{name}-2}}")
+    expect_failure(f"cluster leave {name}-1", *upgrade, "--set=replicas=1")
+    run(*upgrade, "--set=replicas=2")
     assert kubernetes.stateful_set(name)["replicas"] == 2
 
 

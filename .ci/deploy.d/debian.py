@@ -64,7 +64,8 @@ def check_example_settings(files: Path, etc: Path) -> None:
     """Checks that the configuration file is valid with all its examples switched on."""
     binary = files / "usr/bin/ringwood"
     run(binary, "cert", "create", "--dir", etc, "tls=n1.db.example")
-    run(binary, "encryption", "create-key", etc / "encryption.key")
+    for key in "encryption.key", "backup.key":
+        run(binary, "encryption", "create-key", etc / key)
     (etc / "tokens").write_text("0123456789abcdef\n")
     text = re.sub(r"^#(?=\w)", "", (files / CONFIG).read_text(), flags=re.MULTILINE)
     (etc / "ringwood.toml").write_text(text.replace("/etc/ringwood", str(etc)))

@@ -356,6 +356,7 @@ tests:
     input_series:
       - {series: 'ringwood_audit_log_failing{job="ringwood", instance="n1"}', values: 0x30 1x30}
       - {series: 'ringwood_audit_log_dropped_total{job="ringwood", instance="n2"}', values: 7x55 9x4}
+      - {series: 'ringwood_audit_log_refused_total{job="ringwood", instance="n3"}', values: 7x55 9x4}
     alert_rule_test:
       - {alertname: RingwoodAuditLogFailing, eval_time: 30m, exp_alerts: []}
       - alertname: RingwoodAuditLogFailing
@@ -363,11 +364,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: ringwood, instance: n1}
             exp_annotations:
-              summary: "The audit log of n1 is unwritable or has dropped lines."
+              summary: "The audit log of n1 is unwritable or too slow."
               runbook: docs/operations/alerts.md#ringwoodauditlogfailing
           - exp_labels: {severity: critical, job: ringwood, instance: n2}
             exp_annotations:
-              summary: "The audit log of n2 is unwritable or has dropped lines."
+              summary: "The audit log of n2 is unwritable or too slow."
+              runbook: docs/operations/alerts.md#ringwoodauditlogfailing
+          - exp_labels: {severity: critical, job: ringwood, instance: n3}
+            exp_annotations:
+              summary: "The audit log of n3 is unwritable or too slow."
               runbook: docs/operations/alerts.md#ringwoodauditlogfailing
 
   - interval: 1m

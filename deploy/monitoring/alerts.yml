@@ -216,11 +216,14 @@ groups:
           runbook: docs/operations/alerts.md#ringwoodencryptionkeyunusable
 
       - alert: RingwoodAuditLogFailing
-        expr: ringwood_audit_log_failing == 1 or increase(ringwood_audit_log_dropped_total[10m]) > 0
+        expr: |
+          ringwood_audit_log_failing == 1
+            or increase(ringwood_audit_log_dropped_total[10m]) > 0
+            or increase(ringwood_audit_log_refused_total[10m]) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The audit log of {{ $labels.instance }} is unwritable or has dropped lines."
+          summary: "The audit log of {{ $labels.instance }} is unwritable or too slow."
           runbook: docs/operations/alerts.md#ringwoodauditlogfailing
 
       - alert: RingwoodFileDescriptorsLow

@@ -8,9 +8,9 @@ image:
 
 # The number of nodes. New nodes receive their share of the data automatically.
 replicas: 3
-# An upgrade refuses to lower `replicas`, because the removed pods may still hold data.
-# Decommission them with `ringwood cluster leave`, and set this for that one upgrade.
-allowScaleDown: false
+# The pods that have left the cluster through `ringwood cluster leave`. An upgrade refuses to remove
+# any other pod, because it may hold data.
+decommissioned: []
 
 persistence:
   # Kubernetes cannot change these two values of an existing StatefulSet.
@@ -33,6 +33,8 @@ extraVolumeMounts: []
 
 service:
   type: ClusterIP
+  # For the other types. `Cluster` hides the clients' addresses from allow-lists and the audit log.
+  externalTrafficPolicy: Local
   annotations: {}
 # Names under which clients reach the cluster, besides those of the Service.
 extraHosts: []
@@ -65,11 +67,15 @@ encryption:
   # A Secret whose entry `key` comes from `ringwood encryption create-key`. It switches on
   # encryption at rest. The chart never generates this key, because losing it loses the data.
   existingSecret: ""
+  # A Secret of the same form, whose key encrypts backups. Without it, backups are not encrypted.
+  backupSecret: ""
 
 audit:
   enabled: false
-  # On the node's volume, the log takes up to 1.1 GiB. /dev/stdout sends it to the log collector.
-  path: /var/lib/ringwood/audit/audit.log
+  # The default goes to the cluster's log collector. A file takes up to 1.1 GiB and holds keys in
+  # plain text, even with encryption at rest. Give it an extra volume: on a full data volume, the
+  # setting audit.on_failure=refuse would also refuse the deletes that free space.
+  path: /dev/stdout
 
 # `required` puts each pod on its own machine. `preferred` lets pods share a machine, whose loss can
 # then take several replicas of a partition.

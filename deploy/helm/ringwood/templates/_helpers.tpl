@@ -58,13 +58,16 @@ node.ringwood.internal, and localhost is for `kubectl port-forward`.
 {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "ringwood.name" .) -}}
 {{- $running := dig "spec" "replicas" 0 $set | int -}}
 {{- $wanted := int .Values.replicas -}}
-{{- if or (ge $wanted $running) .Values.allowScaleDown -}}
-{{- $wanted -}}
-{{- else if .Values.autoscaling.enabled -}}
-{{- $running -}}
-{{- else -}}
-{{- fail (printf "replicas is %d, but the cluster has %d pods, which may hold data. Run `ringwood cluster leave` for the pods with the highest numbers, then upgrade with --set allowScaleDown=true" $wanted $running) -}}
+{{- if .Values.autoscaling.enabled -}}
+{{- $wanted = max $wanted $running | int -}}
 {{- end -}}
+{{- range untilStep $wanted $running 1 -}}
+{{- $pod := printf "%s-%d" (include "ringwood.name" $) . -}}
+{{- if not (has $pod $.Values.decommissioned) -}}
+{{- fail (printf "replicas=%d would remove %s, which may hold data. Run `ringwood cluster leave %s --wait`, then add the pod to the value `decommissioned`" $wanted $pod $pod) -}}
+{{- end -}}
+{{- end -}}
+{{- $wanted -}}
 {{- end -}}
 
 {{/* The arguments of a node, as a YAML list. */}}
@@ -73,7 +76,7 @@ node.ringwood.internal, and localhost is for `kubectl port-forward`.
 {{- $domain := include "ringwood.podDomain" . -}}
 {{- /*
 Only the first three pods can found the cluster. Pods that are added later therefore cannot found a
-second one, and adding them does not restart the others.
+second one, and a cluster of three or more grows without restarts.
 */ -}}
 {{- $founders := list -}}
 {{- range until (min 3 .Values.replicas | int) -}}
@@ -106,6 +109,9 @@ second one, and adding them does not restart the others.
 {{- end }}
 {{- if .Values.encryption.existingSecret }}
 - --encryption-key-file=/etc/ringwood/encryption/key
+{{- end }}
+{{- if .Values.encryption.backupSecret }}
+- --backup-key-file=/etc/ringwood/backup/key
 {{- end }}
 {{- if .Values.audit.enabled }}
 - --audit-log={{ .Values.audit.path }}

@@ -3,6 +3,7 @@
 {{- $secrets := dict "auth" (include "ringwood.authSecret" .) -}}
 {{- if .Values.tls.enabled }}{{ $_ := set $secrets "tls" (include "ringwood.tlsSecret" .) }}{{ end -}}
 {{- with .Values.encryption.existingSecret }}{{ $_ := set $secrets "encryption" . }}{{ end -}}
+{{- with .Values.encryption.backupSecret }}{{ $_ := set $secrets "backup" . }}{{ end -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
