@@ -58,6 +58,9 @@ pub(crate) struct Arguments {
     /// Encryption at rest. By default, the seed chooses a mode.
     #[arg(long, value_enum)]
     encryption: Option<Mode>,
+    /// Test this binary instead of building one.
+    #[arg(long)]
+    binary: Option<PathBuf>,
     /// The profile to build the binary with.
     #[arg(long, default_value = "release")]
     profile: String,
@@ -79,7 +82,7 @@ struct Run<'a> {
 
 /// Runs the test, and prints its figures as JSON.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let binary = binary::build(root, &arguments.profile)?;
+    let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
     let temporary = tempfile::tempdir()?;
     let directory = arguments
         .work_dir
