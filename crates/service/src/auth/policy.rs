@@ -147,7 +147,10 @@ impl Denial<'_> {
             }
             Self::Role(role) => {
                 let roles = operation.permission().roles().iter().rev();
-                let roles = Vec::from_iter(roles.map(|role| role.as_str())).join(" or ");
+                let mut roles = Vec::from_iter(roles.map(|role| role.as_str())).join(", ");
+                if let Some(last) = roles.rfind(',') {
+                    roles.replace_range(last..=last, " or");
+                }
                 format!("the role {role} does not allow {name}; use a token with the role {roles}")
             }
             Self::Cluster(Scope { namespace, .. }) => format!(
@@ -158,8 +161,8 @@ impl Denial<'_> {
                 format!("the token is limited to namespace {namespace:?}; use that namespace")
             }
             Self::Keys(Scope { prefix, .. }) => format!(
-                "the token is limited to the keys that start with {prefix:?}, and this {name} \
-                 reaches beyond them"
+                "the token is limited to the keys that start with {prefix:?}, but the request \
+                 reaches beyond them; use only keys, ranges and patterns with that prefix"
             ),
             Self::Lease(Scope { prefix, .. }) => format!(
                 "the token is limited to the prefix {prefix:?}, so it can only use leases that \
