@@ -58,7 +58,7 @@ pub(crate) struct Arguments {
     /// Encryption at rest. By default, the seed chooses a mode.
     #[arg(long, value_enum)]
     encryption: Option<Mode>,
-    /// Test this binary instead of building one.
+    /// Use this `ringwood` binary instead of building one.
     #[arg(long)]
     binary: Option<PathBuf>,
     /// The profile to build the binary with.
