@@ -15,6 +15,9 @@
 //!
 //! `fixtures/make-collections.sh` wrote a fourth fixture with release 0.7.0. It has node format 4, and
 //! a Redis database with every type of collection. `n3` missed the last commands, and `n2` was killed.
+//!
+//! `fixtures/make-tokens.sh` wrote a fifth fixture with release 0.8.0. It is a standalone node with node
+//! format 5 that was killed. Of its four tokens, one was revoked, and one lost its namespace.
 
 use std::path::Path;
 use std::process::Command;
@@ -148,13 +151,44 @@ fn a_cluster_of_release_0_7_0_keeps_its_collections() {
     );
 }
 
-/// Unpacks a fixture, and starts its nodes on new addresses.
-pub(crate) fn start_fixture(name: &str, directory: &Path) -> Vec<Server> {
+#[test]
+fn a_node_of_release_0_8_0_keeps_its_tokens_and_takes_them_into_a_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    unpack("tokens-0.8.0.tar.gz", directory.path());
+    let file = |name| format!("{}/{name}.token", directory.path().display());
+    // Any token file switches authentication on.
+    let (root, peer) = (file("expired"), free_address());
+    for cluster in [&[][..], &["--peer-listen", &peer]] {
+        let arguments = [&["--token-file", &root][..], cluster].concat();
+        let node = Server::start_with(&directory.path().join("data"), &arguments);
+        let whoami = |name| node.run(&["whoami", "-o", "json", "--token-file", &file(name)]);
+        wait_until("the node accepts issued tokens", || whoami("app").code == 0);
+        let me = whoami("app").json();
+        assert!(me["role"] == "writer" && me["namespace"] == "shop" && me["prefix"] == "carts/");
+        assert_eq!([whoami("revoked").code, whoami("orphan").code], [2, 2]);
+        let listed = node
+            .run(&["token", "list", "-o", "json", "--token-file", &root])
+            .json();
+        let tokens = listed["tokens"].as_array().unwrap().iter();
+        assert!(
+            tokens
+                .map(|token| &token["name"])
+                .eq(&[json!("app"), json!("expired")])
+        );
+        node.stop();
+    }
+}
+
+fn unpack(name: &str, directory: &Path) {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     let mut tar = Command::new("tar");
     tar.arg("-xzf").arg(fixtures.join(name));
     assert_eq!(run(tar.current_dir(directory)).code, 0);
+}
 
+/// Unpacks a fixture, and starts its nodes on new addresses.
+pub(crate) fn start_fixture(name: &str, directory: &Path) -> Vec<Server> {
+    unpack(name, directory);
     let peers = NODES.map(|_| free_address());
     let join = peers.join(",");
     let start = |(name, peer): (&&str, &String)| {
