@@ -131,3 +131,28 @@ fn server_reloads_its_certificate_and_commands_verify_it() {
         assert_eq!(put.code, 0, "{variable}: {put:?}");
     }
 }
+
+/// No machine has these addresses, so each node stops just after it has checked its ports.
+#[test]
+fn plain_text_beyond_loopback_gets_a_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path();
+    assert_eq!(run_in(root, "cert create a --dir .").code, 0);
+    let client = "--listen 192.0.2.1:7400";
+    let client_tls = format!("{client} --tls-cert a/tls.crt --tls-key a/tls.key");
+    let peer = "--listen 127.0.0.1:0 --peer-listen 192.0.2.1:7410";
+    let peer_tls =
+        format!("{peer} --peer-tls-cert a/tls.crt --peer-tls-key a/tls.key --peer-tls-ca ca.crt");
+    for (flags, warns) in [
+        (client, true),
+        (&format!("{client_tls} --tls-mode optional"), true),
+        (&client_tls, false),
+        (peer, true),
+        (&format!("{peer_tls} --peer-tls-mode optional"), true),
+        (&peer_tls, false),
+    ] {
+        let ran = run_in(root, &format!("serve --insecure {flags}"));
+        assert_fails(&ran, 1, "cannot listen");
+        assert_eq!(ran.err.contains("plain text"), warns, "{flags}: {ran:?}");
+    }
+}
