@@ -133,6 +133,11 @@ impl Cluster {
     fn until_whole(&self) -> Result<()> {
         let begun = Instant::now();
         let works = |node| -> Result<()> {
+            if self.program == Program::Single {
+                // The probe needs no token.
+                let mut http = Http::connect(self.address(node), PATIENCE)?;
+                return http.ask("GET", "/readyz", b"").map(drop);
+            }
             let mut client = self.connect(node, Duration::from_secs(5))?;
             client.put("ready", b"yes")?;
             match self.nodes.len() {

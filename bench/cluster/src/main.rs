@@ -3,6 +3,7 @@
 //! ```console
 //! $ cargo run --release -- targets
 //! $ cargo run --release -- clients
+//! $ cargo run --release -- security
 //! $ cargo run --release -- speed
 //! $ cargo run --release -- cost
 //! $ cargo run --release -- availability
@@ -46,6 +47,8 @@ enum What {
     Targets(targets::Arguments),
     /// The targets of the client protocols: Redis beside Valkey and Kvrocks, gRPC beside HTTP, and the SDK's routing.
     Clients(targets::clients::Arguments),
+    /// The cost of TLS, encryption, the audit log and scoped tokens, each beside a node without it.
+    Security(targets::security::Arguments),
     /// Puts and gets a second, and how long they take, beside `etcd`, which must be installed.
     Speed(speed::Arguments),
     /// What a put takes of the processors: alone, replicated, and over ten times the memory.
@@ -60,6 +63,7 @@ fn main() -> Result<()> {
     match arguments.what {
         What::Targets(what) => targets::measure(&what, &arguments.binary, data.path()),
         What::Clients(what) => targets::clients::measure(&what, &arguments.binary, data.path()),
+        What::Security(what) => targets::security::measure(&what, &arguments.binary, data.path()),
         What::Speed(what) => speed::measure(&what, &arguments.binary, data.path()),
         What::Cost(what) => cost::measure(&what, &arguments.binary, data.path()),
         What::Availability(what) => availability::measure(&what, &arguments.binary, data.path()),

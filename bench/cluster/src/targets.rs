@@ -12,8 +12,10 @@ pub(crate) mod clients;
 mod connection;
 mod generator;
 mod requests;
+pub(crate) mod security;
 mod swap;
 mod system;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::num::{NonZeroU64, NonZeroUsize};

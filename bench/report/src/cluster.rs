@@ -1,6 +1,8 @@
 //! Results of `bench/cluster`: builds of Ringwood beside etcd and Valkey, and the targets that
 //! are computed from them.
 
+pub mod security;
+
 use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};

@@ -20,13 +20,14 @@ use serde::de::DeserializeOwned;
 pub const DIRECTORY: &str = "docs/benchmarks";
 
 /// The kinds of results there are.
-pub const NAMES: [&str; 6] = [
+pub const NAMES: [&str; 7] = [
     engines::Run::NAME,
     http::Run::NAME,
     counts::Run::NAME,
     cluster::Run::NAME,
     cluster::StrongRun::NAME,
     cluster::ClientsRun::NAME,
+    cluster::security::SecurityRun::NAME,
 ];
 
 /// A kind of result.
@@ -80,6 +81,7 @@ pub fn rendered(name: &str, json: &str) -> Result<Vec<Rendered>> {
         cluster::Run::NAME => rendered_of::<cluster::Run>(json),
         cluster::StrongRun::NAME => rendered_of::<cluster::StrongRun>(json),
         cluster::ClientsRun::NAME => rendered_of::<cluster::ClientsRun>(json),
+        cluster::security::SecurityRun::NAME => rendered_of::<cluster::security::SecurityRun>(json),
         _ => panic!("{name} is no kind of result"),
     }
 }

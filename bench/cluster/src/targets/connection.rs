@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::requests::{Operation, Requests};
 use super::swap::Swap;
+use super::tls::Session;
 use crate::cluster::Program;
 use crate::{grpc, http, load};
 
@@ -28,6 +29,7 @@ enum Protocol {
 
 pub(super) struct Connection {
     pub(super) stream: TcpStream,
+    pub(super) tls: Option<Session>,
     protocol: Protocol,
     operation: Operation,
     output: Vec<u8>,
@@ -62,6 +64,7 @@ impl Connection {
         };
         Ok(Self {
             stream,
+            tls: None,
             protocol,
             operation,
             output: Vec::new(),
@@ -85,7 +88,10 @@ impl Connection {
             (Protocol::Http, None) => requests.http(out)?,
         }
         self.next_call += 2;
-        Ok(self.stream.write_all(&self.output)?)
+        Ok(match &mut self.tls {
+            Some(tls) => tls.write_all(&mut self.stream, &self.output),
+            None => self.stream.write_all(&self.output),
+        }?)
     }
 
     /// Reads once from a socket that is ready. Returns the outcome if the response is complete.
@@ -93,7 +99,12 @@ impl Connection {
         if self.received == self.input.len() {
             self.input.resize(2 * self.received, 0);
         }
-        match self.stream.read(&mut self.input[self.received..]) {
+        let free = &mut self.input[self.received..];
+        let read = match &mut self.tls {
+            Some(tls) => tls.read(&mut self.stream, free),
+            None => self.stream.read(free),
+        };
+        match read {
             Ok(0) => bail!("the server closed the connection"),
             Ok(len) => self.received += len,
             Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(None),

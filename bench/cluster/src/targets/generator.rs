@@ -16,6 +16,7 @@ use rustix::io::retry_on_intr;
 
 use super::connection::Connection;
 use super::requests::Requests;
+use super::tls::Connector;
 use crate::cluster::Cluster;
 use crate::load::PATIENCE;
 
@@ -58,8 +59,19 @@ pub(super) struct Tally {
 pub(super) fn run(
     cluster: &Cluster,
     connections: usize,
+    requests: Requests,
+    pace: Pace,
+) -> Result<Tally> {
+    run_with(cluster, connections, requests, pace, None)
+}
+
+/// Like [`run`]. With `tls`, the connections use HTTPS.
+pub(super) fn run_with(
+    cluster: &Cluster,
+    connections: usize,
     mut requests: Requests,
     pace: Pace,
+    tls: Option<&Connector>,
 ) -> Result<Tally> {
     // By default, the kernel may delay a timer by 50 µs, which would count as latency.
     rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;
@@ -67,12 +79,13 @@ pub(super) fn run(
     // Each connection, and the time at which its request in flight was due.
     let mut slots = Vec::new();
     for number in 0..connections {
-        let connection = Connection::open(
+        let mut connection = Connection::open(
             cluster.program(),
             cluster.address(number),
             requests.operation,
             number,
         )?;
+        connection.tls = (tls.map(|tls| tls.connect(&mut connection.stream))).transpose()?;
         let token = epoll::EventData::new_u64(number as u64);
         epoll::add(&poller, &connection.stream, token, epoll::EventFlags::IN)?;
         slots.push((connection, Duration::ZERO));

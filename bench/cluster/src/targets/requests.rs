@@ -95,6 +95,8 @@ pub(super) struct Requests {
     random: u64,
     /// A reusable buffer for a key or the body of a batch.
     scratch: Vec<u8>,
+    /// The `Authorization` line of HTTP requests, or nothing.
+    authorization: String,
 }
 
 impl Requests {
@@ -107,6 +109,7 @@ impl Requests {
             next_key: None,
             random: seed,
             scratch: Vec::new(),
+            authorization: String::new(),
         }
     }
 
@@ -115,6 +118,15 @@ impl Requests {
         Self {
             next_key: Some(0),
             ..Self::random(operation, keys, 0)
+        }
+    }
+
+    /// Adds a bearer token to every HTTP request.
+    pub(super) fn with_token(self, token: Option<&str>) -> Self {
+        let line = token.map(|token| format!("Authorization: Bearer {token}\r\n"));
+        Self {
+            authorization: line.unwrap_or_default(),
+            ..self
         }
     }
 
@@ -133,7 +145,8 @@ impl Requests {
             }
             Operation::Batch => {
                 write!(out, "POST /v1/batch?encoding=utf8")?;
-                self.batch(key)?
+                self.batch(key)?;
+                &self.scratch
             }
             Operation::Page => {
                 let start = key.min(self.keys - PAGE_KEYS);
@@ -170,6 +183,7 @@ impl Requests {
             Operation::GrpcPut | Operation::GrpcGet => bail!("this load does not use HTTP/1.1"),
         };
         out.extend_from_slice(b" HTTP/1.1\r\nHost: localhost\r\n");
+        out.extend_from_slice(self.authorization.as_bytes());
         if !body.is_empty() {
             write!(out, "Content-Length: {}\r\n", body.len())?;
         }
@@ -212,7 +226,7 @@ impl Requests {
         Ok(())
     }
 
-    fn batch(&mut self, first_key: u64) -> Result<&[u8]> {
+    fn batch(&mut self, first_key: u64) -> Result<()> {
         self.scratch.clear();
         self.scratch.extend_from_slice(br#"{"items":["#);
         for key in first_key..first_key + BATCH_KEYS {
@@ -226,7 +240,7 @@ impl Requests {
         }
         self.scratch.pop();
         self.scratch.extend_from_slice(b"]}");
-        Ok(&self.scratch)
+        Ok(())
     }
 
     /// Draws the key of the next request.

@@ -89,7 +89,8 @@ mod tests {
                 "docs/benchmarks/counts.json",
                 "docs/benchmarks/cluster.json",
                 "docs/benchmarks/strong.json",
-                "docs/benchmarks/clients.json"
+                "docs/benchmarks/clients.json",
+                "docs/benchmarks/security.json"
             ]
         );
     }

@@ -1,0 +1,175 @@
+//! Measures the cost of each security feature, against a node without it.
+//!
+//! Each feature has a standalone node of its own. The nodes take turns in every round, in an order
+//! that rotates, so a change in the machine's speed affects all of them alike.
+
+use std::fs;
+use std::num::{NonZeroU64, NonZeroUsize};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use ringwood_bench_report::cluster::security::{
+    AUDIT_LOG, ENCRYPTION, FILE_TOKEN, PLAIN, SCOPED_TOKEN, SecurityRun, TLS,
+};
+use ringwood_bench_report::cluster::{RINGWOOD, Row, Run};
+use ringwood_bench_report::{Results, keep, machine};
+
+use super::generator::{self, Pace, Tally};
+use super::requests::{Operation, Requests};
+use super::system::System;
+use super::tls::Connector;
+use crate::cluster::Program;
+
+const CONNECTIONS: usize = 50;
+const KEYS: u64 = 50_000;
+/// The token of the token file. The nodes listen only on loopback, and hold only generated data.
+const ADMIN_TOKEN: &str = "a-token-that-only-this-benchmark-uses";
+
+#[derive(clap::Args)]
+pub(crate) struct Arguments {
+    /// The number of rounds.
+    #[arg(long, default_value = "7")]
+    rounds: NonZeroUsize,
+    /// The duration of one load on one node.
+    #[arg(long, default_value = "1")]
+    seconds: NonZeroU64,
+    /// Record the results in `benchmarks/` below this directory. By default they are only printed.
+    #[arg(long)]
+    docs: Option<PathBuf>,
+}
+
+/// A node with one feature, and the means to use it.
+struct Contender {
+    system: System,
+    tls: Option<Connector>,
+    token: Option<String>,
+}
+
+/// Runs the benchmark. Prints progress on standard error, and the results on standard output.
+pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) -> Result<()> {
+    let contenders = start(binary, directory)?;
+    for contender in &contenders {
+        let fill = Requests::sequential(Operation::Put, KEYS);
+        contender.run(fill, Pace::Count(KEYS))?;
+    }
+    // Gets come first, so that they find the same files on every node.
+    let mut rows = arguments.compare(&contenders, "get", Operation::Get)?;
+    rows.extend(arguments.compare(&contenders, "put", Operation::Put)?);
+    let audited = contenders.iter().find(|one| one.system.name == AUDIT_LOG);
+    let cluster = &audited.context("no node has an audit log")?.system.cluster;
+    ensure!(
+        cluster.count("ringwood_audit_log_lines_total")? > KEYS as f64
+            && cluster.count("ringwood_audit_log_dropped_total")? == 0.0,
+        "the audit log did not record every request"
+    );
+    let run = SecurityRun(Run {
+        machine: machine(),
+        rounds: arguments.rounds.get(),
+        seconds: arguments.seconds.get(),
+        connections: CONNECTIONS,
+        keys: KEYS,
+        builds: vec![RINGWOOD.into()],
+        rows,
+    });
+    match &arguments.docs {
+        Some(docs) => keep(docs, &run)?,
+        None => println!("{}", run.page()),
+    }
+    Ok(())
+}
+
+/// Creates the keys and certificates in `directory`, and starts a node for each feature.
+fn start(binary: &Path, directory: &Path) -> Result<Vec<Contender>> {
+    let path = |name: &str| directory.join(name).display().to_string();
+    let (certs, key, tokens) = (path("certs"), path("master.key"), path("tokens"));
+    ringwood(binary, &["cert", "create", "--dir", &certs, "node"])?;
+    ringwood(binary, &["encryption", "create-key", &key])?;
+    fs::write(&tokens, ADMIN_TOKEN)?;
+    let node = |name, flags: &[&str]| {
+        anyhow::Ok(Contender {
+            system: System::start(name, Program::Single, binary, 1, directory, flags)?,
+            tls: None,
+            token: None,
+        })
+    };
+
+    // The optional mode admits the plain readiness probe. The load always uses TLS.
+    let (cert, cert_key) = (path("certs/node/tls.crt"), path("certs/node/tls.key"));
+    let flags = [
+        "--tls-cert",
+        &cert,
+        "--tls-key",
+        &cert_key,
+        "--tls-mode=optional",
+    ];
+    let mut tls = node(TLS, &flags)?;
+    tls.tls = Some(Connector::new(&directory.join("certs/ca.crt"))?);
+    let mut file_token = node(FILE_TOKEN, &["--token-file", &tokens])?;
+    file_token.token = Some(ADMIN_TOKEN.into());
+    let mut scoped_token = node(SCOPED_TOKEN, &["--token-file", &tokens])?;
+    scoped_token.token = Some(issue_token(binary, &scoped_token.system, &tokens)?);
+    Ok(vec![
+        node(PLAIN, &[])?,
+        tls,
+        node(ENCRYPTION, &["--encryption-key-file", &key])?,
+        node(AUDIT_LOG, &["--audit-log", &path("audit.log")])?,
+        file_token,
+        scoped_token,
+    ])
+}
+
+/// Issues a token that expires, and is limited to the prefix of the generated keys.
+fn issue_token(binary: &Path, system: &System, token_file: &str) -> Result<String> {
+    let url = system.cluster.address(0).to_string();
+    let mut command = vec!["--url", &url, "--token-file", token_file];
+    command.extend(["token", "create", "bench", "--role=writer", "--expires=1h"]);
+    command.extend(["--namespace=default", "--prefix=key-"]);
+    ringwood(binary, &command)
+}
+
+/// Runs a command of the binary, and returns its output.
+fn ringwood(binary: &Path, arguments: &[&str]) -> Result<String> {
+    let output = Command::new(binary).args(arguments).output();
+    let output = output.with_context(|| format!("{} does not start", binary.display()))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{arguments:?} failed: {errors}");
+    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+}
+
+impl Contender {
+    fn run(&self, requests: Requests, pace: Pace) -> Result<Tally> {
+        let requests = requests.with_token(self.token.as_deref());
+        let (cluster, tls) = (&self.system.cluster, self.tls.as_ref());
+        let tally = generator::run_with(cluster, CONNECTIONS, requests, pace, tls)?;
+        let failure = tally.first_failure.as_deref().unwrap_or_default();
+        ensure!(tally.failed == 0, "{} failed: {failure}", self.system);
+        Ok(tally)
+    }
+}
+
+impl Arguments {
+    /// Runs one load on every contender in each round.
+    fn compare(&self, contenders: &[Contender], load: &str, kind: Operation) -> Result<Vec<Row>> {
+        let row = |contender: &Contender| Row {
+            load: load.into(),
+            system: contender.system.name.clone(),
+            nodes: 1,
+            rounds: Vec::new(),
+        };
+        let mut rows: Vec<_> = contenders.iter().map(row).collect();
+        let pace = Pace::Saturate(Duration::from_secs(self.seconds.get()));
+        for round in 0..self.rounds.get() {
+            for turn in 0..contenders.len() {
+                let at = (round + turn) % contenders.len();
+                let contender = &contenders[at];
+                let requests = Requests::random(kind, KEYS, round as u64 + 1);
+                eprint!("round {}, {load}, ", round + 1);
+                let sample = (contender.system).sample(1, || contender.run(requests, pace))?;
+                rows[at].rounds.push(sample);
+            }
+        }
+        Ok(rows)
+    }
+}
