@@ -95,7 +95,8 @@ def use(cluster: Cluster) -> Markers:
 
 
 def ringwood(cluster: Cluster, *arguments: str) -> CompletedProcess[str]:
-    options = ["--url", url(cluster, 1), "--ca-cert", CA, "--token-file", "app.token"]
+    options = ["--url", url(cluster, 1), "--token-file", "app.token"]
+    options += ["--ca-cert", CA] if cluster.is_secured else []
     return cluster.run("ringwood", *options, *arguments)
 
 

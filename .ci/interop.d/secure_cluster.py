@@ -110,9 +110,14 @@ def manual_script() -> str:
 
 def free_stems(count: int) -> list[int]:
     """Returns numbers that give an unused port for each node when its number is appended."""
-    ports = set(free_ports(20 * count))
-    stems = sorted({port // 10 for port in ports})
-    return [s for s in stems if all(s * 10 + n + 1 in ports for n in range(NODES))][:count]
+    wanted = 10 * count
+    while True:
+        ports = set(free_ports(wanted))
+        stems = sorted({port // 10 for port in ports})
+        free = [s for s in stems if all(s * 10 + n + 1 in ports for n in range(NODES))]
+        if len(free) >= count:
+            return free[:count]
+        wanted *= 2
 
 
 def start_relays(public: int, hidden: int, running: ExitStack) -> list[Relay]:
