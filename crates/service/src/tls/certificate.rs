@@ -1,7 +1,7 @@
 //! Parses certificates and private keys in PEM format, and checks that they can be used.
 //!
-//! Every mistake that a client would otherwise report during a handshake is found when the files
-//! are loaded, where the error can name the file.
+//! The checks run when the files are loaded, because an error can then name the file. A failed
+//! handshake would tell only the client.
 
 use std::net::IpAddr;
 use std::sync::Arc;

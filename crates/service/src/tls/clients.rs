@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
+use rustls::pki_types::UnixTime;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -76,6 +77,12 @@ impl ClientTls {
                  it; create one with `ringwood cert create`, or with basicConstraints=CA:FALSE",
             );
         }
+        if current.expires_at < UnixTime::now().as_secs() {
+            return Some(
+                "a certificate in the file has expired, so clients may reject the server; renew \
+                 it, or remove an intermediate CA that is not needed",
+            );
+        }
         current.info.names.is_empty().then_some(
             "the certificate has no subject alternative names, so most clients reject it; list \
              the server's hosts there",
@@ -127,6 +134,9 @@ impl Reloadable for ClientTls {
     fn replace(&self, files: &PemFiles) -> Result<(), InvalidPem> {
         // INVARIANT tls-3
         self.0.current.store(Arc::new(Current::load(files)?));
+        if let Some(warning) = self.warning() {
+            tracing::warn!("the client ports have new TLS files, but {warning}");
+        }
         Ok(())
     }
 

@@ -162,7 +162,14 @@ fn certificates_that_clients_reject_get_a_warning() {
     assert!(warning(&of_ca).unwrap().contains("CA:FALSE"));
     let nameless = files_for(&ca, &[], Validity::from_now(DAY));
     assert!(warning(&nameless).unwrap().contains("alternative names"));
-    assert_eq!(warning(&node_files(&ca)), None);
+    let mut files = node_files(&ca);
+    assert_eq!(warning(&files), None);
+    let expired = Validity {
+        not_before: 0,
+        not_after: 1,
+    };
+    files.cert += &Authority::create(expired).unwrap().own().cert;
+    assert!(warning(&files).unwrap().contains("expired"));
 }
 
 #[test]
