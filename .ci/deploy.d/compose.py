@@ -89,7 +89,7 @@ def add_optional_features(nodes: list[Container], binary: Path, project: Path) -
         node.spec.volumes["/backups"] = backups
         node.spec.read_only["/run/secrets/key"] = key
         node.spec.environment["RINGWOOD_ENCRYPTION_KEY_FILE"] = "/run/secrets/key"
-        node.spec.environment["RINGWOOD_AUDIT_LOG"] = "/dev/stdout"
+        node.spec.environment["RINGWOOD_AUDIT_LOG"] = "/var/lib/ringwood/audit.log"
 
 
 def use(nodes: list[Container]) -> None:

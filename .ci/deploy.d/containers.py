@@ -16,6 +16,7 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -148,7 +149,7 @@ def ip(arguments: str) -> None:
 def wait_for_cluster(containers: list[Container]) -> None:
     """Waits until the containers are healthy members of one cluster."""
     for container in containers:
-        assert container.passes_health_check(f"--wait={PATIENCE}s"), "a node did not become ready"
+        wait_until("the node is healthy", partial(container.passes_health_check, "--wait=2s"))
 
     def is_complete() -> bool:
         return bool(containers[0].cluster()["nodes"]["healthy"] == len(containers))
