@@ -19,6 +19,7 @@
 //!   restarts, failed writes and rotation.
 //! - **audit-3** While the process runs, every finished entry is either written or counted in a
 //!   `gap` line. With [`OnFailure::Refuse`], the entry of an operation that ran is always written.
+//!   Lines that the disk loses after their write, as in a failed sync, are left to verification.
 
 // The log is the operator's file, not stored data. Other programs rename and truncate it, so it
 // needs append mode and inode numbers, which `env::Disk` does not offer.
@@ -129,7 +130,8 @@ impl AuditLog {
         Ok(Some(Entry::new(Arc::clone(queue), request, is_guaranteed)))
     }
 
-    /// Starts the entry of a request that was denied access. Every level includes these.
+    /// Starts the entry of a request that was denied access. Every level includes these, but they
+    /// are dropped while the log is failing, whatever [`OnFailure`] is set.
     #[must_use]
     pub fn begin_refusal(&self, request: &Request<'_>) -> Entry {
         Entry::new(Arc::clone(&self.0.queue), request, false)

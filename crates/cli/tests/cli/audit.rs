@@ -68,3 +68,13 @@ fn unwritable_log_refuses_requests_and_records_the_gap() {
     assert_eq!(verified.code, 6, "{verified:?}");
     assert_eq!(verified.json()["refused"], 1);
 }
+
+#[test]
+fn standard_stream_is_written_in_place_even_if_it_is_a_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let flags = ["--audit-log", "/dev/stderr"];
+    let server = Server::start_with(&folder.path().join("data"), &flags);
+    assert_eq!(server.run(&["put", "key", "value"]).code, 0);
+    wait_for(|| server.log().contains(r#""keys":["key"]"#).then_some(()));
+    assert!(!folder.path().join(".data.log.head").exists());
+}

@@ -4,7 +4,8 @@
 //! swapping buffers.
 //!
 //! A guaranteed entry is queued even beyond the capacity (invariant audit-3). Memory stays bounded,
-//! because [`Queue::admit`] lets no further operation start while the queue is full.
+//! because [`Queue::admit`] lets no further operation start while the queue is full. Half of the
+//! capacity is reserved for such entries, so a flood of denied requests cannot block the others.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -109,7 +110,9 @@ impl Queue {
     pub(super) fn push(&self, fields: &[u8], is_guaranteed: bool) {
         let now = SystemClock.wall();
         let mut state = self.lock();
-        if self.is_blocked.load(Relaxed) && !is_guaranteed {
+        let is_reserved =
+            self.on_failure == OnFailure::Refuse && state.batch.fields.len() >= self.capacity / 2;
+        if !is_guaranteed && (is_reserved || self.is_blocked.load(Relaxed)) {
             state.stats.lost.dropped += 1;
             return;
         }

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::os::fd::AsFd;
 use std::path::Path;
 
 use super::chain::Link;
@@ -34,12 +35,17 @@ pub(super) struct Position {
 pub(super) struct Stream(File);
 
 impl Stream {
-    /// Opens `path` if it is a pipe or a device.
+    /// Opens `path` if it is a standard stream, a pipe or a device.
     pub(super) fn open(path: &Path) -> io::Result<Option<Self>> {
-        if path.metadata().ok().is_none_or(|found| found.is_file()) {
-            return Ok(None);
-        }
-        Ok(Some(Self(File::options().append(true).open(path)?)))
+        // A standard stream often cannot be opened by its name: it may be a socket, or belong to
+        // another user. If it is a regular file, that file is not the node's to rotate.
+        let file = match path.to_str() {
+            Some("/dev/stdout") => io::stdout().as_fd().try_clone_to_owned()?.into(),
+            Some("/dev/stderr") => io::stderr().as_fd().try_clone_to_owned()?.into(),
+            _ if path.metadata().ok().is_none_or(|found| found.is_file()) => return Ok(None),
+            _ => File::options().append(true).open(path)?,
+        };
+        Ok(Some(Self(file)))
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests of the status page in every server state, at 80 and 120 columns.
 
+mod audit;
 mod backups;
 mod cluster;
 mod encryption;

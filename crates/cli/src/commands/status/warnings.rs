@@ -3,6 +3,7 @@
 //! This file covers the node itself, `cluster` its peers and partitions, and `backups` the backup
 //! jobs.
 
+mod audit;
 mod backups;
 mod cluster;
 mod encryption;
@@ -49,6 +50,7 @@ pub(super) fn detect(now: &Reading, before: Option<&Reading>) -> Vec<Warning> {
     ];
     let mut warnings: Vec<_> = states.into_iter().flatten().collect();
     warnings.extend(tls::detect(now));
+    warnings.extend(audit::detect(now, before));
     warnings.extend(cluster::detect(now));
     warnings.extend(shards::detect(&now.cluster.summary.shards));
     warnings.extend(intents::detect(now));

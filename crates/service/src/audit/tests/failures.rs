@@ -122,6 +122,16 @@ fn audit_3_stalled_disk_fills_a_bounded_queue() {
 }
 
 #[test]
+fn flood_of_denied_requests_does_not_block_operations() {
+    let (_folder, log, faults) = open(OnFailure::Refuse, false);
+    let stall = faults.stall.lock().unwrap();
+    (0..100).for_each(|_| drop(log.begin_refusal(&request(Class::Read))));
+    let is_admitted = log.begin(&request(Class::Write)).is_ok();
+    drop(stall);
+    assert!(is_admitted && log.0.queue.stats().lost.dropped > 80);
+}
+
+#[test]
 fn log_opens_on_a_full_disk_and_starts_when_there_is_space() {
     let (folder, log, faults) = open(OnFailure::Refuse, true);
     assert!(log.begin(&request(Class::Write)).is_err());

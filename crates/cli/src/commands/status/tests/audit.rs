@@ -1,0 +1,21 @@
+//! Tests of the warnings about the audit log.
+
+use ringwood_api::json::NodeState;
+
+use super::reading;
+use crate::commands::status::warnings::detect;
+
+#[test]
+fn audit_log_is_reported_while_it_fails_or_loses_lines() {
+    let before = reading(NodeState::Ready, "ringwood_audit_log_dropped_total 5");
+    for (metrics, expected) in [
+        ("ringwood_audit_log_dropped_total 5", None),
+        ("ringwood_audit_log_dropped_total 6", Some(false)),
+        ("ringwood_audit_log_failing 1", Some(false)),
+        ("ringwood_audit_log_refused_total 1", Some(true)),
+    ] {
+        let warnings = detect(&reading(NodeState::Ready, metrics), Some(&before));
+        let found = warnings.iter().find(|one| one.message.contains("audit"));
+        assert_eq!(found.map(|one| one.severe), expected, "{metrics}");
+    }
+}
