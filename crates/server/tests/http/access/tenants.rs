@@ -203,8 +203,13 @@ async fn sdk_routes_with_a_scoped_token_by_a_ring_without_other_namespaces() {
         let namespace = root.create_namespace(name, PolicySpec::strong()).await;
         namespace.unwrap().put("b/k", "v").await.unwrap();
     }
-    let mut body = TokenBody::new("a", ApiRole::Writer);
-    (body.namespace, body.prefix) = (Some("app".into()), Some("a/".into()));
+    let body = TokenBody {
+        name: "a".into(),
+        role: ApiRole::Writer,
+        namespace: Some("app".into()),
+        prefix: Some("a/".into()),
+        expires_in: None,
+    };
     let created = root.request(Method::Post, "/v1/tokens").json(&body).await;
     let created: Value = created.unwrap().json().unwrap();
     let tenant = connect(&text(&created["token"])).await.unwrap();
