@@ -13,7 +13,7 @@ import httpx
 
 from containers import Container, Runtime, wait_for_cluster
 from kubernetes import CORE, NAMESPACE, Kubernetes, api_server
-from nodes import PATIENCE
+from nodes import PATIENCE, wait_until
 from programs import DEPLOY, documents, expect_failure, run
 from rules import RULES
 
@@ -70,11 +70,13 @@ def check_templates(binary: Path) -> None:
 
 
 def check_plain_release(runtime: Runtime, kubernetes: Kubernetes) -> None:
-    name, upgrade = "plain-ringwood", helm_upgrade("plain", "--set=tls.enabled=false")
+    name = "plain-ringwood"
+    upgrade = helm_upgrade("plain", "--set=tls.enabled=false,audit.enabled=true")
     run(*upgrade)
     pods = [runtime.create(kubernetes.pod(name, ordinal)) for ordinal in range(3)]
     with runtime.running(*pods):
         use(kubernetes, name, pods)
+        wait_until("the audit log is on stdout", lambda: '"greeting"' in pods[0].log.read_text())
     upgrade.append(f"--set=decommissioned={{{name}-2}}")
     expect_failure(f"cluster leave {name}-1", *upgrade, "--set=replicas=1")
     run(*upgrade, "--set=replicas=2")

@@ -58,8 +58,8 @@ class Image:
 class Container:
     """A node, and the commands that `docker exec` would run beside it."""
 
-    def __init__(self, image: Image, spec: Spec, address: str) -> None:
-        self.spec, self.address, self._image = spec, address, image
+    def __init__(self, image: Image, spec: Spec, address: str, log: Path) -> None:
+        self.spec, self.address, self.log, self._image = spec, address, log, image
         self.process: subprocess.Popen[bytes] | None = None
 
     def command(self, *program: str) -> list[str]:
@@ -130,15 +130,14 @@ class Runtime:
         lines = self._hosts.read_text().splitlines()
         others = [line for line in lines if line.split()[1] != spec.dns_name]
         self._hosts.write_text("\n".join([*others, f"{address} {spec.dns_name}", ""]))
-        return Container(self._image, spec, address)
+        return Container(self._image, spec, address, self._folder / f"{spec.host_name}.log")
 
     @contextmanager
     def running(self, *containers: Container) -> Iterator[None]:
         with ExitStack() as stack:
             for container in containers:
                 command = container.command(*self._image.entrypoint, *container.spec.arguments)
-                log = self._folder / f"{container.spec.host_name}.log"
-                container.process = stack.enter_context(server(log, *command))
+                container.process = stack.enter_context(server(container.log, *command))
             yield
 
 

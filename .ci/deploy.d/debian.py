@@ -26,6 +26,8 @@ CONFIG = Path("etc/ringwood/ringwood.toml")
 DATA = Path("/var/lib/ringwood")
 # The directories that a purge keeps.
 KEPT = [Path("/etc/ringwood"), DATA, Path("/var/log/ringwood")]
+# Indexing the manual pages is slow, so the triggers run only once, at the end.
+DPKG = ("dpkg", "--no-triggers")
 # The highest exposure that `systemd-analyze security` may report, out of 100.
 EXPOSURE_MAX = 20
 
@@ -38,15 +40,19 @@ def main(package: Path, install: bool, folder: Path) -> None:
     if not install:
         print("Debian package: ok; SKIPPED its installation, which needs --install")
         return
-    refuse_existing_installation(files)
+    if found := traces(files):
+        sys.exit(f"Ringwood is on this machine already ({found[0]}); run without --install")
     try:
         check_installation(package, folder)
+        assert traces(files), "a second run must refuse this installation"
     finally:
-        attempt("dpkg", "--purge", "ringwood")
+        attempt(*DPKG, "--purge", "ringwood")
+        attempt("dpkg", "--triggers-only", "--pending")
         for directory in KEPT:
             shutil.rmtree(directory, ignore_errors=True)
         attempt("userdel", "ringwood")
         attempt("groupdel", "ringwood")
+    assert not traces(files), "the check must leave nothing behind"
     print("Debian package: installed, ran the quick start, and purged")
 
 
@@ -72,21 +78,21 @@ def check_example_settings(files: Path, etc: Path) -> None:
     run(binary, "config", "show", "--config", etc / "ringwood.toml")
 
 
-def refuse_existing_installation(files: Path) -> None:
+def traces(files: Path) -> list[str]:
+    """Lists the signs of an installation on this machine."""
     paths = [Path("/", file.relative_to(files)) for file in files.rglob("*") if file.is_file()]
     paths += [*KEPT, Path("/etc/systemd/system/ringwood.service")]
     found = [str(path) for path in paths if os.path.lexists(path)]
     for query in ("dpkg", "--status"), ("getent", "passwd"), ("getent", "group"):
         if attempt(*query, "ringwood").returncode == 0:
             found.append(f"`{' '.join(query)} ringwood`")
-    if found:
-        sys.exit(f"Ringwood is on this machine already ({found[0]}); run without --install")
+    return found
 
 
 def check_installation(package: Path, folder: Path) -> None:
     os.environ["PATH"] = "/usr/bin:/bin:/usr/sbin:/sbin"
     run("ip", "link", "set", "lo", "up")
-    run("dpkg", "--install", package)
+    run(*DPKG, "--install", package)
     assert not run("dpkg", "--verify", "ringwood")
     assert not any(DATA.iterdir()), "the installation must not start a node"
     verified = attempt("systemd-analyze", "verify", "/" / UNIT)
@@ -101,13 +107,13 @@ def check_installation(package: Path, folder: Path) -> None:
     # The node was killed. An upgrade keeps an edited configuration, and a purge keeps the data.
     edited = ("/" / CONFIG).read_text() + "# edited\n"
     ("/" / CONFIG).write_text(edited)
-    run("dpkg", "--install", package)
+    run(*DPKG, "--install", package)
     assert ("/" / CONFIG).read_text() == edited
     key = KEPT[0] / "encryption.key"
     key.touch()
-    assert "was kept" in run("dpkg", "--purge", "ringwood")
+    assert "was kept" in run(*DPKG, "--purge", "ringwood")
     assert key.exists() and not shutil.which("ringwood")
-    run("dpkg", "--install", package)
+    run(*DPKG, "--install", package)
     with service(folder) as node:
         assert run("ringwood", "get", "greeting").strip() == "hello"
         node.send_signal(signal.SIGTERM)
