@@ -360,6 +360,9 @@ impl Db {
     /// On the same file system the tables are hard-linked, which takes little time and space.
     /// Otherwise they are copied at the [background rate](Options::background_rate).
     ///
+    /// The checkpoint of an encrypted store needs the master key of this moment. If the store is
+    /// still being encrypted in place, the checkpoint has plain files too.
+    ///
     /// The call fails if a file is missing or known to be truncated. It does not detect other
     /// corruption, nor a value log that lost fewer bytes than it had garbage while the store was
     /// closed. Use [`Db::verify`] for that.

@@ -109,7 +109,7 @@ pub use compat::Kind;
 pub use compat::{USUALLY_AHEAD, give_back_memory};
 pub use cursor::ReadTier;
 pub use db::{Db, Keyspace, Update};
-pub use encryption::{Encryption, master_key_id};
+pub use encryption::Encryption;
 pub use error::{Corruption, CorruptionKind, EncryptionProblem, Error, Result, TargetProblem};
 pub use feed::{Change, ChangeFeed, FeedPosition, Operation};
 pub use files::is_store_file;
@@ -122,7 +122,7 @@ pub use options::{
     Compression, Durability, ExpiryFilter, KeyspaceOptions, Options, ValueLogOptions,
 };
 pub use read::{ReadOptions, ValueEntry};
-pub use recovery::{OpenReport, TornLog};
+pub use recovery::{OpenReport, TornLog, master_key_id};
 pub use ringwood_env::encryption::{Key as EncryptionKey, KeyId};
 pub use snapshot::Snapshot;
 pub use statistics::{

@@ -24,6 +24,7 @@ use ringwood_env::{Clock, Disk, DiskLock, LatchedDisk, OpenMode, UnixMillis};
 
 use self::directory::enter_directory;
 pub(crate) use self::directory::{lock_store, lock_to_read, sync_name};
+pub use self::unlock::master_key_id;
 pub(crate) use self::unlock::{Purpose, Unlocked, unlock};
 use crate::batch::{BatchReader, StoreTag};
 use crate::cache::BlockCache;

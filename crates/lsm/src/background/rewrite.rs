@@ -46,7 +46,7 @@ impl Store {
         let rewrite = rewrite.as_ref()?;
         let is_waiting = if rewrite.is_listed {
             rewrite.progress.files_done == rewrite.progress.files && rotation.is_old_key_kept()
-        } else if self.first_needed_log(&[]) < rewrite.first_log {
+        } else if self.first_needed_log(&[]) < rewrite.first_new {
             // A pending flush may release the old segments, and more sealed memtables would stall
             // writes if it keeps failing.
             let keyspaces = self.contents.keyspaces.all();
@@ -74,8 +74,8 @@ impl Store {
             progress.obstacle = outcome.clone().err()
         });
         match outcome {
-            // Nothing was attempted, so this is not a failure of the disk.
-            Err(Error::DiskFull { .. }) => {
+            // The rewrite can wait, so its lack of space is no reason to reject puts.
+            Err(error) if error.is_disk_full() => {
                 self.jobs.lock().next_rewrite = self.clock.monotonic() + SPACE_INTERVAL;
                 Ok(())
             }
@@ -110,9 +110,9 @@ impl Store {
     }
 
     fn rewrite_step(&self, rotation: &Rotation, files: &mut Files) -> Result<()> {
-        let (first_log, is_listed, has_old_writers) = match &*lock(&rotation.rewrite) {
+        let (first_new, is_listed, has_old_writers) = match &*lock(&rotation.rewrite) {
             Some(one) => (
-                one.first_log,
+                one.first_new,
                 one.is_listed,
                 one.old_writers.strong_count() > 0,
             ),
@@ -121,28 +121,34 @@ impl Store {
         if self.limits.space.is_full() && !self.check_space() {
             return Err(self.disk_full());
         }
-        if !is_listed && self.first_needed_log(&[]) < first_log {
+        if !is_listed && self.first_needed_log(&[]) < first_new {
             self.restart_log()
         } else if has_old_writers {
             Ok(())
         } else if !is_listed {
-            self.list_files(rotation, files)
+            self.list_files(rotation, files, first_new)
         } else if !files.waiting.is_empty() {
             self.copy_first_file(rotation, files)
         } else if rotation.is_old_key_kept() {
             Ok(())
         } else {
-            self.retire_old_key(rotation, first_log)
+            self.retire_old_key(rotation, first_new)
         }
     }
 
-    fn list_files(&self, rotation: &Rotation, files: &mut Files) -> Result<()> {
+    fn list_files(
+        &self,
+        rotation: &Rotation,
+        files: &mut Files,
+        first_new: FileNumber,
+    ) -> Result<()> {
         let (directory, lost) = (&self.options.path, &self.options.file(LOST));
-        let is_immutable = |entry: &DirEntry| {
+        // Newer files have the active key, and may be incomplete.
+        let is_old = |entry: &DirEntry| {
             let kind = FileKind::parse(&entry.name);
-            matches!(kind, Some(FileKind::Table(_) | FileKind::ValueLog(_)))
+            matches!(kind, Some(FileKind::Table(n) | FileKind::ValueLog(n)) if n < first_new)
         };
-        let own = self.list(directory)?.into_iter().filter(is_immutable);
+        let own = self.list(directory)?.into_iter().filter(is_old);
         let own = own.map(|entry| (directory.join(entry.name), entry.len));
         let quarantined = self.list(lost)?.into_iter().filter(|entry| !entry.is_dir);
         let quarantined = quarantined.map(|entry| (lost.join(entry.name), entry.len));
@@ -193,8 +199,11 @@ impl Store {
         if copy.is_some() {
             // The copy must not make the store reject puts (`space-1`).
             let kept_free = self.limits.allowance.kept_free() + self.in_memory_len();
-            if self.free_space() < kept_free + len {
-                return Err(self.disk_full());
+            let missing = (kept_free + len).saturating_sub(self.free_space());
+            if missing > 0 {
+                let why = format!("the copy needs {missing} more bytes of free disk space");
+                let why = io::Error::new(io::ErrorKind::StorageFull, why);
+                return Err(Error::io("rewrite", path, why));
             }
             self.remove_if_present(&target)?;
         }
@@ -226,14 +235,14 @@ impl Store {
         self.sync_directory(path.parent().expect("it is in a directory"))
     }
 
-    fn retire_old_key(&self, rotation: &Rotation, first_log: FileNumber) -> Result<()> {
+    fn retire_old_key(&self, rotation: &Rotation, first_new: FileNumber) -> Result<()> {
         // No flush syncs the changes to a dropped keyspace, and nothing syncs a segment after its
         // release.
         self.sync_log()?;
         self.release_logs(self.first_needed_log(&[]), &[])?;
         let mut manifest = self.manifest();
         let logs = manifest.state().all_logs();
-        manifest.rewrite(&[Edit::MinKeptLog { number: first_log }])?;
+        manifest.rewrite(&[Edit::MinKeptLog { number: first_new }])?;
         self.free_logs(manifest, logs);
 
         let manifest = self.manifest();
@@ -241,7 +250,7 @@ impl Store {
         for entry in self.list(&self.options.path)? {
             let path = self.options.file(&entry.name);
             let is_old = match FileKind::parse(&entry.name) {
-                Some(FileKind::Log(number)) => number < first_log,
+                Some(FileKind::Log(number)) => number < first_new,
                 Some(FileKind::Manifest(_)) => path != manifest.path(),
                 _ => false,
             };

@@ -47,8 +47,8 @@ impl Db {
     ///
     /// # Errors
     /// [`Error::Encryption`](crate::Error::Encryption) if the store is not encrypted;
-    /// [`Error::DiskFull`](crate::Error::DiskFull) if there is no space for the copy of a file; an
-    /// error of [`Db::flush`] if a step fails. The rewrite continues when the cause is fixed.
+    /// an error of [`Db::flush`] if a step fails, for example for lack of space for the copy of a
+    /// file. The rewrite continues when the cause is fixed.
     pub fn wait_for_rewrite(&self) -> Result<()> {
         self.inner.store.wait_for_rewrite()
     }

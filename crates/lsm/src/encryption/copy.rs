@@ -12,7 +12,9 @@ use std::sync::Arc;
 use ringwood_env::{Disk, DiskFile, OpenMode};
 
 use super::keyring::Keyring;
-use super::pages::{DATA_LEN, PageReader, PageWriter, altered_page, sample_key, search_key};
+use super::pages::{
+    DATA_LEN, PageReader, PageWriter, altered_page, confirm, sample_key, search_key,
+};
 use crate::error::{Error, Result};
 use crate::files::{FileNumber, SYNCED_EVERY};
 
@@ -22,8 +24,7 @@ const STEP_LEN: usize = 256 * DATA_LEN;
 /// A copy in progress.
 pub(crate) struct FileCopy {
     path: PathBuf,
-    source: Arc<dyn DiskFile>,
-    is_plain: bool,
+    source: Source,
     len: u64,
     target_path: PathBuf,
     /// Created by the first step.
@@ -31,6 +32,21 @@ pub(crate) struct FileCopy {
     pages: PageWriter,
     copied: u64,
     synced: u64,
+}
+
+/// The original file.
+enum Source {
+    Plain(Arc<dyn DiskFile>),
+    Encrypted(Box<PageReader>),
+}
+
+impl Source {
+    fn data(&self) -> &dyn DiskFile {
+        match self {
+            Self::Plain(file) => &**file,
+            Self::Encrypted(pages) => &**pages,
+        }
+    }
 }
 
 impl FileCopy {
@@ -47,16 +63,15 @@ impl FileCopy {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file.map_err(|error| Error::io("open", path, error))?,
         };
-        let Some((source, is_plain)) =
+        let Some(source) =
             retiring_data(file, keyring, number).map_err(|error| Error::io("read", path, error))?
         else {
             return Ok(None);
         };
         Ok(Some(Self {
             path: path.to_owned(),
-            len: (source.len()).map_err(|error| Error::io("read", path, error))?,
+            len: (source.data().len()).map_err(|error| Error::io("read", path, error))?,
             source,
-            is_plain,
             target_path: target_path.to_owned(),
             target: None,
             pages: PageWriter::new(keyring, number),
@@ -109,32 +124,27 @@ impl FileCopy {
 
     /// Returns either the next data before `end`, or the size of the data in an altered page.
     fn read_part(&self, end: u64) -> io::Result<(Vec<u8>, usize)> {
-        let page = match self.read_to(end) {
-            Ok(data) if self.is_plain && self.read_again_to(end)? != data => {
-                return Err(io::Error::other("two reads returned different bytes"));
+        let (pages, error) = match (&self.source, self.read_to(end)) {
+            (Source::Plain(file), data) => {
+                let data = data?;
+                confirm(&**file, &data, self.copied)?;
+                return Ok((data, 0));
             }
-            Ok(data) => return Ok((data, 0)),
-            Err(error) => altered_page(&error).ok_or(error)?,
+            (Source::Encrypted(_), Ok(data)) => return Ok((data, 0)),
+            (Source::Encrypted(pages), Err(error)) => (pages, error),
         };
-        if page.start > self.copied {
-            return Ok((self.read_to(page.start)?, 0));
+        match altered_page(&error) {
+            Some(page) if page.start > self.copied => Ok((self.read_to(page.start)?, 0)),
+            Some(page) if pages.is_altered(page.start)? => {
+                Ok((Vec::new(), self.len_to(page.end.min(end))))
+            }
+            _ => Err(error),
         }
-        let end = page.end.min(end);
-        match self.read_again_to(end) {
-            Err(error) if altered_page(&error).is_some() => Ok((Vec::new(), self.len_to(end))),
-            read => Ok((read?, 0)),
-        }
-    }
-
-    /// Reads from the disk instead of the page cache, as far as the operating system allows.
-    fn read_again_to(&self, end: u64) -> io::Result<Vec<u8>> {
-        self.source.will_not_need(self.copied, end - self.copied);
-        self.read_to(end)
     }
 
     fn read_to(&self, end: u64) -> io::Result<Vec<u8>> {
         let mut data = vec![0; self.len_to(end)];
-        match self.source.read_at(&mut data, self.copied)? == data.len() {
+        match self.source.data().read_at(&mut data, self.copied)? == data.len() {
             true => Ok(data),
             false => Err(io::ErrorKind::UnexpectedEof.into()),
         }
@@ -145,24 +155,23 @@ impl FileCopy {
     }
 }
 
-/// The data of a file that needs a copy, and whether the file is plain.
+/// Returns `None` unless the file needs a copy.
 fn retiring_data(
     file: Arc<dyn DiskFile>,
     keyring: &Keyring,
     number: FileNumber,
-) -> io::Result<Option<(Arc<dyn DiskFile>, bool)>> {
+) -> io::Result<Option<Source>> {
     let keys = keyring.data_keys();
     if keys.accepts_plain() {
-        // A shorter file may be a new one whose first page is being written. It holds no entry.
-        let is_plain = file.len()? >= 8 && sample_key(&*file, &keys)?.is_none();
-        return Ok(is_plain.then_some((file, true)));
+        let is_plain = sample_key(&*file, &keys)?.is_none();
+        return Ok(is_plain.then_some(Source::Plain(file)));
     }
     // INVARIANT crypt-1: a single intact page is a reason to keep the data readable.
     match search_key(&*file, &keys)? {
-        Some(id) if id != keys.active.id() => Ok(Some((
-            Arc::new(PageReader::new(file, keys, number)?),
-            false,
-        ))),
+        Some(id) if id != keys.active.id() => {
+            let pages = PageReader::new(file, keys, number)?;
+            Ok(Some(Source::Encrypted(Box::new(pages))))
+        }
         _ => Ok(None),
     }
 }

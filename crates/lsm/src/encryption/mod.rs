@@ -29,6 +29,6 @@ pub(crate) use attached::attach;
 pub(crate) use copy::FileCopy;
 pub(crate) use data_keys::{DataKeys, Retiring};
 pub(crate) use keyring::{Keyring, data_keys_of, keyring_of};
+pub use options::Encryption;
 pub(crate) use options::locked;
-pub use options::{Encryption, master_key_id};
 pub(crate) use pages::{PageWriter, altered_page, data_len, open_data};

@@ -4,11 +4,9 @@ use std::num::NonZero;
 use std::sync::Arc;
 
 use ringwood_env::Disk;
-use ringwood_env::encryption::{Key, KeyId};
+use ringwood_env::encryption::Key;
 
 use super::attached::{Attachment, attach, attached};
-use super::keyring_file;
-use crate::error::Result;
 use crate::options::Options;
 
 /// The options of an encrypted store. Pass them to [`Options::encrypted`].
@@ -107,17 +105,6 @@ impl Options {
     pub fn encryption(&self) -> Option<&Encryption> {
         locked(&*self.disk).map(|locked| &locked.encryption)
     }
-}
-
-/// Returns the id of the master key that the store in `options.path` needs, or `None` if there is
-/// no encrypted store. This needs no key, and the store may be open.
-///
-/// # Errors
-/// [`Error::Io`](crate::Error::Io), [`Error::UnsupportedFormat`](crate::Error::UnsupportedFormat),
-/// or [`Error::Encryption`](crate::Error::Encryption) if the file `KEYRING` is corrupt.
-pub fn master_key_id(options: &Options) -> Result<Option<KeyId>> {
-    let stored = keyring_file::read(&*options.disk, &options.path)?;
-    Ok(stored.map(|stored| stored.master_id()))
 }
 
 /// The attachment of a disk whose store has not been unlocked yet.

@@ -169,23 +169,43 @@ pub(super) fn search_key(file: &dyn DiskFile, keys: &DataKeys) -> io::Result<Opt
     find_key(file, keys, 0..file.len()?.div_ceil(PAGE_LEN as u64))
 }
 
-/// Fails only if none of the pages is readable. A key id is random and not shown to clients, so a
-/// plain file does not contain it.
+/// Fails only if none of the pages is readable. A plain file cannot contain the id of the data key,
+/// which is random and younger than the file.
 fn find_key(
     file: &dyn DiskFile,
     keys: &DataKeys,
     pages: impl IntoIterator<Item = u64>,
 ) -> io::Result<Option<KeyId>> {
+    let key_at = |offset| {
+        let mut id = KeyId([0; 8]);
+        file.read_at(&mut id.0, offset)?;
+        // A passing read error must not make a rewrite skip the file, or encrypt it twice.
+        if keys.get(id).is_none() {
+            confirm(file, &id.0, offset)?;
+        }
+        Ok(keys.get(id).map(|_| id))
+    };
     let mut outcome = None;
     for index in pages {
-        let mut id = KeyId([0; 8]);
-        match file.read_at(&mut id.0, index * PAGE_LEN as u64) {
-            Ok(_) if keys.get(id).is_some() => return Ok(Some(id)),
-            Ok(_) => outcome = Some(Ok(None)),
+        match key_at(index * PAGE_LEN as u64) {
+            Ok(Some(id)) => return Ok(Some(id)),
+            Ok(None) => outcome = Some(Ok(None)),
             Err(error) => _ = outcome.get_or_insert(Err(error)),
         }
     }
     outcome.unwrap_or(Ok(None))
+}
+
+/// Fails unless a second read at `offset` also returns `bytes`. That read bypasses the page cache,
+/// as far as the operating system allows.
+pub(super) fn confirm(file: &dyn DiskFile, bytes: &[u8], offset: u64) -> io::Result<()> {
+    file.will_not_need(offset, bytes.len().next_multiple_of(PAGE_LEN) as u64);
+    let mut again = vec![0; bytes.len()];
+    file.read_at(&mut again, offset)?;
+    match again == bytes {
+        true => Ok(()),
+        false => Err(io::Error::other("two reads returned different bytes")),
+    }
 }
 
 fn data_in(file_len: u64) -> u64 {
@@ -260,6 +280,17 @@ impl PageReader {
         Ok(done)
     }
 
+    /// Whether the page with the data at `offset` is altered on the disk, and not just in one read.
+    pub(super) fn is_altered(&self, offset: u64) -> io::Result<bool> {
+        let span = self.pages_of(offset, 1);
+        let mut page = vec![0; usize::try_from(span.end - span.start).expect("one page")];
+        self.file.read_at(&mut page, span.start)?;
+        confirm(&*self.file, &page, span.start)?;
+        Ok(self
+            .open_page(offset / DATA_LEN as u64, &mut page)
+            .is_none())
+    }
+
     fn open_page<'a>(&self, index: u64, page: &'a mut [u8]) -> Option<&'a [u8]> {
         let (label, _) = Label::split(page)?;
         let sealed = &mut page[Label::LEN..];
@@ -322,13 +353,6 @@ impl DiskFile for PageReader {
 
     fn will_read_at_random(&self) {
         self.file.will_read_at_random();
-    }
-
-    fn will_not_need(&self, offset: u64, len: u64) {
-        let span = self.pages_of(offset, len);
-        if !span.is_empty() {
-            self.file.will_not_need(span.start, span.end - span.start);
-        }
     }
 }
 

@@ -26,6 +26,7 @@ const TEMPORARY: &str = "CURRENT.tmp";
 /// The decoded contents of `CURRENT`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Current {
+    pub(super) format: u32,
     pub(super) manifest: FileNumber,
     /// Whether one of the two lines is corrupt.
     pub(super) damaged: bool,
@@ -64,7 +65,11 @@ pub(super) fn decode(path: &Path, bytes: &[u8]) -> Result<Current> {
         });
     }
     let damaged = first != second;
-    Ok(Current { manifest, damaged })
+    Ok(Current {
+        format,
+        manifest,
+        damaged,
+    })
 }
 
 /// Writes the temporary file that will make `manifest` current. A failure changes nothing.
@@ -117,6 +122,7 @@ mod tests {
         let number = FileNumber::new(1_234_567);
         let content = line(FORMAT_VERSION, number).repeat(2).into_bytes();
         let whole = Current {
+            format: FORMAT_VERSION,
             manifest: number,
             damaged: false,
         };

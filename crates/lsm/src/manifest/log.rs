@@ -519,6 +519,12 @@ impl CurrentFile {
             return Err(without_current(directory, names, keys.as_ref()));
         };
         let current = current::decode(&current_path, &bytes)?;
+        if current.format == ENCRYPTED_FORMAT && keys.is_none() {
+            return Err(Error::encryption(
+                directory,
+                EncryptionProblem::KeyringMissing,
+            ));
+        }
         let path = manifest_path(directory, current.manifest);
         let Some(bytes) = read_file(disk, &path)? else {
             return Err(Corruption::new(&path, 0, CorruptionKind::MissingFile).into());

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use ringwood_env::Disk;
+use ringwood_env::encryption::KeyId;
 
 use crate::encryption::{DataKeys, Encryption, Keyring, Retiring, attach, keyring_file, locked};
 use crate::error::{Corruption, EncryptionProblem, Error, Result};
@@ -13,6 +14,22 @@ use crate::files::KEYRING;
 use crate::manifest::Manifest;
 use crate::options::Options;
 use crate::space::reserve::Reserve;
+
+/// Returns the id of the master key that the store in `options.path` needs, or `None` if there is
+/// no encrypted store. This needs no key, and the store may be open.
+///
+/// # Errors
+/// [`Error::Io`], [`Error::UnsupportedFormat`], or [`Error::Encryption`] if the file `KEYRING` is
+/// missing or corrupt.
+pub fn master_key_id(options: &Options) -> Result<Option<KeyId>> {
+    if let Some(stored) = keyring_file::read(&*options.disk, &options.path)? {
+        return Ok(Some(stored.master_id()));
+    }
+    match Manifest::read(&*options.disk, &options.path) {
+        Err(error @ Error::Encryption { .. }) => Err(error),
+        _ => Ok(None),
+    }
+}
 
 /// The purpose for which a store is unlocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

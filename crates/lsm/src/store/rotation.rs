@@ -69,8 +69,8 @@ pub(crate) struct Rotation {
 
 /// An unfinished rewrite.
 pub(crate) struct Rewrite {
-    /// Segments from this number on hold no byte that was written without the active key.
-    pub(crate) first_log: FileNumber,
+    /// Files from this number on hold no byte that was written without the active key.
+    pub(crate) first_new: FileNumber,
     /// Alive while a table or value log is being written with the old key.
     pub(crate) old_writers: Weak<()>,
     pub(crate) is_listed: bool,
@@ -89,10 +89,10 @@ pub(crate) struct Files {
 }
 
 impl Rotation {
-    /// Resumes the rewrite if the keyring has an unfinished one. No segment below `first_log` may be
+    /// Resumes the rewrite if the keyring has an unfinished one. No segment below `first_new` may be
     /// recycled in that case.
-    pub(crate) fn new(keyring: Arc<Keyring>, options: &Encryption, first_log: FileNumber) -> Self {
-        let rewrite = Rewrite::new(&keyring.data_keys(), first_log, Weak::new());
+    pub(crate) fn new(keyring: Arc<Keyring>, options: &Encryption, first_new: FileNumber) -> Self {
+        let rewrite = Rewrite::new(&keyring.data_keys(), first_new, Weak::new());
         Self {
             keyring,
             rate: options.rewrite_rate,
@@ -123,9 +123,9 @@ impl Rotation {
 }
 
 impl Rewrite {
-    fn new(keys: &DataKeys, first_log: FileNumber, old_writers: Weak<()>) -> Option<Self> {
+    fn new(keys: &DataKeys, first_new: FileNumber, old_writers: Weak<()>) -> Option<Self> {
         keys.retiring.is_some().then(|| Self {
-            first_log,
+            first_new,
             old_writers,
             is_listed: false,
             progress: RewriteProgress {
@@ -161,8 +161,8 @@ impl Store {
         };
         let old_writers = self.change_keys(&manifest, master, keys.clone())?;
         // ORDER: after the change, so that every later segment gets the new key.
-        let first_log = self.stop_recycling_segments();
-        *lock(&rotation.rewrite) = Rewrite::new(&keys, first_log, old_writers);
+        let first_new = self.stop_recycling_segments();
+        *lock(&rotation.rewrite) = Rewrite::new(&keys, first_new, old_writers);
         drop(manifest);
         tracing::info!(data_key = %keys.active.id(), "rotated the data key; rewriting all files");
         self.jobs.wake();

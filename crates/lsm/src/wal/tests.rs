@@ -430,7 +430,7 @@ fn another_version_is_said_to_be_that() {
         log.recover(),
         Err(Error::UnsupportedFormat {
             found: 9,
-            supported: 1,
+            supported: 2,
             ..
         })
     ));
