@@ -2,23 +2,39 @@
 //!
 //! The tests flip the bytes of every file, one at a time, in stores that were closed and in stores
 //! that were killed after an acknowledged write. By default they flip a sample, which takes
-//! seconds. `cargo xtask flip` flips every byte, which takes about 15 minutes.
+//! seconds. Half of the sample is in plain stores, and half in encrypted ones. `cargo xtask
+//! flip` flips every byte of both, which takes about 30 minutes.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use ringwood_env::FaultyDisk;
 use ringwood_env::faulty::FaultPlan;
+use ringwood_env::{FaultyDisk, SeededRandom};
 use ringwood_lsm::{Db, Durability, Error, KeyspaceOptions, Options, VerifyReport, verify};
 
 use crate::store_kit;
-use crate::store_kit::{Expected, PATH, closed_store, options, read_everything};
+use crate::store_kit::{
+    Expected, PATH, closed_store, encrypted_options, encrypted_store, options, plain_options,
+    read_everything,
+};
 
 /// Returns the distance between two corrupted bytes.
-fn stride() -> usize {
+pub fn stride() -> usize {
     std::env::var("RINGWOOD_FLIP_STRIDE").map_or(499, |stride| {
         stride.parse().expect("RINGWOOD_FLIP_STRIDE is a number")
     })
+}
+
+/// A plain and an encrypted store with the same contents.
+fn both_stores() -> [(FaultyDisk, Expected); 2] {
+    [closed_store(), encrypted_store()]
+}
+
+/// Whether the case numbered `case` is tried in the store on `disk`. Unless every byte is tried,
+/// each case is drawn for either the plain or the encrypted store.
+pub fn is_drawn(disk: &FaultyDisk, case: usize) -> bool {
+    let is_encrypted = options(disk).encryption().is_some();
+    stride() == 1 || SeededRandom::new(case as u64).chance(0.5) == is_encrypted
 }
 
 /// The result of one corruption.
@@ -109,7 +125,10 @@ fn examine(disk: &FaultyDisk, expected: &Expected, what: &dyn fmt::Display) -> O
 fn is_named(error: &Error) -> bool {
     matches!(
         error,
-        Error::Corruption(_) | Error::UnsupportedFormat { .. } | Error::NoSuchKeyspace { .. }
+        Error::Corruption(_)
+            | Error::UnsupportedFormat { .. }
+            | Error::Encryption { .. }
+            | Error::NoSuchKeyspace { .. }
     )
 }
 
@@ -125,32 +144,33 @@ fn files(disk: &FaultyDisk) -> Vec<(String, Vec<u8>)> {
 
 #[test]
 fn any_changed_byte_of_any_file_gives_an_error_or_the_right_answer() {
-    let (disk, expected) = closed_store();
-    let mut tally = Tally::default();
-    let mut bytes = 0;
-    for (path, content) in files(&disk) {
-        // Try every byte at the start of each file, where the headers are.
-        let stride = stride();
-        let positions = (0..content.len()).filter(|at| *at < 64 || at % stride == 0);
-        for at in positions {
-            let flip = 1u8 << (at % 8);
-            let byte = content[at];
-            for changed in [byte ^ flip, 0, 0xff] {
-                if changed == byte {
-                    continue;
+    for (disk, expected) in both_stores() {
+        let mut tally = Tally::default();
+        let mut bytes = 0;
+        for (path, content) in files(&disk) {
+            // Try every byte at the start of each file, where the headers are.
+            let stride = stride();
+            let positions = (0..content.len()).filter(|at| *at < 64 || at % stride == 0);
+            for at in positions.filter(|at| is_drawn(&disk, *at)) {
+                let flip = 1u8 << (at % 8);
+                let byte = content[at];
+                for changed in [byte ^ flip, 0, 0xff] {
+                    if changed == byte {
+                        continue;
+                    }
+                    let image = disk.image(1);
+                    let mut damaged = content.clone();
+                    damaged[at] = changed;
+                    image.write_file(&path, damaged);
+                    let what = format!("{path} byte {at} {byte:#x} → {changed:#x}");
+                    tally.count(&path, examine(&image, &expected, &what));
+                    bytes += 1;
                 }
-                let image = disk.image(1);
-                let mut damaged = content.clone();
-                damaged[at] = changed;
-                image.write_file(&path, damaged);
-                let what = format!("{path} byte {at} {byte:#x} → {changed:#x}");
-                tally.count(&path, examine(&image, &expected, &what));
-                bytes += 1;
             }
         }
+        println!("{bytes} changes of a byte\n{tally}");
+        assert!(tally.of(Outcome::ReadFailed) > 0 && tally.of(Outcome::Noted) > 0);
     }
-    println!("{bytes} changes of a byte\n{tally}");
-    assert!(tally.of(Outcome::ReadFailed) > 0 && tally.of(Outcome::Noted) > 0);
 }
 
 /// Tests `wal-7`. Corruption in the last write must not be mistaken for a torn write, although
@@ -160,8 +180,10 @@ fn any_changed_byte_of_a_killed_store_is_put_right() {
     for value_len in [10, 3000, 70_000] {
         for durability in [Durability::Synced, Durability::Buffered] {
             for before in [0, 3] {
-                let what = format!("{value_len} bytes, {durability:?}, {before} before");
-                flip_killed_store(before, value_len, durability, &what);
+                for options in [plain_options, encrypted_options] {
+                    let what = format!("{value_len} bytes, {durability:?}, {before} before");
+                    flip_killed_store(options, before, value_len, durability, &what);
+                }
             }
         }
     }
@@ -169,7 +191,13 @@ fn any_changed_byte_of_a_killed_store_is_put_right() {
 
 /// Writes `before` values and then one of `value_len` bytes, kills the store, and corrupts bytes of
 /// every file.
-fn flip_killed_store(before: u32, value_len: usize, durability: Durability, what: &str) {
+fn flip_killed_store(
+    options: fn(&FaultyDisk) -> Options,
+    before: u32,
+    value_len: usize,
+    durability: Durability,
+    what: &str,
+) {
     let disk = FaultyDisk::new(9);
     let store = |disk: &FaultyDisk| Options {
         log_segment_len: 128 << 10,
@@ -203,7 +231,10 @@ fn flip_killed_store(before: u32, value_len: usize, durability: Durability, what
                 || of_header
                 || (end.saturating_sub(240)..end).contains(at)
         };
-        for at in (0..content.len().min(end)).filter(is_tried) {
+        for at in (0..content.len().min(end))
+            .filter(is_tried)
+            .filter(|at| is_drawn(&killed, *at))
+        {
             for changed in [content[at] ^ 1 << (at % 8), !content[at]] {
                 let image = killed.image(1);
                 let mut damaged = content.clone();
@@ -222,88 +253,92 @@ fn flip_killed_store(before: u32, value_len: usize, durability: Durability, what
         }
     }
     println!("{what}:\n{tally}");
-    assert!(tally.of(Outcome::Noted) > 200, "{what}:\n{tally}");
+    assert!(tally.of(Outcome::Noted) > 100, "{what}:\n{tally}");
 }
 
 #[test]
 fn a_file_cut_short_or_missing_gives_an_error_or_the_right_answer() {
-    let (disk, expected) = closed_store();
-    let mut tally = Tally::default();
-    for (path, content) in files(&disk) {
-        let image = disk.image(1);
-        image.remove(&path);
-        let what = format!("{path} missing");
-        let outcome = examine(&image, &expected, &what);
-        assert_ne!(outcome, Outcome::Noted, "{what}");
-        tally.count(&path, outcome);
-        let ends = (0..content.len()).filter(|at| at % stride() == 0 || content.len() - at < 64);
-        for end in ends {
+    for (disk, expected) in both_stores() {
+        let mut tally = Tally::default();
+        for (path, content) in files(&disk) {
             let image = disk.image(1);
-            image.write_file(&path, &content[..end]);
-            let what = format!("{path} cut at {end} of {}", content.len());
-            tally.count(&path, examine(&image, &expected, &what));
+            image.remove(&path);
+            let what = format!("{path} missing");
+            let outcome = examine(&image, &expected, &what);
+            assert_ne!(outcome, Outcome::Noted, "{what}");
+            tally.count(&path, outcome);
+            let ends =
+                (0..content.len()).filter(|at| at % stride() == 0 || content.len() - at < 64);
+            for end in ends.filter(|end| is_drawn(&disk, *end)) {
+                let image = disk.image(1);
+                image.write_file(&path, &content[..end]);
+                let what = format!("{path} cut at {end} of {}", content.len());
+                tally.count(&path, examine(&image, &expected, &what));
+            }
         }
+        println!("{tally}");
+        assert!(tally.of(Outcome::RefusedToOpen) > 0 && tally.of(Outcome::ReadFailed) > 0);
     }
-    println!("{tally}");
-    assert!(tally.of(Outcome::RefusedToOpen) > 0 && tally.of(Outcome::ReadFailed) > 0);
 }
 
 /// A partly restored backup can leave such a file, as can a disk that loses confirmed writes.
 #[test]
 fn an_older_copy_of_any_file_gives_an_error_or_the_right_answer() {
-    let (disk, expected) = closed_store();
-    let mut older = files(&disk);
-    let db = Db::open(options(&disk)).unwrap();
-    let first = db.keyspace("plain").unwrap();
-    first.put(b"last", b"of all", Durability::Synced).unwrap();
-    older.extend(files(&disk));
-    let mut newer = expected;
-    for (round, (name, model)) in newer.iter_mut().enumerate() {
-        let keyspace = db.keyspace(name).unwrap();
-        for i in (0..store_kit::KEYS).step_by(7) {
-            let (key, value) = (store_kit::key(i), store_kit::value(i, 99));
-            keyspace.put(&key, &value, Durability::Synced).unwrap();
-            model.insert(key, value);
+    for (disk, expected) in both_stores() {
+        let mut older = files(&disk);
+        let db = Db::open(options(&disk)).unwrap();
+        let first = db.keyspace("plain").unwrap();
+        first.put(b"last", b"of all", Durability::Synced).unwrap();
+        older.extend(files(&disk));
+        let mut newer = expected;
+        for (round, (name, model)) in newer.iter_mut().enumerate() {
+            let keyspace = db.keyspace(name).unwrap();
+            for i in (0..store_kit::KEYS).step_by(7) {
+                let (key, value) = (store_kit::key(i), store_kit::value(i, 99));
+                keyspace.put(&key, &value, Durability::Synced).unwrap();
+                model.insert(key, value);
+            }
+            if round == 0 {
+                db.flush().unwrap();
+                keyspace.compact().unwrap();
+            }
         }
-        if round == 0 {
-            db.flush().unwrap();
-            keyspace.compact().unwrap();
+        db.close().unwrap();
+        let mut tally = Tally::default();
+        for (path, bytes) in older {
+            if disk.read_file(&path).is_none_or(|newer| newer == bytes) {
+                continue;
+            }
+            let image = disk.image(0);
+            image.write_file(&path, bytes);
+            let outcome = examine(&image, &newer, &format_args!("an older {path}"));
+            tally.count(&path, outcome);
         }
+        println!("older copies of single files:\n{tally}");
+        assert!(tally.of(Outcome::RefusedToOpen) >= 2, "manifest and log");
     }
-    db.close().unwrap();
-    let mut tally = Tally::default();
-    for (path, bytes) in older {
-        if disk.read_file(&path).is_none_or(|newer| newer == bytes) {
-            continue;
-        }
-        let image = disk.image(0);
-        image.write_file(&path, bytes);
-        let outcome = examine(&image, &newer, &format_args!("an older {path}"));
-        tally.count(&path, outcome);
-    }
-    println!("older copies of single files:\n{tally}");
-    assert!(tally.of(Outcome::RefusedToOpen) >= 2, "manifest and log");
 }
 
 #[test]
 fn tables_that_changed_places_are_found() {
-    let (disk, expected) = closed_store();
-    let tables: Vec<_> = files(&disk)
-        .into_iter()
-        .filter(|(path, _)| path.ends_with(".sst"))
-        .collect();
-    assert!(tables.len() >= 3);
-    for (path, _) in &tables {
-        for (other, content) in &tables {
-            if path != other {
-                let image = disk.image(1);
-                image.write_file(path, content.clone());
-                let what = format!("{other} in place of {path}");
-                assert_eq!(
-                    examine(&image, &expected, &what),
-                    Outcome::ReadFailed,
-                    "{what}"
-                );
+    for (disk, expected) in both_stores() {
+        let tables: Vec<_> = files(&disk)
+            .into_iter()
+            .filter(|(path, _)| path.ends_with(".sst"))
+            .collect();
+        assert!(tables.len() >= 3);
+        for (path, _) in &tables {
+            for (other, content) in &tables {
+                if path != other {
+                    let image = disk.image(1);
+                    image.write_file(path, content.clone());
+                    let what = format!("{other} in place of {path}");
+                    assert_eq!(
+                        examine(&image, &expected, &what),
+                        Outcome::ReadFailed,
+                        "{what}"
+                    );
+                }
             }
         }
     }
@@ -311,18 +346,19 @@ fn tables_that_changed_places_are_found() {
 
 #[test]
 fn a_disk_that_reads_wrongly_gives_an_error_or_the_right_answer() {
-    let (disk, expected) = closed_store();
-    for seed in 0..60 {
-        let image = disk.image(seed);
-        image.set_plan(FaultPlan {
-            flipped_reads: 0.02,
-            misdirected_reads: 0.02,
-            ..FaultPlan::default()
-        });
-        let what = format!("seed {seed}");
-        if let Ok(db) = Db::open(options(&image)) {
-            for failure in read_everything(&db, &expected, &what) {
-                assert!(is_named(&failure), "{what}: {failure}");
+    for (disk, expected) in both_stores() {
+        for seed in (0..60).filter(|seed| is_drawn(&disk, *seed)) {
+            let image = disk.image(seed as u64);
+            image.set_plan(FaultPlan {
+                flipped_reads: 0.02,
+                misdirected_reads: 0.02,
+                ..FaultPlan::default()
+            });
+            let what = format!("seed {seed}");
+            if let Ok(db) = Db::open(options(&image)) {
+                for failure in read_everything(&db, &expected, &what) {
+                    assert!(is_named(&failure), "{what}: {failure}");
+                }
             }
         }
     }
@@ -330,18 +366,19 @@ fn a_disk_that_reads_wrongly_gives_an_error_or_the_right_answer() {
 
 #[test]
 fn a_sound_store_verifies_clean_open_and_closed() {
-    let (disk, expected) = closed_store();
-    let report = verify(&options(&disk)).unwrap();
-    assert!(report.is_clean() && report.healed.is_empty(), "{report:?}");
-    assert!(report.torn_tail.is_none() && report.log_entries > 0);
-    let db = Db::open(options(&disk)).unwrap();
-    assert!(read_everything(&db, &expected, &"sound").is_empty());
-    let online = db.verify().unwrap();
-    assert!(online.is_clean(), "{online:?}");
-    assert_eq!(online.table_entries, report.table_entries);
-    assert!(matches!(verify(&options(&disk)), Err(Error::Locked { .. })));
-    drop(db);
-    assert!(disk.paths().iter().any(|path| path.starts_with(&PATH[1..])));
+    for (disk, expected) in both_stores() {
+        let report = verify(&options(&disk)).unwrap();
+        assert!(report.is_clean() && report.healed.is_empty(), "{report:?}");
+        assert!(report.torn_tail.is_none() && report.log_entries > 0);
+        let db = Db::open(options(&disk)).unwrap();
+        assert!(read_everything(&db, &expected, &"sound").is_empty());
+        let online = db.verify().unwrap();
+        assert!(online.is_clean(), "{online:?}");
+        assert_eq!(online.table_entries, report.table_entries);
+        assert!(matches!(verify(&options(&disk)), Err(Error::Locked { .. })));
+        drop(db);
+        assert!(disk.paths().iter().any(|path| path.starts_with(&PATH[1..])));
+    }
 }
 
 #[test]

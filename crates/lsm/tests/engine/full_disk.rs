@@ -2,19 +2,23 @@
 //! acknowledged write is lost.
 
 mod crowded_disk;
+mod encrypted;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringwood_env::{FaultyDisk, ManualClock};
-use ringwood_lsm::{Batch, Db, Durability, Keyspace, KeyspaceOptions, Options};
+use ringwood_env::{FaultyDisk, ManualClock, SeededRandom};
+use ringwood_lsm::{
+    Batch, Db, Durability, Encryption, EncryptionKey, Keyspace, KeyspaceOptions, Options,
+};
 
 const MIB: u64 = 1 << 20;
 
 struct Store {
     disk: FaultyDisk,
     clock: Arc<ManualClock>,
+    key: Option<EncryptionKey>,
     db: Option<Db>,
     value_len: usize,
     /// The numbers of the values that must be present.
@@ -23,12 +27,21 @@ struct Store {
 }
 
 impl Store {
+    /// Draws whether the store is encrypted. `RINGWOOD_FULL_DISK_SEED` changes the draws.
     fn new(capacity: u64, value_len: usize) -> Self {
+        let seed = std::env::var("RINGWOOD_FULL_DISK_SEED").map_or(0, |seed| seed.parse().unwrap());
+        let random = SeededRandom::new(seed + capacity + value_len as u64);
+        let key = random.chance(0.5).then(EncryptionKey::generate);
+        Self::with_key(capacity, value_len, key)
+    }
+
+    fn with_key(capacity: u64, value_len: usize, key: Option<EncryptionKey>) -> Self {
         let disk = FaultyDisk::new(0);
         disk.set_capacity(Some(capacity));
         let mut store = Self {
             disk,
             clock: Arc::default(),
+            key,
             db: None,
             value_len,
             stored: BTreeSet::new(),
@@ -43,11 +56,15 @@ impl Store {
     }
 
     fn options(&self) -> Options {
-        Options {
+        let options = Options {
             threads: 0,
             disk: Arc::new(self.disk.clone()),
             clock: Arc::clone(&self.clock) as _,
             ..Options::new("store")
+        };
+        match &self.key {
+            Some(key) => options.encrypted(Encryption::new(key.clone())),
+            None => options,
         }
     }
 
@@ -99,7 +116,7 @@ impl Store {
     }
 
     fn value(&self, number: u64) -> Vec<u8> {
-        let random = ringwood_env::random::SeededRandom::new(number);
+        let random = SeededRandom::new(number);
         let mut value = Vec::new();
         while value.len() < self.value_len {
             value.extend(ringwood_env::Random::next_u64(&random).to_le_bytes());
@@ -211,6 +228,9 @@ fn fill_and_empty(capacity: u64, value_len: usize, cycles: u64) {
         store.check();
         assert!(store.db().is_disk_full());
         if cycle % 3 == 1 {
+            if store.key.is_some() {
+                store.db().rotate_data_key().unwrap();
+            }
             store.kill();
             store.check();
         }

@@ -16,6 +16,7 @@ mod collecting;
 mod compat;
 mod crash;
 mod damage;
+mod encryption;
 mod expiry;
 mod feed;
 mod full_disk;

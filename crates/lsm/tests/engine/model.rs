@@ -28,6 +28,7 @@ fn a_store_shows_what_a_sorted_map_does() {
         "compactions",
         "restarts with three levels or more",
         "opened after a clean close",
+        "rewrites completed",
     ] {
         assert!(coverage.of(reached) > 0, "{reached}: never reached");
     }

@@ -10,8 +10,11 @@ use ringwood_lsm::{
     Db, Durability, Error, Keyspace, KeyspaceOptions, RepairReport, repair, verify,
 };
 
+use crate::damage::is_drawn;
 use crate::store_kit;
-use crate::store_kit::{Expected, KEYS, closed_store, key, options, read_everything};
+use crate::store_kit::{
+    Expected, KEYS, closed_store, encrypted_store, key, options, read_everything,
+};
 
 /// The ways to damage a file.
 const DAMAGES: [&str; 7] = [
@@ -123,20 +126,29 @@ fn a_sound_store_is_left_alone() {
 
 #[test]
 fn every_file_may_be_damaged_in_every_way() {
-    let (disk, expected) = closed_store();
-    for path in files(&disk) {
-        for how in DAMAGES {
-            for at in [40, 300, 4200, 5000, 9000] {
-                let image = disk.image(1);
-                damage(&image, &path, how, at);
-                let what = format!("{path}: {how} at {at}");
-                let report = repair(&options(&image)).unwrap_or_else(|e| panic!("{what}: {e}"));
-                let kept = report
-                    .set_aside
-                    .iter()
-                    .all(|path| image.read_file(path).is_some());
-                assert!(kept, "{what}");
-                check(&image, &expected, &report, &what);
+    for (disk, expected) in [closed_store(), encrypted_store()] {
+        // A repair cannot replace the keys; `encryption::keys` tests their loss.
+        let paths = files(&disk)
+            .into_iter()
+            .filter(|path| !path.ends_with("KEYRING"));
+        let mut cases = (0..).map(|case| is_drawn(&disk, case));
+        for path in paths {
+            for how in DAMAGES {
+                for at in [40, 300, 4200, 5000, 9000]
+                    .into_iter()
+                    .filter(|_| cases.next() == Some(true))
+                {
+                    let image = disk.image(1);
+                    damage(&image, &path, how, at);
+                    let what = format!("{path}: {how} at {at}");
+                    let report = repair(&options(&image)).unwrap_or_else(|e| panic!("{what}: {e}"));
+                    let kept = report
+                        .set_aside
+                        .iter()
+                        .all(|path| image.read_file(path).is_some());
+                    assert!(kept, "{what}");
+                    check(&image, &expected, &report, &what);
+                }
             }
         }
     }

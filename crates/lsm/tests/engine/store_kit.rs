@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use ringwood_env::{CrashMode, FaultyDisk, ManualClock, SeededRandom};
 use ringwood_lsm::{
-    Batch, Compression, Db, Durability, Error, KeyspaceOptions, Options, ReadOptions,
-    ValueLogOptions,
+    Batch, Compression, Db, Durability, Encryption, EncryptionKey, Error, KeyspaceOptions, Options,
+    ReadOptions, ValueLogOptions,
 };
 
 pub const PATH: &str = "/store";
@@ -27,7 +27,23 @@ const KEYSPACES: [(&str, Compression); 3] = [
 /// Keys and values, in order.
 pub type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 
+/// The options of the store on `disk`, with [`master_key`] if that store is encrypted.
 pub fn options(disk: &FaultyDisk) -> Options {
+    match disk.read_file("/store/KEYRING") {
+        Some(_) => encrypted_options(disk),
+        None => plain_options(disk),
+    }
+}
+
+pub fn master_key() -> EncryptionKey {
+    EncryptionKey::from_bytes(b"the master key of all test data.")
+}
+
+pub fn encrypted_options(disk: &FaultyDisk) -> Options {
+    plain_options(disk).encrypted(Encryption::new(master_key()))
+}
+
+pub fn plain_options(disk: &FaultyDisk) -> Options {
     Options {
         memory_budget: 4 << 20,
         memtable_len: Some(1 << 20),
@@ -75,6 +91,15 @@ pub const KEYS: u32 = 120;
 /// Returns a cleanly closed store with three keyspaces. It has tables in two levels, range deletes,
 /// entries that will expire or have expired, and changes that are only in the log.
 pub fn closed_store() -> (FaultyDisk, Expected) {
+    store_with(plain_options)
+}
+
+/// Like [`closed_store`], encrypted with [`master_key`].
+pub fn encrypted_store() -> (FaultyDisk, Expected) {
+    store_with(encrypted_options)
+}
+
+fn store_with(options: fn(&FaultyDisk) -> Options) -> (FaultyDisk, Expected) {
     let disk = FaultyDisk::new(7);
     let db = Db::open(options(&disk)).unwrap();
     let mut expected = Expected::new();

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ringwood_env::SeededRandom;
-use ringwood_lsm::{Options, Snapshot};
+use ringwood_lsm::{Encryption, Options, Snapshot};
 use tempfile::TempDir;
 
 use crate::crew::check::{compare_all, states};
@@ -56,7 +56,7 @@ fn threads_see_their_own_writes_and_whole_moments() {
 fn one_store(seed: u64) -> Coverage {
     let directory = TempDir::new().unwrap();
     let random = SeededRandom::new(seed);
-    let options = Options {
+    let mut options = Options {
         memory_budget: *random.pick(&[1 << 20, 4 << 20]),
         memtable_len: Some(*random.pick(&[16 << 10, 64 << 10, 256 << 10])),
         log_segment_len: *random.pick(&[64 << 10, 256 << 10]),
@@ -64,6 +64,9 @@ fn one_store(seed: u64) -> Coverage {
         open_tables_max: *random.pick(&[16, 64]),
         ..Options::new(directory.path().join("store"))
     };
+    if seed.is_multiple_of(2) {
+        options = options.encrypted(Encryption::new(crate::store_kit::master_key()));
+    }
     println!("seed {seed}: {options:?}");
     let mut writers: Vec<_> = (0..WRITERS).map(|id| Writer::new(id, &random)).collect();
     let mut coverage = Coverage::default();

@@ -15,7 +15,13 @@ use ringwood_lsm::{Db, Durability, Options, repair, verify};
 use crate::store_kit::{Expected, PATH, key, options, read_everything, value};
 
 fn fixture() -> FaultyDisk {
-    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/format-2");
+    load_fixture("format-2")
+}
+
+pub fn load_fixture(name: &str) -> FaultyDisk {
+    let from = Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/fixtures")
+        .join(name);
     let disk = FaultyDisk::new(0);
     disk.create_dir_all(Path::new(PATH)).unwrap();
     for entry in RealDisk.read_dir(&from).unwrap() {
@@ -27,7 +33,7 @@ fn fixture() -> FaultyDisk {
     disk
 }
 
-fn changes() -> Expected {
+pub fn changes() -> Expected {
     let mut model = BTreeMap::new();
     for (round, step) in [(0, 1), (1, 3), (2, 5)] {
         model.extend((0..30).step_by(step).map(|i| (key(i), value(i, round))));

@@ -1,11 +1,12 @@
-//! The maintenance thread: flushes, compacts, verifies and checkpoints while other threads work.
+//! The maintenance thread: flushes, compacts, verifies, checkpoints and rotates keys while other
+//! threads work.
 
 use std::path::Path;
 use std::thread;
 use std::time::Duration;
 
 use ringwood_env::SeededRandom;
-use ringwood_lsm::{Db, Durability, KeyspaceOptions, Options};
+use ringwood_lsm::{Db, Durability, Encryption, KeyspaceOptions, Options};
 
 use super::reader::batches_in;
 use super::site::Site;
@@ -29,6 +30,11 @@ pub fn keep(site: &Site, random: &SeededRandom, directory: &Path) {
                 copy(site, &directory.join(format!("copy-{copies}")));
             }
             _ => drop(site.db.statistics()),
+        }
+        let keys = site.db.encryption_status();
+        if keys.is_some_and(|keys| keys.rewrite.is_none()) {
+            site.db.rotate_data_key().unwrap();
+            site.note("rotations of the data key");
         }
         site.note("chores");
     }
@@ -60,13 +66,16 @@ fn copy(site: &Site, path: &Path) {
     let acknowledged: Vec<_> = writers.clone().map(|one| site.acknowledged(one)).collect();
     site.db.checkpoint(path).unwrap();
     let begun: Vec<_> = writers.clone().map(|one| site.begun(one)).collect();
-    let copy = Db::open(Options {
+    let mut options = Options {
         create: false,
         memory_budget: 1 << 20,
         threads: 0,
         ..Options::new(path)
-    });
-    let copy = copy.unwrap();
+    };
+    if site.db.encryption_status().is_some() {
+        options = options.encrypted(Encryption::new(crate::store_kit::master_key()));
+    }
+    let copy = Db::open(options).unwrap();
     verify(&copy);
     let space = |name: &str| copy.keyspace(name).unwrap();
     let (journal, mirror) = (space(site.journal.name()), space(site.mirror.name()));

@@ -18,6 +18,7 @@ pub enum Part {
     Sync,
     /// Another job, as a second thread would run it.
     Job,
+    RotateDataKey,
 }
 
 /// A completed operation and its result.
@@ -77,6 +78,11 @@ impl Part {
             }
             Self::TakeSnapshot => Done::Took(db.snapshot()),
             Self::Sync => Done::Synced(db.sync()),
+            Self::RotateDataKey => {
+                // A refusal changes nothing, and later steps notice if the store has failed.
+                let _ = db.rotate_data_key();
+                return None;
+            }
             Self::Job => {
                 let job = db.next_job()?;
                 let name = format!("{job:?}").chars().take(30).collect();

@@ -11,11 +11,14 @@
 //! - E6: sequence numbers are never issued twice.
 //! - E7: a key reported as expired does not reappear, even if the clock is set back and the power
 //!   fails.
+//! - E8: an encrypted store has the master key of its last acknowledged rotation, and no plain text
+//!   once its rewrite is complete.
 
 pub mod coverage;
 pub mod draw;
 pub mod habits;
 pub mod interlude;
+pub mod keys;
 pub mod model;
 pub mod schedule;
 pub mod steps;

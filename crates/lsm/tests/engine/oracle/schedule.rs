@@ -96,7 +96,7 @@ fn report(world: &World, name: &str, Violation(what): &Violation) -> String {
 /// Runs one session in which the power fails at disk call `n`. Callers loop over `n`.
 fn one_life(world: &mut World, n: u64) -> Kept {
     world.plan(FaultPlan::crash_at(n));
-    match ringwood_lsm::Db::open(world.options.clone()) {
+    match ringwood_lsm::Db::open(world.keys.for_store(world.options.clone())) {
         Ok(db) => world.db = Some(db),
         Err(_) if world.disk.is_crashed() => {}
         Err(error) => return violation(format!("it cannot be created: {error}")),

@@ -55,7 +55,8 @@ impl World {
         }
         let letter = self.habits.letter(&self.random);
         ALPHABET[letter].1(self)?;
-        self.poll()
+        self.poll()?;
+        self.key_step()
     }
 
     pub fn some_space(&self) -> (String, u32) {
@@ -196,6 +197,7 @@ impl World {
         let releases = what.starts_with("release");
         let compacts = what.starts_with("compact");
         let flushes = what.starts_with("flush");
+        let rewrites = what.starts_with("rewrite");
         self.plan_interlude();
         let ran = self.db().run(job);
         self.note_interlude()?;
@@ -204,6 +206,8 @@ impl World {
             .note_if(crashed && compacts, "crashes in a compaction");
         self.coverage
             .note_if(crashed && flushes, "crashes in a flush");
+        self.coverage
+            .note_if(crashed && rewrites, "crashes in a rewrite");
         self.coverage.note_if(sweeps, "sweeps");
         self.coverage
             .note_if(crashed && sweeps, "crashes in a sweep");
@@ -235,6 +239,9 @@ impl World {
                 8 => Part::Sync,
                 _ => Part::Job,
             });
+        }
+        if self.keys.draws_rotation() {
+            parts.splice(0..0, [Part::RotateDataKey, Part::Job, Part::Job]);
         }
         self.interlude.plan(self.db().clone(), parts);
     }
@@ -302,7 +309,7 @@ impl World {
         violation("background work never ends")
     }
 
-    fn finish_held_jobs(&mut self) -> Kept {
+    pub fn finish_held_jobs(&mut self) -> Kept {
         while let Some(job) = self.jobs.pop() {
             self.run(job)?;
         }

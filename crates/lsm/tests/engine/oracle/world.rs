@@ -16,6 +16,7 @@ use super::coverage::Coverage;
 use super::draw::{self, Data};
 use super::habits::Habits;
 use super::interlude::{self, Interlude};
+use super::keys::Keys;
 use super::model::{History, Map, Restart, State, Write};
 
 pub const ALL: (Bound<&[u8]>, Bound<&[u8]>) = (Bound::Unbounded, Bound::Unbounded);
@@ -53,7 +54,9 @@ pub struct World {
     pub random: SeededRandom,
     pub disk: FaultyDisk,
     pub clock: Arc<ManualClock>,
+    /// The options without the keys.
     pub options: Options,
+    pub keys: Keys,
     pub data: Data,
     pub habits: Habits,
     pub interlude: Interlude,
@@ -116,6 +119,7 @@ impl World {
             disk,
             clock,
             options,
+            keys: Keys::new(seed),
             habits,
             interlude,
             coverage,
@@ -193,7 +197,10 @@ impl World {
     fn check_error(&mut self, what: &str, error: &Error) -> Kept {
         let is_damage = matches!(
             error,
-            Error::Corruption(_) | Error::UnsupportedFormat { .. } | Error::Panicked { .. }
+            Error::Corruption(_)
+                | Error::UnsupportedFormat { .. }
+                | Error::Encryption { .. }
+                | Error::Panicked { .. }
         );
         if is_damage || !(self.disk.is_crashed() || self.faults_planned) {
             return violation(format!("E4: {what} failed for no good reason: {error}"));
@@ -223,6 +230,7 @@ impl World {
             self.interlude.attach(&self.disk);
         }
         self.forget_handles();
+        self.keys.on_restart();
         if restart == Restart::Power {
             let mode = *self.random.pick(&CrashMode::ALL);
             self.disk.crash(mode);
@@ -311,7 +319,7 @@ impl World {
                 let at = draw::skewed(&self.random, 60);
                 self.plan(FaultPlan::crash_at(at));
             }
-            let opened = Db::open(self.options.clone());
+            let opened = Db::open(self.keys.for_store(self.options.clone()));
             let cut_short = self.disk.is_crashed();
             if cut_short || crashes_left > 0 && opened.is_err() {
                 self.say(format!("the power failed while opening: {opened:?}"));
@@ -350,6 +358,7 @@ impl World {
         let grown = manifests.any(|path| path != "store/MANIFEST-000001");
         self.coverage
             .note_if(grown, "opened from a manifest written anew");
+        self.check_keys()?;
         self.check_recovered(restart)
     }
 
@@ -472,7 +481,7 @@ impl World {
             create: false,
             ..self.options.clone()
         };
-        let copy = match Db::open(options) {
+        let copy = match Db::open(self.keys.for_checkpoint(options)) {
             Ok(copy) => copy,
             Err(error) => return violation(format!("the checkpoint does not open: {error}")),
         };
