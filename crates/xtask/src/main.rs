@@ -9,7 +9,6 @@ mod binary;
 mod cargo;
 mod consensus;
 mod count;
-mod deb;
 mod draw;
 mod engine;
 mod http;
@@ -63,7 +62,7 @@ enum Chore {
     /// Package the shipped crates, and check or install the binary from the packages.
     Package(package::Arguments),
     /// Build a Debian package, and print its path.
-    Deb(deb::Arguments),
+    Deb(package::deb::Arguments),
     /// Run the engine's crash oracle, its model test and its injected bugs at length.
     Crash(engine::Crash),
     /// Corrupt every byte of every kind of file, one at a time, and read the store.
@@ -134,7 +133,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::Surface(arguments) => surface::run(&root(), &arguments),
         Chore::Semver { list } => release::check_semver(&root(), list),
         Chore::Package(arguments) => package::run(&root(), &arguments),
-        Chore::Deb(arguments) => deb::run(&root(), &arguments),
+        Chore::Deb(arguments) => package::deb::run(&root(), &arguments),
         Chore::UpgradeTest(arguments) => system::ring_test::upgrade::run(&root(), &arguments),
         Chore::Crash(arguments) => engine::crash(&root(), &arguments),
         Chore::Flip(arguments) => engine::flip(&root(), &arguments),
