@@ -4,7 +4,8 @@ use ringwood_env::faulty::FaultyDisk;
 use ringwood_node::{ClusterInput, PeerReply, ReplicaRequest, StopReason};
 use ringwood_protocol::topology::Command;
 
-use super::{must_decide, put_back, write_at_both};
+use super::departures::must_decide;
+use super::stale_disks::{put_back, write_at_both};
 use crate::cluster_world::{World, site};
 
 /// Takes an image of the first of `count` nodes, and then grows the cluster to three voters.
