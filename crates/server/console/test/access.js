@@ -86,8 +86,9 @@ export function access(cluster, pageTest) {
 
   pageTest(
     "a new token is shown once, and revoking it signs its user out",
-    "#/tokens",
+    undefined,
     async (page) => {
+      await signIn(page, cluster.token, "#/tokens");
       await press(page, "New token");
       await submit(page, "Create", {
         Name: "temporary",

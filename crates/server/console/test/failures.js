@@ -14,7 +14,7 @@ export function failures(cluster, pageTest) {
     await page.getByRole("link", { name: "Show the ring" }).click();
     await sees(page, "8 under-replicated");
     await page.locator(".ring .tile.down").first().waitFor({ state: "attached" });
-    await cluster.call("PUT", "v1/cluster/settings", { permanent_failure_threshold: 5 });
+    await cluster.call("POST", "v1/cluster/remove", { node: "n3" });
     await sees(page, "Fully replicated");
     await sees(page.getByRole("button", { name: "n4" }), "16 partitions");
   });

@@ -20,25 +20,31 @@ const [cluster, browser] = await Promise.all([
   launch(),
 ]);
 
+// A new tab takes as long as a whole test, so most tests share this one.
+const shared = await newTab(browser, cluster.url);
+await signIn(shared, cluster.token);
+
 /**
- * Defines a test that gets a new tab. With an address, the tab is signed in as an administrator and
- * shows that page. The test also fails if the tab records a violation.
+ * Defines a test of a page. With an address, it gets the shared tab of an administrator, freshly
+ * loaded. Without one, it gets a new blank tab. The test also fails if the tab records a violation.
  */
 function pageTest(name, address, body) {
   test(name, async () => {
-    const page = await newTab(browser, cluster.url);
+    const page = address ? shared : await newTab(browser, cluster.url);
     try {
-      if (address !== undefined) await signIn(page, cluster.token, address);
+      if (address) {
+        await page.evaluate((hash) => history.replaceState(null, "", hash), address);
+        await page.reload();
+        await page.getByRole("heading", { level: 1 }).waitFor();
+      }
       await body(page);
       assert.deepEqual(page.violations, []);
     } catch (error) {
-      console.error(
-        `${name}: the page shows:\n${await page.locator("main, dialog").allInnerTexts()}`,
-        page.violations,
-      );
+      const shown = await page.locator("main, dialog").allInnerTexts();
+      console.error(`${name}: the page shows:\n${shown}`, page.violations.splice(0));
       throw error;
     } finally {
-      await page.context().close();
+      if (!address) await page.context().close();
     }
   });
 }

@@ -1,6 +1,7 @@
 /** @file The charts, the ring and the hot keys, and the behaviour that all pages share. */
 
 import assert from "node:assert/strict";
+import { signIn } from "./support/browser.js";
 import { until } from "./support/cluster.js";
 import { simulateLargeCluster } from "./support/large-cluster.js";
 import { sees } from "./support/page.js";
@@ -51,15 +52,20 @@ export function views(cluster, pageTest) {
     },
   );
 
-  pageTest("the ring of 1,000 nodes has few elements, and finds a node", "#/data", async (page) => {
-    await simulateLargeCluster(page);
-    await page.goto("#/ring");
-    await sees(page, "984 more");
-    await page.getByLabel("Find a node").fill("node-512");
-    await page.getByRole("button", { name: "node-512" }).click();
-    await page.locator(".tile.highlighted").first().waitFor({ state: "attached" });
-    assert.ok((await page.locator("main *").count()) < 1000);
-  });
+  pageTest(
+    "the ring of 1,000 nodes has few elements, and finds a node",
+    undefined,
+    async (page) => {
+      await signIn(page, cluster.token, "#/data");
+      await simulateLargeCluster(page);
+      await page.goto("#/ring");
+      await sees(page, "984 more");
+      await page.getByLabel("Find a node").fill("node-512");
+      await page.getByRole("button", { name: "node-512" }).click();
+      await page.locator(".tile.highlighted").first().waitFor({ state: "attached" });
+      assert.ok((await page.locator("main *").count()) < 1000);
+    },
+  );
 
   pageTest("a hot key is listed, and links to its value", "#/hot-keys", async (page) => {
     await cluster.put("default", "<hot>", "popular");
@@ -75,8 +81,9 @@ export function views(cluster, pageTest) {
 
   pageTest(
     "every page fits a narrow window, and the theme follows the system or the user",
-    "#/data",
+    undefined,
     async (page) => {
+      await signIn(page, cluster.token, "#/data");
       await page.setViewportSize({ width: 360, height: 700 });
       for (const link of await page.getByRole("navigation").getByRole("link").all()) {
         await link.click();
@@ -100,8 +107,9 @@ export function views(cluster, pageTest) {
 
   pageTest(
     "a hidden tab sends no requests, and a live update keeps the focus",
-    "#/data",
+    undefined,
     async (page) => {
+      await signIn(page, cluster.token, "#/data");
       await page.clock.install();
       await page.reload();
       await page.getByRole("link", { name: "default" }).focus();

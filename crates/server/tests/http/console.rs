@@ -57,7 +57,7 @@ async fn files_need_no_token_and_are_revalidated() {
         assert!(file.header("content-type").unwrap().starts_with(media_type));
         assert_eq!(file.header("cache-control"), Some("no-cache"));
         let policy = file.header("content-security-policy").unwrap();
-        assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"));
+        assert!(policy.starts_with("default-src 'none'; script-src 'self'; style-src 'self';"));
         tags.push(file.header("etag").unwrap().to_owned());
     }
     for (tag, status) in tags.iter().zip([304, 200]) {

@@ -118,9 +118,9 @@ export class Cluster {
   }
 
   /** Kills a node, and makes the others notice within seconds. */
-  async kill(name, settings) {
+  async kill(name) {
     const quick = { gossip_interval: 0.25, suspicion_threshold: 1.5, down_threshold: 4 };
-    await this.call("PUT", "v1/cluster/settings", { ...quick, ...settings });
+    await this.call("PUT", "v1/cluster/settings", quick);
     this.nodes.find((node) => node.name === name).process.kill("SIGKILL");
   }
 
