@@ -1,28 +1,31 @@
 //! Loads the configuration by layering defaults, the file, environment variables and flags. Later
 //! layers override earlier ones.
 
+mod audit_flags;
+mod network_flags;
+
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
 
-use super::audit::AuditFlags;
 use super::environment::Environment;
 use super::error::{ConfigError, explain};
 use super::keys::{Kind, defaults, variable};
-use super::network::NetworkFlags;
 use super::ranges::PARTITIONS_MAX;
 use super::schema::{Raw, Role};
 use super::tls_flags::TlsFlags;
 use super::units::Bytes;
 use super::{cgroup, file, paths};
+use audit_flags::AuditFlags;
+use network_flags::NetworkFlags;
 
 /// The origin of a value that nothing has set.
 pub(super) const DEFAULT: &str = "default";
 
 /// The name of a flag, the key that it sets, and its value if it was given.
-pub(super) type Flag = (&'static str, &'static str, Option<Value>);
+type Flag = (&'static str, &'static str, Option<Value>);
 
 /// The flags that select and override the server configuration.
 #[derive(Args, Clone, Debug, Default)]

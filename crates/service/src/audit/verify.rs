@@ -143,7 +143,7 @@ pub fn verify(paths: &[PathBuf], expected: Option<Hash>) -> Result<Report, Verif
 }
 
 /// Lists the files that the node or logrotate has rotated, such as `audit.log.1` and
-/// `audit.log-20260131`.
+/// `audit.log-YYYYMMDD`.
 fn rotated_beside(path: &Path) -> Result<Vec<PathBuf>, VerifyError> {
     let is_rotated = |suffix: &[u8]| match suffix {
         [b'.' | b'-', digits @ ..] => !digits.is_empty() && digits.iter().all(u8::is_ascii_digit),
