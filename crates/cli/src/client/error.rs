@@ -88,6 +88,9 @@ fn help_for(code: Code) -> Option<&'static str> {
         ),
         Code::NamespaceNotFound => Some("`ringwood namespace list` lists the namespaces"),
         Code::TokenNotFound => Some("`ringwood token list` lists the issued tokens"),
+        Code::RouteNotFound => Some(
+            "the server may run an earlier release than this command; `ringwood status` shows its version",
+        ),
         Code::Siblings => Some(
             "`ringwood get KEY -o json` shows the siblings and their context; `ringwood \
              put KEY VALUE --context CONTEXT` replaces them with one value",
