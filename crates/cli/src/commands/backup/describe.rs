@@ -13,11 +13,6 @@ use crate::ui::human;
 /// The rate that stands for `--rate 0`: the largest integer that every JSON parser reads exactly.
 pub(super) const UNLIMITED: u64 = (1 << 53) - 1;
 
-/// The warning for a plain backup of encrypted data, and its remedy.
-pub(crate) const PLAIN_BACKUP: &str = "The data directory is encrypted, but the backup is not.";
-pub(crate) const PLAIN_BACKUP_ACTION: &str =
-    "To encrypt backups, give a key with --backup-key-file.";
-
 pub(crate) fn wrote_plain_backup(job: &JobReply) -> bool {
     job.kind == "backup" && job.key_id.is_none()
 }

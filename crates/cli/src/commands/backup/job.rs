@@ -125,8 +125,9 @@ pub(super) fn warn_if_plain(client: &Client, job: &JobReply, format: Format) {
 }
 
 pub(super) fn warn_of_plain_backup(format: Format) {
-    let (message, action) = (describe::PLAIN_BACKUP, describe::PLAIN_BACKUP_ACTION);
-    output::warn(format, &format!("{message} {action}"));
+    let warning = "the data directory is encrypted, but the backup is not; to encrypt backups, give \
+                   a key with --backup-key-file";
+    output::warn(format, warning);
 }
 
 /// Fetches the jobs and the schedule.

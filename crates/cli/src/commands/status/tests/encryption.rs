@@ -56,7 +56,7 @@ fn unusable_key_file_blocked_rewrite_and_plain_backup_need_attention() {
         (blocked, "held up: the disk is full."),
         (
             page_with(|_, job| job.key_id = None),
-            "but the backup is not",
+            "but the latest backup is not",
         ),
     ] {
         assert!(page.contains(expected), "{expected}: {page}");

@@ -3,10 +3,14 @@
 
 use ringwood_api::json::{BackupStatus, EncryptionState};
 
-use crate::commands::backup::describe::{PLAIN_BACKUP, PLAIN_BACKUP_ACTION, wrote_plain_backup};
+use crate::commands::backup::describe::wrote_plain_backup;
 use crate::commands::encryption::describe;
 
 use super::Warning;
+
+const PLAIN_BACKUP: &str = "The data directory is encrypted, but the latest backup is not.";
+const PLAIN_BACKUP_ACTION: &str = "Take a new backup. To encrypt it, all nodes need a backup key \
+    (--backup-key-file).";
 
 /// Returns the warnings for an encrypted node.
 pub(super) fn detect(state: &EncryptionState, backups: Option<&BackupStatus>) -> Vec<Warning> {
