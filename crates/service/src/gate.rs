@@ -69,7 +69,7 @@ impl<'a, T> Guarded<'a, T> {
         target: &Target<'_>,
     ) -> Result<T> {
         policy::decide(context.principal(), operation.without_writes(), target)
-            .map_err(|denial| denial.explain(operation.without_writes(), operation.name()))?;
+            .map_err(|denial| denial.explain(operation.without_writes()))?;
         Ok(self.handle)
     }
 
@@ -121,7 +121,7 @@ impl Gate {
     #[inline]
     pub(crate) fn check_role(principal: &Principal, operation: Operation) -> Result<()> {
         policy::decide_by_role(principal, operation.without_writes())
-            .map_err(|denial| denial.explain(operation.without_writes(), operation.name()))
+            .map_err(|denial| denial.explain(operation.without_writes()))
     }
 
     /// Authorizes `operation`, and starts its line of the audit log.
@@ -147,9 +147,7 @@ impl Gate {
         let principal = context.principal();
         // INVARIANT access-2: the upload of the request may have taken long.
         let decision = self.authenticator.check(principal).and_then(|()| {
-            policy::decide(principal, operation, target).map_err(|denial| {
-                denial.explain(operation, target.command.unwrap_or(operation.name()))
-            })
+            policy::decide(principal, operation, target).map_err(|denial| denial.explain(operation))
         });
         decision.inspect_err(|error| self.log(context, Some(operation), target, error))
     }

@@ -44,6 +44,18 @@ impl Permission {
             Self::Configure | Self::Administer => &[Admin],
         }
     }
+
+    /// Describes the permission for an error message.
+    pub(super) const fn activity(self) -> &'static str {
+        match self {
+            Self::Probe | Self::Connect | Self::Describe => "this request",
+            Self::Read | Self::ReadAll => "reading keys",
+            Self::Write | Self::WriteAll => "writing",
+            Self::Configure => "changing a namespace",
+            Self::Monitor => "reading the status and the metrics",
+            Self::Administer => "administration",
+        }
+    }
 }
 
 /// Defines [`Operation`] from rows of variant, name, [`Class`] and [`Permission`].
@@ -60,7 +72,7 @@ macro_rules! operations {
             /// Every operation.
             pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
-            /// Returns the name in the audit log and in errors.
+            /// Returns the name in the audit log.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }

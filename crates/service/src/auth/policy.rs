@@ -22,7 +22,7 @@ pub(crate) struct Target<'a, E = Empty<Extent<'a>>> {
     pub(crate) extents: E,
     /// The name of another object, such as a node or a token. Only the audit log uses it.
     pub(crate) subject: Option<&'a str>,
-    /// The name of the Redis command, for the audit log and for errors.
+    /// The name of the Redis command, for the audit log.
     pub(crate) command: Option<&'static str>,
 }
 
@@ -137,9 +137,9 @@ impl Principal {
 }
 
 impl Denial<'_> {
-    /// Explains the refusal of `operation`, which the client knows as `name`.
+    /// Explains the refusal of `operation`.
     #[cold]
-    pub(crate) fn explain(self, operation: Operation, name: &str) -> ServiceError {
+    pub(crate) fn explain(self, operation: Operation) -> ServiceError {
         let detail = match self {
             Self::Unidentified => {
                 let detail = "this server requires a token, and the request has no valid one";
@@ -151,10 +151,13 @@ impl Denial<'_> {
                 if let Some(last) = roles.rfind(',') {
                     roles.replace_range(last..=last, " or");
                 }
-                format!("the role {role} does not allow {name}; use a token with the role {roles}")
+                let activity = operation.permission().activity();
+                format!(
+                    "the role {role} does not allow {activity}; use a token with the role {roles}"
+                )
             }
             Self::Cluster(Scope { namespace, .. }) => format!(
-                "the token is limited to namespace {namespace:?}, but {name} concerns the whole \
+                "the token is limited to namespace {namespace:?}, but the request concerns the whole \
                  cluster; use a token without a namespace"
             ),
             Self::Namespace(Scope { namespace, .. }) => {
