@@ -224,9 +224,10 @@ impl Namespace {
                 report(&now, "changed", format)?;
             }
             Self::Drop { name, yes } => {
-                let question = format!("drop namespace {name} with all its keys?");
-                let refused =
-                    format!("dropping namespace {name} deletes all its keys; nothing was dropped");
+                let question = format!("drop namespace {name} with all its keys and tokens?");
+                let refused = format!(
+                    "dropping namespace {name} deletes all its keys and revokes its tokens; nothing was dropped"
+                );
                 if !yes && !confirm::ask(&question, &refused)? {
                     output::info(format, "nothing was dropped");
                     return Ok(Outcome::Error);
@@ -239,7 +240,7 @@ impl Namespace {
                     }
                     Format::Table => output::note(
                         format,
-                        format_args!("dropped namespace {name} with all its keys"),
+                        format_args!("dropped namespace {name} with all its keys and tokens"),
                     ),
                 }
             }

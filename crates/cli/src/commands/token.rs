@@ -1,6 +1,7 @@
 //! The `token` commands, which issue and revoke tokens, and the `whoami` command.
 
 use std::io;
+use std::str::FromStr;
 
 use anyhow::{Result, anyhow};
 use clap::builder::NonEmptyStringValueParser;
@@ -58,7 +59,25 @@ pub(crate) struct Create {
     prefix: Option<String>,
     /// Lifetime of the token, such as 90d or 12h. By default it does not expire.
     #[arg(long, value_name = "DURATION")]
-    expires: Option<Seconds>,
+    expires: Option<Lifetime>,
+}
+
+/// The value of `--expires`.
+#[derive(Clone, Copy, Debug)]
+struct Lifetime {
+    seconds: u64,
+    /// A number without a unit means seconds, as in other options, but the user may have meant days.
+    has_unit: bool,
+}
+
+impl FromStr for Lifetime {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let Seconds(seconds) = text.parse()?;
+        let has_unit = text.contains(char::is_alphabetic);
+        Ok(Self { seconds, has_unit })
+    }
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -109,7 +128,7 @@ impl Create {
             role: self.role.into(),
             namespace: namespace.map(str::to_owned),
             prefix: self.prefix,
-            expires_in: self.expires.map(|Seconds(seconds)| seconds),
+            expires_in: self.expires.map(|lifetime| lifetime.seconds),
         };
         let created: Reply<NewTokenReply> = client.post("/v1/tokens", &body)?;
         let printed = match format {
@@ -127,6 +146,12 @@ impl Create {
             )
         })?;
         confirm_creation(&created, format);
+        if let Some(Lifetime { seconds, .. }) = self.expires.filter(|one| !one.has_unit) {
+            let warning = format!(
+                "--expires has no unit, so the token expires in {seconds} seconds; write {seconds}d for days"
+            );
+            output::warn(format, &warning);
+        }
         Ok(())
     }
 }

@@ -27,7 +27,7 @@ fn writes_are_confirmed_only_on_a_terminal() {
         ),
         (
             &["namespace", "drop", "pets", "--yes"],
-            "dropped namespace pets with all its keys",
+            "dropped namespace pets with all its keys and tokens",
         ),
     ] {
         let (code, screen) = at_terminal(server.command(command), "");
@@ -82,7 +82,10 @@ fn dropping_a_namespace_asks() {
     for no in ["n\n", "\n", "pets\n"] {
         let (code, screen) = at_terminal(drop(), no);
         assert_eq!(code, 1, "{screen}");
-        assert!(screen.contains("with all its keys? [y/N]"), "{screen}");
+        assert!(
+            screen.contains("with all its keys and tokens? [y/N]"),
+            "{screen}"
+        );
         assert!(screen.contains("nothing was dropped"), "{screen}");
     }
     assert!(server.run(&["namespace", "list"]).out.contains("pets"));

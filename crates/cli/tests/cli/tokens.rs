@@ -328,10 +328,11 @@ fn token_create_prints_only_the_secret_and_takes_only_a_typed_namespace() {
 }
 
 #[test]
-fn token_create_warns_that_a_node_without_a_token_file_is_open() {
+fn token_create_warns_of_an_open_node_and_of_a_lifetime_without_a_unit() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
-    let created = server.run(&["token", "create", "app", "--role", "reader"]);
+    let created = server.run(&["token", "create", "app", "--role=reader", "--expires=90"]);
     assert!(created.code == 0 && created.out.starts_with("rwt_"));
     assert!(created.err.contains("no --token-file"), "{created:?}");
+    assert!(created.err.contains("in 90 seconds"), "{created:?}");
 }

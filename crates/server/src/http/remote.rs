@@ -67,8 +67,9 @@ impl Remote {
         let host = self.app.hosts.check(version, uri, headers)?;
         check_origin(headers, host)?;
         // INVARIANT token-1
-        let principal = (self.app.service).authenticate(tokens::credentials(headers), &self.tokens);
-        caller.principal = principal.map_err(tokens::challenge)?;
+        let credentials = tokens::credentials(headers);
+        let principal = self.app.service.authenticate(credentials, &self.tokens);
+        caller.principal = principal.map_err(|error| tokens::challenge(error, credentials))?;
         Ok(())
     }
 }

@@ -48,7 +48,8 @@ async fn token_1_every_route_asks_but_health() {
                 if method != "HEAD" {
                     assert_eq!(answer.code(), "UNAUTHORIZED");
                     let detail = answer.json()["detail"].as_str().unwrap().to_owned();
-                    assert!(detail.contains("Authorization: Bearer"), "{detail}");
+                    let explains_header = detail.contains("Authorization: Bearer");
+                    assert_eq!(explains_header, headers.is_empty(), "{detail}");
                     assert!(!detail.contains("0123"), "{detail}");
                 }
             }

@@ -74,9 +74,10 @@ pub(crate) fn credentials<'a>(headers: &KnownHeaders<'a>) -> Credentials<'a> {
     }
 }
 
-/// Extends an authentication error with instructions for sending a token over HTTP.
-pub(crate) fn challenge(error: ServiceError) -> Box<Problem> {
-    if error.code() != Code::Unauthorized {
+/// Extends an authentication error with instructions for sending a token over HTTP, unless the
+/// client has sent one correctly.
+pub(crate) fn challenge(error: ServiceError, sent: Credentials<'_>) -> Box<Problem> {
+    if error.code() != Code::Unauthorized || matches!(sent, Credentials::Token(_)) {
         return error.into();
     }
     let detail = format!("{error}; send `Authorization: Bearer TOKEN`");
