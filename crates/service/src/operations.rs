@@ -43,5 +43,5 @@ mod strong;
 mod targets;
 mod tokens;
 
-pub use eventual::GuardedRead;
+pub use eventual::{GuardedRead, implied_namespace};
 pub use strong::GuardedStrong;

@@ -10,7 +10,7 @@ use hyper::http::request::Parts;
 use hyper::{Response, Version};
 use prost::Message;
 use ringwood_api::error::{Code, Outcome};
-use ringwood_node::Namespace;
+use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
 use ringwood_service::admission::{Deadline, Reservation};
 use ringwood_service::operations::GuardedStrong;
 use ringwood_service::{Caller, Protocol, RequestContext, Result, ServiceError};
@@ -178,7 +178,8 @@ impl Call {
             .operation();
         (service.namespaces().resolve(&context, operation, name)).inspect_err(|error| {
             let key = Some(key).filter(|key| !key.is_empty());
-            service.log_failure(&context, Some(operation), (name, key), error);
+            let name = name.unwrap_or(DEFAULT_NAMESPACE);
+            service.log_failure(&context, Some(operation), (Some(name), key), error);
         })
     }
 

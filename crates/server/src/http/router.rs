@@ -19,7 +19,7 @@ use hyper::{Method, Request, StatusCode, Version};
 use ringwood_api::error::Code;
 use ringwood_node::Node;
 use ringwood_service::admission::{Deadline, RequestPermit};
-use ringwood_service::operations::GuardedRead;
+use ringwood_service::operations::{GuardedRead, implied_namespace};
 use ringwood_service::{Caller, Protocol, RequestContext, ServiceError, Stage};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -375,7 +375,10 @@ impl Exchange {
 
     /// Adds a request that has not reached its operation to the audit log.
     fn log_failure(&self, app: &App, route: Option<Route<'_>>, error: &ServiceError) {
-        let namespace = route.and_then(|route| params::namespace(route.namespace).ok()?);
+        let namespace = route.and_then(|route| {
+            let implied = || implied_namespace(route.action.operation()).map(Into::into);
+            params::namespace(route.namespace).ok()?.or_else(implied)
+        });
         let with_key = route.filter(|route| route.action.has_key() && !route.key.is_empty());
         let key = with_key.and_then(|route| params::key(route.key, &mut Query::new(None)).ok());
         let (operation, target) = (

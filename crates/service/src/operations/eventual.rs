@@ -28,6 +28,20 @@ impl GuardedRead {
     }
 }
 
+/// Returns the namespace that `operation` uses if its request names none.
+#[must_use]
+pub fn implied_namespace(operation: Operation) -> Option<&'static str> {
+    use Operation::{
+        Batch, CounterDelete, CounterGet, CounterIncrement, Delete, Get, SetChange, SetGet,
+    };
+    match operation {
+        Get | Operation::Put | Delete | Operation::Scan | Batch => Some(DEFAULT_NAMESPACE),
+        CounterGet | CounterIncrement | CounterDelete => Some(COUNTERS.name),
+        SetGet | SetChange => Some(SETS.name),
+        _ => None,
+    }
+}
+
 guarded!(Kv {
     Get: fn get(namespace: Option<&str>, key: &[u8], consistency: RequestedConsistency) -> Lookup,
         Target::namespace(namespace.unwrap_or(DEFAULT_NAMESPACE)).key(key);

@@ -39,6 +39,7 @@ async fn access_3_line_has_the_keys_and_the_true_outcome() {
             json!("secret value"),
         )
         .await;
+    tenant.call("DELETE", "/kv/a/1", Value::Null).await;
     tenant.get(&format!("{STRONG_PATH}/raw/b/1")).await;
     tenant
         .get(&format!("{STRONG_PATH}/raw/a/1?unknown=1"))
@@ -63,6 +64,7 @@ async fn access_3_line_has_the_keys_and_the_true_outcome() {
         ],
         ["batch", STRONG, ["a/2", "a/3"], "partial", null],
         ["put", "other", ["b\n1"], "denied", "FORBIDDEN"],
+        ["delete", "default", ["a/1"], "denied", "FORBIDDEN"],
         ["get", STRONG, ["b/1"], "denied", "FORBIDDEN"],
         ["get", STRONG, ["a/1"], "failed", "PARAMETER_INVALID"],
         ["scan", STRONG, [], "ok", null],
