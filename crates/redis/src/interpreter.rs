@@ -39,7 +39,11 @@ use self::db::{Db, Failure, Outcome, fail};
 use crate::command::{self, Command, Group, Id, Scope, Spec};
 use crate::program::{Batch, Code};
 use crate::remote::Request;
-use crate::resp::{Protocol, Reply};
+use crate::resp::Reply;
+
+/// The limits on the replies that share an allocation, which lives until the last of them is sent.
+const REPLIES_PER_BUFFER_MAX: usize = 16;
+const BUFFER_LEN_MAX: usize = 32 << 10;
 
 /// The interpreter of the programs that [`pack`](crate::program::pack) and [`Request`] build.
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +56,8 @@ impl Interpreter for Redis {
         }
         let code = Code::unpack(code).ok_or_else(|| Error::invalid("the program is malformed"))?;
         let db = Db::new(store);
-        let (mut replies, mut room) = (Vec::with_capacity(code.commands.len()), OUTPUT_LEN_MAX);
+        let mut buffer = BytesMut::new();
+        let (mut output, mut room) = (Vec::with_capacity(code.commands.len()), OUTPUT_LEN_MAX);
         for (at, args) in code.commands.iter().enumerate() {
             let may_stop = code.batch == Batch::Pipeline && at > 0;
             if may_stop && db.is_spent() {
@@ -63,21 +68,22 @@ impl Interpreter for Redis {
                 Err(Halt::Failed(_)) if may_stop => break,
                 reply => reply?,
             };
-            room = room.saturating_sub(size(&reply));
-            replies.push(reply);
+            make_room(&mut buffer, size(&reply), code.commands.len() - at);
+            reply.encode(code.protocol, &mut buffer);
+            room = room.saturating_sub(size_of::<u32>() + buffer.len());
+            output.push(buffer.split().freeze());
         }
-        Ok(encode(&replies, code.protocol, OUTPUT_LEN_MAX - room))
+        Ok(output)
     }
 }
 
-/// Encodes `replies` into parts of one allocation of `len` bytes.
-fn encode(replies: &[Reply], protocol: Protocol, len: usize) -> Vec<Bytes> {
-    let mut buffer = BytesMut::with_capacity(len);
-    let encode = |reply: &Reply| {
-        reply.encode(protocol, &mut buffer);
-        buffer.split().freeze()
-    };
-    replies.iter().map(encode).collect()
+/// Makes room for a reply of `len` bytes. The `count` remaining replies of a program are usually
+/// alike, so several of them share an allocation.
+fn make_room(buffer: &mut BytesMut, len: usize, count: usize) {
+    if buffer.capacity() < len {
+        let sharing = count.min(REPLIES_PER_BUFFER_MAX);
+        *buffer = BytesMut::with_capacity(len.max(BUFFER_LEN_MAX.min(len * sharing)));
+    }
 }
 
 /// Runs one command. A blocking command makes one attempt.
