@@ -1,9 +1,11 @@
 //! [`EagerExecutor`]: runs the streams of an HTTP/2 connection.
 //!
 //! `hyper` spawns a task for every stream. A read from the cache takes less time than that task and
-//! the two wake-ups that it causes, so a stream gets a task only if it has to wait.
+//! the two wake-ups that it causes, so a stream gets a task only if it has to wait. In return, the
+//! requests of one connection that never wait share one core.
 
-use std::task::{Context, Waker};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::task::{Context, Poll, Waker};
 
 use hyper::rt::Executor;
 
@@ -16,7 +18,9 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for EagerExecutor {
         let mut future = Box::pin(future);
         // No wake-up is lost: a new task is always polled, and then registers its own waker.
         let mut context = Context::from_waker(Waker::noop());
-        if future.as_mut().poll(&mut context).is_pending() {
+        // As on a task of its own, a panic ends only this stream.
+        let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(&mut context)));
+        if matches!(polled, Ok(Poll::Pending)) {
             tokio::spawn(future);
         }
     }
@@ -30,6 +34,7 @@ mod tests {
 
     #[tokio::test]
     async fn ready_future_completes_at_once_and_a_waiting_one_continues() {
+        EagerExecutor.execute(async { panic!("this ends only one stream") });
         let (done, mut result) = oneshot::channel();
         EagerExecutor.execute(async { done.send(1).unwrap() });
         assert_eq!(result.try_recv(), Ok(1));
