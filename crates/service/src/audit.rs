@@ -170,6 +170,12 @@ impl AuditLog {
             u8::from(stats.is_failing),
         );
         page.single(
+            "ringwood_audit_log_refusing",
+            "gauge",
+            "1 while requests are refused because the audit log is unwritable or too slow, otherwise 0.",
+            u8::from(stats.is_refusing),
+        );
+        page.single(
             "ringwood_audit_log_queue_bytes",
             "gauge",
             "Size of the lines that wait for the writer of the audit log.",

@@ -40,8 +40,7 @@ fn log_survives_a_kill_and_verify_names_an_edited_line() {
 #[test]
 fn unwritable_log_refuses_requests_and_records_the_gap() {
     let folder = tempfile::tempdir().unwrap();
-    let (logs, away) = (folder.path().join("logs"), folder.path().join("away"));
-    let path = logs.join("audit.log");
+    let [path, saved, link] = ["audit.log", "saved", "link"].map(|name| folder.path().join(name));
     let name = path.to_str().unwrap();
     let flags = ["--audit-log", name, "--audit-on-failure", "refuse"];
     let server = Server::start_with(&folder.path().join("data"), &flags);
@@ -53,12 +52,15 @@ fn unwritable_log_refuses_requests_and_records_the_gap() {
             page.unwrap().contains(&sample).then_some(())
         });
     };
-    fs::rename(&logs, &away).unwrap();
+    // A link to a directory takes the place of the log in one step.
+    fs::hard_link(&path, &saved).unwrap();
+    std::os::unix::fs::symlink(".", &link).unwrap();
+    fs::rename(&link, &path).unwrap();
     wait_until_failing(1);
     let put = ureq::put(format!("{}/kv/key", server.url)).send("value");
     assert!(matches!(put, Err(ureq::Error::StatusCode(503))), "{put:?}");
     assert!(server.log().contains("cannot write the audit log"));
-    fs::rename(&away, &logs).unwrap();
+    fs::rename(&saved, &path).unwrap();
     wait_until_failing(0);
     assert!(matches!(get("/kv/key"), Err(ureq::Error::StatusCode(404))));
     assert_eq!(server.stop(), Some(0));

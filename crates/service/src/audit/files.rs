@@ -91,6 +91,7 @@ impl LogFiles {
 
     /// Switches to the file that is at the path, or creates one.
     fn reopen(&mut self) -> io::Result<()> {
+        fs::create_dir_all(directory(&self.path))?;
         let file = open_for_append(&self.path)?;
         let len = file.metadata()?.len();
         let previous = std::mem::replace(&mut self.file, file);

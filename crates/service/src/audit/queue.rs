@@ -44,6 +44,7 @@ pub(super) struct Stats {
     pub(super) written: u64,
     pub(super) lost: Lost,
     pub(super) is_failing: bool,
+    pub(super) is_refusing: bool,
     pub(super) queued_bytes: usize,
 }
 
@@ -150,6 +151,7 @@ impl Queue {
     pub(super) fn stats(&self) -> Stats {
         let state = self.lock();
         Stats {
+            is_refusing: self.on_failure == OnFailure::Refuse && self.is_blocked.load(Relaxed),
             queued_bytes: state.batch.fields.len(),
             ..state.stats
         }

@@ -30,8 +30,9 @@ pub enum ConnectionError {
     PeerUsesTls,
     /// The peer closed the connection during the TLS handshake, which this node requires.
     #[error(
-        "the peer closed the connection during the TLS handshake; if it has no certificate, give \
-         it one, or start this node with --peer-tls-mode optional"
+        "the peer closed the connection during the TLS handshake; it may be starting or stopping. \
+         If this repeats and it has no certificate, give it one, or start this node with \
+         --peer-tls-mode optional"
     )]
     TlsUnanswered,
     /// The peer has sent plain text, which this node refuses.

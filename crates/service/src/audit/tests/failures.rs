@@ -88,6 +88,7 @@ fn audit_3_refusing_log_keeps_the_lines_of_operations_that_ran() {
     assert_eq!(error.code(), Code::AuditLogUnavailable);
     assert_eq!(error.outcome(), Outcome::NotApplied);
     assert!(log.begin(&request(Class::Monitoring)).is_ok());
+    assert!(log.0.queue.stats().is_refusing);
     faults.is_full.store(false, SeqCst);
     wait_until_failing(&log, false);
     put(&log, "c");
@@ -143,16 +144,13 @@ fn log_opens_on_a_full_disk_and_starts_when_there_is_space() {
 }
 
 #[test]
-fn missing_directory_is_a_failure_until_it_returns() {
+fn deleted_directory_is_created_again() {
     let mut folder = Folder::new();
-    let (logs, moved) = (folder.path("logs"), folder.path("moved"));
+    let logs = folder.path("logs");
     folder.config.path = logs.join("audit.log");
     let log = folder.open();
-    fs::rename(&logs, &moved).unwrap();
-    put(&log, "lost");
-    wait_until_failing(&log, true);
-    fs::rename(&moved, &logs).unwrap();
-    wait_until_failing(&log, false);
-    log.close();
-    assert_eq!(folder.verify().unwrap().dropped, 1);
+    fs::rename(&logs, folder.path("moved")).unwrap();
+    put_and_wait(&log, "a");
+    assert_eq!(outline(&folder.lines()), ["continue", "a"]);
+    assert!(AuditLog::open(&folder.config).is_err(), "the lock is held");
 }

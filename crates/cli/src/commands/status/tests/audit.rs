@@ -12,6 +12,7 @@ fn audit_log_is_reported_while_it_fails_or_loses_lines() {
         ("ringwood_audit_log_dropped_total 5", None),
         ("ringwood_audit_log_dropped_total 6", Some(false)),
         ("ringwood_audit_log_failing 1", Some(false)),
+        ("ringwood_audit_log_refusing 1", Some(true)),
         ("ringwood_audit_log_refused_total 1", Some(true)),
     ] {
         let warnings = detect(&reading(NodeState::Ready, metrics), Some(&before));
