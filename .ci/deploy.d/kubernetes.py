@@ -130,9 +130,13 @@ def api_server(binary: Path, folder: Path) -> Iterator[Kubernetes]:
         ) as client,
     ):
         kubernetes = Kubernetes(client, folder)
-        wait_until(
-            "the API server is ready", lambda: process.poll() is not None or kubernetes.is_ready()
-        )
+
+        def is_ready() -> bool:
+            assert process.poll() is None, "the API server has exited"
+            return kubernetes.is_ready()
+
+        # The start takes several seconds of CPU time, so a busy machine needs far longer.
+        wait_until("the API server is ready", is_ready, 5 * PATIENCE)
         labels = {"pod-security.kubernetes.io/enforce": "restricted"}
         namespace = {"metadata": {"name": NAMESPACE, "labels": labels}}
         kubernetes.call("POST", "/api/v1/namespaces", namespace)

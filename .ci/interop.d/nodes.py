@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-# An upper bound, in seconds, on every wait.
+# An upper bound, in seconds, on a wait.
 PATIENCE = 60
 
 
@@ -46,8 +46,8 @@ def serve(binary: Path, data: Path, *flags: str) -> tuple[subprocess.Popen[bytes
         watchdog.cancel()
 
 
-def wait_until(description: str, condition: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + PATIENCE
+def wait_until(description: str, condition: Callable[[], bool], seconds: int = PATIENCE) -> None:
+    deadline = time.monotonic() + seconds
     while not condition():
         assert time.monotonic() < deadline, f"timed out waiting until {description}"
         time.sleep(0.1)
