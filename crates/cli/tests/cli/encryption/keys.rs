@@ -120,7 +120,7 @@ fn running_node_follows_a_mounted_secret_only_while_it_keeps_the_key_in_use() {
     let ids = ["a", "b", "c"].map(|name| site.new_key("create", name));
     let mount = |names: &str| {
         let read = |name: char| fs::read_to_string(site.path(&name.to_string())).unwrap();
-        let version = site.path(&format!("..{names}"));
+        let version = site.path(&format!("..version-{names}"));
         fs::create_dir(&version).unwrap();
         fs::write(
             version.join("key"),
