@@ -47,6 +47,7 @@ const load = setInterval(() => {
   const items = Array(20).fill({ op: "get", key: "users/1001" });
   cluster.call("POST", "v1/batch", { items }).catch(() => {});
   cluster.get("default", "users/1002").catch(() => {});
+  cluster.put("sessions", "s/2", "active").catch(() => {});
 }, 200);
 
 await page.goto("./");

@@ -24,7 +24,12 @@ export function open({ parameters, signal }) {
     parameters.has("partition") ? Number(parameters.get("partition")) : undefined,
     drawDetails,
   );
-  const [nodes, details, moves, switcher] = [h("div"), h("div"), h("div"), h("div")];
+  const [nodes, details, moves, switcher] = [
+    h("div", { class: "node-list" }),
+    h("div"),
+    h("div"),
+    h("div"),
+  ];
   const filter = textInput({
     type: "search",
     placeholder: "Find a node",
@@ -86,8 +91,8 @@ export function open({ parameters, signal }) {
     "div",
     { class: "stack" },
     card({ title: "Nodes" }, filter, nodes),
-    moves,
     details,
+    moves,
   );
   const page = live(signal, update, h("div", { class: "ring-page" }, figure, side));
   const description = "Each slice is a partition. Its tiles show where the replicas are.";

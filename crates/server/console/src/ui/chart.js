@@ -129,17 +129,22 @@ export class Chart {
    * @param {(value: number) => number} y
    */
   #curve(points, y) {
-    let [line, area] = ["", ""];
+    let [line, area, dots] = ["", "", ""];
     points.forEach((value, index) => {
       if (value === null) return;
       const x = this.#x(index).toFixed(1);
       const point = `${x} ${y(value).toFixed(1)}`;
       const [starts, ends] = [index - 1, index + 1].map((at) => typeof points[at] !== "number");
-      // A point without neighbours is a line of length zero, which its round ends make visible.
-      line += starts ? `M${point}h0` : `L${point}`;
+      line += `${starts ? "M" : "L"}${point}`;
+      // A point without neighbours becomes a line of length zero, which its round ends make visible.
+      if (starts && ends) dots += `M${point}h0`;
       area += `${starts ? `M${x} ${y(0)}` : ""}L${point}${ends ? `V${y(0)}Z` : ""}`;
     });
-    return [svg("path", { class: "area", d: area }), svg("path", { class: "line", d: line })];
+    return [
+      svg("path", { class: "area", d: area }),
+      svg("path", { class: "line", d: line }),
+      svg("path", { class: "dots", d: dots }),
+    ];
   }
 
   /** Labels whole minutes, as many as fit. */

@@ -35,14 +35,21 @@ export class HistoryFeed {
 }
 
 /**
- * Returns the end of a history.
+ * Returns the end of a history. If the nodes have only just started, the result begins with their first
+ * sample, and covers at least a minute.
  *
  * @param {History} history
  * @param {number} minutes
  * @returns {History}
  */
 export function lastMinutes(history, minutes) {
-  const dropped = Math.max(0, lengthOf(history) - (minutes * 60_000) / history.interval_ms);
+  const [length, perMinute] = [lengthOf(history), 60_000 / history.interval_ms];
+  const firstSample = history.series.disk_used_bytes?.findIndex((point) => point !== null) ?? 0;
+  const dropped = Math.max(
+    0,
+    length - minutes * perMinute,
+    Math.min(firstSample, length - perMinute),
+  );
   const series = Object.entries(history.series).map(([name, points]) => [
     name,
     points.slice(dropped),

@@ -87,7 +87,7 @@ export function verdict({ slices }) {
 function rim({ slices }, geometry) {
   const groups = Map.groupBy(slices.keys(), (partition) => slices[partition]?.health);
   return [...groups].map(([health, partitions]) =>
-    svg("path", { class: health, d: geometry.runs(partitions, RIM) }),
+    svg("path", { class: health, d: geometry.runs(partitions, RIM, health !== "replicated") }),
   );
 }
 
@@ -98,7 +98,7 @@ function rim({ slices }, geometry) {
  * @param {string | undefined} highlighted
  */
 function tiles({ slices }, tracks, geometry, highlighted) {
-  /** @type {Map<string, { radius: number, style: string, color: string, partitions: number[] }>} */
+  /** @type {Map<string, { radius: number, style: string, color: string, standsOut: boolean, partitions: number[] }>} */
   const paths = new Map();
   slices.forEach(({ copies }, partition) => {
     const placed = tracks.place(copies);
@@ -106,16 +106,29 @@ function tiles({ slices }, tracks, geometry, highlighted) {
       const radius = geometry.radii[placed[index] ?? -1];
       if (radius === undefined) return;
       const emphasis = node.name === highlighted ? "highlighted" : highlighted && "faded";
+      const standsOut = highlighted ? node.name === highlighted : node.state !== "healthy";
       const style = `tile ${role} ${emphasis ?? ""}`;
       const key = `${radius} ${style} ${node.color}`;
-      const path = paths.get(key) ?? { radius, style, color: node.color, partitions: [] };
+      const path = paths.get(key) ?? {
+        radius,
+        style,
+        color: node.color,
+        standsOut,
+        partitions: [],
+      };
       paths.set(key, path);
       path.partitions.push(partition);
     });
   });
-  return [...paths.values()].map(({ radius, style, color, partitions }) =>
-    svg("path", { class: style, stroke: color, d: geometry.tiles(partitions, radius) }),
-  );
+  return [...paths.values()]
+    .sort((a, b) => Number(a.standsOut) - Number(b.standsOut))
+    .map(({ radius, style, color, standsOut, partitions }) =>
+      svg("path", {
+        class: style,
+        stroke: color,
+        d: geometry.tiles(partitions, radius, standsOut),
+      }),
+    );
 }
 
 /**

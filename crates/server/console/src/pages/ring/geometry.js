@@ -14,6 +14,7 @@ const SWEEP = 2 * Math.PI - GAP;
 const PITCH_MAX = 50;
 /** With more partitions, the gaps between the tiles would be wider than the tiles. */
 const TILED_MAX = 256;
+const VISIBLE_WIDTH = 2;
 
 export class Geometry {
   #partitions;
@@ -54,10 +55,11 @@ export class Geometry {
    *
    * @param {number[]} partitions In ascending order.
    * @param {number} radius
+   * @param {boolean} standsOut Widens tiles that would be too thin to see.
    */
-  tiles(partitions, radius) {
-    if (this.#partitions > TILED_MAX) return this.runs(partitions, radius);
-    const inset = (0.55 / radius) * (this.#partitions / SWEEP);
+  tiles(partitions, radius, standsOut) {
+    if (this.#partitions > TILED_MAX) return this.runs(partitions, radius, standsOut);
+    const inset = this.#positions(0.55, radius);
     return partitions
       .map((partition) => this.arc(partition + inset, partition + 1 - inset, radius))
       .join("");
@@ -68,14 +70,27 @@ export class Geometry {
    *
    * @param {number[]} partitions
    * @param {number} radius
+   * @param {boolean} standsOut
    */
-  runs(partitions, radius) {
+  runs(partitions, radius, standsOut) {
+    const extra = standsOut ? Math.max(0, this.#positions(VISIBLE_WIDTH, radius) - 1) / 2 : 0;
     let [path, first] = ["", 0];
     partitions.forEach((partition, index) => {
       if (partitions[index - 1] !== partition - 1) first = partition;
-      if (partitions[index + 1] !== partition + 1) path += this.arc(first, partition + 1, radius);
+      if (partitions[index + 1] !== partition + 1)
+        path += this.arc(first - extra, partition + 1 + extra, radius);
     });
     return path;
+  }
+
+  /**
+   * Converts a length along a track to a number of partitions.
+   *
+   * @param {number} length
+   * @param {number} radius
+   */
+  #positions(length, radius) {
+    return (length / radius) * (this.#partitions / SWEEP);
   }
 
   /**

@@ -63,12 +63,12 @@ export function nodeList({ cluster, nodes }, filter, highlighted, highlight) {
     `${name} ${zone}`.toLowerCase().includes(wanted),
   );
   /** @param {RingNode} node */
-  const rank = ({ name, state }) => Number(state === "healthy" && name !== highlighted);
-  const listed = new Set(matching.toSorted((a, b) => rank(a) - rank(b)).slice(0, NODES_LISTED_MAX));
-  const zones = Map.groupBy(
-    matching.filter((node) => listed.has(node)),
-    ({ zone }) => zone,
-  );
+  const rank = ({ state }) => Number(state === "healthy");
+  const listed =
+    nodes.size > NODES_LISTED_MAX
+      ? matching.toSorted((a, b) => rank(a) - rank(b)).slice(0, NODES_LISTED_MAX)
+      : matching;
+  const zones = Map.groupBy(listed, ({ zone }) => zone);
 
   /** @param {RingNode} node */
   function row(node) {
@@ -97,11 +97,11 @@ export function nodeList({ cluster, nodes }, filter, highlighted, highlight) {
       ...members.map(row),
     ]),
     matching.length === 0 && h("p", { class: "muted" }, "No node or zone has this name."),
-    matching.length > listed.size &&
+    matching.length > listed.length &&
       h(
         "p",
         { class: "muted" },
-        `${count(matching.length - listed.size)} more. Search by name or zone.`,
+        `${count(matching.length - listed.length)} more. Search by name or zone.`,
       ),
   ];
 }
