@@ -20,7 +20,13 @@ let visit = new AbortController();
 function enter(session) {
   visit = new AbortController();
   onUnauthorized(() => leave(EXPIRED));
-  showShell(root, session, visit.signal, () => leave());
+  showShell(root, session, visit.signal, signOut);
+}
+
+/** The address can name a key, and a page that the next user may not open. */
+function signOut() {
+  history.replaceState(null, "", location.pathname);
+  leave();
 }
 
 /** @param {string} [reason] */

@@ -26,8 +26,10 @@ export function access(cluster, pageTest) {
       await sees(page, "3 nodes, as seen by n1");
       await page.reload();
       await sees(page, "3 nodes, as seen by n1");
+      await page.getByRole("link", { name: "Tokens" }).click();
       await press(page, "Sign out");
       await page.getByLabel("Token").waitFor();
+      assert.equal(page.url(), `${cluster.url}/ui/`);
       assert.deepEqual(
         await page.evaluate(() => [sessionStorage.length, localStorage.length]),
         [0, 0],

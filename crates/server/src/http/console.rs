@@ -35,12 +35,17 @@ const PROTECTIONS: [(HeaderName, &str); 3] = [
     ),
 ];
 
-/// Returns whether `path` belongs to the console.
-pub(super) fn owns(path: &str) -> bool {
-    path == "/ui" || path.starts_with("/ui/")
+/// Returns whether a request is for the console. That includes a browser's request for `/`, which
+/// cannot carry a token.
+pub(super) fn owns(request: &Parts) -> bool {
+    match request.uri.path() {
+        "/" => (request.headers.get(header::ACCEPT))
+            .is_some_and(|types| types.as_bytes().starts_with(b"text/html")),
+        path => path == "/ui" || path.starts_with("/ui/"),
+    }
 }
 
-/// Responds to a request for a path that the console [`owns`].
+/// Responds to a request that the console [`owns`].
 pub(super) fn serve(
     hosts: &AllowedHosts,
     request: &Parts,
@@ -71,9 +76,9 @@ pub(super) fn serve(
     Ok(response)
 }
 
-/// Redirects `/ui` to `/ui/`. The location is relative, because a proxy may add a path prefix.
+/// Redirects to `/ui/`. The location is relative, because a proxy may add a path prefix.
 fn redirect() -> FullResponse {
-    let mut response = empty(StatusCode::PERMANENT_REDIRECT);
+    let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
     let location = HeaderValue::from_static("ui/");
     response.headers_mut().insert(header::LOCATION, location);
     response

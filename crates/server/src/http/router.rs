@@ -190,7 +190,7 @@ async fn respond(
         Exchange::start(remote, &parts.headers, &headers, parts.version, &route)
     });
     let mut body = RequestBody::new(incoming, parts.version, &headers);
-    if console::owns(parts.uri.path()) {
+    if console::owns(&parts) {
         body.discard();
         let result = console::serve(&app.hosts, &parts, &headers);
         return exchange.finish(app, &parts.method, parts.uri.path(), result);

@@ -67,11 +67,14 @@ async fn files_need_no_token_and_are_revalidated() {
             status
         );
     }
-    let redirect = client.get("/ui").await;
-    assert_eq!(
-        (redirect.status, redirect.header("location")),
-        (308, Some("ui/"))
-    );
+    for (path, accept, expected) in [
+        ("/ui", "*/*", (307, Some("ui/"))),
+        ("/", "text/html,*/*;q=0.8", (307, Some("ui/"))),
+        ("/", "*/*", (401, None)),
+    ] {
+        let answer = client.call("GET", path, &[("Accept", accept)], b"").await;
+        assert_eq!((answer.status, answer.header("location")), expected);
+    }
 }
 
 #[tokio::test]

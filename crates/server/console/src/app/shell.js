@@ -4,7 +4,7 @@ import { address, currentAddress } from "../lib/address.js";
 import { h, replace, svg } from "../lib/dom.js";
 import { button } from "../ui/controls.js";
 import { closeDialogs } from "../ui/dialog.js";
-import { emptyState } from "../ui/states.js";
+import { emptyState, loadingState } from "../ui/states.js";
 import { ROUTES } from "./routes.js";
 import { themeSwitch } from "./theme.js";
 
@@ -46,6 +46,7 @@ export function showShell(root, session, signal, signOut) {
     document.title = `${route?.title ?? "Not found"} · Ringwood`;
     closeDialogs();
     replace(nav, links(allowed, route));
+    replace(main, loadingState());
     const open = await opener(route, allowed);
     if (pageSignal.aborted) return;
     replace(main, open({ session, parameters, signal: pageSignal }));
