@@ -62,8 +62,8 @@ impl ErrorExt for Error {
                 Some("start a server with `ringwood dev`, or select another one with --url")
             }
             ErrorKind::Tls => Some(
-                "--ca-cert must name the server's CA, and --url a host in its certificate; for a \
-                 server without TLS, use http://",
+                "TLS needs a valid certificate on the server, its CA in --ca-cert, and one of its \
+                 hosts in --url; for a server without TLS, use http://",
             ),
             ErrorKind::Redirected => {
                 Some("set --url to a Ringwood node, or to a proxy that does not redirect")

@@ -89,15 +89,45 @@ fn config(roots: RootCertStore) -> Arc<ClientConfig> {
 }
 
 fn explain(error: &rustls::Error) -> String {
-    use CertificateError::{BadSignature, UnknownIssuer};
-    use rustls::Error::{InvalidCertificate, InvalidMessage};
     match error {
-        InvalidCertificate(UnknownIssuer | BadSignature) => {
-            "the server's certificate was not issued by a trusted CA".to_owned()
+        rustls::Error::InvalidCertificate(why) => {
+            format!("the server's certificate {}", describe(why))
         }
-        InvalidCertificate(why) => format!("the server's certificate is invalid: {why}"),
-        InvalidMessage(_) => "the server does not use TLS on this port".to_owned(),
+        rustls::Error::InvalidMessage(_) => "the server does not use TLS on this port".to_owned(),
         other => other.to_string(),
+    }
+}
+
+/// Completes a sentence about a rejected certificate. The texts of rustls contain Rust syntax.
+fn describe(why: &CertificateError) -> String {
+    match why {
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            "was not issued by a trusted CA".to_owned()
+        }
+        CertificateError::ExpiredContext { .. } => "has expired; renew it on the server".to_owned(),
+        CertificateError::NotValidYetContext { .. } => {
+            "is not valid yet; check the clocks".to_owned()
+        }
+        CertificateError::NotValidForNameContext {
+            expected,
+            presented,
+        } => {
+            // rustls lists each name as `DnsName("name")` or `IpAddress(address)`.
+            let names = presented.iter().map(|name| {
+                let (_, inner) = name.split_once('(').unwrap_or(("", name));
+                inner.trim_matches(['"', ')'])
+            });
+            let names = names.collect::<Vec<_>>().join(", ");
+            let names = if names.is_empty() { "no host" } else { &names };
+            format!("is not valid for {}; it names {names}", expected.to_str())
+        }
+        // rustls has no variant for this error of its verifier.
+        CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
+            "is that of a CA, which cannot identify a server; give the server a certificate that \
+             a CA has issued, for example with `ringwood cert create`"
+                .to_owned()
+        }
+        other => format!("is invalid: {other}"),
     }
 }
 
@@ -167,5 +197,21 @@ impl AsyncWrite for Stream {
             Self::Plain(stream) => Pin::new(stream).poll_shutdown(context),
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(context),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrong_name_is_reported_with_the_names_of_the_certificate() {
+        let names = [r#"DnsName("localhost")"#, "IpAddress(::1)"];
+        let why = CertificateError::NotValidForNameContext {
+            expected: "db.example".try_into().unwrap(),
+            presented: names.map(str::to_owned).into(),
+        };
+        let expected = "is not valid for db.example; it names localhost, ::1";
+        assert_eq!(describe(&why), expected);
     }
 }

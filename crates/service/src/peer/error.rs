@@ -96,11 +96,14 @@ pub enum ConnectionError {
 impl ConnectionError {
     /// Returns whether one side refused the other, so that only another configuration can help.
     pub(crate) const fn is_refusal(&self) -> bool {
+        matches!(self, Self::Handshake(_) | Self::PeerUsesTls) || self.is_tls_rejection()
+    }
+
+    /// Returns whether one side rejected the other's TLS handshake, usually for its certificate.
+    pub(super) const fn is_tls_rejection(&self) -> bool {
         matches!(
             self,
-            Self::Handshake(_)
-                | Self::PeerUsesTls
-                | Self::Tls(HandshakeError::Rejected(_) | HandshakeError::NotANode(_))
+            Self::Tls(HandshakeError::Rejected(_) | HandshakeError::NotANode(_))
         )
     }
 }

@@ -198,11 +198,15 @@ impl LinkTask {
                 if let ConnectionError::Replaced(generation) = why {
                     self.replaced.send_replace(Some(generation));
                 }
-                let why = why.to_string();
+                let (is_rejected, why) = (why.is_tls_rejection(), why.to_string());
                 // Log each reason only once, because a node may be down for days.
                 if last_logged.as_ref() != Some(&why) {
                     let (node, address) = (self.node, &self.address);
-                    tracing::info!(%node, %address, why, "no connection to a peer; reconnecting");
+                    const MESSAGE: &str = "no connection to a peer; reconnecting";
+                    match is_rejected {
+                        true => tracing::warn!(%node, %address, why, "{MESSAGE}"),
+                        false => tracing::info!(%node, %address, why, "{MESSAGE}"),
+                    }
                     last_logged = Some(why);
                 }
                 // Also fail unsent requests, which the broken connection may have removed from the

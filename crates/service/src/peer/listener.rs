@@ -29,6 +29,7 @@ use super::error::ConnectionError;
 use super::generations::Generations;
 use super::{BYTES_MAX, CALL_OVERHEAD, IDLE_TIMEOUT, PeerConfig, WRITE_LEN, cost, socket};
 use crate::network::AllowList;
+use crate::telemetry::LogLimiter;
 use crate::tls::HandshakeError;
 
 /// Maximum open connections, including unauthenticated ones.
@@ -159,6 +160,7 @@ impl PeerListener {
     ) -> Infallible {
         let mut connections = JoinSet::new();
         let generations = Arc::new(Generations::default());
+        let rejections = Arc::new(LogLimiter::new());
         let mut unauthenticated = VecDeque::<oneshot::Sender<()>>::new();
         loop {
             while connections.try_join_next().is_some() {}
@@ -184,23 +186,32 @@ impl PeerListener {
             let (evict, evicted) = oneshot::channel();
             unauthenticated.push_back(evict);
             let (config, handler) = (config.clone(), Arc::clone(&handler));
-            let generations = Arc::clone(&generations);
+            let (generations, rejections) = (Arc::clone(&generations), Arc::clone(&rejections));
             connections.spawn(async move {
-                match serve_connection(stream, evicted, &config, &handler, &generations).await {
-                    // These endings are routine, and membership changes are logged elsewhere.
-                    why @ (ConnectionError::Closed
-                    | ConnectionError::Dropped
-                    | ConnectionError::Idle
-                    | ConnectionError::Tls(HandshakeError::Unused)
-                    | ConnectionError::Handshake(Failure {
-                        why: Refused::ByPeer(Refusal::NoCluster),
-                    })) => {
-                        tracing::debug!(%from, %why, "peer connection closed");
-                    }
-                    why => tracing::info!(%from, %why, "peer connection failed"),
-                }
+                let why = serve_connection(stream, evicted, &config, &handler, &generations).await;
+                log_ending(from, &why, &rejections);
             });
         }
+    }
+}
+
+/// Logs why the connection from `from` has ended. `rejections` limits the warnings about TLS.
+fn log_ending(from: SocketAddr, why: &ConnectionError, rejections: &LogLimiter) {
+    match why {
+        // These endings are routine, and membership changes are logged elsewhere.
+        ConnectionError::Closed
+        | ConnectionError::Dropped
+        | ConnectionError::Idle
+        | ConnectionError::Tls(HandshakeError::Unused)
+        | ConnectionError::Handshake(Failure {
+            why: Refused::ByPeer(Refusal::NoCluster),
+        }) => tracing::debug!(%from, %why, "peer connection closed"),
+        _ if why.is_tls_rejection() => {
+            if let Some(more) = rejections.allow(tokio::time::Instant::now()) {
+                tracing::warn!(%from, %why, more, "peer connection failed");
+            }
+        }
+        _ => tracing::info!(%from, %why, "peer connection failed"),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The reasons why PEM files are rejected and why a TLS handshake fails.
 
 use std::io::{self, ErrorKind};
+use std::time::{Duration, UNIX_EPOCH};
 
 use rustls::{AlertDescription, CertificateError};
 
@@ -74,6 +75,14 @@ fn explain(error: &rustls::Error) -> String {
     match error {
         InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "the other side's certificate was not issued by a CA that this node trusts".to_owned()
+        }
+        InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) => {
+            let end = UNIX_EPOCH + Duration::from_secs(not_after.as_secs());
+            let end = humantime::format_rfc3339_seconds(end);
+            format!("the other side's certificate expired at {end}; renew it")
+        }
+        InvalidCertificate(CertificateError::NotValidYetContext { .. }) => {
+            "the other side's certificate is not valid yet; check the clocks".to_owned()
         }
         InvalidCertificate(why) => format!("the other side's certificate is invalid: {why}"),
         AlertReceived(Alert::UnknownCA) => {
