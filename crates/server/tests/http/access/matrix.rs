@@ -99,9 +99,9 @@ impl Matrix {
     async fn start(namespaces: &[&'static str]) -> Self {
         let secured = Secured::start().await;
         secured
-            .create("counters", json!({"conflicts": "pn_counter"}))
+            .create("counters", json!({"conflicts": "pn-counter"}))
             .await;
-        secured.create("sets", json!({"conflicts": "or_set"})).await;
+        secured.create("sets", json!({"conflicts": "or-set"})).await;
         secured.create("foreign", json!({})).await;
         let common = [
             (Wrong, format!("rwt_{:-<48}", "wrong")),
