@@ -10,7 +10,7 @@ use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::swim::State;
 use ringwood_protocol::topology::{BASELINE_PROTOCOL, Feature};
 use ringwood_types::NodeId;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::BackupRuntime;
 use super::target::{PROMPT_TIMEOUT, TargetUrl};
@@ -18,6 +18,9 @@ use crate::error::{Result, ServiceError};
 
 /// The time for a probe's request and response, on top of the probe's own limit.
 const PROBE_MARGIN: Duration = Duration::from_secs(2);
+/// How long a healthy node has to confirm its backup key. It exceeds a link's longest backoff.
+const KEY_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+const KEY_CHECK_PAUSE: Duration = Duration::from_millis(50);
 
 /// The workers of the cluster.
 #[derive(Clone, Copy)]
@@ -81,11 +84,7 @@ impl Members<'_> {
         let others = self.healthy().await.into_iter();
         let checks = others
             .filter(|node| *node != self.me())
-            .map(|node| async move {
-                let key = key.map(str::to_owned);
-                let report = self.send(node, Request::CheckKey { key }, PROBE_MARGIN);
-                (node, report.await)
-            });
+            .map(|node| async move { (node, self.ask_about_key(node, key).await) });
         for (node, report) in join_all(checks).await {
             if let Ok(Report::Failed { cause, .. }) = report {
                 let detail = self.attribute(node, cause);
@@ -93,6 +92,22 @@ impl Members<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Repeats the request while it fails, because the link to a node that has just restarted may
+    /// still be waiting to reconnect. Such a node is the most likely one to have other keys.
+    async fn ask_about_key(self, node: NodeId, key: Option<&str>) -> Result<Report, Failure> {
+        let deadline = Instant::now() + KEY_CHECK_TIMEOUT;
+        loop {
+            let key = key.map(str::to_owned);
+            let left = deadline.saturating_duration_since(Instant::now());
+            match self.send(node, Request::CheckKey { key }, left).await {
+                Err(_) if Instant::now() + KEY_CHECK_PAUSE < deadline => {
+                    sleep(KEY_CHECK_PAUSE).await;
+                }
+                response => return response,
+            }
+        }
     }
 
     /// Checks that the other nodes can use a target, and see the plan of `backup` in it.

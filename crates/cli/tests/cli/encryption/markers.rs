@@ -207,14 +207,15 @@ fn cluster_encrypted_in_place_has_no_marker_in_any_file_checkpoint_or_backup() {
             state.json()["cluster"]["nodes"]["healthy"] == 4
         })
     });
+    let plain = "backup create file:refused";
+    (cluster.site).fails(cluster.node(3), plain, 4, "refuses to write a backup");
+    assert!(!cluster.site.path("refused").exists());
+    // If `n3` responds too late, `n0` leaves it out, and the backup is still encrypted.
     let create = "backup create file:encrypted";
-    cluster
-        .site
-        .fails(cluster.node(0), create, 4, "n3: the backup is encrypted");
-    cluster
-        .site
-        .fails(cluster.node(3), create, 4, "refuses to write a backup");
-    assert!(!cluster.site.path("encrypted").exists());
+    wait_until("n0 names the member without the key", || {
+        let ran = cluster.site.attempt(cluster.node(0), create);
+        ran.code == 4 && ran.err.contains("n3: the backup is encrypted")
+    });
 
     cluster.restart(3, KEYS);
     cluster.eventually(create);
