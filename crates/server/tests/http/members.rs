@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_env::SystemRandom;
+use ringwood_lsm::{Encryption, EncryptionKey};
 use ringwood_node::{Node, ReportRequest, StopReason};
 use ringwood_protocol::topology::{Command, Settings};
 use ringwood_server::peers::{PeerConfig, Peers, VersionFloor};
@@ -74,10 +75,22 @@ impl Whole {
         Self::with(config(name, join), ServerConfig::default()).await
     }
 
-    pub(crate) async fn with(config: MemberConfig, mut server: ServerConfig) -> Self {
+    pub(crate) async fn with(config: MemberConfig, server: ServerConfig) -> Self {
+        Self::with_key(config, server, None).await
+    }
+
+    /// Like [`Self::with`]. A `key` encrypts the store.
+    pub(crate) async fn with_key(
+        config: MemberConfig,
+        mut server: ServerConfig,
+        key: Option<EncryptionKey>,
+    ) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let mut settings = settings(&directory);
         settings.partitions = PartitionCount::new(8);
+        if let Some(key) = key {
+            settings.engine = settings.engine.encrypted(Encryption::new(key));
+        }
         server.listen.set_port(0);
         let mut builder = Builder::new_multi_thread();
         let runtime = builder.worker_threads(2).enable_all().build().unwrap();

@@ -11,6 +11,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use ringwood_lsm::EncryptionKey;
 use ringwood_service::tls::Mode;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
@@ -128,7 +129,8 @@ fn collect_metric_names(directory: &Path, names: &mut BTreeSet<String>) {
 async fn scrape_member(names: &BTreeSet<String>) -> Families {
     let (ca, mut member) = (TestCa::new(), members::config("n1", None));
     member.tls = Some(ca.peer(Mode::Optional));
-    let first = Whole::with(member, ca.server(Mode::Optional)).await;
+    let key = Some(EncryptionKey::generate());
+    let first = Whole::with_key(member, ca.server(Mode::Optional), key).await;
     first.must("settings", json!({"replicas": 2})).await;
     let _second = Whole::start("n2", Some(&first)).await;
     first.must("rebalance", json!({})).await;
