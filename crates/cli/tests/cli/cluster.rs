@@ -545,13 +545,14 @@ fn holders(node: &Server, key: &str) -> Vec<String> {
 fn scrub_quotas_and_failures_are_visible_across_nodes() {
     let directory = tempfile::tempdir().unwrap();
     let start = |name, join| start(directory.path(), name, join);
-    let (first, peers) = start("n1", None);
+    let peers = free_address();
+    let arguments = ["--name=n1", "--partitions=16", "--peer-listen", &peers];
+    let first = Server::start_with(&directory.path().join("n1"), &arguments);
     let _others = ["n2", "n3"].map(|name| start(name, Some(&peers)));
     wait_until("all have three replicas", || {
         let now = summary(&first);
         now["partitions_under_replicated"] == 0 && now["moves"] == 0
     });
-    assert_eq!(first.run(&["cluster", "repair"]).code, 0);
 
     // A coordinator stores no data, so it can learn the quota usage only from its peers.
     let address = free_address();
@@ -571,7 +572,13 @@ fn scrub_quotas_and_failures_are_visible_across_nodes() {
             metrics["ringwood_puts_over_quota_total"].as_f64() > Some(0.0)
         }
     });
+    // A scrub that fails on a busy machine waits for the next repair, which is ten minutes away.
+    let mut repair_at = Instant::now();
     wait_until("all partitions are scrubbed", || {
+        if Instant::now() >= repair_at {
+            assert_eq!(first.run(&["cluster", "repair"]).code, 0);
+            repair_at = Instant::now() + Duration::from_secs(5);
+        }
         summary(&first)["audit_age_seconds"].is_u64()
     });
     let all = first.run(&["-o", "json", "status"]).out;

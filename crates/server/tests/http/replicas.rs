@@ -9,6 +9,7 @@ use std::time::Duration;
 use ringwood_node::{Consistency, DEFAULT_NAMESPACE, Execution, Policy, Put, Request};
 use ringwood_protocol::quorum::Level;
 use ringwood_server::{Limits, ServerConfig};
+use ringwood_service::telemetry::Page;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -283,12 +284,15 @@ async fn replicas_drop_a_queued_read_after_its_cancellation_or_its_deadline() {
         let (now, until) = (Instant::now(), Instant::now() + timeout);
         tokio::spawn(ring.drive(read.begin(ring.time(now), ring.time(until)), until))
     };
-    let mut client = replica.client().await;
-    let mut wait_for = async |sample: &str, is_listed: bool| {
+    // A request for `/metrics` would itself wait for the disk thread.
+    let metrics = || {
+        let mut page = Page::default();
+        replica.running.ring.render(&mut page);
+        page.into_text()
+    };
+    let wait_for = async |sample: &str, is_listed: bool| {
         let until = Instant::now() + Duration::from_secs(30);
-        while String::from_utf8_lossy(&client.get("/metrics").await.body).contains(sample)
-            != is_listed
-        {
+        while metrics().contains(sample) != is_listed {
             assert!(Instant::now() < until, "{sample}");
             sleep(Duration::from_millis(10)).await;
         }
