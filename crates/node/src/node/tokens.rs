@@ -204,7 +204,13 @@ impl TokenRegistry<'_> {
         for removed in (local.stored.iter()).filter(|one| tokens.named(&one.name).is_none()) {
             batch.delete(system.id(), &key_of(removed))?;
         }
-        for added in (tokens.iter()).filter(|one| local.stored.find(&one.hash).is_none()) {
+        let is_stored = |one: &Token| {
+            local
+                .stored
+                .named(&one.name)
+                .is_some_and(|old| **old == *one)
+        };
+        for added in tokens.iter().filter(|one| !is_stored(one)) {
             batch.put(system.id(), &key_of(added), &added.to_vec())?;
         }
         db.write(&batch, Durability::Synced)?;
