@@ -102,6 +102,7 @@ fn server_reloads_its_certificate_and_commands_verify_it() {
     let (cert, key) = (root.join("old/n/tls.crt"), root.join("old/n/tls.key"));
     fs::set_permissions(&key, Permissions::from_mode(0o644)).unwrap();
     let flags = [
+        "--set=log.filter=info",
         "--tls-cert",
         cert.to_str().unwrap(),
         "--tls-key",

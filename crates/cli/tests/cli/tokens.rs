@@ -224,13 +224,13 @@ fn ports_beyond_loopback_require_a_secret_or_insecure() {
 
     fs::set_permissions(tokens, Permissions::from_mode(0o644)).unwrap();
     let reported = Serve::start(&[&both[..], &["--insecure"]].concat()).stop();
-    for port in ["the client port", "the peer port"] {
+    for port in ["reach the client port", "reach the peer port"] {
         assert!(reported.contains(port), "{port} is missing in {reported}");
     }
     let reported =
         Serve::start(&[&both[..], &["--insecure", "--token-file", tokens]].concat()).stop();
-    assert!(!reported.contains("the client port"), "{reported}");
-    assert!(reported.contains("the peer port"), "{reported}");
+    assert!(!reported.contains("reach the client port"), "{reported}");
+    assert!(reported.contains("reach the peer port"), "{reported}");
     assert!(
         reported.contains(&format!("can read {tokens}")),
         "{reported}"

@@ -13,7 +13,9 @@ use ringwood_lsm::{Encryption, EncryptionKey};
 use ringwood_node::{Node, ReportRequest, StopReason};
 use ringwood_protocol::topology::{Command, Settings};
 use ringwood_server::peers::{PeerConfig, Peers, VersionFloor};
-use ringwood_server::{JoinError, Joining, Member, MemberConfig, PeerSecret, Server, ServerConfig};
+use ringwood_server::{
+    BoundListener, JoinError, Joining, Member, MemberConfig, PeerSecret, ServerConfig,
+};
 use ringwood_types::PartitionCount;
 use ringwood_wire::Versions;
 use ringwood_wire::handshake::{Identity, Local};
@@ -64,9 +66,18 @@ pub(crate) fn config(name: &str, join: Option<&Whole>) -> MemberConfig {
 }
 
 async fn begin(config: MemberConfig, is_new: bool) -> Result<Joining, JoinError> {
+    begin_at(ANY_PORT.parse().unwrap(), config, is_new).await
+}
+
+/// Like [`begin`], for a node that advertises `clients` as its client address.
+async fn begin_at(
+    clients: SocketAddr,
+    config: MemberConfig,
+    is_new: bool,
+) -> Result<Joining, JoinError> {
     let directory = tempfile::tempdir().unwrap();
     let store = settings(&directory);
-    let joining = Joining::begin(config, ANY_PORT.parse().unwrap(), &store, is_new);
+    let joining = Joining::begin(config, clients, &store, is_new);
     timeout(PATIENCE, joining).await.expect("yes or no")
 }
 
@@ -95,10 +106,11 @@ impl Whole {
         let mut builder = Builder::new_multi_thread();
         let runtime = builder.worker_threads(2).enable_all().build().unwrap();
         let started = runtime.spawn(async move {
-            let joining = begin(config, true).await.unwrap();
+            let listener = BoundListener::open(server).unwrap();
+            let joining = begin_at(listener.address(), config, true).await.unwrap();
             settings.joins = joining.cluster_params();
             let node = Node::open(settings).unwrap();
-            let server = Server::bind(server, node.clone()).unwrap();
+            let server = listener.into_server(node.clone()).unwrap();
             let member = joining.member(&node, server.replication()).await.unwrap();
             server.set_member(member.clone());
             let addresses = (server.address(), server.resp_address());
