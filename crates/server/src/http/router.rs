@@ -16,7 +16,7 @@ use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::service::Service;
 use hyper::{Method, Request, StatusCode, Version};
-use ringwood_api::error::Code;
+use ringwood_api::error::{Code, Outcome};
 use ringwood_node::Node;
 use ringwood_service::admission::{Deadline, RequestPermit};
 use ringwood_service::operations::{GuardedRead, implied_namespace};
@@ -220,7 +220,14 @@ async fn respond(
     if result.is_err() {
         body.discard();
     }
-    let result = app.reserve(result).await;
+    let is_applied = result.is_ok() && exchange.action.is_some_and(Action::is_write);
+    let result = app.reserve(result).await.map_err(|mut problem| {
+        // Only the memory for the response was missing.
+        if is_applied {
+            problem.error = problem.error.with_outcome(Outcome::Applied);
+        }
+        problem
+    });
     exchange.finish(app, &parts.method, parts.uri.path(), result)
 }
 

@@ -96,6 +96,21 @@ async fn streams_that_nobody_reads_hold_no_more_than_their_part() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn write_without_memory_for_its_response_is_reported_as_applied() {
+    let (server, mut client) = with_values(small()).await;
+    let mut greedy = Http2::with_window(server.address, 0).await;
+    let mut held = Vec::new();
+    for n in 0..4 {
+        held.push(greedy.call("GET", &path(n), &[], b"").await);
+    }
+    let elements = Vec::from_iter((0..100).map(|n| format!("{n:0500}")));
+    let body = serde_json::json!({ "add": elements }).to_string();
+    let answer = (client.call("POST", "/v1/sets/tags", &[], body.as_bytes())).await;
+    assert_eq!((answer.status, answer.code().as_str()), (503, "OVERLOADED"));
+    assert_eq!(answer.json()["outcome"], "applied");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_page_is_shorter_where_memory_is_taken_and_none_is_lost() {
     let (server, mut client) = with_values(small()).await;
     for n in 0..300 {
