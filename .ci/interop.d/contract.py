@@ -69,7 +69,9 @@ class Contract:
         matching = [
             template
             for template in self._paths
-            if re.fullmatch(re.sub("{ns}|{id}|{name}", "[^/]+", template).replace("{key}", ".*"), path)
+            if re.fullmatch(
+                re.sub("{ns}|{id}|{name}", "[^/]+", template).replace("{key}", ".*"), path
+            )
         ]
         # A literal path wins over a template.
         best = min(matching, key=lambda template: template.count("{"))
