@@ -154,6 +154,17 @@ fn certificate_covers_its_hosts_and_one_level_below_a_wildcard() {
     }
 }
 
+/// The default of `rcgen` is P-384, whose handshakes take several times as long.
+#[test]
+fn new_keys_are_p256() {
+    let ca = authority();
+    let node = ca.issue("n1", &["localhost".into()], Validity::from_now(DAY));
+    for pem in [&ca.own().key, &node.unwrap().key] {
+        let key = KeyPair::from_pem(pem).unwrap();
+        assert_eq!(key.algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    }
+}
+
 #[test]
 fn certificates_that_clients_reject_get_a_warning() {
     let ca = authority();
