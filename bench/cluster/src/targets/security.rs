@@ -1,7 +1,7 @@
 //! Measures the cost of each security feature, against a node without it.
 //!
-//! Each feature has a standalone node of its own. The nodes take turns in every round, in an order
-//! that rotates, so a change in the machine's speed affects all of them alike.
+//! Each feature has a standalone node of its own. The nodes take many short turns in every round, in
+//! an order that rotates, so a change in the speed of the machine affects all of them alike.
 
 use std::fs;
 use std::num::{NonZeroU64, NonZeroUsize};
@@ -24,16 +24,19 @@ use crate::cluster::Program;
 
 const CONNECTIONS: usize = 50;
 const KEYS: u64 = 50_000;
+/// The time for which one node is loaded. The speed of a shared machine changes from second to
+/// second, by more than these features cost.
+const TURN: Duration = Duration::from_millis(125);
 /// The token of the token file. The nodes listen only on loopback, and hold only generated data.
 const ADMIN_TOKEN: &str = "a-token-that-only-this-benchmark-uses";
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
     /// The number of rounds.
-    #[arg(long, default_value = "7")]
+    #[arg(long, default_value = "3")]
     rounds: NonZeroUsize,
-    /// The duration of one load on one node.
-    #[arg(long, default_value = "1")]
+    /// The total duration of one load on one node in a round.
+    #[arg(long, default_value = "3")]
     seconds: NonZeroU64,
     /// Record the results in `benchmarks/` below this directory. By default they are only printed.
     #[arg(long)]
@@ -159,17 +162,36 @@ impl Arguments {
             rounds: Vec::new(),
         };
         let mut rows: Vec<_> = contenders.iter().map(row).collect();
-        let pace = Pace::Saturate(Duration::from_secs(self.seconds.get()));
         for round in 0..self.rounds.get() {
-            for turn in 0..contenders.len() {
-                let at = (round + turn) % contenders.len();
-                let contender = &contenders[at];
-                let requests = Requests::random(kind, KEYS, round as u64 + 1);
+            let at_rest = |contender: &Contender| contender.system.cpu_time_at_rest();
+            let cpu_before = contenders.iter().map(at_rest).collect::<Result<Vec<_>>>()?;
+            let tallies = self.run_round(contenders, kind, round)?;
+            for (at, tally) in tallies.into_iter().enumerate() {
+                let system = &contenders[at].system;
+                let requests = tally.latencies.len() as f64;
                 eprint!("round {}, {load}, ", round + 1);
-                let sample = (contender.system).sample(1, || contender.run(requests, pace))?;
+                let mut sample = system.sample(1, || Ok(tally))?;
+                let cpu = system.cpu_time_at_rest()? - cpu_before[at];
+                sample.cpu_us = cpu.as_secs_f64() * 1e6 / requests;
                 rows[at].rounds.push(sample);
             }
         }
         Ok(rows)
+    }
+
+    /// Gives the contenders short turns, and returns the total of each.
+    fn run_round(&self, all: &[Contender], kind: Operation, round: usize) -> Result<Vec<Tally>> {
+        let mut totals: Vec<_> = all.iter().map(|_| Tally::default()).collect();
+        let turns = Duration::from_secs(self.seconds.get()).div_duration_f64(TURN) as usize;
+        for turn in round * turns..(round + 1) * turns {
+            for at in (0..all.len()).map(|offset| (turn + offset) % all.len()) {
+                let requests = Requests::random(kind, KEYS, turn as u64 + 1);
+                let tally = all[at].run(requests, Pace::Saturate(TURN))?;
+                totals[at].latencies.extend(tally.latencies);
+                totals[at].elapsed += tally.elapsed;
+            }
+        }
+        (totals.iter_mut()).for_each(|total| total.latencies.sort_unstable());
+        Ok(totals)
     }
 }
