@@ -1,6 +1,7 @@
 //! Arbitrary bytes as an audit log, as `X-Forwarded-For`, and as the key of an audited operation.
 
 #![no_main]
+#![allow(clippy::disallowed_methods)] // the audit log is not node data
 
 use ringwood_service::audit::verify::verify;
 use ringwood_service::audit::{AuditConfig, AuditLog, Class, Request};
