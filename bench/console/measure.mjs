@@ -32,14 +32,16 @@ const browser = await launch();
 const page = await newTab(browser, cluster.url);
 await signIn(page, cluster.token);
 
+await sleep(seconds * 1000);
 await measureCpu();
 await measureFirstPage();
 await measureLargeRing();
 await browser.close();
 process.exit();
 
+/** A new cluster is busy for a while, so these measurements start after a pause. */
 async function measureCpu() {
-  for (const address of ["about:blank", "./#/overview", "./#/ring"]) {
+  for (const address of ["./#/ring", "./#/overview", "about:blank"]) {
     await page.goto(address);
     await sleep(5000);
     const before = cluster.nodes.map(cpuSeconds);

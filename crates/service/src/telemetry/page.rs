@@ -29,12 +29,27 @@ pub fn label(name: &str, value: &str) -> String {
 pub struct Page {
     text: String,
     name: &'static str,
+    /// The families that the page includes, or `None` for all.
+    selection: Option<Vec<String>>,
+    /// Whether the current family is left out.
+    is_skipping: bool,
 }
 
 impl Page {
+    /// Creates a page that leaves out all families except those in `names`.
+    #[must_use]
+    pub fn only(names: Vec<String>) -> Self {
+        Self {
+            selection: Some(names),
+            ..Self::default()
+        }
+    }
+
     /// Starts a metric family. Its samples must follow.
     pub fn family(&mut self, name: &'static str, kind: &str, help: &str) {
         self.name = name;
+        let lacks_name = |names: &Vec<String>| !names.iter().any(|one| one == name);
+        self.is_skipping = self.selection.as_ref().is_some_and(lacks_name);
         self.line(format_args!("# HELP {name} {help}\n# TYPE {name} {kind}"));
     }
 
@@ -60,13 +75,26 @@ impl Page {
     }
 
     fn line(&mut self, line: std::fmt::Arguments<'_>) {
-        writeln!(self.text, "{line}").expect("writing to a string cannot fail");
+        if !self.is_skipping {
+            writeln!(self.text, "{line}").expect("writing to a string cannot fail");
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn selection_keeps_whole_families() {
+        let mut page = Page::only(vec!["b".into(), "unknown".into()]);
+        for name in ["a", "b", "b_c"] {
+            page.family(name, "summary", "Help.");
+            page.sample("_sum", "", 1);
+        }
+        let expected = "# HELP b Help.\n# TYPE b summary\nb_sum 1\n";
+        assert_eq!(page.into_text(), expected);
+    }
 
     #[test]
     fn ratios_have_four_digits() {

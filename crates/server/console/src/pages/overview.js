@@ -11,7 +11,7 @@ import { live } from "../ui/states.js";
 import { CHARTS } from "./overview/charts.js";
 import { findings } from "./overview/findings.js";
 import { HistoryFeed, lastMinutes } from "./overview/history.js";
-import { nodeFindings } from "./overview/node-findings.js";
+import { METRIC_NAMES, nodeFindings } from "./overview/node-findings.js";
 import { nodesCard } from "./overview/nodes.js";
 import { healthSummary, tiles } from "./overview/summary.js";
 
@@ -71,7 +71,11 @@ function stateLoader(signal) {
   async function loadMetrics() {
     if (performance.now() - metrics.loadedAt < METRICS_INTERVAL_MS) return;
     metrics = {
-      text: await request("GET", "metrics", { signal, isText: true }),
+      text: await request("GET", "metrics", {
+        query: { names: METRIC_NAMES },
+        signal,
+        isText: true,
+      }),
       loadedAt: performance.now(),
     };
   }

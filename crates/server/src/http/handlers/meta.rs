@@ -52,9 +52,13 @@ pub(super) async fn ready(call: Call<'_>) -> Result<FullResponse> {
     Ok(text(PLAIN_TEXT, body))
 }
 
-pub(super) async fn metrics(call: Call<'_>) -> Result<FullResponse> {
+pub(super) async fn metrics(mut call: Call<'_>) -> Result<FullResponse> {
+    let mut page = match call.query.take("names")? {
+        Some(names) => Page::only(names.split(',').map(str::to_owned).collect()),
+        None => Page::default(),
+    };
     call.query.finish()?;
-    let (app, mut page) = (call.app, Page::default());
+    let app = call.app;
     app.metrics.render(&mut page);
     page.single(
         "ringwood_http_answer_bytes",

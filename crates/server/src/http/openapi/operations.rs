@@ -287,7 +287,7 @@ const fn native(action: Action) -> Operation {
         Action::BackupUnschedule => op("Remove the backup schedule", Json("BackupStatus")),
         Action::Live => op("Liveness probe", Text).reply_headers(&["Ringwood-Node"]),
         Action::Ready => op("Readiness probe", Text),
-        Action::Metrics => op("Metrics in Prometheus text format", Text),
+        Action::Metrics => op("Metrics in Prometheus text format", Text).query(&["names"]),
         Action::OpenApi => op("This OpenAPI document", AnyJson),
         Action::Welcome => op("A start page with examples", Text),
     }

@@ -8,6 +8,7 @@ import { duration } from "../../lib/format.js";
 /** @import { Finding } from "./findings.js" */
 
 const NOTICE_SECONDS = 14 * 86_400;
+const EXPIRY = "ringwood_tls_certificate_expiry_timestamp_seconds";
 const CERTIFICATES = { client: "client certificate", peer: "peer certificate", peer_ca: "peer CA" };
 const SEE_LOG = "The node's log gives the cause.";
 
@@ -69,6 +70,9 @@ const GAUGES = [
   ],
 ];
 
+/** The metrics that {@link nodeFindings} reads, separated by commas. */
+export const METRIC_NAMES = [EXPIRY, ...GAUGES.map(([metric]) => metric.split("{")[0])].join();
+
 /**
  * @param {string} page The text of `/metrics`.
  * @param {string} node
@@ -83,9 +87,7 @@ export function* nodeFindings(page, node) {
       yield { tone, title: title.replace("@", node), advice };
   }
   for (const [label, name] of Object.entries(CERTIFICATES)) {
-    const expiry = samples.get(
-      `ringwood_tls_certificate_expiry_timestamp_seconds{certificate="${label}"}`,
-    );
+    const expiry = samples.get(`${EXPIRY}{certificate="${label}"}`);
     const left = Number(expiry) - Date.now() / 1000;
     if (left < NOTICE_SECONDS) {
       const title = `The ${name} of ${node} ${left > 0 ? `expires in ${duration(left)}` : "has expired"}`;
