@@ -1,6 +1,7 @@
 //! The settings of a client. [`ClientBuilder`](crate::ClientBuilder) documents each of them.
 
 use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,6 +36,11 @@ pub(crate) enum Trust {
     System,
     Only(Arc<rustls::ClientConfig>),
 }
+
+// The configuration never changes, apart from a cache of sessions behind a lock. Without these
+// implementations, its trait objects would make `Client` unusable in `catch_unwind`.
+impl UnwindSafe for Trust {}
+impl RefUnwindSafe for Trust {}
 
 impl fmt::Debug for Trust {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {

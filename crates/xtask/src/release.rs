@@ -72,7 +72,8 @@ pub(crate) fn check_semver(root: &Path, only_list: bool) -> Result<()> {
     for library in &changed {
         command.args(["--package", library]);
     }
-    process::run(&mut command).context("this check needs `cargo install cargo-semver-checks`")
+    process::run(&mut command)
+        .context("a public API has changed incompatibly, or cargo-semver-checks is not installed")
 }
 
 /// Returns the public libraries that the latest release has, and whose sources differ from it.
