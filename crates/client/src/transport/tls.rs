@@ -78,8 +78,12 @@ async fn system_config() -> Result<Arc<ClientConfig>> {
 
 fn config(roots: RootCertStore) -> Arc<ClientConfig> {
     #[allow(deprecated)] // `ring` has no post-quantum key exchange, but builds much faster.
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let mut config = ClientConfig::builder_with_provider(provider)
+    let mut provider = rustls::crypto::ring::default_provider();
+    // Offer the group that Ringwood's servers prefer, which saves a round trip.
+    provider
+        .kx_groups
+        .sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+    let mut config = ClientConfig::builder_with_provider(provider.into())
         .with_safe_default_protocol_versions()
         .expect("the provider supports the default versions")
         .with_root_certificates(roots)

@@ -192,7 +192,12 @@ impl Identity {
 /// Returns the cryptography of all TLS connections.
 pub(super) fn provider() -> Arc<CryptoProvider> {
     #[allow(deprecated)] // `ring` has no post-quantum key exchange, but builds much faster.
-    Arc::new(rustls::crypto::ring::default_provider())
+    let mut provider = rustls::crypto::ring::default_provider();
+    // The provider prefers P-384, which is much slower, and costs most clients a round trip.
+    provider
+        .kx_groups
+        .sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+    Arc::new(provider)
 }
 
 fn parse_key(text: &str) -> Result<PrivateKeyDer<'static>, InvalidPem> {
