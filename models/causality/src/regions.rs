@@ -5,8 +5,11 @@
 //! version vectors and the barriers between epochs.
 
 mod check;
+mod membership;
+mod shipping;
 mod suites;
 
+use shipping::Backlog;
 pub use suites::{bugs, scopes};
 
 const NODES: usize = 6;
@@ -32,6 +35,12 @@ pub enum Bug {
     RebuiltFromRemoteSources,
     NewRegionFilledFromOneSource,
     EachQuorumIgnoresFillingRegion,
+    HintWrittenAfterVersion,
+    HintDroppedWithoutFlag,
+    LagResetByDroppedHint,
+    LagResetByLostDisk,
+    RegionReadmittedWithData,
+    IncarnationsReissued,
 }
 
 /// The limits of a search.
@@ -46,6 +55,10 @@ pub struct Scope {
     wipes: Set,
     /// Whether the second region is added while the first serves.
     adds_region: bool,
+    /// Whether the second region may be given up, and then added again.
+    removes_region: bool,
+    /// Whether minters keep a queue for the other region.
+    ships: bool,
 }
 
 pub struct World {
@@ -56,6 +69,8 @@ pub struct World {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
 struct Version {
     minter: u8,
+    /// The incarnation and the counter.
+    dot: (u8, u8),
     is_delete: bool,
     /// The timestamp in a last-write-wins namespace, and otherwise 0.
     time: u8,
@@ -74,6 +89,8 @@ struct Replica {
     purged: Set,
     /// The serving replicas that this one has compared in full since it was last empty.
     sources: Set,
+    next_dot: (u8, u8),
+    backlog: Backlog,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
@@ -85,7 +102,9 @@ pub struct State {
     members: Set,
     /// The members that also serve reads and mint versions.
     serving: Set,
+    next_incarnation: u8,
     wiped: bool,
+    removed: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -114,6 +133,10 @@ pub enum Act {
     Rebuilt(usize),
     AddRegion,
     OpenRegion,
+    RemoveRegion,
+    Recover,
+    DropHint(usize),
+    ClearFlag(usize),
 }
 
 impl State {
@@ -177,6 +200,10 @@ impl World {
         self.scope.regions[self.region_of(node)]
     }
 
+    fn remote(&self, node: usize) -> Set {
+        self.scope.regions[1 - self.region_of(node)]
+    }
+
     /// Performs the action, or returns `false` and changes nothing if the rules forbid it.
     fn perform(&self, s: &mut State, act: Act) -> bool {
         let [first, second] = self.scope.regions;
@@ -196,14 +223,22 @@ impl World {
             }
             Act::Wipe(node) if !s.wiped && s.serving & 1 << node != 0 => {
                 s.wiped = true;
-                s.replicas[node] = Replica::default();
+                s.wipe(node);
+                if self.scope.ships && !self.has(Bug::LagResetByLostDisk) {
+                    // The queue is lost with the disk, so the other region may lack any write.
+                    s.replicas[node].backlog.flagged = Some(0);
+                }
                 s.commit(s.members, s.serving & !(1 << node));
             }
             Act::Rebuilt(node) if self.is_rebuilt(s, node) => {
                 s.commit(s.members, s.serving | 1 << node)
             }
-            Act::AddRegion if s.members == first => s.commit(first | second, s.serving),
+            Act::AddRegion if s.members == first => self.add_region(s),
             Act::OpenRegion if self.is_filled(s) => s.commit(s.members, s.serving | second),
+            Act::RemoveRegion if !s.removed => self.remove_region(s),
+            Act::Recover if !s.removed => self.recover(s),
+            Act::DropHint(version) => return self.drop_hint(s, version),
+            Act::ClearFlag(at) => return self.clear_flag(s, at),
             _ => return false,
         }
         true
@@ -213,6 +248,7 @@ impl World {
         let replica = s.replicas[at];
         let mut version = Version {
             minter: at as u8,
+            dot: replica.next_dot,
             is_delete,
             ..Version::default()
         };
@@ -231,22 +267,35 @@ impl World {
             return false;
         }
         s.versions[s.minted] = version;
+        s.replicas[at].next_dot.1 += 1;
+        // A hint that is written separately can be lost in a crash right after the version.
+        if self.scope.ships && !self.has(Bug::HintWrittenAfterVersion) {
+            s.replicas[at].backlog.queued |= 1 << s.minted;
+        }
         s.minted += 1;
         self.write(s, s.minted - 1, at);
         true
     }
 
     /// Stores a version, and records what the levels `quorum` and `each-quorum` now promise.
-    fn write(&self, s: &mut State, version: usize, to: usize) {
-        s.store(to, 1 << version);
+    fn write(&self, s: &mut State, index: usize, to: usize) {
+        s.store(to, 1 << index);
         let ignores_filling = self.has(Bug::EachQuorumIgnoresFillingRegion);
         let required = if ignores_filling {
             s.serving
         } else {
             s.members
         };
-        let version = &mut s.versions[version];
+        let version = &mut s.versions[index];
+        let minter = &mut s.replicas[usize::from(version.minter)];
+        if minter.next_dot.0 != version.dot.0 {
+            // The request ended with its incarnation, so this is a late message without a client.
+            return;
+        }
         version.acks |= 1 << to;
+        if is_majority(version.acks, self.remote(version.minter.into())) {
+            minter.backlog.queued &= !(1 << index);
+        }
         let home = self.region_of(version.minter.into());
         let local = self.scope.regions[home];
         version.promised[home] |= if self.has(Bug::RemoteAckCountsLocally) {
@@ -299,7 +348,7 @@ impl World {
                 || self.has(Bug::NewRegionFilledFromOneSource) && sources != 0;
             enough && Self::passes_serve_fence(s, node)
         };
-        s.serving & second == 0 && each(second).all(filled)
+        s.members & second != 0 && s.serving & second == 0 && each(second).all(filled)
     }
 
     fn passes_serve_fence(s: &State, node: usize) -> bool {

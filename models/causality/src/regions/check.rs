@@ -1,6 +1,6 @@
 //! The actions of the region model, and the invariants that every state must satisfy.
 
-use super::{Act, Set, State, World, each};
+use super::{Act, NODES, Set, State, World, each};
 use crate::explore::Model;
 
 impl Model for World {
@@ -14,11 +14,13 @@ impl Model for World {
         } else {
             first | second
         };
-        State {
+        let mut s = State {
             members,
             serving: members,
             ..State::default()
-        }
+        };
+        (0..NODES).for_each(|node| s.wipe(node));
+        s
     }
 
     fn actions(&self, s: &State, out: &mut Vec<Act>) {
@@ -41,6 +43,13 @@ impl Model for World {
         }
         out.extend(each(self.scope.wipes).map(Act::Wipe));
         out.extend([Act::AddRegion, Act::OpenRegion]);
+        if self.scope.removes_region {
+            out.extend([Act::RemoveRegion, Act::Recover]);
+        }
+        if self.scope.ships {
+            out.extend((0..s.minted).map(Act::DropHint));
+            out.extend(each(s.members).map(Act::ClearFlag));
+        }
     }
 
     fn step(&self, s: &mut State, act: Act) -> bool {
@@ -48,6 +57,17 @@ impl Model for World {
     }
 
     fn check(&self, s: &State) -> Result<(), String> {
+        let versions = &s.versions[..s.minted];
+        if (1..s.minted).any(|v| {
+            versions[..v]
+                .iter()
+                .any(|other| other.dot == versions[v].dot)
+        }) {
+            return Err("one dot names two writes".to_string());
+        }
+        if self.scope.ships {
+            self.check_lag(s)?;
+        }
         self.check_reads(s)?;
         self.check_healing(*s)
     }

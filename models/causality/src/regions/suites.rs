@@ -9,6 +9,8 @@ const THREE_AND_THREE: Scope = Scope {
     lww: false,
     wipes: 0,
     adds_region: false,
+    removes_region: false,
+    ships: false,
 };
 const THREE_AND_ONE: Scope = Scope {
     regions: [0b0111, 0b1000],
@@ -28,6 +30,20 @@ const ADD: Scope = Scope {
     adds_region: true,
     ..THREE_AND_ONE
 };
+const SHIP: Scope = Scope {
+    ships: true,
+    ..WIPE
+};
+const REMOVE: Scope = Scope {
+    removes_region: true,
+    ..THREE_AND_ONE
+};
+const RECOVER: Scope = Scope {
+    regions: [0b0001, 0b1110],
+    minters: 0b11,
+    wipes: 0b10,
+    ..REMOVE
+};
 
 pub fn scopes() -> Vec<(&'static str, Scope)> {
     vec![
@@ -43,6 +59,16 @@ pub fn scopes() -> Vec<(&'static str, Scope)> {
         ),
         ("regions-3+3-wipe", WIPE),
         ("regions-3+3", THREE_AND_THREE),
+        ("regions-3+3-ship", SHIP),
+        (
+            "regions-3+1-ship",
+            Scope {
+                ships: true,
+                ..THREE_AND_ONE
+            },
+        ),
+        ("regions-3+1-remove", REMOVE),
+        ("regions-1+3-recover", RECOVER),
     ]
 }
 
@@ -54,5 +80,11 @@ pub fn bugs() -> Vec<(Bug, Scope)> {
         (Bug::RebuiltFromRemoteSources, WIPE),
         (Bug::NewRegionFilledFromOneSource, ADD),
         (Bug::EachQuorumIgnoresFillingRegion, ADD),
+        (Bug::HintWrittenAfterVersion, SHIP),
+        (Bug::HintDroppedWithoutFlag, SHIP),
+        (Bug::LagResetByDroppedHint, SHIP),
+        (Bug::LagResetByLostDisk, SHIP),
+        (Bug::RegionReadmittedWithData, REMOVE),
+        (Bug::IncarnationsReissued, RECOVER),
     ]
 }
