@@ -2,7 +2,7 @@
 //!
 //! A version may reach any replica at any later time or never, which includes every WAN cut.
 //! Contexts are exact, and all nodes apply a metadata commit at once. The main model checks
-//! version vectors and the barriers between epochs.
+//! version vectors, stale clock reports, the serve fence and the barriers between epochs.
 
 mod check;
 mod membership;
@@ -41,6 +41,8 @@ pub enum Bug {
     LagResetByLostDisk,
     RegionReadmittedWithData,
     IncarnationsReissued,
+    RegionOpenedPartlyFilled,
+    FlagClearedBeforeRebuild,
 }
 
 /// The limits of a search.
@@ -86,7 +88,6 @@ struct Version {
 struct Replica {
     data: Set,
     seen: Set,
-    purged: Set,
     /// The serving replicas that this one has compared in full since it was last empty.
     sources: Set,
     next_dot: (u8, u8),
@@ -171,7 +172,6 @@ impl State {
         self.store(to, source.data);
         let replica = &mut self.replicas[to];
         replica.seen |= source.seen;
-        replica.purged |= source.purged;
         if self.serving & 1 << to == 0 {
             replica.sources |= self.serving & 1 << from;
         }
@@ -219,7 +219,6 @@ impl World {
             Act::Repair { to, from } => s.repair(to, from),
             Act::Purge { at, version } if self.may_purge(s, at, version) => {
                 s.replicas[at].data &= !(1 << version);
-                s.replicas[at].purged |= 1 << version;
             }
             Act::Wipe(node) if !s.wiped && s.serving & 1 << node != 0 => {
                 s.wiped = true;
@@ -336,7 +335,6 @@ impl World {
         s.serving & 1 << node == 0
             && s.serving & self.local(node) != 0
             && is_majority(s.replicas[node].sources, self.scope.regions[region])
-            && Self::passes_serve_fence(s, node)
     }
 
     /// Each replica of a new region fills from a read quorum of the existing region.
@@ -344,14 +342,11 @@ impl World {
         let [first, second] = self.scope.regions;
         let filled = |node: usize| {
             let sources = s.replicas[node].sources;
-            let enough = is_majority(sources, first)
-                || self.has(Bug::NewRegionFilledFromOneSource) && sources != 0;
-            enough && Self::passes_serve_fence(s, node)
+            is_majority(sources, first)
+                || self.has(Bug::NewRegionFilledFromOneSource) && sources != 0
         };
-        s.members & second != 0 && s.serving & second == 0 && each(second).all(filled)
-    }
-
-    fn passes_serve_fence(s: &State, node: usize) -> bool {
-        each(s.serving).all(|other| s.replicas[other].purged & !s.replicas[node].seen == 0)
+        let complete = each(second).all(filled)
+            || self.has(Bug::RegionOpenedPartlyFilled) && each(second).any(filled);
+        s.members & second != 0 && s.serving & second == 0 && complete
     }
 }

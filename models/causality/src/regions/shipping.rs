@@ -38,14 +38,15 @@ impl World {
         let complete = each(remote)
             .filter(has_all)
             .fold(0, |set, node| set | 1 << node);
-        let allowed = s.serving & 1 << at != 0 && is_majority(complete, remote);
+        let is_rebuilt = s.serving & 1 << at != 0 || self.has(Bug::FlagClearedBeforeRebuild);
+        let allowed = is_rebuilt && is_majority(complete, remote);
         if allowed {
             s.replicas[at].backlog.flagged = None;
         }
         allowed
     }
 
-    /// An acknowledged write that a remote read can miss is queued or flagged, and counts as lag.
+    /// A quorum write that a remote read can miss is queued or flagged, and counts as lag.
     pub(super) fn check_lag(&self, s: &State) -> Result<(), String> {
         for v in 0..s.minted {
             let minter = usize::from(s.versions[v].minter);

@@ -44,6 +44,11 @@ const RECOVER: Scope = Scope {
     wipes: 0b10,
     ..REMOVE
 };
+const ADD_THREE: Scope = Scope {
+    adds_region: true,
+    wipes: 0,
+    ..WIPE
+};
 
 pub fn scopes() -> Vec<(&'static str, Scope)> {
     vec![
@@ -60,6 +65,24 @@ pub fn scopes() -> Vec<(&'static str, Scope)> {
         ("regions-3+3-wipe", WIPE),
         ("regions-3+3", THREE_AND_THREE),
         ("regions-3+3-ship", SHIP),
+        ("regions-3+3-add", ADD_THREE),
+        (
+            "regions-3+1-lww-wipe",
+            Scope {
+                wipes: 0b1,
+                minters: 0b1,
+                ..LWW
+            },
+        ),
+        (
+            "regions-3+1-ship-wipe",
+            Scope {
+                ships: true,
+                wipes: 0b1,
+                minters: 0b1,
+                ..THREE_AND_ONE
+            },
+        ),
         (
             "regions-3+1-ship",
             Scope {
@@ -86,5 +109,7 @@ pub fn bugs() -> Vec<(Bug, Scope)> {
         (Bug::LagResetByLostDisk, SHIP),
         (Bug::RegionReadmittedWithData, REMOVE),
         (Bug::IncarnationsReissued, RECOVER),
+        (Bug::RegionOpenedPartlyFilled, ADD_THREE),
+        (Bug::FlagClearedBeforeRebuild, SHIP),
     ]
 }
