@@ -44,6 +44,8 @@ pub(crate) enum NodeFormat {
     Programs = 4,
     /// The store has an issued token, or metadata that can describe one. It needs release 0.8.0.
     Tokens = 5,
+    /// The store has a large value, or metadata that can describe regions. It needs release 0.9.0.
+    LargeValues = 6,
 }
 
 /// Raises the format of an open store.
@@ -82,7 +84,7 @@ impl FormatUpgrades {
 }
 
 const FIRST_FORMAT: u32 = NodeFormat::Baseline as u32;
-const FORMAT: u32 = NodeFormat::Tokens as u32;
+const FORMAT: u32 = NodeFormat::LargeValues as u32;
 
 /// A node's identity, and the parameters that were fixed when its cluster was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

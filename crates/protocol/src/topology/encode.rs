@@ -53,6 +53,7 @@ const FORMAT_WITH_PROTOCOL: u8 = 3;
 const FORMAT_WITH_GROUPS: u8 = 4;
 const FORMAT_WITH_PROGRAMS: u8 = 5;
 const FORMAT_WITH_TOKENS: u8 = 6;
+const FORMAT_WITH_REGIONS: u8 = 7;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +71,7 @@ impl fmt::Display for Unreadable {
             Self::Format(found) => {
                 write!(
                     f,
-                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_TOKENS}"
+                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_REGIONS}"
                 )
             }
             Self::Malformed => f.write_str("the cluster metadata is corrupt"),
@@ -109,6 +110,9 @@ impl Command {
         match self {
             Self::SetRegister { .. } => FORMAT_WITH_REGISTERS,
             Self::CreateToken { .. } | Self::RevokeToken { .. } => FORMAT_WITH_TOKENS,
+            Self::RaiseProtocol { version } if *version >= Feature::Regions.protocol() => {
+                FORMAT_WITH_REGIONS
+            }
             Self::RaiseProtocol { version } if *version >= Feature::Tokens.protocol() => {
                 FORMAT_WITH_TOKENS
             }
@@ -196,7 +200,9 @@ impl Topology {
     }
 
     fn format(&self) -> u8 {
-        if self.supports(Feature::Tokens) {
+        if self.supports(Feature::Regions) {
+            FORMAT_WITH_REGIONS
+        } else if self.supports(Feature::Tokens) {
             FORMAT_WITH_TOKENS
         } else if self.supports(Feature::Programs) {
             FORMAT_WITH_PROGRAMS
@@ -267,7 +273,7 @@ impl Topology {
 /// Checks the format byte, and returns it with the bytes after it.
 fn checked(bytes: &[u8]) -> Result<(u8, &[u8]), Unreadable> {
     match bytes.split_first() {
-        Some((&format @ (FORMAT..=FORMAT_WITH_TOKENS), rest)) => Ok((format, rest)),
+        Some((&format @ (FORMAT..=FORMAT_WITH_REGIONS), rest)) => Ok((format, rest)),
         Some((&other, _)) => Err(Unreadable::Format(other)),
         None => Err(Unreadable::Malformed),
     }
@@ -453,6 +459,8 @@ encoded_variants!(Feature {
     6 => Programs {},
     7 => Tokens {},
     8 => EncryptedBackups {},
+    9 => Regions {},
+    10 => LargeValues {},
 });
 
 encoded_variants!(AutoRebalance {
@@ -638,7 +646,7 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[7, 0]), Err(Unreadable::Format(7)));
+        assert_eq!(Request::from_bytes(&[8, 0]), Err(Unreadable::Format(8)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
             Topology::from_snapshot(&[9]).err(),
