@@ -46,6 +46,7 @@ mod peers;
 mod proposals;
 mod quotas;
 mod reconciler;
+mod regions;
 mod registration;
 mod report;
 mod rollback_check;

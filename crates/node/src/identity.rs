@@ -44,8 +44,10 @@ pub(crate) enum NodeFormat {
     Programs = 4,
     /// The store has an issued token, or metadata that can describe one. It needs release 0.8.0.
     Tokens = 5,
-    /// The store has a large value, or metadata that can describe regions. It needs release 0.9.0.
+    /// The store has a large value, or its cluster may have one. It needs release 0.9.0.
     LargeValues = 6,
+    /// The store has metadata that can describe regions. It needs release 0.10.0.
+    Regions = 7,
 }
 
 /// Raises the format of an open store.
@@ -84,7 +86,7 @@ impl FormatUpgrades {
 }
 
 const FIRST_FORMAT: u32 = NodeFormat::Baseline as u32;
-const FORMAT: u32 = NodeFormat::LargeValues as u32;
+const FORMAT: u32 = NodeFormat::Regions as u32;
 
 /// A node's identity, and the parameters that were fixed when its cluster was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

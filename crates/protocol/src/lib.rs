@@ -5,6 +5,7 @@
 //! | [`bootstrap`] | The election of the node that founds a cluster |
 //! | [`raft`] | Raft consensus, used by the metadata group |
 //! | [`topology`] | Cluster metadata: nodes, partition placement, moves and namespaces |
+//! | [`region`] | The id of a region |
 //! | [`replicas`] | The replica set of one partition |
 //! | [`swim`] | SWIM failure detection |
 //! | [`causality`] | Versions, conflict resolution and tombstone GC |
@@ -32,6 +33,7 @@ pub mod intents;
 pub mod quorum;
 pub mod raft;
 mod random;
+pub mod region;
 pub mod replicas;
 pub mod streaming;
 pub mod swim;

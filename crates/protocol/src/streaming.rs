@@ -29,6 +29,7 @@ use crate::causality::Path;
 use crate::time::Time;
 use crate::topology::Attestation;
 pub(crate) use rate::Rate;
+use task::Quota;
 pub use task::{Source, Task};
 pub use throttle::Throttle;
 
@@ -150,6 +151,7 @@ pub struct Transfer {
     /// The index of the current source.
     at: usize,
     needed: usize,
+    quotas: Vec<Quota>,
     is_repair: bool,
     since: Epoch,
     /// The number and start time of the outstanding request.
@@ -203,6 +205,7 @@ impl Transfer {
             sources: task.sources.iter().map(asked).collect(),
             at: 0,
             needed: task.needed,
+            quotas: task.quotas,
             is_repair: task.is_repair,
             since: task.since,
             in_flight: None,
@@ -229,7 +232,9 @@ impl Transfer {
     /// required count also grows as more replicas get back in sync.
     pub fn update_task(&mut self, task: &Task) -> bool {
         let known = self.sources.iter().map(|one| (one.source, one.weight));
-        if self.needed == task.needed && known.eq(task.sources.iter().copied()) {
+        if (self.needed, &self.quotas) == (task.needed, &task.quotas)
+            && known.eq(task.sources.iter().copied())
+        {
             return false;
         }
         let asked = self.sources.get(self.at).map(|one| one.source);
@@ -240,6 +245,7 @@ impl Transfer {
             SourceState { weight, ..known }
         };
         self.sources = task.sources.iter().map(renew).collect();
+        self.quotas.clone_from(&task.quotas);
         let at = (self.sources.iter()).position(|one| Some(one.source) == asked);
         if at.is_none() {
             self.in_flight = None;
@@ -258,10 +264,8 @@ impl Transfer {
         let counts = |one: &SourceState| {
             one.witness.is_some() || !(one.is_abandoned || unhealthy.contains(&one.source.node))
         };
-        let usable = self.sources.iter().filter(|one| counts(one));
-        let is_enough = usable.map(|one| one.weight).sum::<usize>() >= self.needed;
-        let next = (self.sources.iter()).position(|one| one.witness.is_none() && counts(one));
-        if let Some(at) = next.filter(|_| is_enough) {
+        let next = (self.sources.iter()).position(|one| self.is_wanted(one) && counts(one));
+        if let Some(at) = next.filter(|_| self.suffice(counts)) {
             (self.at, self.in_flight, self.wait_until) = (at, None, now);
         }
     }
@@ -357,8 +361,7 @@ impl Transfer {
         if self.is_over || self.in_flight.is_some() {
             return;
         }
-        let completed = self.sources.iter().filter(|one| one.witness.is_some());
-        let is_enough = completed.map(|one| one.weight).sum::<usize>() >= self.needed;
+        let is_enough = self.suffice(|one| one.witness.is_some());
         let Some(at) = self.next_source().filter(|_| !is_enough) else {
             let completed = self.sources.iter().filter_map(|one| one.witness);
             self.effects.push_back(Effect::Done(completed.collect()));
@@ -386,14 +389,34 @@ impl Transfer {
         });
     }
 
-    /// Returns the first source, starting at the current one, that is neither complete nor
-    /// abandoned.
+    /// Returns the first source, starting at the current one, that is still wanted.
     fn next_source(&self) -> Option<usize> {
         let count = self.sources.len();
         let mut places = (0..count).map(|step| (self.at + step) % count);
-        places.find(|&place| {
-            let source = &self.sources[place];
-            source.witness.is_none() && !source.is_abandoned
-        })
+        places.find(|&place| self.is_wanted(&self.sources[place]))
+    }
+
+    /// Returns whether a source is neither complete nor abandoned, and its region needs more
+    /// sources.
+    fn is_wanted(&self, source: &SourceState) -> bool {
+        let is_surplus = |quota: &Quota| {
+            quota.among.contains(&source.source.node)
+                && self.meets(quota, |one| one.witness.is_some())
+        };
+        source.witness.is_none() && !source.is_abandoned && !self.quotas.iter().any(is_surplus)
+    }
+
+    /// Returns whether the sources that satisfy `counts` finish the task.
+    fn suffice(&self, counts: impl Fn(&SourceState) -> bool) -> bool {
+        let weights = || (self.sources.iter().filter(|one| counts(one))).map(|one| one.weight);
+        // A leaving replica has the full weight, and suffices alone.
+        weights().any(|weight| weight >= self.needed)
+            || (weights().sum::<usize>() >= self.needed
+                && self.quotas.iter().all(|quota| self.meets(quota, &counts)))
+    }
+
+    fn meets(&self, quota: &Quota, counts: impl Fn(&SourceState) -> bool) -> bool {
+        let local = (self.sources.iter()).filter(|one| quota.among.contains(&one.source.node));
+        local.filter(|one| counts(one)).count() >= quota.needed
     }
 }

@@ -5,6 +5,7 @@
 //! [Raft](crate::raft) log is a [`Command`]. [`placement`] assigns partitions to nodes, [`Plan`]
 //! describes the moves of a rebalance, and [`View`] is the read-only form used to route requests.
 //! Each shard of a strong namespace is a [`Group`], which follows the replicas of one partition.
+//! Each node is in one [`Region`], and each region that stores data has its own replicas.
 //! A [`Feature`] that earlier releases cannot handle waits until every member supports it.
 //!
 //! This module only validates and applies commands. The caller decides when to propose them, and
@@ -26,6 +27,11 @@
 //!   can, and an operator may then accept the loss.
 //! - `topology-26`: an incarnation identifies one period during which one disk is a replica of one
 //!   partition. None is issued twice, and a disk that has lost data gets a new one.
+//! - `regions-1`: a region serves only after each of its replicas has copied a read quorum of every
+//!   serving region.
+//! - `regions-2`: moves and rebuilds count their sources and barriers inside one region.
+//! - `regions-3`: a node never changes its region, and no node of a removed region becomes active
+//!   again.
 
 pub mod command;
 mod dedup;
@@ -41,6 +47,8 @@ mod injected_bugs;
 mod model;
 pub mod placement;
 mod plan;
+mod refusal;
+mod region;
 mod state;
 mod token;
 mod view;
@@ -62,8 +70,13 @@ pub use model::{
     Replica, RetiredIncarnation, RetirementStage, Settings, Stage, Transition, is_name, majority,
 };
 pub use plan::{Load, Move, MoveReason, Plan};
-pub use state::{DEFAULT_NAMESPACE, Origin, Topology, Violation};
+pub use region::{
+    DEFAULT_REGION, REGIONS_MAX, Region, RegionRefusal, RegionState, Regions, is_region_name,
+};
+pub use state::{DEFAULT_NAMESPACE, Origin, Topology, Violation, Witnesses};
 pub use token::{
     Role, TOKEN_PREFIX_LEN_MAX, TOKENS_MAX, Token, TokenHash, TokenRefusal, TokenScope, Tokens,
 };
 pub use view::{View, ViewNode};
+
+pub use crate::region::RegionId;

@@ -168,6 +168,7 @@ impl Member {
                 peer_address: at.to_string(),
                 client_address: format!("client-{at}"),
                 zone: String::new(),
+                region: String::new(),
                 weight: 100,
             },
             up: None,

@@ -15,7 +15,9 @@ use std::time::Duration;
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Change;
 use ringwood_protocol::swim::State;
-use ringwood_protocol::topology::{Command, NewNode, Node, NodeRole, NodeState, Outcome, Refused};
+use ringwood_protocol::topology::{
+    Command, NewNode, Node, NodeRole, NodeState, Outcome, Refused, RegionRefusal,
+};
 use ringwood_types::NodeId;
 
 use super::context::Context;
@@ -218,7 +220,7 @@ pub(super) fn on_admitted(cx: &mut Context, call_id: u64, newcomer: NewNode, out
 /// newcomer with the member's id has a stale disk, has missed its join response, or sent the
 /// request long ago.
 ///
-/// A newcomer with another role is refused. It could never serve as that member, and its
+/// A newcomer with another role or region is refused. It could never serve as that member, and its
 /// readmission would make the member's own data directory stale.
 fn probe(cx: &mut Context, call_id: u64, newcomer: NewNode, member: NodeId) {
     if let Some(role) = cx.member(member).map(Node::role)
@@ -229,6 +231,13 @@ fn probe(cx: &mut Context, call_id: u64, newcomer: NewNode, member: NodeId) {
             is_coordinator: role == NodeRole::Coordinator,
         });
         return cx.outbox.reply_to_join(call_id, response);
+    }
+    if let Some(topology) = cx.metadata.topology()
+        && !topology.is_of_removed_region(member)
+        && !(topology.regions()).allows_name(topology.region_of(member), &newcomer.region)
+    {
+        let refused = RegionRefusal::AnotherRegion { node: member }.into();
+        return (cx.outbox).reply_to_join(call_id, JoinResponse::Refused(refused));
     }
     if member == cx.me {
         return refuse_claim(cx, call_id, &newcomer, member);

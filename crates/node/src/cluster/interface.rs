@@ -325,6 +325,8 @@ pub enum StopReason {
         /// The role with which the node joined.
         joined_as: NodeRole,
     },
+    /// The node was started with another region than the one in which it joined.
+    RegionChanged,
     /// The control plane failed because of a bug or a disk error.
     Broken,
 }
@@ -353,6 +355,12 @@ impl fmt::Display for StopReason {
                  with `--role {0}`. For another role, take the node out with `ringwood cluster leave` \
                  and join it again with an empty data directory",
                 joined_as.name()
+            ),
+            Self::RegionChanged => f.write_str(
+                "this node joined its cluster in another region, which cannot be changed; start it \
+                 with the region that `ringwood status` shows, or without `--region`. For another \
+                 region, take the node out with `ringwood cluster leave` and join it again with an \
+                 empty data directory",
             ),
             Self::Broken => f.write_str(
                 "this node's control plane failed because of a bug or a disk error; see the log \

@@ -212,6 +212,7 @@ mod tests {
             peer_address: "127.0.0.1:7410".into(),
             client_address: "127.0.0.1:7400".into(),
             zone: String::new(),
+            region: String::new(),
             weight: 100,
             start: 9,
         };

@@ -14,6 +14,9 @@ pub struct NodeInfo {
     pub client_address: String,
     /// The node's failure domain, or an empty string for none.
     pub zone: String,
+    /// The name of the node's region, or an empty string if none is configured. A member keeps
+    /// the region in which it joined.
+    pub region: String,
     /// The node's share of the data, relative to the other nodes. The usual value is 100. A
     /// coordinator has the weight 0.
     pub weight: u32,
@@ -35,6 +38,7 @@ impl NodeInfo {
             peer_address: self.peer_address.clone(),
             client_address: self.client_address.clone(),
             zone: self.zone.clone(),
+            region: self.region.clone(),
             weight: self.weight,
             start,
         }

@@ -21,7 +21,7 @@ use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::context::Context;
 use super::incarnation_gc::IncarnationGc;
-use super::voters;
+use super::{regions, voters};
 use crate::metadata;
 
 use auto_rebalance::Rebalancer;
@@ -76,15 +76,17 @@ impl Reconciler {
         self.rebalancer.on_planned(plan);
     }
 
-    /// Returns the commands that abort stuck moves and start planned ones. An idle cluster skips
-    /// the walk over all partitions.
+    /// Returns the commands that abort stuck moves, start planned ones and open filled regions. An
+    /// idle cluster skips the walk over all partitions.
     fn advance_moves(&mut self, topology: &Topology) -> Vec<Command> {
         if self.quiet == Some(topology.epoch()) {
             return Vec::new();
         }
         let due = topology.due(STREAMS_MAX).into_iter();
         let begins = due.map(|partition| Command::Begin { partition });
-        let commands: Vec<Command> = abort_stuck_moves(topology).chain(begins).collect();
+        let commands: Vec<Command> = (abort_stuck_moves(topology).chain(begins))
+            .chain(regions::open_filled(topology))
+            .collect();
         self.quiet = commands.is_empty().then(|| topology.epoch());
         commands
     }
@@ -113,6 +115,7 @@ impl Reconciler {
             }
         }
         commands.extend(remove_dead_leavers(topology, &status, is_healthy));
+        commands.extend(regions::finish_removals(topology, &status));
         commands.extend(self.advance_moves(topology));
         let is_complete = self.complete == Some(layout);
         (self.rebalancer).tick(&mut cx.outbox, now, topology, is_complete, is_healthy);
@@ -139,8 +142,9 @@ fn abort_stuck_moves(topology: &Topology) -> impl Iterator<Item = Command> + '_ 
         let is_joiner_lost = transition.joins.is_some_and(|joins| is_lost(joins.node));
         // If two replicas are lost, the move that replaces the other one goes first. If the leaving
         // replica is lost, this move is such a replacement.
-        let is_source_lost = !transition.leaves.is_some_and(is_lost)
-            && at.replicas.iter().any(|one| is_lost(one.node));
+        let local = topology.in_region(topology.moving_region(at), &at.replicas);
+        let is_source_lost =
+            !transition.leaves.is_some_and(is_lost) && local.iter().any(|one| is_lost(one.node));
         let began = transition.began;
         (can_abort && (is_joiner_lost || is_source_lost))
             .then_some(Command::Abort { partition, began })

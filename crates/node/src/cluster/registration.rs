@@ -17,13 +17,14 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::{Message, Role};
-use ringwood_protocol::topology::{Command, NodeRole, NodeState, Refused};
+use ringwood_protocol::topology::{Command, NodeRole, NodeState, Refused, RegionRefusal};
 use ringwood_types::NodeId;
 
 use super::context::Context;
 use super::interface::{Effect, StopReason};
 use super::message::{JoinRequest, JoinResponse};
 use super::outbox::{PendingRpc, Purpose};
+use super::regions;
 use super::rollback_check::{self, RollbackCheck, StartupBlocker};
 use super::sole_voter::SoleVoter;
 use crate::anti_entropy::streaming::StatusResponse;
@@ -165,6 +166,9 @@ impl Registration {
             let joined_as = me.role();
             return cx.outbox.stop(StopReason::RoleChanged { joined_as });
         }
+        if regions::has_changed(cx) {
+            return cx.outbox.stop(StopReason::RegionChanged);
+        }
         let record = cx.member(cx.me).map(|me| (me.state, me.start));
         // No leader contacts a removed node, and the removal can precede the node's first topology.
         // The node finds out by registering its boot id again, which changes nothing.
@@ -188,6 +192,7 @@ impl Registration {
             cx.outbox.propose(now, Command::Returned { node: cx.me });
         }
         publish_node_info(cx, now);
+        regions::publish_name(cx, now);
     }
 
     /// Handles a peer's response to the rollback check. `None` means that the request failed.
@@ -254,6 +259,9 @@ impl Registration {
                 };
                 cx.outbox.stop(StopReason::RoleChanged { joined_as });
             }
+            Refused::Region {
+                why: RegionRefusal::AnotherRegion { .. },
+            } => cx.outbox.stop(StopReason::RegionChanged),
             refused => {
                 tracing::warn!(%refused, "the cluster refused to register this node's start")
             }

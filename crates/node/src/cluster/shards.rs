@@ -217,6 +217,7 @@ mod tests {
             peer_address: format!("n{n}:7410"),
             client_address: format!("n{n}:7400"),
             zone: String::new(),
+            region: String::new(),
             weight: 100,
             start: n,
         }

@@ -178,6 +178,7 @@ mod tests {
             peer_address: format!("n{id}:7410"),
             client_address: format!("n{id}:7400"),
             zone: zone.into(),
+            region: String::new(),
             weight: 100,
             start: id,
         }

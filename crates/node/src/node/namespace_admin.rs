@@ -50,6 +50,7 @@ impl Node {
             peer_address: String::new(),
             client_address: String::new(),
             zone: String::new(),
+            region: String::new(),
             weight: 1,
             start: 0,
         };

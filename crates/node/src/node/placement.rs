@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Release;
 use std::sync::{Arc, PoisonError};
 
 use ringwood_protocol::quorum::{Health, Nodes, Replica, ReplicaSet, ReplicaTargets, Stage};
-use ringwood_protocol::topology::{NodeRole, NodeState, View, ViewNode};
+use ringwood_protocol::topology::{NodeRole, NodeState, RegionId, View, ViewNode};
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
 use super::slow_peers::OpClass;
@@ -114,6 +114,15 @@ impl PlacementView<'_> {
     #[must_use]
     pub fn is_known(self) -> bool {
         self.shared.is_standalone() || self.shared.view.load().is_some()
+    }
+
+    /// Returns the region of this node. A node without a view is in the first region.
+    #[must_use]
+    pub fn region(self) -> RegionId {
+        let view = self.shared.view.load();
+        (view.as_ref()).map_or(RegionId::FIRST, |view| {
+            view.region_of(self.shared.identity.node)
+        })
     }
 
     /// Returns whether this node may store hints and other data. A coordinator may not.

@@ -80,6 +80,7 @@ pub(crate) fn site(at: usize) -> NodeInfo {
         peer_address: format!("m{at}"),
         client_address: format!("c{at}"),
         zone: String::new(),
+        region: String::new(),
         weight: 100,
     }
 }

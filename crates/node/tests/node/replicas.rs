@@ -29,6 +29,7 @@ fn node_of(world: &World) -> NewNode {
         peer_address: "n0:7410".into(),
         client_address: "n0:7400".into(),
         zone: String::new(),
+        region: String::new(),
         weight: 100,
         start: 1,
     }
@@ -212,6 +213,7 @@ fn member_without_a_view_serves_nothing() {
         peer_address: "n0:7410".into(),
         client_address: "n0:7400".into(),
         zone: String::new(),
+        region: String::new(),
         weight: 100,
     };
     drop(Cluster::open(world.node(), site, Time::ZERO).unwrap());

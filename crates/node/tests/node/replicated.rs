@@ -474,6 +474,7 @@ fn member(world: &World, at: usize) -> NewNode {
         peer_address: format!("n{at}:7410"),
         client_address: format!("n{at}:7400"),
         zone: String::new(),
+        region: String::new(),
         weight: 100,
         start: 1,
     }

@@ -302,6 +302,7 @@ mod tests {
             peer_address: id.to_string(),
             client_address: String::new(),
             zone: String::new(),
+            region: alloc::string::String::new(),
             weight: 100,
             start: 0,
         }

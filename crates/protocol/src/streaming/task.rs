@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId};
 
 use crate::causality::Path;
-use crate::topology::{Attestation, Partition, Replica, Stage, Topology};
+use crate::topology::{Attestation, Replica, Stage, Topology, Witnesses};
 
 /// A replica that data is streamed from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -26,6 +26,8 @@ pub struct Task {
     pub(super) sources: Vec<(Source, usize)>,
     /// The total weight of completed sources that finishes the task.
     pub(super) needed: usize,
+    /// A further condition for each region, if the sources are in several.
+    pub(super) quotas: Vec<Quota>,
     pub(super) path: Path,
     /// The epoch that a source must have applied before its first page.
     pub(super) since: Epoch,
@@ -33,6 +35,13 @@ pub struct Task {
     pub(super) is_repair: bool,
     /// Sources that already count as complete.
     pub(super) spared: Vec<Attestation>,
+}
+
+/// The number of sources in one region that a transfer must complete.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Quota {
+    pub(super) among: Vec<NodeId>,
+    pub(super) needed: usize,
 }
 
 impl Task {
@@ -45,6 +54,8 @@ impl Task {
     ///   one.
     /// - A rebuilding replica copies everything from N − W + 1 in-sync replicas (rule 11).
     ///
+    /// These replicas are those of one region. [`Topology::sources`] has the exceptions.
+    ///
     /// If an operator has accepted data loss, the surviving sources are enough, even if there are
     /// none.
     #[must_use]
@@ -55,7 +66,7 @@ impl Task {
             .iter()
             .find(|one| one.node == node && one.rebuilding)
         {
-            return Self::rebuild(topology, at, &readers, replica);
+            return Self::copy(topology, None, &topology.sources(at, node), replica.since);
         }
         let moves = at
             .transition
@@ -64,35 +75,36 @@ impl Task {
         let leaver = moves.leaves.and_then(|leaves| at.replica(leaves));
         let leaver = leaver.filter(|one| !one.rebuilding && topology.lives(one.node));
         if moves.joins.is_none() {
-            let stays = at.replica(node).is_some() && moves.leaves != Some(node);
+            let stays = topology.moved_set(at).iter().any(|one| one.node == node);
             let sources = vec![(source(leaver.filter(|_| stays)?), 1)];
             return Self::new(sources, 1, Path::Fast, moves.began);
         }
         at.joiner().filter(|joiner| joiner.node == node)?;
-        let others = at
-            .replicas
-            .iter()
-            .filter(|one| Some(one.node) != moves.leaves);
-        let others: Vec<_> = others.filter(|one| !one.rebuilding).collect();
-        let needed = topology.meets_quorum(at, at.replicas.len(), others.iter().copied());
-        let leaver = leaver.map(|leaver| (source(leaver), needed));
-        let sources = leaver.into_iter().chain(each(topology, &others));
-        Self::new(sources.collect(), needed, Path::Full, moves.began)
+        Self::copy(topology, leaver, &topology.sources(at, node), moves.began)
     }
 
-    fn rebuild(
+    /// Returns a task that copies everything from `leaver`, or from enough replicas of each region.
+    fn copy(
         topology: &Topology,
-        at: &Partition,
-        readers: &[&Replica],
-        replica: &Replica,
+        leaver: Option<&Replica>,
+        regions: &[Witnesses<'_>],
+        since: Epoch,
     ) -> Option<Self> {
-        let others: Vec<_> = readers
-            .iter()
-            .copied()
-            .filter(|one| !one.rebuilding)
-            .collect();
-        let needed = topology.meets_quorum(at, readers.len(), others.iter().copied());
-        Self::new(each(topology, &others), needed, Path::Full, replica.since)
+        let needed = regions.iter().map(|region| region.needed).sum();
+        let mut sources: Vec<_> = (leaver.iter().map(|one| (source(one), needed))).collect();
+        let mut quotas = Vec::new();
+        for region in regions {
+            let local = each(topology, &region.among);
+            let among: Vec<NodeId> = local.iter().map(|(one, _)| one.node).collect();
+            if leaver.is_none() && among.len() < region.needed {
+                return None;
+            }
+            let needed = region.needed;
+            quotas.extend((regions.len() > 1).then_some(Quota { among, needed }));
+            sources.extend(local);
+        }
+        let task = Self::new(sources, needed, Path::Full, since)?;
+        Some(Self { quotas, ..task })
     }
 
     /// Returns the epoch in which the move began, or in which the rebuilding incarnation was
@@ -135,6 +147,7 @@ impl Task {
         (all >= needed).then_some(Self {
             sources,
             needed,
+            quotas: Vec::new(),
             path,
             since,
             is_repair: false,

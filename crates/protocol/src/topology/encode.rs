@@ -13,7 +13,9 @@
 //! for groups, and appends `groups | highest generation u16` to a snapshot. It begins with the command
 //! that records protocol 5, which a release with an earlier protocol must not be able to apply.
 //! Format 5 has the fields of format 4, and only does the same for protocol 6. Format 6 begins with
-//! protocol 7. It adds the commands for tokens, and appends `tokens` to a snapshot. Each command and
+//! protocol 7. It adds the commands for tokens, and appends `tokens` to a snapshot. Format 7 has
+//! the fields of format 6, and begins with protocol 8. Format 8 begins with protocol 9. It adds the
+//! commands for regions, and appends `regions`. Each command and
 //! snapshot is written in the lowest format that can hold it, so that earlier releases can read it.
 //!
 //! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
@@ -22,6 +24,8 @@
 //!
 //! An unknown format is an error. A member that skipped a command would diverge from the others, so
 //! it stops applying the log until it is upgraded.
+
+mod regions;
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -33,7 +37,7 @@ use ringwood_types::{NodeId, PartitionCount, Ring};
 use ringwood_wire::{Encoded, encoded_fields, encoded_variants};
 
 use super::command::{
-    Applied, Attestation, Command, CommandId, NewNode, NodeChange, Outcome, Refused, Request,
+    Applied, Attestation, Command, CommandId, NodeChange, Outcome, Refused, Request,
     TargetPlacement,
 };
 use super::dedup::DedupTable;
@@ -44,6 +48,7 @@ use super::model::{
     AutoRebalance, Namespace, Node, NodeState, Partition, Register, Replica, RetiredIncarnation,
     RetirementStage, Settings, Stage, Transition,
 };
+use super::region::Regions;
 use super::state::Topology;
 use super::token::{Role, Token, TokenHash, TokenRefusal, TokenScope, Tokens};
 
@@ -53,7 +58,8 @@ const FORMAT_WITH_PROTOCOL: u8 = 3;
 const FORMAT_WITH_GROUPS: u8 = 4;
 const FORMAT_WITH_PROGRAMS: u8 = 5;
 const FORMAT_WITH_TOKENS: u8 = 6;
-const FORMAT_WITH_REGIONS: u8 = 7;
+const FORMAT_WITH_LARGE_VALUES: u8 = 7;
+const FORMAT_WITH_REGIONS: u8 = 8;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,9 +115,18 @@ impl Command {
     fn format(&self) -> u8 {
         match self {
             Self::SetRegister { .. } => FORMAT_WITH_REGISTERS,
+            Self::AddNode { node } if !node.region.is_empty() => FORMAT_WITH_REGIONS,
+            Self::NameRegion { .. }
+            | Self::SetRegionReplicas { .. }
+            | Self::SetMaxLag { .. }
+            | Self::OpenRegion { .. }
+            | Self::RemoveRegion { .. } => FORMAT_WITH_REGIONS,
             Self::CreateToken { .. } | Self::RevokeToken { .. } => FORMAT_WITH_TOKENS,
             Self::RaiseProtocol { version } if *version >= Feature::Regions.protocol() => {
                 FORMAT_WITH_REGIONS
+            }
+            Self::RaiseProtocol { version } if *version >= Feature::LargeValues.protocol() => {
+                FORMAT_WITH_LARGE_VALUES
             }
             Self::RaiseProtocol { version } if *version >= Feature::Tokens.protocol() => {
                 FORMAT_WITH_TOKENS
@@ -182,6 +197,9 @@ impl Topology {
             to.count(self.tokens.len());
             self.tokens.iter().for_each(|token| token.write(&mut to));
         }
+        if format >= FORMAT_WITH_REGIONS {
+            self.write_regions(&mut to);
+        }
         to.into_vec()
     }
 
@@ -202,6 +220,8 @@ impl Topology {
     fn format(&self) -> u8 {
         if self.supports(Feature::Regions) {
             FORMAT_WITH_REGIONS
+        } else if self.supports(Feature::LargeValues) {
+            FORMAT_WITH_LARGE_VALUES
         } else if self.supports(Feature::Tokens) {
             FORMAT_WITH_TOKENS
         } else if self.supports(Feature::Programs) {
@@ -221,7 +241,7 @@ impl Topology {
         let cluster = Encoded::read(from)?;
         let partition_count = PartitionCount::new(from.u32()?)?;
         let ring = Ring::new(partition_count, from.varint()?);
-        Some(Self {
+        let mut topology = Self {
             cluster,
             ring,
             cursor_secret: from.array()?,
@@ -230,6 +250,7 @@ impl Topology {
             first_incarnation: Encoded::read(from)?,
             next_incarnation: from.varint()?,
             settings: Encoded::read(from)?,
+            regions: Regions::first("", 0),
             nodes: read_by_id(from, |node: &Node| node.id)?,
             partitions: Encoded::read(from).filter(|partitions: &Vec<Partition>| {
                 partitions.len() == partition_count.iter().count()
@@ -266,7 +287,12 @@ impl Topology {
                 _ => Tokens::default(),
             }),
             planted: Planted::default(),
-        })
+        };
+        match format {
+            FORMAT_WITH_REGIONS.. => topology.read_regions(from)?,
+            _ => topology.regions = Regions::first("", topology.settings.replicas),
+        }
+        Some(topology)
     }
 }
 
@@ -358,6 +384,11 @@ encoded_variants!(Command {
     52 => ForceGroup { group, generation, survivor },
     60 => CreateToken { token },
     61 => RevokeToken { name },
+    70 => NameRegion { node, name },
+    71 => SetRegionReplicas { replicas },
+    72 => OpenRegion { region },
+    73 => RemoveRegion { name },
+    74 => SetMaxLag { seconds },
 });
 
 encoded_variants!(Refused {
@@ -406,6 +437,7 @@ encoded_variants!(Refused {
     53 => InvalidVoters { group },
     54 => GenerationsExhausted {},
     60 => Token { why },
+    70 => Region { why },
 });
 
 encoded_variants!(TokenRefusal {
@@ -505,16 +537,6 @@ encoded_fields!(Attestation {
     applied
 });
 
-encoded_fields!(NewNode {
-    id,
-    name,
-    peer_address,
-    client_address,
-    zone,
-    weight,
-    start
-});
-
 encoded_fields!(NodeChange {
     peer_address,
     client_address,
@@ -525,19 +547,6 @@ encoded_fields!(NodeChange {
 encoded_fields!(TargetPlacement { partition, nodes });
 
 encoded_fields!(Applied { epoch, namespace });
-
-encoded_fields!(Node {
-    id,
-    name,
-    peer_address,
-    client_address,
-    zone,
-    weight,
-    state,
-    since,
-    start,
-    guest
-});
 
 encoded_fields!(Replica {
     node,
@@ -646,7 +655,7 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[8, 0]), Err(Unreadable::Format(8)));
+        assert_eq!(Request::from_bytes(&[9, 0]), Err(Unreadable::Format(9)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
             Topology::from_snapshot(&[9]).err(),

@@ -53,7 +53,8 @@ impl Feature {
             Self::StrongNamespaces => 5,
             Self::Programs => 6,
             Self::Tokens | Self::EncryptedBackups => 7,
-            Self::Regions | Self::LargeValues => 8,
+            Self::LargeValues => 8,
+            Self::Regions => 9,
         }
     }
 
@@ -68,7 +69,8 @@ impl Feature {
             Self::StrongNamespaces => "0.6.0",
             Self::Programs => "0.7.0",
             Self::Tokens | Self::EncryptedBackups => "0.8.0",
-            Self::Regions | Self::LargeValues => "0.9.0",
+            Self::LargeValues => "0.9.0",
+            Self::Regions => "0.10.0",
         }
     }
 }

@@ -34,6 +34,14 @@ pub enum Plant {
     NamespaceIdReused,
     /// A plan is applied though the ring has changed.
     StalePlanApplied,
+    /// A replica of a serving region is rebuilt from the other regions only.
+    RebuiltFromRemoteSources,
+    /// The replicas of a new region count as complete before they have copied the data.
+    RegionOpenedPartlyFilled,
+    /// The nodes of a removed region may return with their data.
+    RegionReadmittedWithData,
+    /// A recovered cluster continues with the next incarnation that the survivor knows.
+    IncarnationsReissued,
 }
 
 /// The bug injected into one instance, if any.

@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId};
 
+use crate::region::RegionId;
 use crate::swim::Tuning;
 
 /// The maximum replication factor. A move may add one joining replica.
@@ -28,6 +29,8 @@ pub struct Node {
     pub client_address: String,
     /// The failure domain, or an empty string for none.
     pub zone: String,
+    /// The region, which never changes.
+    pub region: RegionId,
     /// The node's share of the data, relative to the other nodes. The default is 100. A weight of
     /// 0 marks a [coordinator](NodeRole::Coordinator).
     pub weight: u32,
@@ -232,6 +235,13 @@ impl Partition {
         transition.joins.as_ref().filter(|_| pending)
     }
 
+    /// Returns the node that joins in the current move, or else the one that leaves.
+    #[must_use]
+    pub fn mover(&self) -> Option<NodeId> {
+        let moves = self.transition.as_ref()?;
+        moves.joins.map(|joiner| joiner.node).or(moves.leaves)
+    }
+
     /// Returns all replicas, including the joining one. All of them count for the stable clock
     /// (rule 7).
     pub fn members(&self) -> impl Iterator<Item = &Replica> {
@@ -302,7 +312,7 @@ pub struct Register {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The replication factor, from 1 to [`REPLICAS_MAX`]. A smaller cluster has one replica per
-    /// node.
+    /// node. With several regions, this is the sum of their [replicas](super::Region::replicas).
     pub replicas: u8,
     /// The time between two gossip rounds, in milliseconds.
     pub gossip_interval_ms: u64,
@@ -392,8 +402,8 @@ pub const fn majority(count: usize) -> usize {
     count / 2 + 1
 }
 
-/// Returns whether `name` is valid for a node, a namespace or a token: 1 to 63 of `a`–`z`, `0`–`9`,
-/// `.`, `_` and `-`, beginning with a letter or a digit.
+/// Returns whether `name` is valid for a node, a region, a namespace or a token: 1 to 63 of
+/// `a`–`z`, `0`–`9`, `.`, `_` and `-`, beginning with a letter or a digit.
 #[must_use]
 pub fn is_name(name: &str) -> bool {
     let head = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();

@@ -4,15 +4,18 @@
 //! An operator reviews a plan before applying it. The plan is applied exactly as shown, or rejected
 //! if the layout has changed since. This module also chooses the partitions whose moves start next.
 
+mod regional;
+
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
+use self::regional::{nodes_in, place_regions, shortages};
 use super::command::{Command, NewNode, Refused, TargetPlacement};
 use super::model::{NodeState, Partition, Stage};
-use super::placement::{self, Candidate, Goal, Placement, Shortage};
+use super::placement::{Goal, Shortage};
 use super::state::{Origin, Topology};
 
 /// The reason for a replica move.
@@ -92,17 +95,12 @@ impl Plan {
             .iter()
             .map(Partition::intended)
             .collect();
-        let wants = usize::from(topology.settings().replicas);
-        let candidates = candidates(topology);
-        let Placement { mut table, .. } = placement::place(&candidates, &before, wants, goal);
-        for (row, old) in table.iter_mut().zip(&before) {
-            keep_failed_nodes(topology, row, old, wants);
-        }
+        let table = place_regions(topology, &before, goal);
         let mut plan = Self {
             based_on: topology.layout(),
             wanted: Vec::new(),
             moves: Vec::new(),
-            shortages: placement::shortages(&candidates, &table, wants),
+            shortages: shortages(topology, &table),
             loads: loads(topology, &before, &table),
             bytes: 0,
             time: Duration::ZERO,
@@ -113,7 +111,10 @@ impl Plan {
                 continue;
             }
             let bytes = sizes.get(partition.index()).copied().unwrap_or_default();
-            plan.add_moves(topology, partition, old, &new, bytes);
+            for region in topology.regions().with_replicas() {
+                let local = |row: &[NodeId]| nodes_in(topology, region, row);
+                plan.add_moves(topology, partition, &local(old), &local(&new), bytes);
+            }
             let nodes = new;
             plan.wanted.push(TargetPlacement { partition, nodes });
         }
@@ -232,8 +233,7 @@ impl Topology {
             .iter()
             .map(|one| one.replicas.iter().map(|replica| replica.node).collect())
             .collect();
-        let wants = usize::from(self.settings().replicas);
-        placement::shortages(&candidates(self), &table, wants)
+        shortages(self, &table)
     }
 
     /// Returns the partitions whose next move should start, those with the fewest in-sync replicas
@@ -268,34 +268,6 @@ impl Topology {
             }
         }
         due
-    }
-}
-
-fn candidates(topology: &Topology) -> Vec<Candidate<'_>> {
-    topology
-        .nodes()
-        .map(|node| Candidate {
-            node: node.id,
-            weight: node.weight,
-            zone: &node.zone,
-            holds: node.accepts_replicas(),
-        })
-        .collect()
-}
-
-/// Keeps a permanently failed node in `row` if no node can replace it. It may return, and a smaller
-/// set would not need fewer active replicas for a quorum. Departing nodes are dropped, unless the
-/// row would become empty.
-fn keep_failed_nodes(topology: &Topology, row: &mut Vec<NodeId>, old: &[NodeId], wants: usize) {
-    let state = |node: NodeId| topology.node(node).map(|node| node.state);
-    for &node in old {
-        let failed = state(node) == Some(NodeState::PermanentlyFailed);
-        if row.len() < wants && failed && !row.contains(&node) {
-            row.push(node);
-        }
-    }
-    if row.is_empty() {
-        row.extend_from_slice(old);
     }
 }
 

@@ -18,10 +18,13 @@ use super::injected_bugs::{Plant, Planted};
 use super::model::{
     AutoRebalance, Namespace, Node, NodeState, Partition, Register, Replica, Settings, majority,
 };
+use super::region::Regions;
 use super::token::Tokens;
+use crate::region::RegionId;
 
 mod auto_rebalance;
 mod check;
+mod filling;
 mod force_new_cluster;
 mod founding;
 mod groups;
@@ -30,12 +33,15 @@ mod moves;
 mod namespaces;
 mod nodes;
 mod protocol;
+mod regions;
 mod registers;
 mod restarts;
+mod sources;
 mod tokens;
 
 pub use check::Violation;
 pub use namespaces::DEFAULT_NAMESPACE;
+pub use sources::Witnesses;
 
 /// The state of a standalone node from which a cluster is bootstrapped. Its stored data is kept as
 /// is.
@@ -70,6 +76,7 @@ pub struct Topology {
     pub(super) first_incarnation: Incarnation,
     pub(super) next_incarnation: u64,
     pub(super) settings: Settings,
+    pub(super) regions: Regions,
     pub(super) nodes: BTreeMap<NodeId, Node>,
     pub(super) partitions: Vec<Partition>,
     pub(super) namespaces: BTreeMap<NamespaceId, Namespace>,
@@ -130,6 +137,7 @@ impl Topology {
             first_incarnation: origin.incarnation,
             next_incarnation: 1,
             settings: Settings::default(),
+            regions: Regions::first(&origin.node.region, Settings::default().replicas),
             nodes: BTreeMap::new(),
             partitions: origin
                 .ring
@@ -147,7 +155,7 @@ impl Topology {
             dedup: DedupTable::default(),
             planted: Planted::default(),
         };
-        topology.insert_node(origin.node, epoch);
+        topology.insert_node(origin.node, RegionId::FIRST, epoch);
         topology
     }
 
@@ -312,6 +320,11 @@ impl Topology {
             } => self.force_group(*group, *generation, *survivor),
             Command::CreateToken { token } => self.create_token(token),
             Command::RevokeToken { name } => self.revoke_token(name),
+            Command::NameRegion { node, name } => self.name_region(*node, name),
+            Command::SetRegionReplicas { replicas } => self.set_region_replicas(replicas),
+            Command::SetMaxLag { seconds } => self.set_max_lag(*seconds),
+            Command::OpenRegion { region } => self.open_region(*region),
+            Command::RemoveRegion { name } => self.remove_region(name),
         }
     }
 

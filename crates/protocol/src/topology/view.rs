@@ -14,7 +14,9 @@ use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId, Ring, Routing};
 use super::feature::Feature;
 use super::group::{GroupMember, GroupView, Groups};
 use super::model::{self, NodeRole, NodeState, Partition, RetiredIncarnation};
+use super::region::Regions;
 use super::state::Topology;
+use crate::region::RegionId;
 use crate::replicas::{Part, REPLICAS_MAX, Replica, ReplicaSet, Stage};
 
 /// A node's addresses and state.
@@ -30,6 +32,8 @@ pub struct ViewNode {
     pub client_address: String,
     /// The failure domain.
     pub zone: String,
+    /// The region.
+    pub region: RegionId,
     /// The committed state.
     pub state: NodeState,
     /// Whether the node stores data.
@@ -55,6 +59,7 @@ pub struct View {
     protocol: u16,
     /// Sorted by id, without removed nodes.
     nodes: Vec<ViewNode>,
+    regions: Regions,
     partitions: Vec<ViewPartition>,
     /// A sparse map, because few partitions have retired incarnations at any time.
     gone: BTreeMap<PartitionId, Vec<RetiredIncarnation>>,
@@ -74,6 +79,7 @@ impl View {
             peer_address: node.peer_address.clone(),
             client_address: node.client_address.clone(),
             zone: node.zone.clone(),
+            region: node.region,
             state: node.state,
             role: node.role(),
             disk: node.guest,
@@ -83,10 +89,11 @@ impl View {
             ring: topology.ring(),
             protocol: topology.protocol(),
             nodes: nodes.collect(),
+            regions: topology.regions().clone(),
             partitions: topology
                 .partitions()
                 .iter()
-                .map(ViewPartition::new)
+                .map(|partition| ViewPartition::new(topology, partition))
                 .collect(),
             gone: (topology.ring().partitions().iter())
                 .zip(topology.partitions())
@@ -195,6 +202,18 @@ impl View {
         &self.nodes
     }
 
+    /// Returns the regions.
+    #[must_use]
+    pub const fn regions(&self) -> &Regions {
+        &self.regions
+    }
+
+    /// Returns the region of a node. For an unknown or removed node, returns the first region.
+    #[must_use]
+    pub fn region_of(&self, node: NodeId) -> RegionId {
+        self.node(node).map_or(RegionId::FIRST, |node| node.region)
+    }
+
     /// Returns the partitions that `node` replicates or is joining.
     pub fn partitions_of(&self, node: NodeId) -> impl Iterator<Item = PartitionId> {
         let ids = self.ring.partitions().iter();
@@ -221,7 +240,7 @@ impl View {
 }
 
 impl ViewPartition {
-    fn new(partition: &Partition) -> Self {
+    fn new(topology: &Topology, partition: &Partition) -> Self {
         let moves = partition.transition.as_ref();
         let stage = match moves.map(|moves| moves.stage) {
             None | Some(model::Stage::Cleanup) => Stage::Settled,
@@ -240,10 +259,12 @@ impl ViewPartition {
                 node if node == leaves => Part::Leaves,
                 _ => Part::Stays,
             };
+            let region = topology.region_of(member.node);
             replicas.push(Replica {
                 node: member.node,
                 part,
-                rebuilding: member.rebuilding,
+                // INVARIANT regions-1: a filling region is not read and mints nothing.
+                rebuilding: member.rebuilding || topology.regions().is_filling(region),
             });
             incarnations[place] = member.incarnation;
         }

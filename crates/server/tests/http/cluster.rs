@@ -155,6 +155,7 @@ impl Member {
             peer_address: member.peer_address.to_string(),
             client_address: member.running.address.to_string(),
             zone: String::new(),
+            region: String::new(),
             weight: 100,
             start: member.id.get(),
         };

@@ -113,6 +113,7 @@ impl ClusterSnapshot {
             peer_address: String::new(),
             client_address: String::new(),
             zone: String::new(),
+            region: String::new(),
             weight: 100,
         };
         Self {

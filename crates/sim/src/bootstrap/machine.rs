@@ -64,6 +64,7 @@ impl Machine {
             peer_address: self.index.to_string(),
             client_address: String::new(),
             zone: String::new(),
+            region: String::new(),
             weight: 100,
             start: record.start,
         };

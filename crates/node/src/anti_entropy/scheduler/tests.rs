@@ -12,6 +12,7 @@ fn three_nodes(partitions: u32) -> Topology {
         peer_address: format!("n{id}:7410"),
         client_address: format!("n{id}:7400"),
         zone: String::new(),
+        region: String::new(),
         weight: 100,
         start: id,
     };

@@ -126,9 +126,8 @@ impl<'a> Planner<'a> {
                 })
             }
             Stage::ReadNew => {
-                let old = || at.replicas.iter();
-                let needed = self.topology.meets_quorum(at, at.replicas.len(), old());
-                let applied = self.attest(old(), needed, has_applied);
+                let old = self.topology.barrier(at, &at.replicas);
+                let applied = self.attest(old.among.into_iter(), old.needed, has_applied);
                 propose_with(applied, |applied| Command::UseNew {
                     partition,
                     began,
@@ -136,9 +135,8 @@ impl<'a> Planner<'a> {
                 })
             }
             Stage::Back => {
-                let new = || at.new_set();
-                let needed = self.topology.meets_quorum(at, new().count(), new());
-                let applied = self.attest(new(), needed, has_applied);
+                let new = self.topology.barrier(at, at.new_set());
+                let applied = self.attest(new.among.into_iter(), new.needed, has_applied);
                 propose_with(applied, |applied| Command::AbortDone {
                     partition,
                     began,
@@ -149,11 +147,10 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// Returns the replica that drives a move: the joining one, or else the first that remains.
-    /// Replicas on nodes that are not active members are passed over.
+    /// Returns the replica that drives a move: the joining one, or else the first that remains in
+    /// the region. Replicas on nodes that are not active members are passed over.
     fn driver(&self, transition: &Transition) -> Option<Replica> {
-        let replicas = self.partition.replicas.iter().copied();
-        let remaining = replicas.filter(|one| Some(one.node) != transition.leaves);
+        let remaining = self.topology.moved_set(self.partition).into_iter().copied();
         let mut candidates = transition.joins.into_iter().chain(remaining);
         candidates.find(|one| self.is_active(one.node))
     }
@@ -189,13 +186,12 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// The condition for a move in which no replica joins. Every remaining replica must have seen
-    /// all dots that the leaving replica had when the move began. If that replica is lost, they
+    /// The condition for a move in which no replica joins. Every remaining replica of its region
+    /// must have seen all dots that the leaving replica had when the move began. If that replica is lost, they
     /// must have seen all of each other's dots.
     fn remaining_have_caught_up(&self, transition: &Transition) -> Option<Attestations> {
         let leaver = self.partition.replica(transition.leaves?)?;
-        let replicas = self.partition.replicas.iter();
-        let remaining = replicas.filter(|one| one.node != leaver.node);
+        let remaining = self.topology.moved_set(self.partition).into_iter();
         let sources: Vec<&Replica> = match self.is_active(leaver.node) {
             true => vec![leaver],
             false => remaining.clone().collect(),

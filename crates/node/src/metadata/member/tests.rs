@@ -25,6 +25,7 @@ fn new_node(n: u64) -> NewNode {
         peer_address: format!("n{n}:7410"),
         client_address: format!("n{n}:7400"),
         zone: String::new(),
+        region: String::new(),
         weight: 100,
         start: n,
     }

@@ -76,6 +76,7 @@ impl Topology {
         if !self.settings.are_valid() {
             return Err(whole("the settings are invalid"));
         }
+        self.check_regions().map_err(whole)?;
         if self.has_orphaned_tokens() {
             return Err(whole(
                 "a token is scoped to a namespace that does not exist",
@@ -168,6 +169,6 @@ impl Topology {
                 "a move that leaves no replica",
             )?;
         }
-        Ok(())
+        self.check_regions_of(partition).map_err(|what| (6, what))
     }
 }

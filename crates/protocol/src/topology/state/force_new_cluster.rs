@@ -16,8 +16,10 @@ use alloc::vec::Vec;
 use ringwood_types::{ClusterId, NamespaceId, NodeId, PartitionId};
 
 use super::super::command::Refused;
-use super::super::model::{NodeRole, NodeState, Partition, Replica};
+use super::super::model::{NodeRole, NodeState, Partition, Replica, Settings};
+use super::super::region::{DEFAULT_REGION, Region, RegionState};
 use super::Topology;
+use crate::region::RegionId;
 
 /// An upper bound on the incarnations that a cluster issues without the survivor's knowledge.
 const INCARNATION_GAP: u64 = 1 << 32;
@@ -63,9 +65,23 @@ impl Topology {
                 (node.start, node.guest) = (start, guest);
             }
         }
+        self.keep_only_region(self.region_of(survivor));
         self.assign_groups_to(survivor, margin)?;
         (self.epoch, self.layout) = (since, since);
         Ok(self)
+    }
+
+    /// Makes `id` the only region. A region that had no replicas gets the default number.
+    fn keep_only_region(&mut self, id: RegionId) {
+        let known = self.regions.get(id).cloned();
+        let replicas = known.as_ref().map(|one| one.replicas).filter(|&n| n > 0);
+        self.settings.replicas = replicas.unwrap_or(Settings::default().replicas);
+        self.regions.all = alloc::vec![Region {
+            id,
+            name: known.map_or_else(|| DEFAULT_REGION.into(), |one| one.name),
+            replicas: self.settings.replicas,
+            state: RegionState::Serving,
+        }];
     }
 
     fn assign_groups_to(&mut self, survivor: NodeId, margin: u16) -> Result<(), Refused> {

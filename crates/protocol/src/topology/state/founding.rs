@@ -4,9 +4,11 @@
 //! The first write therefore already needs a quorum of the full replica set.
 
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
 use super::super::command::{NewNode, Refused, TargetPlacement};
 use super::super::model::{AutoRebalance, Replica};
+use super::super::region::RegionState;
 use super::{Origin, Topology};
 
 impl Topology {
@@ -25,6 +27,7 @@ impl Topology {
             .nodes
             .values_mut()
             .for_each(|one| one.since = since);
+        topology.size_founding_regions();
         for target in place(&topology) {
             let replica = |node| Replica {
                 node,
@@ -38,6 +41,22 @@ impl Topology {
         // The placement is already balanced.
         topology.auto_rebalance = AutoRebalance::Idle;
         Ok(topology)
+    }
+
+    /// Gives the default number of replicas to the two regions with the most nodes. Any others are
+    /// tie-breaking sites.
+    fn size_founding_regions(&mut self) {
+        let mut ids: Vec<_> = self.regions.iter().map(|region| region.id).collect();
+        ids.sort_by_key(|&id| Reverse(self.nodes_in(id).count()));
+        ids.truncate(2);
+        let each = self.settings.replicas;
+        for region in &mut self.regions.all {
+            (region.replicas, region.state) = match ids.contains(&region.id) {
+                true => (each, RegionState::Serving),
+                false => (0, RegionState::TieBreaker),
+            };
+        }
+        self.settings.replicas = self.regions.iter().map(|region| region.replicas).sum();
     }
 }
 
@@ -58,6 +77,7 @@ mod tests {
             peer_address: format!("n{id}:7410"),
             client_address: format!("n{id}:7400"),
             zone: format!("z{id}"),
+            region: alloc::string::String::new(),
             weight: 100,
             start: id,
         }

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Attestations are checked against the incarnations that are current when a command is applied,
-//! so an attestation of a replaced incarnation does not count.
+//! so an attestation of a replaced incarnation does not count. A move and its attestations stay
+//! inside one region.
 
 use alloc::vec::Vec;
 
@@ -15,7 +16,9 @@ use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId};
 use super::super::command::{Attestation, Refused, TargetPlacement};
 use super::super::injected_bugs::Plant;
 use super::super::model::{Node, Partition, REPLICAS_MAX, Replica, Stage, Transition};
+use super::super::region::Region;
 use super::{Change, Changed, Topology, count, distinct, enough, meets_quorum, stays};
+use crate::region::RegionId;
 
 /// The next move of a partition towards its target placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +46,8 @@ impl Topology {
             let valid = (1..=usize::from(REPLICAS_MAX)).contains(&nodes.len())
                 && distinct(nodes)
                 && are_distinct
-                && nodes.iter().all(may_hold);
+                && nodes.iter().all(may_hold)
+                && self.fits_regions(nodes);
             if !valid {
                 let partition = *partition;
                 return Err(Refused::InvalidPlan { partition });
@@ -59,6 +63,15 @@ impl Topology {
         })
     }
 
+    /// Returns whether a target placement has a node in each serving region, and none in a region
+    /// that stores no data.
+    fn fits_regions(&self, nodes: &[NodeId]) -> bool {
+        let is_in = |node: &NodeId, region: &Region| self.region_of(*node) == region.id;
+        let stores = |node| (self.regions.with_replicas()).any(|region| is_in(node, region));
+        let is_covered = |region| nodes.iter().any(|node| is_in(node, region));
+        nodes.iter().all(stores) && self.regions.serving().all(is_covered)
+    }
+
     /// Sets the target placement of a partition. A mere reordering moves no data and is applied
     /// immediately.
     pub(super) fn want(&mut self, id: PartitionId, nodes: Vec<NodeId>) {
@@ -68,7 +81,7 @@ impl Topology {
 
     /// Reorders the replicas and clears the target placement, once the replicas are on the target
     /// nodes.
-    fn arrange(&mut self, id: PartitionId) {
+    pub(super) fn arrange(&mut self, id: PartitionId) {
         let partition = &mut self.partitions[id.index()];
         let Partition {
             replicas, wanted, ..
@@ -93,25 +106,30 @@ impl Topology {
 
     /// Returns the next move of an idle partition, if one is possible at present.
     pub(crate) fn step(&self, partition: &Partition) -> Option<Step> {
-        let wanted = &partition.wanted;
-        if wanted.is_empty() || partition.transition.is_some() {
+        if partition.wanted.is_empty() || partition.transition.is_some() {
             return None;
         }
+        if let Some(refill) = self.refill(partition) {
+            let (joins, leaves) = (refill.added.first().copied(), None);
+            return Some(Step { joins, leaves });
+        }
+        let steps = (self.regions.serving()).filter_map(|one| self.step_in(one.id, partition));
+        // The replacement of a failed replica comes before the other regions' moves.
+        steps.min_by_key(|step| step.leaves.is_none_or(|node| self.lives(node)))
+    }
+
+    /// Returns the next move of an idle partition inside one region.
+    fn step_in(&self, region: RegionId, partition: &Partition) -> Option<Step> {
+        let wanted = &partition.wanted;
+        let local = self.in_region(region, &partition.replicas);
         let missing = || {
-            wanted
-                .iter()
-                .copied()
-                .filter(|&node| partition.replica(node).is_none())
+            (wanted.iter().copied())
+                .filter(|&node| self.region_of(node) == region && partition.replica(node).is_none())
         };
         let may_join = |node: &NodeId| self.nodes.get(node).is_some_and(|one| stays(one.state));
         let joining = missing().filter(may_join).count();
         let joins = missing().find(may_join);
-        let surplus = || {
-            partition
-                .replicas
-                .iter()
-                .filter(|one| !wanted.contains(&one.node))
-        };
+        let surplus = || (local.iter().copied()).filter(|one| !wanted.contains(&one.node));
         // Replace failed replicas first, then rebuilding ones.
         let worth = |one: &&Replica| (self.lives(one.node), !one.rebuilding);
         let leaves = surplus().min_by_key(worth);
@@ -127,9 +145,9 @@ impl Topology {
             (Some(_), _) => Some(Step { joins, leaves }),
             // Shrink the set only when all target replicas exist and are in sync.
             (None, Some(leaver)) => {
-                let mut stay = partition.replicas.iter().filter(|one| one.node != leaver);
+                let mut stay = local.iter().filter(|one| one.node != leaver);
                 let valid = missing().next().is_none() && stay.all(|one| !one.rebuilding);
-                (valid && partition.replicas.len() > 1).then_some(Step { joins, leaves })
+                (valid && local.len() > 1).then_some(Step { joins, leaves })
             }
         }
     }
@@ -141,6 +159,10 @@ impl Topology {
         }
         let step = self.step(partition);
         let Step { joins, leaves } = step.ok_or(Refused::NothingToMove { partition: id })?;
+        if let Some(refill) = self.refill(partition) {
+            self.apply_refill(id, &refill);
+            return Ok(Changed::Something);
+        }
         let since = self.next_epoch();
         let joins = joins.map(|node| Replica {
             node,
@@ -169,27 +191,22 @@ impl Topology {
     ) -> Change {
         let (partition, moves) = self.at_stage(id, began, Stage::Join)?;
         let leaver = moves.leaves.and_then(|node| partition.replica(node));
-        let stay = || {
-            let stays = |one: &&Replica| Some(one.node) != moves.leaves;
-            partition.replicas.iter().filter(stays)
-        };
         let mut since = moves.began;
         if self.planted.has(Plant::SessionBeforeEpoch) {
             since = Epoch::default();
         }
-        if moves.joins.is_none() {
-            check_in_sync(stay())?;
-            enough(count(sources, stay(), since), stay().count())?;
-        } else {
+        if let Some(joiner) = moves.joins {
             let rebuilding_too = self.planted.has(Plant::StreamedFromRebuilding);
             let serves = |one: &&Replica| !one.rebuilding || rebuilding_too;
-            let from_leaver = count(sources, leaver.into_iter().filter(serves), since) == 1;
-            let whole = || stay().filter(serves);
-            let needed = meets_quorum(partition.replicas.len());
-            let needed = self.needed(partition, needed, whole());
-            if !from_leaver {
-                enough(count(sources, whole(), since), needed)?;
+            if count(sources, leaver.into_iter().filter(serves), since) == 0 {
+                for others in self.sources(partition, joiner.node) {
+                    others.check(sources, since)?;
+                }
             }
+        } else {
+            let stay = self.moved_set(partition);
+            check_in_sync(stay.iter().copied())?;
+            enough(count(sources, stay.iter().copied(), since), stay.len())?;
         }
         self.set_stage(id, Stage::Streamed);
         Ok(Changed::Something)
@@ -210,7 +227,7 @@ impl Topology {
             self.check_fence(partition, fence, others.iter().copied(), moves.began)?;
         } else {
             // The leaving replica may be the last one that is in sync.
-            check_in_sync(partition.new_set())?;
+            check_in_sync(self.moved_set(partition).into_iter())?;
         }
         self.set_stage(id, Stage::ReadNew);
         Ok(Changed::Something)
@@ -225,12 +242,10 @@ impl Topology {
         let (partition, moves) = self.at_stage(id, began, Stage::ReadNew)?;
         match &moves.joins {
             Some(joiner) => check_in_sync([joiner].into_iter())?,
-            None => check_in_sync(partition.new_set())?,
+            None => check_in_sync(self.moved_set(partition).into_iter())?,
         }
-        let old = || partition.replicas.iter();
-        let needed = self.needed(partition, meets_quorum(partition.replicas.len()), old());
         if !self.planted.has(Plant::UseNewAtOnce) {
-            enough(count(applied, old(), moves.since), needed)?;
+            (self.barrier(partition, &partition.replicas)).check(applied, moves.since)?;
         }
         let left = moves
             .leaves
@@ -271,8 +286,10 @@ impl Topology {
             let is_sound = |one: &Replica| {
                 !one.rebuilding && self.node(one.node).is_some_and(|node| stays(node.state))
             };
-            let may_rest = at.replicas.len() == usize::from(self.settings.replicas)
-                && at.replicas.iter().all(is_sound);
+            let is_complete = |region: &Region| {
+                self.in_region(region.id, &at.replicas).len() == usize::from(region.replicas)
+            };
+            let may_rest = self.regions.iter().all(is_complete) && at.replicas.iter().all(is_sound);
             let gives = |node| at.replica(node).is_some() && !at.intended().contains(&node);
             if at.wanted.is_empty() || !may_rest || !from.is_none_or(gives) {
                 continue;
@@ -328,9 +345,7 @@ impl Topology {
         applied: &[Attestation],
     ) -> Change {
         let (partition, moves) = self.at_stage(id, began, Stage::Back)?;
-        let new: Vec<_> = partition.new_set().copied().collect();
-        let needed = self.needed(partition, meets_quorum(new.len()), new.iter());
-        enough(count(applied, new.iter(), moves.since), needed)?;
+        (self.barrier(partition, partition.new_set())).check(applied, moves.since)?;
         self.check_abort_is_safe(id)?;
         let joiner = moves.joins.map(|joiner| joiner.incarnation);
         let since = self.next_epoch();
@@ -339,13 +354,20 @@ impl Topology {
         Ok(Changed::Something)
     }
 
+    /// Returns the replicas that the region of the move has afterwards.
+    #[must_use]
+    pub fn moved_set<'a>(&self, partition: &'a Partition) -> Vec<&'a Replica> {
+        self.in_region(self.moving_region(partition), partition.new_set())
+    }
+
     /// INVARIANT topology-21: do not drop the joining replica if the old set has too few in-sync
     /// replicas to rebuild from.
     fn check_abort_is_safe(&self, id: PartitionId) -> Result<(), Refused> {
-        let old = &self.find_partition(id)?.replicas;
+        let partition = self.find_partition(id)?;
+        let old = self.in_region(self.moving_region(partition), &partition.replicas);
         let whole = old.iter().filter(|one| !one.rebuilding).count();
         if whole < meets_quorum(old.len()) {
-            return check_in_sync(old.iter());
+            return check_in_sync(old.into_iter());
         }
         Ok(())
     }

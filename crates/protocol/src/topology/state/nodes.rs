@@ -11,7 +11,9 @@ use super::super::group::Group;
 use super::super::model::{
     Node, NodeRole, NodeState, Partition, Replica, Settings, is_name, majority,
 };
+use super::super::region::RegionRefusal;
 use super::{Change, Changed, Topology, meets_quorum, stays};
+use crate::region::RegionId;
 
 /// Highest weight of a node.
 const WEIGHT_MAX: u32 = 1_000_000;
@@ -48,7 +50,11 @@ impl Topology {
         if let Some(other) = members().find(|node| node.peer_address == new.peer_address) {
             return Err(Refused::AddressTaken { by: other.id });
         }
-        self.insert_node(new.clone(), self.next_epoch());
+        if !new.region.is_empty() {
+            self.require_regions()?;
+        }
+        let region = self.regions.admit(&new.region)?;
+        self.insert_node(new.clone(), region, self.next_epoch());
         if role == NodeRole::Coordinator {
             return Ok(Changed::Something);
         }
@@ -56,13 +62,14 @@ impl Topology {
         Ok(Changed::Layout)
     }
 
-    pub(super) fn insert_node(&mut self, new: NewNode, since: Epoch) {
+    pub(super) fn insert_node(&mut self, new: NewNode, region: RegionId, since: Epoch) {
         let node = Node {
             id: new.id,
             name: new.name,
             peer_address: new.peer_address,
             client_address: new.client_address,
             zone: new.zone,
+            region,
             weight: new.weight,
             state: NodeState::Joined,
             since,
@@ -189,6 +196,10 @@ impl Topology {
 
     pub(super) fn remove(&mut self, id: NodeId, fewer: bool) -> Change {
         match self.member(id)?.state {
+            NodeState::Removing if self.is_of_removed_region(id) && !self.holds(id) => {
+                self.set_state(id, NodeState::Removed);
+                return Ok(Changed::Layout);
+            }
             NodeState::Removing => return Ok(Changed::Nothing),
             NodeState::PermanentlyFailed => {}
             _ => return Err(Refused::NodeActive { node: id }),
@@ -211,6 +222,9 @@ impl Topology {
         }
         if self.member(new)?.role() == NodeRole::Coordinator {
             return Err(Refused::CoordinatorOnly { node: new });
+        }
+        if self.region_of(old) != self.region_of(new) {
+            return Err(RegionRefusal::AnotherRegion { node: new }.into());
         }
         // If the successor already has a replica of a partition, the old node's replica gets no
         // replacement there. Apply the same check as for `leave`.
@@ -256,6 +270,9 @@ impl Topology {
             return Err(Refused::InvalidSettings);
         }
         let replicas = self.settings.replicas != after.replicas;
+        if replicas {
+            self.set_total_replicas(after.replicas)?;
+        }
         self.settings = *after;
         Ok(if replicas {
             Changed::Layout
@@ -285,17 +302,21 @@ impl Topology {
         if let Some(node) = self.nodes.get_mut(&id) {
             (node.state, node.since) = (state, since);
         }
+        if state == NodeState::Removed {
+            self.forget_empty_region(self.region_of(id));
+        }
     }
 
-    /// Checks that enough data nodes remain without `id`.
+    /// Checks that enough data nodes remain without `id` in its region.
     fn check_remaining_nodes(&self, id: NodeId, fewer: bool) -> Result<(), Refused> {
-        if self.member(id)?.role() == NodeRole::Coordinator {
+        let node = self.member(id)?;
+        let replicas = (self.regions.get(node.region)).map_or(0, |region| region.replicas);
+        if node.role() == NodeRole::Coordinator || replicas == 0 {
             return Ok(());
         }
-        let others = self.members().filter(|node| node.id != id);
+        let others = self.nodes_in(node.region).filter(|node| node.id != id);
         let left = others.filter(|node| node.accepts_replicas()).count();
         let left = u32::try_from(left).unwrap_or(u32::MAX);
-        let replicas = self.settings.replicas;
         match left {
             0 => Err(Refused::LastNode),
             left if left < u32::from(replicas) && !fewer => {
@@ -308,12 +329,13 @@ impl Topology {
     /// Returns whether all replicas of `id` can be rebuilt from other nodes without losing
     /// acknowledged writes.
     fn is_rebuildable_without(&self, id: NodeId) -> bool {
-        let is_source = |one: &&Replica| one.node != id && !one.rebuilding && self.lives(one.node);
+        let is_source = |one: &&&Replica| one.node != id && !one.rebuilding && self.lives(one.node);
         let mut held = self.partitions.iter().filter(|at| at.replica(id).is_some());
         let keeps_majority =
             |group: &Group| self.usable_voters(group, Some(id)) >= majority(group.voters.len());
         held.all(|at| {
-            at.replicas.iter().filter(is_source).count() >= meets_quorum(at.replicas.len())
+            let local = self.in_region(self.region_of(id), &at.replicas);
+            local.iter().filter(is_source).count() >= meets_quorum(local.len())
         }) && self.groups_on(id).all(keeps_majority)
     }
 
@@ -321,11 +343,14 @@ impl Topology {
         (self.groups.iter()).filter(move |group| group.hosts.contains(&id))
     }
 
-    /// INVARIANT topology-21: a node with the only in-sync replica of a partition, or the only
-    /// voter of a group, is not removed.
+    /// INVARIANT topology-21: a node with the only in-sync replica of a partition in a serving
+    /// region, or the only voter of a group, is not removed.
     fn check_copies(&self, id: NodeId) -> Result<(), Refused> {
+        let region = self.region_of(id);
         for (partition, at) in self.partition_ids().zip(&self.partitions) {
-            let elsewhere = at.members().any(|one| one.node != id && !one.rebuilding);
+            let local = self.in_region(region, at.members());
+            let elsewhere = self.regions.is_filling(region)
+                || local.iter().any(|one| one.node != id && !one.rebuilding);
             if at.replica(id).is_some() && !elsewhere && !at.loss_accepted {
                 return Err(Refused::LastCopy { partition });
             }
@@ -350,12 +375,19 @@ impl Topology {
         }) || self.groups_on(id).next().is_some()
     }
 
-    /// Marks a node in the state `Removing` as removed once it hosts no replicas.
+    /// Marks a node in the state `Removing` as removed once it hosts no replicas. A node of a
+    /// removed region waits for `Remove`, because the metadata group may still need its vote.
     pub(super) fn finish_removal(&mut self, id: NodeId) {
         let state = self.nodes.get(&id).map(|node| node.state);
-        if state == Some(NodeState::Removing) && !self.holds(id) {
+        if state == Some(NodeState::Removing) && !self.holds(id) && !self.is_of_removed_region(id) {
             self.set_state(id, NodeState::Removed);
         }
+    }
+
+    /// Returns whether the region of a current or former member has been removed.
+    #[must_use]
+    pub fn is_of_removed_region(&self, id: NodeId) -> bool {
+        self.regions.get(self.region_of(id)).is_none()
     }
 }
 

@@ -23,11 +23,12 @@ impl Topology {
     }
 
     /// Limits a topology that has just been created to the protocol `version`, because one of its
-    /// first members supports no later one. A topology with groups or tokens keeps the version that
-    /// they need.
+    /// first members supports no later one. A topology with regions, groups or tokens keeps the
+    /// version that they need.
     #[must_use]
     pub fn limited_to(mut self, version: u16) -> Self {
         let needed = match (self.tokens.is_empty(), *self.groups == Groups::default()) {
+            _ if self.regions.are_used() => Feature::Regions.protocol(),
             (false, _) => Feature::Tokens.protocol(),
             // The shards of a standalone node may hold collections.
             (true, false) => Feature::Programs.protocol(),
@@ -69,6 +70,12 @@ impl Command {
     /// Returns the feature that the command requires, if any.
     const fn feature(&self) -> Option<Feature> {
         match self {
+            Self::AddNode { node } if !node.region.is_empty() => Some(Feature::Regions),
+            Self::NameRegion { .. }
+            | Self::SetRegionReplicas { .. }
+            | Self::SetMaxLag { .. }
+            | Self::OpenRegion { .. }
+            | Self::RemoveRegion { .. } => Some(Feature::Regions),
             Self::AddNode { node } => match NodeRole::of_weight(node.weight) {
                 NodeRole::Coordinator => Some(Feature::CoordinatorRole),
                 NodeRole::Data => None,

@@ -12,7 +12,7 @@ use super::{Change, Changed, Topology, count, enough, meets_quorum};
 
 /// The data that survived on a disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kept {
+pub(super) enum Kept {
     /// All writes acknowledged as durable survived, but the tail of the log may be lost.
     Prefix,
     /// The disk has an older state, partial data or none.
@@ -105,7 +105,7 @@ impl Topology {
     }
 
     /// Gives the node's replica of a partition, if it has one, a new incarnation.
-    fn reissue(&mut self, id: PartitionId, node: NodeId, kept: Kept) {
+    pub(super) fn reissue(&mut self, id: PartitionId, node: NodeId, kept: Kept) {
         let partition = &self.partitions[id.index()];
         let leaves = partition.transition.as_ref().and_then(|moves| moves.left);
         if kept == Kept::Less && leaves.is_some_and(|left| left.node == node) {
@@ -161,15 +161,16 @@ impl Topology {
         let replica = replica.filter(|replica| replica.rebuilding);
         let replica = **replica.ok_or(Refused::UnknownIncarnation { incarnation })?;
         let others = || readers.iter().copied().filter(|other| !other.rebuilding);
-        let mut needed = self.needed(partition, meets_quorum(readers.len()), others());
-        if self.planted.has(Plant::RebuiltFromOne) {
-            needed = needed.min(1);
-        }
         let mut since = replica.since;
         if self.planted.has(Plant::SessionBeforeEpoch) {
             since = Default::default();
         }
-        enough(count(compared, others(), since), needed)?;
+        for mut sources in self.sources(partition, replica.node) {
+            if self.planted.has(Plant::RebuiltFromOne) {
+                sources.needed = sources.needed.min(1);
+            }
+            sources.check(compared, since)?;
+        }
         self.check_fence(partition, fence, others(), since)?;
         let partition = self.touch(id);
         if let Some(replica) = partition.member_mut(|one| one.incarnation == incarnation) {
@@ -199,10 +200,9 @@ impl Topology {
     pub(super) fn accept_loss(&mut self, partitions: &[PartitionId]) -> Change {
         for &id in partitions {
             let partition = self.find_partition(id)?;
-            let readers = partition.read_set();
-            let (serving, all) = (self.serving(readers.iter().copied()), readers.len());
-            // A partition with only one missing replica recovers without an operator.
-            if !partition.loss_accepted && serving > 0 && all - serving < 2 {
+            // A region with only one missing replica recovers without an operator.
+            let recovers = |(serving, all): (usize, usize)| serving > 0 && all - serving < 2;
+            if !partition.loss_accepted && self.readers_by_region(partition).all(recovers) {
                 return Err(Refused::NothingLost { partition: id });
             }
         }
@@ -216,14 +216,22 @@ impl Topology {
         Ok(changed)
     }
 
-    /// Returns whether a partition has too few in-sync replicas to rebuild from. It stays in this
-    /// state until nodes return with their disks or an operator accepts the loss
+    /// Returns whether a partition has too few in-sync replicas to rebuild from in some region. It
+    /// stays in this state until nodes return with their disks or an operator accepts the loss
     /// ([`Command::AcceptLoss`](crate::topology::Command::AcceptLoss)).
     #[must_use]
     pub fn is_stuck(&self, partition: &Partition) -> bool {
-        let readers = partition.read_set();
-        let enough = meets_quorum(readers.len());
-        !partition.loss_accepted && self.serving(readers) < enough
+        let is_short = |(serving, all)| serving < meets_quorum(all);
+        !partition.loss_accepted && self.readers_by_region(partition).any(is_short)
+    }
+
+    /// Returns, for each serving region, the number of its in-sync replicas on active nodes and the
+    /// size of its read set.
+    fn readers_by_region(&self, partition: &Partition) -> impl Iterator<Item = (usize, usize)> {
+        self.regions.serving().map(move |region| {
+            let readers = self.in_region(region.id, partition.read_set());
+            (self.serving(readers.iter().copied()), readers.len())
+        })
     }
 
     /// Clears `loss_accepted` once the partition has recovered.

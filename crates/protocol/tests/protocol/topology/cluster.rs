@@ -26,6 +26,7 @@ pub fn new_node(n: u64) -> NewNode {
         peer_address: format!("127.0.0.{n}:7410"),
         client_address: format!("127.0.0.{n}:7400"),
         zone: String::new(),
+        region: String::new(),
         weight: 100,
         start: start_of(n),
     }

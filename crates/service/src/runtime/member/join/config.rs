@@ -108,6 +108,7 @@ impl MemberConfig {
             client_address: client_address(clients, &peer_address),
             peer_address,
             zone: self.zone.clone(),
+            region: String::new(),
             weight: self.weight,
         }
     }

@@ -54,6 +54,7 @@ fn status() -> Status {
         peer_address: "n1:7410".into(),
         client_address: "n1:7400".into(),
         zone: String::new(),
+        region: String::new(),
         weight: 100,
         start: 1,
     };

@@ -1,0 +1,84 @@
+//! The replicas whose confirmation a rebuild or a move needs (rules 11a and 13).
+//!
+//! A write at `quorum` is durable only on a majority of one region. Sources and barriers are
+//! therefore counted inside a region, against that region's number of replicas. The commands check
+//! these sets, and the nodes use the same sets to choose their sources.
+
+use alloc::vec::Vec;
+
+use ringwood_types::{Epoch, NodeId};
+
+use super::super::command::{Attestation, Refused};
+use super::super::injected_bugs::Plant;
+use super::super::model::{Partition, Replica};
+use super::{Topology, count, enough};
+use crate::region::RegionId;
+
+/// Replicas of one region, and how many of them must confirm a step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Witnesses<'a> {
+    /// The replicas that count.
+    pub among: Vec<&'a Replica>,
+    /// The required number.
+    pub needed: usize,
+}
+
+impl Witnesses<'_> {
+    /// Checks that enough of the replicas have attested to applying `since`.
+    pub(super) fn check(&self, attested: &[Attestation], since: Epoch) -> Result<(), Refused> {
+        enough(
+            count(attested, self.among.iter().copied(), since),
+            self.needed,
+        )
+    }
+}
+
+impl Topology {
+    /// Returns the sources of the replica on `node`, which is rebuilding or joining. It must copy
+    /// from enough replicas of each returned set. A leaving replica is not a source of a joining
+    /// one here, because it suffices alone.
+    ///
+    /// INVARIANT regions-2: a replica of a serving region copies from its own region, which alone
+    /// is certain to have the writes that it acknowledged. A replica of a filling region copies
+    /// from every serving region. So does any replica after an operator has accepted data loss.
+    #[must_use]
+    pub fn sources<'a>(&self, partition: &'a Partition, node: NodeId) -> Vec<Witnesses<'a>> {
+        let own = self.region_of(node);
+        let readers = partition.read_set();
+        let is_joining = readers.iter().all(|one| one.node != node);
+        let leaves = partition.transition.as_ref().and_then(|moves| moves.leaves);
+        let skipped = leaves.filter(|_| is_joining);
+        let rebuilding_too = is_joining && self.planted.has(Plant::StreamedFromRebuilding);
+        let remote_only =
+            self.planted.has(Plant::RebuiltFromRemoteSources) && self.regions.serving().count() > 1;
+        let everywhere = self.regions.is_filling(own) || partition.loss_accepted;
+        let regions = (self.regions.serving())
+            .filter(|region| everywhere || (region.id == own) != remote_only);
+        let witnesses = regions.map(|region| {
+            let mut among = self.in_region(region.id, readers.iter().copied());
+            let all = among.len();
+            among.retain(|one| (!one.rebuilding || rebuilding_too) && Some(one.node) != skipped);
+            let needed = self.meets_quorum(partition, all, among.iter().copied());
+            Witnesses { among, needed }
+        });
+        witnesses.collect()
+    }
+
+    /// Returns the region in which a partition is moving, or the first region if it is idle.
+    #[must_use]
+    pub fn moving_region(&self, partition: &Partition) -> RegionId {
+        (partition.mover()).map_or(RegionId::FIRST, |node| self.region_of(node))
+    }
+
+    /// Returns the replicas of `set` that must have applied a switch of reads, so that the others
+    /// in the region of the move cannot form a read quorum.
+    pub fn barrier<'a>(
+        &self,
+        partition: &Partition,
+        set: impl IntoIterator<Item = &'a Replica>,
+    ) -> Witnesses<'a> {
+        let among = self.in_region(self.moving_region(partition), set);
+        let needed = self.meets_quorum(partition, among.len(), among.iter().copied());
+        Witnesses { among, needed }
+    }
+}
