@@ -367,7 +367,8 @@ pub(crate) async fn read_page(
     let node = replicas.node();
     let level = match is_injected(InjectedBug::OneReplicaRead) {
         true => Level::One,
-        false => Level::Quorum,
+        // A write may be acknowledged in one region and not yet be in the others.
+        false => Level::EachQuorum,
     };
     let mut backoff = Backoff::default();
     loop {

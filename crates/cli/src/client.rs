@@ -45,15 +45,17 @@ pub(crate) enum Level {
     One,
     #[value(alias = "strong")]
     Quorum,
+    EachQuorum,
     All,
 }
 
 impl Level {
-    /// Returns the name that the option and every release of the server accept.
+    /// Returns the name that the option and the server accept.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::One => "one",
             Self::Quorum => "quorum",
+            Self::EachQuorum => "each-quorum",
             Self::All => "all",
         }
     }
@@ -64,6 +66,7 @@ impl From<Level> for Consistency {
         match level {
             Level::One => Self::One,
             Level::Quorum => Self::Quorum,
+            Level::EachQuorum => Self::EachQuorum,
             Level::All => Self::All,
         }
     }

@@ -18,10 +18,13 @@ use crate::transport::Response;
 pub enum Consistency {
     /// Any single replica.
     One,
-    /// A majority of the replicas.
+    /// A majority of the replicas in the region of the node that receives the request.
     Quorum,
-    /// Every replica.
+    /// Every replica of every region.
     All,
+    /// A majority of the replicas in every region. With one region it equals `Quorum`. Servers
+    /// before 0.10.0 reject it.
+    EachQuorum,
 }
 
 impl Consistency {
@@ -30,6 +33,7 @@ impl Consistency {
             Self::One => "one",
             Self::Quorum => "quorum",
             Self::All => "all",
+            Self::EachQuorum => "each-quorum",
         }
     }
 }

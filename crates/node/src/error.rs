@@ -331,6 +331,8 @@ pub struct QuorumError {
     pub of: usize,
     /// The names of the replicas that failed, with the reason.
     pub failures: Vec<(String, Failure)>,
+    /// If the request needs every region: the names of the regions with too few available replicas.
+    pub regions: Vec<String>,
 }
 
 /// The reason why a request did not reach its quorum.
@@ -347,6 +349,14 @@ pub enum QuorumFailure {
 impl fmt::Display for QuorumError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { answered, of, .. } = self;
+        if !self.regions.is_empty() {
+            let regions = self.regions.join(" and in region ");
+            write!(
+                f,
+                "the consistency level needs every region, but too few replicas are available in \
+                 region {regions}: "
+            )?;
+        }
         // Too few answers need no reason beyond the count.
         match self.why {
             QuorumFailure::Read(read::ReadFailure::TooFewAnswered) => {

@@ -39,6 +39,10 @@ pub enum Plant {
     IntentMintedAtDelivery,
     /// A restarted member accepts the tokens of its stored topology before its boot is registered.
     StoredTokensAccepted,
+    /// The stable clock covers only the replicas of this node's region.
+    StableClockOfOneRegion,
+    /// The last-write-wins horizon covers only the origins of this node's region.
+    HorizonOfOneRegion,
 }
 
 #[cfg(feature = "plant")]

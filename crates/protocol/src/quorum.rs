@@ -24,7 +24,7 @@ pub use failure::Failure;
 pub use injected_bugs as plant;
 pub use read::Read;
 pub use replicas::{
-    InvalidReplicaSet, Members, Nodes, Part, REPLICAS_MAX, Replica, ReplicaSet, Stage,
+    InvalidReplicaSet, Members, Nodes, Part, REPLICAS_MAX, RegionId, Replica, ReplicaSet, Stage,
 };
 pub use tally::{Impossible, Level, ReadQuorum, WriteQuorum};
 pub use targets::{Attempt, Health, ReplicaTargets};

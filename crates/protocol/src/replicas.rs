@@ -14,11 +14,16 @@
 //! their durability, but it is not read (rule 11).
 //!
 //! The [`topology`](crate::topology) assigns the replicas, and [`tally`](crate::quorum::tally)
-//! computes the quorum sizes.
+//! computes the quorum sizes. The child module `regions` divides the replicas by region.
+
+mod regions;
 
 use core::fmt;
 
 use ringwood_types::{Epoch, NodeId};
+
+pub use crate::region::RegionId;
+use regions::Regions;
 
 /// Maximum size of a replica set: seven replicas and one that is joining.
 pub const REPLICAS_MAX: usize = 8;
@@ -77,6 +82,7 @@ pub struct ReplicaSet {
     joining: Members,
     rebuilding: Members,
     stage: Stage,
+    regions: Regions,
 }
 
 impl ReplicaSet {
@@ -98,6 +104,7 @@ impl ReplicaSet {
             joining: Members::default(),
             rebuilding: Members::default(),
             stage,
+            regions: Regions::default(),
         };
         if replicas.len() > REPLICAS_MAX {
             return Err(InvalidReplicaSet::TooMany(replicas.len()));

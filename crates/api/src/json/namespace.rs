@@ -80,12 +80,12 @@ pub struct Policy {
     pub default_ttl: Option<u64>,
     /// When a write is acknowledged: `synced` or `buffered`.
     pub durability: String,
-    /// The consistency level of reads that specify none: `one`, `quorum` or `all`. If the field is
-    /// absent, they use a quorum.
+    /// The consistency level of reads that specify none: `one`, `quorum`, `each-quorum` or `all`.
+    /// If the field is absent, they use a quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_consistency: Option<String>,
-    /// The consistency level of writes that specify none: `one`, `quorum` or `all`. If the field is
-    /// absent, they use a quorum.
+    /// The consistency level of writes that specify none: `one`, `quorum`, `each-quorum` or `all`.
+    /// If the field is absent, they use a quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub write_consistency: Option<String>,
     /// Whether hints count towards the write quorum (sloppy quorum).
@@ -117,12 +117,14 @@ pub struct PolicyChange {
     /// `synced` or `buffered`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub durability: Option<String>,
-    /// The default level of reads: `one`, `quorum` or `all`. `null` restores the quorum.
+    /// The default level of reads: `one`, `quorum`, `each-quorum` or `all`. `null` restores the
+    /// quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(default, deserialize_with = "present")]
     #[schema(value_type = Option<String>)]
     pub read_consistency: Option<Option<String>>,
-    /// The default level of writes: `one`, `quorum` or `all`. `null` restores the quorum.
+    /// The default level of writes: `one`, `quorum`, `each-quorum` or `all`. `null` restores the
+    /// quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[serde(default, deserialize_with = "present")]
     #[schema(value_type = Option<String>)]

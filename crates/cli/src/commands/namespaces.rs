@@ -135,6 +135,7 @@ enum DefaultLevel {
     One,
     #[value(alias = "strong")]
     Quorum,
+    EachQuorum,
     All,
     None,
 }
@@ -145,6 +146,7 @@ impl DefaultLevel {
         let level = match self {
             Self::One => Level::One,
             Self::Quorum => Level::Quorum,
+            Self::EachQuorum => Level::EachQuorum,
             Self::All => Level::All,
             Self::None => return None,
         };

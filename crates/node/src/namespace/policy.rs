@@ -99,6 +99,8 @@ pub enum DefaultLevel {
     Quorum,
     /// All replicas.
     All,
+    /// A majority of the replicas in every region.
+    EachQuorum,
 }
 
 impl From<DefaultLevel> for Level {
@@ -108,6 +110,7 @@ impl From<DefaultLevel> for Level {
             DefaultLevel::One => Self::One,
             DefaultLevel::Quorum => Self::Quorum,
             DefaultLevel::All => Self::All,
+            DefaultLevel::EachQuorum => Self::EachQuorum,
         }
     }
 }

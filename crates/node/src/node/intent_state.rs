@@ -68,7 +68,9 @@ impl NodeInner {
 
     /// Returns the replicas of a partition in [`NodeInner::intent_view`], with their health.
     pub(crate) fn intent_targets(&self, partition: PartitionId) -> Option<ReplicaTargets> {
-        let replicas = *self.intent_view()?.replicas(partition);
+        let replicas = self
+            .placement()
+            .replicas_in(&*self.intent_view()?, partition);
         let health = |node| self.placement().health(node);
         Some(ReplicaTargets::new(replicas, health))
     }

@@ -145,7 +145,7 @@ impl PlacementView<'_> {
         let unhealthy = shared.unhealthy.load();
         let health = |node| unhealthy.get(&node).copied().unwrap_or(Health::Healthy);
         let replicas = match view.as_deref() {
-            Some(view) => *view.replicas(partition),
+            Some(view) => self.replicas_in(view, partition),
             None if shared.is_standalone() => {
                 let epoch = shared.store.replica_state(partition).epoch;
                 let me = [Replica::in_sync(shared.identity.node)];
@@ -156,12 +156,32 @@ impl PlacementView<'_> {
         Some(ReplicaTargets::new(replicas, health))
     }
 
-    /// Chooses the incarnation that should apply an increment of `key`. Prefers a healthy replica,
-    /// and then this node. See [`Request::Increment`](crate::Request::Increment).
+    /// Returns the replicas of a partition in `view`, with the local region set for this node.
+    pub(crate) fn replicas_in(self, view: &View, partition: PartitionId) -> ReplicaSet {
+        let replicas = view.replicas(partition);
+        match replicas.spans_regions() {
+            true => replicas.seen_from(Some(view.region_of(self.shared.identity.node))),
+            false => *replicas,
+        }
+    }
+
+    /// Returns a test of whether a node is in the region where this node runs its local requests
+    /// for a partition.
+    pub(crate) fn is_local(self, view: &View, partition: PartitionId) -> impl Fn(NodeId) -> bool {
+        let region = self.replicas_in(view, partition).local_region();
+        move |node| view.region_of(node) == region
+    }
+
+    /// Chooses the incarnation that should apply an increment of `key`. It is in the local region.
+    /// A healthy replica is preferred, and then this node. See [`Request::Increment`](crate::Request::Increment).
     #[must_use]
     pub fn actor(self, namespace: &Namespace, key: &[u8]) -> Option<Incarnation> {
         let partition = self.shared.store.partition(namespace, key);
-        let actors = self.actors(partition).ok()?;
+        let mut actors = self.actors(partition).ok()?;
+        if let Some(view) = &*self.shared.view.load() {
+            let is_local = self.is_local(view, partition);
+            actors.retain(|&(node, _)| is_local(node));
+        }
         let (unhealthy, me) = (self.shared.unhealthy.load(), self.shared.identity.node);
         let best = actors
             .into_iter()
@@ -169,7 +189,8 @@ impl PlacementView<'_> {
         best.map(|(_, actor)| actor)
     }
 
-    /// Returns the replicas that may apply increments in a partition, with their incarnations.
+    /// Returns the replicas of all regions that may apply increments in a partition, with their
+    /// incarnations.
     pub(crate) fn actors(
         self,
         partition: PartitionId,
@@ -187,15 +208,17 @@ impl PlacementView<'_> {
         Ok(owners.filter_map(actor).collect())
     }
 
-    /// Returns the healthy data nodes that are not replicas of a partition and can store its hints.
-    /// The order is rotated by partition to spread the load.
+    /// Returns the healthy data nodes of the local region that are not replicas of a partition and
+    /// can store its hints. The order is rotated by partition to spread the load.
     pub(crate) fn fallbacks(self, partition: PartitionId) -> Nodes {
         let Some(view) = self.shared.view.load_full() else {
             return Nodes::default();
         };
         let (unhealthy, replicas) = (self.shared.unhealthy.load(), view.replicas(partition));
+        let is_local = self.is_local(&view, partition);
         let is_fallback = |node: &&ViewNode| {
             node.state == NodeState::Joined
+                && is_local(node.id)
                 && node.role == NodeRole::Data
                 && !unhealthy.contains_key(&node.id)
                 && !replicas.contains(node.id)
@@ -205,6 +228,13 @@ impl PlacementView<'_> {
         let first = partition.index() % others.len().max(1);
         others.rotate_left(first);
         Nodes::of(&others)
+    }
+
+    /// Returns the names of `regions`, as far as the view contains them.
+    pub(crate) fn region_names(self, regions: impl Iterator<Item = RegionId>) -> Vec<String> {
+        let view = self.shared.view.load();
+        let name = |region| Some(view.as_ref()?.regions().get(region)?.name.clone());
+        regions.filter_map(name).collect()
     }
 
     /// Returns a node's name, or its id if the view does not contain it.

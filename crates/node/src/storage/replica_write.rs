@@ -28,7 +28,7 @@ pub(crate) struct ReplicatedVersion<'a> {
     pub(super) partition: PartitionId,
     pub(super) key: &'a [u8],
     pub(super) record: &'a [u8],
-    pub(super) version: Version,
+    pub(crate) version: Version,
     pub(super) deadline: Option<UnixMillis>,
 }
 

@@ -46,6 +46,10 @@ pub enum Plant {
     AbsenceIgnored,
     /// A monotonic read replies before its result is durable on enough replicas.
     RepairNotAwaited,
+    /// A write at a local level counts the acknowledgements of other regions.
+    RemoteAckCountsLocally,
+    /// A write at `each-quorum` needs no majority in a region that is filling.
+    EachQuorumIgnoresFillingRegion,
 }
 
 /// The bug injected into one instance, if any.

@@ -16,6 +16,9 @@
 //! Otherwise the coordinator fetches its state. A replica that may have purged the successor of a
 //! version found elsewhere counts only after it has also sent its seen-clock.
 //!
+//! A read at a local level uses only the replicas of one region. A read at `each-quorum` or `all`
+//! needs its quorum in every region. The replicas of a filling region only confirm the epoch.
+//!
 //! [`Joinable`] defines the states. The caller decides which parts of the result the client sees.
 //!
 //! # Invariants
@@ -41,7 +44,7 @@ use ringwood_types::{Epoch, NodeId};
 
 use super::failure::Failure;
 use super::injected_bugs::{Plant, Planted};
-use super::replicas::{Members, REPLICAS_MAX, ReplicaSet};
+use super::replicas::{Members, REPLICAS_MAX, RegionId, ReplicaSet};
 use super::tally::{Impossible, ReadQuorum, WriteQuorum};
 use super::targets::{Attempt, ReplicaTargets};
 use crate::time::Time;
@@ -204,11 +207,26 @@ impl<S: Joinable> Read<S> {
         nodes.filter_map(|(&node, failure)| Some((node, failure?)))
     }
 
-    fn replicas(&self) -> &ReplicaSet {
+    /// Returns the regions that keep a read at `each-quorum` or `all` from its quorum.
+    pub fn short_regions(&self) -> impl Iterator<Item = RegionId> + '_ {
+        let up = self.request.targets.readers();
+        let counted = match self.has_quorum(up) {
+            true => self.answered,
+            false => up,
+        };
+        self.needs.short_regions(self.replicas(), counted)
+    }
+
+    /// Returns the replicas that the read uses in its current epoch.
+    #[must_use]
+    pub const fn replicas(&self) -> &ReplicaSet {
         &self.request.targets.replicas
     }
 
     fn begin(&mut self, now: Time) {
+        if self.replicas().spans_regions() {
+            self.request.targets = self.request.targets.for_read(self.request.level);
+        }
         match self.quorums() {
             Err(impossible) => self.fail(ReadFailure::Impossible(impossible)),
             Ok((needs, repair)) => {
@@ -320,7 +338,7 @@ impl<S: Joinable> Read<S> {
             }
         }
         while !self.has_quorum(self.answered.union(self.asked())) {
-            if !self.query_next_replica() {
+            if !self.query_next_replica(self.answered.union(self.asked())) {
                 return self.renew_or_fail(ReadFailure::TooFewAnswered);
             }
         }
@@ -338,9 +356,11 @@ impl<S: Joinable> Read<S> {
         }
     }
 
-    /// Queries the most preferred remaining replica. Returns `false` if none remains.
-    fn query_next_replica(&mut self) -> bool {
-        let candidates = self.candidates();
+    /// Queries the most preferred remaining replica of a region in which the replicas in `counted`
+    /// are too few. Returns `false` if none remains.
+    fn query_next_replica(&mut self, counted: Members) -> bool {
+        let useful = self.needs.useful(self.replicas(), counted);
+        let candidates = self.candidates().and(useful);
         let healthy = candidates.and(self.request.targets.healthy);
         let best = self.request.best.as_slice().iter();
         let best = best.filter_map(|&node| self.replicas().index(node));
@@ -389,7 +409,7 @@ impl<S: Joinable> Read<S> {
                 {
                     self.ask(index, Ask::State);
                 }
-                self.query_next_replica();
+                self.query_next_replica(self.answered);
                 self.proceed(now);
             }
             Phase::Repairing { hedge } if now >= hedge => self.repair_all(),

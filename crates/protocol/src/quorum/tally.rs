@@ -5,33 +5,48 @@
 //!   its own move stage, the previous stage and the next stage.
 //! - `quorum-2`: rebuilding replicas never count for reads. Pending replicas count for reads only
 //!   once the new set is the read set. Both count for durability.
+//! - `quorum-3`: a request at a local level contacts and counts only the replicas of one region.
+//! - `quorum-4`: a durable write at `each-quorum` intersects every local read quorum of every
+//!   region, including a region that is still filling.
+//!
+//! The functions here expect a set that was narrowed for the level, by
+//! [`ReplicaTargets::for_read`](super::ReplicaTargets::for_read) or
+//! [`for_write`](super::ReplicaTargets::for_write).
 
 use core::fmt;
 
-use super::replicas::{Members, ReplicaSet};
+use super::replicas::{Members, RegionId, ReplicaSet};
 
 /// A consistency level: the number of replicas that must respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Level {
-    /// One replica.
+    /// One replica in the local region.
     One,
-    /// A majority of the replicas.
+    /// A majority of the replicas in the local region.
     Quorum,
-    /// All replicas.
+    /// A majority of the replicas in every region. With one region it equals `Quorum`.
+    EachQuorum,
+    /// All replicas of all regions.
     All,
-    /// A fixed number of replicas, independent of the replication factor.
+    /// A fixed number of replicas in the local region, independent of the replication factor.
     Exactly(u8),
 }
 
 impl Level {
-    /// Returns the required number of responses from a set of `replicas` replicas.
+    /// Returns whether the level needs responses from every region. The other levels are *local*.
+    #[must_use]
+    pub const fn spans_regions(self) -> bool {
+        matches!(self, Self::EachQuorum | Self::All)
+    }
+
+    /// Returns the required number of responses from `replicas` replicas of one region.
     ///
     /// # Errors
     /// [`Impossible`] if the level asks for zero replicas or for more than exist.
     pub fn of(self, replicas: usize) -> Result<usize, Impossible> {
         match self {
             Self::One => Ok(1),
-            Self::Quorum => Ok(replicas / 2 + 1),
+            Self::Quorum | Self::EachQuorum => Ok(replicas / 2 + 1),
             Self::All => Ok(replicas),
             Self::Exactly(0) => Err(Impossible::None),
             Self::Exactly(asked) if usize::from(asked) > replicas => {
@@ -87,15 +102,82 @@ impl fmt::Display for Impossible {
 
 impl core::error::Error for Impossible {}
 
+/// The responses that are required from one group of replicas, such as the read set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Need {
+    /// The required number of responses in all regions together.
+    total: usize,
+    /// If the group spans regions, the level that each of its regions must reach.
+    each: Option<Level>,
+    group: Members,
+}
+
+impl Need {
+    fn of(replicas: &ReplicaSet, group: Members, level: Level) -> Result<Self, Impossible> {
+        let each = (replicas.spans_regions() && level.spans_regions()).then_some(level);
+        let mut need = Self {
+            total: 0,
+            each,
+            group,
+        };
+        need.total = match each {
+            Some(_) => (replicas.regions())
+                .map(|region| need.in_region(replicas, region))
+                .sum(),
+            None => level.of(group.len())?,
+        };
+        Ok(need)
+    }
+
+    /// Computes the need of a read, and checks that the replicas that are not rebuilding can meet
+    /// it. The quorum size depends on the full read set.
+    fn of_readable(replicas: &ReplicaSet, level: Level) -> Result<Self, Impossible> {
+        let group = replicas.read_set().without(replicas.unreadable_filling());
+        let need = Self::of(replicas, group, level)?;
+        let readable = group.and(replicas.readable());
+        if need.is_met(replicas, readable) {
+            return Ok(need);
+        }
+        let mut short = (replicas.regions()).filter(|&one| need.is_short(replicas, one, readable));
+        let (needed, readable) = match short.next() {
+            Some(region) => (
+                need.in_region(replicas, region),
+                readable.and(replicas.members_in(region)),
+            ),
+            None => (need.total, readable),
+        };
+        let readable = readable.len();
+        Err(Impossible::MoreThanReadable { needed, readable })
+    }
+
+    fn in_region(&self, replicas: &ReplicaSet, region: RegionId) -> usize {
+        match (self.each, self.group.and(replicas.members_in(region)).len()) {
+            (None, _) | (_, 0) => 0,
+            (Some(level), count) => level.of(count).unwrap_or(count),
+        }
+    }
+
+    fn is_short(&self, replicas: &ReplicaSet, region: RegionId, responded: Members) -> bool {
+        let counted = responded.and(self.group).and(replicas.members_in(region));
+        counted.len() < self.in_region(replicas, region)
+    }
+
+    fn is_met(&self, replicas: &ReplicaSet, responded: Members) -> bool {
+        responded.and(self.group).len() >= self.total
+            && (self.each.is_none()
+                || !(replicas.regions()).any(|region| self.is_short(replicas, region, responded)))
+    }
+}
+
 /// The acknowledgements that a write requires (rules 5 and 17).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WriteQuorum {
     /// Durable copies required in the replica set before a move.
-    old: usize,
+    old: Need,
     /// Durable copies required in the replica set after a move.
-    new: usize,
-    /// `Held` responses required from the read set. Zero if there is no order check.
-    held: usize,
+    new: Need,
+    /// `Held` responses required from the read set. None are required without an order check.
+    held: Need,
 }
 
 impl WriteQuorum {
@@ -109,10 +191,12 @@ impl WriteQuorum {
         durable: Level,
         order: Option<Level>,
     ) -> Result<Self, Impossible> {
+        let held = order.map(|order| Need::of_readable(replicas, order));
+        // INVARIANT quorum-4: both groups include the replicas of a filling region.
         Ok(Self {
-            old: durable.of(replicas.old().len())?,
-            new: durable.of(replicas.new_set().len())?,
-            held: order.map_or(Ok(0), |order| of_readable(replicas, order))?,
+            old: Need::of(replicas, replicas.old(), durable)?,
+            new: Need::of(replicas, replicas.new_set(), durable)?,
+            held: held.transpose()?.unwrap_or_default(),
         })
     }
 
@@ -121,48 +205,71 @@ impl WriteQuorum {
     /// # Errors
     /// [`Impossible`].
     pub fn met_by(replicas: &ReplicaSet, level: Level) -> Result<Self, Impossible> {
-        let rest = |count: usize| level.of(count).map(|read| count - read + 1);
+        if replicas.spans_regions() && level == Level::EachQuorum {
+            return Self::of(replicas, level, None);
+        }
+        let rest = |group: Members| {
+            let group = group.without(replicas.filling_members());
+            Ok(Need {
+                total: group.len() - level.of(group.len())? + 1,
+                each: None,
+                group,
+            })
+        };
         Ok(Self {
-            old: rest(replicas.old().len())?,
-            new: rest(replicas.new_set().len())?,
-            held: 0,
+            old: rest(replicas.old())?,
+            new: rest(replicas.new_set())?,
+            held: Need::default(),
         })
     }
 
     /// Returns the larger of the copy counts required in the old and the new set.
     #[must_use]
     pub const fn copies(&self) -> usize {
-        if self.old > self.new {
-            self.old
+        if self.old.total > self.new.total {
+            self.old.total
         } else {
-            self.new
+            self.new.total
         }
     }
 
     /// Returns the number of `Held` responses required from the read set.
     #[must_use]
     pub const fn held(&self) -> usize {
-        self.held
+        self.held.total
     }
 
     /// Returns whether `copies` form a quorum in both the old and the new set.
     #[must_use]
     pub fn is_durable(&self, replicas: &ReplicaSet, copies: Members) -> bool {
-        copies.and(replicas.old()).len() >= self.old
-            && copies.and(replicas.new_set()).len() >= self.new
+        self.old.is_met(replicas, copies) && self.new.is_met(replicas, copies)
     }
 
     /// Returns whether enough readable replicas are in `held` to pass the order check.
     #[must_use]
     pub fn is_ordered(&self, replicas: &ReplicaSet, held: Members) -> bool {
-        held.and(replicas.readable()).len() >= self.held
+        self.held.is_met(replicas, held.and(replicas.readable()))
+    }
+
+    /// Returns the regions in which `copies` are too few. It is empty unless the write spans
+    /// regions.
+    pub fn short_regions(
+        &self,
+        replicas: &ReplicaSet,
+        copies: Members,
+    ) -> impl Iterator<Item = RegionId> {
+        replicas.regions().filter(move |&region| {
+            self.old.is_short(replicas, region, copies)
+                || self.new.is_short(replicas, region, copies)
+                || (self.held).is_short(replicas, region, copies.and(replicas.readable()))
+        })
     }
 }
 
 /// The responses that a read requires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ReadQuorum {
-    answers: usize,
+    answers: Need,
 }
 
 impl ReadQuorum {
@@ -171,30 +278,44 @@ impl ReadQuorum {
     /// # Errors
     /// [`Impossible`].
     pub fn of(replicas: &ReplicaSet, level: Level) -> Result<Self, Impossible> {
-        let answers = of_readable(replicas, level)?;
+        let answers = Need::of_readable(replicas, level)?;
         Ok(Self { answers })
     }
 
     /// Returns the number of responses required from the read set.
     #[must_use]
     pub const fn answers(&self) -> usize {
-        self.answers
+        self.answers.total
     }
 
     /// Returns whether the replicas in `answered` form a quorum.
     #[must_use]
     pub fn is_met(&self, replicas: &ReplicaSet, answered: Members) -> bool {
-        answered.and(replicas.readable()).len() >= self.answers
+        (self.answers).is_met(replicas, answered.and(replicas.readable()))
     }
-}
 
-/// Computes the quorum from the size of the full read set, and checks that the replicas that are
-/// not rebuilding can supply it.
-fn of_readable(replicas: &ReplicaSet, level: Level) -> Result<usize, Impossible> {
-    let needed = level.of(replicas.read_set().len())?;
-    match replicas.readable().len() {
-        readable if readable < needed => Err(Impossible::MoreThanReadable { needed, readable }),
-        _ => Ok(needed),
+    /// Returns the regions in which the replicas in `answered` are too few. It is empty unless the
+    /// read spans regions.
+    pub fn short_regions(
+        &self,
+        replicas: &ReplicaSet,
+        answered: Members,
+    ) -> impl Iterator<Item = RegionId> {
+        let answered = answered.and(replicas.readable());
+        (replicas.regions()).filter(move |&one| self.answers.is_short(replicas, one, answered))
+    }
+
+    /// Returns the replicas whose response would bring `answered` closer to a quorum, or all
+    /// replicas if the read does not span regions.
+    #[must_use]
+    pub fn useful(&self, replicas: &ReplicaSet, answered: Members) -> Members {
+        if self.answers.each.is_none() {
+            return replicas.all();
+        }
+        let short = self.short_regions(replicas, answered);
+        short.fold(Members::default(), |useful, region| {
+            useful.union(replicas.members_in(region))
+        })
     }
 }
 
@@ -252,7 +373,7 @@ mod tests {
     fn levels(count: usize) -> Vec<Level> {
         let exact = (1..=u8::try_from(count).unwrap()).map(Level::Exactly);
         exact
-            .chain([Level::One, Level::Quorum, Level::All])
+            .chain([Level::One, Level::Quorum, Level::EachQuorum, Level::All])
             .collect()
     }
 
@@ -270,7 +391,7 @@ mod tests {
             };
             let number = |level: Level, all: usize| match level {
                 Level::One => 1,
-                Level::Quorum => all / 2 + 1,
+                Level::Quorum | Level::EachQuorum => all / 2 + 1,
                 Level::All => all,
                 Level::Exactly(number) => usize::from(number),
             };

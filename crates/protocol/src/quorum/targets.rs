@@ -3,6 +3,7 @@
 use ringwood_types::NodeId;
 
 use super::replicas::{Members, ReplicaSet};
+use super::tally::Level;
 
 /// A node's health, as a coordinator sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -49,6 +50,35 @@ impl ReplicaTargets {
         self
     }
 
+    /// Narrows the targets to the replicas that a read at `level` may query. These are in the local
+    /// region, or in every region if the level [spans regions](Level::spans_regions).
+    #[must_use]
+    pub fn for_read(self, level: Level) -> Self {
+        match self.replicas.spans_regions() && level.spans_regions() {
+            true => Self {
+                replicas: self.replicas.with_filling_readable(),
+                ..self
+            },
+            false => self.for_write(level),
+        }
+    }
+
+    /// Narrows the targets to the replicas that a write at `level` is sent to. These are in the
+    /// local region, or in every region if the level [spans regions](Level::spans_regions).
+    #[must_use]
+    pub fn for_write(self, level: Level) -> Self {
+        // INVARIANT quorum-3.
+        if !self.replicas.spans_regions() || level.spans_regions() {
+            return self;
+        }
+        let members = self.replicas.local_members();
+        Self {
+            replicas: self.replicas.local(),
+            healthy: self.healthy.within(members),
+            reachable: self.reachable.within(members),
+        }
+    }
+
     /// Returns the replica set.
     #[must_use]
     pub const fn replicas(&self) -> &ReplicaSet {
@@ -59,6 +89,12 @@ impl ReplicaTargets {
     #[must_use]
     pub fn readers(&self) -> Members {
         self.replicas.readable().and(self.reachable)
+    }
+
+    /// Returns the replicas that are not down.
+    #[must_use]
+    pub const fn reachable(&self) -> Members {
+        self.reachable
     }
 
     /// Returns the healthy replicas.

@@ -24,6 +24,10 @@
 //! minted in one record. A replica that does not hold the whole batch responds with the latest
 //! conflicting timestamp.
 //!
+//! A write at a local level is sent only to the replicas of one region, and its origin queues it
+//! for the other regions. A write at `each-quorum` or `all` is sent to every region. In both cases
+//! the origin is in the local region, and only local replicas get hints.
+//!
 //! # Invariants
 //! - `write-1`: only the most recently requested version is acknowledged, and only responses for
 //!   that version count.
@@ -48,8 +52,8 @@ use ringwood_types::{Epoch, Hlc, NodeId, Version};
 
 use super::failure::Failure;
 use super::injected_bugs::{Plant, Planted};
-use super::replicas::{Members, REPLICAS_MAX, ReplicaSet};
-use super::tally::{Impossible, WriteQuorum};
+use super::replicas::{Members, REPLICAS_MAX, RegionId, ReplicaSet};
+use super::tally::{Impossible, Level, WriteQuorum};
 use super::targets::{Attempt, ReplicaTargets};
 use crate::random::Random;
 use crate::time::Time;
@@ -204,6 +208,7 @@ impl Write {
             effects: VecDeque::new(),
             planted,
         };
+        write.narrow_targets();
         write.begin(now);
         write
     }
@@ -251,6 +256,18 @@ impl Write {
         }
     }
 
+    /// Returns the latest time for the reply to the client.
+    #[must_use]
+    pub const fn deadline(&self) -> Time {
+        self.request.deadline
+    }
+
+    /// Returns whether the client has its reply or has disconnected.
+    #[must_use]
+    pub const fn is_answered(&self) -> bool {
+        self.answered
+    }
+
     /// Returns whether the request has finished and all effects have been polled.
     #[must_use]
     pub fn is_over(&self) -> bool {
@@ -269,8 +286,52 @@ impl Write {
         nodes.filter_map(|(&node, failure)| Some((node, failure?)))
     }
 
-    fn replicas(&self) -> &ReplicaSet {
+    /// Returns the regions that keep a write at `each-quorum` or `all` from its quorum.
+    pub fn short_regions(&self) -> impl Iterator<Item = RegionId> + '_ {
+        // Replicas with an outstanding request are to blame only if the others would have sufficed.
+        let hoped = match self.rounds {
+            0 => self.request.targets.reachable,
+            _ => self.copies.durable.union(self.copies.asked),
+        };
+        let is_hopeless = (self.needs.short_regions(self.replicas(), hoped)).count() > 0;
+        let counted = match is_hopeless || self.rounds == 0 {
+            true => hoped,
+            false => self.copies.durable,
+        };
+        self.needs.short_regions(self.replicas(), counted)
+    }
+
+    /// Returns the replicas that the write uses in its current epoch.
+    #[must_use]
+    pub const fn replicas(&self) -> &ReplicaSet {
         &self.request.targets.replicas
+    }
+
+    /// Narrows a set that spans regions to the replicas that the write is sent to.
+    fn narrow_targets(&mut self) {
+        if !self.replicas().spans_regions() {
+            return;
+        }
+        let Request { targets, level, .. } = &mut self.request;
+        let replicas = targets.replicas;
+        // A fixed origin in another region takes the write out of the local region. The write then
+        // needs at least the requested copies in every region.
+        let minter = self.minter.and_then(|minter| replicas.index(minter));
+        if minter.is_some_and(|index| !replicas.local_members().contains(index)) {
+            let local = replicas.local().read_set_len();
+            *level = match level.of(local) {
+                Ok(copies) if copies <= local / 2 + 1 && *level != Level::All => Level::EachQuorum,
+                Ok(_) => Level::All,
+                Err(_) => *level,
+            };
+        }
+        if self.planted.has(Plant::RemoteAckCountsLocally) && *level == Level::Quorum {
+            let majority = replicas.local().read_set_len() / 2 + 1;
+            *level = Level::Exactly(u8::try_from(majority).unwrap_or(u8::MAX));
+            self.request.order = *level;
+        } else {
+            *targets = targets.for_write(*level);
+        }
     }
 
     fn begin(&mut self, now: Time) {
@@ -297,13 +358,18 @@ impl Write {
         WriteQuorum::of(self.replicas(), level, order)
     }
 
-    /// Detects a strict write that cannot reach its quorum. Rejecting it before minting gives the
-    /// client a definite "not applied".
+    /// Detects a write that cannot reach its quorum, even if hints stand in for local replicas.
+    /// Rejecting it before minting gives the client a definite "not applied".
     fn too_few_up(&self) -> Option<WriteFailure> {
         let up = self.request.targets.reachable;
         let replicas = self.replicas();
-        let enough = self.needs.is_durable(replicas, up) && self.needs.is_ordered(replicas, up);
-        (!enough && !self.hints_count()).then(|| WriteFailure::TooFewUp {
+        let possible = match self.hints_count() {
+            true => up.union(replicas.local_members()),
+            false => up,
+        };
+        let enough =
+            self.needs.is_durable(replicas, possible) && self.needs.is_ordered(replicas, possible);
+        (!enough).then(|| WriteFailure::TooFewUp {
             needed: self.needs.copies(),
             up: up.len(),
         })
@@ -368,6 +434,7 @@ impl Write {
             return;
         }
         self.request.targets = standing;
+        self.narrow_targets();
         self.tried = Members::default();
         self.raised = Members::default();
         self.failures = [None; REPLICAS_MAX];

@@ -259,18 +259,21 @@ impl ViewPartition {
                 node if node == leaves => Part::Leaves,
                 _ => Part::Stays,
             };
-            let region = topology.region_of(member.node);
             replicas.push(Replica {
                 node: member.node,
                 part,
-                // INVARIANT regions-1: a filling region is not read and mints nothing.
-                rebuilding: member.rebuilding || topology.regions().is_filling(region),
+                rebuilding: member.rebuilding,
             });
             incarnations[place] = member.incarnation;
         }
         let replicas = ReplicaSet::new(partition.epoch, stage, &replicas);
+        let replicas = replicas.expect("a committed topology is valid");
         Self {
-            replicas: replicas.expect("a committed topology is valid"),
+            // INVARIANT regions-1: a filling region is not read and mints nothing.
+            replicas: replicas.with_regions(|node| {
+                let region = topology.region_of(node);
+                (region, topology.regions().is_filling(region))
+            }),
             incarnations,
             members_since: partition.members_since,
         }

@@ -9,6 +9,7 @@ mod final_versions;
 #[cfg(feature = "plant")]
 mod injected_bugs;
 mod read_scripts;
+mod regions;
 mod simulation;
 mod world;
 mod write_scripts;

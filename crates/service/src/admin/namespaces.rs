@@ -174,6 +174,9 @@ impl<'a> Namespaces<'a> {
         if levels != [None; 2] {
             self.backend.node.require(Feature::DefaultLevels)?;
         }
+        if levels.contains(&Some(DefaultLevel::EachQuorum)) {
+            self.backend.node.require(Feature::Regions)?;
+        }
         Ok(())
     }
 

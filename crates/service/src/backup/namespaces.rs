@@ -309,7 +309,7 @@ impl<'a> RestoredNamespaces<'a> {
                 &context,
                 Arc::clone(namespace),
                 scan,
-                RequestedConsistency::QUORUM,
+                RequestedConsistency::EACH_QUORUM,
             );
             let page = page.await?.page;
             if !page.entries.is_empty() || page.cursor.is_none() {

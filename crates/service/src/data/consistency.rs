@@ -25,6 +25,13 @@ impl RequestedConsistency {
         sloppy: Some(false),
     };
 
+    /// Strict quorums in every region, whatever the policy of the namespace.
+    pub const EACH_QUORUM: Self = Self {
+        read: Some(Level::EachQuorum),
+        write: Some(Level::EachQuorum),
+        sloppy: Some(false),
+    };
+
     /// Returns the levels of a get or a scan.
     #[inline]
     pub(super) fn for_read(self, policy: &Policy) -> Consistency {

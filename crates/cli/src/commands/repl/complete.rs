@@ -249,7 +249,10 @@ mod tests {
             ("count |", Expected::Key),
             ("ttl |", Expected::Key),
             ("put --sloppy |", Expected::Key),
-            ("get --consistency |", one_of(&["one", "quorum", "all"])),
+            (
+                "get --consistency |",
+                one_of(&["one", "quorum", "each-quorum", "all"]),
+            ),
             ("demo |st", one_of(&["status", "stop"])),
         ] {
             let (before, partial) = line.split_once('|').unwrap();

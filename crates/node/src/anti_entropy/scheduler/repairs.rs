@@ -27,6 +27,7 @@ use ringwood_types::{Incarnation, NodeId, PartitionId};
 use super::context::{Context, Outbox, shared_partitions};
 use super::repair_precheck::Prechecks;
 use crate::anti_entropy::streaming::ReplicaStatus;
+use crate::injected_bugs::{Plant, is_planted};
 use crate::storage::StableClocks;
 
 /// The usual time between two repairs of a partition.
@@ -195,7 +196,9 @@ impl Repairs {
         views.record(incarnation, &status.seen, last, status.hybrid);
         if awaited.is_empty() {
             self.running.remove(&partition);
-            let stable = cx.partition(partition).map(|at| stable_state(views, at));
+            let stable = cx
+                .partition(partition)
+                .map(|at| stable_state(cx, views, at));
             (self.events).extend(stable.map(|stable| RepairEvent::Stable(partition, stable)));
         }
     }
@@ -369,16 +372,23 @@ fn needs_convergence(at: &Partition) -> bool {
         || transition.any(|one| one.stage == Stage::Join && one.joins.is_none())
 }
 
-/// Computes the state that all current replicas of a partition have reached.
-fn stable_state(views: &mut PeerClocks, at: &Partition) -> StableClocks {
+/// Computes the state that all current replicas of a partition have reached, in every region.
+fn stable_state(cx: &Context<'_>, views: &mut PeerClocks, at: &Partition) -> StableClocks {
     let present: Vec<_> = at.members().map(|one| one.incarnation).collect();
     let retired = at.gone.iter().map(|one| one.incarnation);
     let origins: Vec<_> = present.iter().copied().chain(retired).collect();
     views.keep(&origins);
-    let seen = views.stable(&present);
+    let only_local = |bug| {
+        let topology = cx.topology.filter(|_| is_planted(bug))?;
+        let local = topology.in_region(topology.region_of(cx.me), at.members());
+        Some(Vec::from_iter(local.iter().map(|one| one.incarnation)))
+    };
+    let replicas = only_local(Plant::StableClockOfOneRegion);
+    let minters = only_local(Plant::HorizonOfOneRegion);
+    let seen = views.stable(replicas.as_ref().unwrap_or(&present));
     StableClocks {
         epoch: at.epoch,
-        horizon: views.horizon(&seen, &origins),
+        horizon: views.horizon(&seen, minters.as_ref().unwrap_or(&origins)),
         settled: views.settled(&seen, &origins),
         seen,
     }

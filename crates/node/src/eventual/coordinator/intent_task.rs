@@ -141,7 +141,7 @@ impl IntentTask {
         };
         // This node knew the namespace when it accepted the intent, so an unknown one was dropped.
         self.node.shared.catalog.find_id(namespace).ok()?;
-        let level = delivery_level(copies, targets.replicas());
+        let level = delivery_level(copies, &targets.replicas().local());
         let request = write::Request {
             me: self.node.identity().node,
             targets,

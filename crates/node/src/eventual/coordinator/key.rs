@@ -9,6 +9,7 @@ mod ownerless;
 mod reply;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_protocol::Time;
@@ -30,6 +31,10 @@ use crate::request::siblings::MultiValueWrite;
 use crate::request::{Consistency, Reply};
 
 use ownerless::{OwnerlessWrite, Takeover};
+
+/// How long a read that spans regions waits before it asks a further replica. The default is
+/// shorter than a round trip between regions, so every such read would ask all replicas.
+const WAN_HEDGE: Duration = Duration::from_millis(250);
 
 /// A validated operation on one partition's replicas. Nothing has been sent yet.
 #[derive(Debug)]
@@ -86,8 +91,11 @@ impl PreparedKeyOp {
         let KeyOp::Read(key) = &self.op else {
             return None;
         };
-        let (replicas, level) = (self.targets.replicas(), self.consistency.read);
+        let level = self.consistency.read;
+        let targets = self.targets.for_read(level);
+        let replicas = targets.replicas();
         let is_local = level.of(replicas.nodes().len()) == Ok(1)
+            && !replicas.spans_regions()
             && replicas.contains(self.node.identity().node);
         (!is_local).then(|| ReadKey {
             namespace: self.namespace.id(),
@@ -159,7 +167,11 @@ impl PreparedKeyOp {
 /// Returns how many replicas must confirm that they hold no newer version: the write level, capped
 /// at a quorum. Below a quorum, the real-time order of writes is not guaranteed.
 fn order_level(copies: Level, replicas: &ReplicaSet) -> Level {
-    let number = |level: Level| level.of(replicas.nodes().len()).ok();
+    if copies.spans_regions() {
+        return Level::EachQuorum;
+    }
+    let count = replicas.local().nodes().len();
+    let number = |level: Level| level.of(count).ok();
     match number(copies) < number(Level::Quorum) {
         true => copies,
         false => Level::Quorum,
@@ -187,7 +199,7 @@ struct Context {
     partition: PartitionId,
     consistency: Consistency,
     deadline: Time,
-    /// The replicas of the latest attempt.
+    /// The replicas of the latest attempt, in all regions.
     replicas: ReplicaSet,
 }
 
@@ -214,8 +226,8 @@ impl Context {
 
     fn read(&self, targets: ReplicaTargets, key: Bytes, now: Time) -> QuorumRead {
         let level = self.consistency.read;
-        let targets =
-            targets.deprioritize_slow(|node| self.node.placement().is_slow(node, OpClass::Read));
+        let targets = (targets.for_read(level))
+            .deprioritize_slow(|node| self.node.placement().is_slow(node, OpClass::Read));
         let request = read::Request {
             targets,
             best: QuorumRead::preference(&self.node, &targets, now),
@@ -231,7 +243,11 @@ impl Context {
             partition: self.partition,
             key,
         };
-        QuorumRead::new(request, read::Tuning::default(), now, location)
+        let mut tuning = read::Tuning::default();
+        if targets.replicas().spans_regions() {
+            tuning.hedge = WAN_HEDGE;
+        }
+        QuorumRead::new(request, tuning, now, location)
     }
 
     fn write(
@@ -276,17 +292,19 @@ impl Context {
     }
 
     /// Chooses the origin replica for an increment with an idempotency id. This is the actor that
-    /// the client named, if any. Otherwise rendezvous hashing gives every coordinator the same
-    /// choice while the replica set is unchanged.
+    /// the client named, if any. Otherwise rendezvous hashing gives every coordinator of a region
+    /// the same choice while the replica set is unchanged.
     fn choose_origin(&self, writes: &Writes) -> Option<NodeId> {
         let Writes::MultiValue { draft, .. } = writes else {
             return None;
         };
         let id = draft.id?.to_le_bytes();
         let actors = self.node.placement().actors(self.partition).ok()?;
+        let local = self.replicas.local();
         let first = actors.into_iter().max_by_key(|&(node, actor)| {
             (
                 draft.actor == Some(actor),
+                local.contains(node),
                 xxh3_64_with_seed(&id, node.get()),
             )
         });

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::read::{self, Input, Outcome, Tuning};
-use ringwood_protocol::quorum::{Failure, Nodes, Read, ReplicaTargets};
+use ringwood_protocol::quorum::{Failure, Nodes, Read, RegionId, ReplicaSet, ReplicaTargets};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::state::KeyState;
@@ -54,6 +54,16 @@ impl QuorumRead {
     /// Returns the replicas whose latest request failed, with the reason.
     pub fn failures(&self) -> impl Iterator<Item = (NodeId, Failure)> + '_ {
         self.machine.failures()
+    }
+
+    /// Returns the replicas that the read uses in its current epoch.
+    pub(super) const fn replicas(&self) -> &ReplicaSet {
+        self.machine.replicas()
+    }
+
+    /// Returns the regions that keep the read from its quorum.
+    pub(super) fn short_regions(&self) -> impl Iterator<Item = RegionId> + '_ {
+        self.machine.short_regions()
     }
 
     fn send(&self, tag: Tag, request: ReplicaRequest) -> Effect<Outcome<KeyState>> {

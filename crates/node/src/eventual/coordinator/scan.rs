@@ -292,13 +292,17 @@ impl QuorumScan {
             .sources
             .iter()
             .filter(|source| source.in_flight.is_some());
-        let late = pending.flat_map(|source| &source.partitions).next();
-        let partition = late.copied().or(self.renewing);
+        let late = pending
+            .filter_map(|source| Some((source.node, *source.partitions.first()?)))
+            .next();
+        let partition = late.map(|(_, partition)| partition).or(self.renewing);
         let partition = partition.expect("the scan waits for a response or a new epoch");
         // A source that was replaced for being late may be healthy.
         self.failures
             .retain(|(_, failure)| *failure != Failure::NoResponse);
-        self.refuse(self.cover.gap(partition, ReadFailure::Deadline));
+        let region = late.and_then(|(node, _)| self.cover.region_of(partition, node));
+        let gap = self.cover.gap(partition, ReadFailure::Deadline);
+        self.refuse(CoverageGap { region, ..gap });
     }
 
     fn refuse(&mut self, gap: CoverageGap) {

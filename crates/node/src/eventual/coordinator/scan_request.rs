@@ -225,9 +225,11 @@ impl ScanCoordinator {
             partition,
             why,
             answered,
+            region,
             ..
         } = gap;
         let replicas = self.node.placement().targets(partition);
+        let replicas = replicas.map(|targets| targets.for_read(self.scan.page().level));
         let failures = self.scan.failures();
         let why = QuorumFailure::Read(why);
         self.node.shared.counters.quorum_failures.add(why);
@@ -239,6 +241,7 @@ impl ScanCoordinator {
             failures: failures
                 .map(|(node, failure)| (self.node.placement().name_of(node), failure))
                 .collect(),
+            regions: self.node.placement().region_names(region.into_iter()),
         }))
     }
 }

@@ -3,14 +3,17 @@
 //! One replica, the origin, *mints* the write: it assigns a dot and a hybrid timestamp and stores
 //! the result. The other replicas then store that version, and fallback nodes store hints for those
 //! that do not. The quorum state machine in `ringwood_protocol` decides these steps. This module
-//! adds the keys and values to its effects.
+//! adds the keys and values to its effects. The child module `confirmations` keeps a large value
+//! from crossing the WAN more than once.
+
+mod confirmations;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::write::{self, Input, Outcome, Tuning};
-use ringwood_protocol::quorum::{Attempt, Failure, ReplicaTargets, Write};
+use ringwood_protocol::quorum::{Attempt, Failure, RegionId, ReplicaSet, ReplicaTargets, Write};
 use ringwood_types::{Epoch, Hlc, NamespaceId, NodeId, Object, PartitionId, Version};
 use ringwood_wire::Encoded;
 
@@ -20,6 +23,8 @@ use crate::eventual::replica::{
     WriteGroup,
 };
 use crate::storage::Draft;
+
+use confirmations::{Confirmations, Due, RemoteStore};
 
 /// A quorum write to one partition.
 #[derive(Debug)]
@@ -36,6 +41,12 @@ pub struct QuorumWrite {
     last_mint: Option<(Attempt, Hlc)>,
     /// The highest limit of the earlier mint requests that may have taken effect.
     earlier_limit: Option<Hlc>,
+    /// The remote replicas that receive the value from the origin's shipment.
+    confirmations: Confirmations,
+    /// The smallest value that is left to the shipment, in bytes.
+    shipped_len_min: usize,
+    /// The time of the latest input.
+    now: Time,
 }
 
 /// The data of a quorum write.
@@ -100,7 +111,18 @@ impl QuorumWrite {
             record: None,
             last_mint: None,
             earlier_limit: None,
+            confirmations: Confirmations::default(),
+            shipped_len_min: confirmations::VALUE_LEN_MIN,
+            now: Time::ZERO,
         }
+    }
+
+    /// Sets the size, in bytes, from which other regions get the value only from the origin's
+    /// shipment. The default is 32 KiB.
+    #[must_use]
+    pub fn shipping_values_from(mut self, len: usize) -> Self {
+        self.shipped_len_min = len;
+        self
     }
 
     /// Wraps a quorum state machine that has just been created, for the delivery of an intent whose
@@ -124,6 +146,16 @@ impl QuorumWrite {
     /// Returns the replicas whose latest request failed, with the reason.
     pub fn failures(&self) -> impl Iterator<Item = (NodeId, Failure)> + '_ {
         self.machine.failures()
+    }
+
+    /// Returns the replicas that the write uses in its current epoch.
+    pub(super) const fn replicas(&self) -> &ReplicaSet {
+        self.machine.replicas()
+    }
+
+    /// Returns the regions that keep the write from its quorum.
+    pub(super) fn short_regions(&self) -> impl Iterator<Item = RegionId> + '_ {
+        self.machine.short_regions()
     }
 
     pub(super) fn was_reversioned(&self) -> bool {
@@ -193,6 +225,47 @@ impl QuorumWrite {
         }
     }
 
+    /// Returns whether the replica `to` gets the value from the origin's shipment.
+    fn is_shipped_to(&self, to: NodeId) -> bool {
+        let replicas = self.machine.replicas();
+        replicas.spans_regions()
+            && replicas.region_of(to) != Some(replicas.local_region())
+            && matches!(self.writes, Writes::Key(..))
+            && self.writes.value_len() >= self.shipped_len_min
+    }
+
+    /// Returns the next request to a replica that gets the value from the shipment.
+    fn poll_confirmation(&mut self) -> Option<Effect<Outcome>> {
+        let (store, request) = match (self.confirmations.poll(self.now)?, &self.writes) {
+            (Due::Confirm(store), Writes::Key(key, _)) => {
+                let request = ReplicaRequest::Confirm(store.version);
+                (store, self.key_request(store.epoch, key, request))
+            }
+            (Due::Confirm(store) | Due::Store(store), _) => {
+                (store, self.store(store.epoch, store.version))
+            }
+        };
+        let (to, tag) = (store.tag.to, store.tag);
+        Some(Effect::Send { to, tag, request })
+    }
+
+    /// Passes an input to the state machine. Once the client has its reply, the remaining remote
+    /// replicas are left to the shipment.
+    fn handle(&mut self, now: Time, input: Input) {
+        self.now = now;
+        self.machine.handle(now, input);
+        while self.machine.is_answered()
+            && let Some(tag) = self.confirmations.cancel_one()
+        {
+            let input = Input::Failed {
+                from: tag.to,
+                attempt: tag.attempt,
+                failure: Failure::NoResponse,
+            };
+            self.machine.handle(now, input);
+        }
+    }
+
     fn key_request(&self, epoch: Epoch, key: &Bytes, request: ReplicaRequest) -> PeerRequest {
         PeerRequest::Key(KeyRequest {
             epoch,
@@ -225,6 +298,10 @@ impl Coordinator for QuorumWrite {
         let Tag {
             to, attempt, kind, ..
         } = tag;
+        if self.machine.replicas().spans_regions() && !self.confirmations.accept(now, tag, &reply) {
+            self.now = now;
+            return;
+        }
         if matches!(reply, PeerReply::Failed(failure) if failure.did_nothing()) {
             self.last_mint.take_if(|(asked, _)| *asked == attempt);
         }
@@ -261,23 +338,26 @@ impl Coordinator for QuorumWrite {
                 failure: Failure::NoResponse,
             },
         };
-        self.machine.handle(now, input);
+        self.handle(now, input);
     }
 
     fn wake(&mut self, now: Time) {
-        self.machine.handle(now, Input::Wake);
+        self.handle(now, Input::Wake);
     }
 
     fn on_renewed(&mut self, now: Time, _: PartitionId, targets: ReplicaTargets) {
-        self.machine.handle(now, Input::Renewed(targets));
+        self.handle(now, Input::Renewed(targets));
     }
 
     fn on_abandoned(&mut self, now: Time) {
-        self.machine.handle(now, Input::Abandoned);
+        self.handle(now, Input::Abandoned);
     }
 
     fn poll_effect(&mut self) -> Option<Effect<Outcome>> {
-        Some(match self.machine.poll_effect()? {
+        let Some(effect) = self.machine.poll_effect() else {
+            return self.poll_confirmation();
+        };
+        Some(match effect {
             write::Effect::Mint {
                 to,
                 attempt,
@@ -291,6 +371,21 @@ impl Coordinator for QuorumWrite {
                 let request = self.mint(epoch, above, limit);
                 let tag = Tag::new(to, attempt, RequestKind::Mint);
                 Effect::Send { to, tag, request }
+            }
+            write::Effect::Store {
+                to,
+                attempt,
+                epoch,
+                version,
+            } if self.is_shipped_to(to) => {
+                let tag = Tag::new(to, attempt, RequestKind::Store);
+                let store = RemoteStore {
+                    tag,
+                    epoch,
+                    version,
+                };
+                (self.confirmations).begin(store, self.now, self.machine.deadline());
+                return self.poll_effect();
             }
             write::Effect::Store {
                 to,
@@ -334,7 +429,9 @@ impl Coordinator for QuorumWrite {
     }
 
     fn next_deadline(&self) -> Option<Time> {
-        self.machine.next_deadline()
+        let deadline = self.machine.next_deadline()?;
+        let confirmation = self.confirmations.next_deadline();
+        Some(confirmation.map_or(deadline, |next| next.min(deadline)))
     }
 
     fn bytes_held(&self) -> usize {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_lsm::{Error, ReadTier};
-use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::quorum::{Failure, ReplicaSet};
 use ringwood_protocol::topology::View;
 use ringwood_types::{Epoch, Kind, NamespaceId, NodeId, PartitionId, Version};
 
@@ -62,6 +62,11 @@ pub(super) fn fence(
         Role::Minter | Role::Owner | Role::Reader if is_early => {
             return Err(Rejection::UnknownEpoch);
         }
+        // INVARIANT quorum-4: the later epoch may have opened this region. A replica that stores
+        // its writes must also fence the requests for which the region is still filling.
+        Role::Holder if is_early && is_filling(me, replicas) => {
+            return Err(Rejection::UnknownEpoch);
+        }
         Role::Minter => replicas.minters().as_slice().contains(&me),
         Role::Owner => {
             let (in_sync, rebuilding) = (replicas.minters(), replicas.rebuilding());
@@ -77,6 +82,22 @@ pub(super) fn fence(
     } else {
         Err(Rejection::WrongRole)
     }
+}
+
+/// Returns whether this node responds to a read in `epoch` as if it had no data, because its region
+/// is filling. The response confirms to a read of all regions that this region has not opened.
+pub(super) fn reads_nothing(
+    me: NodeId,
+    view: Option<&View>,
+    partition: PartitionId,
+    epoch: Epoch,
+) -> bool {
+    let replicas = view.map(|view| view.replicas(partition));
+    replicas.is_some_and(|replicas| replicas.epoch() == epoch && is_filling(me, replicas))
+}
+
+fn is_filling(me: NodeId, replicas: &ReplicaSet) -> bool {
+    replicas.spans_regions() && (replicas.region_of(me)).is_some_and(|own| replicas.is_filling(own))
 }
 
 /// Looks up the namespace of a request.
@@ -131,7 +152,7 @@ pub(super) fn is_well_formed(namespace: &Namespace, request: &ReplicaRequest) ->
         ReplicaRequest::Store {
             record, deadline, ..
         } => is_valid_record(namespace, record, *deadline),
-        ReplicaRequest::Mint { .. } => !keeps_siblings,
+        ReplicaRequest::Mint { .. } | ReplicaRequest::Confirm(_) => !keeps_siblings,
         ReplicaRequest::MintSibling(draft) => {
             let counts = namespace.policy().conflicts.counts();
             let is_put = draft.sibling.kind == Kind::Live;

@@ -2,7 +2,7 @@
 //!
 //! # Format
 //! ```text
-//! PeerRequest   tag u8; with tags 1 to 4 and 10: epoch varint | namespace u32 | key bytes
+//! PeerRequest   tag u8; with tags 1 to 4, 10 and 30: epoch varint | namespace u32 | key bytes
 //!               1 Mint a put     above u64 | limit u64 | Deadline | content type: length u8, text | value to the end
 //!               2 Mint a delete  above u64 | limit u64
 //!               3 Store          Deadline | record to the end
@@ -17,6 +17,7 @@
 //!               20 Hold an intent  as 7 up to the writes, then: last time u64 | copies u8
 //!               21 Mint an intent  as 7 up to the writes, then: last time u64
 //!               22 Promise       fence u64 | floor u64 | drained epoch varint
+//!               30 Confirm       version
 //!               writes: count u32, (key bytes, flag, [Deadline | content type: length u8, text | value bytes]) …
 //! Envelope      durability watermark | PeerReply
 //! PeerReply     1 Minted: version | 2 Stored, held | 3 Stored, but a newer version exists: time u64
@@ -32,7 +33,8 @@
 //! Deadline      flag, [milliseconds varint]
 //! ```
 //! A trailing value or record has no length prefix. It extends to the end of the frame. Tags
-//! from 20 on need peer protocol 4, and are sent only when every member supports it.
+//! from 20 on need peer protocol 4, and are sent only when every member supports it. Tag 30 is
+//! sent only to another region.
 //!
 //! # Invariants
 //! - `replica-encode-1`: any byte string decodes to exactly one message or is rejected. Keys and

@@ -15,10 +15,11 @@ use ringwood_lsm::{Error, ReadTier, Ticket};
 use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::{NodeState, View};
-use ringwood_types::{Epoch, Hlc, PartitionId};
+use ringwood_types::{Epoch, Hlc, PartitionId, Version};
 
 use super::admission::{
     Role, check_payload, check_value_len, fence, find_namespace, group_records, is_well_formed,
+    reads_nothing,
 };
 use super::message::{
     GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, ReplicaRecord, ReplicaRequest,
@@ -134,10 +135,14 @@ impl Executor<'_> {
             return Ok(refused());
         }
         let partition = self.shared.store.partition(&namespace, &request.key);
+        let me = self.shared.identity.node;
         let role = match request.request {
             ReplicaRequest::Mint { .. } => Role::Minter,
             ReplicaRequest::MintSibling(_) => Role::Owner,
-            ReplicaRequest::Store { .. } => Role::Holder,
+            ReplicaRequest::Store { .. } | ReplicaRequest::Confirm(_) => Role::Holder,
+            ReplicaRequest::Read if reads_nothing(me, self.view, partition, request.epoch) => {
+                return Ok(Executed::Reply(PeerReply::Found(None)));
+            }
             ReplicaRequest::Read => Role::Reader,
         };
         self.fence(partition, request.epoch, role)?;
@@ -160,6 +165,12 @@ impl Executor<'_> {
                 self.store_versions(&namespace, &[version], request.epoch)
             }
             ReplicaRequest::Read => self.read(&namespace, partition, &request.key),
+            ReplicaRequest::Confirm(version) => self.confirm(
+                &namespace,
+                (partition, &request.key),
+                *version,
+                request.epoch,
+            ),
         }
     }
 
@@ -269,6 +280,31 @@ impl Executor<'_> {
             deadline: found.deadline,
         });
         Ok(Executed::Reply(PeerReply::Found(found)))
+    }
+
+    /// Acknowledges a version like a store request, if this replica already has it.
+    fn confirm(
+        &self,
+        namespace: &Namespace,
+        (partition, key): (PartitionId, &[u8]),
+        version: Version,
+        epoch: Epoch,
+    ) -> Result<Executed, Rejection> {
+        let store = &self.shared.store;
+        let Some(found) = store.record(namespace.id(), partition, key, self.tier)? else {
+            return Ok(Executed::Reply(PeerReply::Found(None)));
+        };
+        let held = ReplicatedVersion::new(partition, key, &found.value, found.deadline)
+            .map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
+        if held.version == version {
+            // INVARIANT serve-2: storing the record again syncs it, without writing the value.
+            return self.store_versions(namespace, &[held], epoch);
+        }
+        let later = (held.version > version).then(|| ReplicaRecord {
+            record: Bytes::new(),
+            deadline: None,
+        });
+        Ok(Executed::Reply(PeerReply::Found(later)))
     }
 
     fn store_versions(

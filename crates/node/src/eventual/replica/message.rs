@@ -178,6 +178,11 @@ pub enum ReplicaRequest {
     },
     /// Reads the stored record. The response is [`PeerReply::Found`].
     Read,
+    /// Asks whether this last-write-wins version has arrived from another region.
+    ///
+    /// If it has, the response is [`PeerReply::Stored`]. Otherwise the response is
+    /// [`PeerReply::Found`], with an empty record if the replica has a later version.
+    Confirm(Version),
 }
 
 /// A request to write several keys of one partition atomically.

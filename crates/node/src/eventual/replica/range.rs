@@ -16,7 +16,7 @@ use ringwood_protocol::topology::View;
 use ringwood_types::{Dot, Epoch, Hlc, Incarnation, Object, PartitionId, Record, Version};
 use ringwood_wire::frame::Frame;
 
-use super::admission::{Role, fence, find_namespace, rejection_failure};
+use super::admission::{Role, fence, find_namespace, reads_nothing, rejection_failure};
 use super::message::{RangePart, RangeRequest, ReplicaRecord};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
@@ -60,6 +60,9 @@ pub(super) fn read(
     let count = shared.store.ring().partitions().get() as usize;
     let is_known = |(partition, _): &&(PartitionId, Epoch)| partition.index() < count;
     for &(partition, epoch) in request.partitions.iter().filter(is_known) {
+        if reads_nothing(shared.identity.node, view, partition, epoch) {
+            continue;
+        }
         match fence(shared.identity.node, view, partition, epoch, Role::Reader) {
             Ok(()) => partitions.push(partition),
             Err(rejection) => part

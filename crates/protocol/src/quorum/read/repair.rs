@@ -138,9 +138,11 @@ impl<S: Joinable> Read<S> {
         self.phase = Phase::Over;
     }
 
+    /// Returns the replicas that need no repair. Filling replicas do not report their state.
     fn up_to_date(&self) -> Members {
         let digest = self.state.digest();
         let same = |index: &usize| self.digests_seen[*index].as_ref() == Some(&digest);
-        self.answered.iter().filter(same).collect()
+        let same: Members = self.answered.iter().filter(same).collect();
+        same.union(self.replicas().filling_members())
     }
 }

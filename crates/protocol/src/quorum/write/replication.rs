@@ -105,6 +105,10 @@ impl Write {
         if !self.hints_count() || self.answered || self.copies.hinted.contains(index) {
             return;
         }
+        // A hint in this region is no substitute for a copy in another region.
+        if !self.replicas().local_members().contains(index) {
+            return;
+        }
         if let Some(holder) = self.next_fallback() {
             self.copies.hinting.push((holder, index));
             self.hint(index, holder, version);
@@ -210,6 +214,9 @@ impl Write {
             true if copies.and(self.replicas().old()).len() >= self.needs.copies() => {
                 self.replicas().all()
             }
+            _ if self.planted.has(Plant::EachQuorumIgnoresFillingRegion) => {
+                copies.union(self.replicas().filling_members())
+            }
             _ => copies,
         };
         self.needs.is_durable(self.replicas(), copies)
@@ -233,14 +240,18 @@ impl Write {
         self.needs.is_ordered(replicas, held)
     }
 
-    /// Ends the write and stores a hint for every replica that may lack it.
+    /// Ends the write and stores a hint for every local replica that may lack it. The origin has
+    /// queued the write for the other regions.
     ///
     /// These hints are stored locally, because the coordinator could not react if another node
     /// failed to store them. A node that stores no data sends them to a replica that has the write.
     pub(super) fn finish(&mut self) {
         let holder = match self.stores_hints {
             true => Some(self.request.me),
-            false => self.copies().nodes.as_slice().first().copied(),
+            false => {
+                let local = self.copies.durable.and(self.replicas().local_members());
+                local.iter().next().map(|index| self.replicas().node(index))
+            }
         };
         if let (Phase::Storing { version, .. }, Some(holder)) = (&self.phase, holder) {
             let version = *version;
@@ -248,7 +259,7 @@ impl Write {
             let kept = kept.chain(self.copies.hinted.iter()).collect();
             let missing = self
                 .replicas()
-                .all()
+                .local_members()
                 .without(self.copies.durable)
                 .without(kept);
             for index in missing.iter() {

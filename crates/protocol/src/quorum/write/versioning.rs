@@ -66,7 +66,7 @@ impl Write {
     /// Chooses the next origin replica.
     ///
     /// This node mints if it can, which saves a round trip. Otherwise the origin is the first
-    /// healthy replica in table order.
+    /// healthy replica of the local region, in table order.
     fn next_minter(&self) -> Option<usize> {
         let targets = &self.request.targets;
         let left = |all: Members| all.and(targets.reachable).without(self.tried);
@@ -74,6 +74,7 @@ impl Write {
             let index = targets.replicas.index(minter);
             return index.filter(|&index| left(targets.replicas.old()).contains(index));
         }
+        let left = |all: Members| left(all).and(targets.replicas.local_members());
         let in_sync = left(targets.replicas.minting());
         let me = targets.replicas.index(self.request.me);
         if self.planted.has(Plant::RebuildingMints) {
@@ -94,7 +95,8 @@ impl Write {
     fn next_guest(&mut self) -> Option<Minter> {
         let may =
             self.request.sloppy && self.request.conflict == Conflict::Siblings && !self.may_exist();
-        let target = self.replicas().old().iter().next()?;
+        let owners = self.replicas().old().and(self.replicas().local_members());
+        let target = owners.iter().next()?;
         let guest = may.then(|| self.next_fallback())??;
         Some(Minter::Guest(guest, target))
     }

@@ -9,7 +9,8 @@ use ringwood_protocol::quorum::write::{
     Answer, Conflict, Copies, Effect, Input, Outcome, Request, Tuning,
 };
 use ringwood_protocol::quorum::{
-    Attempt, Failure, Health, Level, Nodes, Part, Replica, ReplicaSet, ReplicaTargets, Stage, Write,
+    Attempt, Failure, Health, Level, Nodes, Part, RegionId, Replica, ReplicaSet, ReplicaTargets,
+    Stage, Write,
 };
 use ringwood_types::{Dot, Epoch, Hlc, Incarnation, NodeId, Version};
 
@@ -19,6 +20,9 @@ pub struct Table {
     epoch: u64,
     stage: Stage,
     replicas: Vec<Replica>,
+    /// The coordinator's region, if the replicas are in regions.
+    local: Option<RegionId>,
+    filling: Option<RegionId>,
 }
 
 impl Table {
@@ -30,8 +34,27 @@ impl Table {
         self
     }
 
+    /// Places each node in the region that the tens digit of its id gives.
+    pub fn seen_from(mut self, region: RegionId) -> Self {
+        self.local = Some(region);
+        self
+    }
+
+    pub fn filling(mut self, region: RegionId) -> Self {
+        self.filling = Some(region);
+        self
+    }
+
     pub fn set(&self) -> ReplicaSet {
-        ReplicaSet::new(Epoch::new(self.epoch), self.stage, &self.replicas).unwrap()
+        let set = ReplicaSet::new(Epoch::new(self.epoch), self.stage, &self.replicas).unwrap();
+        let place = |node: NodeId| {
+            let region = RegionId::new(u8::try_from(node.get() / 10).unwrap());
+            (region, Some(region) == self.filling)
+        };
+        match self.local {
+            Some(_) => set.with_regions(place).seen_from(self.local),
+            None => set,
+        }
     }
 }
 
@@ -43,6 +66,8 @@ pub fn settled(epoch: u64, nodes: &[u64]) -> Table {
         epoch,
         stage: Stage::Settled,
         replicas: whole.collect(),
+        local: None,
+        filling: None,
     }
 }
 
@@ -210,6 +235,10 @@ impl Script {
     pub fn spares(&self, nodes: &[u64]) -> Vec<u64> {
         let is_spare = |&node: &u64| self.write.is_spare(NodeId::new(node));
         nodes.iter().copied().filter(is_spare).collect()
+    }
+
+    pub fn short_regions(&self) -> Vec<RegionId> {
+        self.write.short_regions().collect()
     }
 
     pub fn mintings(&self) -> u8 {

@@ -22,10 +22,11 @@ const CONFLICTS: [(pb::ConflictPolicy, ConflictPolicy); 7] = [
     (pb::ConflictPolicy::OrSet, ConflictPolicy::OrSet),
     (pb::ConflictPolicy::LwwRegister, ConflictPolicy::LwwRegister),
 ];
-const LEVELS: [(pb::ConsistencyLevel, DefaultLevel); 3] = [
+const LEVELS: [(pb::ConsistencyLevel, DefaultLevel); 4] = [
     (pb::ConsistencyLevel::One, DefaultLevel::One),
     (pb::ConsistencyLevel::Quorum, DefaultLevel::Quorum),
     (pb::ConsistencyLevel::All, DefaultLevel::All),
+    (pb::ConsistencyLevel::EachQuorum, DefaultLevel::EachQuorum),
 ];
 const DURABILITIES: [(pb::Durability, Durability); 2] = [
     (pb::Durability::Synced, Durability::Synced),

@@ -119,6 +119,7 @@ fn level(level: i32, replicas: Option<u32>) -> Result<Option<Level>> {
         pb::ConsistencyLevel::One => Some(Level::One),
         pb::ConsistencyLevel::Quorum => Some(Level::Quorum),
         pb::ConsistencyLevel::All => Some(Level::All),
+        pb::ConsistencyLevel::EachQuorum => Some(Level::EachQuorum),
     };
     match replicas.map(u8::try_from) {
         None => Ok(level),

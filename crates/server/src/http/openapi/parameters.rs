@@ -87,9 +87,10 @@ fn query_parameter(name: &str) -> (Type, &'static str) {
 fn request_header(name: &str) -> &'static str {
     match name {
         "Ringwood-Consistency" => {
-            "The consistency level: one, quorum or all. `eventual` means one, and `strong` means \
-             quorum. In a strong namespace, a read at one may be stale, and any other read is \
-             linearizable. The policy of the namespace sets the default."
+            "The consistency level: one, quorum, each-quorum or all. One and quorum count the \
+             replicas of the local region. `eventual` means one, and `strong` means quorum. In a \
+             strong namespace, a read at one may be stale, and any other read is linearizable. The \
+             policy of the namespace sets the default."
         }
         "Ringwood-Context" => "The causal context of the versions that the write replaces",
         "If-Match" => "Fail with 412 unless one of these quoted versions is current",

@@ -66,7 +66,9 @@ pub(crate) fn consistency(
     ] {
         if let Some(given) = given {
             let level = level(given).ok_or_else(|| {
-                let detail = format!("{name} must be one (or eventual), quorum (or strong) or all");
+                let detail = format!(
+                    "{name} must be one (or eventual), quorum (or strong), each-quorum or all"
+                );
                 Problem::new(Code::HeaderInvalid, detail)
             })?;
             (wanted.read, wanted.write) = (Some(level), Some(level));
@@ -92,6 +94,7 @@ fn level(given: &HeaderValue) -> Option<Level> {
         () if is(b"quorum") || is(b"strong") => Some(Level::Quorum),
         () if is(b"one") || is(b"eventual") => Some(Level::One),
         () if is(b"all") => Some(Level::All),
+        () if is(b"each-quorum") => Some(Level::EachQuorum),
         () => None,
     }
 }
@@ -289,6 +292,8 @@ mod tests {
         let both = |level| (Some(level), Some(level));
         assert_eq!(take(None, None, None).unwrap(), (None, None));
         assert_eq!(take(Some("ALL"), None, None).unwrap(), both(Level::All));
+        let each = take(Some("each-quorum"), None, None).unwrap();
+        assert_eq!(each, both(Level::EachQuorum));
         assert_eq!(
             take(Some("one"), Some("all"), None).unwrap(),
             both(Level::One)

@@ -256,7 +256,7 @@ impl Strong<'_> {
     ) -> Result<Verdict> {
         let mut deadline = context.deadline;
         if !transaction.is_read_only() {
-            check_write_level(write.options.consistency.write)?;
+            check_write_level(&self.backend.node, write.options.consistency.write)?;
             Admission::throttle_write(&self.backend.node, &mut deadline).await;
         }
         if let Some(key) = write.idempotency_key {
@@ -280,7 +280,16 @@ impl Strong<'_> {
 }
 
 /// Rejects a level that a majority may not satisfy. A lower level gets a majority anyway.
-fn check_write_level(level: Option<Level>) -> Result<()> {
+fn check_write_level(node: &ringwood_node::Node, level: Option<Level>) -> Result<()> {
+    let has_regions = || {
+        node.view()
+            .is_some_and(|view| view.regions().is_stretched())
+    };
+    if level == Some(Level::EachQuorum) && has_regions() {
+        let detail = "a strong namespace acknowledges a write once a majority of its voters has \
+                      stored it, and cannot wait for each region; omit the consistency level";
+        return Err(ServiceError::new(Code::ParameterInvalid, detail));
+    }
     if matches!(level, Some(Level::All | Level::Exactly(2..))) {
         let detail = "a strong namespace acknowledges a write once a majority has stored it, and \
                       cannot wait for another number of replicas; omit the consistency level";

@@ -84,6 +84,10 @@ impl Context {
         if !self.is_sloppy() || write.is_minted() || !write.failures().all(is_outage) {
             return None;
         }
+        // Intents stay in the local region, so they cannot satisfy a level that needs every region.
+        if write.replicas().spans_regions() {
+            return None;
+        }
         let view = self.node.shared.intent_view()?;
         Some(if self.namespace.policy().conflicts.keeps_siblings() {
             Err(OwnerlessFailure::Siblings)
@@ -105,8 +109,11 @@ impl Context {
     ) -> Option<OwnerlessWrite> {
         let view = self.check_ownerless(write)?.ok()?;
         self.namespace.check_alive().ok()?;
-        let replicas = view.replicas(self.partition);
-        let copies = holders_needed(self.consistency.write, replicas)?;
+        let replicas = self.node.placement().replicas_in(&view, self.partition);
+        if replicas.spans_regions() && self.consistency.write.spans_regions() {
+            return None;
+        }
+        let copies = holders_needed(self.consistency.write, &replicas.local())?;
         let failures: Vec<_> = write.failures().collect();
         let candidates = self.candidates(&view, &failures);
         let needed = usize::from(copies);
@@ -162,8 +169,9 @@ impl Context {
         })
     }
 
-    /// Returns the nodes that may hold the intent: this node, then the healthy nodes, and last the
-    /// replicas. A replica that cannot mint, for example while it is rebuilding, can still hold it.
+    /// Returns the nodes of the local region that may hold the intent: this node, then the healthy
+    /// nodes, and last the replicas. A replica that cannot mint, for example while it is rebuilding,
+    /// can still hold it.
     fn candidates(&self, view: &View, failures: &[(NodeId, Failure)]) -> Vec<NodeId> {
         let (placement, me) = (self.node.placement(), self.node.identity().node);
         let has_failed = |id| {
@@ -174,7 +182,8 @@ impl Context {
         let members =
             members.filter(|node| node.state == NodeState::Joined && node.role == NodeRole::Data);
         let mut nodes: Vec<_> = members.map(|node| node.id).collect();
-        nodes.retain(|&id| placement.health(id) != Health::Down && !has_failed(id));
+        let is_local = placement.is_local(view, self.partition);
+        nodes.retain(|&id| is_local(id) && placement.health(id) != Health::Down && !has_failed(id));
         let first = self.partition.index() % nodes.len().max(1);
         nodes.rotate_left(first);
         let replicas = view.replicas(self.partition);
@@ -201,7 +210,7 @@ impl Context {
                     time: write.last,
                     dot,
                 };
-                let acks = ReplicaAcks::new(Vec::new(), self.replicas.nodes().len());
+                let acks = ReplicaAcks::new(Vec::new(), self.replicas.local().nodes().len());
                 return self.applied_reply(&write.writes, version, None, acks.with_hints(copies));
             }
             machine::Outcome::Unknown { copies } => (Outcome::Unknown, copies),
@@ -215,7 +224,8 @@ impl Context {
             |&(node, _): &(NodeId, Failure)| write.failures.iter().all(|one| one.0 != node);
         let holders = write.machine.failures().filter(is_new);
         let failures = write.failures.iter().copied().chain(holders);
-        Err(self.error(why, outcome, self.replicas.coverage(&[]), failures))
+        let counts = self.replicas.local().coverage(&[]);
+        Err(self.error(why, outcome, counts, (failures, std::iter::empty())))
     }
 }
 

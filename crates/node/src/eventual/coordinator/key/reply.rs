@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use ringwood_lsm::Slice;
 use ringwood_protocol::causality::mint::SIBLINGS_MAX;
-use ringwood_protocol::quorum::{Failure, Nodes, read, write};
+use ringwood_protocol::quorum::{Failure, Nodes, RegionId, ReplicaSet, read, write};
 use ringwood_types::{ContextToken, Kind, NodeId, Object, RecordError, Version};
 
 use super::Context;
@@ -25,7 +25,7 @@ impl Context {
     ) -> Result<Reply, NodeError> {
         match outcome {
             read::Outcome::Read { state, answered } => {
-                let answered = self.acks(answered);
+                let answered = self.acks(answered, read.replicas());
                 let reply = match (state.latest(), state.object()) {
                     (Some((version, found)), _) => self.entry(version, found, answered)?,
                     (None, Some(object)) => self.siblings(read.key(), object, &answered),
@@ -38,8 +38,9 @@ impl Context {
             }
             read::Outcome::Refused { why, answered, .. } => {
                 let why = QuorumFailure::Read(why);
-                let counts = (answered, self.replicas.read_set_len());
-                Err(self.error(why, Outcome::NotApplied, counts, read.failures()))
+                let counts = (answered, read.replicas().read_set_len());
+                let causes = (read.failures(), read.short_regions());
+                Err(self.error(why, Outcome::NotApplied, counts, causes))
             }
         }
     }
@@ -147,19 +148,26 @@ impl Context {
         }
         let (why, outcome, copies) = match outcome {
             write::Outcome::Applied { version, copies } => {
-                let answered = self.acks(copies.nodes).with_hints(copies.hints);
+                let answered = self
+                    .acks(copies.nodes, write.replicas())
+                    .with_hints(copies.hints);
                 return self.applied_reply(write.writes(), version, counter_before, answered);
             }
             write::Outcome::NotApplied { why } => (why, Outcome::NotApplied, Nodes::default()),
             write::Outcome::Unknown { why, copies } => (why, Outcome::Unknown, copies.nodes),
         };
         self.node.shared.counters.writes_failed.add(1);
-        let counts = self.replicas.coverage(copies.as_slice());
+        let counts = write.replicas().coverage(copies.as_slice());
         let why = match (why, self.check_ownerless(write)) {
             (write::WriteFailure::NobodyMints, Some(Err(why))) => QuorumFailure::Ownerless(why),
             _ => QuorumFailure::Write(why),
         };
-        Err(self.error(why, outcome, counts, write.failures()))
+        Err(self.error(
+            why,
+            outcome,
+            counts,
+            (write.failures(), write.short_regions()),
+        ))
     }
 
     /// Builds the reply to `writes`, the last of which was acknowledged with `version`.
@@ -206,12 +214,12 @@ impl Context {
         }
     }
 
-    fn acks(&self, nodes: Nodes) -> ReplicaAcks {
+    fn acks(&self, nodes: Nodes, replicas: &ReplicaSet) -> ReplicaAcks {
         let names = nodes
             .as_slice()
             .iter()
             .map(|&id| self.node.placement().name_of(id));
-        ReplicaAcks::new(names.collect(), self.replicas.nodes().len())
+        ReplicaAcks::new(names.collect(), replicas.nodes().len())
     }
 
     pub(super) fn error(
@@ -219,7 +227,10 @@ impl Context {
         why: QuorumFailure,
         outcome: Outcome,
         (answered, of): (usize, usize),
-        failures: impl Iterator<Item = (NodeId, Failure)>,
+        (failures, regions): (
+            impl Iterator<Item = (NodeId, Failure)>,
+            impl Iterator<Item = RegionId>,
+        ),
     ) -> NodeError {
         // Replicas refuse the requests that are in flight when their namespace is dropped.
         if outcome == Outcome::NotApplied
@@ -253,6 +264,7 @@ impl Context {
             answered,
             of,
             failures: failures.collect(),
+            regions: self.node.placement().region_names(regions),
         }))
     }
 }

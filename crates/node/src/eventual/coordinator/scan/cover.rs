@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BinaryHeap};
 
 use ringwood_protocol::quorum::read::ReadFailure;
-use ringwood_protocol::quorum::{Failure, Level, Members, ReadQuorum, ReplicaTargets};
+use ringwood_protocol::quorum::{Failure, Level, Members, ReadQuorum, RegionId, ReplicaTargets};
 use ringwood_types::{Epoch, NodeId, PartitionId};
 
 /// The partitions of a range and the replicas chosen to read each one.
@@ -21,8 +21,8 @@ pub(super) struct Cover {
 struct Part {
     partition: PartitionId,
     targets: ReplicaTargets,
-    /// The number of replicas that must be read.
-    needed: usize,
+    /// The replicas that must be read.
+    quorum: ReadQuorum,
     /// The replicas that are being read.
     reading: Members,
     /// The replicas that timed out once. They are retried only when no other replica is left.
@@ -62,6 +62,8 @@ pub struct CoverageGap {
     pub answered: usize,
     /// The number of replicas required.
     pub needed: usize,
+    /// If the scan needs every region: a region with too few available replicas.
+    pub region: Option<RegionId>,
 }
 
 /// The reason why the partitions are not all covered.
@@ -79,24 +81,28 @@ impl Part {
         targets: ReplicaTargets,
         level: Level,
     ) -> Result<Self, CoverageGap> {
-        let up = targets.readers().len();
-        let gap = |why, needed| CoverageGap {
+        let targets = targets.for_read(level);
+        let (replicas, up) = (targets.replicas(), targets.readers());
+        let gap = |why, needed, region| CoverageGap {
             partition,
             why,
             answered: 0,
             needed,
+            region,
         };
-        let needed = match ReadQuorum::of(targets.replicas(), level) {
-            Ok(quorum) => quorum.answers(),
-            Err(impossible) => return Err(gap(ReadFailure::Impossible(impossible), 0)),
-        };
-        if up < needed {
-            return Err(gap(ReadFailure::TooFewUp(up), needed));
+        let quorum = ReadQuorum::of(replicas, level)
+            .map_err(|impossible| gap(ReadFailure::Impossible(impossible), 0, None))?;
+        if !quorum.is_met(replicas, up) {
+            let (why, region) = (
+                ReadFailure::TooFewUp(up.len()),
+                quorum.short_regions(replicas, up).next(),
+            );
+            return Err(gap(why, quorum.answers(), region));
         }
         Ok(Self {
             partition,
             targets,
-            needed,
+            quorum,
             reading: Members::default(),
             timed_out: Members::default(),
             failed: Members::default(),
@@ -110,7 +116,15 @@ impl Part {
     }
 
     fn is_uncovered(&self) -> bool {
-        self.reading.len() < self.needed
+        !self.quorum.is_met(self.targets.replicas(), self.reading)
+    }
+
+    /// Returns the replicas that would help to cover the partition.
+    fn useful(&self) -> Members {
+        match self.is_uncovered() {
+            true => self.quorum.useful(self.targets.replicas(), self.reading),
+            false => Members::default(),
+        }
     }
 
     /// Returns the readable replicas that have not been tried yet.
@@ -121,10 +135,11 @@ impl Part {
 
     /// Returns the replicas to try next.
     fn candidates(&self) -> Members {
-        match self.untried() {
-            untried if untried.is_empty() => {
-                self.timed_out.without(self.reading).without(self.failed)
-            }
+        let useful = self.useful();
+        match self.untried().and(useful) {
+            untried if untried.is_empty() => (self.timed_out.and(useful))
+                .without(self.reading)
+                .without(self.failed),
             untried => untried,
         }
     }
@@ -212,7 +227,9 @@ impl Cover {
         while let Some((ranked, number)) = heap.pop() {
             let (node, offer) = &mut offers[number];
             let parts = &mut self.parts;
-            offer.places.retain(|&(at, _)| parts[at].is_uncovered());
+            offer
+                .places
+                .retain(|&(at, index)| parts[at].useful().contains(index));
             if offer.places.is_empty() {
                 continue;
             }
@@ -253,8 +270,20 @@ impl Cover {
             partition,
             why,
             answered: part.reading.len(),
-            needed: part.needed,
+            needed: part.quorum.answers(),
+            region: (part
+                .quorum
+                .short_regions(part.targets.replicas(), part.reading))
+            .next(),
         }
+    }
+
+    /// Returns the region of a replica, if the partition is read from several regions.
+    pub(super) fn region_of(&self, partition: PartitionId, node: NodeId) -> Option<RegionId> {
+        let replicas = self.parts[self.index(partition)?].targets.replicas();
+        replicas
+            .region_of(node)
+            .filter(|_| replicas.spans_regions())
     }
 
     /// Returns whether each of these partitions has an untried replica.

@@ -124,6 +124,7 @@ fn key_request() -> impl Strategy<Value = KeyRequest> {
     let store = (bytes(), any::<Option<u64>>());
     let request = prop_oneof![
         Just(ReplicaRequest::Read),
+        version().prop_map(ReplicaRequest::Confirm),
         (
             version(),
             bytes(),

@@ -53,7 +53,8 @@ pub(super) fn classify(request: &PeerRequest) -> Option<(Lane, usize)> {
                 ReplicaRequest::Read => (Lane::Reads, 0),
                 ReplicaRequest::Mint { payload, .. } => (Lane::Writes, payload.value_len()),
                 ReplicaRequest::Store { record, .. } => (Lane::Writes, record.len()),
-                _ => return None,
+                ReplicaRequest::Confirm(_) => (Lane::Writes, 0),
+                ReplicaRequest::MintSibling(_) => return None,
             };
             (lane, request.key.len() + len)
         }
