@@ -6,7 +6,7 @@ use ringwood_node::ConflictPolicy;
 use ringwood_node::plant::Plant as NodePlant;
 use ringwood_protocol::quorum::plant::Plant as CoordinatorPlant;
 
-use crate::mix::{Aim, Mix};
+use crate::mix::{Aim, Mix, RegionMix};
 use crate::plant::Plant;
 use crate::queue::SECOND;
 
@@ -53,6 +53,16 @@ impl Plant {
                 (mix.tokens, mix.auto_rebalance, mix.clients) = (true, true, 1);
                 (mix.crash_every, mix.faults_for) = (3 * SECOND, 20 * SECOND);
             }
+            Self::Node(NodePlant::StableClockOfOneRegion | NodePlant::HorizonOfOneRegion) => {
+                mix = with_two_regions(mix, false);
+                (mix.audit_every, mix.drop) = (SECOND / 2, 0.1);
+            }
+            Self::Coordinator(CoordinatorPlant::RemoteAckCountsLocally) => {
+                mix = with_two_regions(mix, false);
+            }
+            Self::Coordinator(CoordinatorPlant::EachQuorumIgnoresFillingRegion) => {
+                mix = with_two_regions(mix, true);
+            }
             Self::GroupTorn => (mix.batches, mix.keys) = (0.3, 5),
             Self::AllIsOne => mix.levels = 0.8,
             // Requests with TTLs, custom levels or batches use coordinators that the node creates,
@@ -69,6 +79,26 @@ impl Plant {
             _ => {}
         }
         mix
+    }
+}
+
+/// Returns a run with two regions whose only faults are unreliable links. If `grows` is set, the
+/// second region is filled while the clients work.
+fn with_two_regions(mix: Mix, grows: bool) -> Mix {
+    let mix = mix.without_faults().with_regions();
+    let regions = mix.regions.map(|regions| RegionMix {
+        grows,
+        only_wan_faults: false,
+        ..regions
+    });
+    Mix {
+        regions,
+        clients: 6,
+        levels: 0.6,
+        ttl: 0.0,
+        keys_rest: false,
+        faults_for: 25 * SECOND,
+        ..mix
     }
 }
 

@@ -153,6 +153,7 @@ impl OfKey<'_> {
             source.is_before(write)
                 && source.is_strict()
                 && write.is_strict()
+                && source.shares_region(write)
                 && self.promises.must_find(write, read)
         };
         if let Some(write) = self.writes.iter().map(|(_, op)| *op).find(must_win) {

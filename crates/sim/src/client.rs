@@ -45,9 +45,14 @@ pub(crate) fn terms(
         return Terms::of(Level::Quorum);
     }
     let number = Level::Exactly(*random.pick(&[1, 2, replicas]));
+    let sloppy = may_be_sloppy && random.chance(0.4);
+    let level = match mix.regions.is_some() && random.chance(0.4) {
+        true => Level::EachQuorum,
+        false => *random.pick(&[Level::One, Level::Quorum, Level::All, number]),
+    };
     Terms {
-        sloppy: may_be_sloppy && random.chance(0.4),
-        ..Terms::of(*random.pick(&[Level::One, Level::Quorum, Level::All, number]))
+        sloppy,
+        ..Terms::of(level)
     }
 }
 

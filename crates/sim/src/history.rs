@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use ringwood_protocol::quorum::Level;
+use ringwood_protocol::quorum::{Level, RegionId};
 use ringwood_types::{Dot, Incarnation, PartitionId, Version};
 
 use crate::queue::Moment;
@@ -43,6 +43,15 @@ pub(crate) enum Told {
     Refused,
 }
 
+impl Told {
+    pub(crate) const fn is_success(self) -> bool {
+        matches!(
+            self,
+            Self::Applied(_) | Self::Read(_) | Self::Listed | Self::Shown
+        )
+    }
+}
+
 /// The consistency options of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Terms {
@@ -77,6 +86,8 @@ pub(crate) struct Op {
     pub(crate) ended: Option<Moment>,
     pub(crate) told: Told,
     pub(crate) terms: Terms,
+    /// The region of the request's local quorum, or `None` if it changed during the request.
+    pub(crate) region: Option<RegionId>,
 }
 
 /// One page of a scan over all keys.
@@ -143,6 +154,8 @@ pub(crate) struct Known {
     pub(crate) writes: BTreeSet<OpId>,
     /// Whether the whole context came from strict quorum requests.
     pub(crate) is_strict: bool,
+    /// The region in which a quorum has the whole context, if one is known.
+    pub(crate) region: Option<RegionId>,
 }
 
 impl fmt::Debug for Known {
@@ -207,6 +220,7 @@ impl History {
             ended: None,
             told: Told::Nothing,
             terms,
+            region: Some(RegionId::FIRST),
         });
         id
     }
@@ -226,8 +240,12 @@ impl History {
         &self.ops[usize::try_from(id.0).expect("an index")]
     }
 
+    pub(crate) fn op_mut(&mut self, id: OpId) -> &mut Op {
+        &mut self.ops[usize::try_from(id.0).expect("an index")]
+    }
+
     pub(crate) fn terms_mut(&mut self, id: OpId) -> &mut Terms {
-        &mut self.ops[usize::try_from(id.0).expect("an index")].terms
+        &mut self.op_mut(id).terms
     }
 
     /// Returns the causal history of `shown`: those writes and all writes that they superseded.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_node::ConflictPolicy;
 
-use crate::history::{History, Kept, Kind, Op, OpId, Shown, Told};
+use crate::history::{History, Kept, Kind, Known, Op, OpId, Shown, Told};
 use crate::lifetimes::Lifetimes;
 use crate::promises::Promises;
 use crate::queue::Moment;
@@ -64,6 +64,11 @@ fn may_be_before(op: &Op, other: &Op) -> bool {
     op.told != Told::NotApplied && ended.is_none_or(|ended| op.began < ended)
 }
 
+/// Whether the read that precedes the write `op` must find all versions of its context.
+fn finds_context(op: &Op, known: &Known) -> bool {
+    known.is_strict && op.is_strict() && known.region.is_some() && known.region == op.region
+}
+
 impl OfKey<'_> {
     /// Invariants 1, 8, 10, 18 and 19: a read returns exactly the writes that were applied and have
     /// been neither superseded nor expired.
@@ -100,12 +105,8 @@ impl OfKey<'_> {
         self.promises.must_find(by, read)
             && match &kept.read {
                 // Removing a set element removes only the part of its context that its own read
-                // finds, so the result is certain only with strict quorums.
-                Some(known)
-                    if self.conflicts.has_sets() && !(known.is_strict && by.is_strict()) =>
-                {
-                    false
-                }
+                // finds, so the result is certain only with strict quorums in one region.
+                Some(known) if self.conflicts.has_sets() && !finds_context(by, known) => false,
                 Some(known) => known.writes.contains(&write.id),
                 // A delete without a context removes the versions that were present.
                 None => {

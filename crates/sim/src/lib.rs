@@ -20,6 +20,8 @@
 //! [`Mix::with_strong`] replaces the clients by those of a strong namespace. `strong` contains these
 //! clients and their checks.
 //!
+//! [`Mix::with_regions`] spreads the nodes over two regions, with a slow link that is often cut.
+//!
 //! [`bootstrap`] is a separate, smaller simulation of the election that founds a cluster.
 
 #[cfg(feature = "plant")]
@@ -43,7 +45,7 @@ mod strong;
 mod world;
 
 pub use checks::Violation;
-pub use mix::{Aim, LeaderFault, Mix, StrongMix};
+pub use mix::{Aim, LeaderFault, Mix, RegionMix, StrongMix};
 pub use queue::SECOND;
 pub use report::Report;
 pub use strong::Counts as StrongCounts;

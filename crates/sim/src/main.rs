@@ -34,6 +34,10 @@ struct Arguments {
     /// nodes and 15 seconds.
     #[arg(long, conflicts_with_all = ["backups", "hot_key"])]
     strong: bool,
+    /// Spread the nodes over two regions, with WAN delay and cuts. This changes the defaults to six
+    /// to eight nodes and 45 seconds.
+    #[arg(long, conflicts_with_all = ["backups", "hot_key", "strong", "nodes"])]
+    regions: bool,
     /// Also create and revoke tokens.
     #[arg(long, conflicts_with = "strong")]
     tokens: bool,
@@ -56,6 +60,9 @@ impl Arguments {
         }
         if self.strong {
             mix = mix.with_strong();
+        }
+        if self.regions {
+            mix = mix.with_regions();
         }
         mix.tokens = self.tokens;
         mix.faults_for = self.seconds.map_or(mix.faults_for, |count| count * SECOND);

@@ -3,6 +3,7 @@
 //! Each fault is enabled independently from the seed (swarm testing), so some runs have a single
 //! kind of fault and others have many. Durations are in microseconds unless stated otherwise.
 
+mod regions;
 mod strong;
 
 use ringwood_env::SeededRandom;
@@ -10,6 +11,8 @@ use ringwood_node::ConflictPolicy;
 
 use crate::queue::{MILLI, Moment, SECOND};
 
+pub use regions::RegionMix;
+pub(crate) use regions::{REPLICAS_PER_REGION, SITES};
 pub use strong::{LeaderFault, StrongMix};
 
 /// The maximum number of data nodes in a run, including spares.
@@ -131,6 +134,8 @@ pub struct Mix {
     pub tokens: bool,
     /// The strong namespace, if any. It is never drawn from the seed; see [`Mix::with_strong`].
     pub strong: Option<StrongMix>,
+    /// The regions, if any. They are never drawn from the seed; see [`Mix::with_regions`].
+    pub regions: Option<RegionMix>,
     /// A rare event to provoke. Only tests set it; it is never drawn from the seed.
     pub aim: Option<Aim>,
     /// The bug to inject, if any.
@@ -168,7 +173,8 @@ impl Mix {
         matches!(self.aim, Some(Aim::HolderIsolated | Aim::HolderRolledBack))
     }
 
-    /// Whether replicas never move and never lose data in this run.
+    /// Whether every coordinator always chooses the same replica for an increment: the run has one
+    /// region, and its replicas never move and never lose data.
     pub(crate) fn replicas_stay(&self) -> bool {
         [
             self.wipe_every,
@@ -178,6 +184,7 @@ impl Mix {
             self.death_every,
             self.given_up_after,
         ] == [0; 6]
+            && self.regions.is_none()
     }
 
     /// Returns this configuration with only single-key quorum requests, short faults, default
@@ -336,6 +343,7 @@ impl Mix {
             store_failures: 0.0,
             tokens: false,
             strong: None,
+            regions: None,
             aim: None,
             #[cfg(feature = "plant")]
             plant: None,

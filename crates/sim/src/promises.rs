@@ -4,11 +4,16 @@
 //! no replica is lost or moved, because rebuilds and moves preserve only the writes that a quorum
 //! holds. After a repair, every replica has every write that was not lost. An ownerless write is
 //! visible only once its intent has been delivered.
+//!
+//! With regions, all counts apply to one region. Two requests can intersect only if they ran in the
+//! same region, or if one of them needed every region.
+
+use ringwood_protocol::quorum::Level;
 
 use crate::history::{Op, Told};
 use crate::queue::Moment;
 
-/// The number of replicas of a partition. With only two replicas, each level requires at least as
+/// The number of replicas of a partition in a region. With only two replicas, each level requires at least as
 /// large a share of them, so the same guarantees hold.
 const REPLICAS: usize = 3;
 const QUORUM: usize = 2;
@@ -16,6 +21,8 @@ const QUORUM: usize = 2;
 /// The points in time on which the guarantees depend.
 #[derive(Default)]
 pub(crate) struct Promises {
+    /// Whether the run has two regions.
+    pub(crate) has_regions: bool,
     /// When a disk was first lost, or a replica began to move.
     pub(crate) first_upset: Option<Moment>,
     /// Whether the data on a disk was lost.
@@ -46,6 +53,21 @@ impl Op {
         self.heard() >= QUORUM
     }
 
+    /// Whether the request had its quorum in every region. A hint is no copy in any region.
+    fn spans_regions(&self) -> bool {
+        self.terms.level.spans_regions() && !self.terms.sloppy
+    }
+
+    /// Whether `later` has a quorum in the local region of this request.
+    fn is_reached_by(&self, later: &Self) -> bool {
+        later.spans_regions() || self.region.is_some() && self.region == later.region
+    }
+
+    /// Whether this write and `later` have their quorums in a common region.
+    pub(crate) fn shares_region(&self, later: &Self) -> bool {
+        self.spans_regions() || self.is_reached_by(later)
+    }
+
     /// Whether this write was acknowledged before `other` began.
     pub(crate) fn is_before(&self, other: &Self) -> bool {
         matches!(self.told, Told::Applied(_)) && self.ended.is_some_and(|at| at < other.began)
@@ -56,7 +78,8 @@ impl Promises {
     /// Whether `read` must return `write` or a successor.
     pub(crate) fn must_find(&self, write: &Op, read: &Op) -> bool {
         if !write.terms.ownerless {
-            return write.is_before(read) && self.meets(write, write.heard(), read);
+            let copies = (write.heard(), write.shares_region(read));
+            return write.is_before(read) && self.meets(write, copies, read);
         }
         let is_kept = write.copies() >= QUORUM || self.first_upset.is_none();
         is_kept && self.is_repaired(write, read) && read.is_strict()
@@ -70,9 +93,14 @@ impl Promises {
 
     /// Invariant 16: whether `read` must return the result of `earlier` or a successor (`read-3`).
     pub(crate) fn must_follow(&self, earlier: &Op, read: &Op) -> bool {
+        // A read at `all` makes one copy durable, which may be in any region.
+        let is_reached = match earlier.terms.level {
+            Level::All if self.has_regions => read.spans_regions(),
+            _ => earlier.is_reached_by(read),
+        };
         earlier.terms.monotonic
             && earlier.ended.is_some_and(|at| at < read.began)
-            && self.meets(earlier, REPLICAS + 1 - earlier.heard(), read)
+            && self.meets(earlier, (REPLICAS + 1 - earlier.heard(), is_reached), read)
     }
 
     /// Whether an acknowledged write must have survived all faults up to `now`.
@@ -81,12 +109,13 @@ impl Promises {
     }
 
     /// Whether `read` must reach one of the `copies` replicas that hold the result of `op`.
-    fn meets(&self, op: &Op, copies: usize, read: &Op) -> bool {
+    /// `is_reached` tells whether `read` has a quorum in their region.
+    fn meets(&self, op: &Op, (copies, is_reached): (usize, bool), read: &Op) -> bool {
         let is_calm = self.is_calm(op, read.ended.unwrap_or(Moment::MAX));
         let is_repaired = self.is_repaired(op, read);
         match copies >= QUORUM {
-            true if read.is_strict() || is_repaired => true,
-            _ => is_calm && (is_repaired || copies + read.heard() > REPLICAS),
+            true if is_reached && read.is_strict() || is_repaired => true,
+            _ => is_calm && (is_repaired || is_reached && copies + read.heard() > REPLICAS),
         }
     }
 

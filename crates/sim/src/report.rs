@@ -87,6 +87,12 @@ pub struct Report {
     pub tokens_revoked: u64,
     /// Changes of tokens that were checked for reaching every node in time.
     pub tokens_spread: u64,
+    /// Cuts of the link between the regions.
+    pub wan_cuts: u64,
+    /// Requests at a local level that began while a link was cut, and succeeded.
+    pub local_during_cut: u64,
+    /// Writes that were acknowledged in more than one region.
+    pub in_every_region: u64,
     /// The results of the clients of the strong namespace.
     pub strong: Counts,
 }

@@ -22,6 +22,7 @@ mod minting;
 mod nodes;
 #[cfg(feature = "plant")]
 mod planted;
+mod regions;
 mod requests;
 mod story;
 mod streams;
@@ -46,7 +47,7 @@ use crate::client;
 use crate::history::{FIRST_KEPT, History, Known, OpId, Told};
 use crate::lifetimes::Lifetimes;
 use crate::member::{CallId, Group, Member, wall};
-use crate::mix::Mix;
+use crate::mix::{Mix, SITES};
 use crate::promises::Promises;
 use crate::queue::{MILLI, Moment, Queue, SECOND};
 use crate::report::Report;
@@ -57,6 +58,7 @@ use coalescing::Woken;
 use epochs::Epochs;
 use intents::Intents;
 use minting::Minting;
+use regions::{RegionEvent, RegionRun};
 use streams::{StreamEvent, StreamMessage, Streams};
 use strong::{StrongEvent, StrongRun};
 use tokens::{TokenEvent, TokenHistory};
@@ -178,6 +180,8 @@ enum Event {
     Strong(StrongEvent),
     /// A change of the tokens, or its deadline.
     Token(TokenEvent),
+    /// An event of a run with regions.
+    Region(RegionEvent),
 }
 
 #[derive(Clone, Copy)]
@@ -302,6 +306,7 @@ pub struct World {
     backups: Backups,
     strong: StrongRun,
     tokens: TokenHistory,
+    regions: RegionRun,
     healing: bool,
     finishing: bool,
     report: Report,
@@ -322,6 +327,9 @@ impl World {
             let mut member = Member::new(at, random.next_u64(), skew, slow);
             if mix.zones > 0 {
                 member.site.zone = format!("z{}", random.below(mix.zones));
+            }
+            if let Some(regions) = mix.regions {
+                member.site.region = SITES[regions.site(at)].to_owned();
             }
             if mix.weights {
                 member.site.weight = *random.pick(&[1, 50, 100, 400]);
@@ -346,6 +354,10 @@ impl World {
                 skew: mix.skew_ms_max * MILLI,
                 ..Lifetimes::default()
             },
+            promises: Promises {
+                has_regions: mix.regions.is_some(),
+                ..Promises::default()
+            },
             mix,
             random,
             now: 1,
@@ -354,7 +366,6 @@ impl World {
             asked: BTreeMap::new(),
             last_letter: 0,
             began: 0,
-            promises: Promises::default(),
             epochs: Epochs::default(),
             broken: None,
             cut: BTreeSet::new(),
@@ -371,6 +382,7 @@ impl World {
             backups: Backups::default(),
             strong: StrongRun::default(),
             tokens: TokenHistory::default(),
+            regions: RegionRun::default(),
             healing: true,
             finishing: false,
             report: Report::default(),
@@ -416,9 +428,11 @@ impl World {
             self.promises.repair_began = Some(self.now);
             (0..self.members.len()).for_each(|at| self.ask_for_audit(at));
         }
-        self.promises.well = Some(self.now + WELL_AFTER);
-        self.live_until(self.now + WELL_AFTER + WELL_FOR);
+        let well = self.now + WELL_AFTER + self.wan_allowance();
+        self.promises.well = Some(well);
+        self.live_until(well + WELL_FOR);
         self.finish_backups()?;
+        self.check_regions_equal()?;
         self.finish();
         self.live_until(self.now + LAST_READS_FOR);
         self.look()
@@ -457,6 +471,7 @@ impl World {
             Some(_) if starts_alone => self.expect_success(false),
             Some(_) => self.create_strong_namespace()?,
         }
+        self.start_regions()?;
         self.set_settings();
         (self.began, self.healing) = (self.now, false);
         for client in 0..self.mix.clients {
@@ -510,6 +525,7 @@ impl World {
             return Err((27, format!("what was whole is not any more: {lacks}")));
         }
         self.check_liveness()?;
+        self.check_local_liveness()?;
         self.check_replicas()?;
         self.check_audits()?;
         self.check_backups()?;
@@ -545,10 +561,7 @@ impl World {
             }
             if (well..end).contains(&op.began)
                 && !self.history.beside_ahead.contains(&op.id)
-                && !matches!(
-                    op.told,
-                    Told::Applied(_) | Told::Read(_) | Told::Listed | Told::Shown
-                )
+                && !op.told.is_success()
             {
                 return Err((27, format!("all was well, and {op:?} was not done")));
             }
@@ -699,6 +712,7 @@ impl World {
             Event::Backup(event) => self.on_backup_event(event),
             Event::Strong(event) => self.on_strong_event(event),
             Event::Token(event) => self.on_token_event(event),
+            Event::Region(event) => self.on_region_event(event),
         }
     }
 }

@@ -90,6 +90,20 @@ fn bugs_are_reported_under_their_own_invariant() {
 }
 
 #[test]
+fn bugs_in_regional_quorums_and_purges_are_detected() {
+    let in_coordinators: &[Case<_>] = &[
+        (Coordinator::RemoteAckCountsLocally, &[2, 43], 30, 0),
+        (Coordinator::EachQuorumIgnoresFillingRegion, &[2], 100, 0),
+    ];
+    assert_detected(Plant::Coordinator, in_coordinators);
+    let in_nodes: &[Case<_>] = &[
+        (Node::StableClockOfOneRegion, &[41], 100, 0),
+        (Node::HorizonOfOneRegion, &[41], 100, 0),
+    ];
+    assert_detected(Plant::Node, in_nodes);
+}
+
+#[test]
 fn bugs_in_backups_are_detected() {
     let cases: &[Case<_>] = &[
         (Backup::OneReplicaRead, &[26], 200, 6),

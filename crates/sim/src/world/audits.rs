@@ -54,7 +54,7 @@ impl World {
             }
         }
         (0..right.len()).for_each(|at| self.ask_for_audit(at));
-        self.live_until(self.now + AUDITED_WITHIN);
+        self.live_until(self.now + AUDITED_WITHIN + self.wan_allowance());
         for (at, (right, held)) in right.iter().zip(self.contents()).enumerate() {
             for key in right.keys().chain(held.keys()) {
                 let [right, held] =

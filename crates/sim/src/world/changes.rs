@@ -27,10 +27,13 @@ impl World {
         }
     }
 
-    /// Kills a node permanently and schedules its removal. At least two nodes remain.
+    /// Kills a node permanently and schedules its removal. At least two nodes remain in its region.
     pub(super) fn die(&mut self, member: usize, unnoticed_for: Moment) {
         let left = if self.mix.reshapes { 2 } else { 3 };
-        let data_nodes = self.members.iter().filter(|one| one.stores_data());
+        let site = (0..self.members.len()).filter(|&at| self.site(at) == self.site(member));
+        let data_nodes = site
+            .map(|at| &self.members[at])
+            .filter(|one| one.stores_data());
         let others = data_nodes.filter(|one| one.is_up()).count() > left;
         let may = |_: &_| others && self.third().is_none() && self.can_lose(member);
         let Some(node) = self.members[member].serving().filter(may) else {
@@ -91,7 +94,8 @@ impl World {
         if self.random.chance(0.5) {
             return self.add_spare();
         }
-        let joined: Vec<NodeId> = self.joined().map(|node| node.id).collect();
+        let mut joined: Vec<NodeId> = self.joined().map(|node| node.id).collect();
+        joined.retain(|&node| self.region_allows_leave(node));
         if joined.is_empty() {
             return;
         }

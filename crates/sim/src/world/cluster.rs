@@ -223,6 +223,7 @@ impl World {
                 stable,
                 after,
             } => {
+                self.check_purge(&node, partition, &stable);
                 let purged = node
                     .streaming()
                     .purge(node.now(), partition, &stable, after.as_ref());
@@ -410,6 +411,7 @@ impl World {
                 if let Some(words) = self.members[at].unless_faulty(node.streaming().status(&words))
                 {
                     self.note_said(at, &words);
+                    self.note_statuses(&words);
                     self.aim_crash(Aim::CrashAfterWord, at);
                     self.reply(at, call_id, Answer::Words(words));
                 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_node::{Node, PeerRequest, WriteGroup};
 use ringwood_protocol::topology::{
-    self, AutoRebalance, NodeRole, NodeState, Partition, Plan, Topology, majority,
+    self, AutoRebalance, NodeRole, NodeState, Partition, Plan, RegionId, Topology, majority,
 };
 use ringwood_types::{Epoch, NodeId, PartitionId, Routing};
 
@@ -18,7 +18,8 @@ use crate::queue::MILLI;
 #[derive(Default)]
 pub(super) struct Epochs {
     last: Option<Topology>,
-    partitions: BTreeMap<(PartitionId, Epoch), Partition>,
+    /// The replicas of each partition in each serving region.
+    partitions: BTreeMap<(PartitionId, RegionId, Epoch), Partition>,
     /// Whether replicas have had a reason to move: an operator command or a permanent failure.
     pub(super) may_move: bool,
     /// The nodes that the operator marks permanently failed.
@@ -112,11 +113,18 @@ impl World {
                     format!("partition {id}: {what}: {was:?} is {is:?}"),
                 )
             };
-            layout::check_step(was, is).map_err(told)?;
             layout::check_copies(is).map_err(told)?;
-            check_placed(after, id, is).map_err(told)?;
-            self.epochs.partitions.insert((id, is.epoch), is.clone());
-            self.check_alive(id, is).map_err(told)?;
+            if self.mix.regions.is_none() {
+                check_placed(after, id, is).map_err(told)?;
+            }
+            for region in after.regions().serving().map(|region| region.id) {
+                let local = in_region(after, region, is);
+                if before.regions().serving().any(|one| one.id == region) {
+                    layout::check_step(&in_region(after, region, was), &local).map_err(told)?;
+                }
+                (self.epochs.partitions).insert((id, region, is.epoch), local.clone());
+                self.check_alive(id, region, &local).map_err(told)?;
+            }
             if self.began > 0 && is.transition.is_some() {
                 self.upset();
                 if !self.epochs.may_move {
@@ -129,12 +137,12 @@ impl World {
 
     /// Invariant 2: the quorums of every live epoch intersect those of the latest. An earlier epoch
     /// is live while a quorum of its read set has applied no later one.
-    fn check_alive(&self, id: PartitionId, latest: &Partition) -> Checked {
+    fn check_alive(&self, id: PartitionId, region: RegionId, latest: &Partition) -> Checked {
         let applied = |node: &Node| Some((node.identity().node, node.view()?.replicas(id).epoch()));
         let nodes = self.members.iter().filter_map(Member::serving);
         let applied: BTreeMap<NodeId, Epoch> = nodes.filter_map(applied).collect();
         for &epoch in applied.values() {
-            let Some(earlier) = self.epochs.partitions.get(&(id, epoch)) else {
+            let Some(earlier) = self.epochs.partitions.get(&(id, region, epoch)) else {
                 continue;
             };
             let read = earlier.read_set();
@@ -152,6 +160,9 @@ impl World {
         let is_lost = |state| matches!(state, NodeState::PermanentlyFailed | NodeState::Removing);
         if topology.nodes().any(|node| is_lost(node.state)) {
             return; // the plan leaves a failed node's replicas in place
+        }
+        if self.mix.regions.is_some() {
+            return; // the count below does not distinguish regions
         }
         let zones: Vec<&str> = zones(topology, topology.nodes().map(|node| node.id));
         let wants = usize::from(topology.settings().replicas).min(zones.len());
@@ -181,6 +192,17 @@ impl World {
     fn upset(&mut self) {
         self.promises.first_upset.get_or_insert(self.now);
     }
+}
+
+/// Returns the part of a partition that is in one region. Quorums and moves stay inside a region.
+fn in_region(topology: &Topology, region: RegionId, partition: &Partition) -> Partition {
+    let is_local = |node| topology.region_of(node) == region;
+    let mut local = partition.clone();
+    local.replicas.retain(|one| is_local(one.node));
+    if !partition.mover().is_none_or(is_local) {
+        local.transition = None;
+    }
+    local
 }
 
 fn check_placed(topology: &Topology, id: PartitionId, partition: &Partition) -> Checked {

@@ -22,8 +22,8 @@ const LEAP_FAR_MS_MIN: u64 = 2 * 60 * 1000;
 const HOUR_MS: u64 = 60 * 60 * 1000;
 /// The range of long faults: from below the 20 s that a purge waits for reads, to above the 30 s
 /// after which a node is down.
-const LONG_MIN: Moment = 15 * SECOND;
-const LONG_MAX: Moment = 50 * SECOND;
+pub(super) const LONG_MIN: Moment = 15 * SECOND;
+pub(super) const LONG_MAX: Moment = 50 * SECOND;
 
 impl World {
     pub(super) fn heal(&mut self) {

@@ -3,7 +3,7 @@
 use ringwood_node::Node;
 use ringwood_protocol::raft::{Role, Status};
 use ringwood_protocol::swim::State;
-use ringwood_protocol::topology::{AutoRebalance, Feature, NodeState, Partition, Topology};
+use ringwood_protocol::topology::{AutoRebalance, Feature, NodeState, Partition, Region, Topology};
 
 use super::World;
 use crate::member::Member;
@@ -90,7 +90,15 @@ impl World {
         if !leader.as_ref().is_some_and(stands) {
             return Some(format!("{voters} are to vote: {leader:?}"));
         }
-        let replicas = joined.min(usize::from(topology.settings().replicas));
+        if let Some(lacks) = self.regions_lack() {
+            return Some(lacks);
+        }
+        let replicas_in = |region: &Region| {
+            let nodes = topology.nodes_in(region.id);
+            let joined = nodes.filter(|node| node.accepts_replicas()).count();
+            joined.min(usize::from(region.replicas))
+        };
+        let replicas: usize = topology.regions().iter().map(replicas_in).sum();
         let partitions = topology.partitions().iter().enumerate();
         let is_whole = |at: &Partition| {
             at.transition.is_none()

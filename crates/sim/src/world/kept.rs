@@ -10,7 +10,7 @@ use ringwood_node::{
     ClusterInput, Consistency, Execution, KeyReply, Node, NodeError, Outcome, Policy, Put,
     QuorumFailure, Reply, Request,
 };
-use ringwood_protocol::quorum::write;
+use ringwood_protocol::quorum::{Level, write};
 use ringwood_types::Incarnation;
 
 use super::{Drive, World};
@@ -189,7 +189,12 @@ impl World {
         let client = self.waiting.iter().position(|one| *one == Some(id));
         if let (Some(client), Some(context)) = (client, context.filter(|_| !counts)) {
             let read = self.history.kept[&id].read.as_ref();
+            // A read at `all` may return a version that is in only one of the regions.
+            let is_anywhere =
+                self.promises.has_regions && self.history.op(id).terms.level == Level::All;
+            let region = self.region_of_request(id).filter(|_| !is_anywhere);
             let known = Known {
+                region: region.filter(|_| read.is_none_or(|read| read.region == region)),
                 is_strict: self.history.op(id).is_strict()
                     && read.is_none_or(|read| read.is_strict),
                 token: context.as_str().to_owned(),

@@ -31,15 +31,16 @@ impl World {
             Message::Stream(message) => matches!(message, StreamMessage::Replies(..)),
             Message::Letter(letter) => matches!(letter, Letter::Tell(..)),
         };
+        let sent = self.now + self.wan_delay(from, to);
         if may_repeat && !self.healing && self.random.chance(self.mix.duplicate) {
             let event = Event::Deliver {
                 to,
                 message: message.clone(),
             };
-            self.queue.push(self.now + self.delay(), event);
+            self.queue.push(sent + self.delay(), event);
         }
         let event = Event::Deliver { to, message };
-        self.queue.push(self.now + self.delay(), event);
+        self.queue.push(sent + self.delay(), event);
     }
 
     pub(super) fn delay(&self) -> Moment {

@@ -167,6 +167,7 @@ impl World {
     ) {
         self.next_call += 1;
         let call = CallId(self.next_call);
+        self.check_stays_local(op, to);
         // The history, which these checks need, has only the requests of clients.
         let mut stores = None;
         if is_intent_task(op) {
@@ -267,6 +268,7 @@ impl World {
             self.end(op, Told::NotApplied);
             return;
         };
+        self.note_region_start(at, &node, op);
         let drive = match self.history.kept.contains_key(&op) {
             true => self.coordinate_kept(&node, op),
             false if self.history.batches.contains_key(&op) => self.coordinate_batch(&node, op),
@@ -287,7 +289,7 @@ impl World {
     fn needs_node(&self, op: OpId) -> bool {
         let op = self.history.op(op);
         let is_special = self.mix.coalesces || op.terms != Terms::of(Level::Quorum);
-        op.kind != Kind::Scan && is_special && !self.finishing
+        op.kind != Kind::Scan && is_special && !self.finishing && !self.bypasses_node(op)
     }
 
     pub(super) fn coordinate(&mut self, node: &Node, op: OpId, key: u64, kind: Kind) -> Drive {
@@ -335,12 +337,13 @@ impl World {
             }
             Kind::Scan => Drive::Scan(Box::new(self.scan(node, op))),
             Kind::Put | Kind::Delete | Kind::Count => {
+                let level = self.history.op(op).terms.level;
                 let request = write::Request {
                     me,
                     targets,
                     conflict: Conflict::LastWriteWins,
-                    level: Level::Quorum,
-                    order: Level::Quorum,
+                    level,
+                    order: level,
                     sloppy: false,
                     fallbacks: Nodes::default(),
                     context: Hlc::ZERO,
@@ -365,7 +368,9 @@ impl World {
                     return Drive::Write(Box::new(QuorumWrite::of(machine, place, payload)));
                 }
                 let machine = Write::new(request, tuning, self.time()).storing_hints(stores_hints);
-                Drive::Write(Box::new(QuorumWrite::of(machine, place, payload)))
+                // Treat the value as a large one, which other regions get only by shipping.
+                let write = QuorumWrite::of(machine, place, payload).shipping_values_from(1);
+                Drive::Write(Box::new(write))
             }
         }
     }
@@ -484,6 +489,7 @@ impl World {
         if !self.history.end(op, told, self.now) {
             return;
         }
+        self.note_region_end(op);
         // Items without their own response get the outcome of the batch.
         for item in self.history.batches.get(&op).cloned().unwrap_or_default() {
             self.end(

@@ -1,0 +1,87 @@
+//! The configuration of a run with two regions.
+
+use ringwood_env::SeededRandom;
+
+use super::{Mix, NODES_MAX};
+use crate::queue::{MILLI, Moment, SECOND};
+
+/// The names of the sites. The first two store data, and the third only breaks ties.
+pub(crate) const SITES: [&str; 3] = ["eu", "us", "tie"];
+/// The number of replicas in each of the two regions.
+pub(crate) const REPLICAS_PER_REGION: u8 = 3;
+/// The number of nodes that both regions need together. The next node may be at the third site.
+const NODES_MIN: usize = 2 * REPLICAS_PER_REGION as usize;
+
+/// The regions of a run and the faults of the link between them.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct RegionMix {
+    /// The time that a message between sites takes in addition to the normal delay.
+    pub wan_delay: Moment,
+    /// Mean time between cuts of the WAN; 0 for none.
+    pub cut_every: Moment,
+    /// Probability that a cut lasts long enough for the regions to consider each other down.
+    pub long_cuts: f64,
+    /// Whether the second region gets its replicas during the faults, instead of before them.
+    pub grows: bool,
+    /// Whether one node is at a third site, which stores no data.
+    pub third_site: bool,
+    /// Whether cuts of the WAN are the only fault. Every local request must then succeed.
+    pub only_wan_faults: bool,
+}
+
+impl RegionMix {
+    /// Returns the site of the node with this index, as a position in [`SITES`].
+    pub(crate) const fn site(&self, at: usize) -> usize {
+        match self.third_site && at == NODES_MIN {
+            true => 2,
+            false => at % 2,
+        }
+    }
+}
+
+impl Mix {
+    /// Returns this configuration with six to eight nodes in two regions.
+    #[must_use]
+    pub fn with_regions(self) -> Self {
+        let random = SeededRandom::new(self.seed ^ 0x7265_6769_6f6e);
+        let members = NODES_MIN + random.index(3);
+        let only_wan_faults = random.chance(0.25);
+        let regions = RegionMix {
+            wan_delay: MILLI * (5 + random.below(46)),
+            cut_every: match only_wan_faults || random.chance(0.8) {
+                true => 5 * SECOND + random.below(15 * SECOND),
+                false => 0,
+            },
+            long_cuts: *random.pick(&[0.0, 0.3, 0.6]),
+            grows: !only_wan_faults && random.chance(0.3),
+            third_site: members > NODES_MIN && random.chance(0.5),
+            only_wan_faults,
+        };
+        let base = match only_wan_faults {
+            true => Self {
+                drop: 0.0,
+                straggle: 0.0,
+                slow_disk: 0.0,
+                batches: self.batches,
+                streams: self.streams,
+                coalesces: self.coalesces,
+                ..self.without_faults()
+            },
+            false => self,
+        };
+        Self {
+            regions: Some(regions),
+            members,
+            spares: base.spares.min(NODES_MAX - members),
+            faults_for: 45 * SECOND,
+            healing_for: 90 * SECOND,
+            clients: base.clients.max(2),
+            levels: base.levels.max(0.4),
+            // Only a cluster of this release can have regions from its start.
+            auto_rebalance: true,
+            // The checks assume that each region keeps three nodes.
+            reshapes: false,
+            ..base
+        }
+    }
+}

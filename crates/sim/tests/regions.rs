@@ -1,0 +1,44 @@
+//! Simulation runs with two regions, which must find no violation (invariants 41 to 45).
+//!
+//! `RINGWOOD_REGION_SEEDS` sets the number of seeds.
+#![allow(clippy::unwrap_used)]
+
+use ringwood_sim::{Mix, RegionMix, Report, World};
+
+fn run(mix: Mix) -> Report {
+    let result = World::new(mix).live();
+    result.unwrap_or_else(|violation| panic!("{violation}"))
+}
+
+/// Returns the first configuration whose regions satisfy `is_wanted`.
+fn first_with(is_wanted: fn(RegionMix) -> bool) -> Mix {
+    let mut mixes = (0..).map(|seed| Mix::draw(seed).with_regions());
+    mixes
+        .find(|mix| mix.regions.is_some_and(is_wanted))
+        .unwrap()
+}
+
+#[test]
+fn two_regions_keep_their_promises_despite_faults() {
+    let seeds = std::env::var("RINGWOOD_REGION_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
+    let mixes = (0..seeds).map(|seed| Mix::draw(seed).with_regions());
+    let reports: Vec<Report> = mixes.map(run).collect();
+    // The runs must reach the situations that they are meant to test.
+    let is_reached = |count: fn(&Report) -> u64| reports.iter().any(|report| count(report) > 0);
+    assert!(is_reached(|report| report.wan_cuts));
+    assert!(is_reached(|report| report.in_every_region));
+}
+
+#[test]
+fn local_requests_succeed_during_long_cuts() {
+    let mix = first_with(|regions| regions.only_wan_faults && regions.long_cuts > 0.5);
+    let report = run(mix.clone());
+    assert!(report.local_during_cut > 0, "{report:?}");
+    assert_eq!(run(mix), report, "a run is determined by its seed");
+}
+
+#[test]
+fn a_cluster_gains_a_region_while_it_serves() {
+    let report = run(first_with(|regions| regions.grows));
+    assert!(report.in_every_region > 0, "{report:?}");
+}
