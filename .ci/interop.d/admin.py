@@ -29,6 +29,7 @@ from ringwood_client.api.default import (
     namespace_create_post_v_1_namespaces,
     namespace_drop_delete_v_1_namespaces_ns,
     namespace_get_get_v_1_namespaces_ns,
+    namespace_home_post_v_1_namespaces_ns_home,
     namespace_list_get_v_1_namespaces,
     namespace_set_put_v_1_namespaces_ns,
     node_checkpoint_post_v_1_cluster_nodes_self_checkpoint,
@@ -58,6 +59,9 @@ def use_namespaces(client: Client) -> None:
     assert expect(models.NamespaceReply, changed).policy.default_ttl is None
     listed = expect(models.NamespaceList, namespace_list_get_v_1_namespaces.sync(client=client))
     assert "pets" in [namespace.name for namespace in listed.namespaces]
+    home = models.HomeBody("us")
+    moved = namespace_home_post_v_1_namespaces_ns_home.sync("pets", client=client, body=home)
+    expect_problem("OTHER_KIND", moved)
     expect(models.DropReply, namespace_drop_delete_v_1_namespaces_ns.sync("pets", client=client))
 
 

@@ -54,7 +54,9 @@ pub use history::{HistoryReply, NodeLoad};
 pub use hot_keys::{HotKeyRow, HotKeysReply};
 pub use kv::{EntryReply, PageReply, PutBody, WriteReply, WriteStatus};
 pub use lease::{LeaseBody, LeaseReply, LockBody, LockReply, RevokeReply};
-pub use namespace::{CreateBody, DropReply, NamespaceList, NamespaceReply, Policy, PolicyChange};
+pub use namespace::{
+    CreateBody, DropReply, HomeBody, HomeReply, NamespaceList, NamespaceReply, Policy, PolicyChange,
+};
 pub use node::{
     CheckpointBody, CheckpointReply, CheckpointState, Damage, LimitsReply, NodeReply, NodeState,
     TornTail, VerifyReply,

@@ -282,8 +282,11 @@ pub async fn commit(
         finished_at: now,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         auto_rebalance: settings.as_ref().and_then(|all| all.auto_rebalance),
+        namespaces: (namespaces
+            .iter()
+            .map(|one| describe(one, settings.as_ref())))
+        .collect(),
         settings: settings.map(|all| all.json),
-        namespaces: namespaces.iter().map(|one| describe(one)).collect(),
         parts: uploaded_parts(store, &plan).await?,
         uploaded_bytes: 0,
         stored_bytes: 0,
@@ -333,14 +336,16 @@ async fn uploaded_parts(store: &impl Store, plan: &Plan) -> Result<Vec<String>> 
     (0..plan.partitions).map(take).collect()
 }
 
-fn describe(namespace: &Namespace) -> NamespaceEntry {
+fn describe(namespace: &Namespace, settings: Option<&ClusterSettings>) -> NamespaceEntry {
+    let id = namespace.id().get();
     NamespaceEntry {
-        id: namespace.id().get(),
+        id,
         name: namespace.name().to_owned(),
         policy: serde_json::to_value(namespace.policy()).expect("a policy is JSON"),
         keys: 0,
         bytes: 0,
         generation: None,
+        home: settings.and_then(|all| all.homes.get(&id).cloned()),
     }
 }
 

@@ -115,6 +115,8 @@ pub struct ClusterSettings {
     pub json: serde_json::Value,
     /// See [`Manifest::auto_rebalance`].
     pub auto_rebalance: Option<bool>,
+    /// The [home](NamespaceEntry::home) of each strong namespace, by its id.
+    pub homes: BTreeMap<u32, String>,
 }
 
 /// A namespace in a backup.
@@ -133,6 +135,9 @@ pub struct NamespaceEntry {
     /// The highest generation of the shards of a strong namespace.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u16>,
+    /// The home of a strong namespace in a cluster with regions: a region, or `all`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
 }
 
 impl NamespaceEntry {

@@ -49,6 +49,12 @@ impl PolicySpec {
         self.with("shards", shards)
     }
 
+    /// Sets the home of a new strong namespace: the region whose replicas vote, or `all`. The default
+    /// is the region of the node that gets the request.
+    pub fn home(self, region: &str) -> Self {
+        self.with("home", region)
+    }
+
     /// Sets the part of a key that a new namespace hashes: `whole-key`, `braces` or `before:/`.
     pub fn routing(self, routing: &str) -> Self {
         self.with("routing", routing)
@@ -113,6 +119,8 @@ pub struct NamespaceInfo {
     pub name: String,
     /// The policy.
     pub policy: Policy,
+    /// The home of a strong namespace: a region, or `all`. A cluster without regions reports none.
+    pub home: Option<String>,
 }
 
 /// The policy of a namespace. [`PolicySpec`] describes the values.

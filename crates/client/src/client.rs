@@ -6,7 +6,7 @@ mod tokens;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ringwood_api::json::{DropReply, NodeReply};
+use ringwood_api::json::{DropReply, HomeBody, HomeReply, NodeReply};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -117,7 +117,12 @@ impl Client {
     /// # Errors
     /// `NAMESPACE_EXISTS`, `NAMESPACE_INVALID`, or the errors of any write.
     pub async fn create_namespace(&self, name: &str, policy: PolicySpec) -> Result<Namespace> {
-        let body = json!({ "name": name, "policy": policy.0 });
+        let PolicySpec(mut policy) = policy;
+        let home = policy.remove("home");
+        let mut body = json!({ "name": name, "policy": policy });
+        if let Some(home) = home {
+            body["home"] = home;
+        }
         let request = self.request(Method::Post, "/v1/namespaces").json(&body);
         request.await?.json::<NamespaceInfo>()?;
         Ok(self.namespace(name))
@@ -139,6 +144,35 @@ impl Client {
     pub async fn alter_namespace(&self, name: &str, change: PolicySpec) -> Result<NamespaceInfo> {
         let request = self.request(Method::Put, &namespace_path(name));
         request.json(&change.0).await?.json()
+    }
+
+    /// Moves the home of a strong namespace to `region`, or to `all`, without losing a write. The
+    /// shards move their votes in the background and keep serving.
+    ///
+    /// # Errors
+    /// `REGION_NOT_FOUND`, `NAMESPACE_INVALID` if the region cannot be a home, `NO_LEADER` if the
+    /// present home is out of reach, or the errors of any write.
+    pub async fn move_home(&self, name: &str, region: &str) -> Result<()> {
+        self.set_home(name, region, false).await.map(drop)
+    }
+
+    /// Like [`move_home`](Self::move_home), but a shard that cannot reach its voters continues from its
+    /// most advanced surviving copy. Returns those shards, which **may have lost acknowledged writes**.
+    /// Stop the nodes of the old home first.
+    ///
+    /// # Errors
+    /// `UNAVAILABLE` if a node of `region` does not respond, or the errors of `move_home`.
+    pub async fn fail_over(&self, name: &str, region: &str) -> Result<Vec<u16>> {
+        Ok(self.set_home(name, region, true).await?.forced_shards)
+    }
+
+    async fn set_home(&self, name: &str, region: &str, accept_loss: bool) -> Result<HomeReply> {
+        let body = HomeBody {
+            region: region.to_owned(),
+            accept_loss,
+        };
+        let path = format!("{}/home", namespace_path(name));
+        self.request(Method::Post, &path).json(&body).await?.json()
     }
 
     /// Drops a namespace and all its keys.

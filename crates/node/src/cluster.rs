@@ -83,7 +83,9 @@ pub use node_info::NodeInfo;
 pub use quotas::{ClusterQuotas, Usage};
 pub use report::{NodeReport, ReportRequest};
 pub use rollback_check::StartupBlocker;
-pub use shards::{CopyCondition, CopyReport, GroupSurvey, ShardsReport, ShardsRequest};
+pub use shards::{
+    CopyCondition, CopyReport, GroupSurvey, HomeChange, HomeObstacle, ShardsReport, ShardsRequest,
+};
 
 use admission::Admission;
 use clock_skew::ClockSkew;

@@ -264,6 +264,18 @@ pub enum NodeError {
     #[error(transparent)]
     Strong(#[from] strong::Error),
 
+    /// No leader of a shard is reachable, and the namespace's home is another region than this node's.
+    /// The request was not applied.
+    #[error(
+        "namespace {name:?} has its home in region {home}, where this node cannot reach the shard's leader; send the request to a node in {home}, use a stale read, or move the home with `ringwood namespace home`"
+    )]
+    HomeUnreachable {
+        /// The namespace.
+        name: String,
+        /// The home region.
+        home: String,
+    },
+
     /// The storage engine failed. The outcome depends on the engine's error.
     #[error(transparent)]
     Engine(#[from] lsm::Error),
@@ -306,6 +318,7 @@ impl NodeError {
             Self::Unprocessed | Self::RateLimited { .. } | Self::NoView | Self::Replicas(_) => true,
             Self::Engine(lsm::Error::Stalled | lsm::Error::Blocked { .. }) => true,
             Self::Engine(error) => error.is_disk_full(),
+            Self::HomeUnreachable { .. } => true,
             Self::Strong(error) => {
                 use strong::Error::{Contended, DiskFull, NoLeader, Overloaded, TimedOut};
                 matches!(

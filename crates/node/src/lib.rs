@@ -73,9 +73,10 @@ pub use anti_entropy::streaming::{
 pub use bootstrap_state::BootstrapState;
 pub use cluster::{
     Cluster, ClusterQuotas, CopyCondition, CopyReport, Effect as ClusterEffect, GroupSurvey,
-    Input as ClusterInput, JoinRequest, JoinResponse, Message as ClusterMessage, NodeInfo,
-    NodeReport, ProposeRequest, ProposeResponse, ReportRequest, ShardsReport, ShardsRequest,
-    StartupBlocker, StopReason, Usage, VersionReport, VersionRequest,
+    HomeChange, HomeObstacle, Input as ClusterInput, JoinRequest, JoinResponse,
+    Message as ClusterMessage, NodeInfo, NodeReport, ProposeRequest, ProposeResponse,
+    ReportRequest, ShardsReport, ShardsRequest, StartupBlocker, StopReason, Usage, VersionReport,
+    VersionRequest,
 };
 pub use config::{ClusterParams, NodeConfig};
 pub use coverage::CoverageProbe;

@@ -24,10 +24,12 @@ use std::time::Duration;
 
 use ringwood_lsm::Durability;
 use ringwood_protocol::Time;
+use ringwood_protocol::region::RegionId;
 use ringwood_protocol::topology::View;
 use ringwood_strong::driver::{Configuration, Driver, Effect, Input, NamespaceOptions, Settings};
 use ringwood_strong::group::DirectReads;
 use ringwood_strong::model::Now;
+use ringwood_types::NodeId;
 use ringwood_wire::Reader;
 
 use crate::identity::DIRECTORY_KEY;
@@ -174,6 +176,7 @@ impl Strong {
         let configuration = Configuration {
             view,
             namespaces,
+            regions: self.regions(),
             is_rolled_back: directory == Some(Directory::Copied),
         };
         if let Err(error) = self.driver.configure(self.now(now), &configuration) {
@@ -229,6 +232,14 @@ impl Strong {
     pub fn next_deadline(&self) -> Option<Time> {
         let deadlines = self.driver.next_deadline().into_iter();
         deadlines.chain(self.retry_at).min()
+    }
+
+    /// Returns the region of each node, or nothing if the cluster has only one region.
+    fn regions(&self) -> BTreeMap<NodeId, RegionId> {
+        let view = self.node.view();
+        let view = view.filter(|view| view.regions().iter().len() > 1);
+        let nodes = view.iter().flat_map(|view| view.nodes());
+        nodes.map(|node| (node.id, node.region)).collect()
     }
 
     /// Compares the data directory with the one in which this node last had strong namespaces.

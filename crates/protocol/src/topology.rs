@@ -40,6 +40,7 @@ mod feature;
 #[cfg(feature = "testing")]
 mod fixtures;
 mod group;
+mod home;
 #[cfg(feature = "plant")]
 pub mod injected_bugs;
 #[cfg(not(feature = "plant"))]
@@ -65,6 +66,7 @@ pub use fixtures::settled;
 pub use group::{
     GROUPS_MAX, Generation, Group, GroupId, GroupMember, GroupView, Groups, StandaloneShards,
 };
+pub use home::{Home, HomeRefusal, Survivor};
 pub use model::{
     AutoRebalance, Namespace, Node, NodeRole, NodeState, Partition, REPLICAS_MAX, Register,
     Replica, RetiredIncarnation, RetirementStage, Settings, Stage, Transition, is_name, majority,

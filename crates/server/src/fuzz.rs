@@ -7,8 +7,8 @@ use hyper::Method;
 use hyper::header::HeaderValue;
 use ringwood_api::error::Code;
 use ringwood_api::json::{
-    BatchBody, CompatBatchBody, CreateBody, Encoding, LeaseBody, LockBody, PutBody, TxnBody,
-    base64_decode,
+    BatchBody, CompatBatchBody, CreateBody, Encoding, HomeBody, LeaseBody, LockBody, PutBody,
+    TxnBody, base64_decode,
 };
 use ringwood_node::Node;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -89,6 +89,7 @@ pub fn body(bytes: &[u8]) {
     );
     let _ = json::parse::<CompatBatchBody>(bytes).map(CompatBatchBody::into_batch);
     let _ = json::parse::<CreateBody<ringwood_node::Policy>>(bytes);
+    let _ = json::parse::<HomeBody>(bytes);
     let _ = json::parse::<ringwood_node::PolicyChange>(bytes);
     let _ = std::str::from_utf8(bytes).map(base64_decode);
 }

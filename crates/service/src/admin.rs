@@ -2,7 +2,7 @@
 //!
 //! | Handle | Operations |
 //! |---|---|
-//! | [`Namespaces`] | Create, list, change and drop namespaces |
+//! | [`Namespaces`] | Create, list, change and drop namespaces, and move their homes |
 //! | [`Tokens`] | Create, list and revoke issued tokens |
 //! | [`ClusterView`] | Report nodes, partitions, shards, moves, settings and the location of a key |
 //! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; start a repair |
@@ -18,6 +18,7 @@ mod commit;
 mod control;
 mod encryption;
 mod history;
+mod homes;
 mod hot_keys;
 mod locate;
 mod maintenance;

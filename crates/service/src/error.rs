@@ -9,7 +9,7 @@ use ringwood_api::error::{Code, Outcome};
 use ringwood_lsm as lsm;
 use ringwood_node::{NodeError, QuorumFailure};
 use ringwood_protocol::quorum::{read, write};
-use ringwood_protocol::topology::{Refused, TokenRefusal};
+use ringwood_protocol::topology::{HomeRefusal, Refused, TokenRefusal};
 
 /// The result of an operation.
 pub type Result<T, E = ServiceError> = std::result::Result<T, E>;
@@ -151,6 +151,7 @@ fn code_of(error: &NodeError) -> Code {
         NodeError::CounterOverflow => Code::CounterOverflow,
         NodeError::WrongNamespaceType { .. } => Code::OtherKind,
         NodeError::Strong(error) => strong::code_of(error),
+        NodeError::HomeUnreachable { .. } => Code::NoLeader,
         _ => Code::Internal,
     }
 }
@@ -206,6 +207,10 @@ pub(crate) const fn code_of_refused(refused: &Refused) -> Code {
         Refused::LastCopy { .. } => Code::LastCopy,
         Refused::RingChanged { .. } => Code::RingChanged,
         Refused::InvalidNamespaceName | Refused::InvalidShards { .. } => Code::NamespaceInvalid,
+        Refused::Home {
+            why: HomeRefusal::NotStrong,
+        } => Code::OtherKind,
+        Refused::Home { .. } => Code::NamespaceInvalid,
         Refused::NamespaceExists { .. } => Code::NamespaceExists,
         Refused::UnknownNamespace { .. } => Code::NamespaceNotFound,
         Refused::DefaultNamespace => Code::NamespaceProtected,

@@ -16,6 +16,7 @@
 //! | `hosted` | The groups that have a copy on this node |
 //! | `writer` | The shared engine batch |
 //! | `peers`, `window` | Outgoing frames, heartbeats and the detection of repeated frames |
+//! | `relay` | The single path of entries to the learners in another region |
 //! | `balance` | The spreading of leaders over the nodes |
 
 mod balance;
@@ -26,6 +27,7 @@ mod hosted;
 mod interface;
 mod peers;
 mod receive;
+mod relay;
 mod routes;
 mod served;
 mod window;
@@ -47,6 +49,7 @@ use calls::{CallKey, Calls};
 use clients::Clients;
 use hosted::Hosted;
 use peers::Peers;
+use relay::Relays;
 use routes::Routes;
 use served::Served;
 use writer::{BatchWriter, Progress};
@@ -73,6 +76,7 @@ pub struct Driver {
     writer: BatchWriter,
     peers: Peers,
     balancer: Balancer,
+    relays: Relays,
     /// The id of the latest attempt or forwarded request.
     last_request: RequestId,
     next_tick: Time,
@@ -108,6 +112,7 @@ impl Driver {
             writer: BatchWriter::new(),
             peers: Peers::new(boot, settings.ticks(settings.silence)),
             balancer: Balancer::default(),
+            relays: Relays::default(),
             last_request: 0,
             next_tick: Time::ZERO,
             is_draining: false,
@@ -136,7 +141,7 @@ impl Driver {
         for namespace in dropped {
             self.calls.fail_namespace(namespace);
         }
-        self.routes.set_groups(groups.clone());
+        (self.routes).configure(groups.clone(), configuration.regions.clone());
 
         let shared = groups.iter().filter(|one| one.hosts.contains(&self.me));
         let mut sharing: BTreeSet<_> = shared.flat_map(|one| &one.hosts).copied().collect();
@@ -246,6 +251,7 @@ impl Driver {
 
     /// Checks the health of this node and of its peers.
     fn tick(&mut self) {
+        self.relays.expire(self.now);
         let waiting = self.writer.pending_since();
         // A write to another keyspace may have met the failure first, while all groups rest.
         if waiting.is_none()

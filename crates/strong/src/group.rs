@@ -280,6 +280,13 @@ impl Group {
         self.replica()?.leader()
     }
 
+    /// On the leader, returns the learners that have responded recently, in id order.
+    pub fn active_learners(&self) -> impl Iterator<Item = NodeId> {
+        self.replica()
+            .into_iter()
+            .flat_map(Replica::active_learners)
+    }
+
     /// Returns whether the shard has pinned a snapshot, which a change of the leader would lose.
     #[must_use]
     pub fn has_pins(&self) -> bool {

@@ -39,6 +39,12 @@ pub enum Plant {
     /// A leader whose disk stalls does not step down.
     StalledLeaderStays,
 
+    // Home regions
+    /// A leader promotes the learners outside the home region, so writes wait for the WAN.
+    RemoteLearnerVotes,
+    /// A learner serves a linearizable read from its own state, without a read-index round.
+    LearnerReadsLocally,
+
     // Cross-shard commit
     /// A participant votes before its prepare entry is committed.
     VoteBeforeCommit,

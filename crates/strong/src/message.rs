@@ -10,12 +10,14 @@
 //! ```
 //! `docs/internals/peer-protocol.md` lists the fields.
 
+use ringwood_protocol::raft::{Index, Term};
 use ringwood_protocol::topology::GroupId;
 use ringwood_types::NodeId;
 use ringwood_wire::{Encoded, Kind, Reader, Writer, encoded_fields, encoded_variants};
 
 use crate::commit;
 use crate::group::GroupMessage;
+use crate::log::Entry;
 use crate::model::Error;
 use crate::shard::{RequestId, ShardRequest, ShardResponse};
 
@@ -88,6 +90,18 @@ pub(crate) enum Item {
         may_relay: bool,
         message: commit::Message,
     },
+    /// A leader's message for a learner in the receiver's region. The receiver puts `entries` into the
+    /// message and passes it on.
+    Relay {
+        group: GroupId,
+        message: GroupMessage,
+        entries: Vec<RelayEntry>,
+    },
+    /// A leader's message that the sender has passed on.
+    Relayed {
+        group: GroupId,
+        message: GroupMessage,
+    },
 }
 
 encoded_variants!(Item {
@@ -97,6 +111,22 @@ encoded_variants!(Item {
     4 => Cancel { id },
     5 => Leader { group, leader },
     6 => Commit { group, may_relay, message },
+    7 => Relay { group, message, entries },
+    8 => Relayed { group, message },
+});
+
+/// One entry of a relayed append.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum RelayEntry {
+    /// The entry itself.
+    Full { entry: Entry },
+    /// An entry that the relay has just received for another learner.
+    Known { index: Index, term: Term },
+}
+
+encoded_variants!(RelayEntry {
+    1 => Full { entry },
+    2 => Known { index, term },
 });
 
 impl Item {

@@ -42,7 +42,7 @@ pub struct ShardRow {
     pub shard: u16,
     /// `ready`, `moving`, `leaderless` or `stuck`.
     pub state: String,
-    /// The home partition, whose replicas become the voters.
+    /// The home partition, whose replicas become the voters and the learners.
     pub partition: u16,
     /// The generation. It increases with a restore, a recovery or an accepted loss.
     pub generation: u16,
@@ -56,7 +56,11 @@ pub struct ShardRow {
     pub voters: Vec<String>,
     /// The names of the voters once the shard has moved, the preferred leader first.
     pub wanted: Vec<String>,
-    /// The number of log entries that the slowest follower lacks.
+    /// The home of the namespace: a region, or `all`. It is `null` in a cluster without regions.
+    pub home: Option<String>,
+    /// The names of the nodes that hold a copy without a vote once the shard has moved.
+    pub learners: Vec<String>,
+    /// The number of log entries that the slowest follower or learner lacks.
     pub lag: u64,
     /// The number of keys.
     pub keys: u64,

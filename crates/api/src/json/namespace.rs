@@ -23,6 +23,10 @@ pub struct CreateBody<P = Map<String, Value>> {
     #[serde(default, deserialize_with = "object")]
     #[schema(value_type = Policy)]
     pub policy: P,
+    /// The home of a strong namespace: the region whose replicas vote, or `all` to spread the voters
+    /// over three regions. The default is the region of the node that gets the request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
 }
 
 /// A namespace.
@@ -34,6 +38,33 @@ pub struct NamespaceReply<P = Policy> {
     /// The policy.
     #[schema(value_type = Policy)]
     pub policy: P,
+    /// The home of a strong namespace: a region, or `all`. It is absent in a cluster without regions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub home: Option<String>,
+}
+
+/// A new home for a strong namespace.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HomeBody {
+    /// The region whose replicas shall vote, or `all`.
+    pub region: String,
+    /// Whether a shard that cannot reach a majority of its voters continues from its most advanced
+    /// surviving copy. Acknowledged writes that this copy lacks are lost. Stop the nodes of the old
+    /// home first.
+    #[serde(default)]
+    pub accept_loss: bool,
+}
+
+/// A committed change of the home of a strong namespace.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct HomeReply {
+    /// The name of the namespace.
+    pub name: String,
+    /// The new home. The shards move their votes there in the background.
+    pub home: String,
+    /// The shards that have started a new generation, and may have lost acknowledged writes.
+    pub forced_shards: Vec<u16>,
 }
 
 /// One page of the list of namespaces.

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
-use ringwood_api::json::{DropReply, NamespaceReply, PolicyChange};
+use ringwood_api::json::{DropReply, HomeBody, HomeReply, NamespaceReply, PolicyChange};
 use serde::Serialize;
 use serde_json::json;
 
@@ -27,6 +27,11 @@ pub(crate) enum Namespace {
     Create(New),
     /// Change the policy of a namespace. Omitted options keep their values.
     Set(Named),
+    /// Move the home of a strong namespace to another region.
+    ///
+    /// The shards move their votes in the background, keep serving and lose nothing. If the old home
+    /// is lost, stop its nodes and add --accept-loss.
+    Home(NewHome),
     /// Drop a namespace and all its keys.
     ///
     /// Also revokes the tokens that are limited to it. Asks for confirmation on a terminal and
@@ -62,10 +67,30 @@ pub(crate) struct New {
     /// default is 1. It cannot be changed later.
     #[arg(long, value_name = "N")]
     shards: Option<u32>,
+    /// Region whose replicas vote in a strong namespace, or `all` to survive the loss of any one of
+    /// three regions. The default is the region of the node that gets the request.
+    #[arg(long, value_name = "REGION|all")]
+    home: Option<String>,
     /// How concurrent writes are resolved: the last write wins (lww), all values are kept
     /// (siblings), or the keys are counters or sets that merge automatically.
     #[arg(long, value_enum)]
     conflicts: Option<Conflicts>,
+}
+
+/// Arguments of `namespace home`.
+#[derive(Args, Debug)]
+pub(crate) struct NewHome {
+    /// Name of the namespace.
+    name: String,
+    /// The new home: a region, or `all`.
+    region: String,
+    /// Continue each shard that cannot reach its voters from its most advanced surviving copy. This
+    /// may lose acknowledged writes. Asks for confirmation on a terminal and requires --yes otherwise.
+    #[arg(long)]
+    accept_loss: bool,
+    /// Skip the confirmation prompt.
+    #[arg(short, long, requires = "accept_loss")]
+    yes: bool,
 }
 
 /// The consistency mode of a namespace.
@@ -218,13 +243,17 @@ impl Namespace {
                 for (field, value) in fixed.into_iter().filter(|(_, value)| !value.is_null()) {
                     policy[field] = value;
                 }
-                let body = json!({ "name": new.named.name, "policy": policy });
+                let mut body = json!({ "name": new.named.name, "policy": policy });
+                if let Some(home) = new.home {
+                    body["home"] = json!(home);
+                }
                 report(&client.post("/v1/namespaces", &body)?, "created", format)?;
             }
             Self::Set(Named { name, policy }) => {
                 let now = client.put_json(&namespace_path(&name), &policy.change())?;
                 report(&now, "changed", format)?;
             }
+            Self::Home(home) => return home.run(client, format),
             Self::Drop { name, yes } => {
                 let question = format!("drop namespace {name} with all its keys and tokens?");
                 let refused = format!(
@@ -251,6 +280,49 @@ impl Namespace {
     }
 }
 
+impl NewHome {
+    fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        let Self {
+            name,
+            region,
+            accept_loss,
+            yes,
+        } = self;
+        let risk = format!(
+            "a failover of namespace {name} may lose acknowledged writes and leave transactions across shards partial, and the nodes of its old home must be stopped"
+        );
+        let (question, refused) = (
+            format!("{risk}; fail over to {region}?"),
+            format!("{risk}; nothing was changed"),
+        );
+        if accept_loss && !yes && !confirm::ask(&question, &refused)? {
+            output::info(format, "nothing was changed");
+            return Ok(Outcome::Error);
+        }
+        let path = format!("{}/home", namespace_path(&name));
+        let body = HomeBody {
+            region,
+            accept_loss,
+        };
+        let reply: Reply<HomeReply> = client.post(&path, &body)?;
+        let loss = match &reply.forced_shards[..] {
+            [] => "no write is lost".to_owned(),
+            shards => format!("the shards {shards:?} may lack acknowledged writes"),
+        };
+        match format {
+            Format::Json => output::json(&mut io::stdout(), &reply)?,
+            Format::Table => output::note(
+                format,
+                format_args!(
+                    "the home of namespace {name} is now {}, and {loss}; `ringwood cluster shards` shows the progress",
+                    body.region
+                ),
+            ),
+        }
+        Ok(Outcome::Done)
+    }
+}
+
 /// Prints the namespace as JSON, or confirms the change on a terminal.
 fn report(namespace: &Reply<NamespaceReply>, verb: &str, format: Format) -> Result<()> {
     match format {
@@ -271,12 +343,13 @@ fn report(namespace: &Reply<NamespaceReply>, verb: &str, format: Format) -> Resu
 }
 
 /// Returns the name, durability and limits of a namespace.
-fn row(NamespaceReply { name, policy }: &NamespaceReply) -> [String; 3] {
+fn row(NamespaceReply { name, policy, home }: &NamespaceReply) -> [String; 3] {
     let limits = [
         policy.shards.map(|shards| match shards {
             1 => "strong, 1 shard".to_owned(),
             _ => format!("strong, {shards} shards"),
         }),
+        (home.as_ref()).map(|home| format!("home {}", output::printable(home.as_bytes()))),
         policy
             .history_seconds
             .map(|seconds| format!("history {}", Span(seconds.saturating_mul(1000)))),

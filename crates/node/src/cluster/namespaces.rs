@@ -2,7 +2,7 @@
 //!
 //! Once a command is committed, every node applies it to its own catalog.
 
-use ringwood_protocol::topology::{self, Command, Generation};
+use ringwood_protocol::topology::{self, Command, Generation, Home, Topology};
 
 use super::Cluster;
 use crate::error::NodeError;
@@ -16,11 +16,11 @@ impl Cluster {
     /// The validation errors of
     /// [`NamespaceAdmin::create`](crate::NamespaceAdmin::create).
     pub fn create_namespace(&self, name: &str, policy: &Policy) -> Result<Command, NodeError> {
-        self.create_namespace_at(name, policy, Generation::FIRST)
+        self.create_namespace_at(name, policy, Generation::FIRST, None)
     }
 
     /// Returns the command that creates a namespace whose shards, if it is strong, have at least the
-    /// generation `generation`.
+    /// generation `generation` and the home `home`. The default home is this node's region.
     ///
     /// # Errors
     /// As [`create_namespace`](Self::create_namespace).
@@ -29,6 +29,7 @@ impl Cluster {
         name: &str,
         policy: &Policy,
         generation: Generation,
+        home: Option<Home>,
     ) -> Result<Command, NodeError> {
         let shared = &self.cx.node.shared;
         let policy = policy.clone().normalized();
@@ -37,15 +38,28 @@ impl Cluster {
             .check_new(name, &policy, shared.limits.namespaces_max)?;
         let (is_strong, shards) = (policy.is_strong(), policy.shard_count());
         let (name, policy) = (name.to_owned(), catalog::encode(&policy));
-        Ok(match is_strong {
-            true => Command::CreateStrongNamespace {
-                name,
-                policy,
-                shards,
-                generation,
+        let own_region = |topology: &Topology| {
+            let has_choice = topology.regions().iter().len() > 1;
+            has_choice.then(|| topology.default_home(topology.region_of(self.id())))
+        };
+        Ok(
+            match (is_strong, home.or_else(|| own_region(self.topology()?))) {
+                (true, Some(home)) => Command::CreateHomedNamespace {
+                    name,
+                    policy,
+                    shards,
+                    generation,
+                    home,
+                },
+                (true, None) => Command::CreateStrongNamespace {
+                    name,
+                    policy,
+                    shards,
+                    generation,
+                },
+                (false, _) => Command::CreateNamespace { name, policy },
             },
-            false => Command::CreateNamespace { name, policy },
-        })
+        )
     }
 
     /// Returns the command that changes the policy of a namespace. The command is refused if the

@@ -10,6 +10,8 @@
 //! ShardsReport   list of CopyReport, whose fields are encoded in the order of their declaration
 //! ```
 
+mod home;
+
 use std::collections::BTreeMap;
 
 use ringwood_protocol::topology::{
@@ -17,6 +19,8 @@ use ringwood_protocol::topology::{
 };
 use ringwood_types::NodeId;
 use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer, encoded_fields, encoded_variants};
+
+pub use home::{HomeChange, HomeObstacle};
 
 /// The request for a [`ShardsReport`].
 #[derive(Clone, Copy, Debug)]
@@ -153,9 +157,21 @@ impl<'a> GroupSurvey<'a> {
     /// their disks, or an operator accepts the loss.
     #[must_use]
     pub fn is_stuck(&self) -> bool {
+        self.lacks_majority(|_| true)
+    }
+
+    /// Returns whether the nodes that have reported are too few to elect a leader.
+    #[must_use]
+    pub fn is_out_of_reach(&self) -> bool {
+        self.lacks_majority(|node| self.reports.contains_key(&node))
+    }
+
+    /// Returns whether the usable voters on the nodes that are `counted` cannot elect a leader.
+    fn lacks_majority(&self, counted: impl Fn(NodeId) -> bool) -> bool {
         let can_vote = |voter: &&GroupMember| {
             let mut copies = self.copies.iter().filter(|(node, _)| *node == voter.node);
-            self.topology.is_usable(**voter)
+            counted(voter.node)
+                && self.topology.is_usable(**voter)
                 && copies.all(|(_, copy)| copy.condition != CopyCondition::Damaged)
         };
         let lacks_majority = |voters: &Vec<GroupMember>| {
@@ -169,7 +185,7 @@ impl<'a> GroupSurvey<'a> {
         match running.max_by_key(|copy| (copy.generation, copy.last)) {
             _ if self.leader().is_some() => false,
             Some(best) => best.voters.iter().any(lacks_majority),
-            None => lacks_majority(&self.group.voters),
+            None => self.group.founders.is_empty() || lacks_majority(&self.group.voters),
         }
     }
 
@@ -210,7 +226,7 @@ mod tests {
 
     use super::*;
 
-    fn new_node(n: u64) -> NewNode {
+    pub(super) fn new_node(n: u64) -> NewNode {
         NewNode {
             id: NodeId::new(n),
             name: format!("n{n}"),
@@ -223,7 +239,7 @@ mod tests {
         }
     }
 
-    fn apply(topology: &mut Topology, command: Command) {
+    pub(super) fn apply(topology: &mut Topology, command: Command) {
         let (proposer, number) = (NodeId::new(1), topology.epoch().get());
         let id = CommandId { proposer, number };
         topology.apply(&Request { id, command }).unwrap();
@@ -231,16 +247,21 @@ mod tests {
 
     /// Returns a cluster with one group on nodes 1 to 3.
     fn topology() -> Topology {
+        cluster_of([1, 2, 3].map(new_node))
+    }
+
+    /// Returns a cluster of `nodes` with one group.
+    pub(super) fn cluster_of<const N: usize>(nodes: [NewNode; N]) -> Topology {
         let origin = Origin {
             cluster: ClusterId::new(1),
-            node: new_node(1),
+            node: nodes[0].clone(),
             incarnation: Incarnation::new(1000),
             ring: Ring::new(PartitionCount::new(1).unwrap(), 0),
             cursor_secret: [0; 32],
             namespaces: Vec::new(),
             next_namespace: NamespaceId::new(2),
         };
-        let mut topology = Topology::found(origin, &[2, 3].map(new_node)).unwrap();
+        let mut topology = Topology::found(origin, &nodes[1..]).unwrap();
         let create = Command::CreateStrongNamespace {
             name: "locks".into(),
             policy: Box::default(),
@@ -259,7 +280,7 @@ mod tests {
         );
     }
 
-    fn report(topology: &Topology, n: u64, last: (u64, u64)) -> (NodeId, ShardsReport) {
+    pub(super) fn report(topology: &Topology, n: u64, last: (u64, u64)) -> (NodeId, ShardsReport) {
         let group = topology.groups().iter().next().unwrap();
         let copy = CopyReport {
             group: group.id,

@@ -123,6 +123,15 @@ impl NamespaceAdmin<'_> {
         self.shared.catalog.list()
     }
 
+    /// Returns the name of a strong namespace's home, or `None` if the cluster does not use regions.
+    #[must_use]
+    pub fn home(self, namespace: NamespaceId) -> Option<String> {
+        let view = self.shared.view.load_full()?;
+        let groups = view.groups(self.shared.identity.node)?.groups;
+        let home = groups.home_of(namespace)?.name(view.regions())?;
+        view.regions().are_used().then(|| home.to_owned())
+    }
+
     /// Checks that a namespace could be created, if none had this name.
     ///
     /// # Errors

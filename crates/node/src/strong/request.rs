@@ -6,7 +6,7 @@
 use ringwood_env::UnixMillis;
 use ringwood_lsm::Durability;
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::Feature;
+use ringwood_protocol::topology::{Feature, Home};
 use ringwood_strong::client::{Layout, Request};
 use ringwood_strong::driver::{ClientId, ClientRequest};
 use ringwood_strong::model::{Error, Operation, Transaction};
@@ -144,13 +144,25 @@ impl Node {
     }
 
     /// Converts the error of a request to a strong namespace. A request that failed because its
-    /// namespace was dropped gets that as the reason.
+    /// namespace was dropped, or because its home region is out of reach, gets that as the reason.
     #[must_use]
     pub fn explain_strong(&self, namespace: &Namespace, error: Error) -> NodeError {
         match (namespace.check_alive(), &error) {
             (Err(dropped), Error::NoLeader | Error::TimedOut) => dropped,
+            (_, Error::NoLeader) => (self.unreachable_home(namespace)).unwrap_or(error.into()),
             _ => NodeError::Strong(error),
         }
+    }
+
+    fn unreachable_home(&self, namespace: &Namespace) -> Option<NodeError> {
+        let (view, me) = (self.view()?, self.identity().node);
+        let home = view.groups(me)?.groups.home_of(namespace.id())?;
+        let is_remote = matches!(home, Home::Region(id) if id != view.region_of(me));
+        let home = home.name(view.regions()).filter(|_| is_remote)?;
+        Some(NodeError::HomeUnreachable {
+            name: namespace.name().into(),
+            home: home.into(),
+        })
     }
 
     /// Checks that the cluster supports programs, and gives them the namespace's policy.

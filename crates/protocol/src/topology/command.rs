@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
 
 use super::group::{Generation, Group, GroupId, GroupMember};
+use super::home::{Home, Survivor};
 use super::model::Settings;
 pub use super::refusal::Refused;
 use super::token::Token;
@@ -364,6 +365,29 @@ pub enum Command {
         shards: u16,
         /// The requested generation. See [`Generation::for_new_namespace`].
         generation: Generation,
+    },
+    /// Like [`CreateStrongNamespace`](Self::CreateStrongNamespace), whose home is the first region,
+    /// but with a chosen home.
+    CreateHomedNamespace {
+        /// The name of the namespace.
+        name: String,
+        /// The encoded policy, which is opaque to the topology.
+        policy: Box<[u8]>,
+        /// The number of shards.
+        shards: u16,
+        /// The requested generation.
+        generation: Generation,
+        /// The home.
+        home: Home,
+    },
+    /// Changes the home of a strong namespace.
+    SetHome {
+        /// The namespace.
+        namespace: NamespaceId,
+        /// The new home.
+        home: Home,
+        /// The shards that start a new generation, as with [`ForceGroup`](Self::ForceGroup).
+        survivors: Vec<Survivor>,
     },
     /// Reports the voters of a group. See [`Group::report`].
     GroupMembers {

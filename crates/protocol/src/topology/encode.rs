@@ -15,7 +15,7 @@
 //! Format 5 has the fields of format 4, and only does the same for protocol 6. Format 6 begins with
 //! protocol 7. It adds the commands for tokens, and appends `tokens` to a snapshot. Format 7 has
 //! the fields of format 6, and begins with protocol 8. Format 8 begins with protocol 9. It adds the
-//! commands for regions, and appends `regions`. Each command and
+//! commands for regions, and appends `regions | homes`. Each command and
 //! snapshot is written in the lowest format that can hold it, so that earlier releases can read it.
 //!
 //! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
@@ -25,6 +25,7 @@
 //! An unknown format is an error. A member that skipped a command would diverge from the others, so
 //! it stops applying the log until it is upgraded.
 
+mod groups;
 mod regions;
 
 use alloc::collections::{BTreeMap, VecDeque};
@@ -42,7 +43,7 @@ use super::command::{
 };
 use super::dedup::DedupTable;
 use super::feature::{BASELINE_PROTOCOL, FIRST_RECORDED_PROTOCOL, Feature};
-use super::group::{Generation, Group, GroupId, GroupMember, Groups};
+use super::group::{Group, Groups};
 use super::injected_bugs::Planted;
 use super::model::{
     AutoRebalance, Namespace, Node, NodeState, Partition, Register, Replica, RetiredIncarnation,
@@ -120,7 +121,9 @@ impl Command {
             | Self::SetRegionReplicas { .. }
             | Self::SetMaxLag { .. }
             | Self::OpenRegion { .. }
-            | Self::RemoveRegion { .. } => FORMAT_WITH_REGIONS,
+            | Self::RemoveRegion { .. }
+            | Self::CreateHomedNamespace { .. }
+            | Self::SetHome { .. } => FORMAT_WITH_REGIONS,
             Self::CreateToken { .. } | Self::RevokeToken { .. } => FORMAT_WITH_TOKENS,
             Self::RaiseProtocol { version } if *version >= Feature::Regions.protocol() => {
                 FORMAT_WITH_REGIONS
@@ -199,6 +202,7 @@ impl Topology {
         }
         if format >= FORMAT_WITH_REGIONS {
             self.write_regions(&mut to);
+            self.write_homes(&mut to);
         }
         to.into_vec()
     }
@@ -289,7 +293,10 @@ impl Topology {
             planted: Planted::default(),
         };
         match format {
-            FORMAT_WITH_REGIONS.. => topology.read_regions(from)?,
+            FORMAT_WITH_REGIONS.. => {
+                topology.read_regions(from)?;
+                topology.read_homes(from)?;
+            }
             _ => topology.regions = Regions::first("", topology.settings.replicas),
         }
         Some(topology)
@@ -389,6 +396,8 @@ encoded_variants!(Command {
     72 => OpenRegion { region },
     73 => RemoveRegion { name },
     74 => SetMaxLag { seconds },
+    80 => CreateHomedNamespace { name, policy, shards, generation, home },
+    81 => SetHome { namespace, home, survivors },
 });
 
 encoded_variants!(Refused {
@@ -438,6 +447,7 @@ encoded_variants!(Refused {
     54 => GenerationsExhausted {},
     60 => Token { why },
     70 => Region { why },
+    80 => Home { why },
 });
 
 encoded_variants!(TokenRefusal {
@@ -586,34 +596,6 @@ encoded_fields!(Namespace {
     name,
     policy,
     revision
-});
-
-impl Encoded for Generation {
-    fn write(&self, to: &mut Writer) {
-        to.u16(self.get());
-    }
-
-    fn read(from: &mut Reader<'_>) -> Option<Self> {
-        from.u16().map(Self::new)
-    }
-}
-
-encoded_fields!(GroupId { namespace, shard });
-
-encoded_fields!(GroupMember { node, disk });
-
-encoded_fields!(Group {
-    id,
-    home,
-    generation,
-    founders,
-    former_founders,
-    target,
-    target_since,
-    voters,
-    reported_index,
-    reported_epoch,
-    hosts
 });
 
 encoded_fields!(Settings {

@@ -1,9 +1,9 @@
 //! The Raft groups of strong namespaces, as the topology describes them.
 //!
 //! Each shard of a strong namespace is one group. The replicas of its *home partition* are the
-//! target of the group, but the group's own Raft configuration decides who votes. The leader steers
-//! the configuration towards the target and reports the result, after which the nodes that have
-//! left the group delete their copies.
+//! target of the group, and the namespace's [`Home`] divides them into voters and learners. The
+//! group's own Raft configuration decides who votes. The leader steers the configuration towards the
+//! target and reports the result, after which the nodes that have left the group delete their copies.
 //!
 //! # Invariants
 //! - `groups-1`: a node stays a [host](Group::hosts) until the group has reported a configuration
@@ -18,6 +18,8 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
+
+use super::home::Home;
 
 /// The maximum number of groups in a cluster.
 pub const GROUPS_MAX: usize = 4096;
@@ -118,16 +120,21 @@ pub struct Group {
     pub id: GroupId,
     /// The partition whose replicas are the target.
     pub home: PartitionId,
+    /// The region or regions whose replicas vote. All groups of a namespace have the same value.
+    pub region: Home,
     /// The current generation. Members of earlier generations are ignored.
     pub generation: Generation,
-    /// The voters of the generation's first configuration.
+    /// The voters of the generation's first configuration. The list is empty after the recovery of a
+    /// region, until a survivor is chosen.
     pub founders: Vec<GroupMember>,
     /// The founders that have stopped being hosts at some time.
     pub(super) former_founders: Vec<NodeId>,
     /// The voters that the leader steers towards, in the order of preference for leadership.
     pub target: Vec<GroupMember>,
-    /// The epoch in which the members of the target last changed. A configuration entry carries
-    /// this epoch, and a leader that knows only an earlier one does not steer.
+    /// The members that the leader keeps as learners: the replicas that are not in `target`.
+    pub learners: Vec<GroupMember>,
+    /// The epoch in which the members of `target` or of `learners` last changed. A configuration entry
+    /// carries this epoch, and a leader that knows only an earlier one does not steer.
     pub target_since: Epoch,
     /// The voters of the last reported configuration, sorted.
     pub voters: Vec<GroupMember>,
@@ -153,6 +160,20 @@ impl Group {
     #[must_use]
     pub fn is_settled(&self) -> bool {
         self.reported_epoch >= self.target_since && same_members(&self.voters, &self.target)
+    }
+
+    /// Returns whether the group has members in several regions.
+    #[must_use]
+    pub fn spans_regions(&self) -> bool {
+        self.region == Home::All || !self.learners.is_empty()
+    }
+
+    /// Returns whether `node` is meant to be a learner, and is not a reported voter. Such a node does
+    /// not lead, unless this description is out of date.
+    #[must_use]
+    pub fn only_learns(&self, node: NodeId) -> bool {
+        let is_listed = |members: &[GroupMember]| members.iter().any(|one| one.node == node);
+        is_listed(&self.learners) && !is_listed(&self.voters)
     }
 
     pub(super) fn learns_from(
@@ -197,6 +218,12 @@ impl Groups {
     pub fn of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Group> {
         let id = |shard| GroupId { namespace, shard };
         (self.by_id.range(id(0)..=id(u16::MAX))).map(|(_, group)| group)
+    }
+
+    /// Returns the home of a strong namespace.
+    #[must_use]
+    pub fn home_of(&self, namespace: NamespaceId) -> Option<Home> {
+        self.of(namespace).next().map(|group| group.region)
     }
 
     /// Returns the number of groups.

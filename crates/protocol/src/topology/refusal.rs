@@ -6,6 +6,7 @@ use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
 
 use super::feature::Feature;
 use super::group::{GROUPS_MAX, GroupId};
+use super::home::HomeRefusal;
 use super::model::{REPLICAS_MAX, Settings};
 use super::region::RegionRefusal;
 use super::token::TokenRefusal;
@@ -229,6 +230,17 @@ pub enum Refused {
         /// The reason.
         why: RegionRefusal,
     },
+    /// A namespace cannot have the requested home.
+    Home {
+        /// The reason.
+        why: HomeRefusal,
+    },
+}
+
+impl From<HomeRefusal> for Refused {
+    fn from(why: HomeRefusal) -> Self {
+        Self::Home { why }
+    }
 }
 
 impl From<RegionRefusal> for Refused {
@@ -381,6 +393,7 @@ impl fmt::Display for Refused {
             ),
             Self::Token { why } => why.fmt(f),
             Self::Region { why } => why.fmt(f),
+            Self::Home { why } => why.fmt(f),
             Self::SettingsChanged => {
                 f.write_str("the settings were modified concurrently; read them again and retry")
             }

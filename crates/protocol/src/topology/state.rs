@@ -28,6 +28,7 @@ mod filling;
 mod force_new_cluster;
 mod founding;
 mod groups;
+mod homes;
 mod incarnation_gc;
 mod moves;
 mod namespaces;
@@ -305,7 +306,19 @@ impl Topology {
                 policy,
                 shards,
                 generation,
-            } => self.create_strong_namespace(name, policy, *shards, *generation),
+            } => self.create_strong_namespace(name, policy, *shards, *generation, None),
+            Command::CreateHomedNamespace {
+                name,
+                policy,
+                shards,
+                generation,
+                home,
+            } => self.create_strong_namespace(name, policy, *shards, *generation, Some(*home)),
+            Command::SetHome {
+                namespace,
+                home,
+                survivors,
+            } => self.set_home(*namespace, *home, survivors),
             Command::GroupMembers {
                 group,
                 generation,

@@ -8,6 +8,7 @@ mod commands;
 mod features;
 mod groups;
 mod histories;
+mod homes;
 #[cfg(feature = "plant")]
 mod injected_bugs;
 mod moves;

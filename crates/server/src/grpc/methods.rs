@@ -125,6 +125,7 @@ methods! {
     "/ringwood.v1.NamespaceService/ListNamespaces" NamespaceList unary namespaces::list;
     "/ringwood.v1.NamespaceService/UpdateNamespace" NamespaceSet unary namespaces::update;
     "/ringwood.v1.NamespaceService/DeleteNamespace" NamespaceDrop unary namespaces::delete;
+    "/ringwood.v1.NamespaceService/SetNamespaceHome" NamespaceHome unary namespaces::set_home;
     "/ringwood.v1.ClusterService/GetClusterStatus" ClusterGet unary cluster::status;
     "/ringwood.v1.ClusterService/ListNodes" ClusterNodes unary cluster::nodes;
     "/grpc.health.v1.Health/Check" Ready unary health::check;

@@ -63,6 +63,7 @@ pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
         Action::NamespaceGet => namespaces::get(call).await,
         Action::NamespaceSet => namespaces::update(call).await,
         Action::NamespaceDrop => namespaces::remove(call).await,
+        Action::NamespaceHome => namespaces::set_home(call).await,
         Action::TokenList => tokens::list(call),
         Action::TokenCreate => Box::pin(tokens::create(call)).await,
         Action::TokenRevoke => Box::pin(tokens::revoke(call)).await,

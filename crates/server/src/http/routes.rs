@@ -142,6 +142,10 @@ pub(crate) const RESOURCES: &[Resource] = &[
         ],
     },
     Resource {
+        paths: &["/v1/namespaces/{ns}/home"],
+        methods: &[(Method::POST, Action::NamespaceHome)],
+    },
+    Resource {
         paths: &["/v1/tokens"],
         methods: &[
             (Method::GET, Action::TokenList),

@@ -85,7 +85,11 @@ impl Channel {
     async fn create(&self, name: &str, policy: pb::NamespacePolicy) -> pb::Namespace {
         let (name, policy) = (name.into(), Some(policy));
         let mut namespaces = NamespaceServiceClient::new(self.clone());
-        let created = namespaces.create_namespace(pb::CreateNamespaceRequest { name, policy });
+        let created = namespaces.create_namespace(pb::CreateNamespaceRequest {
+            name,
+            policy,
+            home: String::new(),
+        });
         created.await.unwrap().into_inner().namespace.unwrap()
     }
 

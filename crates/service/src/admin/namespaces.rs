@@ -15,7 +15,7 @@ use ringwood_node::{
     Cluster, ConflictPolicy, Creator, DEFAULT_NAMESPACE, DefaultLevel, Mode, Namespace, NodeError,
     Policy, PolicyChange,
 };
-use ringwood_protocol::topology::{Command, Feature, Generation, Settings};
+use ringwood_protocol::topology::{Command, Feature, Generation, Home, Settings};
 use tokio::time::{Instant, sleep};
 
 use super::commit::{commit, wait_for_namespace, wait_for_peers};
@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The operations on namespaces.
 #[derive(Clone, Copy)]
 pub struct Namespaces<'a> {
-    backend: &'a Backend,
+    pub(super) backend: &'a Backend,
 }
 
 /// A data type that needs a namespace with a matching conflict policy.
@@ -63,7 +63,7 @@ impl<'a> Namespaces<'a> {
         _context: &RequestContext<'_>,
         namespace: &Namespace,
     ) -> NamespaceReply<Policy> {
-        reply(namespace, self.replication_factor().await)
+        self.reply(namespace, self.replication_factor().await)
     }
 
     /// Returns up to `limit` namespaces in name order, starting at `cursor`.
@@ -81,7 +81,7 @@ impl<'a> Namespaces<'a> {
         let namespaces = page
             .namespaces
             .iter()
-            .map(|namespace| reply(namespace, replicas));
+            .map(|namespace| self.reply(namespace, replicas));
         Ok(NamespaceList {
             namespaces: namespaces.collect(),
             cursor: page.cursor,
@@ -92,13 +92,14 @@ impl<'a> Namespaces<'a> {
     ///
     /// # Errors
     /// `NAMESPACE_EXISTS`, `NAMESPACE_INVALID`, `NAMESPACES_EXHAUSTED`, `UPGRADE_REQUIRED` or
-    /// `CLUSTER_UNDECIDED`.
+    /// `CLUSTER_UNDECIDED`. With a `home`, also `OTHER_KIND`, `NODE_ALONE` or `REGION_NOT_FOUND`.
     pub async fn create(
         self,
         context: &RequestContext<'_>,
         name: String,
         mut policy: Policy,
         requested_replicas: Option<u8>,
+        home: Option<&str>,
     ) -> Result<NamespaceReply<Policy>> {
         self.check_default_levels([policy.read_consistency, policy.write_consistency])?;
         // A client may have copied the policy of a built-in namespace.
@@ -109,14 +110,18 @@ impl<'a> Namespaces<'a> {
             // The replication factor is a cluster setting and is not stored in the policy.
             policy.replicas = Policy::default().replicas;
         }
-        let created = (self.add(context, name.clone(), policy, Generation::FIRST)).await;
+        let home = match home {
+            Some(region) => Some(self.find_home(&policy, region).await?),
+            None => None,
+        };
+        let created = (self.add(context, name.clone(), policy, Generation::FIRST, home)).await;
         // A client that loses a race to create the namespace uses it next, possibly on another node.
         if self.backend.member().is_some()
             && matches!(&created, Err(error) if error.code() == Code::NamespaceExists)
         {
             wait_for_namespace(self.backend, &name).await;
         }
-        Ok(reply(&*created?, replicas))
+        Ok(self.reply(&*created?, replicas))
     }
 
     /// Changes the policy of a namespace.
@@ -260,7 +265,7 @@ impl<'a> Namespaces<'a> {
         name: &str,
         policy: Policy,
     ) -> Result<Arc<Namespace>> {
-        match (self.add(context, name.to_owned(), policy, Generation::FIRST)).await {
+        match (self.add(context, name.to_owned(), policy, Generation::FIRST, None)).await {
             Err(error) if error.code() == Code::NamespaceExists => {}
             created => return created,
         }
@@ -275,12 +280,14 @@ impl<'a> Namespaces<'a> {
     }
 
     /// Creates a namespace whose shards, if it is strong, have at least the generation `generation`.
+    /// Their default home is this node's region.
     pub(crate) async fn add(
         self,
         context: &RequestContext<'_>,
         name: String,
         policy: Policy,
         generation: Generation,
+        home: Option<Home>,
     ) -> Result<Arc<Namespace>> {
         let node = self.backend.node.clone();
         let Some(member) = self.backend.member() else {
@@ -291,8 +298,9 @@ impl<'a> Namespaces<'a> {
                 .await;
         };
         let new_name = name.clone();
-        let command =
-            move |cluster: &Cluster| cluster.create_namespace_at(&new_name, &policy, generation);
+        let command = move |cluster: &Cluster| {
+            cluster.create_namespace_at(&new_name, &policy, generation, home)
+        };
         self.change_in_cluster(context, member, command).await?;
         self.find_committed(&name)
     }
@@ -345,16 +353,17 @@ impl<'a> Namespaces<'a> {
         let replicas = |cluster: &Cluster| Some(cluster.topology()?.settings().replicas);
         member.inspect(replicas).await.flatten().unwrap_or(1)
     }
-}
 
-/// Describes a namespace, with the cluster's replication factor filled into its policy.
-fn reply(namespace: &Namespace, replicas: u8) -> NamespaceReply<Policy> {
-    NamespaceReply {
-        name: namespace.name().to_owned(),
-        policy: Policy {
-            replicas,
-            ..namespace.policy().clone()
-        },
+    /// Describes a namespace, with the cluster's replication factor filled into its policy.
+    fn reply(self, namespace: &Namespace, replicas: u8) -> NamespaceReply<Policy> {
+        NamespaceReply {
+            name: namespace.name().to_owned(),
+            policy: Policy {
+                replicas,
+                ..namespace.policy().clone()
+            },
+            home: self.backend.node.namespace_admin().home(namespace.id()),
+        }
     }
 }
 

@@ -16,7 +16,7 @@ use crate::error::{Result, ServiceError};
 /// The reports of the nodes that responded.
 pub(super) struct ShardReports<'a> {
     snapshot: &'a ClusterSnapshot,
-    reports: BTreeMap<NodeId, ShardsReport>,
+    pub(super) reports: BTreeMap<NodeId, ShardsReport>,
 }
 
 impl<'a> ShardReports<'a> {
@@ -79,6 +79,8 @@ impl<'a> ShardReports<'a> {
             Some(_) => "moving",
         };
         let copy = leader.or(survey.best_copy()).map(|(_, copy)| copy);
+        let regions = self.snapshot.topology.regions();
+        let home = group.region.name(regions).filter(|_| regions.are_used());
         let mut voters = names(&group.voters);
         voters.sort_unstable();
         ShardRow {
@@ -92,6 +94,8 @@ impl<'a> ShardReports<'a> {
             revision: copy.map_or(0, |copy| copy.commit).to_string(),
             voters,
             wanted: names(&group.target),
+            home: home.map(str::to_owned),
+            learners: names(&group.learners),
             lag: copy.map_or(0, |copy| copy.lag),
             keys: copy.map_or(0, |copy| copy.keys),
             bytes: copy.map_or(0, |copy| copy.bytes),

@@ -124,6 +124,8 @@ operations! {
     NamespaceCreate "namespace_create" Admin Administer;
     NamespaceSet "namespace_set" Admin Configure;
     NamespaceDrop "namespace_drop" Admin Administer;
+    NamespaceHome "namespace_home" Admin Administer;
+    NamespaceFailover "namespace_failover" Admin Administer;
     ClusterGet "cluster_get" Monitoring Monitor;
     ClusterNodes "cluster_nodes" Monitoring Monitor;
     ClusterPartitions "cluster_partitions" Monitoring Monitor;

@@ -15,7 +15,7 @@ use ringwood_backup::ledger::{Ledger, Restore, RestoreTarget};
 use ringwood_backup::{Manifest, NamespaceEntry};
 use ringwood_env::{Random, SystemRandom};
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace, NodeError, Policy, PolicyChange, Scan};
-use ringwood_protocol::topology::{Feature, Generation, NodeRole, Refused};
+use ringwood_protocol::topology::{Feature, Generation, Home, NodeRole, Refused};
 
 use super::job_context;
 use crate::admin::{ClusterControl, LatestPlan, Namespaces};
@@ -179,7 +179,10 @@ impl<'a> RestoredNamespaces<'a> {
             }
             let generation = target.generation.map_or(Generation::FIRST, Generation::new);
             match self.existing(name)? {
-                None => drop((admin.add(&job_context(), name.clone(), policy, generation)).await?),
+                None => {
+                    let home = self.home(target, &policy).await?;
+                    (admin.add(&job_context(), name.clone(), policy, generation, home)).await?;
+                }
                 Some(one) if self.precedes(&one, generation) => {
                     return Err(created_meanwhile(name));
                 }
@@ -193,6 +196,25 @@ impl<'a> RestoredNamespaces<'a> {
             target.id.get_or_insert(id);
         }
         Ok(())
+    }
+
+    /// Returns the home in the backup if this cluster can provide it, and otherwise `None`, which stands
+    /// for this node's region.
+    async fn home(&self, target: &RestoreTarget, policy: &Policy) -> Result<Option<Home>> {
+        let Some(home) = self.entry(target).and_then(|entry| entry.home.as_deref()) else {
+            return Ok(None);
+        };
+        match Namespaces::new(self.backend).find_home(policy, home).await {
+            Ok(home) => Ok(Some(home)),
+            Err(error) if error.code() == Code::Unavailable => Err(error),
+            Err(error) => {
+                tracing::warn!(
+                    namespace = target.name, home, %error,
+                    "this cluster cannot provide the home in the backup; restoring the namespace with the default home"
+                );
+                Ok(None)
+            }
+        }
     }
 
     /// Returns whether a namespace has a shard of an earlier generation than `generation`. Keys that

@@ -120,8 +120,15 @@ pub(super) fn cluster_settings(topology: &Topology) -> ClusterSettings {
     if let Some(fields) = json.as_object_mut() {
         fields.remove("auto_rebalance");
     }
+    let regions = topology.regions();
+    let groups = topology.groups().iter().filter(|_| regions.are_used());
+    let homes = groups.filter_map(|group| {
+        let home = group.region.name(regions)?;
+        Some((group.id.namespace.get(), home.to_owned()))
+    });
     ClusterSettings {
         json,
+        homes: homes.collect(),
         auto_rebalance: topology.supports(Feature::AutoRebalance).then_some(is_on),
     }
 }

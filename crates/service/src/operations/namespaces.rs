@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ringwood_api::error::Code;
-use ringwood_api::json::{NamespaceList, NamespaceReply};
+use ringwood_api::json::{HomeBody, HomeReply, NamespaceList, NamespaceReply};
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace, Policy, PolicyChange};
 
 use crate::admin::Namespaces;
@@ -14,7 +14,7 @@ use crate::gate::Guarded;
 
 guarded!(Namespaces {
     NamespaceCreate: fn create(
-        name: String, policy: Policy, requested_replicas: Option<u8>
+        name: String, policy: Policy, requested_replicas: Option<u8>, home: Option<&str>
     ) -> NamespaceReply<Policy>,
         Target::namespace(&name);
     NamespaceDrop: fn remove(name: &str) -> (), Target::namespace(name);
@@ -64,6 +64,25 @@ impl Guarded<'_, Namespaces<'_>> {
             }),
             Err(error) => Err(error),
         })
+    }
+
+    /// Runs [`Namespaces::set_home`]. A request that accepts a loss has its own name in the audit log.
+    pub async fn set_home(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+        body: &HomeBody,
+    ) -> Result<HomeReply> {
+        let operation = match body.accept_loss {
+            true => Operation::NamespaceFailover,
+            false => Operation::NamespaceHome,
+        };
+        let target = Target {
+            subject: Some(&body.region),
+            ..Target::namespace(name)
+        };
+        let (namespaces, pass) = self.enter(context, operation, target)?;
+        pass.finish(namespaces.set_home(context, name, body).await)
     }
 
     /// Runs [`Namespaces::update`]. A caller with a scope cannot change the limits of its namespace.

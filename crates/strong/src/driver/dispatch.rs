@@ -46,16 +46,12 @@ impl Driver {
     pub(super) fn route_output(&mut self) {
         while let Some(output) = self.hosted.poll_output() {
             match output {
-                Output::Send(group, message) => {
-                    let (to, is_bulk) = (message.to(), message.is_bulk());
-                    let item = Item::Group { group, message };
-                    if is_bulk {
-                        let (kind, payload) = (Kind::StrongBulk, item.to_vec());
-                        (self.effects).push_back(Effect::Send(Frame { to, kind, payload }));
-                    } else {
-                        self.send(to, &item);
-                    }
+                Output::Send(group, message) if message.is_bulk() => {
+                    let (to, kind) = (message.to(), Kind::StrongBulk);
+                    let payload = Item::Group { group, message }.to_vec();
+                    (self.effects).push_back(Effect::Send(Frame { to, kind, payload }));
                 }
+                Output::Send(group, message) => self.send_to_member(group, message),
                 Output::Respond(id, result) => self.respond(id, result),
                 Output::Commit(to, message) => self.send_commit(to, message),
                 Output::Report(command) => self.effects.push_back(Effect::Propose(command)),
@@ -131,15 +127,15 @@ impl Driver {
             return;
         };
         let (me, group) = (self.me, call.group);
-        let is_local = call.failures == 0 && !call.request.needs_leader();
-        let to = match is_local && self.hosted.contains(group) {
-            true => Some(me),
-            false => {
-                let is_usable = |node| node == me || self.peers.want(node);
-                let followed = self.hosted.leader(group);
-                (self.routes).choose(group, followed, call.failed_at, is_usable)
-            }
+        let mut is_usable = |node| node == me || self.peers.want(node);
+        let nearby = match call.failures == 0 && !call.request.needs_leader() {
+            true if self.hosted.contains(group) => Some(me),
+            true => self.routes.choose_nearby(group, me, &mut is_usable),
+            false => None,
         };
+        let followed = self.hosted.leader(group);
+        let to =
+            nearby.or_else(|| (self.routes).choose(group, followed, call.failed_at, is_usable));
         let Some(to) = to else {
             return self.calls.park(self.now, key, Error::NoLeader);
         };

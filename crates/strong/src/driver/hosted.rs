@@ -118,6 +118,10 @@ impl Hosted {
         self.groups.contains_key(&id)
     }
 
+    pub(super) fn get(&self, id: GroupId) -> Option<&Group> {
+        self.groups.get(&id).map(|one| &one.group)
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = &Group> {
         self.groups.values().map(|entry| &entry.group)
     }

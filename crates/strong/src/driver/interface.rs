@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ringwood_lsm::{Durability, Ticket};
 use ringwood_protocol::Time;
+use ringwood_protocol::region::RegionId;
 use ringwood_protocol::topology::{Command, GroupId, GroupView};
 use ringwood_types::{NamespaceId, NodeId};
 use ringwood_wire::Kind;
@@ -135,6 +136,8 @@ pub struct Configuration {
     pub view: GroupView,
     /// The options of their namespaces. A group whose namespace is missing here is left as it is.
     pub namespaces: BTreeMap<NamespaceId, NamespaceOptions>,
+    /// The region of each node. The map is empty if the cluster has only one region.
+    pub regions: BTreeMap<NodeId, RegionId>,
     /// Whether this node has no peers and its data directory may be an older copy. Its groups then
     /// skip the revisions that the original may have issued.
     pub is_rolled_back: bool,

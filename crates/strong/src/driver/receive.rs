@@ -34,6 +34,13 @@ impl Driver {
                     may_relay,
                     message,
                 } => self.receive_commit(from, group, may_relay, message),
+                Item::Relay {
+                    group,
+                    message,
+                    entries,
+                } if message.sender() == from => self.relay(group, message, entries),
+                Item::Relay { .. } => {}
+                Item::Relayed { group, message } => self.receive_relayed(group, message),
                 Item::Leader { group, leader } => self.routes.set_hint(group, leader),
                 // INVARIANT link-1
                 _ if !is_in_session => {}

@@ -3,10 +3,14 @@
 //! The first choice is the leader that this node's own copy follows. A node without a copy uses the
 //! leader that a replica last named. Without either, the hosts of the group take turns, and each
 //! refusal brings a new hint. A wrong choice costs time but is always safe.
+//!
+//! The learners in other regions take no turn, because a request for the leader would cross the WAN
+//! for nothing. A read that any replica can serve prefers a host in this node's region.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringwood_protocol::region::RegionId;
 use ringwood_protocol::topology::{GroupId, Groups};
 use ringwood_types::NodeId;
 
@@ -15,6 +19,8 @@ use ringwood_types::NodeId;
 pub(super) struct Routes {
     /// `None` until the driver is configured.
     groups: Option<Arc<Groups>>,
+    /// The region of each node, if the cluster has several.
+    regions: BTreeMap<NodeId, RegionId>,
     hints: BTreeMap<GroupId, NodeId>,
     /// Rotates the choice among hosts.
     guesses: usize,
@@ -31,9 +37,15 @@ impl Routes {
         group.map_or(&[], |group| &group.hosts)
     }
 
-    pub(super) fn set_groups(&mut self, groups: Arc<Groups>) {
-        self.hints.retain(|&group, _| groups.get(group).is_some());
-        self.groups = Some(groups);
+    pub(super) fn region_of(&self, node: NodeId) -> Option<RegionId> {
+        self.regions.get(&node).copied()
+    }
+
+    pub(super) fn configure(&mut self, groups: Arc<Groups>, regions: BTreeMap<NodeId, RegionId>) {
+        self.hints.retain(|&id, &mut leader| {
+            (groups.get(id)).is_some_and(|group| !group.only_learns(leader))
+        });
+        (self.groups, self.regions) = (Some(groups), regions);
     }
 
     /// Records the leader that a replica of `group` has named.
@@ -42,6 +54,19 @@ impl Routes {
             Some(leader) => self.hints.insert(group, leader),
             None => self.hints.remove(&group),
         };
+    }
+
+    /// Returns a usable host of `group` in the region of `me`, if the cluster has several regions.
+    pub(super) fn choose_nearby(
+        &mut self,
+        group: GroupId,
+        me: NodeId,
+        mut is_usable: impl FnMut(NodeId) -> bool,
+    ) -> Option<NodeId> {
+        let region = self.region_of(me)?;
+        self.guesses = self.guesses.wrapping_add(1);
+        (self.hosts_in_turn(group))
+            .find(|&node| self.region_of(node) == Some(region) && is_usable(node))
     }
 
     /// Returns the usable host that is most likely to lead `group`.
@@ -63,9 +88,17 @@ impl Routes {
             return Some(leader);
         }
         self.guesses = self.guesses.wrapping_add(1);
+        let described = self.groups()?.get(group)?;
+        let may_lead =
+            |node: &NodeId| described.hosts.contains(node) && !described.only_learns(*node);
+        let guess = self.hosts_in_turn(group).filter(may_lead).find(is_good);
+        guess.or_else(|| failed.filter(|node| may_lead(node) && is_usable(*node)))
+    }
+
+    /// Returns the hosts of `group`, starting with the one whose turn it is.
+    fn hosts_in_turn(&self, group: GroupId) -> impl Iterator<Item = NodeId> {
         let hosts = self.hosts(group);
-        let (before, after) = hosts.split_at(self.guesses.checked_rem(hosts.len())?);
-        let guess = after.iter().chain(before).copied().find(is_good);
-        guess.or_else(|| failed.filter(|&node| hosts.contains(&node) && is_usable(node)))
+        let (before, after) = hosts.split_at(self.guesses.checked_rem(hosts.len()).unwrap_or(0));
+        after.iter().chain(before).copied()
     }
 }

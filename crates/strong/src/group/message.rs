@@ -5,7 +5,7 @@ use ringwood_protocol::topology::Generation;
 use ringwood_types::NodeId;
 use ringwood_wire::{encoded_fields, encoded_variants};
 
-use crate::log::{Member, entry_len};
+use crate::log::{Entry, Member, entry_len};
 use crate::snapshot;
 
 /// An upper bound on the size of a message without its entries or rows, in bytes.
@@ -68,6 +68,26 @@ impl GroupMessage {
     #[must_use]
     pub const fn to(&self) -> NodeId {
         self.to.node
+    }
+
+    /// Returns the node that has sent the message.
+    pub(crate) const fn sender(&self) -> NodeId {
+        self.from.node
+    }
+
+    /// Returns the entries of an append, or `None` for any other message.
+    pub(crate) const fn entries_mut(&mut self) -> Option<&mut Vec<Entry>> {
+        match &mut self.body {
+            Body::Raft {
+                message:
+                    raft::Message {
+                        body: raft::Body::Append { entries, .. },
+                        ..
+                    },
+                ..
+            } => Some(entries),
+            _ => None,
+        }
     }
 
     /// Returns whether the message belongs to a snapshot, and should not delay other traffic.

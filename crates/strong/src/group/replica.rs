@@ -329,7 +329,8 @@ impl Replica {
                 Effect::Resolved { outcome, .. } => {
                     if let (Outcome::NotApplied, Some(leadership)) = (outcome, &mut self.leadership)
                     {
-                        leadership.on_change_refused(turn.time());
+                        let spans_regions = turn.config.group.spans_regions();
+                        leadership.on_change_refused(turn.time(), spans_regions);
                     }
                 }
                 Effect::Fetch { to, from } => self.fetch(to, from, turn),

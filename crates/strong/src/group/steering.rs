@@ -1,7 +1,8 @@
 //! Chooses the next configuration change that brings a group closer to its target.
 //!
 //! A new member joins as a learner, and gets a vote only once it has caught up. A voter leaves only
-//! when its replacement is ready, so a move never lowers the number of copies.
+//! when its replacement is ready, so a move never lowers the number of copies. The replicas outside the
+//! home region stay learners. A change of the home exchanges voters for those learners, one at a time.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +10,7 @@ use ringwood_protocol::raft::{Change, Index, Members};
 use ringwood_protocol::topology::GroupMember;
 use ringwood_types::NodeId;
 
+use crate::injected_bugs::{Plant, is_planted};
 use crate::log::Member;
 
 /// The next step towards the target.
@@ -28,7 +30,10 @@ pub(super) enum Step {
 pub(super) struct Situation<'a> {
     pub(super) leader: Member,
     pub(super) members: &'a Members<Member>,
+    /// The wanted voters.
     pub(super) target: &'a [GroupMember],
+    /// The wanted learners.
+    pub(super) learners: &'a [GroupMember],
     /// The index that the next entry gets.
     pub(super) next_index: Index,
     /// The other members that respond and keep up.
@@ -48,11 +53,13 @@ impl Situation<'_> {
             let mut all = voters.iter().chain(learners);
             all.any(|&member| member.host() == host && self.is_wanted(member))
         };
-        if let Some(&host) = self.target.iter().find(|&&host| !is_present(host)) {
+        let mut hosts = self.target.iter().chain(self.learners);
+        if let Some(&host) = hosts.find(|&&host| !is_present(host)) {
             return Step::Change(Change::AddLearner(Member::new(host, self.next_index)));
         }
+        let candidates = learners.iter().filter(|&&one| self.should_vote(one));
         let (ready, unready): (Vec<Member>, Vec<Member>) =
-            learners.iter().partition(|one| self.healthy.contains(one));
+            candidates.partition(|one| self.healthy.contains(one));
         match (self.next_leaver(), &ready[..]) {
             (None, []) if unready.is_empty() => Step::Done,
             (None, &[one, other, ..]) => Step::Change(Change::PromoteTwo([one, other])),
@@ -70,31 +77,38 @@ impl Situation<'_> {
             ),
             (Some(leaves), []) if unready.is_empty() => match leaves == self.leader {
                 true => self.successor_of(leaves).map_or(Step::Wait, Step::Transfer),
+                false if self.is_wanted(leaves) => Step::Change(Change::Demote(leaves)),
                 false => Step::Change(Change::Remove(leaves)),
             },
             (_, []) => Step::Wait,
         }
     }
 
-    /// Returns whether `member` is the latest intact copy on a disk of the target.
+    /// Returns whether `member` is the latest intact copy on a disk of the target, as a voter or
+    /// as a learner.
     fn is_wanted(&self, member: Member) -> bool {
         let mut all = self.members.voters().iter().chain(self.members.learners());
-        self.target.contains(&member.host())
+        (self.target.contains(&member.host()) || self.learners.contains(&member.host()))
             && !self.damaged.contains(&member)
             && !all.any(|other| other.host() == member.host() && other.joined > member.joined)
+    }
+
+    fn should_vote(&self, member: Member) -> bool {
+        self.is_wanted(member)
+            && (self.target.contains(&member.host()) || is_planted(Plant::RemoteLearnerVotes))
     }
 
     /// Returns the unwanted voter that the group misses least. The leader goes last.
     fn next_leaver(&self) -> Option<Member> {
         let voters = self.members.voters().iter().copied();
-        let unwanted = voters.filter(|&voter| !self.is_wanted(voter));
+        let unwanted = voters.filter(|&voter| !self.should_vote(voter));
         unwanted.min_by_key(|voter| (*voter == self.leader, self.healthy.contains(voter)))
     }
 
     /// If the leaver is the leader, returns the preferred voter that can take over.
     fn successor_of(&self, leaver: Member) -> Option<Member> {
         let can_lead =
-            |member: &&Member| self.members.has_voter(**member) && self.is_wanted(**member);
+            |member: &&Member| self.members.has_voter(**member) && self.should_vote(**member);
         let rank = |member: &&Member| self.target.iter().position(|&host| host == member.host());
         let successor = self.healthy.iter().filter(can_lead).min_by_key(rank);
         successor.copied().filter(|_| leaver == self.leader)
@@ -115,14 +129,26 @@ mod tests {
         }
     }
 
-    /// Returns the step of the leader 1.
+    /// Returns the step of the leader 1 towards a target without learners.
     fn step(voters: &[u64], learners: &[u64], target: &[u64], healthy: &[u64]) -> Step {
+        step_towards(voters, learners, [target, &[]], healthy)
+    }
+
+    /// Returns the step of the leader 1 towards the `wanted` voters and learners.
+    fn step_towards(
+        voters: &[u64],
+        learners: &[u64],
+        wanted: [&[u64]; 2],
+        healthy: &[u64],
+    ) -> Step {
         let members = |nodes: &[u64]| nodes.iter().copied().map(member).collect::<Vec<_>>();
-        let target: Vec<_> = members(target).into_iter().map(Member::host).collect();
+        let wanted =
+            wanted.map(|nodes| Vec::from_iter(members(nodes).into_iter().map(Member::host)));
         let situation = Situation {
             leader: member(1),
             members: &Members::from_parts(members(voters), members(learners), []),
-            target: &target,
+            target: &wanted[0],
+            learners: &wanted[1],
             next_index: Index::ZERO,
             healthy: &members(healthy),
             damaged: &BTreeSet::new(),
@@ -167,6 +193,36 @@ mod tests {
         let (joins, leaves) = (member(2), member(1));
         let replace = Change::Replace { joins, leaves };
         assert_eq!(step(&[1], &[2], &[2], &[2]), Step::Change(replace));
+    }
+
+    #[test]
+    fn learners_outside_the_home_are_added_but_neither_promoted_nor_awaited() {
+        let wanted: [&[u64]; 2] = [&[1, 2, 3], &[4, 5]];
+        let add = Step::Change(Change::AddLearner(member(5)));
+        assert_eq!(step_towards(&[1, 2, 3], &[4], wanted, &[2, 3, 4]), add);
+        for healthy in [&[2, 3][..], &[2, 3, 4, 5]] {
+            assert_eq!(
+                step_towards(&[1, 2, 3], &[4, 5], wanted, healthy),
+                Step::Done
+            );
+        }
+    }
+
+    #[test]
+    fn former_voters_stay_as_learners_of_a_smaller_home() {
+        let (wanted, healthy): ([&[u64]; 2], _) = ([&[4], &[1, 2, 3]], [2, 3, 4]);
+        let (joins, leaves) = (member(4), member(2));
+        let steps = [
+            step_towards(&[1, 2, 3], &[4], wanted, &healthy),
+            step_towards(&[1, 3, 4], &[2], wanted, &healthy),
+            step_towards(&[1, 4], &[2, 3], wanted, &healthy),
+        ];
+        let expected = [
+            Step::Change(Change::Replace { joins, leaves }),
+            Step::Change(Change::Demote(member(3))),
+            Step::Transfer(member(4)),
+        ];
+        assert_eq!(steps, expected);
     }
 
     #[test]

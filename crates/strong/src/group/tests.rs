@@ -3,6 +3,7 @@
 
 mod cluster;
 mod faults;
+mod homes;
 #[cfg(feature = "plant")]
 mod injected_bugs;
 mod limits;

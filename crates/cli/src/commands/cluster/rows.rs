@@ -83,11 +83,11 @@ pub(super) fn lost_shards(shards: &[ShardRow]) -> Option<String> {
     (!stuck.is_empty()).then(|| format!("these shards may lack acknowledged writes: {names}"))
 }
 
-/// Builds the table of the shards of strong namespaces.
+/// Builds the table of the shards of strong namespaces. A cluster with regions gets two more columns.
 pub(super) fn shards(shards: &[ShardRow]) -> Vec<Vec<String>> {
     let text = |text: &str| output::printable(text.as_bytes());
     let rows = shards.iter().map(|shard| {
-        vec![
+        let mut row = vec![
             text(&shard.namespace),
             shard.shard.to_string(),
             text(&shard.state),
@@ -97,9 +97,13 @@ pub(super) fn shards(shards: &[ShardRow]) -> Vec<Vec<String>> {
             human::count(shard.lag),
             human::count(shard.keys),
             human::bytes(shard.bytes),
-        ]
+        ];
+        if let Some(home) = &shard.home {
+            row.extend([text(home), text(&shard.learners.join(","))]);
+        }
+        row
     });
-    let head = titles(&[
+    let mut head = titles(&[
         "NAMESPACE",
         "SHARD",
         "STATE",
@@ -110,6 +114,9 @@ pub(super) fn shards(shards: &[ShardRow]) -> Vec<Vec<String>> {
         "KEYS",
         "DATA",
     ]);
+    if shards.iter().any(|shard| shard.home.is_some()) {
+        head.extend(titles(&["HOME", "LEARNERS"]));
+    }
     [head].into_iter().chain(rows).collect()
 }
 

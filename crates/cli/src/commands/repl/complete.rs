@@ -145,7 +145,9 @@ impl<'a> ParseState<'a> {
                 | Some(&("watch" | "lock"))
         );
         match (self.path.as_slice(), arg.get_id().as_str()) {
-            (_, "namespace") | (["namespace", "set" | "drop"], "name") => Expected::Namespace,
+            (_, "namespace") | (["namespace", "set" | "home" | "drop"], "name") => {
+                Expected::Namespace
+            }
             (_, "key" | "keys" | "prefix" | "start" | "end") if of_data => Expected::Key,
             _ if is_path(arg) => Expected::File,
             _ => Expected::Anything,

@@ -12,8 +12,11 @@ use super::super::feature::Feature;
 use super::super::group::{
     GROUPS_MAX, Generation, Group, GroupId, GroupMember, Groups, StandaloneShards, same_members,
 };
-use super::super::model::{NodeRole, Replica, majority};
+use super::super::home::Home;
+use super::super::model::{NodeRole, majority};
+use super::homes::Roles;
 use super::{Change, Changed, Topology, distinct};
+use crate::region::RegionId;
 
 /// 2^16 divided by the golden ratio. Its multiples spread evenly over a range of any size.
 const GOLDEN_STEP: usize = 40_503;
@@ -31,7 +34,8 @@ impl Topology {
     #[must_use]
     pub fn with_groups(mut self, namespaces: &[StandaloneShards], highest: Generation) -> Self {
         for one in namespaces {
-            self.insert_groups(one.namespace, one.shards, one.generation, self.epoch);
+            let home = Home::default();
+            self.insert_groups(one.namespace, one.shards, one.generation, home, self.epoch);
         }
         let groups = Arc::make_mut(&mut self.groups);
         groups.highest_generation = groups.highest_generation.max(highest);
@@ -49,7 +53,7 @@ impl Topology {
     /// accepts the loss.
     #[must_use]
     pub fn is_group_stuck(&self, group: &Group) -> bool {
-        self.usable_voters(group, None) < majority(group.voters.len())
+        group.founders.is_empty() || self.usable_voters(group, None) < majority(group.voters.len())
     }
 
     /// Counts the usable voters of a group, other than those on the node `except`.
@@ -64,11 +68,14 @@ impl Topology {
         policy: &[u8],
         shards: u16,
         generation: Generation,
+        home: Option<Home>,
     ) -> Change {
-        let feature = Feature::StrongNamespaces;
+        let feature = home.map_or(Feature::StrongNamespaces, |_| Feature::Regions);
         if !self.supports(feature) {
             return Err(Refused::NotUpgraded { feature });
         }
+        let home = home.unwrap_or_else(|| self.default_home(RegionId::FIRST));
+        self.check_home(home)?;
         let partitions = self.ring.partitions().get();
         if !shards.is_power_of_two() || u32::from(shards) > partitions {
             return Err(Refused::InvalidShards { partitions });
@@ -81,7 +88,7 @@ impl Topology {
         let generation = generation.ok_or(Refused::GenerationsExhausted)?;
         let changed = self.create_namespace(name, policy)?;
         if let Changed::Namespace(id) = changed {
-            self.insert_groups(id, shards, generation, self.next_epoch());
+            self.insert_groups(id, shards, generation, home, self.next_epoch());
         }
         Ok(changed)
     }
@@ -91,30 +98,36 @@ impl Topology {
         namespace: NamespaceId,
         shards: u16,
         generation: Generation,
+        region: Home,
         since: Epoch,
     ) {
-        for (shard, home) in (0..).zip(self.choose_homes(shards)) {
+        for (shard, home) in (0..).zip(self.choose_homes(shards, region)) {
             let id = GroupId { namespace, shard };
             let replicas = &self.partitions[home.index()].replicas;
-            let mut founders = self.group_members(replicas.iter());
+            let mut founders = self.roles(region, home, replicas.iter()).voters;
             if founders.iter().any(|one| self.lives(one.node)) {
                 founders.retain(|one| self.lives(one.node));
             }
-            let group = self.new_generation(id, home, generation, founders, since);
-            self.store_group(group);
+            let mut group = self.new_generation(id, home, generation, founders, since);
+            (group.region, group.hosts) = (region, Vec::new());
+            self.retarget(group, since);
         }
     }
 
     /// Chooses home partitions so that each node is the preferred leader of its share of the groups.
-    fn choose_homes(&self, shards: u16) -> Vec<PartitionId> {
-        let primary = |id: PartitionId| self.partitions[id.index()].intended()[0];
+    fn choose_homes(&self, shards: u16, region: Home) -> Vec<PartitionId> {
+        let primary = |id: PartitionId, region: Home| {
+            let nodes = self.partitions[id.index()].intended();
+            let votes = |node: &&NodeId| region == Home::Region(self.region_of(**node));
+            *nodes.iter().find(votes).unwrap_or(&nodes[0])
+        };
         // For each node, the partitions that list it first, and the number of groups in them.
         let mut loads: BTreeMap<NodeId, (Vec<PartitionId>, usize)> = BTreeMap::new();
         for id in self.partition_ids() {
-            loads.entry(primary(id)).or_default().0.push(id);
+            loads.entry(primary(id, region)).or_default().0.push(id);
         }
-        for group in self.groups.iter() {
-            loads.entry(primary(group.home)).or_default().1 += 1;
+        for group in self.groups.iter().filter(|one| one.region == region) {
+            loads.entry(primary(group.home, region)).or_default().1 += 1;
         }
         let mut choose = || {
             let lightest = (loads.values_mut())
@@ -127,7 +140,8 @@ impl Topology {
         (0..shards).map(|_| choose()).collect()
     }
 
-    /// Describes a group whose generation starts in the epoch `since`.
+    /// Describes a group whose generation starts in the epoch `since`. It keeps the home of the
+    /// previous generation, unless that region is gone.
     pub(super) fn new_generation(
         &self,
         id: GroupId,
@@ -136,14 +150,26 @@ impl Topology {
         founders: Vec<GroupMember>,
         since: Epoch,
     ) -> Group {
+        let region = match self
+            .groups
+            .get(id)
+            .map(|old| old.region)
+            .unwrap_or_default()
+        {
+            Home::Region(region) => self.default_home(region),
+            Home::All => Home::All,
+        };
+        let roles = self.roles(region, home, self.partitions[home.index()].new_set());
         let mut group = Group {
             id,
             home,
+            region,
             generation,
             voters: founders.clone(),
             founders,
             former_founders: Vec::new(),
-            target: self.target_of(home),
+            target: roles.voters,
+            learners: roles.learners,
             target_since: since,
             reported_index: 0,
             reported_epoch: since,
@@ -213,16 +239,7 @@ impl Topology {
         generation: Generation,
         survivor: NodeId,
     ) -> Change {
-        let old = self.find_group(id, generation)?;
-        let node = self.member(survivor)?;
-        if !node.state.is_active() {
-            return Err(Refused::NodeFailed { node: survivor });
-        }
-        if node.role() == NodeRole::Coordinator {
-            return Err(Refused::CoordinatorOnly { node: survivor });
-        }
-        // INVARIANT groups-3
-        let next = generation.after(0).ok_or(Refused::GenerationsExhausted)?;
+        let (old, next) = self.check_survivor(id, generation, survivor)?;
         let founders = alloc::vec![self.group_member(survivor)];
         let mut group = self.new_generation(id, old.home, next, founders, self.next_epoch());
         // The other copies stay until the new generation has reported, in case the survivor fails.
@@ -235,22 +252,54 @@ impl Topology {
         Ok(Changed::Something)
     }
 
-    /// Updates the targets of the groups whose home partition changed in the current epoch.
-    pub(super) fn retarget_groups(&mut self) {
-        let changed = |group: &Group| {
-            let is_touched = self.partitions[group.home.index()].epoch == self.epoch;
-            let target = is_touched.then(|| self.target_of(group.home))?;
-            (target != group.target).then(|| (group.clone(), target))
-        };
-        let changes: Vec<_> = self.groups.iter().filter_map(changed).collect();
-        for (mut group, target) in changes {
-            if !same_members(&group.target, &target) {
-                group.target_since = self.epoch;
-            }
-            group.target = target;
-            group.add_hosts();
-            self.store_group(group);
+    /// Checks that `survivor` can start the generation after `generation`. Returns the group and that
+    /// next generation.
+    pub(super) fn check_survivor(
+        &self,
+        id: GroupId,
+        generation: Generation,
+        survivor: NodeId,
+    ) -> Result<(&Group, Generation), Refused> {
+        let group = self.find_group(id, generation)?;
+        let node = self.member(survivor)?;
+        if !node.state.is_active() {
+            return Err(Refused::NodeFailed { node: survivor });
         }
+        if node.role() == NodeRole::Coordinator {
+            return Err(Refused::CoordinatorOnly { node: survivor });
+        }
+        // INVARIANT groups-3
+        let next = generation.after(0).ok_or(Refused::GenerationsExhausted)?;
+        Ok((group, next))
+    }
+
+    /// Updates the targets that the change of the current epoch has affected.
+    pub(super) fn retarget_groups(&mut self) {
+        let has_changed = |group: &&Group| {
+            let is_touched = self.partitions[group.home.index()].epoch == self.epoch;
+            // A tie-breaking voter need not be a replica of the partition.
+            (is_touched || group.region == Home::All) && !self.has_wanted_roles(group)
+        };
+        let changed: Vec<_> = self.groups.iter().filter(has_changed).cloned().collect();
+        for group in changed {
+            self.retarget(group, self.epoch);
+        }
+    }
+
+    /// Stores `group` with the target that it has from the epoch `since` on.
+    pub(super) fn retarget(&mut self, mut group: Group, since: Epoch) {
+        let Roles { voters, learners } = self.wanted_roles(&group);
+        if !same_members(&group.target, &voters) || !same_members(&group.learners, &learners) {
+            group.target_since = since;
+        }
+        (group.target, group.learners) = (voters, learners);
+        group.add_hosts();
+        self.store_group(group);
+    }
+
+    fn has_wanted_roles(&self, group: &Group) -> bool {
+        let Roles { voters, learners } = self.wanted_roles(group);
+        voters == group.target && learners == group.learners
     }
 
     /// Returns the first violation of the invariants of groups.
@@ -259,10 +308,15 @@ impl Topology {
             if !self.namespaces.contains_key(&group.id.namespace) {
                 return Err("a group of an unknown namespace");
             }
-            if self.partition(group.home).is_none() || group.target != self.target_of(group.home) {
+            if self.partition(group.home).is_none() || !self.has_wanted_roles(group) {
                 return Err("a group's target differs from its home partition");
             }
-            let mut members = group.voters.iter().chain(&group.target);
+            if group.region.name(&self.regions).is_none()
+                || self.groups.home_of(group.id.namespace) != Some(group.region)
+            {
+                return Err("a group's home is unknown, or differs from that of its namespace");
+            }
+            let mut members = group.members();
             if group.voters.is_empty() || !members.all(|one| group.hosts.contains(&one.node)) {
                 return Err("a group has no voter, or a member that is not one of its hosts");
             }
@@ -285,14 +339,6 @@ impl Topology {
         }
     }
 
-    fn target_of(&self, home: PartitionId) -> Vec<GroupMember> {
-        self.group_members(self.partitions[home.index()].new_set())
-    }
-
-    fn group_members<'a>(&self, replicas: impl Iterator<Item = &'a Replica>) -> Vec<GroupMember> {
-        replicas.map(|one| self.group_member(one.node)).collect()
-    }
-
     /// Returns a known node with its current disk.
     pub(super) fn group_member(&self, node: NodeId) -> GroupMember {
         let disk = self.nodes[&node].guest;
@@ -301,10 +347,15 @@ impl Topology {
 }
 
 impl Group {
-    /// Makes the voters and the target hosts.
-    fn add_hosts(&mut self) {
-        let members = self.voters.iter().chain(&self.target);
-        self.hosts.extend(members.map(|one| one.node));
+    /// Returns the reported voters, and the wanted voters and learners.
+    fn members(&self) -> impl Iterator<Item = &GroupMember> {
+        (self.voters.iter().chain(&self.target)).chain(&self.learners)
+    }
+
+    /// Makes all [members](Self::members) hosts.
+    pub(super) fn add_hosts(&mut self) {
+        let nodes: Vec<NodeId> = self.members().map(|one| one.node).collect();
+        self.hosts.extend(nodes);
         self.hosts.sort_unstable();
         self.hosts.dedup();
     }

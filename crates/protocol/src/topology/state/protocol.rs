@@ -75,7 +75,9 @@ impl Command {
             | Self::SetRegionReplicas { .. }
             | Self::SetMaxLag { .. }
             | Self::OpenRegion { .. }
-            | Self::RemoveRegion { .. } => Some(Feature::Regions),
+            | Self::RemoveRegion { .. }
+            | Self::CreateHomedNamespace { .. }
+            | Self::SetHome { .. } => Some(Feature::Regions),
             Self::AddNode { node } => match NodeRole::of_weight(node.weight) {
                 NodeRole::Coordinator => Some(Feature::CoordinatorRole),
                 NodeRole::Data => None,

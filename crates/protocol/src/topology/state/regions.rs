@@ -12,6 +12,7 @@ use ringwood_types::{NodeId, PartitionId};
 use super::super::command::Refused;
 use super::super::feature::Feature;
 use super::super::group::{Group, GroupMember};
+use super::super::home::Home;
 use super::super::injected_bugs::Plant;
 use super::super::model::{Node, NodeState, Partition, REPLICAS_MAX, Replica, majority};
 use super::super::region::{Region, RegionRefusal, RegionState, Regions};
@@ -128,13 +129,16 @@ impl Topology {
         Ok(Changed::Layout)
     }
 
-    /// Refuses the removal of a region without which a group could not elect a leader.
+    /// Refuses the removal of a region that is a home, or without which a group could not elect a
+    /// leader.
     fn check_groups_survive(&self, id: RegionId) -> Result<(), Refused> {
         let depends = |group: &&Group| {
             let is_local = |voter: &GroupMember| self.region_of(voter.node) == id;
             let others =
                 (group.voters.iter()).filter(|one| !is_local(one) && self.is_usable(**one));
-            group.voters.iter().any(is_local) && others.count() < majority(group.voters.len())
+            group.region == Home::Region(id)
+                || group.voters.iter().any(is_local)
+                    && others.count() < majority(group.voters.len())
         };
         match self.groups.iter().find(depends) {
             Some(group) => Err(RegionRefusal::IsHome {

@@ -152,6 +152,7 @@ export interface Policy {
 export interface Namespace {
   name: string;
   policy: Policy;
+  home?: string;
 }
 
 /** Exactly one of the two fields is set. */

@@ -1,7 +1,7 @@
 //! Handlers for `NamespaceService`, and the conversion of policies.
 
 use ringwood_api::error::Code;
-use ringwood_api::json::NamespaceReply;
+use ringwood_api::json::{HomeBody, NamespaceReply};
 use ringwood_node::{ConflictPolicy, DefaultLevel, Durability, Mode, Policy, PolicyChange};
 use ringwood_proto::v1 as pb;
 use ringwood_service::{Result, ServiceError};
@@ -41,7 +41,8 @@ pub(in crate::grpc) async fn create(
     let replicas = given.replicas.map(u8::try_from).transpose();
     let replicas = replicas.map_err(|_| invalid("`replicas` must be at most 255"))?;
     let (context, namespaces) = (call.context(), call.app.service.namespaces());
-    let created = namespaces.create(&context, request.name, policy(&given)?, replicas);
+    let home = non_empty(request.home.as_str());
+    let created = namespaces.create(&context, request.name, policy(&given)?, replicas, home);
     let namespace = Some(describe(created.await?));
     Ok(pb::CreateNamespaceResponse { namespace })
 }
@@ -91,6 +92,20 @@ pub(in crate::grpc) async fn delete(
     let (context, namespaces) = (call.context(), call.app.service.namespaces());
     namespaces.remove(&context, &request.name).await?;
     Ok(pb::DeleteNamespaceResponse {})
+}
+
+pub(in crate::grpc) async fn set_home(
+    call: &Call,
+    request: pb::SetNamespaceHomeRequest,
+) -> Result<pb::SetNamespaceHomeResponse> {
+    let body = HomeBody {
+        region: request.region,
+        accept_loss: request.accept_loss,
+    };
+    let (context, namespaces) = (call.context(), call.app.service.namespaces());
+    let reply = namespaces.set_home(&context, &request.name, &body).await?;
+    let forced_shards = reply.forced_shards.into_iter().map(u32::from).collect();
+    Ok(pb::SetNamespaceHomeResponse { forced_shards })
 }
 
 /// Decodes the policy of a new namespace. The node validates it.
@@ -164,7 +179,7 @@ fn clear(change: &mut PolicyChange, field: &str) -> Result<()> {
     }
 }
 
-fn describe(NamespaceReply { name, policy }: NamespaceReply<Policy>) -> pb::Namespace {
+fn describe(NamespaceReply { name, policy, home }: NamespaceReply<Policy>) -> pb::Namespace {
     let policy = Some(pb::NamespacePolicy {
         mode: encode(&MODES, Some(policy.mode)),
         shards: policy.shards,
@@ -181,7 +196,8 @@ fn describe(NamespaceReply { name, policy }: NamespaceReply<Policy>) -> pb::Name
         requests_per_second: policy.requests_per_second,
         bytes_max: policy.bytes_max,
     });
-    pb::Namespace { name, policy }
+    let home = home.unwrap_or_default();
+    pb::Namespace { name, policy, home }
 }
 
 /// Decodes an enum with `table`. Returns `None` for the unspecified value.

@@ -34,6 +34,7 @@ const EMBEDDED: &[(&str, &[u8])] = embed! {
     "pages/data.js"
     "pages/data/browser.js"
     "pages/data/editor.js"
+    "pages/data/home.js"
     "pages/data/key-details.js"
     "pages/data/key-list.js"
     "pages/data/namespaces.js"

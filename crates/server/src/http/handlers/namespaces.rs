@@ -1,4 +1,5 @@
-//! Handlers for `/v1/namespaces`: create, list, read, change and drop namespaces.
+//! Handlers for `/v1/namespaces`: create, list, read, change and drop namespaces, and move
+//! their homes.
 
 use hyper::StatusCode;
 use hyper::header::{self, HeaderValue};
@@ -41,11 +42,17 @@ pub(super) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
 pub(super) async fn create(mut call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let received = call.read_json().await?;
-    let CreateBody::<Policy> { name, policy } = parse(&received.bytes)?;
+    let CreateBody::<Policy> { name, policy, home } = parse(&received.bytes)?;
     let requested = parse::<CreateBody<RequestedReplicas>>(&received.bytes)?.policy;
     let namespaces = call.app.service.namespaces();
     let created = namespaces
-        .create(&call.context, name, policy, requested.replicas)
+        .create(
+            &call.context,
+            name,
+            policy,
+            requested.replicas,
+            home.as_deref(),
+        )
         .await?;
     let location = format!("/v1/namespaces/{}", created.name);
     let location = HeaderValue::from_str(&location).expect("namespace names are ASCII");
@@ -62,6 +69,16 @@ pub(super) async fn update(mut call: Call<'_>) -> Result<FullResponse> {
     let namespaces = call.app.service.namespaces();
     Ok(json::ok(
         &namespaces.update(&call.context, &name, change).await?,
+    ))
+}
+
+pub(super) async fn set_home(mut call: Call<'_>) -> Result<FullResponse> {
+    call.query.finish()?;
+    let name = call.namespace_name()?.unwrap_or_default();
+    let body = parse(&call.read_json().await?.bytes)?;
+    let namespaces = call.app.service.namespaces();
+    Ok(json::ok(
+        &namespaces.set_home(&call.context, &name, &body).await?,
     ))
 }
 

@@ -200,6 +200,9 @@ const fn native(action: Action) -> Operation {
         Action::NamespaceSet => op("Change the policy of a namespace", Json("NamespaceReply"))
             .body(Json("PolicyChange")),
         Action::NamespaceDrop => op("Drop a namespace and all its keys", Json("DropReply")),
+        Action::NamespaceHome => {
+            op("Move the home of a strong namespace", Json("HomeReply")).body(Json("HomeBody"))
+        }
         Action::TokenList => op("List the issued tokens", Json("TokenList")),
         Action::TokenCreate => op(
             "Create a token and return its secret",

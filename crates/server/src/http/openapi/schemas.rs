@@ -43,6 +43,8 @@ pub(super) fn components() -> Components {
     schemas.add::<json::NamespaceReply>();
     schemas.add::<json::NamespaceList>();
     schemas.add::<json::DropReply>();
+    schemas.add::<json::HomeBody>();
+    schemas.add::<json::HomeReply>();
     schemas.add::<json::TokenBody>();
     schemas.add::<json::NewTokenReply>();
     schemas.add::<json::TokenList>();

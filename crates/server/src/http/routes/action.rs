@@ -78,6 +78,7 @@ actions! {
     NamespaceGet "namespace_get" Read NamespaceGet;
     NamespaceSet "namespace_set" Write NamespaceSet;
     NamespaceDrop "namespace_drop" Write NamespaceDrop;
+    NamespaceHome "namespace_home" Write NamespaceHome;
     TokenList "token_list" Monitor TokenList;
     TokenCreate "token_create" Write TokenCreate;
     TokenRevoke "token_revoke" UrgentWrite TokenRevoke;

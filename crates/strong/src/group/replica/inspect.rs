@@ -67,6 +67,12 @@ impl Replica {
         }
     }
 
+    pub(in super::super) fn active_learners(&self) -> impl Iterator<Item = NodeId> {
+        let active = self.raft.followers().filter(|one| one.is_active);
+        let learners = active.filter(|one| !self.raft.members().has_voter(one.id));
+        learners.map(|one| one.id.node)
+    }
+
     pub(in super::super) fn has_pins(&self) -> bool {
         self.storage.shard.has_pins()
     }

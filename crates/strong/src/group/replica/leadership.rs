@@ -22,9 +22,14 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Raft refuses a change unless the new voters have every committed entry, which under load may
 /// never be so. The leader then delays writes for this long, at most once per `DRAIN_INTERVAL`.
 const DRAIN: Duration = Duration::from_millis(50);
+/// The same limit for a group that spans regions, whose new voters may be a round trip behind. The
+/// delay ends as soon as Raft accepts the change.
+const DRAIN_ACROSS_REGIONS: Duration = Duration::from_millis(400);
 const DRAIN_INTERVAL: Duration = Duration::from_secs(1);
 /// A leader delays writes while it hands over, so it starts a handover at most this often.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(2);
+/// A follower in another region is healthy while it lacks at most this many stored entries.
+const REMOTE_LAG_MAX: u64 = 4096;
 /// A leader keeps this many appends' worth of applied entries in memory for slow followers.
 const KEPT_APPENDS: usize = 4;
 
@@ -59,6 +64,8 @@ pub(super) struct Leadership {
     /// The index of the latest report, and when to repeat it.
     report: Option<(Index, Time)>,
     drained_at: Option<Time>,
+    /// Writes are delayed until this time.
+    drains_until: Time,
     transferred_at: Option<Time>,
 }
 
@@ -85,9 +92,13 @@ impl Leadership {
         self.kept_len += len;
     }
 
-    pub(super) fn on_change_refused(&mut self, now: Time) {
+    pub(super) fn on_change_refused(&mut self, now: Time, spans_regions: bool) {
         if (self.drained_at).is_none_or(|at| now.since(at) >= DRAIN_INTERVAL) {
             self.drained_at = Some(now);
+            self.drains_until = now.after(match spans_regions {
+                true => DRAIN_ACROSS_REGIONS,
+                false => DRAIN,
+            });
         }
     }
 
@@ -171,9 +182,7 @@ impl Replica {
             leadership.is_serving
                 && self.raft.accepts_proposals()
                 && leadership.unapplied_len < self.host.settings.backlog_len_max
-                && leadership
-                    .drained_at
-                    .is_none_or(|at| now.since(at) >= DRAIN)
+                && leadership.drains_until <= now
         })
     }
 
@@ -210,7 +219,7 @@ impl Replica {
     fn steer(&mut self, turn: &mut Turn<'_>) {
         let (applied, group) = (self.storage.applied(), &turn.config.group);
         let (epoch, last) = (group.target_since, self.raft.last());
-        let healthy = self.healthy_followers();
+        let healthy = self.healthy_followers(group.spans_regions());
         let Some(leadership) = &mut self.leadership else {
             return;
         };
@@ -231,6 +240,7 @@ impl Replica {
             leader: self.storage.log.record().member,
             members,
             target: &group.target,
+            learners: &group.learners,
             next_index: last.next(),
             healthy: &healthy,
             damaged: &leadership.damaged,
@@ -241,6 +251,12 @@ impl Replica {
                 let id = ProposalId(last.get());
                 self.clock.wake(turn.time());
                 self.handle(Input::Change { id, change }, turn);
+                if let Some(leadership) = &mut self.leadership
+                    && self.raft.last() > last
+                    && turn.config.group.spans_regions()
+                {
+                    leadership.drains_until = Time::ZERO;
+                }
             }
             Step::Transfer(to) => drop(self.transfer(to.node, turn)),
             step @ (Step::Wait | Step::Done) => {
@@ -250,7 +266,7 @@ impl Replica {
         }
     }
 
-    /// INVARIANT group-4: the configuration has no learner outside the target. A node that the report
+    /// INVARIANT group-4: the configuration has only wanted learners. A node that the report
     /// releases is therefore no member, and can return only as a new one.
     fn report(&mut self, turn: &mut Turn<'_>) {
         let (applied, generation) = (self.storage.applied(), self.record().generation);
@@ -276,19 +292,24 @@ impl Replica {
     }
 
     /// Returns the followers that respond and have at least the entries of the stored state.
-    fn healthy_followers(&self) -> Vec<Member> {
+    ///
+    /// Under load, a follower in another region may never have those. It only needs to be near.
+    fn healthy_followers(&self, spans_regions: bool) -> Vec<Member> {
         let stored = self.storage.stored();
+        let allowance = if spans_regions { REMOTE_LAG_MAX } else { 0 };
+        let is_near = |matched: Index| matched > Index::ZERO && stored.beyond(matched) <= allowance;
         let is_paused =
             |member| (self.leadership.as_ref()).is_some_and(|one| one.paused.contains_key(&member));
         let followers = self.raft.followers().filter(|one| one.is_active);
-        let keeping_up = followers.filter(|one| one.matched >= stored && one.matched > Index::ZERO);
+        let keeping_up = followers.filter(|one| is_near(one.matched));
         (keeping_up.map(|one| one.id).filter(|&id| !is_paused(id))).collect()
     }
 
     pub(in super::super) fn transfer(&mut self, to: NodeId, turn: &mut Turn<'_>) -> bool {
         let (now, voters) = (turn.time(), self.raft.members().voters());
         let is_target = |member: &Member| member.node == to && voters.contains(member);
-        let target = self.healthy_followers().into_iter().find(is_target);
+        let healthy = self.healthy_followers(turn.config.group.spans_regions());
+        let target = healthy.into_iter().find(is_target);
         let (Some(to), Some(leadership)) = (target, &mut self.leadership) else {
             return false;
         };

@@ -281,12 +281,14 @@ impl Replica {
             false => turn.lost.contains(&follower.id.node),
         };
         let active = || self.raft.followers().filter(|follower| follower.is_active);
+        let voters = self.raft.members().voters();
+        let active_voters = active().filter(|one| voters.contains(&one.id)).count();
         let may_rest = is_settled
             && hard.commit == last
             && self.barriers.is_empty()
             && self.raft.accepts_proposals()
             && self.raft.followers().all(is_at_ease)
-            && 2 * (1 + active().count()) > self.raft.members().voters().len();
+            && 2 * (1 + active_voters) > voters.len();
         if may_rest {
             let (term, commit) = (hard.term, hard.commit);
             for follower in active() {

@@ -141,6 +141,11 @@ impl Replica {
                 let is_recent = |ms| self.reads.is_fresher_than(now, Duration::from_millis(ms));
                 min_revision <= applied && max_stale_ms.is_none_or(is_recent)
             }
+            _ if is_planted(Plant::LearnerReadsLocally)
+                && !self.raft.members().has_voter(self.record().member) =>
+            {
+                true
+            }
             // The barrier of the leader's response confirms the read.
             _ => self.is_serving(),
         }

@@ -40,6 +40,8 @@ pub(super) struct Cluster {
     pub(super) now: Time,
     /// The probability that a message is lost, and also that it is repeated or delayed.
     pub(super) noise: f64,
+    /// The delay of a message between nodes 0 to 2 and the other nodes.
+    pub(super) wan_delay: Duration,
     /// The nodes that can neither send nor receive.
     pub(super) isolated: BTreeSet<usize>,
     pub(super) messages_sent: usize,
@@ -78,6 +80,7 @@ pub(super) struct Metadata {
     founders: Vec<GroupMember>,
     former_founders: Vec<NodeId>,
     target: Vec<GroupMember>,
+    learners: Vec<GroupMember>,
     target_since: Epoch,
     voters: Vec<GroupMember>,
     reported: (u64, Epoch),
@@ -93,7 +96,9 @@ impl Metadata {
         (self.target.clone(), self.target_since).write(&mut to);
         (self.voters.clone(), self.reported).write(&mut to);
         Vec::from_iter(self.hosts.clone()).write(&mut to);
-        topology::Group::decode(&to.into_vec()).unwrap()
+        let mut group = topology::Group::decode(&to.into_vec()).unwrap();
+        group.learners.clone_from(&self.learners);
+        group
     }
 
     fn retarget(&mut self, target: Vec<GroupMember>) {
@@ -120,6 +125,7 @@ impl Metadata {
             self.hosts = voters
                 .iter()
                 .chain(&self.target)
+                .chain(&self.learners)
                 .map(|one| one.node)
                 .collect();
             let founders = self.founders.iter().map(|founder| founder.node);
@@ -157,6 +163,7 @@ impl Cluster {
             metadata: Metadata::default(),
             now: Time::ZERO,
             noise: 0.0,
+            wan_delay: Duration::ZERO,
             isolated: BTreeSet::new(),
             messages_sent: 0,
             responses: BTreeMap::new(),
@@ -181,6 +188,15 @@ impl Cluster {
     pub(super) fn retarget(&mut self, nodes: &[usize]) {
         let target = nodes.iter().map(|&node| self.nodes[node].member).collect();
         self.metadata.retarget(target);
+    }
+
+    /// Makes the nodes `home` the wanted voters, and all others the wanted learners.
+    pub(super) fn set_home(&mut self, home: &[usize]) {
+        let others = (0..self.nodes.len()).filter(|node| !home.contains(node));
+        let metadata = &mut self.metadata;
+        metadata.learners = others.map(|node| self.nodes[node].member).collect();
+        (metadata.hosts).extend(metadata.learners.iter().map(|one| one.node));
+        self.retarget(home);
     }
 
     pub(super) fn start(&mut self, node: usize) {
@@ -305,7 +321,8 @@ impl Cluster {
             self.messages_sent += 1;
             let noisy = || self.random.chance(self.noise);
             for _ in 0..usize::from(!noisy()) + usize::from(noisy()) {
-                let delay = STEP * u32::from(noisy()) * 15;
+                let is_remote = (node < 3) != (message.to().get() < 3);
+                let delay = STEP * u32::from(noisy()) * 15 + self.wan_delay * u32::from(is_remote);
                 (self.network).push((self.now.after(delay), node, message.to_vec()));
             }
         }
@@ -359,8 +376,9 @@ impl Cluster {
     /// Runs until exactly the target has copies, and checks that these are equal.
     #[track_caller]
     pub(super) fn converge(&mut self) {
-        let is_wanted =
-            |cluster: &Self, node: &Node| cluster.metadata.target.contains(&node.member);
+        let is_wanted = |Self { metadata, .. }: &Self, node: &Node| {
+            metadata.target.contains(&node.member) || metadata.learners.contains(&node.member)
+        };
         self.run_until(|cluster| {
             let last = cluster
                 .present_leader()

@@ -9,6 +9,7 @@ import { button, field, numberIn, numberInput, select, textInput } from "../../u
 import { openDialog, toast, typedConfirmation } from "../../ui/dialog.js";
 import { meter, muted, pageHeader, table } from "../../ui/layout.js";
 import { emptyState, live } from "../../ui/states.js";
+import { homeField, moveHome } from "./home.js";
 import { kindOf } from "./policy.js";
 
 /** @import { Namespace, Quota } from "../../api/types.js" */
@@ -66,11 +67,24 @@ function namespaceTable(namespaces, quotas, session, refresh) {
       style: "small danger",
       label: `Drop ${name}`,
     });
+  /**
+   * @param {string} name
+   * @param {string} home
+   */
+  const move = (name, home) =>
+    button("Move home", () => moveHome(name, home, refresh), {
+      style: "small",
+      label: `Move the home of ${name}`,
+    });
   return table(
     "Namespaces",
     [
       { title: "Name", cell: ({ name }) => h("strong", {}, link(name)) },
       { title: "Kind", cell: ({ policy }) => kindOf(policy) },
+      namespaces.some(({ home }) => home) && {
+        title: "Home",
+        cell: ({ home }) => home ?? muted("None"),
+      },
       { title: "Durability", cell: ({ policy }) => words(policy.durability) },
       {
         title: "Default TTL",
@@ -88,7 +102,7 @@ function namespaceTable(namespaces, quotas, session, refresh) {
       session.can("administer") && {
         title: "Actions",
         kind: "actions",
-        cell: ({ name }) => name !== "default" && drop(name),
+        cell: ({ name, home }) => [home && move(name, home), name !== "default" && drop(name)],
       },
     ],
     namespaces,
@@ -121,15 +135,20 @@ function createNamespace(onDone) {
   ]);
   const [shards, ttl, quota] = [numberInput(1), numberInput(), numberInput()];
   const shardsField = field("Shards", shards, "A power of two. It cannot be changed later.");
-  const showShards = () => (shardsField.hidden = shards.disabled = kind.value !== "strong");
-  kind.onchange = showShards;
-  showShards();
+  const home = textInput();
+  const strongFields = [shardsField, homeField(home, "Optional. By default, this node's region.")];
+  const showStrongFields = () => {
+    shards.disabled = home.disabled = kind.value !== "strong";
+    for (const one of strongFields) one.hidden = shards.disabled;
+  };
+  kind.onchange = showStrongFields;
+  showStrongFields();
   openDialog({
     title: "New namespace",
     content: [
       field("Name", name, "Lowercase letters, digits, dots, hyphens and underscores."),
       field("Kind", kind, "It cannot be changed later."),
-      shardsField,
+      strongFields,
       h(
         "div",
         { class: "columns" },
@@ -144,7 +163,9 @@ function createNamespace(onDone) {
           ? { mode: "strong", shards: numberIn(shards) }
           : { conflicts: kind.value };
       const policy = { ...base, default_ttl: numberIn(ttl), bytes_max: numberIn(quota, 1 << 20) };
-      await request("POST", "v1/namespaces", { body: { name: name.value.trim(), policy } });
+      const region = (!home.disabled && home.value.trim()) || undefined;
+      const body = { name: name.value.trim(), policy, home: region };
+      await request("POST", "v1/namespaces", { body });
       toast(`Created ${name.value}`);
       onDone();
     },

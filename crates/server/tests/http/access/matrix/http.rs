@@ -65,6 +65,11 @@ fn case(action: &str, lease: u64) -> Case {
                 vec![policy, (ADMINISTER, "", json!({"bytes_max": null}))],
             )
         }
+        "namespace_home" => {
+            let body = |accept_loss| json!({"region": "us", "accept_loss": accept_loss});
+            let requests = [false, true].map(|loss| (ADMINISTER, "", body(loss)));
+            (&[STRONG], requests.into())
+        }
         // The default namespace cannot be dropped.
         "namespace_drop" => (&["default"], vec![(ADMINISTER, "", none())]),
         _ => (&[STRONG], vec![single_request(action, lease)]),

@@ -1,0 +1,118 @@
+//! The encoding of groups, and of the homes and learners that earlier formats do not store.
+//!
+//! # Format
+//! ```text
+//! Group  id | home partition | generation | founders | former founders | target | target epoch |
+//!        voters | reported index | reported epoch | hosts
+//! homes  for each group, in the order of the groups: home | learners
+//! home   1 | region id u8, or 2 for all regions
+//! ```
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+
+use ringwood_types::bytes::{Reader, Writer};
+use ringwood_wire::{Encoded, encoded_fields, encoded_variants};
+
+use super::super::group::{Generation, Group, GroupId, GroupMember};
+use super::super::home::{Home, HomeRefusal, Survivor};
+use super::super::state::Topology;
+
+const ONE_REGION: u8 = 1;
+const ALL_REGIONS: u8 = 2;
+
+impl Topology {
+    pub(super) fn write_homes(&self, to: &mut Writer) {
+        for group in self.groups.iter() {
+            group.region.write(to);
+            group.learners.write(to);
+        }
+    }
+
+    pub(super) fn read_homes(&mut self, from: &mut Reader<'_>) -> Option<()> {
+        for group in Arc::make_mut(&mut self.groups).by_id.values_mut() {
+            (group.region, group.learners) = Encoded::read(from)?;
+        }
+        Some(())
+    }
+}
+
+impl Encoded for Group {
+    fn write(&self, to: &mut Writer) {
+        self.id.write(to);
+        self.home.write(to);
+        self.generation.write(to);
+        self.founders.write(to);
+        self.former_founders.write(to);
+        self.target.write(to);
+        self.target_since.write(to);
+        self.voters.write(to);
+        self.reported_index.write(to);
+        self.reported_epoch.write(to);
+        self.hosts.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            id: Encoded::read(from)?,
+            home: Encoded::read(from)?,
+            generation: Encoded::read(from)?,
+            founders: Encoded::read(from)?,
+            former_founders: Encoded::read(from)?,
+            target: Encoded::read(from)?,
+            target_since: Encoded::read(from)?,
+            voters: Encoded::read(from)?,
+            reported_index: Encoded::read(from)?,
+            reported_epoch: Encoded::read(from)?,
+            hosts: Encoded::read(from)?,
+            region: Home::default(),
+            learners: Vec::new(),
+        })
+    }
+}
+
+impl Encoded for Generation {
+    fn write(&self, to: &mut Writer) {
+        to.u16(self.get());
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        from.u16().map(Self::new)
+    }
+}
+
+impl Encoded for Home {
+    fn write(&self, to: &mut Writer) {
+        match self {
+            Self::Region(id) => {
+                to.u8(ONE_REGION);
+                id.write(to);
+            }
+            Self::All => to.u8(ALL_REGIONS),
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        match from.u8()? {
+            ONE_REGION => Encoded::read(from).map(Self::Region),
+            ALL_REGIONS => Some(Self::All),
+            _ => None,
+        }
+    }
+}
+
+encoded_fields!(GroupId { namespace, shard });
+
+encoded_fields!(GroupMember { node, disk });
+
+encoded_fields!(Survivor {
+    shard,
+    generation,
+    node
+});
+
+encoded_variants!(HomeRefusal {
+    1 => NotStrong {},
+    2 => NotServing {},
+    3 => TooFewRegions {},
+});

@@ -1,0 +1,173 @@
+//! The division of a group's replicas into voters and learners, and the commands that change the home
+//! of a strong namespace.
+//!
+//! A change of the home only changes the targets of the namespace's groups. Their leaders then promote
+//! and demote members through Raft, so nothing is lost. A group that cannot reach its voters needs a
+//! [`Survivor`], which starts a new generation.
+
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+
+use ringwood_types::{Epoch, NamespaceId, NodeId, PartitionId};
+
+use super::super::command::Refused;
+use super::super::group::{Group, GroupId, GroupMember};
+use super::super::home::{Home, HomeRefusal, Survivor};
+use super::super::model::{Node, Replica};
+use super::{Change, Changed, Topology, distinct};
+use crate::region::RegionId;
+
+/// With [`Home::All`], each of the two main regions has at most this many voters.
+const VOTERS_PER_REGION: usize = 2;
+
+/// The members that a group is meant to have.
+pub(super) struct Roles {
+    pub(super) voters: Vec<GroupMember>,
+    pub(super) learners: Vec<GroupMember>,
+}
+
+impl Topology {
+    /// Checks that a strong namespace can have the home `home`.
+    ///
+    /// # Errors
+    /// [`HomeRefusal::NotServing`] or [`HomeRefusal::TooFewRegions`].
+    pub fn check_home(&self, home: Home) -> Result<(), HomeRefusal> {
+        match home {
+            Home::Region(id) if self.regions.serving().any(|one| one.id == id) => Ok(()),
+            Home::Region(_) => Err(HomeRefusal::NotServing),
+            Home::All => {
+                let main = self.main_regions().ok_or(HomeRefusal::TooFewRegions)?;
+                let tie_breaker = self.tie_breakers(main).next();
+                tie_breaker.map(drop).ok_or(HomeRefusal::TooFewRegions)
+            }
+        }
+    }
+
+    /// Returns the home of a namespace that a node of `region` creates without naming one.
+    #[must_use]
+    pub fn default_home(&self, region: RegionId) -> Home {
+        Home::Region(self.regions.serving_for(region))
+    }
+
+    pub(super) fn set_home(
+        &mut self,
+        namespace: NamespaceId,
+        home: Home,
+        survivors: &[Survivor],
+    ) -> Change {
+        self.require_regions()?;
+        if !self.namespaces.contains_key(&namespace) {
+            return Err(Refused::UnknownNamespace { id: namespace });
+        }
+        let before = self.groups.home_of(namespace);
+        if before.ok_or(HomeRefusal::NotStrong)? == home && survivors.is_empty() {
+            return Ok(Changed::Nothing);
+        }
+        self.check_home(home)?;
+        let id = |shard| GroupId { namespace, shard };
+        let shards: Vec<u16> = survivors.iter().map(|one| one.shard).collect();
+        if !distinct(&shards) {
+            let group = id(shards[0]);
+            return Err(Refused::InvalidVoters { group });
+        }
+        for one in survivors {
+            self.check_survivor(id(one.shard), one.generation, one.node)?;
+        }
+        for mut group in self.groups.of(namespace).cloned().collect::<Vec<_>>() {
+            group.region = home;
+            self.retarget(group, self.next_epoch());
+        }
+        for one in survivors {
+            self.force_group(id(one.shard), one.generation, one.node)?;
+        }
+        Ok(Changed::Something)
+    }
+
+    /// Starts a generation without a founder in every group, after the recovery of a region. Only the
+    /// running nodes know which copy is the most advanced, so a later `ForceGroup` names the survivor.
+    ///
+    /// `margin` is an upper bound on the generations that the lost cluster has used (`groups-3`).
+    pub(super) fn strand_groups(&mut self, margin: u16) -> Result<(), Refused> {
+        let generation = self.groups.highest_generation.after(margin);
+        for old in self.groups.iter().cloned().collect::<Vec<_>>() {
+            let generation = generation.ok_or(Refused::GenerationsExhausted)?;
+            let since = self.next_epoch();
+            let mut group = self.new_generation(old.id, old.home, generation, Vec::new(), since);
+            group.voters.clone_from(&group.target);
+            group.voters.sort_unstable();
+            group.reported_epoch = Epoch::default();
+            (group.hosts).extend(old.hosts.iter().filter(|&&id| self.lives(id)));
+            group.add_hosts();
+            self.store_group(group);
+        }
+        Ok(())
+    }
+
+    /// Returns the members that `group` is meant to have once its partition's move has finished.
+    pub(super) fn wanted_roles(&self, group: &Group) -> Roles {
+        let replicas = self.partitions[group.home.index()].new_set();
+        self.roles(group.region, group.home, replicas)
+    }
+
+    /// Divides the `replicas` of `partition` into voters and learners, and keeps their order.
+    ///
+    /// If the cluster has lost one of the three regions of [`Home::All`], the first region that is
+    /// serving stands in as the home.
+    pub(super) fn roles<'a>(
+        &self,
+        home: Home,
+        partition: PartitionId,
+        replicas: impl Iterator<Item = &'a Replica>,
+    ) -> Roles {
+        let nodes: Vec<NodeId> = replicas.map(|one| one.node).collect();
+        let in_region = |id: RegionId| {
+            let id = self.regions.serving_for(id);
+            let local = nodes.iter().filter(|&&node| self.region_of(node) == id);
+            local.copied().collect::<Vec<_>>()
+        };
+        let voters = match home {
+            Home::Region(id) => in_region(id),
+            Home::All => {
+                (self.spread(partition, &nodes)).unwrap_or_else(|| in_region(RegionId::FIRST))
+            }
+        };
+        let learners = nodes.iter().filter(|node| !voters.contains(node));
+        Roles {
+            learners: learners.map(|&node| self.group_member(node)).collect(),
+            voters: voters.iter().map(|&node| self.group_member(node)).collect(),
+        }
+    }
+
+    /// Returns equally many voters from each main region, followed by one from a third region.
+    fn spread(&self, partition: PartitionId, replicas: &[NodeId]) -> Option<Vec<NodeId>> {
+        let main = self.main_regions()?;
+        let candidates = main.map(|region| {
+            let local = replicas.iter().filter(|&&id| self.region_of(id) == region);
+            let mut local: Vec<NodeId> = local.copied().collect();
+            local.sort_by_key(|&id| !self.lives(id));
+            local
+        });
+        let each = (candidates.iter().map(Vec::len)).fold(VOTERS_PER_REGION, usize::min);
+        let is_chosen = |id: &&NodeId| candidates.iter().any(|local| local[..each].contains(id));
+        let mut voters: Vec<NodeId> = replicas.iter().filter(is_chosen).copied().collect();
+        // A replica has the data anyway. Otherwise the partitions take turns over the nodes.
+        let tie_breakers: Vec<NodeId> = self.tie_breakers(main).map(|node| node.id).collect();
+        let turn = partition.index().checked_rem(tie_breakers.len())?;
+        let replica = replicas.iter().find(|id| tie_breakers.contains(id));
+        voters.push(*replica.unwrap_or(&tie_breakers[turn]));
+        (each > 0).then_some(voters)
+    }
+
+    /// Returns the two serving regions with the most replicas.
+    fn main_regions(&self) -> Option<[RegionId; 2]> {
+        let mut serving: Vec<_> = self.regions.serving().collect();
+        serving.sort_by_key(|region| Reverse(region.replicas));
+        let [first, second] = serving.first_chunk()?;
+        Some([first.id, second.id])
+    }
+
+    /// Returns the nodes outside the `main` regions that can host a voter.
+    fn tie_breakers(&self, main: [RegionId; 2]) -> impl Iterator<Item = &Node> {
+        (self.nodes()).filter(move |node| node.accepts_replicas() && !main.contains(&node.region))
+    }
+}

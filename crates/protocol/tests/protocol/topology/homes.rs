@@ -1,0 +1,174 @@
+//! The homes of strong namespaces: voters and learners, switchover, failover and recovery.
+
+use ringwood_protocol::topology::{
+    Command, Generation, Group, GroupMember, Home, HomeRefusal, NewNode, Refused, RegionRefusal,
+    Survivor, Topology,
+};
+use ringwood_types::NamespaceId;
+
+use super::cluster::{Cluster, new_node, node, origin};
+
+const LOCKS: NamespaceId = NamespaceId::new(9);
+
+fn node_in(region: &str, n: u64) -> NewNode {
+    NewNode {
+        region: region.into(),
+        ..new_node(n)
+    }
+}
+
+/// Returns a cluster with nodes 1 to 3 in `eu`, 4 to 6 in `us`, and a namespace whose home is `eu`.
+fn two_regions() -> Cluster {
+    let mut first = origin(4);
+    first.node.region = "eu".into();
+    let others = [2, 3, 4, 5, 6].map(|n| node_in(if n <= 3 { "eu" } else { "us" }, n));
+    let mut cluster = Cluster {
+        topology: Topology::found(first, &others).unwrap(),
+        number: 0,
+    };
+    let create = create(&cluster, "locks", "eu");
+    cluster.must(create);
+    cluster
+}
+
+fn home(cluster: &Cluster, name: &str) -> Home {
+    Home::named(name, cluster.topology.regions()).unwrap()
+}
+
+fn create(cluster: &Cluster, name: &str, region: &str) -> Command {
+    Command::CreateHomedNamespace {
+        name: name.into(),
+        policy: (*b"{}").into(),
+        shards: 2,
+        generation: Generation::FIRST,
+        home: home(cluster, region),
+    }
+}
+
+fn set_home(cluster: &Cluster, region: &str, survivors: &[(u16, u64)]) -> Command {
+    let survivor = |&(shard, n)| Survivor {
+        shard,
+        generation: Generation::FIRST,
+        node: node(n),
+    };
+    Command::SetHome {
+        namespace: LOCKS,
+        home: home(cluster, region),
+        survivors: survivors.iter().map(survivor).collect(),
+    }
+}
+
+fn groups(cluster: &Cluster) -> Vec<Group> {
+    let groups = Vec::from_iter(cluster.topology.groups().of(LOCKS).cloned());
+    assert_eq!(groups.len(), 2);
+    groups
+}
+
+fn nodes(members: &[GroupMember]) -> Vec<u64> {
+    let mut nodes = Vec::from_iter(members.iter().map(|one| one.node.get()));
+    nodes.sort_unstable();
+    nodes
+}
+
+#[test]
+fn switchover_exchanges_voters_and_learners_within_the_generation() {
+    let mut cluster = two_regions();
+    for group in groups(&cluster) {
+        assert_eq!(nodes(&group.founders), [1, 2, 3]);
+        assert_eq!(nodes(&group.learners), [4, 5, 6]);
+        assert!(group.is_settled() && group.hosts.len() == 6);
+    }
+    cluster.must(set_home(&cluster, "us", &[]));
+    for group in groups(&cluster) {
+        assert_eq!(nodes(&group.target), [4, 5, 6]);
+        assert_eq!(nodes(&group.learners), [1, 2, 3]);
+        assert!(!group.is_settled() && group.generation == Generation::FIRST);
+        let report = group.report(group.generation, 50, group.target_since, &group.target);
+        cluster.must(report.unwrap());
+    }
+    let is_done = |group: &Group| group.is_settled() && group.hosts.len() == 6;
+    assert!(groups(&cluster).iter().all(is_done));
+
+    let restored = Topology::from_snapshot(&cluster.topology.to_snapshot()).unwrap();
+    assert_eq!(restored.groups(), cluster.topology.groups());
+}
+
+#[test]
+fn failover_forces_only_the_listed_shards_and_is_atomic() {
+    let mut cluster = two_regions();
+    let before = groups(&cluster);
+    let refused = cluster.refuses(set_home(&cluster, "us", &[(0, 5), (1, 77)]));
+    assert_eq!(refused, Refused::UnknownNode { node: node(77) });
+    assert_eq!(groups(&cluster), before);
+
+    cluster.must(set_home(&cluster, "us", &[(1, 5)]));
+    let after = groups(&cluster);
+    assert_eq!([0, 1].map(|shard| after[shard].generation.get()), [0, 1]);
+    assert_eq!(nodes(&after[1].founders), [5]);
+    assert_eq!(nodes(&after[1].target), [4, 5, 6]);
+    let repeated = cluster.refuses(set_home(&cluster, "us", &[(1, 5)]));
+    assert_eq!(repeated, Refused::AnotherGeneration { group: after[1].id });
+}
+
+#[test]
+fn home_all_needs_a_third_region_and_survives_the_loss_of_any_region() {
+    let mut cluster = two_regions();
+    let too_few = Refused::from(HomeRefusal::TooFewRegions);
+    assert_eq!(cluster.refuses(set_home(&cluster, "all", &[])), too_few);
+    assert_eq!(cluster.refuses(create(&cluster, "other", "all")), too_few);
+
+    let node = node_in("ap", 7);
+    cluster.must(Command::AddNode { node });
+    let refused = cluster.refuses(set_home(&cluster, "ap", &[]));
+    assert_eq!(refused, HomeRefusal::NotServing.into());
+    cluster.must(set_home(&cluster, "all", &[]));
+    for group in groups(&cluster) {
+        let voters = nodes(&group.target);
+        let count =
+            |range: std::ops::Range<u64>| voters.iter().filter(|n| range.contains(n)).count();
+        assert_eq!([1..4, 4..7, 7..8].map(count), [2, 2, 1]);
+        assert_eq!((group.learners.len(), group.hosts.len()), (2, 7));
+    }
+}
+
+#[test]
+fn home_all_falls_back_to_one_region_while_the_third_has_no_node() {
+    let mut cluster = two_regions();
+    cluster.must(Command::AddNode {
+        node: node_in("ap", 7),
+    });
+    cluster.must(set_home(&cluster, "all", &[]));
+    let (node, by_operator) = (node(7), true);
+    cluster.must(Command::MarkPermanentlyFailed { node, by_operator });
+    assert_eq!(nodes(&groups(&cluster)[0].target), [1, 2, 3]);
+    cluster.must(Command::Returned { node });
+    assert_eq!(groups(&cluster)[0].target.len(), 5);
+}
+
+#[test]
+fn region_is_removed_only_after_it_has_stopped_being_a_home() {
+    let mut cluster = two_regions();
+    let remove = |name: &str| Command::RemoveRegion { name: name.into() };
+    let is_home = Refused::from(RegionRefusal::IsHome { namespace: LOCKS });
+    cluster.must(set_home(&cluster, "us", &[]));
+    // The votes are still in the old home.
+    assert_eq!(cluster.refuses(remove("eu")), is_home);
+    assert_eq!(cluster.refuses(remove("us")), is_home);
+
+    cluster.must(set_home(&cluster, "us", &[(0, 4), (1, 5)]));
+    cluster.must(remove("eu"));
+    assert!(groups(&cluster).iter().all(|one| one.learners.is_empty()));
+}
+
+#[test]
+fn eventual_namespace_has_no_home() {
+    let mut cluster = two_regions();
+    let (name, policy) = ("plain".into(), (*b"{}").into());
+    let created = cluster.must(Command::CreateNamespace { name, policy });
+    let command = Command::SetHome {
+        namespace: created.namespace.unwrap(),
+        home: home(&cluster, "us"),
+        survivors: Vec::new(),
+    };
+    assert_eq!(cluster.refuses(command), HomeRefusal::NotStrong.into());
+}
