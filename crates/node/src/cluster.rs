@@ -46,7 +46,6 @@ mod peers;
 mod proposals;
 mod quotas;
 mod reconciler;
-mod regions;
 mod registration;
 mod report;
 mod rollback_check;
@@ -380,7 +379,9 @@ impl Cluster {
                 }
                 self.cx.health.record(&mut self.cx.outbox, node, to);
             }
-            swim::Effect::Propose { node, silent_for } if self.is_leader() => {
+            swim::Effect::Propose { node, silent_for }
+                if self.is_leader() && self.reconciler.may_give_up(&self.cx, now, node) =>
+            {
                 tracing::warn!(
                     node = self.cx.name_of(node),
                     ?silent_for,

@@ -1,4 +1,4 @@
-//! Entry points that give fuzz targets access to the private parsers of cursors and frames.
+//! Entry points that give fuzz targets access to the private parsers of cursors, frames and plans.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -6,6 +6,7 @@ use ringwood_types::NamespaceId;
 use ringwood_wire::Kind;
 
 use crate::cursor::{CursorError, Position, Secret, sign};
+use crate::offline::region_recovery::{PLAN_HEADER, RecoveryPlan};
 
 const SECRET: Secret = Secret([7; 32]);
 const NAMESPACE: NamespaceId = NamespaceId::new(1);
@@ -37,4 +38,10 @@ pub fn strong_frame(bytes: &[u8]) {
     for kind in [Kind::Strong, Kind::StrongBulk] {
         let _ = ringwood_strong::message::is_well_formed(kind, bytes);
     }
+}
+
+/// Parses arbitrary bytes as a recovery plan, both as they are and after a valid header.
+pub fn recovery_plan(bytes: &[u8]) {
+    let _ = RecoveryPlan::from_bytes(bytes);
+    let _ = RecoveryPlan::from_bytes(&[PLAN_HEADER, bytes].concat());
 }

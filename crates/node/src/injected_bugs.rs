@@ -4,6 +4,8 @@
 //! cargo feature `plant`, `is_planted` is a constant `false` and the compiler removes the buggy
 //! branches.
 
+use ringwood_protocol::topology::Topology;
+
 /// A bug that can be injected into a replica.
 #[cfg_attr(not(feature = "plant"), allow(unreachable_pub))] // Only the feature exports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +45,9 @@ pub enum Plant {
     StableClockOfOneRegion,
     /// The last-write-wins horizon covers only the origins of this node's region.
     HorizonOfOneRegion,
+    /// A bug in the topology state machine.
+    #[cfg(feature = "plant")]
+    Topology(ringwood_protocol::topology::injected_bugs::Plant),
 }
 
 #[cfg(feature = "plant")]
@@ -65,4 +70,13 @@ pub(crate) fn is_planted(bug: Plant) -> bool {
 #[inline]
 pub(crate) const fn is_planted(_bug: Plant) -> bool {
     false
+}
+
+/// Passes an injected bug on to a topology that was just decoded.
+pub(crate) fn with_planted_bug(topology: Topology) -> Topology {
+    #[cfg(feature = "plant")]
+    if let Some(Plant::Topology(bug)) = PLANTED.get() {
+        return topology.planted(bug);
+    }
+    topology
 }

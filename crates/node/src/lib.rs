@@ -118,6 +118,7 @@ pub use node::statistics::NodeStatistics;
 pub use node::tokens::{TokenRegistry, hash_token};
 pub use node::traffic::{HotKey, HotKeysReport, HotKeysRequest, KeyRate, Routed, merge_hot_keys};
 pub use offline::force_new_cluster::{OfflineMember, mark_lost_revisions};
+pub use offline::region_recovery::{RecoveryError, RecoveryPlan};
 pub use offline::reset_clock::{expiry_filters, reset_clock};
 pub use offline::stopped_cluster::{Copies, StoppedCluster, StoppedClusterError};
 pub use offline::time_in_use::TimeInUse;

@@ -2,6 +2,7 @@
 //! as up to date, resetting the clock, decoding stored keys, and reading a whole cluster.
 
 pub(crate) mod force_new_cluster;
+pub(crate) mod region_recovery;
 pub(crate) mod reset_clock;
 pub(crate) mod stopped_cluster;
 pub(crate) mod time_in_use;

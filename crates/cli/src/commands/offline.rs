@@ -4,6 +4,8 @@
 //! The commands open the directory themselves. If a running server holds its lock, `verify` and
 //! `checkpoint` delegate to the server given by `--url`. The others require a stopped node.
 
+mod recover_region;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -73,13 +75,13 @@ pub(crate) struct ResetClock {
     key: KeyOption,
 }
 
-/// Create a new cluster from one surviving node.
+/// Create a new cluster from one surviving node, or from the survivors of one region.
 ///
 /// Use this when a majority of the metadata voters have lost their disks, so that the cluster can
 /// never commit a change again. The node must be stopped. Data that only other nodes held is lost.
 ///
-/// Never start another node of the old cluster with its old data directory. Such nodes can join the
-/// new cluster with empty directories. The command asks for confirmation on a terminal and requires
+/// Never start a node that was left out with its old data directory. Such nodes can join the new
+/// cluster with empty directories. The command asks for confirmation on a terminal and requires
 /// --yes otherwise.
 #[derive(Args, Debug)]
 pub(crate) struct Recover {
@@ -90,6 +92,8 @@ pub(crate) struct Recover {
     /// The default is 16. Raise it if this disk is old, or was already used for a recovery.
     #[arg(long, value_name = "N")]
     generation_margin: Option<u16>,
+    #[command(flatten)]
+    region: recover_region::RegionOptions,
     /// Skip the confirmation prompt.
     #[arg(short, long)]
     yes: bool,
@@ -425,8 +429,14 @@ impl Recover {
     /// case.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
         let options = options(&self.data_dir, &self.key, format)?;
-        let survivor = OfflineMember::open(&options)
+        let mut survivor = OfflineMember::open(&options)
             .with_context(|| format!("cannot recover {}", self.data_dir.display()))?;
+        if let Some(margin) = self.generation_margin {
+            survivor = survivor.with_generation_margin(margin);
+        }
+        if self.region.are_given() {
+            return self.region.run(survivor, self.yes, format);
+        }
         let (name, others) = (survivor.name().to_owned(), survivor.others().join(", "));
         if survivor.is_coordinator() {
             bail!(
@@ -465,12 +475,7 @@ impl Recover {
             output::info(format, "nothing was changed");
             return Ok(Outcome::Error);
         }
-        let cluster = match self.generation_margin {
-            Some(margin) => survivor
-                .with_generation_margin(margin)
-                .force_new_cluster()?,
-            None => survivor.force_new_cluster()?,
-        };
+        let cluster = survivor.force_new_cluster()?;
         let done = json!({
             "status": "recovered",
             "cluster": cluster.to_string(),

@@ -2,11 +2,12 @@
 //!
 //! On each tick the leader adjusts the Raft voters (`voters`), places missing replicas, aborts
 //! moves that cannot finish, starts planned moves, removes leaving nodes that have died, gives
-//! joining nodes their share (`auto_rebalance`), and runs incarnation GC. Every step follows from
+//! joining nodes their share (`auto_rebalance`), opens and removes `regions`, and runs incarnation GC. Every step follows from
 //! the committed topology and the health of the members, so a new leader continues where the
 //! previous one stopped.
 
 mod auto_rebalance;
+mod regions;
 
 use std::time::Duration;
 
@@ -21,10 +22,11 @@ use ringwood_types::{Epoch, NodeId, PartitionId};
 
 use super::context::Context;
 use super::incarnation_gc::IncarnationGc;
-use super::{regions, voters};
+use super::voters;
 use crate::metadata;
 
 use auto_rebalance::Rebalancer;
+use regions::Reachability;
 
 /// How long a layout must be stable before planning, so that nodes that join together share a plan.
 const PLANNING_DELAY: Duration = Duration::from_millis(300);
@@ -41,6 +43,7 @@ pub(super) struct Reconciler {
     /// The latest epoch in which no move was to be aborted or started.
     quiet: Option<Epoch>,
     rebalancer: Rebalancer,
+    reachability: Reachability,
     pub(super) incarnation_gc: IncarnationGc,
 }
 
@@ -69,6 +72,17 @@ impl Reconciler {
     pub(super) fn reset(&mut self) {
         (self.layout, self.complete) = (None, None);
         self.rebalancer = Rebalancer::default();
+        self.reachability = Reachability::default();
+    }
+
+    /// INVARIANT regions-4: returns whether an unresponsive node may be marked as permanently
+    /// failed. Silence in another region counts only while other nodes of that region respond.
+    pub(super) fn may_give_up(&self, cx: &Context, now: Time, node: NodeId) -> bool {
+        cx.metadata.topology().is_some_and(|topology| {
+            let region = topology.region_of(node);
+            region == topology.region_of(cx.me)
+                || self.reachability.is_steady(now, topology, region)
+        })
     }
 
     /// Takes the plan of an automatic rebalance.
@@ -98,6 +112,7 @@ impl Reconciler {
         };
         let (me, detector) = (cx.me, &cx.health.detector);
         let is_healthy = |node| node == me || detector.state(node) == Some(State::Healthy);
+        self.reachability.update(now, topology, is_healthy);
         let status = cx.metadata.status();
         // A member that is being readmitted is removed from Raft, and must not be added back yet.
         let change = match is_readmitting {

@@ -13,6 +13,8 @@
 //!
 //! A sole voter commits step 2 by itself, so it remains wary of its peers afterwards (`sole_voter`).
 
+mod region;
+
 use std::time::Duration;
 
 use ringwood_protocol::Time;
@@ -24,7 +26,6 @@ use super::context::Context;
 use super::interface::{Effect, StopReason};
 use super::message::{JoinRequest, JoinResponse};
 use super::outbox::{PendingRpc, Purpose};
-use super::regions;
 use super::rollback_check::{self, RollbackCheck, StartupBlocker};
 use super::sole_voter::SoleVoter;
 use crate::anti_entropy::streaming::StatusResponse;
@@ -166,7 +167,7 @@ impl Registration {
             let joined_as = me.role();
             return cx.outbox.stop(StopReason::RoleChanged { joined_as });
         }
-        if regions::has_changed(cx) {
+        if region::has_changed(cx) {
             return cx.outbox.stop(StopReason::RegionChanged);
         }
         let record = cx.member(cx.me).map(|me| (me.state, me.start));
@@ -192,7 +193,7 @@ impl Registration {
             cx.outbox.propose(now, Command::Returned { node: cx.me });
         }
         publish_node_info(cx, now);
-        regions::publish_name(cx, now);
+        region::publish_name(cx, now);
     }
 
     /// Handles a peer's response to the rollback check. `None` means that the request failed.

@@ -1,7 +1,7 @@
 //! Chooses the voters of the metadata Raft group.
 //!
 //! The group has one, three or five voters, depending on the size of the cluster, and spreads them
-//! over zones where possible. All other nodes are learners. Coordinators never vote, and do not
+//! over regions (`shares`) and zones where possible. All other nodes are learners. Coordinators never vote, and do not
 //! count towards the size.
 //!
 //! # Invariants
@@ -11,11 +11,15 @@
 //! - `voters-2`: a group of three stays at three until a voter leaves or is removed. A permanently
 //!   failed voter may return and complete a majority.
 
+mod shares;
+
 use std::cmp::Ordering::{Equal, Greater, Less};
 
 use ringwood_protocol::raft::{Change, Status};
 use ringwood_protocol::topology::{Node, NodeState, Topology};
 use ringwood_types::NodeId;
+
+use shares::Shares;
 
 /// Returns the target number of voters for a cluster with this many joined data nodes.
 const fn wanted(joined: usize) -> usize {
@@ -37,7 +41,10 @@ pub(super) fn next_change(
     if members.is_joint() {
         return None;
     }
-    let belongs = |node: NodeId| topology.node(node).is_some_and(|one| belongs(one.state));
+    // The only voter cannot be removed. If its region is removed, it stays until it is replaced.
+    let is_needed = |node| members.voters() == [node] && topology.is_of_removed_region(node);
+    let belongs =
+        |node: NodeId| is_needed(node) || topology.node(node).is_some_and(|one| belongs(one.state));
     let mut all = members.all().into_iter();
     if let Some(gone) = all.find(|&node| !belongs(node)) {
         return Some(Change::Remove(gone));
@@ -54,6 +61,7 @@ pub(super) fn next_change(
     candidates.retain(|node| node.accepts_replicas() && is_healthy(node.id));
     let selection = Selection {
         topology,
+        shares: Shares::new(topology),
         voters: known(members.voters()),
         candidates,
         leader: status.leader,
@@ -72,6 +80,7 @@ fn belongs(state: NodeState) -> bool {
 #[derive(Clone)]
 struct Selection<'a> {
     topology: &'a Topology,
+    shares: Shares,
     voters: Vec<&'a Node>,
     /// Learners that have caught up and could vote immediately.
     candidates: Vec<&'a Node>,
@@ -93,12 +102,14 @@ impl<'a> Selection<'a> {
     }
 
     fn replace(&self) -> Option<Change> {
-        let joins = self.best()?;
-        let leaves = (self.voters.iter()).max_by_key(|node| (self.badness(node), node.id))?;
-        (self.badness(joins) < self.badness(leaves)).then_some(Change::Replace {
-            joins: joins.id,
-            leaves: leaves.id,
-        })
+        let leaves = (self.voters.iter()).max_by_key(|node| (self.badness(node, None), node.id))?;
+        let joins = self.best(Some(leaves.id))?;
+        (self.badness(joins, Some(leaves.id)) < self.badness(leaves, None)).then_some(
+            Change::Replace {
+                joins: joins.id,
+                leaves: leaves.id,
+            },
+        )
     }
 
     /// Demotes a drained voter for which there is no successor. Raft refuses the change if the
@@ -113,6 +124,7 @@ impl<'a> Selection<'a> {
     fn wanted(&self) -> usize {
         let stays = |node: &&Node| node.accepts_replicas();
         let wanted = wanted(self.topology.nodes().filter(stays).count());
+        let wanted = self.shares.limit(wanted);
         // INVARIANT voters-2
         match self.voters.len() == 3 && !self.voters.iter().any(|node| leaves(node)) {
             true => wanted.max(3),
@@ -120,14 +132,17 @@ impl<'a> Selection<'a> {
         }
     }
 
-    /// Returns the learner that would be the best voter.
-    fn best(&self) -> Option<&'a Node> {
+    /// Returns the learner that would be the best voter, possibly in place of `replaced`.
+    fn best(&self, replaced: Option<NodeId>) -> Option<&'a Node> {
         let candidates = self.candidates.iter().copied();
-        candidates.min_by_key(|node| (self.others_in_zone(node), node.id))
+        candidates.min_by_key(|node| {
+            let is_surplus = self.exceeds_share(node, replaced);
+            (is_surplus, self.others_in_zone(node), node.id)
+        })
     }
 
     fn promote(&mut self) -> Option<NodeId> {
-        let best = self.best()?;
+        let best = self.best(None)?;
         self.candidates.retain(|node| node.id != best.id);
         self.voters.push(best);
         Some(best.id)
@@ -140,23 +155,36 @@ impl<'a> Selection<'a> {
         let spare = self.voters.iter().max_by_key(|node| {
             let is_away = (!(self.is_healthy)(node.id), !node.state.is_active());
             let follows = Some(node.id) != self.leader;
-            (is_away, self.badness(node), follows, node.id)
+            (is_away, self.badness(node, None), follows, node.id)
         });
         let spare = spare?.id;
         self.voters.retain(|node| node.id != spare);
         Some(spare)
     }
 
-    /// Ranks a voter: leaving or permanently failed is worse than sharing a zone. Being
-    /// unresponsive does not count, because it is usually temporary.
-    fn badness(&self, node: &Node) -> (bool, bool) {
+    /// Ranks a voter: leaving or permanently failed is worse than exceeding the region's share,
+    /// which is worse than sharing a zone. Being unresponsive does not count, because it is usually
+    /// temporary.
+    fn badness(&self, node: &Node, replaced: Option<NodeId>) -> (bool, bool, bool) {
         let goes = node.state != NodeState::Joined;
-        (goes, self.others_in_zone(node) > 0)
+        let is_surplus = self.exceeds_share(node, replaced);
+        (goes, is_surplus, self.others_in_zone(node) > 0)
+    }
+
+    /// Returns whether the node's region has its share of the votes without the node and without
+    /// the voter `replaced`.
+    fn exceeds_share(&self, node: &Node, replaced: Option<NodeId>) -> bool {
+        let counts = |other: &&&Node| {
+            other.region == node.region && other.id != node.id && Some(other.id) != replaced
+        };
+        self.voters.iter().filter(counts).count() >= self.shares.of(node.region, self.wanted())
     }
 
     fn others_in_zone(&self, node: &Node) -> usize {
         let others = self.voters.iter().filter(|other| other.id != node.id);
-        others.filter(|other| other.zone == node.zone).count()
+        others
+            .filter(|other| (other.region, &other.zone) == (node.region, &node.zone))
+            .count()
     }
 }
 
@@ -274,6 +302,35 @@ mod tests {
         assert_eq!(converge(&topology(&[""; 4]), first(), &[2]).0, [1, 3, 4]);
         let all = Members::of_voters([1, 2, 3].map(NodeId::new));
         assert_eq!(converge(&topology(&[""; 3]), all, &[2]).0, [1, 2, 3]);
+    }
+
+    /// Returns the number of voters in each region, for regions with these numbers of nodes.
+    fn votes_by_region(sizes: &[usize]) -> Vec<usize> {
+        let mut topology = topology(&vec![""; sizes[0]]);
+        let others = (1..sizes.len()).flat_map(|region| vec![region; sizes[region]]);
+        for (id, region) in (20..).zip(others) {
+            let mut node = new_node(id, "");
+            node.region = format!("r{region}");
+            apply(&mut topology, id, Command::AddNode { node });
+        }
+        // The first region starts with all votes, as it does before the others join.
+        let local = 1..=wanted(sizes[0]) as u64;
+        let (voters, _) = converge(&topology, Members::of_voters(local.map(NodeId::new)), &[]);
+        let mut votes = vec![0; sizes.len()];
+        for voter in voters {
+            votes[usize::from(topology.region_of(NodeId::new(voter)).get())] += 1;
+        }
+        votes
+    }
+
+    #[test]
+    fn voters_3_votes_are_divided_among_regions() {
+        assert_eq!(votes_by_region(&[3, 3]), [3, 2]);
+        assert_eq!(votes_by_region(&[6, 6]), [3, 2]);
+        assert_eq!(votes_by_region(&[2, 6]), [2, 1]);
+        assert_eq!(votes_by_region(&[3, 3, 1]), [2, 2, 1]);
+        assert_eq!(votes_by_region(&[6, 6, 3]), [2, 2, 1]);
+        assert_eq!(votes_by_region(&[5, 1, 1]), [1, 1, 1]);
     }
 
     #[test]

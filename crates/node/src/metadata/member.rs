@@ -26,6 +26,7 @@ use ringwood_types::NodeId;
 
 use super::log::MetadataLog;
 use crate::error::OpenError;
+use crate::injected_bugs::with_planted_bug;
 
 /// The number of applied entries after which a new snapshot is taken.
 const SNAPSHOT_INTERVAL: u64 = 256;
@@ -206,6 +207,7 @@ impl Metadata {
             Index::ZERO => None,
             _ => Some(Topology::from_snapshot(&stored.snapshot.state).map_err(damaged)?),
         };
+        let topology = topology.map(with_planted_bug);
         let raft = RaftNode::restore(me, seed, now, stored, tuning).map_err(damaged)?;
         let mut member = Self {
             db,
@@ -355,7 +357,7 @@ impl Metadata {
             && snapshot.index > self.applied
         {
             match Topology::from_snapshot(&snapshot.state) {
-                Ok(topology) => self.topology = Some(topology),
+                Ok(topology) => self.topology = Some(with_planted_bug(topology)),
                 Err(error) => return self.stop(&format_args!("a snapshot is unreadable: {error}")),
             }
             (self.applied, self.snapshot_at) = (snapshot.index, snapshot.index);

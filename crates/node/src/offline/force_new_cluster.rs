@@ -36,14 +36,15 @@ const LOST_ENTRIES: &[u8] = b"lost entries";
 #[derive(Debug)]
 pub struct OfflineMember {
     db: Db,
-    system: Keyspace,
-    me: NodeId,
+    pub(super) system: Keyspace,
+    pub(super) me: NodeId,
     boot_ids: BootIds,
     /// The peers' watermarks, if the node was shut down cleanly.
     watermarks: Option<Watermarks>,
-    topology: Topology,
-    cluster: ClusterId,
-    generation_margin: u16,
+    pub(super) topology: Topology,
+    /// A random id for a new cluster.
+    pub(super) cluster: ClusterId,
+    pub(super) generation_margin: u16,
 }
 
 impl OfflineMember {
@@ -158,21 +159,8 @@ impl OfflineMember {
     /// [`OpenError::InvalidOption`] for a coordinator or an excessive generation margin, or a failed
     /// synced write. The new cluster is created atomically.
     pub fn force_new_cluster(self) -> Result<ClusterId, OpenError> {
-        let Self {
-            db,
-            system,
-            me,
-            boot_ids,
-            topology,
-            cluster,
-            ..
-        } = self;
-        let first = topology.survived_by(
-            me,
-            cluster,
-            boot_ids.last_registered(),
-            self.generation_margin,
-        );
+        let (me, cluster, start) = (self.me, self.cluster, self.boot_ids.last_registered());
+        let first = (self.topology.clone()).survived_by(me, cluster, start, self.generation_margin);
         let first = first.map_err(|refused| match refused {
             Refused::GenerationsExhausted => OpenError::InvalidOption {
                 option: "generation-margin",
@@ -184,13 +172,19 @@ impl OfflineMember {
                 why: "must be data for the first node of a cluster",
             },
         })?;
-        Metadata::bootstrap(&db, system.clone(), me, &first)?;
+        self.replace_cluster(me, &first)?;
+        Ok(cluster)
+    }
+
+    /// Durably replaces the metadata log with that of a new cluster, and closes the store.
+    pub(super) fn replace_cluster(self, voter: NodeId, first: &Topology) -> Result<(), OpenError> {
+        let Self { db, system, .. } = self;
+        Metadata::bootstrap(&db, system.clone(), voter, first)?;
         let mut batch = Batch::new();
         BootstrapState::delete(&system, &mut batch)?;
         batch.delete(system.id(), LOST_ENTRIES)?;
         db.write(&batch, Durability::Synced)?;
-        db.close()?;
-        Ok(cluster)
+        Ok(db.close()?)
     }
 
     /// Returns whether the directory was copied after the node last ran in the cluster.

@@ -72,6 +72,8 @@ pub(crate) struct World {
     pub(crate) outdated: BTreeSet<usize>,
     /// The machines that start as coordinators.
     pub(crate) coordinators: BTreeSet<usize>,
+    /// The regions with which machines start.
+    pub(crate) regions: BTreeMap<usize, &'static str>,
 }
 
 pub(crate) fn site(at: usize) -> NodeInfo {
@@ -113,6 +115,7 @@ impl World {
             partitions,
             outdated: BTreeSet::new(),
             coordinators: BTreeSet::new(),
+            regions: BTreeMap::new(),
         };
         world.add_machine();
         world.start(0, None);
@@ -143,15 +146,14 @@ impl World {
         config
     }
 
-    /// Describes the node on a machine, with its role.
+    /// Describes the node on a machine, with its role and region.
     pub(crate) fn info(&self, at: usize) -> NodeInfo {
-        match self.coordinators.contains(&at) {
-            true => NodeInfo {
-                weight: 0,
-                ..site(at)
-            },
-            false => site(at),
+        let mut info = site(at);
+        info.region = self.regions.get(&at).copied().unwrap_or_default().into();
+        if self.coordinators.contains(&at) {
+            info.weight = 0;
         }
+        info
     }
 
     pub(crate) fn start(&mut self, at: usize, joins: Option<ClusterParams>) {

@@ -252,6 +252,8 @@ pub enum RegionRefusal {
     },
     /// The cluster has [`REGIONS_MAX`] regions, or all ids are used up.
     TooMany,
+    /// The command requires a region that has all data.
+    NotServing,
 }
 
 impl fmt::Display for RegionRefusal {
@@ -287,6 +289,9 @@ impl fmt::Display for RegionRefusal {
             Self::NotFilled { partition } => {
                 write!(f, "the region has not finished copying partition {partition}")
             }
+            Self::NotServing => f.write_str(
+                "the region does not have all data, because it is still filling or has no replicas",
+            ),
             Self::TooMany => write!(
                 f,
                 "a cluster may have {REGIONS_MAX} regions at once, and 256 in its lifetime"

@@ -34,6 +34,7 @@ mod moves;
 mod namespaces;
 mod nodes;
 mod protocol;
+mod region_recovery;
 mod regions;
 mod registers;
 mod restarts;

@@ -10,7 +10,7 @@ use ringwood_protocol::streaming::{
     Effect, Failure, Input, Page, Source, Task, Throttle, Transfer,
 };
 use ringwood_protocol::topology::{Attestation, Command};
-use ringwood_types::Epoch;
+use ringwood_types::{Epoch, NodeId};
 
 struct Run {
     done: Vec<Attestation>,
@@ -318,4 +318,25 @@ fn throttle_1_small_partitions_are_limited_by_throughput_or_disk() {
 #[test]
 fn throttle_2_unresponsive_sources_lose_their_slots() {
     assert!((1000..2000).contains(&throttled(20, Duration::ZERO, false)));
+}
+
+/// Returns the nodes from which `n` copies the partition if every source responds.
+fn copied_from(cluster: &Cluster, n: u64) -> Vec<u64> {
+    let task = Task::of(&cluster.topology, P0, node(n)).unwrap();
+    let run = run(task, |source, _, _| last_page(source, cluster.epoch()));
+    run.asked.iter().map(|&(node, _)| node).collect()
+}
+
+#[test]
+fn rebuild_streams_from_its_own_region_and_a_new_region_from_each_serving_one() {
+    let mut cluster = Cluster::stretched();
+    let node = crate::topology::regions::node_in("asia", 7);
+    cluster.must(Command::AddNode { node });
+    cluster.begin_filling("asia", &[7]);
+    assert_eq!(copied_from(&cluster, 7), [1, 2, 4, 5]);
+    cluster.lose_disk_of(4);
+    assert_eq!(copied_from(&cluster, 4), [5, 6]);
+    assert_eq!(copied_from(&cluster, 7), [1, 2, 5, 6]);
+    cluster.lose_disk_of(5);
+    assert_eq!(Task::of(&cluster.topology, P0, NodeId::new(7)), None);
 }

@@ -1,5 +1,5 @@
-//! Topology tests: single commands, partition moves, rebalancing plans, gated features, groups and
-//! random histories.
+//! Topology tests: single commands, partition moves, rebalancing plans, gated features, groups,
+//! regions and random histories.
 //!
 //! `cluster` is the harness.
 
@@ -13,4 +13,5 @@ mod homes;
 mod injected_bugs;
 mod moves;
 mod plan;
+pub mod regions;
 mod tokens;

@@ -133,4 +133,5 @@ encoded_variants!(RegionRefusal {
     8 => IsHome { namespace },
     9 => NotFilled { partition },
     10 => TooMany {},
+    11 => NotServing {},
 });

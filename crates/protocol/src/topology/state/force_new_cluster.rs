@@ -98,7 +98,7 @@ impl Topology {
 
     /// Skips a number of gaps that depends on the random cluster id, so that two recoveries from
     /// the same old disk are unlikely to continue with the same numbers.
-    fn skip_unknown_numbers(&mut self) {
+    pub(super) fn skip_unknown_numbers(&mut self) {
         let gaps = 1 + u32::from(self.cluster.get().to_le_bytes()[0]);
         self.next_incarnation += u64::from(gaps) * INCARNATION_GAP;
         let next = (self.next_namespace).and_then(|id| id.get().checked_add(gaps * NAMESPACE_GAP));

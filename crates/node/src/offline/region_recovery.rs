@@ -1,0 +1,249 @@
+//! `ringwood recover --region`: makes the surviving nodes of one region a new cluster.
+//!
+//! The survivors are stopped and may have different metadata logs, but they must all start from the
+//! same topology. They agree on it through a [`RecoveryPlan`], which the operator takes to each of
+//! them twice. On the first pass a node adds itself, and its topology if its log is the most recent
+//! so far. On the second pass it derives the new cluster from the finished plan.
+//!
+//! # Invariants
+//! - `recover-2` (3): the new topology includes every commit that a survivor has applied. The plan
+//!   keeps the log with the highest last term and index, which contains them all.
+//! - `recover-3` (26): each change of a plan draws a new cluster id. Nodes that applied different
+//!   versions of a plan therefore reject each other.
+//!
+//! # Format
+//! ```text
+//! "ringwood recovery" | format u8 = 1 | region | new cluster id | generation margin u16 |
+//! survivors | last term, last index | snapshot of the old topology
+//! ```
+
+use ringwood_protocol::raft::{Index, Term};
+use ringwood_protocol::topology::{Node, NodeRole, NodeState, Refused, Topology};
+use ringwood_types::{ClusterId, NodeId};
+use ringwood_wire::{Encoded, encoded_fields};
+
+use super::force_new_cluster::{OfflineMember, check_no_lost_entries};
+use crate::error::OpenError;
+use crate::injected_bugs::with_planted_bug;
+use crate::metadata::MetadataLog;
+
+pub(crate) const PLAN_HEADER: &[u8] = b"ringwood recovery\x01";
+
+/// The survivors of a region, and the most recent topology that any of them has.
+#[derive(Clone, Debug)]
+pub struct RecoveryPlan {
+    record: Record,
+    topology: Topology,
+}
+
+#[derive(Clone, Debug)]
+struct Record {
+    region: String,
+    cluster: ClusterId,
+    generation_margin: u16,
+    /// The node whose log the plan uses comes first.
+    survivors: Vec<NodeId>,
+    log_end: (Term, Index),
+    snapshot: Box<[u8]>,
+}
+
+encoded_fields!(Record {
+    region,
+    cluster,
+    generation_margin,
+    survivors,
+    log_end,
+    snapshot
+});
+
+/// The reason why a step of a region's recovery failed. The node's membership is unchanged.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RecoveryError {
+    /// The bytes are not a plan that this version can read.
+    #[error("the file is not a recovery plan of this version of Ringwood")]
+    Unreadable,
+    /// The plan is for another cluster or region.
+    #[error("the plan is for another cluster or region, or this node has already applied it")]
+    AnotherPlan,
+    /// The node's directory lacks writes that the node has acknowledged.
+    #[error(
+        "the data directory is stale; leave this node out of the plan, and start it with an empty \
+         data directory after the recovery"
+    )]
+    Stale,
+    /// The node is not in the plan, or has run since it was added.
+    #[error(
+        "this node is not in the plan, or has run since it was added; add it first, and apply the \
+         plan only after every survivor has been added"
+    )]
+    NotAdded,
+    /// The survivors cannot form a cluster.
+    #[error("the region cannot be recovered: {0}")]
+    Refused(#[from] Refused),
+    /// The store cannot be read or written.
+    #[error(transparent)]
+    Store(#[from] OpenError),
+}
+
+impl RecoveryPlan {
+    /// Encodes the plan. It contains the cluster's cursor secret and the hashes of its tokens.
+    #[must_use]
+    pub fn to_bytes(&self) -> Vec<u8> {
+        [PLAN_HEADER, &self.record.to_vec()].concat()
+    }
+
+    /// Decodes a plan.
+    ///
+    /// # Errors
+    /// [`RecoveryError::Unreadable`].
+    pub fn from_bytes(bytes: &[u8]) -> Result<Self, RecoveryError> {
+        let decode = || {
+            let record = Record::decode(bytes.strip_prefix(PLAN_HEADER)?).ok()?;
+            let topology = Topology::from_snapshot(&record.snapshot).ok()?;
+            Some(Self { record, topology })
+        };
+        decode().ok_or(RecoveryError::Unreadable)
+    }
+
+    /// Returns the sorted names of the nodes that have been added.
+    #[must_use]
+    pub fn survivors(&self) -> Vec<&str> {
+        self.names(|node| self.record.survivors.contains(&node.id))
+    }
+
+    /// Returns the sorted names of the region's nodes that have not been added.
+    #[must_use]
+    pub fn missing(&self) -> Vec<&str> {
+        self.names(|node| self.is_local(node) && !self.record.survivors.contains(&node.id))
+    }
+
+    /// Returns the sorted names of the nodes of the other regions.
+    #[must_use]
+    pub fn abandoned(&self) -> Vec<&str> {
+        self.names(|node| !self.is_local(node))
+    }
+
+    fn is_local(&self, node: &Node) -> bool {
+        let region = self.topology.regions().get(node.region);
+        region.is_some_and(|region| region.name == self.record.region)
+    }
+
+    fn names(&self, is_listed: impl Fn(&Node) -> bool) -> Vec<&str> {
+        let members = (self.topology.nodes()).filter(|node| node.state != NodeState::Removed);
+        let listed = members.filter(|node| is_listed(node));
+        let mut names: Vec<&str> = listed.map(|node| &*node.name).collect();
+        names.sort_unstable();
+        names
+    }
+
+    fn new_cluster(&self) -> Result<Topology, Refused> {
+        let record = &self.record;
+        with_planted_bug(self.topology.clone()).survived_by_region(
+            &record.region,
+            &record.survivors,
+            record.cluster,
+            record.generation_margin,
+        )
+    }
+}
+
+impl OfflineMember {
+    /// Adds this node to the recovery plan of `region`, or starts a plan. The node's membership does
+    /// not change.
+    ///
+    /// # Errors
+    /// [`RecoveryError`] if the node cannot be a survivor in this plan. The first node of a plan
+    /// must store data.
+    pub fn add_to_recovery(
+        &self,
+        region: &str,
+        plan: Option<RecoveryPlan>,
+    ) -> Result<RecoveryPlan, RecoveryError> {
+        self.check_intact()?;
+        let own = RecoveryPlan {
+            record: Record {
+                region: region.into(),
+                cluster: self.cluster,
+                generation_margin: self.generation_margin,
+                survivors: Vec::new(),
+                log_end: self.log_end()?,
+                snapshot: self.topology.to_snapshot().into(),
+            },
+            topology: self.topology.clone(),
+        };
+        let earlier = plan.unwrap_or_else(|| own.clone());
+        self.check_plan(region, &earlier)?;
+        let mut survivors = earlier.record.survivors.clone();
+        let is_newest = own.record.log_end > earlier.record.log_end;
+        if is_newest {
+            survivors.retain(|&node| node != self.me);
+            survivors.insert(0, self.me);
+        } else if !survivors.contains(&self.me) {
+            survivors.push(self.me);
+        }
+        let margin = (earlier.record.generation_margin).max(self.generation_margin);
+        // INVARIANT recover-2
+        let mut plan = if is_newest { own } else { earlier };
+        // INVARIANT recover-3
+        plan.record.cluster = self.cluster;
+        (plan.record.survivors, plan.record.generation_margin) = (survivors, margin);
+        plan.new_cluster()?;
+        Ok(plan)
+    }
+
+    /// Checks that this node can apply `plan`.
+    ///
+    /// # Errors
+    /// The errors of [`Self::recover_region`].
+    pub fn check_recovery(&self, region: &str, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
+        self.check_intact()?;
+        self.check_plan(region, plan)?;
+        if !plan.record.survivors.contains(&self.me) || self.log_end()? > plan.record.log_end {
+            return Err(RecoveryError::NotAdded);
+        }
+        Ok(())
+    }
+
+    /// Durably makes this node a member of the cluster that `plan` describes, and returns the
+    /// cluster's id. The plan's first data node is the only voter until the others have started.
+    ///
+    /// # Errors
+    /// [`RecoveryError`] if the plan does not include this node as it is now, or a synced write
+    /// fails.
+    pub fn recover_region(
+        self,
+        region: &str,
+        plan: &RecoveryPlan,
+    ) -> Result<ClusterId, RecoveryError> {
+        self.check_recovery(region, plan)?;
+        let first = plan.new_cluster()?;
+        let mut survivors = (plan.record.survivors.iter()).filter_map(|&id| first.node(id));
+        let voter = survivors.find(|node| node.role() == NodeRole::Data);
+        self.replace_cluster(voter.ok_or(Refused::LastNode)?.id, &first)?;
+        Ok(first.cluster())
+    }
+
+    fn check_plan(&self, region: &str, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
+        match plan.record.region == region && plan.topology.cluster() == self.topology.cluster() {
+            true => Ok(()),
+            false => Err(RecoveryError::AnotherPlan),
+        }
+    }
+
+    /// The survivors keep their incarnations, so none of them may have lost writes.
+    fn check_intact(&self) -> Result<(), RecoveryError> {
+        check_no_lost_entries(&self.system)?;
+        match self.is_stale() {
+            true => Err(RecoveryError::Stale),
+            false => Ok(()),
+        }
+    }
+
+    fn log_end(&self) -> Result<(Term, Index), OpenError> {
+        let (_, stored) = MetadataLog::open(self.system.clone())?;
+        let stored = stored.unwrap_or_default();
+        let snapshot = (stored.snapshot.term, stored.snapshot.index);
+        Ok((stored.entries.last()).map_or(snapshot, |entry| (entry.term, entry.index)))
+    }
+}

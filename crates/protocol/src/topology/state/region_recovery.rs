@@ -1,0 +1,104 @@
+//! Disaster recovery: derives a new cluster from the surviving nodes of one region, after the
+//! metadata group has lost its majority with the other regions.
+//!
+//! The survivors keep their replicas and incarnations, so their quorums still intersect and no data
+//! is copied. Every other region is removed.
+//!
+//! INVARIANT topology-26: the new cluster skips incarnation numbers far ahead. A replica accepts
+//! writes from epochs that it has not applied, so the survivors may hold dots of incarnations that
+//! their topology never listed.
+
+use alloc::vec::Vec;
+
+use ringwood_types::{ClusterId, NodeId};
+
+use super::super::command::Refused;
+use super::super::injected_bugs::Plant;
+use super::super::model::NodeState;
+use super::super::region::{RegionRefusal, RegionState};
+use super::Topology;
+use crate::region::RegionId;
+
+impl Topology {
+    /// Returns a new cluster that consists of the region `name`. Its nodes that are not among the
+    /// `survivors` become permanently failed. The result depends only on the arguments, so each
+    /// survivor can compute it alone.
+    ///
+    /// Every group starts a new generation. `margin` is an upper bound on the generations that the
+    /// lost cluster has used without the survivors' knowledge.
+    ///
+    /// # Errors
+    /// [`Refused`] if the region is unknown or not serving, if a survivor is not a member of it, if
+    /// no survivor stores data, or if no generation is left.
+    pub fn survived_by_region(
+        mut self,
+        name: &str,
+        survivors: &[NodeId],
+        cluster: ClusterId,
+        margin: u16,
+    ) -> Result<Self, Refused> {
+        let id = self.check_survivors(name, survivors)?;
+        self.cluster = cluster;
+        if !self.planted.has(Plant::IncarnationsReissued) {
+            self.skip_unknown_numbers();
+        }
+        let others = self.regions.iter().map(|region| region.id);
+        let others: Vec<RegionId> = others.filter(|&other| other != id).collect();
+        others.into_iter().for_each(|other| self.drop_region(other));
+        let nodes: Vec<_> = self.nodes_in(id).map(|one| (one.id, one.state)).collect();
+        for (node, state) in nodes {
+            match (survivors.contains(&node), state) {
+                (true, NodeState::PermanentlyFailed) => self.set_state(node, NodeState::Joined),
+                (false, NodeState::Joined | NodeState::Leaving) => {
+                    self.set_state(node, NodeState::PermanentlyFailed);
+                    self.end_cleanups_of(node);
+                }
+                _ => {}
+            }
+        }
+        self.restart_groups(margin)?;
+        let nodes = self.nodes.values().filter(|one| one.region != id);
+        let lost = nodes.filter(|one| one.state != NodeState::Removed);
+        for node in lost.map(|one| one.id).collect::<Vec<_>>() {
+            self.set_state(node, NodeState::Removed);
+        }
+        (self.epoch, self.layout) = (self.next_epoch(), self.next_epoch());
+        Ok(self)
+    }
+
+    /// Returns the id of the surviving region.
+    fn check_survivors(&self, name: &str, survivors: &[NodeId]) -> Result<RegionId, Refused> {
+        let region = self.regions.named(name).ok_or(RegionRefusal::Unknown)?;
+        if region.state != RegionState::Serving {
+            return Err(RegionRefusal::NotServing.into());
+        }
+        let mut stores_data = false;
+        for &node in survivors {
+            let member = self.member(node)?;
+            if member.region != region.id {
+                return Err(RegionRefusal::AnotherRegion { node }.into());
+            }
+            if member.state == NodeState::Removing {
+                return Err(Refused::NodeDeparting { node });
+            }
+            stores_data |= member.weight > 0;
+        }
+        stores_data.then_some(region.id).ok_or(Refused::LastNode)
+    }
+
+    /// Starts a new generation of every group, on one of its surviving replicas.
+    fn restart_groups(&mut self, margin: u16) -> Result<(), Refused> {
+        let groups: Vec<_> = self.groups.iter().map(|one| (one.id, one.home)).collect();
+        let generation = self.groups.highest_generation.after(margin);
+        for (id, home) in groups {
+            let generation = generation.ok_or(Refused::GenerationsExhausted)?;
+            let replicas = self.partitions[home.index()].replicas.iter();
+            let founder = replicas.min_by_key(|one| (!self.lives(one.node), one.rebuilding));
+            let founder = founder.expect("a serving region has a replica").node;
+            let founders = alloc::vec![self.group_member(founder)];
+            let group = self.new_generation(id, home, generation, founders, self.next_epoch());
+            self.store_group(group);
+        }
+        Ok(())
+    }
+}
