@@ -41,6 +41,7 @@ libfuzzer_sys::fuzz_target!(|messages: Vec<(u8, u16, Vec<u8>)>| {
         }
         ringwood_node::fuzz::strong_frame(&bytes);
         ringwood_node::fuzz::recovery_plan(&bytes);
+        ringwood_node::fuzz::shipping(&bytes);
         let Ok(message) = Message::decode(&bytes) else {
             continue;
         };

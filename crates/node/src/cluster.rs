@@ -272,6 +272,7 @@ impl Cluster {
         let due = (store.garbage).take_due(store.db().now(), now.since(Time::ZERO));
         let due = cx.node.intents().purgeable(due);
         self.schedule(now, scheduler::Input::GarbageDue(&due));
+        self.report_shipping(now);
         self.schedule(now, scheduler::Input::Tick);
         self.offer_hints(now);
     }
@@ -411,6 +412,7 @@ impl Cluster {
             let tuning = swim::Input::Tune(health::tuning(&settings));
             cx.health.detector.handle(now, tuning);
             cx.node.shared.hints.configure(&settings);
+            cx.node.shared.store.region_hints.configure(&settings);
             let throughput = scheduler::Input::Throughput(settings.streaming_throughput);
             self.schedule(now, throughput);
         }
@@ -603,6 +605,19 @@ impl Cluster {
                 self.admission.on_readmitted(cx, call_id, member, None)
             }
             Purpose::Register | Purpose::Confirm | Purpose::Internal => {}
+        }
+    }
+
+    /// Tells the scheduler which writes of other regions are on their way, and which are lost.
+    fn report_shipping(&mut self, now: Time) {
+        if (self.topology()).is_some_and(|topology| topology.regions().is_stretched()) {
+            let (shipping, unhealthy) = (self.cx.node.shipping(), self.cx.health.unhealthy());
+            let input = scheduler::Input::Shipping {
+                lag: shipping.inbound_lag(),
+                gaps: shipping.take_gaps(),
+                unhealthy: &unhealthy,
+            };
+            self.schedule(now, input);
         }
     }
 

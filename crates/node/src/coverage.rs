@@ -51,6 +51,10 @@ states! {
     IntentDelivered,
     /// A replica rejects an intent at or below its intent floor.
     IntentObsolete,
+    /// A minter drops a hint for another region.
+    RegionHintDropped,
+    /// A minter finds that repair has delivered its dropped or lost hints to another region.
+    RegionCaughtUp,
 }
 
 thread_local! {

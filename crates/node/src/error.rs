@@ -230,6 +230,13 @@ pub enum NodeError {
     #[error("the key has too many siblings; read it and write with the returned context")]
     TooManySiblings,
 
+    /// Another region is further behind than the cluster's `max_lag_seconds` allows.
+    #[error(
+        "another region is further behind than `max_lag_seconds` allows, so the write was not \
+         applied; retry when the region has caught up, or raise the limit"
+    )]
+    RegionLagging,
+
     /// The counter's value, or the increment needed to set it, does not fit in 64 bits.
     #[error("counter overflow: the value or the change does not fit in a signed 64-bit integer")]
     CounterOverflow,
@@ -316,6 +323,7 @@ impl NodeError {
     pub fn retryable(&self) -> bool {
         match self {
             Self::Unprocessed | Self::RateLimited { .. } | Self::NoView | Self::Replicas(_) => true,
+            Self::RegionLagging => true,
             Self::Engine(lsm::Error::Stalled | lsm::Error::Blocked { .. }) => true,
             Self::Engine(error) => error.is_disk_full(),
             Self::HomeUnreachable { .. } => true,

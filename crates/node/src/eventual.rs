@@ -4,10 +4,12 @@
 //! the replicas of its keys, with read repair and sloppy quorums. `replica` is the other side: it
 //! executes a coordinator's requests on this node's store. `handoff` delivers the writes that were
 //! stored for unreachable replicas (hinted handoff). `intents` runs the background work
-//! for the writes that no replica could accept (ownerless writes).
+//! for the writes that no replica could accept (ownerless writes). `shipping` sends this node's
+//! writes to the other regions.
 
 pub(crate) mod coordinator;
 pub(crate) mod handoff;
 pub(crate) mod intents;
 pub(crate) mod prepare;
 pub(crate) mod replica;
+pub(crate) mod shipping;

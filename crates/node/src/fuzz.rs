@@ -45,3 +45,8 @@ pub fn recovery_plan(bytes: &[u8]) {
     let _ = RecoveryPlan::from_bytes(bytes);
     let _ = RecoveryPlan::from_bytes(&[PLAN_HEADER, bytes].concat());
 }
+
+/// Parses arbitrary bytes as the messages of shipping, and decompresses a shipment.
+pub fn shipping(bytes: &[u8]) {
+    crate::eventual::shipping::fuzz(bytes);
+}

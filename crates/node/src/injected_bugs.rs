@@ -39,6 +39,14 @@ pub enum Plant {
     HeldIntentNotReported,
     /// Rule 24: an intent gets the time of its delivery.
     IntentMintedAtDelivery,
+    /// The hint for another region is written in a later log record than its version.
+    RegionHintWrittenLate,
+    /// A hint that does not fit in the queue for another region raises no repair flag.
+    RegionHintDroppedUnflagged,
+    /// The lag of a region ignores the hints that were dropped.
+    LagResetByDroppedHint,
+    /// A replica whose queue for another region was lost reports the lag of its new queue.
+    LagResetByLostDisk,
     /// A restarted member accepts the tokens of its stored topology before its boot is registered.
     StoredTokensAccepted,
     /// The stable clock covers only the replicas of this node's region.

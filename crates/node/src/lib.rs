@@ -16,7 +16,7 @@
 //! | `request`, `validate` | The client API, and the checks that all paths share |
 //! | `dispatch` | Chooses the standalone or the eventually consistent path for a request |
 //! | `local` | The standalone path, for a node that is the only replica |
-//! | `eventual` | Quorum coordinators, read repair, replica handlers, hinted handoff |
+//! | `eventual` | Quorum coordinators, read repair, replica handlers, hinted handoff, shipping to other regions |
 //! | `strong` | Strong namespaces: binds the driver of their Raft groups to the node |
 //! | `anti_entropy` | Partition streaming, repair, Merkle tree scrub, tombstone GC |
 //! | `cluster` | The control plane: bootstrap, admission, voters, partition moves, health |
@@ -99,6 +99,10 @@ pub use eventual::replica::{
     CancelReads, Deferred, GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, RangePart,
     RangeRequest, ReplicaExecution, ReplicaHandler, ReplicaRecord, ReplicaRequest, ReplyEnvelope,
     RequestTerms, StoreHint, TimedBatch, TimedRequest, WriteGroup,
+};
+pub use eventual::shipping::{
+    LagRequest, RegionShipping, Relay, Served, Shipper, ShipperCall, Shipping, ShippingReport,
+    ShippingRequest, ShippingResponse,
 };
 pub use identity::Identity;
 pub use identity::watermark::DurableWatermark;

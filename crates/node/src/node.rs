@@ -4,6 +4,7 @@
 //! other job belongs to a small role type that borrows the shared state. The roles for placement,
 //! namespace administration and maintenance are child modules of this one.
 
+mod arrivals;
 mod features;
 mod idle;
 mod intent_state;
@@ -12,6 +13,7 @@ pub(crate) mod namespace_admin;
 mod open;
 pub(crate) mod placement;
 pub(crate) mod read_rounds;
+mod region_routes;
 mod registers;
 pub(crate) mod slow_peers;
 pub(crate) mod statistics;
@@ -43,6 +45,7 @@ use crate::storage::catalog::Catalog;
 use crate::storage::hint_store::HintStore;
 use crate::storage::{PartitionStore, Rejection};
 
+use arrivals::Arrivals;
 use idle::IdleTracker;
 use intent_state::IntentState;
 use read_rounds::ReadRounds;
@@ -99,6 +102,7 @@ pub(crate) struct NodeInner {
     /// The hints stored for other nodes.
     pub(crate) hints: HintStore,
     pub(crate) intents: IntentState,
+    pub(crate) arrivals: Arrivals,
     /// The latest known topology. `None` without a cluster, or until the first view arrives.
     pub(crate) view: ArcSwapOption<View>,
     /// The epoch and the active members of the latest committed topology. The control plane sets

@@ -14,7 +14,7 @@
 //! - Anti-entropy: `export` (source side), `import` and `stream_session` (destination side),
 //!   `reconcile_clock`, and `restore` (versions that a scrub found missing).
 //! - Tombstone GC: `purge`, `expiry`, and `garbage_forecast` (when a purge is worthwhile).
-//! - Other records: `catalog` (namespaces) and `hint_store` (hints and intents).
+//! - Other records: `catalog` (namespaces) and `hint_store` (hints, intents and region hints).
 
 pub(crate) mod catalog;
 mod clock_skew;
@@ -49,7 +49,7 @@ pub(crate) use import::{ImportedKey, PageImporter};
 pub(crate) use mint_intent::IntentOutcome;
 pub(crate) use partition_store::{Change, PartitionStore, Write, Written};
 pub use purge::{PurgeProgress, StableClocks};
-pub(crate) use replica_write::{Rejection, ReplicatedVersion, StoreOutcome};
+pub(crate) use replica_write::{EncodeStore, Rejection, ReplicatedVersion, StoreOutcome};
 pub use siblings::Draft;
 pub(crate) use siblings::DraftOutcome;
 pub(crate) use siblings::LEN_MAX as SIBLINGS_LEN_MAX;

@@ -96,6 +96,10 @@ kinds! {
     74 CancelReads, Requests, since 7: "A coordinator has lost its client, so its queued reads may be dropped.";
     76 HistoryRequest => HistoryReport, Background, since 7: "A request for the recent samples of the load of a node.";
     77 HistoryReport, Background, since 7: "Those samples: requests, latency, disk, memory, cache and replication lag.";
+    80 ShippingRequest => ShippingResponse, Bulk, since 9: "Writes for another region or its replicas, or a request to catch up by repair.";
+    81 ShippingResponse, Bulk, since 9: "The writes that are stored, or the partitions that have caught up.";
+    82 LagRequest => LagReport, Background, since 9: "A request for the state of a node's queues for other regions.";
+    83 LagReport, Background, since 9: "The lag, the size and the counters of those queues.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -358,6 +362,10 @@ mod tests {
         74 CancelReads Requests 7
         76 HistoryRequest Background 7
         77 HistoryReport Background 7
+        80 ShippingRequest Bulk 9
+        81 ShippingResponse Bulk 9
+        82 LagRequest Background 9
+        83 LagReport Background 9
     ";
 
     #[test]

@@ -254,6 +254,8 @@ codes! {
         "The metadata Raft group did not commit the change in time, and may still commit it.";
     Overloaded 503 "OVERLOADED" true "The server is overloaded"
         "The server reached a limit on connections, requests in flight, watches, disk reads or memory.";
+    RegionLagging 503 "REGION_LAGGING" true "Another region is too far behind"
+        "The write was refused because the lag of another region exceeds the cluster setting `max_lag_seconds`.";
     WritesStalled 503 "WRITES_STALLED" true "Writes are stalled"
         "Writes are paused until flushes and compactions catch up.";
     StoreFailed 503 "STORE_FAILED" false "The store has failed"

@@ -96,6 +96,7 @@ fn help_for(code: Code) -> Option<&'static str> {
              put KEY VALUE --context CONTEXT` replaces them with one value",
         ),
         Code::TooManySiblings => Some("read the key, then write it with the returned context"),
+        Code::RegionLagging => Some("`ringwood status` shows the lag of each region"),
         Code::InsufficientReplicas => Some(
             "`ringwood status` shows which nodes are down; a lower `--consistency` needs \
              fewer replicas, and a write with `--sloppy` can use other nodes, but reads \

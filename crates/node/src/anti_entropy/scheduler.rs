@@ -142,7 +142,7 @@ impl Scheduler {
                 began,
                 from,
                 statuses,
-            } => (self.repairs).on_precheck_status(began, from == self.me, statuses),
+            } => (self.repairs).on_precheck_status((now, began), from == self.me, statuses),
             Input::HintsDeliverable(queues) => {
                 self.drive_handoff(now, handoff::Input::Waiting(queues));
             }
@@ -161,6 +161,11 @@ impl Scheduler {
                     self.scrubs.request(partition);
                 }
             }
+            Input::Shipping {
+                lag,
+                gaps,
+                unhealthy,
+            } => self.repairs.on_shipping(cx, lag, gaps, unhealthy),
             Input::Scrubbed(result) => self.scrubs.on_span(now, result, self.throughput),
             Input::Purged(span) => self.tombstone_gc.on_span(now, span, self.throughput),
         }

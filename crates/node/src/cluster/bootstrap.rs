@@ -183,6 +183,7 @@ impl Cluster {
         let settings = topology.map_or_else(Settings::default, |topology| *topology.settings());
         let is_member = topology.is_some_and(|topology| topology.node(me).is_some());
         node.shared.hints.configure(&settings);
+        node.shared.store.region_hints.configure(&settings);
         let tuning = health::tuning(&settings);
         let detector = Detector::new(me, generation, tuning, random.next_u64(), now);
         let mut cluster = Self {

@@ -243,11 +243,16 @@ impl HintedHandoff<'_> {
         }
     }
 
-    /// Submits one hint as a store request in the partition's current epoch.
+    /// Submits one hint as a store request in `epoch`.
     ///
-    /// Hints are not fenced. Their holder may not know the partition's epoch, and no quorum counts
-    /// their delivery.
-    fn submit(self, now: UnixMillis, hint: &[u8], epoch: Epoch) -> (Option<Ticket>, PeerReply) {
+    /// Ordinary hints get this node's own epoch, so they are not fenced. Their holder may not know
+    /// the partition's epoch, and no quorum counts their delivery.
+    pub(super) fn submit(
+        self,
+        now: UnixMillis,
+        hint: &[u8],
+        epoch: Epoch,
+    ) -> (Option<Ticket>, PeerReply) {
         let request = PeerRequest::decode(hint).ok();
         let Some(request) = request.and_then(|request| request.with_store_epoch(epoch)) else {
             return (None, PeerReply::Failed(Failure::Refused));

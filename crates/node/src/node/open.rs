@@ -2,7 +2,7 @@
 //!
 //! A node uses three keyspaces of the engine: `system` for its identity, catalog, tokens and clocks,
 //! `data` for user keys, and `hints` for hinted handoff. The driver of strong namespaces adds two more
-//! when the node first hosts a shard.
+//! when the node first hosts a shard, and shipping adds one when the cluster first has two regions.
 
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
@@ -13,6 +13,7 @@ use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, KeyspaceOptions, Open
 use ringwood_strong::format::STATE_KEYSPACE;
 use ringwood_strong::log::LOG_KEYSPACE;
 
+use super::arrivals::Arrivals;
 use super::idle::IdleTracker;
 use super::intent_state::IntentState;
 use super::read_rounds::ReadRounds;
@@ -31,6 +32,7 @@ use crate::request::limits::Limits;
 use crate::scan::ScanCache;
 use crate::storage::catalog::Catalog;
 use crate::storage::hint_store::HintStore;
+use crate::storage::hint_store::regions::{self, RegionHints};
 use crate::storage::{
     IncrementIdRetention, PartitionStore, ReplicatedPartitions, VersionAllocator,
 };
@@ -88,6 +90,13 @@ impl Node {
             (config.clock_skew_max, Arc::clone(&config.engine.clock)),
             elsewhere,
         )?;
+        let region_hints = RegionHints::open(
+            db.clone(),
+            Arc::clone(&config.engine.clock),
+            identity.ring.partitions(),
+            // A write fills at most half of a log segment. Its hints may use most of the other half.
+            config.batch_len_max() as u64 / 4 * 7,
+        )?;
         let catalog = Catalog::load(&system)?;
         let tokens = TokenTable::load(&system, &catalog, is_standalone)?;
         tracing::info!(node = %identity.node, partitions = %identity.ring.partitions(), "node started");
@@ -95,7 +104,8 @@ impl Node {
             shared: Arc::new(NodeInner {
                 hints: HintStore::open(db.clone(), hints)?,
                 intents: IntentState::default(),
-                store: PartitionStore::new(db, system, data, identity.ring, mint),
+                arrivals: Arrivals::default(),
+                store: PartitionStore::new(db, system, data, identity.ring, mint, region_hints),
                 view: ArcSwapOption::empty(),
                 is_standalone: AtomicBool::new(is_standalone),
                 unhealthy: ArcSwap::default(),
@@ -139,8 +149,17 @@ fn log_open_report(report: &OpenReport) {
 
 /// Rejects another application's store before any keyspace is created in it.
 fn check_keyspaces(db: &Db, path: &Path) -> Result<(), OpenError> {
-    let ours =
-        |name: &String| [SYSTEM, DATA, HINTS, STATE_KEYSPACE, LOG_KEYSPACE].contains(&&**name);
+    let ours = |name: &String| {
+        [
+            SYSTEM,
+            DATA,
+            HINTS,
+            STATE_KEYSPACE,
+            LOG_KEYSPACE,
+            regions::KEYSPACE,
+        ]
+        .contains(&&**name)
+    };
     if db.keyspaces().iter().all(ours) {
         return Ok(());
     }

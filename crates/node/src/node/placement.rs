@@ -73,6 +73,7 @@ impl PlacementView<'_> {
         if !replicated.is_empty() {
             store.mark_shared(&replicated)?;
         }
+        self.shared.route_region_hints(&view)?;
         let mut all_alone = true;
         for partition in view.ring().partitions().iter() {
             let state = state(partition);
@@ -98,6 +99,12 @@ impl PlacementView<'_> {
     pub(crate) fn health(self, node: NodeId) -> Health {
         let unhealthy = self.shared.unhealthy.load();
         unhealthy.get(&node).copied().unwrap_or(Health::Healthy)
+    }
+
+    /// Returns whether the failure detector considers a node healthy.
+    #[must_use]
+    pub fn is_healthy(self, node: NodeId) -> bool {
+        self.health(node) == Health::Healthy
     }
 
     /// Marks a node, which may be this one, as slow or not slow for a class of operations.

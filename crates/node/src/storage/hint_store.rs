@@ -21,9 +21,10 @@
 //! ```
 //! `order` is the hybrid time at which the hint was stored, raised if necessary to be unique. All
 //! orders in a queue are greater than `since`. The keys under node id 0 belong to the child module
-//! `intents`.
+//! `intents`. The child module `regions` has a keyspace of its own.
 
 mod intents;
+pub(crate) mod regions;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;

@@ -12,7 +12,9 @@ use ringwood_types::{Epoch, Hlc, NamespaceId, PartitionId, RecordHead, Version};
 
 use super::garbage_forecast::Lifetime;
 use super::partition_store::{Change, DeleteMode, PartitionStore, Write};
-use super::replica_write::{Rejection, ReplicatedVersion, StoreOutcome, check_epoch, is_near};
+use super::replica_write::{
+    EncodeStore, Rejection, ReplicatedVersion, StoreOutcome, check_epoch, is_near,
+};
 use super::stored_key::StoredKey;
 use super::versioning::{PartitionGuard, group_versions};
 use crate::coverage::sometimes;
@@ -32,7 +34,7 @@ impl PartitionStore {
     pub(crate) fn mint(
         &self,
         namespace: &Namespace,
-        writes: &[Write<'_>],
+        (writes, encode): (&[Write<'_>], EncodeStore<'_, Version>),
         epoch: Epoch,
         times: (Hlc, Hlc),
         now: UnixMillis,
@@ -43,6 +45,7 @@ impl PartitionStore {
         // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
         check_epoch(epoch, guard.replica_state(partition).epoch)?;
         namespace.check_alive()?;
+        self.check_lag()?;
         let last = self.assign_versions(&mut guard, namespace, writes, times, now, tier)?;
         guard.restrict_to_keys(writes.iter().map(|write| write.key));
         let versioned = || writes.iter().zip(group_versions(last, writes.len()));
@@ -67,7 +70,8 @@ impl PartitionStore {
         let dots = versioned().map(|(_, version)| version.dot);
         let known = guard.seen(partition).known().with(dots);
         known.write(&self.system, partition, &mut batch)?;
-        let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
+        let ticket =
+            self.submit_minted(&mut guard, (partition, last), &mut batch, || encode(&last))?;
         let seen = guard.seen(partition);
         for (write, version) in versioned() {
             let key = StoredKey::new(namespace.id(), partition, write.key);
@@ -289,7 +293,14 @@ mod tests {
             let (now, times) = (node.now(), (Hlc::ZERO, Hlc::at(u64::MAX)));
             let store = &node.shared.store;
             let epoch = Epoch::new(1);
-            let minted = store.mint(&namespace, &[write], epoch, times, now, ReadTier::Disk);
+            let minted = store.mint(
+                &namespace,
+                (&[write], &|_| Vec::new()),
+                epoch,
+                times,
+                now,
+                ReadTier::Disk,
+            );
             let (ticket, version) = minted.unwrap();
             ticket.wait().unwrap();
             version.dot
@@ -376,7 +387,14 @@ mod tests {
         let at = |epoch| {
             let (epoch, now) = (Epoch::new(epoch), node.now());
             let times = (Hlc::ZERO, Hlc::at(u64::MAX));
-            let minted = store.mint(&namespace, &writes, epoch, times, now, ReadTier::Disk);
+            let minted = store.mint(
+                &namespace,
+                (&writes, &|_| Vec::new()),
+                epoch,
+                times,
+                now,
+                ReadTier::Disk,
+            );
             let stored = store.store(&namespace, &[arrival], epoch, now, ReadTier::Disk);
             let current = |not_taken| match not_taken {
                 Rejection::Fenced(epoch) => Some(epoch),

@@ -5,12 +5,12 @@
 //! that its coordinator chose, so the origin must compare it with the stored version.
 
 use ringwood_env::UnixMillis;
-use ringwood_lsm::{Batch, Durability, ReadTier, Ticket};
+use ringwood_lsm::{Batch, ReadTier, Ticket};
 use ringwood_types::{Epoch, Hlc, PartitionId, SkewTooLarge, Version};
 
 use super::hint_store::IntentStore;
 use super::partition_store::{DeleteMode, PartitionStore, Write};
-use super::replica_write::{Rejection, check_epoch};
+use super::replica_write::{EncodeStore, Rejection, check_epoch};
 use super::stored_key::StoredKey;
 use super::versioning::group_versions;
 use crate::injected_bugs::{Plant, is_planted};
@@ -47,10 +47,12 @@ impl PartitionStore {
     ///
     /// A write that loses to the stored version still gets a dot, so that the other replicas can
     /// store it. The intent then has its copies even if the later version exists only here.
+    ///
+    /// The lag of other regions is not checked, because the intent has been acknowledged.
     pub(crate) fn mint_intent(
         &self,
         namespace: &Namespace,
-        (writes, last): (&[Write<'_>], Hlc),
+        (writes, last, encode): (&[Write<'_>], Hlc, EncodeStore<'_, Version>),
         (epoch, intents): (Epoch, &IntentStore),
         now: UnixMillis,
         tier: ReadTier,
@@ -105,7 +107,9 @@ impl PartitionStore {
         let dots = versioned().map(|(_, version)| version.dot);
         let known = guard.seen(partition).known().with(dots);
         known.write(&self.system, partition, &mut batch)?;
-        let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
+        let ticket = self.submit_minted(&mut guard, (partition, minted), &mut batch, || {
+            encode(&minted)
+        })?;
         let seen = guard.seen(partition);
         for (write, version) in winners {
             seen.track(key(write).as_ref(), version, false, &ticket);

@@ -23,6 +23,7 @@ use crate::namespace::{Namespace, State};
 use super::clock_skew::PeerTime;
 use super::entry::Entry;
 use super::garbage_forecast::{GarbageForecast, Lifetime};
+use super::hint_store::regions::RegionHints;
 use super::stored_key::{StoredKey, namespace_range};
 use super::versioning::{ReplicaState, VersionAllocator};
 
@@ -88,6 +89,8 @@ pub(crate) struct PartitionStore {
     pub(super) data: Keyspace,
     ring: Ring,
     pub(super) allocator: VersionAllocator,
+    /// The minted versions that other regions have not acknowledged.
+    pub(crate) region_hints: RegionHints,
     /// Counts replicated writes that were discarded because a later version was already stored.
     pub(crate) discarded: Counter,
     pub(crate) garbage: GarbageForecast,
@@ -104,6 +107,7 @@ impl PartitionStore {
         data: Keyspace,
         ring: Ring,
         allocator: VersionAllocator,
+        region_hints: RegionHints,
     ) -> Self {
         Self {
             garbage: GarbageForecast::new(ring.partitions()),
@@ -112,6 +116,7 @@ impl PartitionStore {
             data,
             ring,
             allocator,
+            region_hints,
             discarded: Counter::default(),
             reconciling: Mutex::new(()),
             last_space_flush: Mutex::new(None),

@@ -9,7 +9,7 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_lsm::{ReadTier, Ticket};
+use ringwood_lsm::{Batch, Durability, ReadTier, Ticket};
 use ringwood_protocol::causality::Answer;
 use ringwood_types::{
     Epoch, Hlc, Object, PartitionId, RecordError, RecordHead, SkewTooLarge, Version,
@@ -81,6 +81,9 @@ pub(super) fn check_epoch(epoch: Epoch, current: Epoch) -> Result<(), Rejection>
     }
 }
 
+/// Encodes the request that stores a minted write in another region, given the result of minting.
+pub(crate) type EncodeStore<'a, T> = &'a dyn Fn(&T) -> Vec<u8>;
+
 /// The result of storing a replicated version.
 #[derive(Debug)]
 pub(crate) enum StoreOutcome {
@@ -122,6 +125,8 @@ pub(crate) enum Rejection {
     TooManyVersions,
     /// This replica's share of the counter would overflow 64 bits.
     Overflow,
+    /// Another region is further behind this node than the cluster's `max_lag_seconds` allows.
+    RegionLagging,
     /// A read or write failed.
     Node(NodeError),
 }
@@ -133,6 +138,28 @@ impl<E: Into<NodeError>> From<E> for Rejection {
 }
 
 impl PartitionStore {
+    /// Checks that the other regions are close enough behind for this node to mint a new write.
+    pub(super) fn check_lag(&self) -> Result<(), Rejection> {
+        match self.region_hints.is_lagging() {
+            true => Err(Rejection::RegionLagging),
+            false => Ok(()),
+        }
+    }
+
+    /// INVARIANT region-hints-1: queues the synced record of a minted write, together with its hints
+    /// for the other regions.
+    pub(super) fn submit_minted(
+        &self,
+        guard: &mut PartitionGuard<'_>,
+        (partition, version): (PartitionId, Version),
+        batch: &mut Batch,
+        encode: impl FnOnce() -> Vec<u8>,
+    ) -> ringwood_lsm::Result<Ticket> {
+        let submit = |batch: &mut Batch| guard.submit(&self.db, batch, Durability::Synced);
+        let origin = (partition, version.dot.incarnation);
+        self.region_hints.submit(origin, batch, encode, submit)
+    }
+
     /// Locks the partition of a replicated version, after checking its epoch and timestamp.
     pub(super) fn lock_for_store(
         &self,

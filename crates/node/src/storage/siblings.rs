@@ -24,7 +24,7 @@ use super::garbage_forecast::Lifetime;
 use super::increment_ids::{RETENTION_MS, increment_id_key};
 use super::partition_store::PartitionStore;
 use super::purge::StableClocks;
-use super::replica_write::{Rejection, ReplicatedVersion, StoreOutcome, check_epoch};
+use super::replica_write::{EncodeStore, Rejection, ReplicatedVersion, StoreOutcome, check_epoch};
 use super::seen_clock::SeenClock;
 use super::stored_key::{StoredKey, split};
 use crate::coverage::sometimes;
@@ -69,7 +69,7 @@ impl PartitionStore {
         &self,
         namespace: &Namespace,
         (partition, key): (PartitionId, &[u8]),
-        draft: &Draft,
+        (draft, encode): (&Draft, EncodeStore<'_, Object>),
         epoch: Epoch,
         now: UnixMillis,
         tier: ReadTier,
@@ -100,6 +100,8 @@ impl PartitionStore {
             let version = decode_increment_version(&counted.value)?;
             return Ok(DraftOutcome::Duplicate(version, held));
         }
+        // ORDER: a repeated increment was applied, so it must not be reported as refused.
+        self.check_lag()?;
         let latest = held.latest().map(|latest| latest.version);
         let version = guard.sibling(partition, latest, now);
         let sibling = build_sibling(draft, version, &held, known.clocks())?;
@@ -126,7 +128,9 @@ impl PartitionStore {
             let until = Some(from.saturating_add(RETENTION_MS));
             batch.put_parts(self.system.id(), id, &[&Record::tombstone(version)], until)?;
         }
-        let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
+        let ticket = self.submit_minted(&mut guard, (partition, version), &mut batch, || {
+            encode(&object)
+        })?;
         let seen = guard.seen(partition);
         seen.track(key.as_ref(), version, false, &ticket);
         Ok(DraftOutcome::Minted(ticket, version, object))

@@ -31,6 +31,8 @@ pub enum Failure {
     TooManyVersions,
     /// The replica's share of the counter would overflow 64 bits.
     Overflow,
+    /// Another region is further behind the replica than the cluster allows.
+    RegionLagging,
 }
 
 impl Failure {
@@ -54,6 +56,7 @@ impl fmt::Display for Failure {
             Self::Refused => f.write_str("refused"),
             Self::DiskFailed => f.write_str("disk failed"),
             Self::TooManyVersions => f.write_str("the key has too many siblings"),
+            Self::RegionLagging => f.write_str("another region is too far behind"),
             Self::Overflow => f.write_str("counter overflow: the value does not fit in 64 bits"),
         }
     }

@@ -5,6 +5,7 @@
 //!
 //! - `cluster_task` owns the [`Cluster`] state machine and executes its effects.
 //! - `anti_entropy` runs the multi-step effects: streaming, scrubs and hint delivery.
+//! - `shipping` replicates writes between regions.
 //! - `topology_applier` applies committed topologies to the node.
 //! - `rpc_handler` serves the requests of other nodes.
 //! - `reports` polls other nodes for their status and quota usage.
@@ -22,6 +23,7 @@ mod command;
 mod join;
 mod reports;
 mod rpc_handler;
+mod shipping;
 mod topology_applier;
 mod versions;
 

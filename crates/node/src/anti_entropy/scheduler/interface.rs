@@ -1,6 +1,7 @@
 //! The inputs and effects of the anti-entropy scheduler.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
@@ -59,6 +60,15 @@ pub(crate) enum Input<'a> {
         partition: PartitionId,
         /// Whether hints were dropped by the peer or rejected by this node.
         is_gap: bool,
+    },
+    /// The state of shipping. The owner sends this before each tick if there are several regions.
+    Shipping {
+        /// The age of the writes that currently arrive from other regions.
+        lag: Duration,
+        /// The partitions for which another region has dropped or lost hints.
+        gaps: BTreeSet<PartitionId>,
+        /// The peers that do not respond.
+        unhealthy: &'a [NodeId],
     },
     /// The result of [`Effect::Scrub`].
     Scrubbed(Result<ScrubOutcome, Failure>),

@@ -14,6 +14,10 @@
 //! Repairs begin in batches that share their status requests. A batch grows with the number of
 //! partitions, so a round over replicas in sync takes about the same number of messages and disk
 //! syncs however finely the ring is divided.
+//!
+//! The child module `regions` keeps repairs from loading the link between two regions.
+
+mod regions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -25,7 +29,7 @@ use ringwood_protocol::topology::{Attestation, Partition, RetirementStage, Stage
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
 use super::context::{Context, Outbox, shared_partitions};
-use super::repair_precheck::Prechecks;
+use super::repair_precheck::{Prechecks, Verdict};
 use crate::anti_entropy::streaming::ReplicaStatus;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::storage::StableClocks;
@@ -72,6 +76,10 @@ pub(super) struct Repairs {
     views: BTreeMap<PartitionId, PeerClocks>,
     /// Since when the control plane has been waiting for the replicas of a partition to converge.
     converging: BTreeMap<PartitionId, Time>,
+    /// The unhealthy nodes of other regions.
+    absent: Vec<NodeId>,
+    /// The partition at which the search for due repairs starts. It is 0 in a single region.
+    cursor: u16,
     ticked_at: Time,
     keys_fetched: u64,
     events: VecDeque<RepairEvent>,
@@ -91,6 +99,8 @@ struct Repair {
     transfer: Transfer,
     /// In phase 3: the replicas whose status is outstanding, and the deadline for it.
     awaited: Option<(BTreeSet<Incarnation>, Time)>,
+    /// Whether a replica of another region is left out because it did not respond.
+    is_partial: bool,
 }
 
 impl Repair {
@@ -132,9 +142,9 @@ impl Repairs {
         }
         while self.running.len() < batch_len
             && self.transfers_running() < CONCURRENCY_MAX
-            && let Some((partition, skipped)) = self.prechecks.next_finished(cx.now)
+            && let Some((partition, verdict)) = self.prechecks.next_finished(cx.now)
         {
-            self.begin_transfer(cx, outbox, partition, &skipped);
+            self.begin_transfer(cx, outbox, partition, &verdict);
         }
     }
 
@@ -174,11 +184,11 @@ impl Repairs {
     /// Records statuses for the prechecks that started at `began`.
     pub(super) fn on_precheck_status(
         &mut self,
-        began: Time,
+        (now, began): (Time, Time),
         is_local: bool,
         statuses: Vec<ReplicaStatus>,
     ) {
-        self.prechecks.on_status(began, is_local, statuses);
+        self.prechecks.on_status((now, began), is_local, statuses);
     }
 
     /// Records the status of a replica in phase 3. The last status ends the repair.
@@ -277,10 +287,13 @@ impl Repairs {
             true => Duration::ZERO,
             false => HINTS_WAIT_MAX,
         };
-        let expedited = (self.expedited.iter())
+        let first = PartitionId::new(self.cursor);
+        let expedited = (self.expedited.range(first..))
+            .chain(self.expedited.range(..first))
             .filter(move |(id, start)| self.gaps.contains(id) || start.after(delay) <= now)
             .map(|(id, _)| id);
-        let periodic = (self.overdue.iter()).filter(|id| !self.expedited.contains_key(id));
+        let periodic = (self.overdue.range(first..)).chain(self.overdue.range(..first));
+        let periodic = periodic.filter(|id| !self.expedited.contains_key(id));
         (expedited.chain(periodic).copied()).filter(|&id| !self.has_begun(id))
     }
 
@@ -297,8 +310,13 @@ impl Repairs {
         self.expedited.remove(&partition);
         self.overdue.remove(&partition);
         self.gaps.remove(&partition);
-        self.prechecks.begin(cx.now, partition);
-        for member in cx.members(partition).filter(|one| one.node != cx.me) {
+        let remote = self.remote_replicas(cx, partition);
+        if !remote.all.is_empty() {
+            self.cursor = partition.get().wrapping_add(1);
+        }
+        self.prechecks.begin(cx.now, partition, remote);
+        let is_asked = |node| node != cx.me && !self.absent.contains(&node);
+        for member in cx.members(partition).filter(|one| is_asked(one.node)) {
             outbox.request_status(member.node, partition, Some(cx.now));
         }
     }
@@ -308,14 +326,19 @@ impl Repairs {
         cx: &Context<'_>,
         outbox: &mut Outbox,
         partition: PartitionId,
-        skipped: &[Attestation],
+        verdict: &Verdict,
     ) {
-        let Some(task) = task(cx, partition, skipped) else {
+        let Some(task) = task(cx, partition, &verdict.skipped) else {
             return;
         };
+        if verdict.must_repeat {
+            let start = cx.now.after(CONVERGENCE_INTERVAL);
+            self.expedited.entry(partition).or_insert(start);
+        }
         let repair = Repair {
             transfer: outbox.start_transfer(cx.now, task),
             awaited: None,
+            is_partial: verdict.is_partial,
         };
         self.running.insert(partition, repair);
         self.poll(cx, outbox, partition);
@@ -339,7 +362,7 @@ impl Repairs {
         {
             self.keys_fetched += repair.transfer.progress().keys;
             self.attempted.insert(partition, cx.now);
-            if sources.len() + 1 < cx.members(partition).count() {
+            if repair.is_partial || sources.len() + 1 < cx.members(partition).count() {
                 // A replica did not respond. Its recovery expedites the next repair.
                 self.running.remove(&partition);
                 return;

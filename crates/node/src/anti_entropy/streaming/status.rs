@@ -13,7 +13,9 @@
 //!                   | taken clock | purged clock | hybrid time u64
 //! ```
 
-use ringwood_protocol::topology::{Attestation, NodeState};
+use std::sync::Arc;
+
+use ringwood_protocol::topology::{Attestation, NodeState, View};
 use ringwood_types::{DotSet, Epoch, Hlc, NodeId, PartitionId};
 use ringwood_wire::{Kind, RpcRequest, encoded_fields};
 
@@ -157,6 +159,8 @@ impl Streaming<'_> {
             .and_then(|view| view.node(self.node.identity().node));
         let is_leaving = me.is_some_and(|me| me.state == NodeState::Leaving);
         let must_deliver = is_leaving && intents.totals().oldest.is_some();
+        let must_ship = |view: &Arc<View>| self.node.shared.holds_retired_region_hints(view);
+        let must_deliver = must_deliver || view.as_ref().is_some_and(must_ship);
         let hint_free_epoch = match self.node.shared.hints.backlog().count {
             0 if !must_deliver => applied,
             _ => Epoch::default(),

@@ -182,6 +182,7 @@ pub(super) fn rejection_failure(rejection: &Rejection) -> Failure {
         Rejection::Fenced(epoch) => Failure::Fenced(*epoch),
         Rejection::TooManyVersions => Failure::TooManyVersions,
         Rejection::Overflow => Failure::Overflow,
+        Rejection::RegionLagging => Failure::RegionLagging,
         Rejection::Node(error) => error_failure(error),
         Rejection::Skew(skew) => {
             tracing::warn!(%skew, "rejected a write from another node because of clock skew; check the clocks of both nodes");

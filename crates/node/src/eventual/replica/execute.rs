@@ -15,7 +15,8 @@ use ringwood_lsm::{Error, ReadTier, Ticket};
 use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::{NodeState, View};
-use ringwood_types::{Epoch, Hlc, PartitionId, Version};
+use ringwood_types::{Epoch, Hlc, Object, PartitionId, Version};
+use ringwood_wire::Encoded;
 
 use super::admission::{
     Role, check_payload, check_value_len, fence, find_namespace, group_records, is_well_formed,
@@ -31,7 +32,7 @@ use crate::namespace::Namespace;
 use crate::node::NodeInner;
 use crate::request::limits::check_key;
 use crate::storage::{
-    Change, Draft, DraftOutcome, Rejection, ReplicatedVersion, StoreOutcome, Write,
+    Change, Draft, DraftOutcome, EncodeStore, Rejection, ReplicatedVersion, StoreOutcome, Write,
 };
 
 /// The result of one attempt to execute a request.
@@ -154,10 +155,15 @@ impl Executor<'_> {
             } => {
                 let write = to_write(partition, &request.key, payload);
                 let times = (*above, *limit);
-                self.mint(&namespace, &[write], request.epoch, times)
+                let encode = |version: &Version| {
+                    encode_store(request, payload.record(*version), payload.deadline())
+                };
+                self.mint(&namespace, (&[write], &encode), request.epoch, times)
             }
             ReplicaRequest::MintSibling(draft) => {
-                self.mint_sibling(&namespace, (partition, &request.key), draft, request.epoch)
+                let encode = |object: &Object| encode_store(request, object.to_vec().into(), None);
+                let key = (partition, &request.key[..]);
+                self.mint_sibling(&namespace, key, (draft, &encode), request.epoch)
             }
             ReplicaRequest::Store { record, deadline } => {
                 let version = ReplicatedVersion::new(partition, &request.key, record, *deadline)
@@ -206,7 +212,8 @@ impl Executor<'_> {
                 let writes = writes.iter();
                 let writes = writes.map(|(key, payload)| to_write(partition, key, payload));
                 let writes: Vec<_> = writes.collect();
-                self.mint(&namespace, &writes, epoch, (above, limit))
+                let encode = |last: &Version| encode_group_store(request, *last);
+                self.mint(&namespace, (&writes, &encode), epoch, (above, limit))
             }
             WriteGroup::Store { last } => {
                 self.fence(partition, epoch, Role::Holder)?;
@@ -228,7 +235,7 @@ impl Executor<'_> {
     fn mint(
         &self,
         namespace: &Namespace,
-        writes: &[Write<'_>],
+        writes: (&[Write<'_>], EncodeStore<'_, Version>),
         epoch: Epoch,
         times: (Hlc, Hlc),
     ) -> Result<Executed, Rejection> {
@@ -246,7 +253,7 @@ impl Executor<'_> {
         &self,
         namespace: &Namespace,
         key: (PartitionId, &[u8]),
-        draft: &Draft,
+        draft: (&Draft, EncodeStore<'_, Object>),
         epoch: Epoch,
     ) -> Result<Executed, Rejection> {
         let store = &self.shared.store;
@@ -331,6 +338,27 @@ impl Executor<'_> {
     fn fence(&self, partition: PartitionId, epoch: Epoch, role: Role) -> Result<(), Rejection> {
         fence(self.shared.identity.node, self.view, partition, epoch, role)
     }
+}
+
+/// Encodes the request that stores the result of `mint`. The region hint's recipient sets the epoch.
+fn encode_store(mint: &KeyRequest, record: Bytes, deadline: Option<UnixMillis>) -> Vec<u8> {
+    let store = KeyRequest {
+        epoch: Epoch::default(),
+        namespace: mint.namespace,
+        key: mint.key.clone(),
+        request: ReplicaRequest::Store { record, deadline },
+    };
+    PeerRequest::Key(store).to_vec()
+}
+
+/// Like [`encode_store`], for a group whose last version is `last`.
+fn encode_group_store(mint: &GroupRequest, last: Version) -> Vec<u8> {
+    let store = GroupRequest {
+        epoch: Epoch::default(),
+        request: WriteGroup::Store { last },
+        ..mint.clone()
+    };
+    PeerRequest::Group(store).to_vec()
 }
 
 fn refused() -> Executed {

@@ -190,6 +190,9 @@ impl Write {
             self.failures[index] = Some(failure);
             match failure {
                 Failure::Fenced(epoch) if !self.answered => return self.renew(epoch),
+                // Another origin would accept writes until its own queue is as old, which would
+                // multiply the limit on the lag.
+                Failure::RegionLagging => return self.end(now, WriteFailure::NobodyMints),
                 Failure::AboveLimit(time) if self.may_raise(now, index, time) => {
                     self.raised.insert(index);
                     return self.ask(now, ask.by, time);

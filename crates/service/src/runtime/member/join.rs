@@ -38,6 +38,7 @@ use super::anti_entropy::run_intent_tasks;
 use super::cluster_task::{ClusterTask, PendingReplies};
 use super::command::ClusterCommand;
 use super::rpc_handler::MemberRpcHandler;
+use super::shipping::ShippingDriver;
 use super::topology_applier::TopologyApplier;
 use crate::peer::{PeerConfig, PeerListener, Peers, VersionFloor, node_at, version_at};
 use crate::runtime::replication::ReplicationDriver;
@@ -237,7 +238,10 @@ impl Joining {
         let (stopping, stopped) = watch::channel(None);
         let applier = Arc::new(TopologyApplier::new(node.clone(), Arc::clone(driver)));
         let (backup_sender, backup_requests) = mpsc::unbounded_channel();
+        let shipping = ShippingDriver::new(node.clone(), Arc::clone(&peers));
+        tokio::spawn(shipping.clone().run(stopped.clone()));
         let handler = MemberRpcHandler {
+            shipping,
             backup_requests: backup_sender,
             node: node.clone(),
             driver: Arc::clone(driver),

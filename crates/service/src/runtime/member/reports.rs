@@ -73,7 +73,7 @@ impl Member {
         self.ask_each(nodes, request, REPORT_TIMEOUT).await
     }
 
-    async fn ask_each<Q>(
+    pub(super) async fn ask_each<Q>(
         &self,
         nodes: &[NodeId],
         request: Q,

@@ -16,6 +16,7 @@ use tokio::task::spawn_blocking;
 
 use super::anti_entropy::apply_hints;
 use super::command::{BackupCall, ClusterCommand};
+use super::shipping::ShippingDriver;
 use crate::peer::RpcHandler;
 use crate::runtime::replication::ReplicationDriver;
 
@@ -23,6 +24,7 @@ use crate::runtime::replication::ReplicationDriver;
 pub(super) struct MemberRpcHandler {
     pub(super) node: Node,
     pub(super) driver: Arc<ReplicationDriver>,
+    pub(super) shipping: ShippingDriver,
     pub(super) commands: mpsc::UnboundedSender<ClusterCommand>,
     pub(super) backup_requests: mpsc::UnboundedSender<BackupCall>,
 }
@@ -61,6 +63,7 @@ impl RpcHandler for MemberRpcHandler {
             | Kind::Pull
             | Kind::ScrubRequest
             | Kind::HandOver
+            | Kind::ShippingRequest
                 if !self.node.admits_peer(from) =>
             {
                 None
@@ -102,6 +105,15 @@ impl RpcHandler for MemberRpcHandler {
                         .await?
                         .to_vec(),
                 )
+            }
+            Kind::ShippingRequest => {
+                let request = Encoded::decode(&payload).ok()?;
+                drop(payload);
+                Some(self.shipping.serve(from, request).await?.to_vec())
+            }
+            Kind::LagRequest => {
+                ringwood_node::LagRequest::decode(&payload).ok()?;
+                Some(self.node.shipping().report().to_vec())
             }
             Kind::HotKeysRequest => {
                 ringwood_node::HotKeysRequest::decode(&payload).ok()?;

@@ -245,6 +245,10 @@ impl Context {
             self.node.shared.counters.siblings_refused.add(1);
             return NodeError::TooManySiblings;
         }
+        let is_lag_limit = |(_, failure): &(NodeId, Failure)| *failure == Failure::RegionLagging;
+        if outcome == Outcome::NotApplied && failures.iter().any(is_lag_limit) {
+            return NodeError::RegionLagging;
+        }
         // Report an overflow only if every failure is one: an unreachable replica might have been
         // able to apply the increment.
         let is_overflow = |(_, failure): &(NodeId, Failure)| *failure == Failure::Overflow;

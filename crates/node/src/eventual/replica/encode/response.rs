@@ -148,6 +148,7 @@ fn write_failure(failure: Failure, to: &mut Writer) {
         Failure::TooManyVersions => 9,
         Failure::Overflow => 10,
         Failure::KeyAhead(_) => 11,
+        Failure::RegionLagging => 12,
     });
     match failure {
         Failure::Fenced(epoch) => epoch.write(to),
@@ -169,6 +170,7 @@ fn read_failure(from: &mut Reader<'_>) -> Option<Failure> {
         9 => Failure::TooManyVersions,
         10 => Failure::Overflow,
         11 => Failure::KeyAhead(Hlc::read(from)?),
+        12 => Failure::RegionLagging,
         _ => return None,
     })
 }

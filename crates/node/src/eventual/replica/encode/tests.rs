@@ -168,6 +168,7 @@ fn failure() -> impl Strategy<Value = Failure> {
         Just(Failure::DiskFailed),
         Just(Failure::TooManyVersions),
         Just(Failure::Overflow),
+        Just(Failure::RegionLagging),
         any::<u64>().prop_map(|epoch| Failure::Fenced(Epoch::new(epoch))),
         hlc().prop_map(Failure::AboveLimit),
         hlc().prop_map(Failure::KeyAhead),

@@ -7,10 +7,10 @@ use ringwood_lsm::{Error, ReadTier};
 use ringwood_protocol::intents::are_allowed;
 use ringwood_protocol::intents::floor::{FENCE_LAG_MS, Promise, PromiseRequest};
 use ringwood_protocol::topology::{Feature, NodeRole, NodeState, View};
-use ringwood_types::Hlc;
+use ringwood_types::{Hlc, Version};
 use ringwood_wire::Encoded;
 
-use super::{Executed, Executor, refused, to_write};
+use super::{Executed, Executor, encode_group_store, refused, to_write};
 use crate::coverage::sometimes;
 use crate::eventual::replica::message::{GroupRequest, PeerReply, PeerRequest};
 use crate::namespace::Namespace;
@@ -71,7 +71,14 @@ impl Executor<'_> {
             &self.shared.store,
             (request.epoch, &self.shared.hints.intents),
         );
-        let minted = store.mint_intent(namespace, (&writes, last), fences, self.now, self.tier)?;
+        let encode = |last: &Version| encode_group_store(request, *last);
+        let minted = store.mint_intent(
+            namespace,
+            (&writes, last, &encode),
+            fences,
+            self.now,
+            self.tier,
+        )?;
         Ok(match minted {
             IntentOutcome::Minted(ticket, version) => {
                 sometimes!(IntentDelivered);
