@@ -35,8 +35,8 @@ struct Arguments {
     #[arg(long, conflicts_with_all = ["backups", "hot_key"])]
     strong: bool,
     /// Spread the nodes over two regions, with WAN delay and cuts. This changes the defaults to six
-    /// to eight nodes and 45 seconds.
-    #[arg(long, conflicts_with_all = ["backups", "hot_key", "strong", "nodes"])]
+    /// to eight nodes and 45 seconds. With --strong, it lasts 25 seconds and also moves the home.
+    #[arg(long, conflicts_with_all = ["backups", "hot_key", "nodes"])]
     regions: bool,
     /// Also create and revoke tokens.
     #[arg(long, conflicts_with = "strong")]

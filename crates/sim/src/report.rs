@@ -93,6 +93,10 @@ pub struct Report {
     pub local_during_cut: u64,
     /// Writes that were acknowledged in more than one region.
     pub in_every_region: u64,
+    /// Proposals to move the home of the strong namespace without a loss.
+    pub switchovers: u64,
+    /// Emergency failovers of the strong namespace that have finished.
+    pub failovers: u64,
     /// The results of the clients of the strong namespace.
     pub strong: Counts,
 }

@@ -136,6 +136,8 @@ fn bugs_in_strong_namespaces_are_detected() {
         (Strong::SlowWatcherLosesEvents, &[33], 30, 0),
         (Strong::ElementsSurviveHead, &[30], 30, 0),
         (Strong::DeletionUnnoticed, &[17], 30, 0),
+        (Strong::RemoteLearnerVotes, &[27], 10, 0),
+        (Strong::LearnerReadsLocally, &[17], 10, 0),
     ];
     assert_detected(Plant::Strong, cases);
 }

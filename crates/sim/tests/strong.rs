@@ -3,7 +3,7 @@
 //! `RINGWOOD_STRONG_SEEDS` sets the number of seeds. For long runs, use `cargo xtask sim --strong`.
 #![allow(clippy::unwrap_used)]
 
-use ringwood_sim::{Mix, Report, SECOND, StrongCounts, World};
+use ringwood_sim::{Mix, RegionMix, Report, SECOND, StrongCounts, World};
 
 fn run(seed: u64) -> Report {
     let lived = World::new(Mix::draw(seed).with_strong()).live();
@@ -52,6 +52,38 @@ fn cluster_survives_a_founder_that_runs_alone_from_an_old_image() {
         World::new(mix).live().unwrap().diverged > 0
     };
     assert!((0..50).any(diverges));
+}
+
+/// Runs a namespace in two regions whose only fault is the WAN, with the changes of `adjust`.
+fn run_in_regions(adjust: impl Fn(&mut RegionMix)) -> Report {
+    let mut mixes = (0..).map(|seed| Mix::draw(seed).with_strong().with_regions());
+    let is_quiet = |mix: &Mix| mix.regions.is_some_and(|regions| regions.only_wan_faults);
+    let mut mix = mixes.find(is_quiet).unwrap();
+    mix.faults_for = 10 * SECOND;
+    adjust(mix.regions.as_mut().unwrap());
+    let lived = World::new(mix).live();
+    lived.unwrap_or_else(|violation| panic!("{violation}"))
+}
+
+#[test]
+fn home_serves_every_request_during_cuts_and_fails_over_when_it_is_lost() {
+    let report = run_in_regions(|regions| {
+        (regions.cut_every, regions.switchover_every) = (2 * SECOND, 0);
+        regions.fails_over = true;
+    });
+    assert!(report.local_during_cut > 0, "{report:?}");
+    assert_eq!(report.failovers, 1);
+}
+
+#[test]
+fn switchovers_under_load_keep_the_history_strictly_serializable() {
+    let report = run_in_regions(|regions| {
+        (regions.switchover_every, regions.fails_over) = (SECOND, false);
+    });
+    assert!(
+        report.switchovers > 0 && report.strong.committed > 0,
+        "{report:?}"
+    );
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub(crate) struct Arguments {
     #[arg(long, conflicts_with = "backups")]
     strong: bool,
     /// Spread the nodes over two regions, with WAN delay and cuts.
-    #[arg(long, conflicts_with_all = ["backups", "strong", "nodes"])]
+    #[arg(long, conflicts_with_all = ["backups", "nodes"])]
     regions: bool,
     /// Also create and revoke tokens.
     #[arg(long, conflicts_with = "strong")]

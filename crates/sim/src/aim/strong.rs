@@ -1,10 +1,10 @@
 //! Targeted configurations for the injected bugs of strong namespaces.
 //!
-//! Each is a short run on three nodes that has only the clients and the fault that its bug needs.
+//! Each is a short run on few nodes that has only the clients and the fault that its bug needs.
 
 use ringwood_strong::injected_bugs::Plant as Bug;
 
-use crate::mix::{LeaderFault, Mix, StrongMix};
+use crate::mix::{LeaderFault, Mix, RegionMix, StrongMix};
 use crate::queue::{MILLI, SECOND};
 
 /// Returns the configuration for `seed`, biased towards the conditions that expose `bug`.
@@ -73,10 +73,33 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
         Bug::ElementsSurviveHead | Bug::DeletionUnnoticed => {
             (strong.programs, mix.faults_for) = (1.0, 2 * SECOND);
         }
+        Bug::RemoteLearnerVotes | Bug::LearnerReadsLocally => {
+            mix.strong = Some(strong);
+            return with_learners(mix);
+        }
         _ => return Mix::draw(seed).with_strong(),
     }
     mix.strong = Some(strong);
     mix
+}
+
+/// Adds a second region whose only fault is a WAN that is often cut.
+fn with_learners(mix: Mix) -> Mix {
+    let mix = mix.with_regions();
+    let regions = mix.regions.map(|regions| RegionMix {
+        cut_every: 2 * SECOND,
+        long_cuts: 0.0,
+        grows: false,
+        only_wan_faults: true,
+        switchover_every: 0,
+        fails_over: false,
+        ..regions
+    });
+    Mix {
+        regions,
+        faults_for: 6 * SECOND,
+        ..mix
+    }
 }
 
 const fn isolate_stubborn_leaders(strong: &mut StrongMix) {

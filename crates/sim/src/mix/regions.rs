@@ -2,7 +2,7 @@
 
 use ringwood_env::SeededRandom;
 
-use super::{Mix, NODES_MAX};
+use super::{Mix, NODES_MAX, StrongMix};
 use crate::queue::{MILLI, Moment, SECOND};
 
 /// The names of the sites. The first two store data, and the third only breaks ties.
@@ -27,6 +27,11 @@ pub struct RegionMix {
     pub third_site: bool,
     /// Whether cuts of the WAN are the only fault. Every local request must then succeed.
     pub only_wan_faults: bool,
+    /// Mean time between planned switchovers of the strong namespace; 0 for none.
+    pub switchover_every: Moment,
+    /// Whether the home of the strong namespace is stopped after the faults, and the operator fails
+    /// over.
+    pub fails_over: bool,
 }
 
 impl RegionMix {
@@ -40,7 +45,8 @@ impl RegionMix {
 }
 
 impl Mix {
-    /// Returns this configuration with six to eight nodes in two regions.
+    /// Returns this configuration with six to eight nodes in two regions. For a strong namespace, call
+    /// [`with_strong`](Self::with_strong) first.
     #[must_use]
     pub fn with_regions(self) -> Self {
         let random = SeededRandom::new(self.seed ^ 0x7265_6769_6f6e);
@@ -56,6 +62,8 @@ impl Mix {
             grows: !only_wan_faults && random.chance(0.3),
             third_site: members > NODES_MIN && random.chance(0.5),
             only_wan_faults,
+            switchover_every: *random.pick(&[0, 4, 8]) * SECOND,
+            fails_over: random.chance(0.3),
         };
         let base = match only_wan_faults {
             true => Self {
@@ -69,13 +77,28 @@ impl Mix {
             },
             false => self,
         };
+        let strong = base.strong.map(|strong| StrongMix {
+            leader_fault_every: if only_wan_faults {
+                0
+            } else {
+                strong.leader_fault_every
+            },
+            has_stubborn_node: strong.has_stubborn_node && !only_wan_faults,
+            rolls_back_founder: false,
+            ..strong
+        });
         Self {
             regions: Some(regions),
+            strong,
             members,
             spares: base.spares.min(NODES_MAX - members),
-            faults_for: 45 * SECOND,
+            faults_for: if strong.is_some() { 25 } else { 45 } * SECOND,
             healing_for: 90 * SECOND,
-            clients: base.clients.max(2),
+            clients: if strong.is_some() {
+                0
+            } else {
+                base.clients.max(2)
+            },
             levels: base.levels.max(0.4),
             // Only a cluster of this release can have regions from its start.
             auto_rebalance: true,

@@ -6,11 +6,13 @@
 //! - `driver` runs the turns of each node's driver, and performs its effects.
 //! - `clients` carries requests from the clients to the nodes.
 //! - `faults` strikes the leaders of shards, and forces new generations.
+//! - `homes` moves the home of the namespace between regions.
 //! - `replicas` inspects the copies of the shards, and `rows` their stored rows.
 
 mod clients;
 mod driver;
 mod faults;
+mod homes;
 mod replicas;
 mod rows;
 
@@ -72,6 +74,8 @@ enum Step {
     GiveUp { id: ClientId },
     /// A fault strikes a leader.
     StrikeLeader,
+    /// The operator asks for another home.
+    SwitchHome,
     /// The founder's disk is rolled back to the time when it was the only voter.
     RollBackFounder,
     /// All copies are inspected, and the operator continues the groups that have lost their majority.
@@ -83,6 +87,7 @@ impl World {
     pub(super) fn live_strong(&mut self, strong: StrongMix) -> Result<Report, Broken> {
         self.form()?;
         self.foresee_leader_fault();
+        self.foresee_switchover();
         if strong.rolls_back_founder {
             self.schedule_strong(self.random.below(3 * SECOND), Step::RollBackFounder);
         }
@@ -103,6 +108,10 @@ impl World {
         if strong.forces_generation {
             self.expect_success(false);
             self.force_generation()?;
+        }
+        if self.mix.regions.is_some_and(|regions| regions.fails_over) {
+            self.expect_success(false);
+            self.fail_over()?;
         }
         self.enter(Phase::Verifying);
         self.until(|world| world.running_client())?;
@@ -166,6 +175,7 @@ impl World {
             Step::Arrive { id } => self.accept_request(id),
             Step::GiveUp { id } => self.abandon_request(id),
             Step::StrikeLeader => self.strike_leader(),
+            Step::SwitchHome => self.switch_home(),
             Step::RollBackFounder => self.roll_back_founder(),
             Step::Inspect => {
                 self.inspect();

@@ -134,6 +134,8 @@ impl World {
             *self.random.pick(&TIMEOUTS)
         };
         let member = self.choose_node(client);
+        let is_safe = self.is_safe_at_home(member);
+        let timeout = if is_safe { TIMEOUTS[3] } else { timeout };
         self.tell(|| format!("c{client} sends #{id} to n{member}: {request:?}"));
         let pause = self.members[member].paused_until.saturating_sub(self.now);
         let deadline = self.time().after(Duration::from_micros(pause + timeout));
@@ -153,6 +155,8 @@ impl World {
             .get_mut(&id)
             .expect("it was just read");
         in_flight.accepted = Some((member, self.now));
+        in_flight.must_succeed |= is_safe;
+        self.report.local_during_cut += u64::from(is_safe && !self.cut.is_empty());
         self.tell_driver(member, Input::Request(prepared));
         self.schedule_strong(timeout + GRACE, Step::GiveUp { id });
     }

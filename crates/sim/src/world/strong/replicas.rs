@@ -69,28 +69,28 @@ impl World {
     }
 
     /// Describes a group whose voters are not the replicas of its home partition, or one of whose
-    /// voters has no working copy.
+    /// voters or learners has no working copy.
     pub(in crate::world) fn unsettled_group(&self) -> Option<String> {
         let groups = self.topology()?.groups().iter();
         let mut unsettled = groups.filter(|group| {
             let running = self
                 .copies_of(group)
                 .filter(|copy| copy.status.state == CopyState::Running);
-            !group.is_settled() || running.count() < group.voters.len()
+            !group.is_settled() || running.count() < copies_wanted(group)
         });
         unsettled
             .next()
             .map(|group| self.describe_group(group, "does not settle"))
     }
 
-    /// Describes a group that does not have exactly one leader, equal copies on exactly its voters,
-    /// and no prepared transaction.
+    /// Describes a group that does not have exactly one leader, equal copies on exactly its voters
+    /// and learners, and no prepared transaction.
     pub(super) fn unsettled_copy(&self) -> Option<String> {
         let problem = |group: &topology::Group| {
             let copies: Vec<_> = self.copies_of(group).map(|copy| copy.status).collect();
             let leaders = copies.iter().filter(|one| one.role == Some(Role::Leader));
             let problem = match leaders.collect::<Vec<_>>()[..] {
-                _ if copies.len() != group.voters.len() => "keeps a copy that it does not need",
+                _ if copies.len() != copies_wanted(group) => "keeps a copy that it does not need",
                 _ if copies.iter().any(|one| one.prepared > 0) => "keeps a lock",
                 [leader] if copies.iter().all(|one| one.applied == leader.last) => return None,
                 [_] => "has a copy that lags",
@@ -219,6 +219,10 @@ impl World {
             members.iter().map(name).collect::<Vec<_>>().join(" ")
         )
     }
+}
+
+fn copies_wanted(group: &topology::Group) -> usize {
+    group.target.len() + group.learners.len()
 }
 
 impl Observations {
