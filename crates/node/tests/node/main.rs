@@ -18,6 +18,7 @@ mod ownerless;
 mod quotas;
 mod ranges;
 mod readmission;
+mod region_quorums;
 mod replacement;
 mod replicas;
 mod replicated;

@@ -36,6 +36,40 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Creates `nodes` nodes. The first is the replica of every partition.
     pub(crate) fn new(nodes: usize) -> Self {
+        let (nodes, origin) = Self::open_nodes(nodes);
+        let mut cluster = Self {
+            nodes,
+            topology: Topology::bootstrap(origin),
+            number: 0,
+        };
+        for at in 1..cluster.nodes.len() {
+            let node = member(&cluster.nodes[at], at);
+            cluster.must(Command::AddNode { node });
+        }
+        cluster.tell_all();
+        cluster
+    }
+
+    /// Founds a cluster with one node for each entry of `regions`, and three replicas per region.
+    pub(crate) fn in_regions(regions: &[&str]) -> Self {
+        let (nodes, mut origin) = Self::open_nodes(regions.len());
+        let placed = |at: usize| NewNode {
+            region: regions[at].to_owned(),
+            ..member(&nodes[at], at)
+        };
+        origin.node = placed(0);
+        let others: Vec<_> = (1..nodes.len()).map(placed).collect();
+        let cluster = Self {
+            topology: Topology::found(origin, &others).unwrap(),
+            nodes,
+            number: 0,
+        };
+        cluster.tell_all();
+        cluster
+    }
+
+    /// Opens the nodes, and returns them with the origin of a cluster that the first one starts.
+    fn open_nodes(nodes: usize) -> (Vec<World>, Origin) {
         let world = |seed, joins| {
             World::with(|config| {
                 config.engine.threads = 0;
@@ -51,7 +85,7 @@ impl Cluster {
         let first = world(1, None);
         let identity = *first.node().identity();
         let fixed = ClusterParams::new(identity.ring, *identity.cursor_secret());
-        let topology = Topology::bootstrap(Origin {
+        let origin = Origin {
             cluster: ClusterId::new(1),
             node: member(&first, 0),
             incarnation: identity.incarnation,
@@ -59,19 +93,9 @@ impl Cluster {
             cursor_secret: *identity.cursor_secret(),
             namespaces: Vec::new(),
             next_namespace: NamespaceId::new(2),
-        });
-        let others = (2..=nodes as u64).map(|seed| world(seed, Some(fixed.clone())));
-        let mut cluster = Self {
-            nodes: std::iter::once(first).chain(others).collect(),
-            topology,
-            number: 0,
         };
-        for at in 1..cluster.nodes.len() {
-            let node = member(&cluster.nodes[at], at);
-            cluster.must(Command::AddNode { node });
-        }
-        cluster.tell_all();
-        cluster
+        let others = (2..=nodes as u64).map(|seed| world(seed, Some(fixed.clone())));
+        (std::iter::once(first).chain(others).collect(), origin)
     }
 
     /// Creates `replicas` replicas of every partition, and `others` nodes without data.

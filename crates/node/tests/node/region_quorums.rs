@@ -1,0 +1,151 @@
+//! Client requests in a cluster with two regions. Nothing is shipped unless a test does it.
+
+use std::time::Duration;
+
+use ringwood_node::{
+    Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply, KeyRequest,
+    NodeError, Outcome, PeerReply, PeerRequest, ReplicaRequest, Reply, Request, Scan,
+};
+use ringwood_protocol::Time;
+use ringwood_protocol::quorum::{Health, Level};
+
+use crate::replicated::Cluster;
+use crate::world::{bytes, put};
+
+const REGIONS: [&str; 6] = ["eu", "eu", "eu", "us", "us", "us"];
+const EU: usize = 0;
+const US: usize = 3;
+
+/// Runs a request with node `at` as its coordinator. `observe` sees each request to a replica
+/// before the replica executes it.
+fn run(
+    cluster: &Cluster,
+    (at, level): (usize, Level),
+    request: Request,
+    mut observe: impl FnMut(usize, &PeerRequest),
+) -> Result<Reply, NodeError> {
+    let node = cluster.nodes[at].node();
+    let consistency = Consistency {
+        read: level,
+        write: level,
+        sloppy: None,
+    };
+    let (mut now, deadline) = (Time::ZERO, Time::ZERO.after(Duration::from_secs(2)));
+    let mut coordinator: Box<dyn Coordinator<Outcome = _>> =
+        match node.execute(node.now(), consistency, request) {
+            Execution::ReplicatedKey(op) => Box::new(op.begin(now, deadline)),
+            Execution::ReplicatedScan(scan) => Box::new(scan.begin(now, deadline)),
+            other => panic!("{other:?}"),
+        };
+    loop {
+        match coordinator.poll_effect() {
+            Some(Effect::Reply(outcome)) => return outcome,
+            Some(Effect::Send { to, tag, request }) => {
+                observe(cluster.at(to), &request);
+                coordinator.on_reply(now, tag, cluster.answer(cluster.at(to), request));
+            }
+            Some(Effect::Renew { .. }) => panic!("all nodes have the same epoch"),
+            None => {
+                now = coordinator.next_deadline().unwrap();
+                coordinator.wake(now);
+            }
+        }
+    }
+}
+
+fn put_request(cluster: &Cluster, at: usize, key: &str, len: usize) -> Request {
+    Request::Put {
+        namespace: cluster.nodes[at].namespace(DEFAULT_NAMESPACE),
+        put: put(key, vec![7; len]),
+        durability: None,
+    }
+}
+
+fn scanned_keys(cluster: &Cluster, at: usize, level: Level) -> usize {
+    let request = Request::Scan {
+        namespace: cluster.nodes[at].namespace(DEFAULT_NAMESPACE),
+        scan: Scan {
+            limit: 10,
+            ..Scan::default()
+        },
+    };
+    match run(cluster, (at, level), request, |_, _| {}) {
+        Ok(Reply::Page(page)) => page.entries.len(),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn is_found(cluster: &Cluster, at: usize, level: Level) -> bool {
+    let request = Request::Get {
+        namespace: cluster.nodes[at].namespace(DEFAULT_NAMESPACE),
+        key: bytes("key"),
+    };
+    let reply = run(cluster, (at, level), request, |_, _| {});
+    matches!(reply.unwrap(), Reply::Key(KeyReply::Entry(_)))
+}
+
+#[test]
+fn a_local_write_is_visible_in_its_region_and_at_each_quorum() {
+    let cluster = Cluster::in_regions(&REGIONS);
+    let request = put_request(&cluster, US, "key", 1);
+    let stays_local = |to: usize, _: &PeerRequest| assert_eq!(REGIONS[to], "us");
+    run(&cluster, (US, Level::Quorum), request, stays_local).unwrap();
+    assert_eq!(scanned_keys(&cluster, US + 1, Level::Quorum), 1);
+    assert_eq!(scanned_keys(&cluster, EU, Level::Quorum), 0);
+    assert_eq!(scanned_keys(&cluster, EU, Level::EachQuorum), 1);
+    assert!(!is_found(&cluster, EU, Level::Quorum));
+    assert!(is_found(&cluster, EU, Level::EachQuorum));
+    assert!(is_found(&cluster, EU, Level::Quorum), "after read repair");
+}
+
+#[test]
+fn a_write_that_needs_a_region_that_is_down_is_refused_with_its_name() {
+    let cluster = Cluster::in_regions(&REGIONS);
+    let down = [US, US + 1].map(|at| (cluster.id(at), Health::Down));
+    (cluster.nodes[EU].node().placement()).set_health(down.into());
+    for level in [Level::EachQuorum, Level::All] {
+        let request = put_request(&cluster, EU, "key", 1);
+        let error = run(&cluster, (EU, level), request, |_, sent| panic!("{sent:?}")).unwrap_err();
+        assert_eq!(error.outcome(), Outcome::NotApplied);
+        assert!(error.to_string().contains("in region us:"), "{error}");
+    }
+    let request = put_request(&cluster, EU, "key", 1);
+    run(&cluster, (EU, Level::Quorum), request, |_, _| {}).unwrap();
+}
+
+#[test]
+fn a_large_value_is_sent_to_another_region_only_if_it_is_not_shipped() {
+    for is_shipped in [true, false] {
+        let cluster = Cluster::in_regions(&REGIONS);
+        let mut values_sent = 0;
+        let observe = |to: usize, request: &PeerRequest| {
+            let PeerRequest::Key(KeyRequest { request, key, .. }) = request else {
+                panic!("{request:?}");
+            };
+            match request {
+                ReplicaRequest::Store { .. } => values_sent += usize::from(to >= US),
+                ReplicaRequest::Confirm(_) if is_shipped => ship(&cluster, key, to),
+                _ => {}
+            }
+        };
+        let request = put_request(&cluster, EU, "key", 64 << 10);
+        run(&cluster, (EU, Level::EachQuorum), request, observe).unwrap();
+        assert_eq!(values_sent, if is_shipped { 0 } else { 2 });
+        assert!(is_found(&cluster, US, Level::Quorum));
+    }
+}
+
+/// Copies the record of a key from the origin to the node `to`.
+fn ship(cluster: &Cluster, key: &[u8], to: usize) {
+    let PeerReply::Found(Some(found)) = cluster.serve(EU, key, ReplicaRequest::Read) else {
+        panic!("the origin has the key");
+    };
+    let store = ReplicaRequest::Store {
+        record: found.record,
+        deadline: found.deadline,
+    };
+    assert!(matches!(
+        cluster.serve(to, key, store),
+        PeerReply::Stored(_)
+    ));
+}
