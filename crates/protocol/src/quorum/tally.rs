@@ -13,9 +13,12 @@
 //! [`ReplicaTargets::for_read`](super::ReplicaTargets::for_read) or
 //! [`for_write`](super::ReplicaTargets::for_write).
 
+mod need;
+
 use core::fmt;
 
 use super::replicas::{Members, RegionId, ReplicaSet};
+use need::Need;
 
 /// A consistency level: the number of replicas that must respond.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -101,73 +104,6 @@ impl fmt::Display for Impossible {
 }
 
 impl core::error::Error for Impossible {}
-
-/// The responses that are required from one group of replicas, such as the read set.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct Need {
-    /// The required number of responses in all regions together.
-    total: usize,
-    /// If the group spans regions, the level that each of its regions must reach.
-    each: Option<Level>,
-    group: Members,
-}
-
-impl Need {
-    fn of(replicas: &ReplicaSet, group: Members, level: Level) -> Result<Self, Impossible> {
-        let each = (replicas.spans_regions() && level.spans_regions()).then_some(level);
-        let mut need = Self {
-            total: 0,
-            each,
-            group,
-        };
-        need.total = match each {
-            Some(_) => (replicas.regions())
-                .map(|region| need.in_region(replicas, region))
-                .sum(),
-            None => level.of(group.len())?,
-        };
-        Ok(need)
-    }
-
-    /// Computes the need of a read, and checks that the replicas that are not rebuilding can meet
-    /// it. The quorum size depends on the full read set.
-    fn of_readable(replicas: &ReplicaSet, level: Level) -> Result<Self, Impossible> {
-        let group = replicas.read_set().without(replicas.unreadable_filling());
-        let need = Self::of(replicas, group, level)?;
-        let readable = group.and(replicas.readable());
-        if need.is_met(replicas, readable) {
-            return Ok(need);
-        }
-        let mut short = (replicas.regions()).filter(|&one| need.is_short(replicas, one, readable));
-        let (needed, readable) = match short.next() {
-            Some(region) => (
-                need.in_region(replicas, region),
-                readable.and(replicas.members_in(region)),
-            ),
-            None => (need.total, readable),
-        };
-        let readable = readable.len();
-        Err(Impossible::MoreThanReadable { needed, readable })
-    }
-
-    fn in_region(&self, replicas: &ReplicaSet, region: RegionId) -> usize {
-        match (self.each, self.group.and(replicas.members_in(region)).len()) {
-            (None, _) | (_, 0) => 0,
-            (Some(level), count) => level.of(count).unwrap_or(count),
-        }
-    }
-
-    fn is_short(&self, replicas: &ReplicaSet, region: RegionId, responded: Members) -> bool {
-        let counted = responded.and(self.group).and(replicas.members_in(region));
-        counted.len() < self.in_region(replicas, region)
-    }
-
-    fn is_met(&self, replicas: &ReplicaSet, responded: Members) -> bool {
-        responded.and(self.group).len() >= self.total
-            && (self.each.is_none()
-                || !(replicas.regions()).any(|region| self.is_short(replicas, region, responded)))
-    }
-}
 
 /// The acknowledgements that a write requires (rules 5 and 17).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
