@@ -191,6 +191,10 @@ impl Coordinator for RoundCoordinator {
         self.inner.next_deadline()
     }
 
+    fn are_requests_overdue(&self, now: Time) -> bool {
+        self.inner.are_requests_overdue(now)
+    }
+
     fn bytes_held(&self) -> usize {
         self.inner.bytes_held()
     }

@@ -66,6 +66,12 @@ pub trait Coordinator {
     /// Returns the size of the values that the coordinator keeps in memory, in bytes.
     fn bytes_held(&self) -> usize;
 
+    /// Returns whether the unanswered requests are overdue when the coordinator is woken at `now`.
+    /// They are not if it only wakes to send a further request.
+    fn are_requests_overdue(&self, _now: Time) -> bool {
+        true
+    }
+
     /// Reports that the request with this tag will get no response.
     fn on_failure(&mut self, now: Time, tag: Tag, failure: Failure) {
         self.on_reply(now, tag, PeerReply::Failed(failure));

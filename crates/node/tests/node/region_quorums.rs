@@ -47,6 +47,9 @@ fn run(
             Some(Effect::Renew { .. }) => panic!("all nodes have the same epoch"),
             None => {
                 now = coordinator.next_deadline().unwrap();
+                // Only the timer for confirmations is this short. It must not mark replicas as slow.
+                let is_early = now < Time::ZERO.after(Duration::from_millis(250));
+                assert!(!is_early || !coordinator.are_requests_overdue(now));
                 coordinator.wake(now);
             }
         }

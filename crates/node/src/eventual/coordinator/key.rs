@@ -435,6 +435,13 @@ impl Coordinator for KeyCoordinator {
         }
     }
 
+    fn are_requests_overdue(&self, now: Time) -> bool {
+        match &self.phase {
+            Phase::Write(write) => write.are_requests_overdue(now),
+            Phase::Read(_) | Phase::Ownerless(_) => true,
+        }
+    }
+
     fn bytes_held(&self) -> usize {
         match &self.phase {
             Phase::Read(read) => read.bytes_held(),

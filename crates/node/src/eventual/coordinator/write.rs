@@ -434,6 +434,11 @@ impl Coordinator for QuorumWrite {
         Some(confirmation.map_or(deadline, |next| next.min(deadline)))
     }
 
+    fn are_requests_overdue(&self, now: Time) -> bool {
+        let deadline = self.machine.next_deadline();
+        self.confirmations.next_deadline().is_none() || deadline.is_none_or(|at| at <= now)
+    }
+
     fn bytes_held(&self) -> usize {
         self.writes.value_len()
     }

@@ -134,8 +134,11 @@ impl<C: Coordinator + Send + 'static> Running<C> {
                 None => self.until,
             };
             ready!(self.poll_timer(context, deadline));
-            self.mark_overdue();
-            self.coordinator.wake(self.driver.time(Instant::now()));
+            let now = self.driver.time(Instant::now());
+            if self.coordinator.are_requests_overdue(now) {
+                self.mark_overdue();
+            }
+            self.coordinator.wake(now);
         }
     }
 
