@@ -5,8 +5,9 @@ mod strong;
 use ringwood_node::ConflictPolicy;
 use ringwood_node::plant::Plant as NodePlant;
 use ringwood_protocol::quorum::plant::Plant as CoordinatorPlant;
+use ringwood_protocol::topology::injected_bugs::Plant as TopologyPlant;
 
-use crate::mix::{Aim, Mix, RegionMix};
+use crate::mix::{Aim, Mix, RegionLoss, RegionMix};
 use crate::plant::Plant;
 use crate::queue::SECOND;
 
@@ -63,6 +64,18 @@ impl Plant {
             Self::Coordinator(CoordinatorPlant::EachQuorumIgnoresFillingRegion) => {
                 mix = with_two_regions(mix, true);
             }
+            Self::Node(NodePlant::Topology(bug)) => {
+                mix = with_two_regions(mix, false);
+                let loss = match bug {
+                    TopologyPlant::IncarnationsReissued => RegionLoss::Recovered,
+                    _ => RegionLoss::Removed,
+                };
+                let loss = Some(loss);
+                mix.regions = mix.regions.map(|regions| RegionMix { loss, ..regions });
+                if bug == TopologyPlant::RebuiltFromRemoteSources {
+                    mix.wipe_every = 5 * SECOND;
+                }
+            }
             Self::GroupTorn => (mix.batches, mix.keys) = (0.3, 5),
             Self::AllIsOne => mix.levels = 0.8,
             // Requests with TTLs, custom levels or batches use coordinators that the node creates,
@@ -89,6 +102,7 @@ fn with_two_regions(mix: Mix, grows: bool) -> Mix {
     let regions = mix.regions.map(|regions| RegionMix {
         grows,
         only_wan_faults: false,
+        loss: None,
         ..regions
     });
     Mix {

@@ -78,13 +78,22 @@ pub(crate) fn check_flags(
     zones: usize,
     flags: &[Shortage],
 ) -> Checked {
+    let so = shortages(held, wants, zones)? == flags;
+    holds(6, so, "what is flagged is not what is short")
+}
+
+/// Returns the shortages that must be reported for replicas in the zones `held`.
+pub(crate) fn shortages(
+    held: &[&str],
+    wants: usize,
+    zones: usize,
+) -> Result<Vec<Shortage>, (u8, &'static str)> {
     holds(6, held.len() <= wants, "too many replicas")?;
     let (has, spread) = (held.len(), held.iter().collect::<BTreeSet<_>>().len());
     let few = (has < wants).then_some(Shortage::Replicas { has, wants });
     let (has, wants) = (spread, has.min(zones));
     let close = (has < wants).then_some(Shortage::Zones { has, wants });
-    let so = few.iter().chain(&close).eq(flags);
-    holds(6, so, "what is flagged is not what is short")
+    Ok(few.into_iter().chain(close).collect())
 }
 
 /// Invariant 20: a node that is being removed, or was removed, never returns, and no node

@@ -45,7 +45,7 @@ mod strong;
 mod world;
 
 pub use checks::Violation;
-pub use mix::{Aim, LeaderFault, Mix, RegionMix, StrongMix};
+pub use mix::{Aim, LeaderFault, Mix, RegionLoss, RegionMix, StrongMix};
 pub use queue::SECOND;
 pub use report::Report;
 pub use strong::Counts as StrongCounts;

@@ -8,8 +8,8 @@ use ringwood_env::faulty::{Class, CrashMode, Failure, Fault, FaultPlan, FaultyDi
 use ringwood_env::{Clock, ManualClock, SeededRandom, UnixMillis};
 use ringwood_lsm::{Batch, Durability, Ticket};
 use ringwood_node::{
-    Cluster, ClusterParams, Deferred, Node, NodeConfig, NodeError, NodeInfo, PeerReply,
-    ReplicaStatus, Strong, reset_clock,
+    Cluster, ClusterParams, Deferred, Node, NodeConfig, NodeError, NodeInfo, OfflineMember,
+    OpenError, PeerReply, ReplicaStatus, Strong, reset_clock,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Namespace, NewNode, NodeRole, View};
@@ -267,6 +267,11 @@ impl Member {
         self.config.engine.threads = 1;
         self.config.partitions = PartitionCount::new(PARTITIONS / 2);
         Node::open(self.config).expect("its disk has no faults")
+    }
+
+    /// Opens the data directory of a stopped node, as the offline commands do.
+    pub(crate) fn offline(&self) -> Result<OfflineMember, OpenError> {
+        OfflineMember::open(&self.config.engine)
     }
 
     /// Simulates a power failure. `mode` determines which unsynced writes are lost.

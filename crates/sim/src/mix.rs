@@ -11,8 +11,8 @@ use ringwood_node::ConflictPolicy;
 
 use crate::queue::{MILLI, Moment, SECOND};
 
-pub use regions::RegionMix;
 pub(crate) use regions::{REPLICAS_PER_REGION, SITES};
+pub use regions::{RegionLoss, RegionMix};
 pub use strong::{LeaderFault, StrongMix};
 
 /// The maximum number of data nodes in a run, including spares.

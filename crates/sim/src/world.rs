@@ -435,7 +435,9 @@ impl World {
         self.check_regions_equal()?;
         self.finish();
         self.live_until(self.now + LAST_READS_FOR);
-        self.look()
+        let report = self.look()?;
+        self.lose_region()?;
+        Ok(report)
     }
 
     /// Bootstraps a cluster on one node, joins the others, and starts the clients and faults.

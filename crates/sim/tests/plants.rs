@@ -10,6 +10,7 @@ use std::iter;
 use ringwood_backup::plant::InjectedBug as Backup;
 use ringwood_node::plant::Plant as Node;
 use ringwood_protocol::quorum::plant::Plant as Coordinator;
+use ringwood_protocol::topology::injected_bugs::Plant as Topology;
 use ringwood_sim::plant::Plant;
 use ringwood_sim::{Mix, Violation, World};
 use ringwood_strong::injected_bugs::Plant as Strong;
@@ -87,6 +88,17 @@ fn bugs_are_reported_under_their_own_invariant() {
         (Plant::Coordinator(Coordinator::NeverFinal), &[27], 200, 0),
     ];
     assert_detected(identity, cases);
+}
+
+#[test]
+fn bugs_in_the_topology_of_regions_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Topology::RebuiltFromRemoteSources, &[1], 100, 0),
+        (Topology::RegionOpenedPartlyFilled, ANY, 30, 0),
+        (Topology::RegionReadmittedWithData, &[20], 30, 0),
+        (Topology::IncarnationsReissued, &[26], 30, 0),
+    ];
+    assert_detected(|bug| Plant::Node(Node::Topology(bug)), cases);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! `RINGWOOD_REGION_SEEDS` sets the number of seeds.
 #![allow(clippy::unwrap_used)]
 
-use ringwood_sim::{Mix, RegionMix, Report, World};
+use ringwood_sim::{Mix, RegionLoss, RegionMix, Report, World};
 
 fn run(mix: Mix) -> Report {
     let result = World::new(mix).live();
@@ -41,4 +41,14 @@ fn local_requests_succeed_during_long_cuts() {
 fn a_cluster_gains_a_region_while_it_serves() {
     let report = run(first_with(|regions| regions.grows));
     assert!(report.in_every_region > 0, "{report:?}");
+}
+
+#[test]
+fn a_lost_region_is_removed_or_recovered() {
+    run(first_with(|regions| {
+        regions.loss == Some(RegionLoss::Removed)
+    }));
+    run(first_with(|regions| {
+        regions.loss == Some(RegionLoss::Recovered)
+    }));
 }

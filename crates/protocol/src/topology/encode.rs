@@ -581,16 +581,6 @@ encoded_fields!(RetiredIncarnation {
     since
 });
 
-encoded_fields!(Partition {
-    epoch,
-    members_since,
-    replicas,
-    wanted,
-    loss_accepted,
-    transition,
-    gone
-});
-
 encoded_fields!(Namespace {
     id,
     name,

@@ -214,6 +214,8 @@ pub struct Partition {
     /// Whether an operator has accepted the loss of the data on failed and rebuilding replicas.
     /// Until the partition has recovered, the active replicas satisfy all attestation quorums.
     pub loss_accepted: bool,
+    /// The regions that had lost no data when the loss was accepted. Their quorums stay in force.
+    pub spared: Vec<RegionId>,
     /// The move in progress, if any.
     pub transition: Option<Transition>,
     /// The incarnations undergoing incarnation GC, sorted by incarnation.
@@ -233,6 +235,12 @@ impl Partition {
         let transition = self.transition.as_ref()?;
         let pending = transition.stage != Stage::Cleanup;
         transition.joins.as_ref().filter(|_| pending)
+    }
+
+    /// Returns whether an operator has accepted the loss of data in `region`.
+    #[must_use]
+    pub fn accepts_loss_in(&self, region: RegionId) -> bool {
+        self.loss_accepted && !self.spared.contains(&region)
     }
 
     /// Returns the node that joins in the current move, or else the one that leaves.

@@ -32,6 +32,17 @@ pub struct RegionMix {
     /// Whether the home of the strong namespace is stopped after the faults, and the operator fails
     /// over.
     pub fails_over: bool,
+    /// The procedure that an operator runs at the end, if any.
+    pub loss: Option<RegionLoss>,
+}
+
+/// A procedure for the loss of a region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RegionLoss {
+    /// The second region is removed, and returns with empty disks.
+    Removed,
+    /// All other sites are lost, and the second region becomes a new cluster.
+    Recovered,
 }
 
 impl RegionMix {
@@ -64,6 +75,7 @@ impl Mix {
             only_wan_faults,
             switchover_every: *random.pick(&[0, 4, 8]) * SECOND,
             fails_over: random.chance(0.3),
+            loss: *random.pick(&[None, Some(RegionLoss::Removed), Some(RegionLoss::Recovered)]),
         };
         let base = match only_wan_faults {
             true => Self {

@@ -160,6 +160,7 @@ impl World {
                 number,
                 propose,
             } => {
+                self.check_rebuild_sources(at, &propose.0.command);
                 let question = Question::Propose(me, propose);
                 self.inquire(at, self.address(at, to), About::Propose(number), question);
             }

@@ -114,9 +114,7 @@ impl World {
                 )
             };
             layout::check_copies(is).map_err(told)?;
-            if self.mix.regions.is_none() {
-                check_placed(after, id, is).map_err(told)?;
-            }
+            check_placed(after, id, is).map_err(told)?;
             for region in after.regions().serving().map(|region| region.id) {
                 let local = in_region(after, region, is);
                 if before.regions().serving().any(|one| one.id == region) {
@@ -161,23 +159,18 @@ impl World {
         if topology.nodes().any(|node| is_lost(node.state)) {
             return; // the plan leaves a failed node's replicas in place
         }
-        if self.mix.regions.is_some() {
-            return; // the count below does not distinguish regions
-        }
-        let zones: Vec<&str> = zones(topology, topology.nodes().map(|node| node.id));
-        let wants = usize::from(topology.settings().replicas).min(zones.len());
-        for (id, at) in topology
-            .ring()
-            .partitions()
-            .iter()
-            .zip(topology.partitions())
-        {
+        let ids = topology.ring().partitions().iter();
+        for (id, at) in ids.zip(topology.partitions()) {
             let wanted = plan.wanted.iter().find(|one| one.partition == id);
             let nodes = wanted.map_or_else(|| at.intended(), |one| one.nodes.clone());
-            let held = self::zones(topology, nodes);
-            if layout::check_flags(&held, wants, distinct(&zones), &[]).is_err() {
-                let what = format!("partition {id} is planned for {held:?}, of {zones:?}");
-                self.broken.get_or_insert((6, what));
+            for region in topology.regions().with_replicas() {
+                let all = zones(topology, region.id, topology.nodes().map(|node| node.id));
+                let wants = usize::from(region.replicas).min(all.len());
+                let held = zones(topology, region.id, nodes.iter().copied());
+                if layout::check_flags(&held, wants, distinct(&all), &[]).is_err() {
+                    let what = format!("partition {id} is planned for {held:?}, of {all:?}");
+                    self.broken.get_or_insert((6, what));
+                }
             }
         }
     }
@@ -206,20 +199,29 @@ fn in_region(topology: &Topology, region: RegionId, partition: &Partition) -> Pa
 }
 
 fn check_placed(topology: &Topology, id: PartitionId, partition: &Partition) -> Checked {
-    let all = zones(topology, topology.nodes().map(|node| node.id));
-    let held = zones(topology, partition.replicas.iter().map(|one| one.node));
+    let mut expected = Vec::new();
+    for region in topology.regions().with_replicas() {
+        let all = zones(topology, region.id, topology.nodes().map(|node| node.id));
+        let held = zones(
+            topology,
+            region.id,
+            partition.replicas.iter().map(|one| one.node),
+        );
+        expected.extend(layout::shortages(
+            &held,
+            region.replicas.into(),
+            distinct(&all),
+        )?);
+    }
     let flags = topology.shortages().into_iter();
-    let flags: Vec<_> = flags
-        .filter_map(|(of, flag)| (of == id).then_some(flag))
-        .collect();
-    let wants = usize::from(topology.settings().replicas);
-    layout::check_flags(&held, wants, distinct(&all), &flags)
+    let flags = flags.filter_map(|(of, flag)| (of == id).then_some(flag));
+    (flags.eq(expected).then_some(())).ok_or((6, "the reported shortages are not the actual ones"))
 }
 
-/// Returns the zone of each of `nodes` that may hold replicas.
-fn zones(topology: &Topology, nodes: impl IntoIterator<Item = NodeId>) -> Vec<&str> {
-    let nodes = nodes.into_iter().filter_map(|id| topology.node(id));
-    let staying = nodes.filter(|node| node.accepts_replicas());
+/// Returns the zone of each of `nodes` that may hold replicas in `region`.
+fn zones(topology: &Topology, region: RegionId, nodes: impl Iterator<Item = NodeId>) -> Vec<&str> {
+    let nodes = nodes.filter_map(|id| topology.node(id));
+    let staying = nodes.filter(|node| node.region == region && node.accepts_replicas());
     staying.map(|node| node.zone.as_str()).collect()
 }
 

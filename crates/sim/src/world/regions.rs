@@ -5,6 +5,7 @@
 //! second region, either before the faults or during them. The child module `requests` checks the
 //! quorums of client requests, and `purges` checks that tombstone GC waits for every region.
 
+mod loss;
 mod purges;
 mod requests;
 

@@ -99,7 +99,8 @@ fn apply(
     output::show(format, &done, |_| {
         let message = format!(
             "{name} is a member of the new cluster {cluster}; apply the same file on the other \
-             survivors, then start all of them as before"
+             survivors, then start all of them as before. If the cluster has strong namespaces, \
+             run `ringwood cluster accept-loss` afterwards"
         );
         vec![vec!["recovered".into(), message]]
     })?;

@@ -1,21 +1,23 @@
-//! The encoding of regions, and of the node records that earlier formats store without one.
+//! The encoding of regions, and of the records that earlier formats store without their regions.
 //!
 //! # Format
 //! ```text
 //! NewNode  id | [0xffffffff | region] | name | peer address | client address | zone | weight | start
 //! regions  list of (id u8 | name | replicas u8 | state u8) | highest id u8 |
-//!          maximum lag in seconds u32 | the region id of each node, in the order of the nodes
+//!          maximum lag in seconds u32 | the region id of each node, in the order of the nodes |
+//!          for each partition with an accepted loss, the list of spared region ids
 //! ```
 //! A joining node without a region has the encoding of earlier releases. The marker before a region
 //! is an impossible length of a name, so those releases reject the longer form.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_wire::{Encoded, encoded_fields, encoded_variants};
 
 use super::super::command::NewNode;
-use super::super::model::Node;
+use super::super::model::{Node, Partition};
 use super::super::region::{Region, RegionRefusal, RegionState, Regions};
 use super::super::state::Topology;
 use crate::region::RegionId;
@@ -26,12 +28,18 @@ impl Topology {
     pub(super) fn write_regions(&self, to: &mut Writer) {
         self.regions.write(to);
         self.nodes.values().for_each(|node| node.region.write(to));
+        for partition in self.partitions.iter().filter(|one| one.loss_accepted) {
+            partition.spared.write(to);
+        }
     }
 
     pub(super) fn read_regions(&mut self, from: &mut Reader<'_>) -> Option<()> {
         self.regions = Encoded::read(from)?;
         for node in self.nodes.values_mut() {
             node.region = Encoded::read(from)?;
+        }
+        for partition in self.partitions.iter_mut().filter(|one| one.loss_accepted) {
+            partition.spared = Encoded::read(from)?;
         }
         Some(())
     }
@@ -99,6 +107,31 @@ impl Encoded for Node {
             start: Encoded::read(from)?,
             guest: Encoded::read(from)?,
             region: RegionId::FIRST,
+        })
+    }
+}
+
+impl Encoded for Partition {
+    fn write(&self, to: &mut Writer) {
+        self.epoch.write(to);
+        self.members_since.write(to);
+        self.replicas.write(to);
+        self.wanted.write(to);
+        self.loss_accepted.write(to);
+        self.transition.write(to);
+        self.gone.write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        Some(Self {
+            epoch: Encoded::read(from)?,
+            members_since: Encoded::read(from)?,
+            replicas: Encoded::read(from)?,
+            wanted: Encoded::read(from)?,
+            loss_accepted: Encoded::read(from)?,
+            transition: Encoded::read(from)?,
+            gone: Encoded::read(from)?,
+            spared: Vec::new(),
         })
     }
 }

@@ -351,7 +351,7 @@ impl Topology {
             let local = self.in_region(region, at.members());
             let elsewhere = self.regions.is_filling(region)
                 || local.iter().any(|one| one.node != id && !one.rebuilding);
-            if at.replica(id).is_some() && !elsewhere && !at.loss_accepted {
+            if at.replica(id).is_some() && !elsewhere && !at.accepts_loss_in(region) {
                 return Err(Refused::LastCopy { partition });
             }
         }

@@ -24,8 +24,8 @@ impl Topology {
     /// `survivors` become permanently failed. The result depends only on the arguments, so each
     /// survivor can compute it alone.
     ///
-    /// Every group starts a new generation. `margin` is an upper bound on the generations that the
-    /// lost cluster has used without the survivors' knowledge.
+    /// Every group waits for an operator to name its survivor. `margin` is an upper bound on the
+    /// generations that the lost cluster has used without the survivors' knowledge.
     ///
     /// # Errors
     /// [`Refused`] if the region is unknown or not serving, if a survivor is not a member of it, if
@@ -56,7 +56,7 @@ impl Topology {
                 _ => {}
             }
         }
-        self.restart_groups(margin)?;
+        self.strand_groups(margin)?;
         let nodes = self.nodes.values().filter(|one| one.region != id);
         let lost = nodes.filter(|one| one.state != NodeState::Removed);
         for node in lost.map(|one| one.id).collect::<Vec<_>>() {
@@ -84,21 +84,5 @@ impl Topology {
             stores_data |= member.weight > 0;
         }
         stores_data.then_some(region.id).ok_or(Refused::LastNode)
-    }
-
-    /// Starts a new generation of every group, on one of its surviving replicas.
-    fn restart_groups(&mut self, margin: u16) -> Result<(), Refused> {
-        let groups: Vec<_> = self.groups.iter().map(|one| (one.id, one.home)).collect();
-        let generation = self.groups.highest_generation.after(margin);
-        for (id, home) in groups {
-            let generation = generation.ok_or(Refused::GenerationsExhausted)?;
-            let replicas = self.partitions[home.index()].replicas.iter();
-            let founder = replicas.min_by_key(|one| (!self.lives(one.node), one.rebuilding));
-            let founder = founder.expect("a serving region has a replica").node;
-            let founders = alloc::vec![self.group_member(founder)];
-            let group = self.new_generation(id, home, generation, founders, self.next_epoch());
-            self.store_group(group);
-        }
-        Ok(())
     }
 }

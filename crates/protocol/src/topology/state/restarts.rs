@@ -3,12 +3,16 @@
 //! Each start registers a boot id, which exposes a stale or copied disk. A replica that may have
 //! lost data gets a new incarnation.
 
+use alloc::vec::Vec;
+
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
 use super::super::command::{Attestation, Refused};
 use super::super::injected_bugs::Plant;
 use super::super::model::{NodeState, Partition, Replica, Stage};
+use super::super::region::{Region, RegionState};
 use super::{Change, Changed, Topology, count, enough, meets_quorum};
+use crate::region::RegionId;
 
 /// The data that survived on a disk.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -200,20 +204,34 @@ impl Topology {
     pub(super) fn accept_loss(&mut self, partitions: &[PartitionId]) -> Change {
         for &id in partitions {
             let partition = self.find_partition(id)?;
-            // A region with only one missing replica recovers without an operator.
-            let recovers = |(serving, all): (usize, usize)| serving > 0 && all - serving < 2;
-            if !partition.loss_accepted && self.readers_by_region(partition).all(recovers) {
+            let is_spared = self.spared_regions(partition).len() == self.regions.iter().len();
+            if !partition.loss_accepted && is_spared {
                 return Err(Refused::NothingLost { partition: id });
             }
         }
         let mut changed = Changed::Nothing;
         for &id in partitions {
-            if !self.partitions[id.index()].loss_accepted {
-                self.touch(id).loss_accepted = true;
+            let partition = &self.partitions[id.index()];
+            let spared = self.spared_regions(partition);
+            if !partition.loss_accepted || spared != partition.spared {
+                let partition = self.touch(id);
+                (partition.loss_accepted, partition.spared) = (true, spared);
                 changed = Changed::Something;
             }
         }
         Ok(changed)
+    }
+
+    /// Returns the regions in which no loss has been accepted, and none needs to be. A region with
+    /// only one missing replica recovers without an operator.
+    fn spared_regions(&self, partition: &Partition) -> Vec<RegionId> {
+        let is_spared = |region: &&Region| {
+            let (serving, all) = self.readers_in(region.id, partition);
+            let recovers = serving > 0 && all - serving < 2;
+            !partition.accepts_loss_in(region.id)
+                && (recovers || region.state != RegionState::Serving)
+        };
+        (self.regions.iter().filter(is_spared).map(|one| one.id)).collect()
     }
 
     /// Returns whether a partition has too few in-sync replicas to rebuild from in some region. It
@@ -221,17 +239,17 @@ impl Topology {
     /// ([`Command::AcceptLoss`](crate::topology::Command::AcceptLoss)).
     #[must_use]
     pub fn is_stuck(&self, partition: &Partition) -> bool {
-        let is_short = |(serving, all)| serving < meets_quorum(all);
-        !partition.loss_accepted && self.readers_by_region(partition).any(is_short)
+        self.regions.serving().any(|region| {
+            let (serving, all) = self.readers_in(region.id, partition);
+            !partition.accepts_loss_in(region.id) && serving < meets_quorum(all)
+        })
     }
 
-    /// Returns, for each serving region, the number of its in-sync replicas on active nodes and the
-    /// size of its read set.
-    fn readers_by_region(&self, partition: &Partition) -> impl Iterator<Item = (usize, usize)> {
-        self.regions.serving().map(move |region| {
-            let readers = self.in_region(region.id, partition.read_set());
-            (self.serving(readers.iter().copied()), readers.len())
-        })
+    /// Returns the number of a region's in-sync replicas on active nodes, and the size of its read
+    /// set.
+    fn readers_in(&self, region: RegionId, partition: &Partition) -> (usize, usize) {
+        let readers = self.in_region(region, partition.read_set());
+        (self.serving(readers.iter().copied()), readers.len())
     }
 
     /// Clears `loss_accepted` once the partition has recovered.
@@ -240,7 +258,8 @@ impl Topology {
         let in_order = |one: &Replica| !one.rebuilding && self.lives(one.node);
         let over = partition.transition.is_none() && partition.replicas.iter().all(in_order);
         if over && partition.loss_accepted {
-            self.touch(id).loss_accepted = false;
+            let partition = self.touch(id);
+            (partition.loss_accepted, partition.spared) = (false, Vec::new());
         }
     }
 }

@@ -11,7 +11,7 @@ use ringwood_types::{Epoch, NodeId};
 use super::super::command::{Attestation, Refused};
 use super::super::injected_bugs::Plant;
 use super::super::model::{Partition, Replica};
-use super::{Topology, count, enough};
+use super::{Topology, count, enough, meets_quorum};
 use crate::region::RegionId;
 
 /// Replicas of one region, and how many of them must confirm a step.
@@ -40,7 +40,7 @@ impl Topology {
     ///
     /// INVARIANT regions-2: a replica of a serving region copies from its own region, which alone
     /// is certain to have the writes that it acknowledged. A replica of a filling region copies
-    /// from every serving region. So does any replica after an operator has accepted data loss.
+    /// from every serving region. So does a replica whose region has an accepted loss.
     #[must_use]
     pub fn sources<'a>(&self, partition: &'a Partition, node: NodeId) -> Vec<Witnesses<'a>> {
         let own = self.region_of(node);
@@ -51,15 +51,14 @@ impl Topology {
         let rebuilding_too = is_joining && self.planted.has(Plant::StreamedFromRebuilding);
         let remote_only =
             self.planted.has(Plant::RebuiltFromRemoteSources) && self.regions.serving().count() > 1;
-        let everywhere = self.regions.is_filling(own) || partition.loss_accepted;
+        let everywhere = self.regions.is_filling(own) || partition.accepts_loss_in(own);
         let regions = (self.regions.serving())
             .filter(|region| everywhere || (region.id == own) != remote_only);
         let witnesses = regions.map(|region| {
             let mut among = self.in_region(region.id, readers.iter().copied());
             let all = among.len();
             among.retain(|one| (!one.rebuilding || rebuilding_too) && Some(one.node) != skipped);
-            let needed = self.meets_quorum(partition, all, among.iter().copied());
-            Witnesses { among, needed }
+            self.witnesses(partition, region.id, all, among)
         });
         witnesses.collect()
     }
@@ -77,8 +76,24 @@ impl Topology {
         partition: &Partition,
         set: impl IntoIterator<Item = &'a Replica>,
     ) -> Witnesses<'a> {
-        let among = self.in_region(self.moving_region(partition), set);
-        let needed = self.meets_quorum(partition, among.len(), among.iter().copied());
+        let region = self.moving_region(partition);
+        let among = self.in_region(region, set);
+        self.witnesses(partition, region, among.len(), among)
+    }
+
+    /// Requires N − W + 1 of `among`, for N = `all`. If an operator has accepted the loss of data in
+    /// the region, its active replicas suffice.
+    fn witnesses<'a>(
+        &self,
+        partition: &Partition,
+        region: RegionId,
+        all: usize,
+        among: Vec<&'a Replica>,
+    ) -> Witnesses<'a> {
+        let needed = match partition.accepts_loss_in(region) {
+            true => self.meets_quorum(partition, all, among.iter().copied()),
+            false => meets_quorum(all),
+        };
         Witnesses { among, needed }
     }
 }

@@ -238,6 +238,26 @@ fn region_that_lost_its_majority_waits_for_an_operator_and_then_copies_the_other
 }
 
 #[test]
+fn accepted_loss_leaves_the_quorums_of_other_regions_in_force() {
+    let mut cluster = Cluster::stretched();
+    [4, 5, 1].into_iter().for_each(|n| cluster.lose_disk_of(n));
+    let accept = || Command::AcceptLoss {
+        partitions: vec![P0],
+    };
+    cluster.must(accept());
+    let stored = Topology::from_snapshot(&cluster.topology.to_snapshot()).unwrap();
+    assert_eq!(stored.partitions()[0].spared, [RegionId::FIRST]);
+    assert_eq!(stored.sources(cluster.p0(), node(1)).len(), 1);
+
+    cluster.lose_disk_of(2);
+    assert!(cluster.topology.is_stuck(cluster.p0()));
+    let refused = cluster.refuses(cluster.rebuilt_from(1, &[3, 6]));
+    assert_eq!(refused, too_few(1, 2));
+    cluster.must(accept());
+    cluster.must(cluster.rebuilt_from(1, &[3, 6]));
+}
+
+#[test]
 fn regions_2_move_counts_sources_and_barriers_in_its_region() {
     let mut cluster = Cluster::stretched();
     cluster.must(join("us", 7));
