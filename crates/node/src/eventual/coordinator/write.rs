@@ -357,6 +357,13 @@ impl Coordinator for QuorumWrite {
         let Some(effect) = self.machine.poll_effect() else {
             return self.poll_confirmation();
         };
+        // The quorum no longer counts responses for the previous version or epoch.
+        if matches!(
+            effect,
+            write::Effect::Mint { .. } | write::Effect::Renew { .. }
+        ) {
+            self.confirmations = Confirmations::default();
+        }
         Some(match effect {
             write::Effect::Mint {
                 to,

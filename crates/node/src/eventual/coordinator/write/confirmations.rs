@@ -52,11 +52,8 @@ struct Awaited {
 }
 
 impl Confirmations {
-    /// Awaits the shipment for half of the time until `deadline`. The earlier versions of the write
-    /// are no longer awaited.
+    /// Awaits the shipment for half of the time until `deadline`.
     pub(super) fn begin(&mut self, store: RemoteStore, now: Time, deadline: Time) {
-        let attempt = store.tag.attempt;
-        self.awaited.retain(|one| one.store.tag.attempt == attempt);
         let give_up = now.after(deadline.since(now) / 2);
         let next = Some(now.after(PAUSE).min(give_up));
         self.awaited.push(Awaited {
