@@ -55,6 +55,8 @@ states! {
     RegionHintDropped,
     /// A minter finds that repair has delivered its dropped or lost hints to another region.
     RegionCaughtUp,
+    /// A replica refuses to mint because another region is too far behind.
+    RegionLagging,
 }
 
 thread_local! {

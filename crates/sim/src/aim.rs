@@ -76,6 +76,16 @@ impl Plant {
                     mix.wipe_every = 5 * SECOND;
                 }
             }
+            Self::Node(NodePlant::RegionHintWrittenLate) => mix = with_wan_cuts(mix, None),
+            Self::Node(
+                NodePlant::RegionHintDroppedUnflagged | NodePlant::LagResetByDroppedHint,
+            ) => {
+                mix = with_wan_cuts(mix, Some(500));
+            }
+            Self::Node(NodePlant::LagResetByLostDisk) => {
+                mix = with_wan_cuts(mix, None);
+                mix.wipe_every = 5 * SECOND;
+            }
             Self::GroupTorn => (mix.batches, mix.keys) = (0.3, 5),
             Self::AllIsOne => mix.levels = 0.8,
             // Requests with TTLs, custom levels or batches use coordinators that the node creates,
@@ -150,4 +160,14 @@ fn with_holder(mix: Mix, aim: Aim) -> Mix {
         audit_every: SECOND,
         ..mix.without_faults()
     }
+}
+
+/// Returns two regions whose link is cut often, with queues of `queue_len_max` bytes.
+fn with_wan_cuts(mix: Mix, queue_len_max: Option<u64>) -> Mix {
+    let mut mix = with_two_regions(mix, false);
+    if let Some(regions) = &mut mix.regions {
+        (regions.cut_every, regions.long_cuts) = (10 * SECOND, 0.6);
+        (regions.queue_len_max, regions.max_lag_seconds) = (queue_len_max, 0);
+    }
+    mix
 }

@@ -58,7 +58,7 @@ use coalescing::Woken;
 use epochs::Epochs;
 use intents::Intents;
 use minting::Minting;
-use regions::{RegionEvent, RegionRun};
+use regions::{RegionEvent, RegionRun, ShippingMessage};
 use streams::{StreamEvent, StreamMessage, Streams};
 use strong::{StrongEvent, StrongRun};
 use tokens::{TokenEvent, TokenHistory};
@@ -234,6 +234,7 @@ enum Message {
     },
     Stream(StreamMessage),
     Letter(Letter),
+    Shipping(ShippingMessage),
     Strong {
         sender: NodeId,
         frame: Frame,

@@ -116,6 +116,17 @@ fn bugs_in_regional_quorums_and_purges_are_detected() {
 }
 
 #[test]
+fn bugs_in_shipping_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Node::RegionHintWrittenLate, &[42], 30, 0),
+        (Node::RegionHintDroppedUnflagged, &[42], 30, 0),
+        (Node::LagResetByDroppedHint, &[44], 30, 0),
+        (Node::LagResetByLostDisk, &[44], 200, 0),
+    ];
+    assert_detected(Plant::Node, cases);
+}
+
+#[test]
 fn bugs_in_backups_are_detected() {
     let cases: &[Case<_>] = &[
         (Backup::OneReplicaRead, &[26], 200, 6),

@@ -3,6 +3,7 @@
 //! `RINGWOOD_REGION_SEEDS` sets the number of seeds.
 #![allow(clippy::unwrap_used)]
 
+use ringwood_node::CoverageProbe;
 use ringwood_sim::{Mix, RegionLoss, RegionMix, Report, World};
 
 fn run(mix: Mix) -> Report {
@@ -51,4 +52,23 @@ fn a_lost_region_is_removed_or_recovered() {
     run(first_with(|regions| {
         regions.loss == Some(RegionLoss::Recovered)
     }));
+}
+
+#[test]
+fn repair_delivers_the_writes_of_a_queue_that_overflows() {
+    let mut mix = first_with(|regions| regions.only_wan_faults && regions.long_cuts > 0.5);
+    mix.regions.as_mut().unwrap().queue_len_max = Some(500);
+    run(mix);
+    assert!(CoverageProbe::RegionHintDropped.take_count() > 0);
+    assert!(CoverageProbe::RegionCaughtUp.take_count() > 0);
+}
+
+#[test]
+fn writes_beyond_the_lag_limit_are_refused_and_not_applied() {
+    let mut mix = first_with(|regions| regions.only_wan_faults && regions.long_cuts > 0.5);
+    let regions = mix.regions.as_mut().unwrap();
+    // Local writes are expected to fail in this run.
+    (regions.only_wan_faults, regions.max_lag_seconds) = (false, 1);
+    run(mix);
+    assert!(CoverageProbe::RegionLagging.take_count() > 0);
 }

@@ -18,6 +18,7 @@ use ringwood_types::{
 use super::partition_store::PartitionStore;
 use super::stored_key::StoredKey;
 use super::versioning::PartitionGuard;
+use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
@@ -140,10 +141,11 @@ impl<E: Into<NodeError>> From<E> for Rejection {
 impl PartitionStore {
     /// Checks that the other regions are close enough behind for this node to mint a new write.
     pub(super) fn check_lag(&self) -> Result<(), Rejection> {
-        match self.region_hints.is_lagging() {
-            true => Err(Rejection::RegionLagging),
-            false => Ok(()),
+        if self.region_hints.is_lagging() {
+            sometimes!(RegionLagging);
+            return Err(Rejection::RegionLagging);
         }
+        Ok(())
     }
 
     /// INVARIANT region-hints-1: queues the synced record of a minted write, together with its hints

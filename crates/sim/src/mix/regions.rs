@@ -32,6 +32,11 @@ pub struct RegionMix {
     /// Whether the home of the strong namespace is stopped after the faults, and the operator fails
     /// over.
     pub fails_over: bool,
+    /// The size in bytes of each node's queue for the other region during the faults, if it is small
+    /// enough to overflow.
+    pub queue_len_max: Option<u64>,
+    /// The cluster's limit on the lag during the faults; 0 for none.
+    pub max_lag_seconds: u32,
     /// The procedure that an operator runs at the end, if any.
     pub loss: Option<RegionLoss>,
 }
@@ -76,6 +81,11 @@ impl Mix {
             switchover_every: *random.pick(&[0, 4, 8]) * SECOND,
             fails_over: random.chance(0.3),
             loss: *random.pick(&[None, Some(RegionLoss::Removed), Some(RegionLoss::Recovered)]),
+            queue_len_max: random.chance(0.3).then(|| 200 + random.below(4000)),
+            max_lag_seconds: match !only_wan_faults && random.chance(0.2) {
+                true => *random.pick(&[1, 3]),
+                false => 0,
+            },
         };
         let base = match only_wan_faults {
             true => Self {

@@ -90,7 +90,7 @@ impl World {
         if !leader.as_ref().is_some_and(stands) {
             return Some(format!("{voters} are to vote: {leader:?}"));
         }
-        if let Some(lacks) = self.regions_lack() {
+        if let Some(lacks) = self.regions_lack().or_else(|| self.shipping_lacks()) {
             return Some(lacks);
         }
         let replicas_in = |region: &Region| {

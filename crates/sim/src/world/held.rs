@@ -122,7 +122,7 @@ impl World {
 }
 
 /// Returns the latest version of each key in a hint.
-fn brought(hint: PeerRequest) -> Vec<Version> {
+pub(super) fn brought(hint: PeerRequest) -> Vec<Version> {
     if let PeerRequest::Key(KeyRequest { request, .. }) = &hint
         && let ReplicaRequest::Store { record, .. } = request
     {
@@ -153,7 +153,7 @@ pub(super) fn held(
 }
 
 /// Returns the seen-clock that a replica would send to a source. Writes nothing.
-fn seen(node: &Node, partition: PartitionId) -> Option<DotSet> {
+pub(super) fn seen(node: &Node, partition: PartitionId) -> Option<DotSet> {
     let pull = node
         .streaming()
         .next_pull(partition, Incarnation::new(0), Path::Fast, 0);

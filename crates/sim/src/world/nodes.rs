@@ -29,6 +29,7 @@ impl World {
             Message::Question { request, .. } => !request.is_mint(),
             Message::Answer { .. } | Message::Strong { .. } => true,
             Message::Stream(message) => matches!(message, StreamMessage::Replies(..)),
+            Message::Shipping(_) => false,
             Message::Letter(letter) => matches!(letter, Letter::Tell(..)),
         };
         let sent = self.now + self.wan_delay(from, to);
@@ -78,6 +79,7 @@ impl World {
                 self.told(call, reply);
             }
             Message::Stream(message) => self.on_stream_message(to, message),
+            Message::Shipping(message) => self.on_shipping_message(to, message),
             Message::Letter(letter) => self.read_letter(to, letter),
             Message::Strong { sender, frame } => {
                 // A connection's handshake refuses another node that has taken over the address.

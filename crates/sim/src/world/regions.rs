@@ -4,10 +4,13 @@
 //! The cluster forms with replicas in the first region only. An operator then gives replicas to the
 //! second region, either before the faults or during them. The child module `requests` checks the
 //! quorums of client requests, and `purges` checks that tombstone GC waits for every region.
+//! `shipping` drives the replication between the regions, and `lag` checks its queues.
 
+mod lag;
 mod loss;
 mod purges;
 mod requests;
+mod shipping;
 
 use ringwood_protocol::topology::{Command, RegionState};
 use ringwood_types::NodeId;
@@ -17,6 +20,9 @@ use super::{Event, FORMED_WITHIN, World};
 use crate::client;
 use crate::mix::{REPLICAS_PER_REGION, SITES};
 use crate::queue::{MILLI, Moment, SECOND};
+use shipping::ShippingEvent;
+
+pub(super) use shipping::ShippingMessage;
 
 /// The number of one-way WAN delays that a repair or a scrub may take.
 const WAN_DELAYS_PER_REPAIR: Moment = 200;
@@ -27,6 +33,8 @@ pub(super) enum RegionEvent {
     Cut,
     /// The operator gives replicas to the second region, unless it has them.
     Grow,
+    /// A timer of shipping fires.
+    Shipping(ShippingEvent),
 }
 
 /// The state of a run with regions.
@@ -36,6 +44,8 @@ pub(super) struct RegionRun {
     has_grown: bool,
     requests: requests::Started,
     statuses: purges::Statuses,
+    shipping: shipping::ShippingRun,
+    crossings: lag::Crossings,
 }
 
 impl World {
@@ -62,6 +72,7 @@ impl World {
         let Some(regions) = self.mix.regions else {
             return Ok(());
         };
+        self.on_shipping_event(ShippingEvent::Tick);
         if !regions.grows {
             self.grow();
         }
@@ -81,6 +92,7 @@ impl World {
         match event {
             RegionEvent::Cut => self.cut_wan(),
             RegionEvent::Grow => self.grow(),
+            RegionEvent::Shipping(event) => self.on_shipping_event(event),
         }
     }
 

@@ -83,6 +83,7 @@ impl World {
         self.running.retain(|_, running| running.at.0 != member);
         self.streams.drop_member(member);
         self.drop_tasks(member);
+        self.drop_shipping(member);
         self.drop_strong_requests(member);
     }
 

@@ -7,18 +7,18 @@
 //! # Format
 //! ```text
 //! LagRequest      empty
-//! ShippingReport  list of RegionShipping
+//! ShippingReport  list of RegionShipping | epoch | list of node u64
 //! RegionShipping  region u8 | flag, [lag] | known lag | queued hints | queued bytes | flagged partitions
 //!                 | shipped bytes | sent bytes | dropped hints
 //! ```
-//! All numbers but the region are varints, and lags are in milliseconds.
+//! Numbers without a type are varints, and lags are in milliseconds.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringwood_protocol::topology::{NodeRole, RegionId, View, ViewNode};
-use ringwood_types::NodeId;
+use ringwood_types::{Epoch, NodeId};
 use ringwood_wire::{Encoded, Kind, Reader, RpcRequest, Writer, encoded_fields};
 
 use super::Shipping;
@@ -32,6 +32,10 @@ pub struct LagRequest;
 pub struct ShippingReport {
     /// One entry for each destination. A node's own report omits its region.
     pub regions: Vec<RegionShipping>,
+    /// The epoch of the view on which the report is based.
+    epoch: Epoch,
+    /// The minters in that view.
+    minters: Vec<NodeId>,
 }
 
 /// The state of replication to one region.
@@ -61,7 +65,11 @@ pub struct RegionShipping {
     pub dropped_entries: u64,
 }
 
-encoded_fields!(ShippingReport { regions });
+encoded_fields!(ShippingReport {
+    regions,
+    epoch,
+    minters
+});
 encoded_fields!(RegionShipping {
     region,
     lag_ms,
@@ -123,6 +131,8 @@ impl Shipping<'_> {
         });
         ShippingReport {
             regions: regions.collect(),
+            epoch: view.epoch(),
+            minters: ShippingReport::minters(&view),
         }
     }
 }
@@ -150,8 +160,13 @@ impl ShippingReport {
     #[must_use]
     pub fn of_cluster(view: &View, reports: &BTreeMap<NodeId, Self>) -> Self {
         let minters = Self::minters(view);
+        // A newer view may have a minter that this node has not asked.
+        let is_incomplete = reports.values().any(|report| {
+            report.epoch > view.epoch() && report.minters.iter().any(|one| !minters.contains(one))
+        });
         let regions = view.regions().with_replicas().map(|region| {
             let mut sum = RegionShipping::idle(view, region.id);
+            sum.lag_ms = sum.lag_ms.filter(|_| !is_incomplete);
             for &minter in &minters {
                 if view.region_of(minter) != region.id {
                     let report = reports.get(&minter).and_then(|one| one.to(region.id));
@@ -162,6 +177,8 @@ impl ShippingReport {
         });
         Self {
             regions: regions.filter(|_| view.regions().is_stretched()).collect(),
+            epoch: view.epoch(),
+            minters,
         }
     }
 
