@@ -2,7 +2,7 @@
 //!
 //! A request at a local level never waits for another region. The minter stores a *region hint* with
 //! each version (`storage::hint_store::regions`), and the steps below deliver it. They are described
-//! in `docs/internals/regions.md`.
+//! in `docs/internals/shipping.md`.
 //!
 //! 1. The [`Shipper`] reads the hints of many partitions, and sends them as one compressed shipment
 //!    to a replica in the other region.

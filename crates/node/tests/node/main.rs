@@ -27,6 +27,7 @@ mod requests;
 mod restarts;
 mod scans;
 mod scrub;
+mod shipping;
 mod siblings;
 mod streaming;
 mod strong;

@@ -9,9 +9,9 @@ use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::View;
 use ringwood_types::{DotSet, Epoch, NodeId, PartitionId};
 
-use super::Shipping;
 use super::message::{Origin, Outcome, Query, Reply, ShippingRequest, ShippingResponse, Slice};
 use super::relay::Relay;
+use super::{Shipping, replicas_in};
 use crate::anti_entropy::streaming::StatusRequest;
 use crate::eventual::replica::PeerReply;
 
@@ -77,8 +77,9 @@ impl Shipping<'_> {
         let me = node.identity().node;
         // Submit all writes before waiting for the first, so that they share a group commit.
         let submit = |(epoch, slice): &(Epoch, Slice)| {
-            let is_replica = slice.partition.index() < view.ring().partitions().get() as usize
-                && view.replicas(slice.partition).contains(me);
+            let replicas = replicas_in(view, slice.partition, view.region_of(me));
+            // A replica that is behind the relay may refuse a write that it accepts a moment later.
+            let is_replica = replicas.is_some_and(|all| all.contains(me) && all.epoch() >= *epoch);
             let requests = slice.requests.iter();
             let submitted = requests.map(|request| node.hints().submit(now, request, *epoch));
             is_replica.then(|| submitted.collect::<Vec<_>>())

@@ -58,6 +58,8 @@ enum Call {
 struct Shipment {
     region: RegionId,
     relay: NodeId,
+    /// Whether the relay was healthy when it was chosen.
+    was_healthy: bool,
     runs: Vec<HintRun>,
     /// The size of the hints in bytes.
     len: u64,
@@ -88,6 +90,7 @@ impl Shipper {
         let (Some(view), Some(queues)) = (node.view(), node.shipping().queues()) else {
             return Vec::new();
         };
+        self.abandon_stuck(now, queues);
         let mut pending = queues.survey();
         pending.sort_by_key(|state| state.head.map(|(time, _)| time));
         let mut calls = Vec::new();
@@ -126,6 +129,26 @@ impl Shipper {
         }
     }
 
+    /// Ends the shipments whose relay has stopped responding, so that their queues need not wait for
+    /// the timeout. A late response is ignored.
+    fn abandon_stuck(&mut self, now: Time, queues: &RegionQueues) {
+        let placement = self.node.placement();
+        let is_stuck = |call: &Call| match call {
+            Call::Ship(shipment) => match placement.health(shipment.relay) {
+                Health::Healthy => false,
+                Health::Suspicious => shipment.was_healthy,
+                Health::Down => true,
+            },
+            Call::CatchUp(_) => false,
+        };
+        let stuck = self.calls.iter().filter(|(_, call)| is_stuck(call));
+        for number in Vec::from_iter(stuck.map(|(&number, _)| number)) {
+            if let Some(Call::Ship(shipment)) = self.calls.remove(&number) {
+                self.finish(now, queues, &shipment, None);
+            }
+        }
+    }
+
     /// Reads as many hints as the windows allow, and groups them into shipments.
     fn collect(
         &mut self,
@@ -159,6 +182,7 @@ impl Shipper {
                 shipments.push(Shipment {
                     region: id.region,
                     relay,
+                    was_healthy: self.node.placement().is_healthy(relay),
                     runs: Vec::new(),
                     len: 0,
                 });

@@ -18,8 +18,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::Member;
 use crate::peer::Peers;
 
-/// Timeout of a request of the shipper.
+/// Timeout of a request of the shipper, without the time for its bytes.
 const SHIP_TIMEOUT: Duration = Duration::from_secs(30);
+/// The slowest link for which the timeout of a shipment allows, in bytes per second.
+const THROUGHPUT_MIN: u32 = 64 << 10;
 /// Timeout of a request of a relay. It ends in time for the relay to respond.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of a request for a node's lag.
@@ -88,7 +90,9 @@ impl ShippingDriver {
             } in due
             {
                 let driver = self.clone();
-                calls.spawn(async move { (number, driver.call(to, request, SHIP_TIMEOUT).await) });
+                let within = SHIP_TIMEOUT
+                    + Duration::from_secs(1) * (request.unpacked_len() / THROUGHPUT_MIN);
+                calls.spawn(async move { (number, driver.call(to, request, within).await) });
             }
         }
     }

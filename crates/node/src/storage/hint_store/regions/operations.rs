@@ -70,6 +70,10 @@ impl RegionQueues {
                 Some(to) => queue.open(to.is_serving, has_lost_queue),
                 None => self.release(queue.id, queue.close()),
             }
+            // After a restart, the limit on the lag applies before the first survey.
+            if let Some(since) = queue.state().since().filter(|_| queue.is_serving()) {
+                self.oldest.fetch_min(since, Relaxed);
+            }
         }
         Ok(())
     }
