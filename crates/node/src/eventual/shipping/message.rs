@@ -154,7 +154,6 @@ impl ShippingRequest {
 
 impl Packed {
     /// Compresses `slices`. Fails only if the compressor cannot allocate its memory.
-    #[expect(clippy::ptr_arg, reason = "only a vector has an encoding")]
     pub(super) fn of(slices: &Vec<Slice>) -> std::io::Result<Self> {
         let plain = Encoded::to_vec(slices);
         Ok(Self {

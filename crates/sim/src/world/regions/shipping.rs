@@ -11,12 +11,12 @@ use ringwood_types::NodeId;
 
 use super::super::{Message, World};
 use super::RegionEvent;
-use crate::queue::{MILLI, Moment, SECOND};
+use crate::queue::{Moment, SECOND};
 
 /// The time between two polls of the shippers, as in a server.
-const TICK: Moment = Shipper::INTERVAL.as_millis() as Moment * MILLI;
+const TICK: Moment = Shipper::INTERVAL.subsec_micros() as Moment;
 /// See [`Relay::GRACE`].
-const GRACE: Moment = Relay::GRACE.as_millis() as Moment * MILLI;
+const GRACE: Moment = Relay::GRACE.subsec_micros() as Moment;
 /// The timeouts of the requests of a shipper and of a relay.
 const SHIP_PATIENCE: Moment = 2 * SECOND;
 const FORWARD_PATIENCE: Moment = SECOND;
