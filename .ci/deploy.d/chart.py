@@ -68,6 +68,11 @@ def check_templates(binary: Path) -> None:
     assert tls["serverName"] in specs["Certificate"]["dnsNames"]
     assert tls["ca"]["secret"]["name"] == specs["Certificate"]["secretName"]
 
+    second = run("helm", "template", CHART, IMAGE, "--set=region=us,join={eu.example:7410}")
+    assert "--region=us" in second
+    assert "--join=eu.example:7410" in second
+    assert "--bootstrap-expect" not in second
+
 
 def check_plain_release(runtime: Runtime, kubernetes: Kubernetes) -> None:
     name = "plain-ringwood"

@@ -17,7 +17,9 @@ from ringwood_client.api.default import (
     cluster_plan_post_v_1_cluster_plan,
     cluster_quotas_get_v_1_cluster_quotas,
     cluster_rebalance_post_v_1_cluster_rebalance,
+    cluster_regions_get_v_1_cluster_regions,
     cluster_remove_post_v_1_cluster_remove,
+    cluster_remove_region_post_v_1_cluster_regions_name_remove,
     cluster_repair_post_v_1_cluster_repair,
     cluster_replace_post_v_1_cluster_replace,
     cluster_ring_get_v_1_cluster_ring,
@@ -107,6 +109,7 @@ def use_cluster_views(client: Client) -> None:
     history = cluster_history_get_v_1_cluster_history.sync(client=client, seconds=10)
     assert len(expect(models.HistoryReply, history).series["reads_per_second"]) == 5
     expect(models.QuotasReply, cluster_quotas_get_v_1_cluster_quotas.sync(client=client))
+    assert cluster_regions_get_v_1_cluster_regions.sync(client=client) == []
     assert members(client)
 
 
@@ -151,3 +154,5 @@ def use_cluster_changes(client: Client) -> None:
     replacement = models.ReplaceBody(old="n2", new="n3")
     replaced = cluster_replace_post_v_1_cluster_replace.sync(client=client, body=replacement)
     expect_problem("NODE_NOT_FOUND", replaced)
+    region = cluster_remove_region_post_v_1_cluster_regions_name_remove.sync("us", client=client)
+    expect_problem("REGION_NOT_FOUND", region)

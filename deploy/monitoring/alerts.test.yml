@@ -391,3 +391,33 @@ tests:
             exp_annotations:
               summary: "n1 uses 95% of its file descriptors."
               runbook: docs/operations/alerts.md#ringwoodfiledescriptorslow
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_region_nodes_reachable{job="ringwood", instance="n1", region="eu"}', values: 3x60}
+      - {series: 'ringwood_region_nodes_reachable{job="ringwood", instance="n1", region="us"}', values: 1x30 0x30}
+      - {series: 'ringwood_region_nodes_reachable{job="ringwood", instance="n4", region="us"}', values: 3x60}
+    alert_rule_test:
+      - {alertname: RingwoodRegionUnreachable, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodRegionUnreachable
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood, region: us}
+            exp_annotations:
+              summary: "Some nodes reach no node of the region us."
+              runbook: docs/operations/alerts.md#ringwoodregionunreachable
+
+  - interval: 1m
+    input_series:
+      - {series: 'ringwood_region_lag_seconds{job="ringwood", instance="n1", region="us"}', values: 30x30 31x30}
+      - {series: 'ringwood_region_lag_seconds{job="ringwood", instance="n2", region="us"}', values: 0x60}
+      - {series: 'ringwood_region_lag_seconds{job="ringwood", instance="n4", region="eu"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: RingwoodRegionLag, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodRegionLag
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringwood, region: us}
+            exp_annotations:
+              summary: "The region us lacks writes that are more than 30 seconds old."
+              runbook: docs/operations/alerts.md#ringwoodregionlag

@@ -29,6 +29,14 @@ groups:
           summary: "Nodes that are down or permanently failed: {{ $value }}."
           runbook: docs/operations/alerts.md#ringwoodnodedown
 
+      - alert: RingwoodRegionUnreachable
+        expr: min by (job, region) (ringwood_region_nodes_reachable) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Some nodes reach no node of the region {{ $labels.region }}."
+          runbook: docs/operations/alerts.md#ringwoodregionunreachable
+
       - alert: RingwoodUnderReplicated
         expr: max by (job) (ringwood_cluster_partitions_under_replicated) > 0
         for: 15m
@@ -140,6 +148,14 @@ groups:
         annotations:
           summary: "{{ $labels.peer }} lacks writes that are up to {{ $value | humanizeDuration }} old."
           runbook: docs/operations/alerts.md#ringwoodreplicationlag
+
+      - alert: RingwoodRegionLag
+        expr: max by (job, region) (ringwood_region_lag_seconds) > 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The region {{ $labels.region }} lacks writes that are more than 30 seconds old."
+          runbook: docs/operations/alerts.md#ringwoodregionlag
 
       - alert: RingwoodFollowerLag
         expr: max by (job, namespace) (ringwood_strong_follower_lag_entries) > 1000

@@ -25,6 +25,7 @@ mod lease;
 mod namespace;
 mod node;
 mod quota;
+mod region;
 mod ring;
 mod strict_json;
 mod token;
@@ -62,6 +63,7 @@ pub use node::{
     TornTail, VerifyReply,
 };
 pub use quota::{QuotaRow, QuotasReply};
+pub use region::{RegionRow, RegionsReply};
 pub use ring::{LeadershipReply, RingNamespace, RingNode, RingReply};
 pub use strict_json::{Object, object, objects};
 pub use token::{

@@ -10,6 +10,7 @@
 
 mod batch;
 mod error;
+mod region;
 mod reply;
 mod scan;
 

@@ -57,6 +57,7 @@ use serde::Serialize;
 use tracing_subscriber::EnvFilter;
 
 use address::{Address, CLIENT_PORT, PEER_PORT, RESP_PORT};
+pub(crate) use cluster::check_region;
 use encryption::ServerKeys;
 pub(crate) use error::ConfigError;
 use keys::flatten;

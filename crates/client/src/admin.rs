@@ -3,6 +3,7 @@
 //! States and modes are text, because newer servers add values. A field that an older server does
 //! not report has its default value.
 
+mod regions;
 mod tokens;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use serde_json::{Map, Value};
 use crate::model::Consistency;
 use crate::time::whole_seconds;
 
+pub use regions::RegionInfo;
 pub use tokens::{Identity, NewToken, Revocation, Role, TokenInfo, TokenSpec};
 
 /// The policy of a new namespace, or a change to the policy of an existing one. A field that is not
@@ -189,6 +191,8 @@ pub struct ClusterStatus {
     pub hints_waiting: u64,
     /// The shards of all strong namespaces.
     pub shards: ShardCounts,
+    /// The regions, ordered by name. The list is empty if no node has a region.
+    pub regions: Vec<RegionInfo>,
 }
 
 /// The numbers of shards in a [`ClusterStatus`].
@@ -222,6 +226,8 @@ pub struct NodeInfo {
     pub leaving: bool,
     /// The failure domain. It is empty if the node has none.
     pub zone: String,
+    /// The region. It is empty if the node has none.
+    pub region: String,
     /// `data`, or `coordinator` for a node that stores no data.
     pub role: String,
     /// The number of partitions of which the node is a replica.

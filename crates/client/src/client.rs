@@ -1,6 +1,7 @@
 //! [`Client`], the entry point, with the operations on namespaces and on the cluster.
 
 mod builder;
+mod regions;
 mod tokens;
 
 use std::sync::{Arc, OnceLock};

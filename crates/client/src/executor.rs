@@ -21,7 +21,7 @@ use ringwood_api::json::NamespaceReply;
 use tokio::time::{Instant, sleep_until};
 
 use self::attempt::Received;
-pub(crate) use self::call::{Call, Effect, namespace_path, token_path};
+pub(crate) use self::call::{Call, Effect, namespace_path, region_path, token_path};
 use self::discovery::Discovery;
 use self::retry::{Next, Retry};
 use crate::config::Config;
@@ -117,8 +117,7 @@ impl Executor {
     fn pick(&self, call: &Call, tried: &mut Vec<Arc<Endpoint>>) -> Arc<Endpoint> {
         let endpoint = self.router.pick(&call.target, tried).unwrap_or_else(|| {
             tried.clear();
-            let any = self.router.pick(&call.target, tried);
-            any.expect("a client has a configured address")
+            self.router.pick_any(&call.target)
         });
         tried.push(Arc::clone(&endpoint));
         endpoint

@@ -21,6 +21,9 @@
 //! stores its key. If it cannot reach the nodes, it keeps using the addresses that it was given,
 //! which may be load balancers. See [`Routing`].
 //!
+//! In a cluster with several regions, the client stays in one region and uses another only while its
+//! own is unreachable. See [`ClientBuilder::region`].
+//!
 //! # TLS
 //!
 //! An `https://` address turns on TLS for all connections, and the server's certificate is verified

@@ -1,15 +1,18 @@
 //! Chooses the endpoint for each attempt of a request.
 //!
-//! Any node serves any request, so the choice affects only speed. The order of preference is:
+//! Any node serves any request, so within a region the choice affects only speed.
+//! The order of preference is:
 //!
 //! 1. a node that stores the key, which saves the hop from a coordinator;
 //! 2. any other discovered node;
-//! 3. a configured address, which may be a load balancer.
+//! 3. a configured address, which may be a load balancer;
+//! 4. a node of another region, once the client's own region is unreachable (see `region`).
 //!
 //! A request uses a discovered node only while that node is up. Background probes find out which
 //! nodes are, so no request waits for an address that the client's network cannot reach.
 
 mod leadership;
+mod region;
 mod ring;
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -54,17 +57,44 @@ impl Router {
             return in_order.find(is_new).cloned();
         }
         let is_usable = |one: &&Arc<Endpoint>| is_new(one) && is_up_or_probe(one);
-        let discovered = self.ring().and_then(|ring| {
-            let owner = (self.policy == Routing::Ring).then(|| ring.owner(target, is_usable));
-            let other = || least_loaded(shuffled(&ring.reachable).take(SAMPLE_LEN), is_usable);
+        let ring = self.ring();
+        let discovered = |is_remote| {
+            let ring = ring.as_ref()?;
+            let nodes = if is_remote { &ring.remote } else { &ring.local };
+            let owner = || ring.owner(target, is_remote, is_usable);
+            let owner = (self.policy == Routing::Ring).then(owner).flatten();
+            let other = || least_loaded(shuffled(nodes).take(SAMPLE_LEN), is_usable);
             // The sample can miss the few nodes that have been verified so far.
-            let verified = || shuffled(&ring.reachable).find(|one| one.is_up() && is_new(one));
-            owner.flatten().or_else(other).or_else(verified).cloned()
-        });
-        discovered.or_else(|| {
-            let seed = least_loaded(shuffled(&self.seeds), is_usable);
-            seed.or_else(|| shuffled(&self.seeds).find(is_new)).cloned()
+            let verified = || shuffled(nodes).find(|one| one.is_up() && is_new(one));
+            owner.or_else(other).or_else(verified).cloned()
+        };
+        let seed = || least_loaded(shuffled(&self.seeds), is_usable).cloned();
+        let any_seed = || shuffled(&self.seeds).find(is_new).cloned();
+        discovered(false).or_else(|| {
+            let Some(ring) = ring.as_ref().filter(|ring| !ring.remote.is_empty()) else {
+                return seed().or_else(any_seed);
+            };
+            if !region::is_lost(&ring.local) {
+                // A node that is only slow or not verified yet comes before another region.
+                let may_work = |one: &&Arc<Endpoint>| is_new(one) && !one.has_failed();
+                let needs_seed =
+                    !ring.has_remote_seeds && !ring.local.iter().any(|one| one.is_up());
+                let seed = needs_seed.then(seed).flatten();
+                return seed.or_else(|| shuffled(&ring.local).find(may_work).cloned());
+            }
+            // The client may reach its region only through a load balancer.
+            let has_local_seed = !ring.has_remote_seeds && !region::is_lost(&self.seeds);
+            match has_local_seed {
+                true => seed().or_else(any_seed),
+                false => discovered(true).or_else(seed).or_else(any_seed),
+            }
         })
+    }
+
+    /// Returns the endpoint for the first attempt of a request, or of a new round of attempts.
+    pub(crate) fn pick_any(&self, target: &Target) -> Arc<Endpoint> {
+        // `pick` finds nothing only if the health of the nodes changes while it runs.
+        (self.pick(target, &[])).unwrap_or_else(|| Arc::clone(&self.seeds[0]))
     }
 
     /// Returns the voters of the shard of `target` whose leadership is due for a poll.
@@ -111,15 +141,18 @@ impl Router {
         };
         *self.ring.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&ring));
         // With a few verified nodes, the client outlives the address that it was given.
-        let some = shuffled(&ring.reachable).take(SAMPLE_LEN);
-        some.for_each(Endpoint::probe_if_due);
+        for nodes in [&ring.local, &ring.remote] {
+            (shuffled(nodes).take(SAMPLE_LEN)).for_each(Endpoint::probe_if_due);
+        }
         true
     }
 
     /// Returns the addresses of the discovered nodes that are up.
     pub(crate) fn direct_addresses(&self) -> Vec<String> {
         let ring = self.ring();
-        let nodes = ring.iter().flat_map(|ring| &ring.reachable);
+        let nodes = ring
+            .iter()
+            .flat_map(|ring| ring.local.iter().chain(&ring.remote));
         let up = nodes.filter(|node| node.is_up());
         up.map(|node| node.address.url.clone()).collect()
     }

@@ -4,8 +4,8 @@
 //! |---|---|
 //! | [`Namespaces`] | Create, list, change and drop namespaces, and move their homes |
 //! | [`Tokens`] | Create, list and revoke issued tokens |
-//! | [`ClusterView`] | Report nodes, partitions, shards, moves, settings and the location of a key |
-//! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; start a repair |
+//! | [`ClusterView`] | Report nodes, regions, partitions, shards, moves, settings and the location of a key |
+//! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; remove regions; start a repair |
 //! | [`Status`] | Report this node's state, readiness and metrics, and the cluster's hot keys, history and quotas |
 //! | [`Maintenance`] | Verify this node's store and take a checkpoint |
 //! | [`Encryption`] | Rotate the master key and the data key of this node |
@@ -26,6 +26,7 @@ mod namespaces;
 mod plan;
 mod progress;
 mod quotas;
+mod regions;
 mod repair;
 mod ring;
 mod settings;

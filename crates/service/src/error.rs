@@ -9,7 +9,7 @@ use ringwood_api::error::{Code, Outcome};
 use ringwood_lsm as lsm;
 use ringwood_node::{NodeError, QuorumFailure};
 use ringwood_protocol::quorum::{read, write};
-use ringwood_protocol::topology::{HomeRefusal, Refused, TokenRefusal};
+use ringwood_protocol::topology::{HomeRefusal, Refused, RegionRefusal, TokenRefusal};
 
 /// The result of an operation.
 pub type Result<T, E = ServiceError> = std::result::Result<T, E>;
@@ -222,6 +222,15 @@ pub(crate) const fn code_of_refused(refused: &Refused) -> Code {
         Refused::NotUpgraded { .. } => Code::UpgradeRequired,
         Refused::InvalidSettings => Code::SettingsInvalid,
         Refused::Token { why } => code_of_token(*why),
+        Refused::Region { why } => code_of_region(*why),
+        _ => Code::ClusterRefused,
+    }
+}
+
+const fn code_of_region(why: RegionRefusal) -> Code {
+    match why {
+        RegionRefusal::Unknown => Code::RegionNotFound,
+        RegionRefusal::InvalidReplicas | RegionRefusal::ReplicasPerRegion => Code::SettingsInvalid,
         _ => Code::ClusterRefused,
     }
 }

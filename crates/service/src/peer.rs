@@ -40,7 +40,7 @@ mod version_floor;
 
 pub use client::Peers;
 pub use error::ConnectionError;
-pub use fault_proxy::{BlockedRoutes, FaultProxy, Route};
+pub use fault_proxy::{BlockedRoutes, FaultProxy, Route, Wan};
 pub use join::{join_call, node_at};
 pub(crate) use join::{poll_seed, version_at};
 pub use listener::{PeerListener, RpcHandler};

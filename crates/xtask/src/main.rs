@@ -85,6 +85,10 @@ enum Chore {
     RingTest(system::ring_test::Arguments),
     /// Inject the faults of the ring test while clients transfer, compare-and-set and watch.
     StrongTest(system::ring_test::strong::Arguments),
+    /// Add a second region to a serving cluster, cut the link under load, and check all replicas.
+    RegionTest(system::region_test::Arguments),
+    /// Measure the put latency, the lag and the WAN traffic of two regions against one.
+    RegionBench(system::region_test::bench::Arguments),
     /// Send random commands to Ringwood and to Valkey, and compare the replies.
     RedisTest(redis_test::Arguments),
     /// Move a shard ten times the memory budget, time failovers, and measure 1,024 idle shards.
@@ -146,6 +150,8 @@ fn run(chore: Chore) -> Result<()> {
         Chore::KillTest(arguments) => system::kill_test::run(&root(), &arguments),
         Chore::RingTest(arguments) => system::ring_test::run(&root(), &arguments),
         Chore::StrongTest(arguments) => system::ring_test::strong::run(&root(), &arguments),
+        Chore::RegionTest(arguments) => system::region_test::run(&root(), &arguments),
+        Chore::RegionBench(arguments) => system::region_test::bench::run(&root(), &arguments),
         Chore::RedisTest(arguments) => redis_test::run(&root(), &arguments),
         Chore::ShardTest(arguments) => system::shard_test::run(&root(), &arguments),
         Chore::TreeTest(arguments) => system::tree_test::run(&root(), &arguments),

@@ -40,6 +40,11 @@ service:
 extraHosts: []
 clusterDomain: cluster.local
 
+# The region of all pods. Install one release, with its own name, in each region.
+region: ""
+# Peer addresses (host:port) of an existing cluster. The pods join it instead of founding one.
+join: []
+
 redis:
   # Opens port 6379 for clients of the Redis protocol.
   enabled: false

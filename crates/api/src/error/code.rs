@@ -102,6 +102,8 @@ codes! {
         "The key was never written, was deleted or has expired.";
     NodeNotFound 404 "NODE_NOT_FOUND" false "Node not found"
         "No cluster member has this name or id.";
+    RegionNotFound 404 "REGION_NOT_FOUND" false "Region not found"
+        "No region has this name. A region exists once a node has joined with its name.";
     NamespaceNotFound 404 "NAMESPACE_NOT_FOUND" false "Namespace not found"
         "No namespace has this name.";
     LeaseNotFound 404 "LEASE_NOT_FOUND" false "Lease not found"

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::cluster_shards::ShardsSummary;
+use super::region::RegionRow;
 
 /// A summary of the cluster. The figures for pending work are 0 in an idle, healthy cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -19,17 +20,21 @@ pub struct ClusterReply {
     pub nodes: BTreeMap<String, usize>,
     /// The number of partitions in the ring.
     pub partitions: usize,
-    /// The replication factor.
+    /// The replication factor. With regions, it is the sum over all regions.
     pub replicas: u8,
     /// Partitions with fewer in-sync replicas on reachable nodes than the replication factor.
     pub partitions_under_replicated: usize,
     /// Partitions with too few in-sync replicas to rebuild from. They stay in this state until
     /// nodes return with their disks or an operator accepts the loss.
     pub partitions_stuck: usize,
-    /// Partitions without a quorum of in-sync replicas on nodes that responded within 0.5 s.
+    /// Partitions without a quorum of in-sync replicas on nodes that responded within 0.5 s. With
+    /// regions, only the replicas that serve the responding node's region count.
     pub partitions_unavailable: usize,
     /// The shards of strong namespaces.
     pub shards: ShardsSummary,
+    /// The regions, as in `/v1/cluster/regions`. The field is absent if no node has a region.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub regions: Vec<RegionRow>,
     /// Partitions that are moving or waiting to move, including those whose shards still move.
     pub moves: usize,
     /// Whether an automatic rebalance is due. It starts once no node has joined and all nodes have
@@ -107,6 +112,8 @@ pub struct NodeRow {
     pub hints_waiting: Option<u64>,
     /// The failure domain of the node. Empty if it has none.
     pub zone: String,
+    /// The region of the node. Empty if it has none.
+    pub region: String,
     /// `data`, or `coordinator` for a node that stores no data.
     pub role: String,
     /// The node's share of the data, relative to the weights of the other nodes. A coordinator has
@@ -214,6 +221,9 @@ pub struct WhereReply {
 pub struct KeyReplica {
     /// The node name.
     pub node: String,
+    /// The region of the node. The field is absent if the node has none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub region: String,
     /// The node state, as in the list of nodes.
     pub state: String,
     /// Whether the replica is receiving the partition for the first time.

@@ -1,5 +1,6 @@
 //! Bodies of the `/v1/cluster` routes that change membership, placement and settings.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -108,8 +109,16 @@ pub struct RepairReply {
 /// The cluster-wide settings.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct SettingsReply {
-    /// The replication factor. A smaller cluster keeps one replica on each node.
+    /// The replication factor. A smaller cluster keeps one replica on each node. With regions, it is
+    /// the sum of `region_replicas`.
     pub replicas: u8,
+    /// The number of replicas in each region. Empty if no node has a region.
+    #[serde(default)]
+    pub region_replicas: BTreeMap<String, u8>,
+    /// The lag to another region, in seconds, beyond which a node rejects writes with
+    /// `REGION_LAGGING`. 0 means no limit.
+    #[serde(default)]
+    pub max_lag_seconds: u32,
     /// Seconds between gossip rounds.
     #[schema(value_type = f64)]
     pub gossip_interval: Seconds,
@@ -142,9 +151,16 @@ pub struct SettingsReply {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SettingsBody {
-    /// The replication factor.
+    /// The replication factor. With regions, set `region_replicas` instead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
+    /// The number of replicas in each region. Omitted regions keep their numbers. A region that
+    /// gets its first replicas is filled from the existing ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub region_replicas: Option<BTreeMap<String, u8>>,
+    /// The lag to another region, in seconds, beyond which a node rejects writes. 0 removes the limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_lag_seconds: Option<u32>,
     /// Seconds between gossip rounds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gossip_interval: Option<f64>,

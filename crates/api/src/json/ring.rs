@@ -13,6 +13,8 @@ pub struct RingReply {
     pub cluster: Option<String>,
     /// The epoch of the topology.
     pub epoch: u64,
+    /// The region of the responding node. Empty if it has none.
+    pub region: String,
     /// The seed of the XXH3-64 hash of keys, in decimal. The top bits of the hash select the
     /// partition or the shard.
     pub seed: String,
@@ -34,6 +36,8 @@ pub struct RingNode {
     pub address: String,
     /// The failure domain of the node. Empty if it has none.
     pub zone: String,
+    /// The region of the node. Empty if it has none.
+    pub region: String,
 }
 
 /// The placement of the keys of a namespace.

@@ -2,10 +2,11 @@
 //! repair, and key lookup.
 //!
 //! Each command calls the cluster API. With `--wait` it then polls until the partition moves have
-//! finished. `settings` and `hot_keys` implement the commands of these names, and `rows` formats
+//! finished. `settings`, `regions` and `hot_keys` implement the commands of these names, and `rows` formats
 //! responses as text.
 
 mod hot_keys;
+mod regions;
 mod rows;
 mod settings;
 
@@ -30,6 +31,7 @@ use crate::ui::confirm;
 use crate::ui::output::{self, Format};
 
 use hot_keys::HotKeys;
+use regions::Region;
 use settings::Settings;
 
 /// Polling interval of `--wait`.
@@ -45,6 +47,10 @@ pub(crate) enum Cluster {
     Status(Status),
     /// List the nodes with their state, zone, partitions and addresses.
     Nodes,
+    /// List the regions with their nodes, replicas and replication lag.
+    Regions,
+    #[command(subcommand)]
+    Region(Region),
     /// List the shards of strong namespaces with their leader, voters, lag and size.
     Shards,
     /// Show the partition moves that would balance the cluster.
@@ -137,6 +143,8 @@ impl Cluster {
                 let nodes: Reply<NodesReply> = client.get_json("/v1/cluster/nodes")?;
                 output::show(format, &nodes, |reply| rows::nodes(&reply.nodes))?;
             }
+            Self::Regions => regions::list(client, format)?,
+            Self::Region(region) => return region.run(client, format),
             Self::Shards => {
                 let shards: Reply<ShardsReply> = client.get_json("/v1/cluster/shards")?;
                 output::show(format, &shards, |reply| rows::shards(&reply.shards))?;

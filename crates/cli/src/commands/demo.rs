@@ -23,16 +23,18 @@ use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use serde::{Deserialize, Serialize};
 
+use crate::config::units::Span;
 use crate::interrupt;
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::output::{self, Format};
 use crate::ui::terminal::{self, Line, Screen};
 
-use cluster::Cluster;
+use cluster::{Cluster, regions};
 use control::{Connection, Control, Reply};
 
 /// Maximum number of nodes. The port ranges are 100 apart.
 const NODES_MAX: u16 = 99;
+const NODES_DEFAULT: u16 = 5;
 /// Refresh interval of the table.
 const TICK: Duration = Duration::from_millis(500);
 
@@ -48,11 +50,21 @@ Examples:
   ringwood demo partition \"n1,n2 | n3,n4,n5\"
   ringwood demo partition \"n1 > n2\"        drop only the traffic from n1 to n2
   ringwood demo heal
-  ringwood demo stop")]
+  ringwood demo stop
+
+  ringwood demo --regions 2
+  ringwood demo cut                        cut the link between the regions
+  ringwood demo heal")]
 pub(crate) struct Demo {
-    /// Number of nodes.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
-    nodes: u16,
+    /// Number of nodes. The default is 5, or 3 for each region.
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=i64::from(NODES_MAX)))]
+    nodes: Option<u16>,
+    /// Divide the nodes into this many regions, which are named eu and us.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=2))]
+    regions: Option<u16>,
+    /// Round-trip time between regions.
+    #[arg(long, value_name = "TIME", default_value = "80ms")]
+    round_trip: Span,
     /// Keep the nodes' data in this directory. By default it is deleted on exit.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -118,10 +130,24 @@ enum Action {
         #[arg(required = true)]
         groups: Vec<String>,
     },
+    /// Cut the link between one region and the others.
+    Cut {
+        /// Region to cut off. The default is the newest.
+        region: Option<String>,
+    },
     /// End all network partitions.
     Heal,
     /// Start a new node and add it to the cluster.
-    Add,
+    Add {
+        /// Region of the node. The default is the newest.
+        #[arg(value_name = "REGION")]
+        in_region: Option<String>,
+    },
+    /// Start three nodes in a new region, and replicate all data to it.
+    AddRegion {
+        /// Name of the region.
+        name: String,
+    },
     /// Remove a node from the cluster and stop it.
     Remove {
         /// Node to remove.
@@ -153,14 +179,29 @@ impl Demo {
         outcome
     }
 
+    /// Returns the region of each node to start.
+    fn regions_of_nodes(&self) -> Result<Vec<Option<&'static str>>, UsageError> {
+        let Some(count) = self.regions else {
+            return Ok(vec![None; self.nodes.unwrap_or(NODES_DEFAULT).into()]);
+        };
+        let nodes = self.nodes.unwrap_or(count * regions::NODES_PER_REGION);
+        if nodes < count {
+            return Err(UsageError::new("each region needs at least one node"));
+        }
+        let region = |index: u16| Some(regions::NAMES[usize::from(index * count / nodes)]);
+        Ok((0..nodes).map(region).collect())
+    }
+
     async fn show(&self, format: Format) -> Result<Outcome> {
         let stop = interrupt::shutdown_signal()?;
         tokio::pin!(stop);
         let begun = Instant::now();
+        let nodes = self.regions_of_nodes()?;
         let control = Control::bind(self.base_port)?;
-        let mut cluster = Cluster::new(self.base_port, self.resp, self.dir.clone())?;
+        let round_trip = self.round_trip.into();
+        let mut cluster = Cluster::new(self.base_port, self.resp, self.dir.clone(), round_trip)?;
         let started = tokio::select! {
-            started = cluster.start(self.nodes) => Some(started),
+            started = cluster.start(&nodes) => Some(started),
             () = &mut stop => None,
         };
         let watched = match started {
@@ -170,7 +211,7 @@ impl Demo {
                 let took = begun.elapsed();
                 output::info(
                     format,
-                    format_args!("started {} nodes in {took:.1?}", self.nodes),
+                    format_args!("started {} nodes in {took:.1?}", nodes.len()),
                 );
                 watch(&mut cluster, &control, stop, format).await
             }
@@ -221,7 +262,7 @@ async fn watch(
         }
         let report = cluster.report().await;
         let mut lines = table::lines(&report, terminal::width());
-        lines.extend(table::instructions(terminal::width()));
+        lines.extend(table::instructions(&report, terminal::width()));
         draw(screen.as_ref(), &lines, &mut shown, format)?;
     }
 }

@@ -59,6 +59,7 @@ impl Loaded {
             join: cluster.join.0.clone(),
             name: cluster.name.0.clone(),
             zone: cluster.zone.or_empty(),
+            region: cluster.region.or_empty(),
             weight: match cluster.role {
                 Role::Data => cluster.weight,
                 Role::Coordinator => MemberConfig::COORDINATOR_WEIGHT,
@@ -126,11 +127,22 @@ impl Loaded {
         if let Some(zone) = &cluster.zone.0 {
             report("cluster.zone", check_zone(zone), zone.len() <= ZONE_LEN_MAX)?;
         }
+        if let Some(region) = &cluster.region.0 {
+            report("cluster.region", check_region(region), false)?;
+        }
         if let Some(own) = &cluster.peer_advertise.0 {
             report("cluster.peer_advertise", address::check_peer(own), false)?;
         }
         let mut seeds = cluster.join.0.iter();
         seeds.try_for_each(|seed| report("cluster.join", address::check_peer(seed), true))
+    }
+}
+
+/// Checks the name of a region.
+pub(crate) fn check_region(name: &str) -> Result<(), String> {
+    match name {
+        "all" | "default" => Err(format!("{name:?} is reserved; choose another name")),
+        name => check_name(name),
     }
 }
 

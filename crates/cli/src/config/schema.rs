@@ -84,6 +84,10 @@ pub(crate) struct RawCluster {
     pub(super) name: OptionalText,
     /// Failure domain of the node, such as a rack or a building. At most 255 bytes.
     pub(super) zone: OptionalText,
+    /// Region of the node, such as a data centre: up to 63 lower-case letters, digits, `.`, `_` and
+    /// `-`. In a cluster without regions, the first member that restarts with a region names the
+    /// region of all members. A node cannot change its region.
+    pub(super) region: OptionalText,
     /// Role of the node: `data`, or `coordinator` for a node that serves clients and stores no
     /// partitions. A coordinator must join an existing cluster. The role cannot be changed later.
     pub(super) role: Role,
@@ -304,6 +308,7 @@ impl Default for RawCluster {
             partitions: 0,
             name: OptionalText::default(),
             zone: OptionalText::default(),
+            region: OptionalText::default(),
             role: Role::Data,
             weight: 100,
             peer_secret_file: OptionalText::default(),

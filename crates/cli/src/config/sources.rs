@@ -126,6 +126,10 @@ pub(crate) struct ClusterFlags {
     #[arg(long, value_name = "ZONE")]
     pub(crate) zone: Option<String>,
 
+    /// Region of the node, such as a data centre. It cannot be changed later.
+    #[arg(long, value_name = "REGION")]
+    pub(crate) region: Option<String>,
+
     /// Role of the node. The default is data. It cannot be changed later.
     #[arg(long, value_name = "ROLE", value_enum)]
     pub(crate) role: Option<Role>,
@@ -246,6 +250,7 @@ impl Sources {
             partitions,
             name,
             zone,
+            region,
             role,
             weight,
             peer_secret_file,
@@ -264,6 +269,7 @@ impl Sources {
             ("cluster.partitions", partitions.map(Value::from)),
             ("cluster.name", text(name)),
             ("cluster.zone", text(zone)),
+            ("cluster.region", text(region)),
             (
                 "cluster.role",
                 role.and_then(|role| Value::serialize(role).ok()),

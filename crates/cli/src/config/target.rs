@@ -43,6 +43,15 @@ pub(crate) struct Target {
     )]
     pub(crate) url: Vec<String>,
 
+    /// Try the addresses of --url that lead to this region first.
+    #[arg(
+        long,
+        global = true,
+        env = "RINGWOOD_PREFER_REGION",
+        value_name = "REGION"
+    )]
+    pub(crate) prefer_region: Option<String>,
+
     /// Namespace to use.
     #[arg(
         short,
@@ -135,7 +144,11 @@ impl Target {
             namespace: self.namespace.clone(),
             level: self.consistency,
         };
-        Ok(Client::new(options)?)
+        let client = Client::new(options)?;
+        match &self.prefer_region {
+            Some(region) => client.preferring(region),
+            None => Ok(client),
+        }
     }
 
     /// Returns the value of `--sloppy`, or else that of its variable.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use ringwood_api::json::RegionRow;
+
 /// Formats a size in binary units, with one decimal below 100.
 pub(crate) fn bytes(bytes: u64) -> String {
     const UNITS: [&str; 6] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
@@ -119,6 +121,16 @@ fn lossy(number: u64) -> f64 {
 )]
 pub(crate) fn round(number: f64) -> u64 {
     number.round() as u64
+}
+
+/// Formats the replication lag of a region. An unknown lag never looks like a small one.
+pub(crate) fn lag(region: &RegionRow) -> String {
+    match (region.lag_seconds, region.reported_lag_seconds) {
+        _ if region.replicas == 0 => "-".to_owned(),
+        (Some(lag), _) => format!("{lag:.1} s"),
+        (None, lag) if lag >= 1.0 => format!("at least {lag:.1} s"),
+        (None, _) => "unknown".to_owned(),
+    }
 }
 
 #[cfg(test)]

@@ -78,6 +78,17 @@ impl ClientBuilder {
         self
     }
 
+    /// Sends requests to the nodes of this region, and to another region only while none of them
+    /// is reachable. By default, the client stays in the region of the address that responds first.
+    /// The same applies if the cluster has no region of this name.
+    ///
+    /// After a failover, a read can miss recent writes unless they used `each-quorum`. The option
+    /// needs discovery, so [`Routing::Configured`] and [`Routing::Failover`] ignore it.
+    pub fn region(mut self, region: impl Into<String>) -> Self {
+        self.config.region = Some(region.into());
+        self
+    }
+
     /// Sets the time for an operation with all its attempts. The server learns the remaining time,
     /// and stops working when it has passed. The default is 15 seconds.
     pub fn timeout(mut self, timeout: Duration) -> Self {

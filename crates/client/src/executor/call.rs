@@ -154,6 +154,12 @@ pub(crate) fn namespace_path(name: &str) -> String {
     format!("/v1/namespaces/{name}")
 }
 
+/// Returns the path of a region.
+pub(crate) fn region_path(name: &str) -> String {
+    let name = percent_encode(name.as_bytes(), COMPONENT);
+    format!("/v1/cluster/regions/{name}")
+}
+
 /// Returns the path that revokes a token.
 pub(crate) fn token_path(name: &str) -> String {
     format!("/v1/tokens/{}", percent_encode(name.as_bytes(), COMPONENT))

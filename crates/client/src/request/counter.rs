@@ -93,7 +93,8 @@ impl Increment {
     /// In an eventual namespace: makes the increment safe to repeat for an hour. `id` must be
     /// unique, and `actor` comes from an earlier [`CounterValue`] of this counter.
     ///
-    /// Only that replica can apply the increment, so it fails while the replica is down.
+    /// Only that replica can apply the increment, so it fails while the replica is down. This also
+    /// holds after a failover to another region, whose own replicas would count a retry again.
     pub fn once(mut self, id: impl Into<String>, actor: impl Into<String>) -> Self {
         (self.body.id, self.body.actor) = (Some(id.into()), Some(actor.into()));
         self

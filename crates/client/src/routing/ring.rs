@@ -9,7 +9,7 @@ use ringwood_types::{PartitionCount, Ring, Routing};
 use tokio::time::Instant;
 
 use super::leadership::Leadership;
-use super::shuffled;
+use super::{region, shuffled};
 use crate::config::Config;
 use crate::transport::{Address, Endpoint};
 
@@ -38,8 +38,14 @@ pub(super) struct RingCopy {
     ring: Ring,
     /// In the order of the reply. A node with an invalid address is `None`.
     nodes: Vec<Option<Node>>,
-    /// The endpoints of `nodes`.
-    pub(super) reachable: Vec<Arc<Endpoint>>,
+    /// The region in which the client works.
+    region: Option<String>,
+    /// The endpoints of the nodes in `region`, or of all nodes if it is `None`.
+    pub(super) local: Vec<Arc<Endpoint>>,
+    /// The endpoints of the other nodes.
+    pub(super) remote: Vec<Arc<Endpoint>>,
+    /// Whether the configured addresses are known to lead to another region than `region`.
+    pub(super) has_remote_seeds: bool,
     partitions: Vec<Vec<usize>>,
     namespaces: HashMap<String, Layout>,
 }
@@ -48,6 +54,7 @@ struct Node {
     endpoint: Arc<Endpoint>,
     leadership: Arc<Leadership>,
     is_in_other_zone: bool,
+    is_remote: bool,
 }
 
 struct Layout {
@@ -61,6 +68,9 @@ impl RingCopy {
     /// and for an invalid reply.
     pub(super) fn new(reply: &RingReply, old: Option<&Self>, config: &Config) -> Option<Self> {
         let (cluster, seed) = (reply.cluster.clone()?, reply.seed.parse().ok()?);
+        let adopted = old.and_then(|old| old.region.as_deref());
+        let region = region::choose(reply, adopted, config);
+        let is_remote = |other: &str| region.as_ref().is_some_and(|own| own != other);
         let known = old.iter().flat_map(|old| old.nodes.iter().flatten());
         let known: HashMap<_, _> = known.map(|one| (&one.endpoint.identity, one)).collect();
         let node = |node: &RingNode| {
@@ -77,15 +87,26 @@ impl RingCopy {
                 endpoint,
                 leadership,
                 is_in_other_zone,
+                is_remote: is_remote(&node.region),
             })
         };
         let nodes: Vec<_> = reply.nodes.iter().map(node).collect();
         let layout = |one: &RingNamespace| Some((one.name.clone(), Layout::new(one, seed)?));
-        let endpoints = nodes.iter().flatten().map(|node| &node.endpoint);
+        let endpoints = |is_remote| {
+            let chosen = (nodes.iter().flatten()).filter(|node| node.is_remote == is_remote);
+            chosen.map(|node| Arc::clone(&node.endpoint)).collect()
+        };
         Some(Self {
             epoch: reply.epoch,
             ring: ring_of(&reply.partitions, seed)?,
-            reachable: endpoints.cloned().collect(),
+            local: endpoints(false),
+            remote: endpoints(true),
+            // The first ring comes from a configured address.
+            has_remote_seeds: match old.filter(|old| old.region.is_some()) {
+                Some(old) => old.has_remote_seeds,
+                None => is_remote(&reply.region),
+            },
+            region,
             partitions: reply.partitions.clone(),
             namespaces: reply.namespaces.iter().filter_map(layout).collect(),
             nodes,
@@ -100,10 +121,13 @@ impl RingCopy {
     /// Returns the usable node that serves `target` with the fewest hops.
     ///
     /// In an eventual namespace, every in-sync replica assigns versions and reads its own copy. All
-    /// of them save the same hop, so the zone and the load decide.
+    /// of them save the same hop, so the zone and the load decide. `is_remote` selects the nodes
+    /// outside the client's region. It does not apply to the leader of a shard, which gives the same
+    /// result to clients of every region.
     pub(super) fn owner(
         &self,
         target: &Target,
+        is_remote: bool,
         is_usable: impl Fn(&&Arc<Endpoint>) -> bool,
     ) -> Option<&Arc<Endpoint>> {
         let namespace = target.namespace.as_deref()?;
@@ -120,6 +144,7 @@ impl RingCopy {
             true => (replicas.iter().filter_map(usable))
                 .min_by_key(|node| !node.leadership.leads(namespace, slice)),
             false => (shuffled(replicas).filter_map(usable))
+                .filter(|node| node.is_remote == is_remote)
                 .min_by_key(|node| (node.is_in_other_zone, node.endpoint.load())),
         };
         best.map(|node| &node.endpoint)

@@ -51,6 +51,8 @@ struct State {
     idle: VecDeque<(Connection, Instant)>,
     /// The failures since the last successful request.
     failures: u32,
+    /// Whether the endpoint has failed since it last worked. Being slow is no failure.
+    is_broken: bool,
     has_been_up: bool,
     next_probe: Instant,
 }
@@ -79,6 +81,7 @@ impl Endpoint {
             state: Mutex::new(State {
                 idle: VecDeque::new(),
                 failures: 0,
+                is_broken: false,
                 has_been_up: is_up,
                 next_probe: Instant::now(),
             }),
@@ -87,6 +90,11 @@ impl Endpoint {
 
     pub(crate) fn is_up(&self) -> bool {
         self.is_up.load(Relaxed)
+    }
+
+    /// Returns whether the endpoint is down after a failed request or probe.
+    pub(crate) fn has_failed(&self) -> bool {
+        !self.is_up() && self.state().is_broken
     }
 
     pub(crate) fn load(&self) -> usize {
@@ -128,13 +136,17 @@ impl Endpoint {
 
     /// Records that the node has served a request.
     pub(crate) fn mark_up(&self) {
-        self.state().failures = 0;
+        let mut state = self.state();
+        (state.failures, state.is_broken) = (0, false);
         self.is_up.store(true, Relaxed);
     }
 
     /// Takes the endpoint out of rotation until a probe or a request succeeds.
     pub(crate) fn mark_down(&self) {
-        self.state().idle.clear();
+        let mut state = self.state();
+        state.idle.clear();
+        state.is_broken = true;
+        drop(state);
         self.suspend();
     }
 
@@ -159,10 +171,13 @@ impl Endpoint {
         let endpoint = Arc::clone(self);
         tokio::spawn(async move {
             let Ok(connection) = endpoint.open(true).await else {
-                return endpoint.state().postpone_probe();
+                let mut state = endpoint.state();
+                state.is_broken = true;
+                return state.postpone_probe();
             };
             endpoint.add_idle(connection);
-            endpoint.state().has_been_up = true;
+            let mut state = endpoint.state();
+            (state.has_been_up, state.is_broken) = (true, false);
             endpoint.is_up.store(true, Relaxed);
         });
     }

@@ -11,6 +11,7 @@ import { data } from "./data.js";
 import { failures } from "./failures.js";
 import { functions } from "./functions.js";
 import { operations } from "./operations.js";
+import { regions } from "./regions.js";
 import { launch, newTab, signIn } from "./support/browser.js";
 import { Cluster } from "./support/cluster.js";
 import { views } from "./views.js";
@@ -54,7 +55,7 @@ describe("console", () => {
     await browser.close();
     cluster.stop();
   });
-  for (const suite of [functions, access, data, views, operations, failures]) {
+  for (const suite of [functions, access, data, views, regions, operations, failures]) {
     describe(suite.name, () => suite(cluster, pageTest));
   }
 });

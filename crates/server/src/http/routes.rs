@@ -177,6 +177,14 @@ pub(crate) const RESOURCES: &[Resource] = &[
         methods: &[(Method::GET, Action::ClusterRing)],
     },
     Resource {
+        paths: &["/v1/cluster/regions"],
+        methods: &[(Method::GET, Action::ClusterRegions)],
+    },
+    Resource {
+        paths: &["/v1/cluster/regions/{name}/remove"],
+        methods: &[(Method::POST, Action::ClusterRemoveRegion)],
+    },
+    Resource {
         paths: &["/v1/cluster/shards"],
         methods: &[(Method::GET, Action::ClusterShards)],
     },

@@ -1,6 +1,7 @@
 //! Full cluster members in one process: joining, stopping, and the responses to cluster changes.
 
 mod features;
+mod regions;
 mod shards;
 mod tokens;
 
@@ -58,6 +59,7 @@ pub(crate) fn config(name: &str, join: Option<&Whole>) -> MemberConfig {
         bootstrap_expect: None,
         name: Some(name.to_owned()),
         zone: String::new(),
+        region: String::new(),
         weight: 100,
         secret: None,
         tls: None,

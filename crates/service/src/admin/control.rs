@@ -11,7 +11,7 @@ use futures_util::future::try_join_all;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{ChangeReply, PlanReply, RepairReply, SettingsBody, SettingsReply};
 use ringwood_protocol::swim::State;
-use ringwood_protocol::topology::{self, Command, CommandId, Feature, Refused, Request};
+use ringwood_protocol::topology::{self, Command, CommandId, Refused, Request, Topology};
 use ringwood_types::{Epoch, NodeId};
 
 use super::commit::commit;
@@ -220,16 +220,35 @@ impl<'a> ClusterControl<'a> {
         changes: &SettingsBody,
     ) -> Result<SettingsReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
-        let before = *snapshot.topology.settings();
-        let after = settings::with_changes(before, changes)?;
-        let mut commands = vec![Command::SetSettings { before, after }];
-        // A cluster without the feature has the setting off, and cannot decode the command.
-        let is_supported = snapshot.topology.supports(Feature::AutoRebalance);
-        let enabled = (changes.auto_rebalance).filter(|&enabled| enabled || is_supported);
-        commands.extend(enabled.map(|enabled| Command::SetAutoRebalance { enabled }));
+        let commands = settings::commands(&snapshot.topology, changes)?;
+        let after = settings::describe(&dry_run(&snapshot, &commands)?);
         self.execute(context, &snapshot, commands).await?;
-        let was_enabled = snapshot.topology.auto_rebalance().is_on();
-        Ok(settings::describe(&after, enabled.unwrap_or(was_enabled)))
+        Ok(after)
+    }
+
+    /// Removes a region with all its nodes and replicas. Its unshipped writes are lost.
+    ///
+    /// # Errors
+    /// `REGION_NOT_FOUND`, `LAST_COPY`, or `CLUSTER_REFUSED` if it is this node's region, the last
+    /// serving one, or the home of a strong namespace.
+    pub async fn remove_region(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+    ) -> Result<ChangeReply> {
+        let snapshot = ClusterSnapshot::take(self.backend).await?;
+        let topology = &snapshot.topology;
+        let own = topology.region_of(self.backend.node.identity().node);
+        // During a cut, this also keeps an operator from removing the side that is reachable.
+        if (topology.regions().named(name)).is_some_and(|region| region.id == own) {
+            let detail = format!(
+                "this node is in the region {name}; send the request to a node of a region that stays"
+            );
+            return Err(ServiceError::new(Code::ClusterRefused, detail));
+        }
+        let name = name.to_owned();
+        self.execute(context, &snapshot, vec![Command::RemoveRegion { name }])
+            .await
     }
 
     /// Schedules an anti-entropy repair of every replica, without waiting for it to finish.
@@ -249,7 +268,8 @@ impl<'a> ClusterControl<'a> {
     ) -> Result<ChangeReply> {
         // A cluster member commits even a command that has no local effect, because its snapshot
         // may be stale.
-        if !dry_run(snapshot, &commands)? && !snapshot.is_clustered {
+        let is_unchanged = dry_run(snapshot, &commands)?.epoch() == snapshot.topology.epoch();
+        if is_unchanged && !snapshot.is_clustered {
             return Ok(change_reply(snapshot, "unchanged"));
         }
         let mut epoch = snapshot.topology.epoch();
@@ -296,9 +316,8 @@ fn departure(snapshot: &ClusterSnapshot, node: &topology::Node, command: Command
     }
 }
 
-/// Applies `commands` to a copy of the topology. Returns whether they changed it, or the first
-/// rejection.
-fn dry_run(snapshot: &ClusterSnapshot, commands: &[Command]) -> Result<bool> {
+/// Applies `commands` to a copy of the topology. Returns the copy, or the first rejection.
+fn dry_run(snapshot: &ClusterSnapshot, commands: &[Command]) -> Result<Topology> {
     let mut topology = snapshot.topology.clone();
     // No node has this id, so no command is dropped as a duplicate.
     let proposer = NodeId::new(0);
@@ -307,7 +326,7 @@ fn dry_run(snapshot: &ClusterSnapshot, commands: &[Command]) -> Result<bool> {
         let outcome = topology.apply(&Request { id, command });
         outcome.map_err(|refused| snapshot.rejection(&refused))?;
     }
-    Ok(topology.epoch() != snapshot.topology.epoch())
+    Ok(topology)
 }
 
 fn change_reply(snapshot: &ClusterSnapshot, status: &str) -> ChangeReply {

@@ -15,6 +15,7 @@ use ringwood_protocol::topology::{Group, Partition};
 use ringwood_types::{Epoch, Kind, NodeId, Object};
 use tokio::time::Instant;
 
+use super::regions;
 use super::snapshot::ClusterSnapshot;
 use crate::backend::Backend;
 use crate::context::RequestContext;
@@ -81,6 +82,10 @@ fn describe(snapshot: &ClusterSnapshot, partition: &Partition, node: NodeId) -> 
     let state = member.map_or("removed", |member| snapshot.state(member).name());
     KeyReplica {
         node: snapshot.name(node),
+        region: regions::name(
+            snapshot.topology.regions(),
+            snapshot.topology.region_of(node),
+        ),
         state: state.to_owned(),
         joining: partition.joiner().is_some_and(|joiner| joiner.node == node),
         rebuilding: partition

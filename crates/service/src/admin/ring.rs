@@ -10,6 +10,7 @@ use ringwood_node::{Namespace, NodeError};
 use ringwood_protocol::topology::{Group, NodeState, ViewNode};
 use ringwood_types::NodeId;
 
+use super::regions;
 use crate::backend::Backend;
 use crate::error::Result;
 
@@ -44,6 +45,7 @@ pub(super) fn describe(backend: &Backend) -> Result<RingReply> {
         id: one.id.to_string(),
         address: one.client_address.clone(),
         zone: one.zone.clone(),
+        region: regions::name(view.regions(), one.region),
     };
     let namespaces = node.namespace_admin().all();
     let mut namespaces = Vec::from_iter(namespaces.iter().map(|one| describe_namespace(one)));
@@ -51,6 +53,7 @@ pub(super) fn describe(backend: &Backend) -> Result<RingReply> {
     Ok(RingReply {
         cluster: member.peers().cluster().map(|id| id.to_string()),
         epoch: view.epoch().get(),
+        region: regions::name(view.regions(), view.region_of(node.identity().node)),
         seed: view.ring().seed().to_string(),
         nodes: active().map(describe_node).collect(),
         partitions: view.ring().partitions().iter().map(in_sync).collect(),

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_api::json::{Seconds, SettingsBody, SettingsReply};
-use ringwood_protocol::topology::Settings;
+use ringwood_protocol::topology::{Command, Feature, Settings, Topology};
 
+use super::regions;
 use crate::error::{Result, ServiceError};
 
-pub(crate) fn describe(settings: &Settings, auto_rebalance: bool) -> SettingsReply {
+pub(crate) fn describe(topology: &Topology) -> SettingsReply {
+    let settings = topology.settings();
     let seconds = |millis| Seconds(Duration::from_millis(millis));
     SettingsReply {
         replicas: settings.replicas,
@@ -22,8 +24,40 @@ pub(crate) fn describe(settings: &Settings, auto_rebalance: bool) -> SettingsRep
         max_hints_per_node: settings.hint_bytes_max,
         streaming_throughput: settings.streaming_throughput,
         failures_at_once: settings.failures_at_once_max,
-        auto_rebalance,
+        auto_rebalance: topology.auto_rebalance().is_on(),
+        region_replicas: regions::replicas(topology.regions()),
+        max_lag_seconds: topology.regions().max_lag_seconds(),
     }
+}
+
+/// Returns the commands that make `changes`.
+///
+/// # Errors
+/// `SETTINGS_INVALID` if `replicas` and `region_replicas` would both change, or from [`with_changes`].
+pub(super) fn commands(topology: &Topology, changes: &SettingsBody) -> Result<Vec<Command>> {
+    let before = *topology.settings();
+    let after = with_changes(before, changes)?;
+    let mut commands = vec![Command::SetSettings { before, after }];
+    // A cluster without a feature has its settings off, and cannot decode their commands.
+    let is_supported = topology.supports(Feature::AutoRebalance);
+    let enabled = (changes.auto_rebalance).filter(|&enabled| enabled || is_supported);
+    commands.extend(enabled.map(|enabled| Command::SetAutoRebalance { enabled }));
+    let is_supported = topology.supports(Feature::Regions);
+    let max_lag = (changes.max_lag_seconds).filter(|&seconds| seconds > 0 || is_supported);
+    commands.extend(max_lag.map(|seconds| Command::SetMaxLag { seconds }));
+    if let Some(replicas) = changes
+        .region_replicas
+        .clone()
+        .filter(|all| !all.is_empty())
+    {
+        if after.replicas != before.replicas {
+            let detail = "`replicas` is the sum of `region_replicas`; change only one of them";
+            return Err(ServiceError::new(Code::SettingsInvalid, detail));
+        }
+        let replicas = replicas.into_iter().collect();
+        commands.push(Command::SetRegionReplicas { replicas });
+    }
+    Ok(commands)
 }
 
 /// Returns `before` with `changes` applied.
@@ -31,7 +65,7 @@ pub(crate) fn describe(settings: &Settings, auto_rebalance: bool) -> SettingsRep
 /// # Errors
 /// `SETTINGS_INVALID` if a duration is invalid or the failure detector's thresholds contradict
 /// each other. The topology validates the other settings.
-pub(super) fn with_changes(before: Settings, changes: &SettingsBody) -> Result<Settings> {
+fn with_changes(before: Settings, changes: &SettingsBody) -> Result<Settings> {
     let after = Settings {
         replicas: changes.replicas.unwrap_or(before.replicas),
         gossip_interval_ms: millis(changes.gossip_interval, before.gossip_interval_ms)?,

@@ -8,7 +8,7 @@ use ringwood_api::json::{
 use ringwood_node::NodeError;
 
 use super::snapshot::ClusterSnapshot;
-use super::{cluster_metrics, encryption, history, hot_keys, quotas, shard_metrics};
+use super::{cluster_metrics, encryption, history, hot_keys, quotas, regions, shard_metrics};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -152,6 +152,7 @@ impl<'a> Status<'a> {
         // A node that has left its cluster still reports the metrics above.
         if let Ok(snapshot) = ClusterSnapshot::take(backend).await {
             cluster_metrics::render(&backend.node, &snapshot, page);
+            regions::render_metrics(&backend.node, &snapshot, page);
             shard_metrics::render(backend, &snapshot.topology, page).await;
         }
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringwood_api::json::{
     ClusterReply, LeadershipReply, MovesReply, NodeRow, NodesReply, PartitionRow, PartitionsReply,
-    RingReply, SettingsReply, ShardsReply, ShardsSummary, WhereReply,
+    RegionsReply, RingReply, SettingsReply, ShardsReply, ShardsSummary, WhereReply,
 };
 use ringwood_node::{NodeReport, RepairBacklog};
 use ringwood_protocol::swim::State;
@@ -16,7 +16,7 @@ use ringwood_wire::Versions;
 
 use super::shards::ShardReports;
 use super::snapshot::{ClusterSnapshot, is_departing};
-use super::{locate, progress, ring, settings};
+use super::{locate, progress, regions, ring, settings};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::Result;
@@ -42,8 +42,9 @@ impl<'a> ClusterView<'a> {
     /// Summarizes the cluster, with the hint and repair figures of all healthy nodes.
     pub async fn summary(self, _context: &RequestContext<'_>) -> Result<ClusterReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
-        let (reports, shards, upgrade_blocked_by) = tokio::join!(
+        let (reports, shipping, shards, upgrade_blocked_by) = tokio::join!(
             snapshot.reports(self.backend),
+            regions::shipping(self.backend, &snapshot),
             ShardReports::collect(self.backend, &snapshot),
             upgrade_blockers(self.backend, &snapshot)
         );
@@ -52,7 +53,8 @@ impl<'a> ClusterView<'a> {
             .reduce(RepairBacklog::and)
             .unwrap_or(snapshot.backlog);
         Ok(ClusterReply {
-            partitions_unavailable: count_unavailable(&snapshot, &reports),
+            partitions_unavailable: count_unavailable(self.backend, &snapshot, &reports),
+            regions: regions::rows(self.backend, &snapshot, &reports, &shipping),
             shards: shards.summary(),
             upgrade_blocked_by,
             ..summarize(&snapshot, backlog, reports.len().max(1))
@@ -70,6 +72,18 @@ impl<'a> ClusterView<'a> {
         let mut nodes: Vec<NodeRow> = snapshot.topology.nodes().map(row).collect();
         nodes.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(NodesReply { nodes })
+    }
+
+    /// Lists the regions in name order, with their lag.
+    pub async fn regions(self, _context: &RequestContext<'_>) -> Result<RegionsReply> {
+        let (backend, snapshot) = (self.backend, ClusterSnapshot::take(self.backend).await?);
+        let (reports, shipping) = tokio::join!(
+            snapshot.reports(backend),
+            regions::shipping(backend, &snapshot)
+        );
+        Ok(RegionsReply(regions::rows(
+            backend, &snapshot, &reports, &shipping,
+        )))
     }
 
     /// Lists the partitions with their replicas.
@@ -111,10 +125,7 @@ impl<'a> ClusterView<'a> {
     /// Returns the cluster-wide settings.
     pub async fn settings(self, _context: &RequestContext<'_>) -> Result<SettingsReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
-        Ok(settings::describe(
-            snapshot.topology.settings(),
-            snapshot.topology.auto_rebalance().is_on(),
-        ))
+        Ok(settings::describe(&snapshot.topology))
     }
 
     /// Returns the partition and replicas of a key. With `with_versions`, it also reads the key
@@ -131,8 +142,8 @@ impl<'a> ClusterView<'a> {
 }
 
 /// Builds the summary from a `backlog` that covers `nodes_reporting` nodes. The unavailable
-/// partitions, the shards and the members that block an upgrade need the nodes' reports, and are left
-/// empty.
+/// partitions, the shards, the regions and the members that block an upgrade need the nodes' reports,
+/// and are left empty.
 pub(super) fn summarize(
     snapshot: &ClusterSnapshot,
     backlog: RepairBacklog,
@@ -158,6 +169,7 @@ pub(super) fn summarize(
             .count(),
         partitions_unavailable: 0,
         shards: ShardsSummary::default(),
+        regions: Vec::new(),
         moves: snapshot.moving_partitions().count(),
         rebalance_pending: topology.auto_rebalance() == AutoRebalance::Due,
         peer_protocol: topology.protocol(),
@@ -201,10 +213,18 @@ async fn upgrade_blockers(backend: &Backend, snapshot: &ClusterSnapshot) -> Vec<
 }
 
 /// Counts the partitions that lack a read quorum of in-sync replicas on nodes that report serving.
-fn count_unavailable(snapshot: &ClusterSnapshot, reports: &BTreeMap<NodeId, NodeReport>) -> usize {
+/// Only the region that serves this node's requests counts.
+fn count_unavailable(
+    backend: &Backend,
+    snapshot: &ClusterSnapshot,
+    reports: &BTreeMap<NodeId, NodeReport>,
+) -> usize {
     let serves = |node: NodeId| reports.get(&node).is_some_and(|one| one.epoch.is_some());
+    let topology = &snapshot.topology;
+    let own = topology.region_of(backend.node.identity().node);
+    let region = topology.regions().serving_for(own);
     let lacks_quorum = |partition: &&Partition| {
-        let readers = partition.read_set();
+        let readers = topology.in_region(region, partition.read_set());
         let in_sync = readers.iter().filter(|one| !one.rebuilding);
         in_sync.filter(|one| serves(one.node)).count() < majority(readers.len())
     };
@@ -269,6 +289,7 @@ fn node_row(
         votes: snapshot.raft_members.has_voter(node.id),
         hints_waiting: report.map(|report| report.backlog.hints),
         zone: node.zone.clone(),
+        region: regions::name(snapshot.topology.regions(), node.region),
         role: node.role().name().to_owned(),
         weight: node.weight,
         partitions: load.partitions,

@@ -128,6 +128,7 @@ operations! {
     NamespaceFailover "namespace_failover" Admin Administer;
     ClusterGet "cluster_get" Monitoring Monitor;
     ClusterNodes "cluster_nodes" Monitoring Monitor;
+    ClusterRegions "cluster_regions" Monitoring Monitor;
     ClusterPartitions "cluster_partitions" Monitoring Monitor;
     ClusterRing "cluster_ring" Monitoring Connect;
     ClusterShards "cluster_shards" Monitoring Monitor;
@@ -145,6 +146,7 @@ operations! {
     ClusterStay "cluster_stay" Admin Administer;
     ClusterRemove "cluster_remove" Admin Administer;
     ClusterReplace "cluster_replace" Admin Administer;
+    ClusterRemoveRegion "cluster_remove_region" Admin Administer;
     ClusterAcceptLoss "cluster_accept_loss" Admin Administer;
     ClusterRepair "cluster_repair" Admin Administer;
     ClusterSet "cluster_set" Admin Administer;

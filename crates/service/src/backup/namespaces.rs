@@ -249,6 +249,8 @@ impl<'a> RestoredNamespaces<'a> {
             .replicas
             .filter(|&count| usize::from(count) <= nodes);
         // A cluster that is being upgraded would reject this setting.
+        // Several regions each have their own number of replicas.
+        settings.replicas = settings.replicas.filter(|_| !view.regions().is_stretched());
         settings.auto_rebalance =
             (self.manifest.auto_rebalance).filter(|_| view.supports(Feature::AutoRebalance));
         let no_plan = LatestPlan::default();

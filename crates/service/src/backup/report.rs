@@ -112,13 +112,19 @@ pub(super) fn job(job: &Job) -> JobReply {
     }
 }
 
-/// Returns the cluster settings as a manifest stores them.
+/// Returns the cluster settings as a manifest stores them. It omits the regions, because a backup can
+/// be restored into any cluster.
 pub(super) fn cluster_settings(topology: &Topology) -> ClusterSettings {
     let is_on = topology.auto_rebalance().is_on();
-    let settings = describe_settings(topology.settings(), is_on);
+    let mut settings = describe_settings(topology);
+    // The sum over several regions would be too many replicas for one.
+    let largest = settings.region_replicas.values().max().copied();
+    settings.replicas = largest.unwrap_or(settings.replicas);
     let mut json = serde_json::to_value(settings).expect("settings are JSON");
     if let Some(fields) = json.as_object_mut() {
-        fields.remove("auto_rebalance");
+        for field in ["auto_rebalance", "region_replicas", "max_lag_seconds"] {
+            fields.remove(field);
+        }
     }
     let regions = topology.regions();
     let groups = topology.groups().iter().filter(|_| regions.are_used());

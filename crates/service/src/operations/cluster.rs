@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use ringwood_api::json::{
     BackupBody, BackupList, BackupStatus, ChangeReply, ClusterReply, JobReply, LeadershipReply,
-    MovesReply, NodesReply, PartitionsReply, PlanReply, PruneBody, RepairReply, RestoreBody,
-    RingReply, ScheduleBody, SettingsBody, SettingsReply, ShardsReply, VerifyBackupBody,
-    WhereReply,
+    MovesReply, NodesReply, PartitionsReply, PlanReply, PruneBody, RegionsReply, RepairReply,
+    RestoreBody, RingReply, ScheduleBody, SettingsBody, SettingsReply, ShardsReply,
+    VerifyBackupBody, WhereReply,
 };
 use ringwood_node::DEFAULT_NAMESPACE;
 
@@ -20,6 +20,7 @@ use crate::telemetry::Page;
 guarded!(ClusterView {
     ClusterGet: fn summary() -> ClusterReply, Target::NONE;
     ClusterNodes: fn nodes() -> NodesReply, Target::NONE;
+    ClusterRegions: fn regions() -> RegionsReply, Target::NONE;
     ClusterPartitions: fn partitions() -> PartitionsReply, Target::NONE;
     ClusterShards: fn shards() -> ShardsReply, Target::NONE;
     ClusterMoves: fn moves() -> MovesReply, Target::NONE;
@@ -58,6 +59,7 @@ guarded!(ClusterControl {
     ClusterRemove: fn remove(node: &str, allow_under_replication: bool) -> ChangeReply,
         Target::subject(node);
     ClusterReplace: fn replace(old: &str, new: &str) -> ChangeReply, Target::subject(old);
+    ClusterRemoveRegion: fn remove_region(name: &str) -> ChangeReply, Target::subject(name);
     ClusterAcceptLoss: fn accept_loss() -> ChangeReply, Target::NONE;
     ClusterSet: fn update_settings(changes: &SettingsBody) -> SettingsReply, Target::NONE;
     ClusterRepair: fn repair() -> RepairReply, Target::NONE;

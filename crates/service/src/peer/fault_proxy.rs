@@ -7,12 +7,17 @@
 //! A blocked route behaves like a network that drops every packet: connections stay open and data
 //! waits. When the route is unblocked, all data arrives in order.
 //!
+//! A connection between two regions also passes the [`Wan`], which delays it and counts its bytes.
+//!
 //! # Invariants
 //! - `between-1`: after [`BlockedRoutes::set`] returns, no newly received byte passes a blocked
 //!   route until it is unblocked.
 //! - `between-2`: whichever routes are blocked and unblocked, the bytes of a connection arrive once
 //!   and in order.
-//! - `between-3`: waiting data uses bounded memory: one chunk per direction of each connection.
+//! - `between-3`: waiting data uses bounded memory: one chunk per direction of each connection, or
+//!   a fixed number of chunks between regions.
+
+mod wan;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,6 +33,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+
+pub use self::wan::Wan;
 
 /// Maximum bytes buffered per direction.
 const CHUNK_LEN: usize = 64 << 10;
@@ -97,6 +104,7 @@ pub struct FaultProxy {
     name: String,
     node: SocketAddr,
     cuts: BlockedRoutes,
+    wan: Wan,
 }
 
 impl FaultProxy {
@@ -115,7 +123,14 @@ impl FaultProxy {
             name: name.into(),
             node,
             cuts,
+            wan: Wan::default(),
         })
+    }
+
+    /// Sends the connections from nodes of other regions through `wan`.
+    #[must_use]
+    pub fn with_wan(self, wan: Wan) -> Self {
+        Self { wan, ..self }
     }
 
     /// Returns the proxy's address, which the node should advertise.
@@ -131,40 +146,55 @@ impl FaultProxy {
         let mut connections = JoinSet::new();
         loop {
             tokio::select! {
-                dialled = self.listener.accept() => match dialled {
-                    Ok((stream, _)) => {
-                        let (name, cuts) = (self.name.clone(), self.cuts.clone());
-                        connections.spawn(proxy_connection(stream, name, self.node, cuts));
-                    }
-                    // Probably too many open files. Other connections may close soon.
-                    Err(_) => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
-                },
-                Some(_) = connections.join_next() => {}
-            }
+                            dialled = self.listener.accept() => match dialled {
+                                Ok((stream, _)) => {
+                                    let (name, cuts) = (self.name.clone(), self.cuts.clone());
+                                    let wan = self.wan.clone();
+            connections.spawn(proxy_connection(stream, name, self.node, cuts, wan));
+                                }
+                                // Probably too many open files. Other connections may close soon.
+                                Err(_) => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
+                            },
+                            Some(_) = connections.join_next() => {}
+                        }
         }
     }
 }
 
 /// Forwards one connection. When either direction ends, both are closed, as nodes do.
-async fn proxy_connection(dials: TcpStream, to: String, node: SocketAddr, cuts: BlockedRoutes) {
+async fn proxy_connection(
+    dials: TcpStream,
+    to: String,
+    node: SocketAddr,
+    cuts: BlockedRoutes,
+    wan: Wan,
+) {
     let (mut from_dialler, to_dialler) = split(dials);
     let hello = timeout(handshake::TIMEOUT, read_hello(&mut from_dialler)).await;
     let Ok(Some((from, received))) = hello else {
         return;
     };
+    let is_remote = wan.separates(&from, &to);
     let mut there = cuts.gate(Route {
         from: from.clone(),
         to: to.clone(),
     });
     let back = cuts.gate(Route { from: to, to: from });
-    there.open().await;
+    // The node has given up by then. Without a limit, its attempts would pile up during a long cut.
+    if timeout(handshake::TIMEOUT, there.open()).await.is_err() {
+        return;
+    }
     let Ok(stream) = TcpStream::connect(node).await else {
         return;
     };
     let (from_node, to_node) = split(stream);
+    let carry = async |first, from, to, gate| match is_remote {
+        true => wan.forward(first, from, to, gate).await,
+        false => forward(first, from, to, gate).await,
+    };
     tokio::select! {
-        () = forward(received, from_dialler, to_node, there) => {}
-        () = forward(Vec::new(), from_node, to_dialler, back) => {}
+        () = carry(received, from_dialler, to_node, there) => {}
+        () = carry(Vec::new(), from_node, to_dialler, back) => {}
     }
 }
 

@@ -37,6 +37,7 @@ use serde_json::{Value, json};
 
 use client::Client;
 use cluster::Urls;
+pub(crate) use cluster::are_equal;
 use faults::Faults;
 pub(crate) use nodes::Nodes;
 use requests::Counts;

@@ -96,8 +96,15 @@ second one, and a cluster of three or more grows without restarts.
 - --peer-listen=0.0.0.0:7410
 - --peer-advertise=$(POD_NAME).{{ $domain }}:7410
 - --peer-secret-file=/etc/ringwood/auth/peer-secret
+{{- with .Values.region }}
+- {{ print "--region=" . | quote }}
+{{- end }}
+{{- if .Values.join }}
+- {{ print "--join=" (join "," .Values.join) | quote }}
+{{- else }}
 - --join={{ join "," $founders }}
 - --bootstrap-expect={{ len $founders }}
+{{- end }}
 {{- if .Values.tls.enabled }}
 - --tls-cert=/etc/ringwood/tls/tls.crt
 - --tls-key=/etc/ringwood/tls/tls.key

@@ -25,6 +25,7 @@ pub(super) fn nodes(nodes: &[NodeRow]) -> Vec<Vec<String>> {
         text => output::printable(text.as_bytes()),
     };
     let members = nodes.iter().filter(|node| node.state != "removed");
+    let regions = Vec::from_iter(members.clone().map(|node| &*node.region));
     let members = members.map(|node| {
         let notes = [
             Some(&*node.state),
@@ -53,7 +54,18 @@ pub(super) fn nodes(nodes: &[NodeRow]) -> Vec<Vec<String>> {
         "CLIENTS",
         "PEERS",
     ]);
-    [head].into_iter().chain(members).collect()
+    with_regions([head].into_iter().chain(members).collect(), &regions)
+}
+
+/// Inserts a column with the region of each node after the state, if any node has a region.
+fn with_regions(mut table: Vec<Vec<String>>, regions: &[&str]) -> Vec<Vec<String>> {
+    if regions.iter().any(|region| !region.is_empty()) {
+        for (row, region) in table.iter_mut().zip(["REGION"].iter().chain(regions)) {
+            let region = if region.is_empty() { "-" } else { region };
+            row.insert(2, output::printable(region.as_bytes()));
+        }
+    }
+    table
 }
 
 /// Formats the numbers of stuck partitions and shards, of which at least one is positive.
@@ -215,7 +227,8 @@ pub(super) fn holders(found: &WhereReply) -> Vec<Vec<String>> {
         None => format!("VERSION (PARTITION {})", found.partition),
     };
     let head = titles(&["NODE", "STATE", &last]);
-    [head].into_iter().chain(holders).collect()
+    let regions = Vec::from_iter(found.replicas.iter().map(|one| &*one.region));
+    with_regions([head].into_iter().chain(holders).collect(), &regions)
 }
 
 fn describe_version(stored: &StoredVersion) -> Option<String> {

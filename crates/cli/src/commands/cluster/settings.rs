@@ -1,11 +1,14 @@
 //! The `cluster settings` command, which reads and changes cluster-wide settings at run time.
 
+use std::collections::BTreeMap;
+
 use anyhow::Result;
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use ringwood_api::json::{SettingsBody, SettingsReply};
 use serde_json::{Value, json};
 
+use super::regions::parse_replicas;
 use crate::client::{Client, Reply};
 use crate::config::units::{ByteRate, Bytes, Span};
 use crate::ui::human;
@@ -19,6 +22,12 @@ pub(crate) struct Settings {
     /// Number of replicas of each partition. A smaller cluster keeps one replica per node.
     #[arg(long, value_name = "COUNT")]
     replicas: Option<u8>,
+    /// Number of replicas in each region, such as eu=3,us=3. Omitted regions keep their numbers.
+    #[arg(long, value_name = "REGION=COUNT", value_delimiter = ',', value_parser = parse_replicas, conflicts_with = "replicas")]
+    region_replicas: Option<Vec<(String, u8)>>,
+    /// Reject writes while another region lags by more than this many seconds. 0 removes the limit.
+    #[arg(long, value_name = "SECONDS")]
+    max_lag_seconds: Option<u32>,
     /// Interval between gossip rounds.
     #[arg(long, value_name = "TIME")]
     gossip_interval: Option<Span>,
@@ -72,6 +81,8 @@ impl Settings {
         let seconds = |Span(ms)| ms as f64 / 1000.0;
         SettingsBody {
             replicas: self.replicas,
+            region_replicas: self.region_replicas.clone().map(BTreeMap::from_iter),
+            max_lag_seconds: self.max_lag_seconds,
             gossip_interval: self.gossip_interval.map(seconds),
             suspicion_threshold: self.suspicion_threshold.map(seconds),
             down_threshold: self.down_threshold.map(seconds),
@@ -93,6 +104,8 @@ fn rows(settings: &Value) -> Vec<Vec<String>> {
             ("max_hints_per_node", Some(bytes), _) => human::bytes(bytes),
             ("streaming_throughput", Some(rate), _) => format!("{}/s", human::bytes(rate)),
             ("replicas" | "failures_at_once", Some(count), _) => count.to_string(),
+            ("max_lag_seconds", Some(0), _) => "off".to_owned(),
+            ("region_replicas", ..) => region_replicas(value),
             (_, _, Some(seconds)) => Span(human::round(seconds * 1000.0)).to_string(),
             _ if *value == true => "on".to_owned(),
             _ if *value == false => "off".to_owned(),
@@ -101,6 +114,16 @@ fn rows(settings: &Value) -> Vec<Vec<String>> {
         vec![name.clone(), shown]
     };
     settings.map(row).collect()
+}
+
+/// Formats the setting in the form that its option takes.
+fn region_replicas(value: &Value) -> String {
+    let regions = value.as_object().into_iter().flatten();
+    let items = regions.map(|(name, count)| format!("{name}={count}"));
+    match Vec::from_iter(items).join(",") {
+        text if text.is_empty() => "none".to_owned(),
+        text => output::printable(text.as_bytes()),
+    }
 }
 
 #[cfg(test)]
@@ -112,6 +135,7 @@ mod tests {
         let settings = json!({
             "replicas": 3, "gossip_interval": 0.25, "hint_ttl": 10800, "max_hints_per_node": 10_000_000_000_u64,
             "streaming_throughput": 50_000_000, "auto_rebalance": true,
+            "region_replicas": { "eu": 2, "us": 1 }, "max_lag_seconds": 0,
         });
         let mut shown: Vec<String> = rows(&settings).iter().map(|row| row.join(" ")).collect();
         shown.sort();
@@ -122,6 +146,8 @@ mod tests {
                 "gossip_interval 250ms",
                 "hint_ttl 3h",
                 "max_hints_per_node 9.3 GiB",
+                "max_lag_seconds off",
+                "region_replicas eu=2,us=1",
                 "replicas 3",
                 "streaming_throughput 47.7 MiB/s",
             ]

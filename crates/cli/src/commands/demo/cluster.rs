@@ -1,5 +1,7 @@
 //! Manages the node processes and fault proxies of a demo cluster, and executes actions on them.
 
+pub(super) mod regions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -8,10 +10,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use ringwood_api::json::{NodeRow, NodesReply};
-use ringwood_service::peer::{BlockedRoutes, FaultProxy};
+use ringwood_service::peer::{BlockedRoutes, FaultProxy, Wan};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
+use self::regions::Shipping;
 use super::process::{Node, Process};
 use super::{Action, NODES_MAX, groups};
 use crate::client::Client;
@@ -61,6 +64,7 @@ pub(super) struct Cluster {
     is_temporary: bool,
     members: BTreeMap<u16, Member>,
     cuts: BlockedRoutes,
+    wan: Wan,
     /// The current network partition, as the user wrote it.
     partition: Option<String>,
 }
@@ -74,6 +78,12 @@ pub(super) struct Report {
     pub(super) rows: Vec<Row>,
     /// The node that reported the states.
     pub(super) reported_by: Option<String>,
+    /// The replication between each pair of regions.
+    #[serde(default)]
+    pub(super) shipping: Vec<Shipping>,
+    /// The bytes that have crossed the link between regions.
+    #[serde(default)]
+    pub(super) wan_bytes: u64,
 }
 
 /// The status of one node.
@@ -81,6 +91,7 @@ pub(super) struct Report {
 pub(super) struct Row {
     pub(super) name: String,
     pub(super) url: String,
+    pub(super) region: Option<String>,
     #[serde(flatten)]
     pub(super) process: ProcessState,
     /// The node's state according to the reporting node.
@@ -105,7 +116,12 @@ impl Cluster {
     ///
     /// # Errors
     /// If the directory cannot be created.
-    pub(super) fn new(base_port: u16, has_resp: bool, dir: Option<PathBuf>) -> Result<Self> {
+    pub(super) fn new(
+        base_port: u16,
+        has_resp: bool,
+        dir: Option<PathBuf>,
+        round_trip: Duration,
+    ) -> Result<Self> {
         let is_temporary = dir.is_none();
         let dir = dir.unwrap_or_else(|| {
             let name = format!("ringwood-demo-{base_port}-{}", std::process::id());
@@ -122,19 +138,24 @@ impl Cluster {
             is_temporary,
             members: BTreeMap::new(),
             cuts: BlockedRoutes::default(),
+            wan: Wan::new(round_trip),
             partition: None,
         })
     }
 
-    /// Starts `nodes` nodes, and any others that an earlier run left in the directory.
+    /// Starts one node for each item of `regions`, and any others that an earlier run left in the
+    /// directory. Those keep their regions.
     ///
     /// # Errors
     /// If a node fails to start.
-    pub(super) async fn start(&mut self, nodes: u16) -> Result<()> {
+    pub(super) async fn start(&mut self, regions: &[Option<&str>]) -> Result<()> {
         let earlier = (1..=NODES_MAX).filter(|&number| self.dir_of(number).is_dir());
-        let numbers: BTreeSet<u16> = (1..=nodes).chain(earlier).collect();
+        let numbers: BTreeSet<u16> = (1..=NODES_MAX).take(regions.len()).chain(earlier).collect();
         for &number in &numbers {
-            self.add(number).await?;
+            let stored = Node::stored_region(&self.dir_of(number));
+            let given = regions.get(usize::from(number - 1)).copied().flatten();
+            self.add(number, stored.or(given.map(str::to_owned)))
+                .await?;
         }
         self.launch(numbers).await?;
         let first = self.members.values().next().map(|member| member.node.url());
@@ -142,7 +163,7 @@ impl Cluster {
         // Shorten the failure detector's timeouts, so that injected faults show up quickly.
         ringwood(&first, FAST_FAILURE_DETECTION).await?;
         ringwood(&first, &["cluster", "rebalance", "--wait"]).await?;
-        Ok(())
+        self.replicate_to_regions().await
     }
 
     /// Executes an action and returns a confirmation message.
@@ -181,10 +202,13 @@ impl Cluster {
                 self.partition = None;
                 Ok("all nodes are connected again".to_owned())
             }
-            Action::Add => {
-                let number = self.add_next().await?;
+            Action::Cut { region } => self.cut(region.as_deref()),
+            Action::Add { in_region } => {
+                let region = self.region_of_new_node(in_region.as_deref())?;
+                let number = self.add_next(region).await?;
                 self.launch([number].into()).await
             }
+            Action::AddRegion { name } => self.add_region(name).await,
             Action::Remove { node } => self.remove(node).await,
             Action::Replace { node } => self.replace(node).await,
         }
@@ -193,12 +217,14 @@ impl Cluster {
     /// Collects the status of all nodes.
     pub(super) async fn report(&mut self) -> Report {
         let (reported_by, seen) = self.ask().await.unzip();
+        let shipping = self.shipping().await;
         let seen: Vec<NodeRow> = seen.unwrap_or_default();
         let rows = self.members.values_mut().map(|member| {
             let seen = seen.iter().find(|seen| seen.name == member.node.name);
             Row {
                 name: member.node.name.clone(),
                 url: member.node.url(),
+                region: member.node.region.clone(),
                 process: process_state(&mut member.process),
                 state: seen.map(|seen| seen.state.clone()),
                 why: seen.map(|seen| seen.why.clone()),
@@ -209,6 +235,8 @@ impl Cluster {
             dir: self.dir.display().to_string(),
             partition: self.partition.clone(),
             reported_by,
+            shipping,
+            wan_bytes: self.wan.bytes(),
         }
     }
 
@@ -235,7 +263,7 @@ impl Cluster {
     }
 
     /// Registers a node and starts its proxy, but not its process.
-    async fn add(&mut self, number: u16) -> Result<()> {
+    async fn add(&mut self, number: u16, region: Option<String>) -> Result<()> {
         let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let port = self.base_port + number;
         let node = Node {
@@ -246,7 +274,11 @@ impl Cluster {
             peer_listen: at(port + PEER_OFFSET),
             proxy_address: at(port + PROXY_OFFSET),
             join: None,
+            region,
         };
+        if let Some(region) = &node.region {
+            self.wan.place(&node.name, region);
+        }
         let bound = FaultProxy::bind(
             node.proxy_address,
             node.name.as_str(),
@@ -260,21 +292,21 @@ impl Cluster {
         let member = Member {
             node,
             process: None,
-            proxy: tokio::spawn(proxy.serve()),
+            proxy: tokio::spawn(proxy.with_wan(self.wan.clone()).serve()),
         };
         self.members.insert(number, member);
         Ok(())
     }
 
     /// Like [`Self::add`], with the next unused number.
-    async fn add_next(&mut self) -> Result<u16> {
+    async fn add_next(&mut self, region: Option<String>) -> Result<u16> {
         let last = self.members.keys().next_back().copied().unwrap_or(0);
         if last == NODES_MAX {
             return Err(
                 UsageError::new(format!("a demo cluster has at most {NODES_MAX} nodes")).into(),
             );
         }
-        self.add(last + 1).await?;
+        self.add(last + 1, region).await?;
         Ok(last + 1)
     }
 
@@ -354,7 +386,8 @@ impl Cluster {
 
     async fn replace(&mut self, node: &str) -> Result<String> {
         let number = self.number(node)?;
-        let new = self.add_next().await?;
+        let old = self.members.get(&number).context("unknown node")?;
+        let new = self.add_next(old.node.region.clone()).await?;
         let message = self.launch([new].into()).await?;
         let name = format!("n{new}");
         let command = ["cluster", "replace", node, &name, "--wait"];

@@ -22,6 +22,8 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Number of log lines that a startup error includes.
 const LOG_TAIL_LINES: usize = 8;
+/// The file in a node's directory that names its region.
+const REGION_FILE: &str = "region";
 
 /// The launch parameters of a node.
 #[derive(Clone, Debug)]
@@ -39,9 +41,15 @@ pub(super) struct Node {
     pub(super) proxy_address: SocketAddr,
     /// The member to join through, or `None` for the first node.
     pub(super) join: Option<SocketAddr>,
+    pub(super) region: Option<String>,
 }
 
 impl Node {
+    /// Returns the region with which the node in `dir` last started.
+    pub(super) fn stored_region(dir: &Path) -> Option<String> {
+        std::fs::read_to_string(dir.join(REGION_FILE)).ok()
+    }
+
     pub(super) fn url(&self) -> String {
         format!("http://{}", self.listen)
     }
@@ -78,6 +86,10 @@ impl Node {
             .process_group(0);
         if let Some(address) = self.resp_listen {
             command.args(["--resp-listen", &address.to_string()]);
+        }
+        if let Some(region) = &self.region {
+            std::fs::write(self.dir.join(REGION_FILE), region)?;
+            command.args(["--region", region]);
         }
         if let Some(join) = self.join {
             command.args(["--join", &join.to_string()]);

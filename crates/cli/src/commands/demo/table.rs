@@ -1,6 +1,8 @@
 //! Lays out the node table of a demo cluster.
 
+use super::cluster::regions::Shipping;
 use super::cluster::{ProcessState, Report, Row};
+use crate::ui::human;
 use crate::ui::terminal::{Line, Style, wrap};
 
 /// Spaces between two columns.
@@ -31,7 +33,12 @@ pub(super) fn lines(report: &Report, width: usize) -> Vec<Line> {
 }
 
 /// Lays out the instructions that the foreground command shows below the table.
-pub(super) fn instructions(width: usize) -> Vec<Line> {
+pub(super) fn instructions(report: &Report, width: usize) -> Vec<Line> {
+    if !report.shipping.is_empty() {
+        let text = "In another terminal: `ringwood demo cut` cuts the link between the regions. Both \
+                    keep serving, and the lag grows until `ringwood demo heal`. Press Ctrl-C to stop.";
+        return paragraph(text, width);
+    }
     let text = "In another terminal: ringwood demo kill n3, restart n3, pause n2, resume n2, \
                 partition \"n1,n2 | n3\", heal, add, remove n3. Press Ctrl-C to stop.";
     paragraph(text, width)
@@ -70,16 +77,30 @@ fn cells(row: &Row) -> [(Style, String); 4] {
             (style, state.clone())
         }
     };
+    let name = match &row.region {
+        Some(region) => format!("{} ({region})", row.name),
+        None => row.name.clone(),
+    };
     [
-        (Style::Plain, row.name.clone()),
+        (Style::Plain, name),
         process,
         state,
         (Style::Dim, row.url.clone()),
     ]
 }
 
+fn shipping(Shipping { from, to }: &Shipping) -> String {
+    let link = if to.is_unreachable() {
+        "unreachable, "
+    } else {
+        ""
+    };
+    let (name, lag, queued) = (&to.name, human::lag(to), human::count(to.queued_writes));
+    format!("{from} to {name}: {link}lag {lag}, writes queued: {queued}")
+}
+
 fn footer(report: &Report) -> Vec<String> {
-    let mut lines = Vec::new();
+    let mut lines = Vec::from_iter(report.shipping.iter().map(shipping));
     if let Some(by) = &report.reported_by {
         lines.push(format!("States are reported by {by}."));
     }
@@ -114,6 +135,7 @@ mod tests {
         let row = |name: &str, process, state: Option<&str>, why: Option<&str>| Row {
             name: name.to_owned(),
             url: format!("http://127.0.0.1:750{}", &name[1..]),
+            region: None,
             process,
             state: state.map(str::to_owned),
             why: why.map(str::to_owned),
@@ -137,6 +159,7 @@ mod tests {
                 row("n3", ProcessState::Exited, None, None),
             ],
             reported_by: Some("n1".to_owned()),
+            ..Report::default()
         };
         let shown: Vec<String> = lines(&report, 80)
             .iter()

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use ringwood_api::json::{ClusterReply, NodeRow, Progress, ShardsSummary};
+use ringwood_api::json::{ClusterReply, NodeRow, Progress, RegionRow, ShardsSummary};
 use unicode_width::UnicodeWidthStr;
 
 use crate::ui::human;
@@ -36,6 +36,7 @@ pub(super) fn lines(now: &Reading, width: usize) -> Vec<Line> {
         .into_iter()
         .chain(now.cluster.progress.iter().map(copying))
         .chain(shards(&now.cluster.summary.shards))
+        .chain(now.cluster.summary.regions.iter().map(region))
     {
         lines.extend(hanging(
             Line::new().padded(LABEL),
@@ -133,6 +134,32 @@ fn shards(shards: &ShardsSummary) -> Option<String> {
     (count > 0).then(|| parts.join(", "))
 }
 
+/// Summarizes a region: its replicas, its nodes and its lag.
+fn region(region: &RegionRow) -> String {
+    let name = printable(region.name.as_bytes());
+    let here = if region.local { " (this node)" } else { "" };
+    let nodes = format!(
+        "{} of {} nodes reachable",
+        region.nodes_reachable, region.nodes
+    );
+    let (replicas, lag) = (region.replicas, human::lag(region));
+    let data = match &*region.state {
+        RegionRow::TIE_BREAKER => "no replicas".to_owned(),
+        RegionRow::FILLING => format!("filling, {} partitions left", region.partitions_incomplete),
+        _ => format!(
+            "{replicas} {}, lag {lag}",
+            plural(replicas.into(), "replica")
+        ),
+    };
+    format!("region {name}{here}: {nodes}, {data}")
+}
+
+/// Returns the region and the zone of a node, as far as it has them.
+fn location(member: &NodeRow) -> String {
+    let parts = [&*member.region, &*member.zone].into_iter();
+    Vec::from_iter(parts.filter(|part| !part.is_empty())).join("/")
+}
+
 fn copying(progress: &Progress) -> String {
     let rate = human::bytes(progress.bytes_per_second);
     let left = progress
@@ -145,14 +172,14 @@ fn copying(progress: &Progress) -> String {
     format!("streaming {rate}/s{}", left.unwrap_or_default())
 }
 
-/// Returns the widths of the name, state and zone columns.
+/// Returns the widths of the name, state and location columns.
 fn columns(now: &Reading, members: &[&NodeRow]) -> [usize; 3] {
     let widest = |text: &dyn Fn(&NodeRow) -> String| {
         let widths = members.iter().map(|member| text(member).width());
         widths.max().unwrap_or(0) + 2
     };
     let name = widest(&|member| printable(member.name.as_bytes()));
-    let zone = widest(&|member| printable(member.zone.as_bytes()));
+    let zone = widest(&|member| printable(location(member).as_bytes()));
     [
         name.max(LABEL - 2),
         widest(&|member| state(now, member)),
@@ -193,7 +220,7 @@ fn row(now: &Reading, member: &NodeRow, columns: &[usize; 3], width: usize) -> V
         .padded(2)
         .then(cell(Style::Plain, &member.name, columns[0]))
         .then(cell(style, &state, columns[1]))
-        .then(cell(Style::Plain, &member.zone, columns[2]))
+        .then(cell(Style::Plain, &location(member), columns[2]))
         .with(Style::Plain, held);
     let detail = detail(now, member);
     let whole = cells.clone().with(Style::Dim, printable(detail.as_bytes()));

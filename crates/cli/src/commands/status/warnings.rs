@@ -9,6 +9,7 @@ mod cluster;
 mod encryption;
 mod intents;
 mod placement;
+mod regions;
 mod shards;
 mod tls;
 
@@ -51,6 +52,7 @@ pub(super) fn detect(now: &Reading, before: Option<&Reading>) -> Vec<Warning> {
     let mut warnings: Vec<_> = states.into_iter().flatten().collect();
     warnings.extend(tls::detect(now));
     warnings.extend(audit::detect(now, before));
+    warnings.extend(regions::detect(&now.cluster.summary.regions));
     warnings.extend(cluster::detect(now));
     warnings.extend(shards::detect(&now.cluster.summary.shards));
     warnings.extend(intents::detect(now));

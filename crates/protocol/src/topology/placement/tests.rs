@@ -220,7 +220,7 @@ fn no_eligible_node_is_a_shortage() {
 }
 
 #[test]
-fn no_replicas_wanted_are_none_placed() {
+fn tie_breaker_wanted_are_none_placed() {
     let placement = run(&equal(3, 1), &empty(4), 0, Goal::Balance);
     assert_eq!((placement.table, placement.shortages), (empty(4), vec![]));
 }

@@ -162,7 +162,7 @@ fn cancel_or_switching_off_overtakes_a_proposed_rebalance() {
 }
 
 #[test]
-fn coordinator_gets_no_replicas_and_does_not_count_as_a_data_node() {
+fn coordinator_gets_tie_breaker_and_does_not_count_as_a_data_node() {
     let mut cluster = Cluster::of(3);
     cluster.must(add_coordinator(9));
     for goal in [Goal::Repair, Goal::Balance] {

@@ -57,6 +57,20 @@ export interface Cluster {
   leader: string | null;
   awaits?: string;
   brake?: string;
+  regions?: Region[];
+}
+
+export interface Region {
+  name: string;
+  state: "serving" | "filling" | "tie_breaker";
+  local: boolean;
+  replicas: number;
+  nodes: number;
+  nodes_reachable: number;
+  partitions_incomplete: number;
+  lag_seconds: number | null;
+  reported_lag_seconds: number;
+  queued_bytes: number;
 }
 
 export interface Member {
@@ -67,6 +81,7 @@ export interface Member {
   trouble: string | null;
   leaving: boolean;
   zone: string;
+  region: string;
   role: "data" | "coordinator";
   partitions: number;
   client_address: string;

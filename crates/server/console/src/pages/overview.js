@@ -13,6 +13,7 @@ import { findings } from "./overview/findings.js";
 import { HistoryFeed, lastMinutes } from "./overview/history.js";
 import { METRIC_NAMES, nodeFindings } from "./overview/node-findings.js";
 import { nodesCard } from "./overview/nodes.js";
+import { regionsCard } from "./overview/regions.js";
 import { healthSummary, tiles } from "./overview/summary.js";
 
 /** @import { History, Member } from "../api/types.js" */
@@ -48,6 +49,7 @@ export function open({ parameters, signal }) {
       summary,
       healthSummary(cluster, findings(state, nodeFindings(metrics, servedBy))),
       tiles(cluster, history),
+      regionsCard(cluster),
     );
     patch(nodes, nodesCard(cluster, members, history, chooseNode));
     const feed = members.some(({ name }) => name === nodeFeed?.node) ? nodeFeed : undefined;

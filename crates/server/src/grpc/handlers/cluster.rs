@@ -1,6 +1,6 @@
 //! Handlers for `ClusterService`.
 
-use ringwood_api::json::{ClusterReply, NodeRow, ShardsSummary};
+use ringwood_api::json::{ClusterReply, NodeRow, RegionRow, ShardsSummary};
 use ringwood_proto::v1 as pb;
 use ringwood_service::Result;
 
@@ -23,6 +23,7 @@ pub(in crate::grpc) async fn status(
         partitions: Some(partitions(&summary)),
         repair: Some(repair(&summary)),
         shards: Some(shards(summary.shards)),
+        regions: summary.regions.into_iter().map(region).collect(),
         cluster_id: summary.cluster,
         epoch: summary.epoch,
         leader: summary.leader,
@@ -81,6 +82,26 @@ fn shards(summary: ShardsSummary) -> pb::ShardSummary {
     }
 }
 
+fn region(row: RegionRow) -> pb::Region {
+    let state = format!("REGION_STATE_{}", row.state.to_uppercase());
+    pb::Region {
+        name: row.name,
+        state: pb::RegionState::from_str_name(&state)
+            .unwrap_or_default()
+            .into(),
+        local: row.local,
+        replicas: row.replicas.into(),
+        nodes: count(row.nodes),
+        nodes_reachable: count(row.nodes_reachable),
+        voters: count(row.voters),
+        partitions_incomplete: count(row.partitions_incomplete),
+        lag_seconds: row.lag_seconds,
+        reported_lag_seconds: row.reported_lag_seconds,
+        queued_writes: row.queued_writes,
+        queued_bytes: row.queued_bytes,
+    }
+}
+
 fn node(row: NodeRow) -> pb::Node {
     let role = pb::NodeRole::from_str_name(&format!("NODE_ROLE_{}", row.role.to_uppercase()));
     pb::Node {
@@ -96,6 +117,7 @@ fn node(row: NodeRow) -> pb::Node {
         voter: row.votes,
         role: role.unwrap_or_default().into(),
         zone: row.zone,
+        region: row.region,
         weight: row.weight,
         partitions: count(row.partitions),
         primary_partitions: count(row.primary),

@@ -50,6 +50,7 @@ const EMBEDDED: &[(&str, &[u8])] = embed! {
     "pages/overview/history.js"
     "pages/overview/node-findings.js"
     "pages/overview/nodes.js"
+    "pages/overview/regions.js"
     "pages/overview/summary.js"
     "pages/rebalance.js"
     "pages/ring.js"

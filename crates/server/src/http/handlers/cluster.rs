@@ -7,6 +7,7 @@ use ringwood_node::HotKeysReport;
 
 use super::call::{Call, NoArguments};
 use crate::http::request::params;
+use crate::http::request::query::percent_decode;
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, json};
 
@@ -20,6 +21,12 @@ pub(super) async fn nodes(call: Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let view = call.app.service.cluster_view();
     Ok(json::ok(&view.nodes(&call.context).await?))
+}
+
+pub(super) async fn regions(call: Call<'_>) -> Result<FullResponse> {
+    call.query.finish()?;
+    let view = call.app.service.cluster_view();
+    Ok(json::ok(&view.regions(&call.context).await?))
 }
 
 pub(super) async fn partitions(call: Call<'_>) -> Result<FullResponse> {
@@ -113,6 +120,17 @@ pub(super) async fn replace(mut call: Call<'_>) -> Result<FullResponse> {
     let ReplaceBody { old, new } = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(&control.replace(&call.context, &old, &new).await?))
+}
+
+pub(super) async fn remove_region(mut call: Call<'_>) -> Result<FullResponse> {
+    let NoArguments {} = call.arguments().await?;
+    // No region has a name that cannot be decoded.
+    let name = percent_decode(call.route.key, false).unwrap_or_default();
+    let name = String::from_utf8_lossy(&name);
+    let control = call.app.service.cluster_control();
+    Ok(json::ok(
+        &control.remove_region(&call.context, &name).await?,
+    ))
 }
 
 pub(super) async fn accept_loss(mut call: Call<'_>) -> Result<FullResponse> {

@@ -220,6 +220,8 @@ const fn native(action: Action) -> Operation {
             Json("PartitionsReply"),
         ),
         Action::ClusterRing => op("Get the routing table for clients", Json("RingReply")),
+        Action::ClusterRegions => op("List the regions with their lag", Json("RegionsReply")),
+        Action::ClusterRemoveRegion => op("Remove a region and its nodes", Json("ChangeReply")),
         Action::ClusterShards => op("List the shards of strong namespaces", Json("ShardsReply")),
         Action::ClusterMoves => op("List running and planned moves", Json("MovesReply")),
         Action::ClusterHotKeys => {

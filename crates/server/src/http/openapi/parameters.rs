@@ -27,7 +27,7 @@ fn path_segment(name: &str) -> (Type, &'static str) {
         "ns" => "The namespace",
         "key" => "The key: the rest of the path, percent-encoded",
         "id" => "The id of the lease",
-        "name" => "The name of the token",
+        "name" => "The name of the token or region",
         _ => unreachable!("the path segment {name} has no description"),
     };
     (Type::String, about)

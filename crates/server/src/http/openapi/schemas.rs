@@ -60,6 +60,7 @@ pub(super) fn components() -> Components {
     schemas.add::<json::PartitionsReply>();
     schemas.add::<json::RingReply>();
     schemas.add::<json::LeadershipReply>();
+    schemas.add::<json::RegionsReply>();
     schemas.add::<json::ShardsReply>();
     schemas.add::<json::MovesReply>();
     schemas.add::<json::HotKeysReply>();

@@ -85,6 +85,7 @@ actions! {
     WhoAmI "whoami" Monitor WhoAmI;
     ClusterGet "cluster_get" Monitor ClusterGet;
     ClusterNodes "cluster_nodes" Monitor ClusterNodes;
+    ClusterRegions "cluster_regions" Monitor ClusterRegions;
     ClusterPartitions "cluster_partitions" Monitor ClusterPartitions;
     ClusterRing "cluster_ring" Monitor ClusterRing;
     ClusterShards "cluster_shards" Monitor ClusterShards;
@@ -98,6 +99,7 @@ actions! {
     ClusterLeave "cluster_leave" Write ClusterLeave;
     ClusterRemove "cluster_remove" Write ClusterRemove;
     ClusterReplace "cluster_replace" Write ClusterReplace;
+    ClusterRemoveRegion "cluster_remove_region" Write ClusterRemoveRegion;
     ClusterAcceptLoss "cluster_accept_loss" Write ClusterAcceptLoss;
     ClusterRebalance "cluster_rebalance" Write ClusterRebalance;
     ClusterCancel "cluster_cancel" Write ClusterCancel;

@@ -43,12 +43,16 @@ struct Net {
 
 impl Net {
     async fn new() -> Self {
+        Self::with_wan(Wan::default()).await
+    }
+
+    async fn with_wan(wan: Wan) -> Self {
         let any: SocketAddr = "127.0.0.1:0".parse().unwrap();
         let node = TcpListener::bind(any).await.unwrap();
         let cuts = BlockedRoutes::default();
         let address = node.local_addr().unwrap();
         let between = FaultProxy::bind(any, "b", address, cuts.clone()).await;
-        let between = between.unwrap();
+        let between = between.unwrap().with_wan(wan);
         let way_in = between.address().unwrap();
         let serving = tokio::spawn(between.serve());
         Self {
@@ -176,4 +180,25 @@ async fn silent_and_non_node_clients_are_disconnected() {
     net.serving.abort();
     let ended = timeout(DEADLINE, dialler.read(&mut [0])).await.unwrap();
     assert!(matches!(ended, Ok(0) | Err(_)), "{ended:?}");
+}
+
+#[tokio::test]
+async fn between_2_wan_delays_and_counts_only_the_bytes_between_regions() {
+    let round_trip = Duration::from_millis(40);
+    let wan = Wan::new(round_trip);
+    for (node, region) in [("a", "us"), ("b", "eu"), ("c", "eu")] {
+        wan.place(node, region);
+    }
+    let net = Net::with_wan(wan.clone()).await;
+    let (mut local, mut locals) = net.connect("c").await;
+    says(&mut local, &mut locals, b"not counted").await;
+    let (mut dialler, mut node) = net.connect("a").await;
+    let begun = tokio::time::Instant::now();
+    says(&mut dialler, &mut node, b"there").await;
+    says(&mut node, &mut dialler, b"back").await;
+    assert!(begun.elapsed() >= round_trip);
+    dialler.write_all(b"last").await.unwrap();
+    drop(dialler);
+    hears(&mut node, b"last").await;
+    assert_eq!(wan.bytes(), hello("a").len() as u64 + 13);
 }

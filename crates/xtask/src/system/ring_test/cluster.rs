@@ -106,7 +106,7 @@ impl Urls {
 }
 
 /// Whether all replicas of a key agree. Each purges deleted and expired versions in its own time.
-fn are_equal(replicas: &[Value], now: Millis) -> bool {
+pub(crate) fn are_equal(replicas: &[Value], now: Millis) -> bool {
     let is_empty = |one: &Value| one["siblings"] == 0 && one["failure"].is_null();
     let is_over = |one: &Value| one["expires_at"].as_u64().is_some_and(|at| at <= now);
     let is_dead = |one: &Value| is_empty(one) || one["tombstone"] == true || is_over(one);

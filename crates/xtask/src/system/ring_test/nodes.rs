@@ -39,12 +39,28 @@ impl Nodes {
         count: u16,
         has_resp: bool,
     ) -> Result<Self> {
+        Self::start_demo(
+            binary,
+            directory,
+            count,
+            has_resp.then_some("--resp").as_slice(),
+        )
+    }
+
+    /// Like [`Self::start`], with further options of `ringwood demo`.
+    pub(crate) fn start_demo(
+        binary: &Path,
+        directory: &Path,
+        count: u16,
+        options: &[&str],
+    ) -> Result<Self> {
+        let has_resp = options.contains(&"--resp");
         let base_port = process::free_ports(PORTS + if has_resp { count + 1 } else { 0 })?;
         let log = File::create(directory.join("demo.log"))?;
         let demo = Command::new(binary)
             .args(["demo", "--nodes", &count.to_string()])
             .args(["--base-port", &base_port.to_string()])
-            .args(has_resp.then_some("--resp"))
+            .args(options)
             .arg("--dir")
             .arg(directory)
             .stdout(log.try_clone()?)
@@ -121,6 +137,11 @@ impl Nodes {
 
     /// Runs a `ringwood demo` command.
     pub(crate) fn order(&self, words: &[&str]) -> Result<()> {
+        self.output(words).map(drop)
+    }
+
+    /// Like [`Self::order`], and returns the standard output.
+    pub(crate) fn output(&self, words: &[&str]) -> Result<String> {
         let done = Command::new(&self.binary)
             .args(["demo", "--base-port", &self.base_port.to_string()])
             .args(words)
@@ -128,7 +149,7 @@ impl Nodes {
             .output()?;
         let said = String::from_utf8_lossy(&done.stderr);
         ensure!(done.status.success(), "`demo {}`: {said}", words.join(" "));
-        Ok(())
+        Ok(String::from_utf8(done.stdout)?)
     }
 
     /// Like [`Self::order`], for commands that change the membership.

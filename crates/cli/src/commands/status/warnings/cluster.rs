@@ -6,7 +6,7 @@ use ringwood_api::json::{NodeRow, NodeState};
 use crate::ui::human;
 
 use super::super::reading::{Reading, is_coordinator};
-use super::Warning;
+use super::{Warning, regions};
 
 /// Returns the warnings about the cluster. A standalone node has none.
 pub(super) fn detect(now: &Reading) -> Vec<Warning> {
@@ -48,7 +48,10 @@ fn waiting_for_peers(now: &Reading) -> Option<Warning> {
 
 fn leaderless(now: &Reading) -> Option<Warning> {
     let cluster = &now.cluster.summary;
-    (cluster.cluster.is_some() && cluster.leader.is_none()).then(|| Warning {
+    // The warning about an unreachable region covers the loss of its voters.
+    let is_explained =
+        (cluster.regions.iter()).any(|one| regions::blocks_metadata(&cluster.regions, one));
+    (cluster.cluster.is_some() && cluster.leader.is_none() && !is_explained).then(|| Warning {
         severe: true,
         message: "This node knows no metadata leader: members, partitions and namespaces cannot \
             be changed."
@@ -104,14 +107,25 @@ fn down(now: &Reading) -> Option<Warning> {
         format!(" Automatic failure declaration is suspended: {brake}.")
     });
     // `remove` is refused if fewer nodes than replicas would remain.
+    let mut regions = now
+        .cluster
+        .summary
+        .regions
+        .iter()
+        .filter(|one| one.replicas > 0);
+    let region = regions.find(|region| {
+        (now.members.iter()).any(|one| one.name == first && one.region == region.name)
+    });
+    let replicas = region.map_or(now.cluster.summary.replicas, |region| region.replicas);
     let others = names(now, |one| {
-        one.name != first && !one.leaving && is_active(one) && !is_coordinator(one)
+        let is_near = region.is_none_or(|region| region.name == one.region);
+        one.name != first && !one.leaving && is_active(one) && !is_coordinator(one) && is_near
     });
     let remove = format!("run `ringwood cluster remove {first}`");
     let replace = format!("join a new node and run `ringwood cluster replace {first} NEW`");
     let way_out = if (now.members.iter()).any(|one| one.name == first && is_coordinator(one)) {
         remove
-    } else if others.len() >= usize::from(now.cluster.summary.replicas) {
+    } else if others.len() >= usize::from(replicas) {
         format!("{remove}, or {replace}")
     } else {
         replace
@@ -214,9 +228,14 @@ fn upgrade_blocked(now: &Reading) -> Option<Warning> {
     })
 }
 
-/// Returns the names of the members that satisfy `condition`.
+/// Returns the names of the members that satisfy `condition`. It omits those of an unreachable region,
+/// which has its own warning and different advice.
 fn names(now: &Reading, condition: impl Fn(&NodeRow) -> bool) -> Vec<&str> {
-    let members = now.members.iter().filter(|one| condition(one));
+    let is_cut_off = |one: &NodeRow| {
+        let mut regions = now.cluster.summary.regions.iter();
+        regions.any(|region| region.name == one.region && region.is_unreachable())
+    };
+    let members = (now.members.iter()).filter(|one| condition(one) && !is_cut_off(one));
     members.map(|one| &*one.name).collect()
 }
 

@@ -24,7 +24,9 @@ pub(super) fn detect(now: &Reading) -> Vec<Warning> {
 
 fn too_few_nodes(now: &Reading) -> Option<Warning> {
     let (nodes, replicas) = (data_nodes(now).count(), now.cluster.summary.replicas);
-    let is_short = now.cluster.summary.partitions_under_replicated > 0;
+    // Each region has its own warning.
+    let cluster = &now.cluster.summary;
+    let is_short = cluster.partitions_under_replicated > 0 && cluster.regions.is_empty();
     (is_short && (1..usize::from(replicas)).contains(&nodes)).then(|| Warning {
         severe: false,
         message: format!(
@@ -60,8 +62,12 @@ fn too_few_partitions(now: &Reading) -> Option<Warning> {
 
 /// Reports a data node without partitions, unless the cluster is about to give it some.
 fn empty_member(now: &Reading) -> Option<Warning> {
-    let is_empty = |one: &&NodeRow| one.state == "healthy" && one.partitions == 0;
-    let (name, cluster) = (&data_nodes(now).find(is_empty)?.name, &now.cluster.summary);
+    let cluster = &now.cluster.summary;
+    let may_store = |one: &NodeRow| {
+        (cluster.regions.iter()).all(|region| region.name != one.region || region.replicas > 0)
+    };
+    let is_empty = |one: &&NodeRow| one.state == "healthy" && one.partitions == 0 && may_store(one);
+    let name = &data_nodes(now).find(is_empty)?.name;
     let is_stable = cluster.moves == 0 && cluster.partitions_under_replicated == 0;
     (is_stable && !cluster.rebalance_pending).then(|| Warning {
         severe: false,

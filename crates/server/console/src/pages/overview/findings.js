@@ -1,6 +1,7 @@
 /** @file Finds the conditions that need an operator, each with its consequence and the next action. */
 
 import { bytes, count, names, plural, sentence } from "../../lib/format.js";
+import { isUnreachable, regionProblems } from "./regions.js";
 
 /** @import { BackupStatus, Cluster, History, Member } from "../../api/types.js" */
 /** @typedef {{ cluster: Cluster, members: Member[], backups: BackupStatus | undefined, history: History }} State */
@@ -24,6 +25,7 @@ const FREE_SHARE_MIN = 0.2;
  */
 export function findings({ cluster, members, backups, history }, ofServingNode) {
   const all = [
+    ...regionProblems(cluster),
     ...outages(cluster),
     ...memberProblems(members, cluster),
     ...risks(cluster, history),
@@ -89,11 +91,14 @@ function* outages({
 }
 
 /**
- * @param {Member[]} members
+ * @param {Member[]} allMembers
  * @param {Cluster} cluster
  * @returns {Generator<Finding>}
  */
-function* memberProblems(members, { brake }) {
+function* memberProblems(allMembers, { brake, regions = [] }) {
+  // An unreachable region has its own finding, with different advice.
+  const cutOff = regions.filter(isUnreachable).map(({ name }) => name);
+  const members = allMembers.filter(({ region }) => !cutOff.includes(region));
   const tone = "warning";
   /** @param {string[]} states */
   const inState = (...states) =>

@@ -51,6 +51,7 @@ export function nodesCard(cluster, members, history, showCharts) {
           ),
       },
       { title: "State", cell: (member) => h("div", { class: "badges" }, badges(member, cluster)) },
+      members.some(({ region }) => region) && { title: "Region", cell: ({ region }) => region },
       members.some(({ zone }) => zone) && { title: "Zone", cell: ({ zone }) => zone },
       cluster.cluster !== null && {
         title: "Address",

@@ -113,10 +113,11 @@ fn single_request(action: &str, lease: u64) -> (Allowed, &'static str, Value) {
         "cluster_hot_keys" => READ_CLUSTER,
         "metrics" | "backup_status" | "cluster_get" | "cluster_nodes" | "cluster_partitions"
         | "cluster_shards" | "cluster_moves" | "cluster_settings" | "cluster_history"
-        | "cluster_quotas" => MONITOR,
+        | "cluster_regions" | "cluster_quotas" => MONITOR,
         "cluster_plan"
         | "cluster_apply"
         | "cluster_accept_loss"
+        | "cluster_remove_region"
         | "cluster_rebalance"
         | "cluster_cancel"
         | "cluster_repair"

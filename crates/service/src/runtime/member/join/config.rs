@@ -39,6 +39,8 @@ pub struct MemberConfig {
     pub name: Option<String>,
     /// The node's failure domain, or an empty string for none.
     pub zone: String,
+    /// The node's region, or an empty string for none.
+    pub region: String,
     /// The node's share of the data relative to other nodes. The usual value is 100. See also
     /// [`Self::COORDINATOR_WEIGHT`].
     pub weight: u32,
@@ -108,7 +110,7 @@ impl MemberConfig {
             client_address: client_address(clients, &peer_address),
             peer_address,
             zone: self.zone.clone(),
-            region: String::new(),
+            region: self.region.clone(),
             weight: self.weight,
         }
     }

@@ -1,0 +1,130 @@
+//! Detects regions that are unreachable, lag behind, or have too few nodes.
+
+use ringwood_api::json::RegionRow;
+
+use crate::ui::human;
+
+use super::Warning;
+
+/// The lag, in seconds, above which a reachable region is reported.
+const LAG_MAX: f64 = 10.0;
+const RUNBOOK: &str = "docs/operations/regions.md";
+
+/// Returns the warnings about regions. A cluster without regions has none.
+pub(super) fn detect(regions: &[RegionRow]) -> Vec<Warning> {
+    let warning = |region| {
+        unreachable(regions, region)
+            .or_else(|| too_few_nodes(region))
+            .or_else(|| lagging(region))
+    };
+    regions.iter().filter_map(warning).collect()
+}
+
+/// Returns whether `region` is unreachable and leaves the others without a majority of the voters.
+pub(super) fn blocks_metadata(regions: &[RegionRow], region: &RegionRow) -> bool {
+    let voters: usize = regions.iter().map(|one| one.voters).sum();
+    region.is_unreachable() && region.voters > 0 && region.voters * 2 >= voters
+}
+
+fn unreachable(regions: &[RegionRow], region: &RegionRow) -> Option<Warning> {
+    if !region.is_unreachable() {
+        return None;
+    }
+    let name = &region.name;
+    let mut message = format!(
+        "No node of the region {name} responds. Either the region is down, or the link to it is cut \
+         and it still serves its own clients."
+    );
+    if region.replicas > 0 {
+        message += &format!(
+            " Requests at `each-quorum` or `all` fail. Queued for {name}: {} (lag {}).",
+            human::bytes(region.queued_bytes),
+            human::lag(region)
+        );
+    }
+    if blocks_metadata(regions, region) {
+        message += " The other regions lack a majority of the metadata voters, so the cluster \
+            cannot be changed from here, and a node that restarts cannot serve.";
+    }
+    Some(Warning {
+        severe: region.replicas > 0,
+        message,
+        action: format!(
+            "Restore the link or the nodes, and the regions catch up automatically. Do not remove \
+             single nodes. If the region is lost for good, follow {RUNBOOK}."
+        ),
+    })
+}
+
+fn too_few_nodes(region: &RegionRow) -> Option<Warning> {
+    let RegionRow { name, replicas, .. } = region;
+    (region.nodes < usize::from(*replicas)).then(|| Warning {
+        severe: false,
+        message: format!("The region {name} has too few nodes for {replicas} replicas."),
+        action: format!(
+            "Join more data nodes with `--region {name}`, or accept fewer replicas with `ringwood \
+             cluster settings --region-replicas`."
+        ),
+    })
+}
+
+fn lagging(region: &RegionRow) -> Option<Warning> {
+    (region.reported_lag_seconds > LAG_MAX).then(|| Warning {
+        severe: false,
+        message: format!(
+            "The region {} lags by {}, with {} queued. Its clients read older data, and the loss \
+             of another region would lose the writes that it lacks.",
+            region.name,
+            human::lag(region),
+            human::bytes(region.queued_bytes)
+        ),
+        action: format!(
+            "The lag shrinks by itself after an outage. Otherwise check the bandwidth of the link \
+             and the nodes of the region; see {RUNBOOK}."
+        ),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn region(name: &str, nodes_reachable: usize, voters: usize, lag: f64) -> RegionRow {
+        RegionRow {
+            name: name.to_owned(),
+            replicas: 3,
+            nodes: 3,
+            nodes_reachable,
+            voters,
+            lag_seconds: Some(lag),
+            reported_lag_seconds: lag,
+            ..RegionRow::default()
+        }
+    }
+
+    #[test]
+    fn cut_is_reported_once_and_names_a_missing_metadata_majority() {
+        let cut = |voters| {
+            detect(&[
+                region("eu", 3, 5 - voters, 0.0),
+                region("us", 0, voters, 60.0),
+            ])
+        };
+        assert!(matches!(&cut(2)[..], [one] if one.message.contains("or the link to it is cut")));
+        assert!(!cut(2)[0].message.contains("majority"));
+        assert!(cut(3)[0].message.contains("majority"));
+    }
+
+    #[test]
+    fn reachable_region_is_reported_only_while_it_lags() {
+        assert_eq!(
+            detect(&[region("eu", 3, 3, 0.0), region("us", 1, 2, 0.4)]),
+            []
+        );
+        assert!(
+            detect(&[region("us", 3, 2, 30.0)])[0]
+                .message
+                .contains("lags by 30.0 s")
+        );
+    }
+}

@@ -1,0 +1,205 @@
+//! The region test: a serving cluster gains a second region, loses the link to it, and heals.
+//!
+//! Six real processes run behind the proxies of `ringwood demo`, with 80 ms between the regions.
+//! Clients in both regions put, delete and read their own keys throughout. The test checks that:
+//!
+//! - both regions serve at `quorum` during the cut;
+//! - a write that needs the other region fails, and its outcome is true;
+//! - the reported lag does not understate the length of the cut;
+//! - afterwards all six replicas are equal, no acknowledged write is lost and no deleted key returns;
+//! - conflicting writes resolve by the policy of their namespace.
+//!
+//! `client` holds the clients and their model, `conflicts` the keys that both regions write, and
+//! `bench` the measurement of latency, lag and WAN traffic.
+
+pub(crate) mod bench;
+mod client;
+mod conflicts;
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+
+use self::client::{Client, Counts};
+use super::ring_test::Nodes;
+use crate::http::ask;
+use crate::{binary, process};
+
+const CLIENTS_PER_REGION: u64 = 2;
+const PATIENCE: Duration = Duration::from_secs(180);
+const POLL: Duration = Duration::from_millis(200);
+/// The interval between the writes that need the other region during the cut.
+const STRICT_WRITE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Options of `cargo xtask region-test`.
+#[derive(clap::Args, Debug)]
+pub(crate) struct Arguments {
+    /// Duration of the cut, in seconds.
+    #[arg(long, default_value_t = 300)]
+    cut_seconds: u64,
+    /// The profile to build the binary with.
+    #[arg(long, default_value = "release")]
+    profile: String,
+    /// Use this `ringwood` binary instead of building one.
+    #[arg(long)]
+    binary: Option<PathBuf>,
+}
+
+/// The client URLs of the nodes of one region.
+#[derive(Clone, Debug)]
+struct Region {
+    name: &'static str,
+    urls: Vec<String>,
+}
+
+/// Runs the test, and prints a line of JSON for each step.
+pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
+    let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
+    let directory = tempfile::Builder::new().disable_cleanup(true).tempdir()?;
+    eprintln!("region test: in {}", directory.path().display());
+    let mut nodes = Nodes::start_demo(&binary, directory.path(), 3, &["--regions=1"])?;
+    nodes.urls().until_whole()?;
+    let eu = Region::find(&nodes, "eu")?;
+    conflicts::prepare(&eu)?;
+    let mut clients = eu.clients()?;
+    step("add region", &mut clients, || {
+        nodes.change(&["add-region", "us"]).map(|()| Value::Null)
+    })?;
+    let regions = [eu, Region::find(&nodes, "us")?];
+    clients.extend(regions[1].clients()?);
+    until_shipped(&regions)?;
+
+    let mut strict = regions.each_ref().map(|one| Client::new(one, u64::MAX));
+    nodes.order(&["cut"])?;
+    clients.iter_mut().try_for_each(Client::delete_old_keys)?;
+    let duration = Duration::from_secs(arguments.cut_seconds);
+    step("cut", &mut clients, || cut(&regions, &mut strict, duration))?;
+    step("heal", &mut clients, || {
+        nodes.order(&["heal"])?;
+        until_shipped(&regions).map(|()| Value::Null)
+    })?;
+
+    nodes.urls().until_whole()?;
+    clients.extend(strict);
+    let keys = in_parallel(&mut clients, |client| client.check(&regions))?;
+    conflicts::check(&regions)?;
+    let keys: usize = keys.iter().sum();
+    println!("{}", json!({ "step": "compare", "keys": keys }));
+    nodes.stop()?;
+    process::check_no_panic(directory.path())?;
+    // Clean up only on success, so that a failed run can be inspected.
+    Ok(std::fs::remove_dir_all(directory.path())?)
+}
+
+impl Region {
+    fn find(nodes: &Nodes, name: &'static str) -> Result<Self> {
+        let reply = ask(&nodes.urls().get()[0], "/v1/cluster/nodes")?;
+        let rows = reply["nodes"].as_array().context("nodes are listed")?;
+        let members = rows.iter().filter(|row| row["region"] == name);
+        let addresses = members.filter_map(|row| row["client_address"].as_str());
+        let urls = Vec::from_iter(addresses.map(|address| format!("http://{address}")));
+        ensure!(!urls.is_empty(), "no node is in {name}: {reply}");
+        Ok(Self { name, urls })
+    }
+
+    /// Creates the clients of this region, and writes their first keys.
+    fn clients(&self) -> Result<Vec<Client>> {
+        let clients = (0..CLIENTS_PER_REGION).map(|number| Client::new(self, number));
+        let mut clients = Vec::from_iter(clients);
+        in_parallel(&mut clients, Client::fill)?;
+        Ok(clients)
+    }
+
+    /// Returns the other region as this one sees it.
+    fn view_of_other(&self) -> Result<Value> {
+        let rows = ask(&self.urls[0], "/v1/cluster/regions")?;
+        let other = (rows.as_array().into_iter().flatten()).find(|row| row["name"] != self.name);
+        other.cloned().context("the other region is not listed")
+    }
+}
+
+/// Runs `action` while the clients work, and checks that each of them was served.
+fn step(name: &str, clients: &mut [Client], action: impl FnOnce() -> Result<Value>) -> Result<()> {
+    let (is_over, began) = (AtomicBool::new(false), Instant::now());
+    let (figures, counts) = thread::scope(|scope| {
+        let load = scope.spawn(|| in_parallel(clients, |client| client.work(&is_over)));
+        let figures = action();
+        is_over.store(true, Relaxed);
+        (figures, load.join().expect("the clients do not panic"))
+    });
+    let failed_in = || format!("the step {name:?} failed");
+    let counts: Vec<Counts> = counts.with_context(failed_in)?;
+    let line = json!({
+        "step": name,
+        "seconds": began.elapsed().as_secs_f64(),
+        "figures": figures.with_context(failed_in)?,
+        "served": Vec::from_iter(counts.iter().map(|one| one.served)),
+        "failed": Vec::from_iter(counts.iter().map(|one| one.failures.len())),
+    });
+    println!("{line}");
+    counts.iter().try_for_each(Counts::ensure_served)
+}
+
+/// Keeps the link cut for `duration`, and checks what clients and operators see meanwhile.
+fn cut(regions: &[Region; 2], strict: &mut [Client], duration: Duration) -> Result<Value> {
+    conflicts::write(regions)?;
+    let (began, mut errors) = (Instant::now(), Vec::new());
+    while errors.is_empty() || began.elapsed() < duration {
+        errors = in_parallel(strict, Client::write_to_both_regions)?;
+        thread::sleep(STRICT_WRITE_INTERVAL.min(duration.saturating_sub(began.elapsed())));
+    }
+    let mut views = Vec::new();
+    for region in regions {
+        // Both regions have had an unshipped write since `began`.
+        let least = began.elapsed().as_secs_f64() - 1.0;
+        let other = region.view_of_other()?;
+        let lag = other["reported_lag_seconds"].as_f64().unwrap_or(0.0);
+        let name = region.name;
+        ensure!(
+            lag >= least,
+            "{name} understates a lag of {least} s: {other}"
+        );
+        ensure!(other["nodes_reachable"] == 0, "{name} sees no cut: {other}");
+        let states = &ask(&region.urls[0], "/v1/cluster")?["nodes"];
+        ensure!(
+            states["permanently_failed"] == 0,
+            "{name} has declared nodes of the other region permanently failed: {states}"
+        );
+        views.push(other);
+    }
+    Ok(json!({ "regions": views, "last_errors": errors }))
+}
+
+/// Waits until each region reaches the other, and knows its lag to be below one second.
+fn until_shipped(regions: &[Region]) -> Result<()> {
+    let began = Instant::now();
+    for region in regions {
+        loop {
+            let other = region.view_of_other()?;
+            let is_current = other["lag_seconds"].as_f64().is_some_and(|lag| lag < 1.0);
+            if is_current && other["nodes_reachable"] == other["nodes"] {
+                break;
+            }
+            ensure!(began.elapsed() < PATIENCE, "the region still lags: {other}");
+            thread::sleep(POLL);
+        }
+    }
+    Ok(())
+}
+
+fn in_parallel<C: Send, T: Send>(
+    clients: &mut [C],
+    task: impl Fn(&mut C) -> Result<T> + Sync,
+) -> Result<Vec<T>> {
+    let task = &task;
+    thread::scope(|scope| {
+        let running = (clients.iter_mut()).map(|client| scope.spawn(move || task(client)));
+        (Vec::from_iter(running).into_iter())
+            .map(|one| one.join().ok().context("a client panicked")?)
+            .collect()
+    })
+}
