@@ -52,7 +52,7 @@ pub use encoding::{Encoding, KeyText, base64_decode};
 pub use encryption::{EncryptionState, RewriteState};
 pub use history::{HistoryReply, NodeLoad};
 pub use hot_keys::{HotKeyRow, HotKeysReply};
-pub use kv::{EntryReply, PageReply, PutBody, WriteReply, WriteStatus};
+pub use kv::{EntryEncoding, EntryReply, PageReply, PutBody, WriteReply, WriteStatus};
 pub use lease::{LeaseBody, LeaseReply, LockBody, LockReply, RevokeReply};
 pub use namespace::{CreateBody, DropReply, NamespaceList, NamespaceReply, Policy, PolicyChange};
 pub use node::{

@@ -176,6 +176,11 @@ impl Loaded {
         for (key, change) in ranges::clamp(&mut self.raw) {
             self.warn(key, [change]);
         }
+        // An operator who has limited the size of values keeps that limit after an upgrade.
+        if self.origin("limits.object_len") == DEFAULT && self.origin("limits.value_len") != DEFAULT
+        {
+            self.raw.limits.object_len = self.raw.limits.value_len;
+        }
         let (filter, warnings) = log_filter::correct(&self.raw.log.filter);
         self.raw.log.filter = filter;
         self.warn("log.filter", warnings);
@@ -366,6 +371,7 @@ impl Loaded {
             server.allowed_hosts.push(host.to_owned());
         }
         server.limits.value_len = limits.value_len.len();
+        server.limits.object_len = limits.object_len.0;
         server.limits.batch_len = limits.batch_len.len();
         server.limits.connections = limits.connections;
         server.limits.requests = limits.requests;

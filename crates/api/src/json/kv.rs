@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::openapi::schema::{OneOfBuilder, Schema, Type};
 use utoipa::openapi::{ObjectBuilder, RefOr};
 use utoipa::{PartialSchema, ToSchema};
@@ -121,9 +121,19 @@ pub struct EntryReply<T = String> {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub value: Option<T>,
-    /// The encoding of `value`.
+    /// The encoding of `value`, or `none` if the entry has `size` instead of a value.
+    #[serde(default, deserialize_with = "EntryEncoding::of_value")]
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<EntryEncoding>)]
     pub encoding: Option<Encoding>,
+    /// Writes the encoding `none`. See [`EntryReply::omit_value`].
+    #[serde(rename = "encoding", skip_deserializing)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(ignore)]
+    pub omitted: Option<EntryEncoding>,
+    /// The size in bytes of a large value. The entry then has no `value`; read it from `/kv/`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub size: Option<u64>,
     /// The media type that was stored with the value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub content_type: Option<String>,
@@ -171,6 +181,8 @@ impl<T> Default for EntryReply<T> {
             collection: None,
             value: None,
             encoding: None,
+            omitted: None,
+            size: None,
             content_type: None,
             version: None,
             revision: None,
@@ -196,6 +208,38 @@ impl<T> EntryReply<T> {
             key64,
             ..Self::default()
         }
+    }
+
+    /// Describes a large value by its `size`.
+    ///
+    /// Clients of earlier releases take a missing `value` for an empty one. The entry therefore
+    /// gets the encoding `none`, which they reject.
+    pub fn omit_value(&mut self, size: u64) {
+        (self.value, self.encoding) = (None, None);
+        (self.size, self.omitted) = (Some(size), Some(EntryEncoding::None));
+    }
+}
+
+/// The encoding of the value in an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum EntryEncoding {
+    /// Base64, for arbitrary bytes.
+    Base64,
+    /// The value is UTF-8 text and appears unchanged.
+    #[serde(alias = "utf-8", alias = "UTF-8", alias = "UTF8")]
+    Utf8,
+    /// The value is too large for JSON, and the entry has its `size` instead.
+    None,
+}
+
+impl EntryEncoding {
+    fn of_value<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Encoding>, D::Error> {
+        Ok(match Option::<Self>::deserialize(json)? {
+            Some(Self::Base64) => Some(Encoding::Base64),
+            Some(Self::Utf8) => Some(Encoding::Utf8),
+            Some(Self::None) | None => None,
+        })
     }
 }
 
@@ -238,4 +282,25 @@ pub struct PageReply<T = String> {
     /// lacks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub watch_cursor: Option<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entry_of_a_large_value_is_rejected_by_an_earlier_client() {
+        #[derive(Debug, Deserialize)]
+        struct EarlierEntry {
+            #[serde(rename = "encoding")]
+            _encoding: Option<Encoding>,
+        }
+        let mut entry = EntryReply::<String>::of_key(b"k");
+        entry.omit_value(7);
+        let json = serde_json::to_string(&entry).unwrap();
+        assert_eq!(json, r#"{"key":"k","encoding":"none","size":7}"#);
+        serde_json::from_str::<EarlierEntry>(&json).unwrap_err();
+        let entry: EntryReply = serde_json::from_str(&json).unwrap();
+        assert_eq!((entry.size, entry.encoding), (Some(7), None));
+    }
 }

@@ -67,8 +67,12 @@ pub struct LimitsReply {
     pub batch_items: usize,
     /// The maximum size of a batch body, in bytes.
     pub batch_len: usize,
-    /// The maximum size of a value, in bytes.
+    /// The maximum size of a value in JSON, in a batch or in a Redis command, in bytes.
     pub value_len: usize,
+    /// The maximum size of a streamed value, in bytes. It is never below `value_len`. A server
+    /// without large values omits it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub object_len: Option<u64>,
 }
 
 /// The limits that a client assumes for an older server that does not report them.
@@ -79,6 +83,7 @@ impl Default for LimitsReply {
             batch_items: 10_000,
             batch_len: 8 << 20,
             value_len: 16 << 20,
+            object_len: None,
         }
     }
 }

@@ -183,8 +183,12 @@ pub(crate) struct RawStorage {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RawLimits {
-    /// Maximum size of a value. It is clamped to half of `storage.log_segment_len` minus 4 KiB.
+    /// Maximum size of a value that is stored in one piece, and of any value in JSON, a batch or a
+    /// Redis command. It is clamped to half of `storage.log_segment_len` minus 4 KiB.
     pub(super) value_len: Bytes,
+    /// Maximum size of a large value, which is streamed and stored in chunks. If `value_len` is set
+    /// and this key is not, it equals `value_len`, so that no larger value is accepted.
+    pub(super) object_len: Bytes,
     /// Maximum size of the body of a batch request, and of a Redis command or transaction.
     pub(super) batch_len: Bytes,
     /// Maximum number of items in a batch.
@@ -342,6 +346,7 @@ impl Default for RawLimits {
     fn default() -> Self {
         Self {
             value_len: Bytes(1 << 20),
+            object_len: Bytes(5 << 30),
             batch_len: Bytes(8 << 20),
             batch_items: 10_000,
             page_items: 10_000,

@@ -371,3 +371,15 @@ fn invalid_networks_and_audit_settings_name_their_key() {
     let without_log = set(&["audit.on_failure=refuse"]).unwrap().check().unwrap();
     assert!(without_log.warnings[0].contains("nothing is audited"));
 }
+
+#[test]
+fn a_value_limit_that_is_set_caps_large_values_until_their_own_limit_is_set() {
+    let object_len = |settings: &[&str]| {
+        let config = set(settings).unwrap().check().unwrap();
+        config.server.limits.object_len
+    };
+    assert_eq!(object_len(&[]), 5 << 30);
+    assert_eq!(object_len(&["limits.value_len=1MiB"]), 1 << 20);
+    let both = ["limits.value_len=64KiB", "limits.object_len=5GiB"];
+    assert_eq!(object_len(&both), 5 << 30);
+}

@@ -10,6 +10,8 @@ use ringwood_service::admission;
 pub struct Limits {
     /// Maximum size of a body that is one value. It should equal the node's limit on values.
     pub value_len: usize,
+    /// Maximum size of a streamed value. Large values are off unless it exceeds `value_len`.
+    pub object_len: u64,
     /// Maximum size of the body of a batch, or of another JSON request.
     pub batch_len: usize,
     /// Maximum size of the request line and headers together. The request target alone is limited
@@ -59,6 +61,7 @@ impl Limits {
     pub(crate) fn service(&self) -> admission::Limits {
         admission::Limits {
             value_len: self.value_len,
+            object_len: self.object_len,
             batch_len: self.batch_len,
             requests: self.requests,
             blocking_reads: self.blocking_reads,
@@ -73,6 +76,7 @@ impl Default for Limits {
         let service = admission::Limits::default();
         Self {
             value_len: service.value_len,
+            object_len: service.object_len,
             batch_len: service.batch_len,
             head_len: 128 << 10,
             connections: 20_000,

@@ -80,6 +80,7 @@ async fn the_node_tells_where_it_is_and_verifies_itself() {
     assert_eq!(node["state"], "ready");
     let limits = json!({
         "page_items": 10_000, "batch_items": 10_000, "batch_len": 8 << 20, "value_len": 1 << 20,
+        "object_len": 5_u64 << 30,
     });
     assert_eq!(node["limits"], limits);
     assert_eq!(node["state_since"], node["started_at"]);

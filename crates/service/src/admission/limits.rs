@@ -5,6 +5,9 @@
 pub struct Limits {
     /// Maximum size of a value, in bytes. Adapters enforce it while they read a request.
     pub value_len: usize,
+    /// Maximum size of a streamed value, in bytes. Large values are off unless it exceeds
+    /// `value_len`.
+    pub object_len: u64,
     /// Maximum encoded size of a batch, in bytes. Adapters enforce it while they read a request.
     pub batch_len: usize,
     /// Maximum number of requests in flight.
@@ -21,6 +24,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             value_len: 1 << 20,
+            object_len: 5 << 30,
             batch_len: 8 << 20,
             requests: 4096,
             blocking_reads: 32,
