@@ -53,7 +53,7 @@ const FORMAT_WITH_PROTOCOL: u8 = 3;
 const FORMAT_WITH_GROUPS: u8 = 4;
 const FORMAT_WITH_PROGRAMS: u8 = 5;
 const FORMAT_WITH_TOKENS: u8 = 6;
-const FORMAT_WITH_REGIONS: u8 = 7;
+const FORMAT_WITH_LARGE_VALUES: u8 = 7;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl fmt::Display for Unreadable {
             Self::Format(found) => {
                 write!(
                     f,
-                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_REGIONS}"
+                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_LARGE_VALUES}"
                 )
             }
             Self::Malformed => f.write_str("the cluster metadata is corrupt"),
@@ -110,8 +110,8 @@ impl Command {
         match self {
             Self::SetRegister { .. } => FORMAT_WITH_REGISTERS,
             Self::CreateToken { .. } | Self::RevokeToken { .. } => FORMAT_WITH_TOKENS,
-            Self::RaiseProtocol { version } if *version >= Feature::Regions.protocol() => {
-                FORMAT_WITH_REGIONS
+            Self::RaiseProtocol { version } if *version >= Feature::LargeValues.protocol() => {
+                FORMAT_WITH_LARGE_VALUES
             }
             Self::RaiseProtocol { version } if *version >= Feature::Tokens.protocol() => {
                 FORMAT_WITH_TOKENS
@@ -200,8 +200,8 @@ impl Topology {
     }
 
     fn format(&self) -> u8 {
-        if self.supports(Feature::Regions) {
-            FORMAT_WITH_REGIONS
+        if self.supports(Feature::LargeValues) {
+            FORMAT_WITH_LARGE_VALUES
         } else if self.supports(Feature::Tokens) {
             FORMAT_WITH_TOKENS
         } else if self.supports(Feature::Programs) {
@@ -273,7 +273,7 @@ impl Topology {
 /// Checks the format byte, and returns it with the bytes after it.
 fn checked(bytes: &[u8]) -> Result<(u8, &[u8]), Unreadable> {
     match bytes.split_first() {
-        Some((&format @ (FORMAT..=FORMAT_WITH_REGIONS), rest)) => Ok((format, rest)),
+        Some((&format @ (FORMAT..=FORMAT_WITH_LARGE_VALUES), rest)) => Ok((format, rest)),
         Some((&other, _)) => Err(Unreadable::Format(other)),
         None => Err(Unreadable::Malformed),
     }
@@ -459,8 +459,7 @@ encoded_variants!(Feature {
     6 => Programs {},
     7 => Tokens {},
     8 => EncryptedBackups {},
-    9 => Regions {},
-    10 => LargeValues {},
+    9 => LargeValues {},
 });
 
 encoded_variants!(AutoRebalance {

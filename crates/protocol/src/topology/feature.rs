@@ -35,8 +35,6 @@ pub enum Feature {
     Tokens,
     /// A backup job encrypts its objects.
     EncryptedBackups,
-    /// Nodes belong to named regions, and each region has its own replicas.
-    Regions,
     /// A value is stored as chunks and a manifest.
     LargeValues,
 }
@@ -53,7 +51,7 @@ impl Feature {
             Self::StrongNamespaces => 5,
             Self::Programs => 6,
             Self::Tokens | Self::EncryptedBackups => 7,
-            Self::Regions | Self::LargeValues => 8,
+            Self::LargeValues => 8,
         }
     }
 
@@ -68,7 +66,7 @@ impl Feature {
             Self::StrongNamespaces => "0.6.0",
             Self::Programs => "0.7.0",
             Self::Tokens | Self::EncryptedBackups => "0.8.0",
-            Self::Regions | Self::LargeValues => "0.9.0",
+            Self::LargeValues => "0.9.0",
         }
     }
 }
@@ -84,7 +82,6 @@ impl fmt::Display for Feature {
             Self::Programs => "Redis data in a strong namespace",
             Self::Tokens => "an issued token",
             Self::EncryptedBackups => "an encrypted backup",
-            Self::Regions => "a region",
             Self::LargeValues => "a large value",
         })
     }
