@@ -12,6 +12,7 @@
 //! | [`shard`] | Evaluates requests and applies log entries |
 //! | [`program`] | The interface between a shard and the interpreter of programs |
 //! | [`commit`] | Two-phase commit across shards, and its locks |
+//! | [`manifests`] | Shows that no copy of a shard refers to the chunks of a large value |
 //! | [`log`], `snapshot` | The Raft logs in the engine, and the transfer of whole copies |
 //!
 //! [`model`] is the vocabulary that all of them share, and [`mod@format`] defines the stored rows and
@@ -26,6 +27,7 @@ pub mod driver;
 pub mod format;
 pub mod group;
 pub mod log;
+pub mod manifests;
 pub mod message;
 pub mod model;
 pub mod program;

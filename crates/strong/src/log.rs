@@ -73,6 +73,18 @@ pub fn keyspace_options() -> KeyspaceOptions {
     }
 }
 
+/// Returns the records of all slots in the keyspace [`LOG_KEYSPACE`].
+pub(crate) fn copies_in(log: &Keyspace) -> Result<Vec<CopyRecord>, Error> {
+    let (start, end) = (RECORDS.prefix(), RECORDS.next().prefix());
+    let mut rows = seek(log, &start, &end, &ReadOptions::default())?;
+    let mut records = Vec::new();
+    while rows.valid() {
+        records.push(decode("record of a copy", rows.value())?);
+        rows.next().map_err(unreadable)?;
+    }
+    Ok(records)
+}
+
 /// The engine and the two keyspaces of strong namespaces. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct Store {
@@ -110,14 +122,7 @@ impl Store {
     /// # Errors
     /// [`Error::Storage`].
     pub fn copies(&self) -> Result<Vec<CopyRecord>, Error> {
-        let (start, end) = (RECORDS.prefix(), RECORDS.next().prefix());
-        let mut rows = seek(&self.log, &start, &end, &ReadOptions::default())?;
-        let mut records = Vec::new();
-        while rows.valid() {
-            records.push(decode("record of a copy", rows.value())?);
-            rows.next().map_err(unreadable)?;
-        }
-        Ok(records)
+        copies_in(&self.log)
     }
 
     pub(crate) fn state_store(&self) -> StateStore {

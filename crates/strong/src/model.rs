@@ -34,7 +34,7 @@ pub use program::Program;
 pub(crate) use program::parts_len;
 pub use range::{KeyRange, RangeState};
 pub use read::{Page, ReadMode, Scan};
-pub use record::{Item, Lease, Record, Usage};
+pub use record::{Item, Lease, MANIFEST_CONTENT_TYPE, Record, Usage};
 pub use transaction::{Idempotency, Transaction};
 pub(crate) use validate::validate_key;
 pub use verdict::{OpResult, Verdict};

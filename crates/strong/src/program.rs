@@ -131,7 +131,7 @@ pub type KeyVisitor<'a> = dyn FnMut(&[u8], Kind) -> ControlFlow<()> + 'a;
 pub struct Head {
     /// Whether the key is a plain value or a collection, and of which type.
     pub kind: Kind,
-    /// The plain value, or the header of the collection.
+    /// The plain value, the header of the collection, or the manifest of the large value.
     pub value: Bytes,
     /// The time at which the key expires.
     pub expires_at: Option<UnixMillis>,

@@ -6,9 +6,10 @@
 use ringwood_env::UnixMillis;
 use ringwood_lsm::Durability;
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::Feature;
+use ringwood_protocol::topology::{Feature, GroupId};
 use ringwood_strong::client::{Layout, Request};
 use ringwood_strong::driver::{ClientId, ClientRequest};
+use ringwood_strong::manifests::StoredCopies;
 use ringwood_strong::model::{Error, Operation, Transaction};
 
 use crate::error::NodeError;
@@ -26,6 +27,29 @@ impl Node {
             namespace: namespace.id(),
             sharding: namespace.sharding(self.identity().ring),
         }
+    }
+
+    /// Returns the group of the shard that stores `key`.
+    #[must_use]
+    pub fn strong_group(&self, namespace: &Namespace, key: &[u8]) -> GroupId {
+        GroupId {
+            namespace: namespace.id(),
+            shard: self.strong_layout(namespace).sharding.of_key(key).get(),
+        }
+    }
+
+    /// Describes this node's stored copies of the shard of `key`, for a
+    /// [`CopyCheck`](ringwood_strong::manifests::CopyCheck). This blocks on disk I/O.
+    ///
+    /// # Errors
+    /// Fails if the records of the copies cannot be read.
+    pub fn stored_strong_copies(
+        &self,
+        namespace: &Namespace,
+        key: &[u8],
+    ) -> Result<StoredCopies, NodeError> {
+        let group = self.strong_group(namespace, key);
+        StoredCopies::read(self.engine(), group).map_err(NodeError::Strong)
     }
 
     /// Returns the wall-clock time by which the keys of strong namespaces expire.
@@ -82,7 +106,11 @@ impl Node {
                     Operation::Run { program } => u64::from(program.commands),
                     _ => 1,
                 };
-                transaction.then.iter().map(cost).sum::<u64>().max(1)
+                match transaction.then[..] {
+                    // No client has asked for a fence.
+                    [Operation::Fence { .. }] => 0,
+                    _ => transaction.then.iter().map(cost).sum::<u64>().max(1),
+                }
             }
             // One watch makes many polls.
             Request::Watch(_) => 0,
@@ -183,8 +211,16 @@ impl Node {
         namespace: &Namespace,
         transaction: &Transaction,
     ) -> Result<(), NodeError> {
+        if transaction.needs_large_values() {
+            self.require(Feature::LargeValues)?;
+        }
+        // The limits of values apply to a large value, and not to its manifest.
+        let puts_manifest = transaction.puts_manifest();
         for operation in transaction.operations() {
-            self.check_strong_operation(namespace, operation)?;
+            match operation.key() {
+                Some(key) if puts_manifest => check_key(key)?,
+                _ => self.check_strong_operation(namespace, operation)?,
+            }
         }
         let counters = &self.shared.counters;
         for operation in &transaction.then {

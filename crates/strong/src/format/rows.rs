@@ -1,7 +1,7 @@
 //! The keys and values of the rows of a shard.
 //!
 //! Numbers in row keys are big-endian, so that they sort. Every value starts with a type or format
-//! byte, except the empty values of the two index tables, the usage and the elements.
+//! byte, except the empty values of the two index tables, the usage, the elements and the fence.
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
@@ -41,6 +41,7 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
         Table::Requests => RequestRow::decode(value).is_ok(),
         Table::Usage => key.is_empty() && Usage::decode(value).is_ok(),
         Table::Elements => CollectionId::of_row_key(key).is_some(),
+        Table::Fence => key.is_empty() && UnixMillis::decode(value).is_ok(),
     }
 }
 

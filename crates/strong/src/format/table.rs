@@ -119,11 +119,13 @@ pub enum Table {
     Usage = 8,
     /// The elements of collections, by the id of their collection.
     Elements = 9,
+    /// One row with the time of the latest [fence](crate::model::Operation::Fence).
+    Fence = 11,
 }
 
 impl Table {
     /// All tables, in the order of their keys.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Keys,
         Self::Deadlines,
         Self::Leases,
@@ -133,6 +135,7 @@ impl Table {
         Self::Requests,
         Self::Usage,
         Self::Elements,
+        Self::Fence,
     ];
 
     /// The number of bytes that precede the row key in an engine key.
@@ -140,7 +143,10 @@ impl Table {
 
     /// Returns the table's position in [`ALL`](Self::ALL).
     pub(crate) const fn index(self) -> usize {
-        self as usize - 1
+        match self {
+            Self::Fence => 9,
+            _ => self as usize - 1,
+        }
     }
 }
 

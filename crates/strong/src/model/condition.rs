@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
+use ringwood_env::UnixMillis;
 use ringwood_wire::encoded_variants;
 
 use super::error::Error;
@@ -84,13 +85,16 @@ pub enum Check {
     Created { is: Comparison, revision: Revision },
     /// The key's version count compares to `version`.
     Version { is: Comparison, version: u64 },
-    /// The key's value compares bytewise to `value`. A collection fails this check.
+    /// The key's value compares bytewise to `value`. A collection or a manifest fails this check.
     Value { is: Comparison, value: Bytes },
     /// The key is attached to `lease`.
     Lease { lease: LeaseId },
     /// The key, which was absent at `revision`, has not been created since. The check also fails
     /// if the leader cannot know that, as after an election.
     AbsentSince { revision: Revision },
+    /// Neither the leader's clock nor the shard's [fence](super::Operation::Fence) has reached `time`.
+    /// Otherwise the transaction fails with [`Error::TimedOut`]. The put of a manifest needs this check.
+    CommitLimit { time: UnixMillis },
 }
 
 encoded_variants!(Check {
@@ -101,6 +105,7 @@ encoded_variants!(Check {
     5 => Value { is, value },
     6 => Lease { lease },
     7 => AbsentSince { revision },
+    8 => CommitLimit { time },
 });
 
 impl Check {

@@ -110,7 +110,7 @@ pub enum Error {
         /// The mistake and its correction.
         why: String,
     },
-    /// An operation on a plain value found a collection, or the reverse.
+    /// An operation on a plain value found a collection or a large value, or the reverse.
     #[error(
         "the key holds another type of data than the operation needs; use another key, or delete this one first"
     )]

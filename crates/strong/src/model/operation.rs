@@ -9,6 +9,7 @@ use super::id::{LeaseId, ShardId, Sharding};
 use super::limits;
 use super::program::{Program, parts_len};
 use super::range::KeyRange;
+use super::record::MANIFEST_CONTENT_TYPE;
 use super::validate::{validate_key, validate_range};
 
 /// One step of a transaction.
@@ -42,6 +43,10 @@ pub enum Operation {
     Pin,
     /// Runs `program` with the interpreter of the shard's leader.
     Run { program: Program },
+    /// Raises the fence of the shard to `time`, and reads `key`. The shard then never accepts a put whose
+    /// [commit limit](super::Check::CommitLimit) is `time` or earlier, whatever its leaders' clocks
+    /// show. The operation fails with [`Error::TimedOut`] while `time` is in the leader's future.
+    Fence { key: Bytes, time: UnixMillis },
 }
 
 encoded_variants!(Operation {
@@ -55,6 +60,7 @@ encoded_variants!(Operation {
     8 => Lock { key, lease, value },
     9 => Pin {},
     10 => Run { program },
+    11 => Fence { key, time },
 });
 
 impl Operation {
@@ -79,7 +85,8 @@ impl Operation {
             }
             | Self::Delete { key }
             | Self::Increment { key, .. }
-            | Self::Lock { key, .. } => Some(key),
+            | Self::Lock { key, .. }
+            | Self::Fence { key, .. } => Some(key),
             Self::DeleteRange { .. }
             | Self::Grant { .. }
             | Self::Revoke { .. }
@@ -96,6 +103,12 @@ impl Operation {
             Self::Run { program } => program.is_read_only,
             _ => false,
         }
+    }
+
+    /// Returns whether the operation stores the manifest of a large value.
+    #[must_use]
+    pub fn is_manifest_put(&self) -> bool {
+        matches!(self, Self::Put { put } if put.content_type.as_deref() == Some(MANIFEST_CONTENT_TYPE))
     }
 
     /// Returns the existing lease that the operation names.

@@ -7,6 +7,10 @@ use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 use super::collection::{Collection, Kind};
 use super::id::{LeaseId, Revision};
 
+/// The content type of the manifest of a large value. It contains a control character, so no release
+/// has accepted it from a client.
+pub const MANIFEST_CONTENT_TYPE: &str = "\x01manifest";
+
 /// The value of a key, with its metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
@@ -50,7 +54,17 @@ impl Record {
     /// Returns the type of the key.
     #[must_use]
     pub fn kind(&self) -> Kind {
-        self.collection.map_or(Kind::PLAIN, |one| one.kind)
+        match self.collection {
+            Some(collection) => collection.kind,
+            None if self.is_manifest() => Kind::LARGE,
+            None => Kind::PLAIN,
+        }
+    }
+
+    /// Returns whether the value is the manifest of a large value, which clients must not see.
+    #[must_use]
+    pub fn is_manifest(&self) -> bool {
+        self.content_type.as_deref() == Some(MANIFEST_CONTENT_TYPE)
     }
 
     /// Encodes everything but the value.

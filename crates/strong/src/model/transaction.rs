@@ -101,6 +101,32 @@ impl Transaction {
         (self.operations()).any(|operation| matches!(operation, Operation::Run { .. }))
     }
 
+    /// Returns whether the transaction is the put of one manifest, with a commit limit and with
+    /// conditions on its key only.
+    #[must_use]
+    pub fn puts_manifest(&self) -> bool {
+        self.sole_operation()
+            .is_some_and(Operation::is_manifest_put)
+            && self.conditions.iter().any(is_commit_limit)
+    }
+
+    /// Returns whether only a leader that supports large values understands the transaction.
+    #[must_use]
+    pub fn needs_large_values(&self) -> bool {
+        let is_new =
+            |one: &Operation| one.is_manifest_put() || matches!(one, Operation::Fence { .. });
+        self.operations().any(is_new) || self.conditions.iter().any(is_commit_limit)
+    }
+
+    /// Returns the only operation, if all conditions are on its key.
+    fn sole_operation(&self) -> Option<&Operation> {
+        let ([operation], []) = (&self.then[..], &self.otherwise[..]) else {
+            return None;
+        };
+        let is_on_key = |condition: &Condition| matches!(condition, Condition::Key { key, .. } if Some(key) == operation.key());
+        self.conditions.iter().all(is_on_key).then_some(operation)
+    }
+
     /// Returns an estimate of the transaction's size in bytes, in memory or encoded.
     #[must_use]
     pub fn size(&self) -> usize {
@@ -132,12 +158,29 @@ impl Transaction {
         if self.independent && self.has_programs() {
             return Err(Error::invalid("a batch cannot contain a program"));
         }
+        // INVARIANT manifests-1: a part that was prepared before a fence could commit after it.
+        let is_fence = matches!(self.sole_operation(), Some(Operation::Fence { .. }));
+        if self.needs_large_values() && !self.puts_manifest() && !is_fence {
+            return Err(Error::invalid(
+                "a large value must be written alone, and with a commit limit",
+            ));
+        }
         for condition in &self.conditions {
             condition.validate(sharding)?;
         }
         self.operations()
             .try_for_each(|operation| operation.validate(sharding))
     }
+}
+
+const fn is_commit_limit(condition: &Condition) -> bool {
+    matches!(
+        condition,
+        Condition::Key {
+            check: Check::CommitLimit { .. },
+            ..
+        }
+    )
 }
 
 /// The identity of a request that a client may send more than once.

@@ -16,6 +16,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
+use ringwood_wire::Encoded;
 
 use super::deletions::Deleted;
 use super::view::View;
@@ -348,6 +349,13 @@ impl<'a> Draft<'a> {
         let replaced = self.writes.leases.insert(lease, row);
         self.tally.len += replaced.map_or(LEASE_EFFECT_LEN, |_| 0);
         self.undo.push(|| Undo::Lease(lease, replaced));
+    }
+
+    /// Writes the row of the fence. It needs no lock, because no prepared transaction reads it.
+    pub(super) fn set_fence(&mut self, time: UnixMillis) {
+        self.tally.is_write = true;
+        let row = time.to_vec().into();
+        (self.changes.effects).put_row(Table::Fence, Bytes::new(), row);
     }
 
     /// Returns every key that is attached to `lease`, and perhaps some that this draft has detached.

@@ -1,16 +1,17 @@
 //! The meaning of conditions and operations. Only the leader runs this code.
 
 use bytes::Bytes;
+use ringwood_env::UnixMillis;
 use ringwood_wire::Encoded;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::draft::Draft;
-use crate::format::LeaseRow;
+use crate::format::{LeaseRow, Table};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{
-    Check, Comparison, Condition, DeleteCause, Error, Expiry, KeyRange, Lease, LeaseId, Limit,
-    NewLease, OpResult, Operation, Put, RangeState, Record, Revision, Transaction, Verdict, limits,
-    parts_len,
+    Check, Comparison, Condition, DeleteCause, Error, Expiry, KeyRange, Kind, Lease, LeaseId,
+    Limit, NewLease, OpResult, Operation, Put, RangeState, Record, Revision, Transaction, Verdict,
+    limits, parts_len,
 };
 use crate::program::Halt;
 
@@ -105,6 +106,11 @@ fn holds(draft: &mut Draft<'_>, condition: &Condition) -> Result<bool, Halt> {
                     let deletions = draft.view.deletions;
                     Ok(deletions.is_none_or(|known| !known.may_include(key, revision)))
                 }
+                // INVARIANT manifests-1
+                Check::CommitLimit { time } => match fence(draft)?.max(draft.environment.now) {
+                    reached if reached >= time => Err(Error::TimedOut.into()),
+                    _ => Ok(true),
+                },
                 _ => Ok(passes(record.as_ref(), check)),
             }
         }
@@ -127,10 +133,11 @@ fn passes(record: Option<&Record>, check: &Check) -> bool {
         Check::Created { is, revision } => is.holds(&stored.created, revision),
         Check::Version { is, version } => is.holds(&stored.version, version),
         Check::Value { is, value } => {
-            record.is_some() && stored.collection.is_none() && is.holds(&stored.value, value)
+            record.is_some() && stored.kind() == Kind::PLAIN && is.holds(&stored.value, value)
         }
         Check::Lease { lease } => stored.lease == Some(*lease),
         Check::AbsentSince { .. } => record.is_none(),
+        Check::CommitLimit { .. } => true,
     }
 }
 
@@ -167,6 +174,10 @@ fn run(
             count_result(parts_len(&output), results_len)?;
             Ok(OpResult::Ran { output })
         }
+        Operation::Fence { key, time } => {
+            let result = get(draft, key, results_len)?;
+            raise_fence(draft, *time).map(|()| result)
+        }
         Operation::Pin => {
             let last = draft.environment.last;
             draft.lock_range(&KeyRange::ALL);
@@ -184,6 +195,22 @@ fn get(draft: &mut Draft<'_>, key: &Bytes, results_len: &mut usize) -> Result<Op
     count_result(len, results_len)?;
     let record = record.map(|record| record.written_at(draft.environment.revision));
     Ok(OpResult::Got { record })
+}
+
+fn fence(draft: &Draft<'_>) -> Result<UnixMillis, Halt> {
+    Ok(draft.view.row(Table::Fence, &[])?.unwrap_or(0))
+}
+
+fn raise_fence(draft: &mut Draft<'_>, time: UnixMillis) -> Result<(), Halt> {
+    if fence(draft)? >= time {
+        return Ok(());
+    }
+    // A fence in the future would refuse the manifests of running uploads.
+    if time > draft.environment.now {
+        return Err(Error::TimedOut.into());
+    }
+    draft.set_fence(time);
+    Ok(())
 }
 
 const fn count_result(len: usize, results_len: &mut usize) -> Result<(), Limit> {
@@ -226,7 +253,7 @@ fn increment(
         value: Bytes::from_static(b"0"),
         ..Record::default()
     });
-    if record.collection.is_some() {
+    if record.kind() != Kind::PLAIN {
         return Err(Error::WrongKind.into());
     }
     let text = str::from_utf8(&record.value).map_err(|_| Error::NotAnInteger)?;

@@ -2,6 +2,7 @@
 
 mod commit;
 mod expiry;
+mod manifests;
 mod model;
 mod operations;
 mod programs;

@@ -8,6 +8,7 @@ use ringwood_protocol::topology::Generation;
 use super::super::CopyState;
 use super::*;
 use crate::log;
+use crate::manifests::{CopyCheck, StoredCopies};
 
 /// Returns a cluster whose group has 20 keys, which take several chunks.
 fn filled(seed: u64, nodes: usize, founders: usize) -> Cluster {
@@ -175,4 +176,27 @@ fn a_copy_with_a_gap_in_its_log_is_replaced() {
     cluster.converge();
     cluster.crash(0);
     revision_of(cluster.call_leader(put("a", "2")));
+}
+
+#[test]
+fn copy_check_waits_for_an_isolated_member_that_the_caller_does_not_know() {
+    let mut cluster = filled(9, 3, 3);
+    let leader = cluster.leader();
+    cluster.isolated.insert((leader + 1) % 3);
+    let (key, time) = ("big".into(), 1);
+    let revision = revision_of(cluster.call_leader(transact(Operation::Fence { key, time })));
+    let is_complete = |cluster: &mut Cluster| {
+        cluster.run_for(2 * SECOND);
+        let mut check = CopyCheck::new(revision, [cluster.nodes[leader].member.node]);
+        while let Some(&node) = check.missing().first() {
+            let db = &cluster.process(node.get().try_into().unwrap()).store.db;
+            let copies = StoredCopies::read(db, cluster.metadata.group().id);
+            check.record(node, copies.unwrap());
+        }
+        check.is_complete()
+    };
+    assert!(!is_complete(&mut cluster));
+    cluster.isolated.clear();
+    cluster.converge();
+    assert!(is_complete(&mut cluster));
 }

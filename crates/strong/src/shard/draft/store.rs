@@ -151,6 +151,10 @@ impl Store for ShardStore<'_, '_> {
         let Some(record) = self.record(from)? else {
             return Ok(false);
         };
+        // INVARIANT manifests-2
+        if record.is_manifest() {
+            return Err(Error::WrongKind.into());
+        }
         if from != to {
             self.remove(from, &record)?;
             let replaced = self.record(to)?;
@@ -207,7 +211,7 @@ impl Store for ShardStore<'_, '_> {
             *read_len += ROW_OVERHEAD + key.len();
             match found {
                 _ if *visited > limits::KEYS_VISITED_MAX => Err(Limit::KeysVisited.into()),
-                Some(found) => Ok(visit(key, found.kind())),
+                Some(found) => Ok(visit(key, found.kind)),
                 None => Ok(ControlFlow::Continue(())),
             }
         })
@@ -367,11 +371,13 @@ impl ShardStore<'_, '_> {
         }
     }
 
-    fn check_value(&self, kind: Kind, value: &[u8]) -> Result<(), Limit> {
+    fn check_value(&self, kind: Kind, value: &[u8]) -> Result<(), Error> {
         let max = self.value_len_max() as u64;
-        match kind == Kind::PLAIN && value.len() as u64 > max {
-            true => Err(Limit::ValueLen { max }),
-            false => Ok(()),
+        match kind {
+            Kind::PLAIN if value.len() as u64 > max => Err(Limit::ValueLen { max }.into()),
+            // INVARIANT manifests-2
+            Kind::LARGE => Err(Error::WrongKind),
+            _ => Ok(()),
         }
     }
 

@@ -45,6 +45,7 @@ pub(in crate::shard) struct Footprint {
     pub(super) lease: Option<LeaseId>,
     expires_at: Option<UnixMillis>,
     collection: Option<Collection>,
+    pub(super) kind: Kind,
 }
 
 impl From<&Record> for Footprint {
@@ -55,13 +56,8 @@ impl From<&Record> for Footprint {
             lease: record.lease,
             expires_at: record.expires_at,
             collection: record.collection,
+            kind: record.kind(),
         }
-    }
-}
-
-impl Footprint {
-    pub(super) fn kind(self) -> Kind {
-        self.collection.map_or(Kind::PLAIN, |one| one.kind)
     }
 }
 
