@@ -40,6 +40,7 @@ libfuzzer_sys::fuzz_target!(|messages: Vec<(u8, u16, Vec<u8>)>| {
             assert!(HotKeysReport::decode(&report.to_vec()).is_ok());
         }
         ringwood_node::fuzz::strong_frame(&bytes);
+        ringwood_node::fuzz::large_value(&bytes);
         let Ok(message) = Message::decode(&bytes) else {
             continue;
         };

@@ -112,7 +112,7 @@ pub enum NodeError {
     DefaultNamespace,
 
     /// Every namespace id has been used.
-    #[error("no more namespaces can be created because all 4 billion namespace ids have been used")]
+    #[error("no more namespaces can be created because all 2 billion namespace ids have been used")]
     NamespacesExhausted,
 
     /// The node has the maximum number of namespaces. Drop one or raise the limit.
@@ -260,6 +260,19 @@ pub enum NodeError {
         cause: RecordError,
     },
 
+    /// The manifest or a chunk of a large value is corrupt.
+    #[error("{} of a large value is corrupt; run `ringwood verify` on its replicas, or write the value again", chunk.map_or_else(|| "the description".to_owned(), |index| format!("chunk {index}")))]
+    DamagedLargeValue {
+        /// The index of the chunk, or `None` for the manifest or an upload record.
+        chunk: Option<u32>,
+    },
+
+    /// The upload of a large value was taken for abandoned, because its node was unreachable.
+    #[error(
+        "the cluster lost contact with this node during the upload and discarded it; send the value again"
+    )]
+    UploadClosed,
+
     /// A request to a strong namespace failed. The outcome depends on the error.
     #[error(transparent)]
     Strong(#[from] strong::Error),
@@ -304,6 +317,7 @@ impl NodeError {
     pub fn retryable(&self) -> bool {
         match self {
             Self::Unprocessed | Self::RateLimited { .. } | Self::NoView | Self::Replicas(_) => true,
+            Self::UploadClosed => true,
             Self::Engine(lsm::Error::Stalled | lsm::Error::Blocked { .. }) => true,
             Self::Engine(error) => error.is_disk_full(),
             Self::Strong(error) => {

@@ -1,11 +1,13 @@
-//! Entry points that give fuzz targets access to the private parsers of cursors and frames.
+//! Entry points that give fuzz targets access to the private parsers of cursors, frames and manifests.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ringwood_types::NamespaceId;
-use ringwood_wire::Kind;
+use ringwood_wire::{Encoded, Kind};
 
 use crate::cursor::{CursorError, Position, Secret, sign};
+use crate::large::{UploadProbe, UploadReport};
+use crate::storage::large::{Manifest, UploadId, UploadRecord};
 
 const SECRET: Secret = Secret([7; 32]);
 const NAMESPACE: NamespaceId = NamespaceId::new(1);
@@ -37,4 +39,17 @@ pub fn strong_frame(bytes: &[u8]) {
     for kind in [Kind::Strong, Kind::StrongBulk] {
         let _ = ringwood_strong::message::is_well_formed(kind, bytes);
     }
+}
+
+/// Parses arbitrary bytes as a manifest, an upload record, and the messages of reclamation.
+///
+/// # Panics
+/// If the chunks of an accepted manifest do not cover its value.
+pub fn large_value(bytes: &[u8]) {
+    if let Some(manifest) = Manifest::parse(bytes) {
+        let last = manifest.chunk_count().saturating_sub(1);
+        assert_eq!(manifest.chunk_range(last).end, manifest.len);
+    }
+    let _ = (UploadId::of_key(bytes), UploadRecord::decode(bytes));
+    let _ = (UploadProbe::decode(bytes), UploadReport::decode(bytes));
 }

@@ -39,6 +39,14 @@ pub enum Plant {
     IntentMintedAtDelivery,
     /// A restarted member accepts the tokens of its stored topology before its boot is registered.
     StoredTokensAccepted,
+    /// The manifest of a large value is written before a quorum has its chunks.
+    ManifestBeforeChunks,
+    /// Reclamation looks only at the latest sibling of a key, and misses an earlier manifest.
+    SiblingManifestIgnored,
+    /// Reclamation does not wait for a replica that is absent.
+    AbsentReplicaIgnored,
+    /// An upload writes its manifest although it has been closed as abandoned.
+    ClosedUploadCommitted,
 }
 
 #[cfg(feature = "plant")]

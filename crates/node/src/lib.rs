@@ -18,6 +18,7 @@
 //! | `local` | The standalone path, for a node that is the only replica |
 //! | `eventual` | Quorum coordinators, read repair, replica handlers, hinted handoff |
 //! | `strong` | Strong namespaces: binds the driver of their Raft groups to the node |
+//! | [`large`] | Large values: uploads, reads of chunks, and their reclamation |
 //! | `anti_entropy` | Partition streaming, repair, Merkle tree scrub, tombstone GC |
 //! | `cluster` | The control plane: bootstrap, admission, voters, partition moves, health |
 //! | `metadata` | The Raft group that commits the topology |
@@ -42,6 +43,7 @@ mod error;
 mod eventual;
 mod identity;
 mod injected_bugs;
+pub mod large;
 mod local;
 mod metadata;
 mod namespace;

@@ -3,6 +3,9 @@
 //! A handle is an immutable snapshot of the name and the [`Policy`]. It also points to state that
 //! outlives policy changes: the drop status and the quota counters. The durable list of namespaces
 //! is in `storage::catalog`.
+//!
+//! Each namespace has a hidden *chunk namespace* for the chunks of its large values. It is not
+//! stored anywhere: its id is the owner's id with the top bit set, and it is dropped with its owner.
 
 mod policy;
 mod quota;
@@ -12,7 +15,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 
 use ringwood_protocol::topology::Generation;
 use ringwood_strong::model::Sharding;
-use ringwood_types::{NamespaceId, PartitionCount, Ring};
+use ringwood_types::{NamespaceId, PartitionCount, Ring, Routing};
 
 use crate::error::NodeError;
 
@@ -20,6 +23,14 @@ pub use policy::{
     ConflictPolicy, Creator, DefaultLevel, Mode, Policy, PolicyChange, TTL_SECONDS_MAX,
 };
 use quota::{RateShare, SizeEstimate, TokenBucket};
+
+/// The bit that is set in the id of a chunk namespace.
+const CHUNKS_BIT: u32 = 1 << 31;
+
+/// Returns the id of the namespace that owns the chunk namespace `id`, or else `id` itself.
+pub(crate) const fn owner_id(id: NamespaceId) -> NamespaceId {
+    NamespaceId::new(id.get() & !CHUNKS_BIT)
+}
 
 /// A namespace with the policy that it had when it was looked up.
 #[derive(Clone, Debug)]
@@ -36,6 +47,20 @@ pub struct Namespace {
     pub(crate) share: Arc<RateShare>,
     /// Shared by all handles of the namespace.
     pub(crate) bytes: Arc<SizeEstimate>,
+    /// The `bytes` of the chunk namespace or, in a chunk namespace, those of its owner.
+    paired_bytes: Arc<SizeEstimate>,
+    chunks: Option<Arc<Self>>,
+    purpose: Purpose,
+}
+
+/// The requests for which a handle is meant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Purpose {
+    Clients,
+    /// The put of the manifest of a large value.
+    Manifest,
+    /// The handle is a chunk namespace.
+    Chunks,
 }
 
 /// An atomic [`State`].
@@ -78,7 +103,35 @@ impl Namespace {
             requests: Arc::default(),
             share: Arc::default(),
             bytes: Arc::default(),
+            paired_bytes: Arc::default(),
+            chunks: None,
+            purpose: Purpose::Clients,
         }
+        .with_chunks()
+    }
+
+    /// Derives the chunk namespace from the id and the policy.
+    fn with_chunks(self) -> Self {
+        let id = NamespaceId::new(self.id.get() | CHUNKS_BIT);
+        let chunks = (id != self.id && id <= NamespaceId::MAX).then(|| Self {
+            id,
+            name: self.name.clone(),
+            policy: Policy {
+                routing: Routing::Before(b'/'),
+                bytes_max: self.policy.bytes_max,
+                ..Policy::default()
+            },
+            generation: Generation::FIRST,
+            status: Arc::clone(&self.status),
+            requests: Arc::default(),
+            share: Arc::default(),
+            bytes: Arc::clone(&self.paired_bytes),
+            paired_bytes: Arc::clone(&self.bytes),
+            chunks: None,
+            purpose: Purpose::Chunks,
+        });
+        let chunks = chunks.map(Arc::new);
+        Self { chunks, ..self }
     }
 
     /// Returns a handle to the same namespace with another policy.
@@ -94,6 +147,38 @@ impl Namespace {
             share,
             ..self.clone()
         }
+        .with_chunks()
+    }
+
+    /// Returns the only kind of handle that accepts a manifest. It is exempt from the rate limit.
+    pub(crate) fn for_manifest(&self) -> Self {
+        Self {
+            purpose: Purpose::Manifest,
+            ..self.without_rate_limit()
+        }
+    }
+
+    /// Returns the hidden last-write-wins namespace that stores the chunks of this namespace's large
+    /// values, or `None` if this is such a namespace.
+    #[must_use]
+    pub fn chunks(&self) -> Option<&Arc<Self>> {
+        self.chunks.as_ref()
+    }
+
+    /// Returns whether this is a chunk namespace.
+    pub(crate) fn holds_chunks(&self) -> bool {
+        self.purpose == Purpose::Chunks
+    }
+
+    /// Returns whether puts through this handle are parts of an upload, which was validated as a whole.
+    #[inline]
+    pub(crate) fn is_for_uploads(&self) -> bool {
+        self.purpose != Purpose::Clients
+    }
+
+    /// Returns the estimated size that counts towards the storage quota: the keys and their chunks.
+    pub(crate) fn quota_bytes(&self) -> u64 {
+        self.bytes.bytes().saturating_add(self.paired_bytes.bytes())
     }
 
     /// Returns a handle whose requests are exempt from the rate limit, for a job that has its own

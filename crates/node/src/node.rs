@@ -17,6 +17,7 @@ pub(crate) mod slow_peers;
 pub(crate) mod statistics;
 pub(crate) mod tokens;
 pub(crate) mod traffic;
+mod uploads;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -50,6 +51,7 @@ use slow_peers::SlowPeers;
 use statistics::{Counters, NodeStatistics};
 use tokens::TokenTable;
 use traffic::Traffic;
+use uploads::Uploads;
 
 /// The keyspace of the node's own records.
 pub(crate) const SYSTEM: &str = "system";
@@ -120,6 +122,7 @@ pub(crate) struct NodeInner {
     pub(crate) parked: ScanCache,
     pub(crate) counters: Counters,
     traffic: Traffic,
+    pub(crate) uploads: Uploads,
     pub(crate) identity: Identity,
     format: FormatUpgrades,
     idle: IdleTracker,

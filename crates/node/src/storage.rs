@@ -14,6 +14,7 @@
 //! - Anti-entropy: `export` (source side), `import` and `stream_session` (destination side),
 //!   `reconcile_clock`, and `restore` (versions that a scrub found missing).
 //! - Tombstone GC: `purge`, `expiry`, and `garbage_forecast` (when a purge is worthwhile).
+//! - Large values: `large` (manifests, chunks and upload records).
 //! - Other records: `catalog` (namespaces) and `hint_store` (hints and intents).
 
 pub(crate) mod catalog;
@@ -26,6 +27,7 @@ mod garbage_forecast;
 pub(crate) mod hint_store;
 mod import;
 mod increment_ids;
+pub(crate) mod large;
 mod lww;
 mod maintenance;
 mod max_timestamp;

@@ -262,7 +262,7 @@ impl Strong {
 
 fn is_quota_reached(namespace: &Namespace) -> bool {
     let limit = namespace.policy().bytes_max;
-    limit.is_some_and(|limit| namespace.bytes.bytes() >= limit)
+    limit.is_some_and(|limit| namespace.quota_bytes() >= limit)
 }
 
 /// Removes the watermark from the end of a frame.

@@ -21,11 +21,14 @@ use crate::namespace::{Namespace, Policy, TTL_SECONDS_MAX};
 use crate::node::NodeInner;
 use crate::request::limits::check_key;
 use crate::request::{Put, Ttl};
+use crate::storage::large::Manifest;
 use crate::storage::{self, Write};
 
 pub(crate) use batch::{BatchPlan, ItemResult, ResponseBudget};
 pub(crate) use multi_value::not_a_counter;
-pub(crate) use record::{check_content_type, is_valid_record, is_version};
+pub(crate) use record::{
+    check_content_type, check_stored_content_type, is_valid_record, is_version,
+};
 pub(crate) use scan::ValidatedScan;
 
 /// Validates requests against one namespace's policy and the node's limits.
@@ -94,9 +97,11 @@ impl<'a> Validator<'a> {
         let Self { shared, namespace } = self;
         check_key(&put.key)?;
         let policy = namespace.policy();
-        self.check_value(&put.value)?;
         let content_type = put.content_type.as_deref().unwrap_or_default();
-        check_content_type(content_type)?;
+        if !namespace.is_for_uploads() {
+            self.check_value(&put.value)?;
+            check_content_type(content_type)?;
+        }
         // INVARIANT clocks-2.
         let deadline = expiry_time(
             put.ttl,
@@ -116,6 +121,43 @@ impl<'a> Validator<'a> {
             },
             context,
         })
+    }
+
+    /// Validates the start of an upload of `len` bytes, and charges it to the rate limit. The value
+    /// of `put` must be empty.
+    pub(crate) fn upload(
+        self,
+        put: &Put,
+        len: Option<u64>,
+        now: UnixMillis,
+    ) -> Result<(), NodeError> {
+        let (namespace, conflicts) = (self.namespace, self.namespace.policy().conflicts);
+        namespace.check_alive()?;
+        if conflicts.counts() || conflicts.has_sets() {
+            return Err(NodeError::WrongNamespaceType {
+                name: namespace.name().into(),
+                reason: "stores counters or sets, which cannot hold a large value",
+            });
+        }
+        self.admit(1)?;
+        check_content_type(put.content_type.as_deref().unwrap_or_default())?;
+        self.check_space(len.unwrap_or(1))?;
+        let manifest = namespace.for_manifest();
+        let validator = Validator::new(self.shared, &manifest);
+        match conflicts.keeps_siblings() {
+            true => validator.multi_value_put(put, now).map(drop),
+            false => validator.put(put, now, ReadTier::Memory).map(drop),
+        }
+    }
+
+    /// Checks that `len` more bytes fit in the storage quota.
+    pub(crate) fn check_space(self, len: u64) -> Result<(), NodeError> {
+        match self.namespace.policy().bytes_max {
+            Some(limit) if self.namespace.quota_bytes().saturating_add(len) > limit => {
+                Err(self.over_quota(limit))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Checks the size of a value against the limits of the namespace and the node.
@@ -167,24 +209,27 @@ impl<'a> Validator<'a> {
     /// Enforces the storage quota. A full namespace still accepts a put that shrinks a value,
     /// because that frees space.
     fn check_quota(self, put: &Put, tier: ReadTier) -> Result<(), NodeError> {
-        let Self { shared, namespace } = self;
+        let namespace = self.namespace;
         let Some(limit) = namespace.policy().bytes_max else {
             return Ok(());
         };
-        let bytes = namespace.bytes.bytes();
-        if bytes < limit {
+        if namespace.quota_bytes() < limit || namespace.is_for_uploads() {
             return Ok(());
         }
         if let Some(freed) = self.bytes_freed(put, tier)? {
             namespace.bytes.record_shrink(freed.get());
             return Ok(());
         }
-        shared.counters.puts_over_quota.add(1);
-        Err(NodeError::QuotaExceeded {
-            name: namespace.name().into(),
-            bytes,
+        Err(self.over_quota(limit))
+    }
+
+    fn over_quota(self, limit: u64) -> NodeError {
+        self.shared.counters.puts_over_quota.add(1);
+        NodeError::QuotaExceeded {
+            name: self.namespace.name().into(),
+            bytes: self.namespace.quota_bytes(),
             limit,
-        })
+        }
     }
 
     /// Returns by how many bytes a put is smaller than the value that it replaces, if it is.
@@ -192,7 +237,10 @@ impl<'a> Validator<'a> {
         if self.namespace.policy().conflicts.keeps_siblings() {
             return Ok(None); // The replaced versions may be on other replicas.
         }
-        let len = |value: &[u8], kind: Option<&str>| value.len() + kind.map_or(0, str::len);
+        let len = |value: &[u8], kind: Option<&str>| match Manifest::of(kind, value) {
+            Ok(Some(manifest)) => usize::try_from(manifest.len).unwrap_or(usize::MAX),
+            _ => value.len() + kind.map_or(0, str::len),
+        };
         let stored = self.shared.store.get(self.namespace, &put.key, tier)?;
         Ok(stored.and_then(|stored| {
             let before = len(stored.value(), stored.content_type());

@@ -96,6 +96,8 @@ kinds! {
     74 CancelReads, Requests, since 7: "A coordinator has lost its client, so its queued reads may be dropped.";
     76 HistoryRequest => HistoryReport, Background, since 7: "A request for the recent samples of the load of a node.";
     77 HistoryReport, Background, since 7: "Those samples: requests, latency, disk, memory, cache and replication lag.";
+    78 UploadProbe => UploadReport, Background, since 8: "A question about the upload of a large value, before its chunks are reclaimed.";
+    79 UploadReport, Background, since 8: "Whether the node is receiving the upload, or still refers to it.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -358,6 +360,8 @@ mod tests {
         74 CancelReads Requests 7
         76 HistoryRequest Background 7
         77 HistoryReport Background 7
+        78 UploadProbe Background 8
+        79 UploadReport Background 8
     ";
 
     #[test]

@@ -48,7 +48,8 @@ impl Node {
 }
 
 impl ClusterQuotas<'_> {
-    /// Returns the local usage of each namespace that has a quota, ordered by namespace id.
+    /// Returns the local usage of each namespace that has a quota, ordered by namespace id. The chunks
+    /// of large values have an entry of their own.
     #[must_use]
     pub fn usage(&self) -> Vec<Usage> {
         let namespaces = self.node.shared.catalog.by_id();
@@ -67,7 +68,7 @@ impl ClusterQuotas<'_> {
     /// The size of a namespace without that quota is not measured.
     #[must_use]
     pub fn bytes(&self, namespace: &Namespace) -> u64 {
-        namespace.bytes.bytes()
+        namespace.quota_bytes()
     }
 
     /// Returns the requests per second to a namespace with a rate limit, on this node and on the
@@ -118,7 +119,7 @@ impl ClusterQuotas<'_> {
         let replicas = partitions.iter().flat_map(|one| view.replicas(one).nodes());
         let partitions_held = count_by_node(replicas.copied());
         let groups = self.node.groups();
-        for namespace in self.node.shared.catalog.list() {
+        for namespace in self.node.shared.catalog.by_id() {
             let shards = (groups.iter()).flat_map(|view| view.groups.of(namespace.id()));
             let shards_held = count_by_node(shards.flat_map(|one| &one.voters).map(|one| one.node));
             let (parts, held) = match namespace.policy().is_strong() {

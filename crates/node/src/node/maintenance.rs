@@ -41,7 +41,7 @@ impl Maintenance<'_> {
             store.flush_idle();
             (self.shared.on_idle)();
         }
-        let mut limited = catalog.list();
+        let mut limited = catalog.by_id();
         limited.iter().for_each(|one| one.share.measure(time));
         limited.retain(|one| one.policy().bytes_max.is_some() && !one.policy().is_strong());
         store.flush_to_reclaim_space(&limited, time);
@@ -56,13 +56,14 @@ impl Maintenance<'_> {
     /// This can take a long time. Call it periodically from a dedicated thread.
     pub fn reclaim_space(self) {
         let NodeInner { catalog, store, .. } = self.shared;
-        for namespace in catalog.list() {
+        for namespace in catalog.by_id() {
             let limit = namespace.policy().bytes_max.unwrap_or(u64::MAX);
             let bytes = &namespace.bytes;
             // An estimated size includes memtables. Wait for their flush, which may free enough.
             // The size of a strong namespace includes no obsolete data.
             if namespace.policy().is_strong()
-                || bytes.bytes() < limit
+                || namespace.quota_bytes() < limit
+                || bytes.local_bytes() == 0
                 || bytes.has_unflushed_writes()
             {
                 continue;

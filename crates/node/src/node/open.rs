@@ -20,6 +20,7 @@ use super::slow_peers::SlowPeers;
 use super::statistics::Counters;
 use super::tokens::TokenTable;
 use super::traffic::Traffic;
+use super::uploads::Uploads;
 use super::{DATA, HINTS, Node, NodeInner, SYSTEM};
 use crate::bootstrap_state::BootstrapState;
 use crate::config::{ClusterParams, NodeConfig};
@@ -110,6 +111,7 @@ impl Node {
                 parked: ScanCache::new(config.parked_scans_len, config.parked_scans_time),
                 counters: Counters::default(),
                 traffic: Traffic::default(),
+                uploads: Uploads::default(),
                 identity,
                 format: FormatUpgrades::default(),
                 idle: IdleTracker::default(),

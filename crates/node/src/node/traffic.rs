@@ -121,6 +121,9 @@ impl Node {
 
     #[cold]
     fn sample(&self, namespace: &Namespace, key: &[u8], access: Access) {
+        if namespace.holds_chunks() {
+            return; // Clients never see these keys.
+        }
         let policy = namespace.policy();
         let sample = Sample {
             namespace: namespace.id(),

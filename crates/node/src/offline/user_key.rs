@@ -55,8 +55,11 @@ impl UserKeys {
             ..options
         })?;
         let catalog = Catalog::load(&db.keyspace(SYSTEM)?)?;
-        let name = |namespace: &crate::Namespace| (namespace.id(), namespace.name().to_owned());
-        let names = catalog.list().iter().map(|one| name(one)).collect();
+        let name = |namespace: &crate::Namespace| match namespace.holds_chunks() {
+            true => (namespace.id(), format!("{}#chunks", namespace.name())),
+            false => (namespace.id(), namespace.name().to_owned()),
+        };
+        let names = catalog.by_id().iter().map(|one| name(one)).collect();
         // The records of the copies may be among the losses.
         let copies = open_shards(&db).ok().flatten().map(|(_, copies)| copies);
         let copies = copies.into_iter().flatten();

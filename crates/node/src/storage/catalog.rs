@@ -35,7 +35,7 @@ use ringwood_types::NamespaceId;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{NodeError, OpenError};
-use crate::namespace::{Namespace, Policy, PolicyChange};
+use crate::namespace::{Namespace, Policy, PolicyChange, owner_id};
 use crate::storage::PartitionStore;
 
 /// The name of the namespace that every new store has.
@@ -117,9 +117,13 @@ impl Catalog {
         names.get(name).map(work).ok_or_else(|| no_such(name))
     }
 
+    /// Looks up a namespace or a chunk namespace.
     pub(crate) fn find_id(&self, id: NamespaceId) -> Result<Arc<Namespace>, NodeError> {
         let names = self.names.load();
-        let found = names.values().find(|one| one.id() == id).cloned();
+        let found = match names.values().find(|one| one.id() == owner_id(id)) {
+            Some(owner) if owner.id() != id => owner.chunks().cloned(),
+            owner => owner.cloned(),
+        };
         found.ok_or_else(|| no_such(&format!("number {id}")))
     }
 
@@ -132,16 +136,18 @@ impl Catalog {
         self.changes.load(Acquire)
     }
 
-    /// Returns all namespaces, sorted by id.
+    /// Returns all namespaces and their chunk namespaces, sorted by id.
     pub(crate) fn by_id(&self) -> Vec<Arc<Namespace>> {
         let mut namespaces = self.list();
+        let chunks = namespaces.iter().filter_map(|one| one.chunks().cloned());
+        namespaces.extend(chunks.collect::<Vec<_>>());
         namespaces.sort_unstable_by_key(|one| one.id());
         namespaces
     }
 
     /// Returns whether a namespace with this id exists or has existed.
     pub(crate) fn was_issued(&self, id: NamespaceId) -> bool {
-        id < *self.lock()
+        owner_id(id) < *self.lock()
     }
 
     /// Returns up to `limit` namespaces in name order, starting after `last`, and whether more
@@ -197,7 +203,8 @@ impl Catalog {
             });
         }
         let id = *next;
-        let following = id.next().ok_or(NodeError::NamespacesExhausted)?;
+        let following = id.next().filter(|&one| owner_id(one) == one);
+        let following = following.ok_or(NodeError::NamespacesExhausted)?;
         let mut batch = Batch::new();
         put_next(store.system(), &mut batch, following)?;
         let generation = (generation.for_new_namespace(self.highest_generation()))
@@ -209,10 +216,9 @@ impl Catalog {
             let bytes = generation.get().to_le_bytes();
             batch.put(store.system().id(), HIGHEST_GENERATION, &bytes)?;
         }
-        let namespace = Arc::new(Namespace {
-            generation,
-            ..Namespace::new(id, name.into(), policy)
-        });
+        let mut namespace = Namespace::new(id, name.into(), policy);
+        namespace.generation = generation;
+        let namespace = Arc::new(namespace);
         put_namespace(store.system(), &mut batch, &namespace)?;
         write(store.db(), &batch)?;
         *next = following;
@@ -398,10 +404,9 @@ fn read_namespace(key: &[u8], value: &[u8]) -> Option<Namespace> {
     let id = key.strip_prefix(PREFIX)?.try_into().ok()?;
     let stored: Stored = serde_json::from_slice(value).ok()?;
     let id = NamespaceId::new(u32::from_be_bytes(id));
-    Some(Namespace {
-        generation: stored.generation.map_or(Generation::FIRST, Generation::new),
-        ..Namespace::new(id, stored.name, stored.policy)
-    })
+    let mut namespace = Namespace::new(id, stored.name, stored.policy);
+    namespace.generation = stored.generation.map_or(Generation::FIRST, Generation::new);
+    Some(namespace)
 }
 
 fn check_name(name: &str) -> Result<(), NodeError> {

@@ -79,16 +79,22 @@ impl PartitionStore {
         let mut guard = self.allocator.lock(&[partition]);
         let told = PartitionStatus::now(&mut guard, partition);
         guard.persist_time();
-        let mut batch = Batch::new();
-        // The engine accepts a batch with a delete even on a full disk, so a full node can still be
-        // a source.
-        batch.delete(self.system.id(), NEVER_SET)?;
+        let mut batch = self.barrier()?;
         if !is_planted(Plant::SaidUnwritten) {
             told.known.write(&self.system, partition, &mut batch)?;
         }
         // INVARIANT page-1: this record follows every write queued so far.
         let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
         Ok((told, ticket))
+    }
+
+    /// Returns a batch that changes nothing. Once it is synced, all earlier writes are visible.
+    pub(super) fn barrier(&self) -> Result<Batch, NodeError> {
+        let mut batch = Batch::new();
+        // The engine accepts a batch with a delete even on a full disk, so a full node can still be
+        // a source.
+        batch.delete(self.system.id(), NEVER_SET)?;
+        Ok(batch)
     }
 
     /// Estimates the bytes of a partition in SSTables after the key `after`. Blocks on disk I/O.

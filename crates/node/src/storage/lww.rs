@@ -43,6 +43,9 @@ impl PartitionStore {
         // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
         check_epoch(epoch, guard.replica_state(partition).epoch)?;
         namespace.check_alive()?;
+        for write in writes {
+            self.admit_write(&mut guard, namespace, write, tier)?;
+        }
         let last = self.assign_versions(&mut guard, namespace, writes, times, now, tier)?;
         guard.restrict_to_keys(writes.iter().map(|write| write.key));
         let versioned = || writes.iter().zip(group_versions(last, writes.len()));

@@ -54,7 +54,7 @@ impl PartitionStore {
         let is_over_quota = |one: &Arc<Namespace>| {
             let limit = one.policy().bytes_max;
             limit
-                .is_some_and(|limit| one.bytes.has_unflushed_writes() && one.bytes.bytes() >= limit)
+                .is_some_and(|limit| one.bytes.has_unflushed_writes() && one.quota_bytes() >= limit)
         };
         let last_space_flush = self.last_space_flush.lock();
         let mut last_space_flush = last_space_flush.unwrap_or_else(PoisonError::into_inner);

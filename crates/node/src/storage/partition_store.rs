@@ -254,6 +254,7 @@ impl PartitionStore {
         let mut batch = Batch::new();
         let mut written = Vec::with_capacity(writes.len());
         for write in writes {
+            self.admit_write(&mut guard, namespace, write, ReadTier::Disk)?;
             let version = guard.version(write.partition, now);
             written.push(self.put_write(
                 namespace,
@@ -314,7 +315,7 @@ impl PartitionStore {
         }
     }
 
-    /// Deletes all keys of a namespace atomically with `batch`. Durable on return.
+    /// Deletes all keys and chunks of a namespace atomically with `batch`. Durable on return.
     ///
     /// The batch is queued and the namespace is marked as dropped under the locks of all
     /// partitions, so no write to the namespace can follow it in the log.
@@ -323,8 +324,14 @@ impl PartitionStore {
         namespace: &Namespace,
         batch: &mut Batch,
     ) -> Result<(), NodeError> {
-        let range = namespace_range(namespace.id());
-        batch.delete_range(self.data.id(), &range.start, &range.end)?;
+        let chunks = namespace.chunks().map(|chunks| chunks.id());
+        for range in [namespace.id()]
+            .into_iter()
+            .chain(chunks)
+            .map(namespace_range)
+        {
+            batch.delete_range(self.data.id(), &range.start, &range.end)?;
+        }
         let partitions: Vec<PartitionId> = self.ring.partitions().iter().collect();
         let mut guard = self.allocator.lock(&partitions);
         let ticket = guard.submit(&self.db, batch, Durability::Synced)?;

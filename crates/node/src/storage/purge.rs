@@ -176,7 +176,7 @@ impl PartitionStore {
         Ok((is_dead, Lifetime::of_record(is_dead, iter.deadline())))
     }
 
-    fn purge_keys(
+    pub(super) fn purge_keys(
         &self,
         partition: PartitionId,
         keys: Vec<StoredKey>,

@@ -22,6 +22,7 @@ use ringwood_types::{
 
 use super::garbage_forecast::Lifetime;
 use super::increment_ids::{RETENTION_MS, increment_id_key};
+use super::large::is_manifest;
 use super::partition_store::PartitionStore;
 use super::purge::StableClocks;
 use super::replica_write::{Rejection, ReplicatedVersion, StoreOutcome, check_epoch};
@@ -78,6 +79,14 @@ impl PartitionStore {
         // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
         check_epoch(epoch, guard.replica_state(partition).epoch)?;
         namespace.check_alive()?;
+        if is_manifest(Some(&draft.sibling.content_type)) {
+            self.check_upload_open(
+                &mut guard,
+                (namespace, partition),
+                &draft.sibling.value,
+                tier,
+            )?;
+        }
         let key = StoredKey::new(namespace.id(), partition, key);
         let seen = guard.seen(partition);
         if draft.actor.is_some_and(|actor| actor != seen.incarnation())

@@ -15,11 +15,12 @@ use super::message::{Payload, ReplicaRequest};
 use crate::coverage::sometimes;
 use crate::error::{NodeError, Outcome};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::namespace::Namespace;
+use crate::namespace::{Namespace, owner_id};
 use crate::node::NodeInner;
 use crate::request::limits::Limits;
+use crate::storage::large::{CHUNK_LEN, is_manifest};
 use crate::storage::{Rejection, group_versions};
-use crate::validate::{check_content_type, is_valid_record, is_version};
+use crate::validate::{check_stored_content_type, is_valid_record, is_version};
 
 /// The role that a request requires this node to have in the partition.
 #[derive(Clone, Copy)]
@@ -102,7 +103,11 @@ pub(super) fn find_namespace(
 ///
 /// Writes that were minted elsewhere are not checked against the configured limit. Otherwise,
 /// lowering the limit on one node would make the replicas diverge.
-pub(super) fn check_payload(limits: &Limits, payload: &Payload) -> Result<(), NodeError> {
+pub(super) fn check_payload(
+    limits: &Limits,
+    namespace: NamespaceId,
+    payload: &Payload,
+) -> Result<(), NodeError> {
     let Payload::Put {
         value,
         content_type,
@@ -111,12 +116,21 @@ pub(super) fn check_payload(limits: &Limits, payload: &Payload) -> Result<(), No
     else {
         return Ok(());
     };
-    check_content_type(content_type)?;
-    check_value_len(limits, value.len())
+    check_stored_content_type(content_type)?;
+    check_value_len(limits, namespace, content_type, value.len())
 }
 
-pub(super) fn check_value_len(limits: &Limits, len: usize) -> Result<(), NodeError> {
-    let limit = limits.value_len_max;
+/// Checks the size of a value. The configured limit does not apply to chunks and manifests.
+pub(super) fn check_value_len(
+    limits: &Limits,
+    namespace: NamespaceId,
+    content_type: &str,
+    len: usize,
+) -> Result<(), NodeError> {
+    let limit = match owner_id(namespace) != namespace || is_manifest(Some(content_type)) {
+        true => CHUNK_LEN,
+        false => limits.value_len_max,
+    };
     match len > limit {
         true => Err(NodeError::ValueTooLarge { len, limit }),
         false => Ok(()),

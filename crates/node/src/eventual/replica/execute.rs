@@ -123,10 +123,11 @@ impl Executor<'_> {
     fn key(&self, request: &KeyRequest) -> Result<Executed, Rejection> {
         check_key(&request.key)?;
         if let ReplicaRequest::Mint { payload, .. } = &request.request {
-            check_payload(&self.shared.limits, payload)?;
+            check_payload(&self.shared.limits, request.namespace, payload)?;
         }
         if let ReplicaRequest::MintSibling(draft) = &request.request {
-            check_value_len(&self.shared.limits, draft.sibling.value.len())?;
+            let (content_type, len) = (&draft.sibling.content_type, draft.sibling.value.len());
+            check_value_len(&self.shared.limits, request.namespace, content_type, len)?;
         }
         let namespace = find_namespace(self.shared, request.namespace, self.tier)?;
         if !is_well_formed(&namespace, &request.request) {
@@ -177,11 +178,12 @@ impl Executor<'_> {
         }
         for (key, payload) in writes.iter() {
             check_key(key)?;
-            if self.shared.store.partition(&namespace, key) != partition {
+            // A manifest is always written alone, and never as an intent (`large-store-1`).
+            if self.shared.store.partition(&namespace, key) != partition || payload.is_manifest() {
                 return Ok(refused());
             }
             if let WriteGroup::Mint { .. } | WriteGroup::Hold { .. } = request.request {
-                check_payload(&self.shared.limits, payload)?;
+                check_payload(&self.shared.limits, request.namespace, payload)?;
             }
         }
         match request.request {

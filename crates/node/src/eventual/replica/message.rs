@@ -13,6 +13,7 @@ use ringwood_protocol::quorum::write::Answer;
 use ringwood_types::{Epoch, Hlc, Incarnation, NamespaceId, NodeId, PartitionId, Record, Version};
 
 use crate::identity::watermark::DurableWatermark;
+use crate::storage::large::is_manifest;
 use crate::storage::{Draft, Written};
 
 /// The content of a last-write-wins write.
@@ -60,6 +61,10 @@ impl Payload {
             },
             Self::Delete => Written::Deleted { version },
         }
+    }
+
+    pub(crate) fn is_manifest(&self) -> bool {
+        matches!(self, Self::Put { content_type, .. } if is_manifest(Some(content_type)))
     }
 
     pub(crate) fn value_len(&self) -> usize {

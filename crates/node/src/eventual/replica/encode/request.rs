@@ -12,7 +12,7 @@ use crate::eventual::replica::message::{
     StoreHint, WriteGroup,
 };
 use crate::storage::Draft;
-use crate::validate::check_content_type;
+use crate::validate::check_stored_content_type;
 
 /// The minimum encoded size of a write in a group: key length, one key byte and the delete flag.
 const WRITE_LEN_MIN: usize = 6;
@@ -274,7 +274,7 @@ fn read_put(
     let deadline: Option<UnixMillis> = Encoded::read(from)?;
     let len = usize::from(from.u8()?);
     let content_type = std::str::from_utf8(from.take(len)?).ok()?;
-    check_content_type(content_type).ok()?;
+    check_stored_content_type(content_type).ok()?;
     Some(Payload::Put {
         value: value(from)?,
         content_type: content_type.to_owned(),
@@ -285,7 +285,7 @@ fn read_put(
 fn read_sibling(object: &Bytes) -> Option<Sibling> {
     let object = Object::is_stored(object).then(|| Object::decode(object, None));
     match object?.ok()?.siblings() {
-        [one] => check_content_type(&one.content_type)
+        [one] => check_stored_content_type(&one.content_type)
             .ok()
             .map(|()| one.clone()),
         _ => None,
