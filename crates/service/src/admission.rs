@@ -2,11 +2,13 @@
 //!
 //! - [`Deadline`] limits how long one request waits.
 //! - [`Budget`] limits the bytes that all requests hold together.
+//! - [`ChunkMemory`] limits the part of a budget that transfers of large values hold.
 //! - `Admission` limits the number of requests in flight, and applies the storage engine's write
 //!   backpressure to every write.
 //! - `Waiters` limits the number of watches and of requests for locks.
 
 mod budget;
+mod chunk_memory;
 mod control;
 mod deadline;
 mod gauge_guard;
@@ -15,6 +17,7 @@ mod stage;
 mod waiters;
 
 pub use budget::{Budget, Reservation};
+pub use chunk_memory::{ChunkMemory, ChunkReservation};
 pub(crate) use control::Admission;
 pub use control::RequestPermit;
 pub use deadline::Deadline;

@@ -1,6 +1,6 @@
 //! The operations on user data: keys ([`Kv`]), counters ([`Counters`]) and sets ([`Sets`]) in
-//! eventual namespaces, and all operations of strong namespaces ([`Strong`]). [`redis`] runs the
-//! commands of the Redis protocol on top of them.
+//! eventual namespaces, and all operations of strong namespaces ([`Strong`]). [`Large`] streams
+//! large values in both modes. [`redis`] runs the commands of the Redis protocol on top of them.
 //!
 //! Counters and sets are conflict-free replicated data types (CRDTs) that are built on the key
 //! operations. Their writes pass through `Kv`, which applies write backpressure.
@@ -8,6 +8,7 @@
 mod consistency;
 mod counters;
 mod kv;
+mod large;
 pub mod redis;
 mod results;
 mod sets;
@@ -17,6 +18,7 @@ pub use consistency::RequestedConsistency;
 pub(crate) use counters::COUNTERS;
 pub use counters::{Counter, Counters, Increment};
 pub use kv::{Kv, PendingRead, Read, WriteOptions};
+pub use large::{Download, Large, LargeValue, Piece, Upload, Uploaded, ValueSource};
 pub use results::{BatchResults, ItemResult, Lookup, Missing, ScanPage, Written};
 pub(crate) use sets::SETS;
 pub use sets::{SetKey, Sets};

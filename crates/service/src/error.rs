@@ -71,6 +71,23 @@ impl ServiceError {
         Self { outcome, ..self }
     }
 
+    /// Adds how to send a larger value, if the error is about the size of a value or a body.
+    #[must_use]
+    pub fn with_streaming_hint(mut self) -> Self {
+        if matches!(self.code, Code::ValueTooLarge | Code::BodyTooLarge) {
+            self.detail +=
+                "; a value above limits.value_len needs a raw HTTP PUT or gRPC PutStream";
+        }
+        self
+    }
+
+    /// Reports that a read has asked for a version that the key does not have.
+    #[must_use]
+    pub fn no_such_version() -> Self {
+        let detail = "the key has no value with this version; it may have been replaced or deleted";
+        Self::new(Code::KeyNotFound, detail)
+    }
+
     /// Logs and reports a reply of the node that has the wrong type for its request, which is a bug.
     pub(crate) fn unexpected_reply() -> Self {
         const DETAIL: &str = "the node returned a reply of the wrong type for the request";
@@ -99,7 +116,7 @@ impl From<NodeError> for ServiceError {
             }
             _ => error.to_string(),
         };
-        let converted = Self::new(code_of(&error), detail);
+        let converted = Self::new(code_of(&error), detail).with_streaming_hint();
         Self {
             outcome,
             retry_after: error.retry_after().or(converted.retry_after),

@@ -37,6 +37,7 @@ macro_rules! guarded {
 
 mod cluster;
 mod eventual;
+mod large;
 mod namespaces;
 mod node;
 mod strong;

@@ -23,7 +23,7 @@ use crate::backend::Backend;
 use crate::backup::{BackupRuntime, Backups};
 use crate::context::{Caller, RequestContext};
 use crate::data::redis::{Redis, RedisState};
-use crate::data::{Counters, Kv, Sets, Strong};
+use crate::data::{Counters, Kv, Large, Sets, Strong};
 use crate::encryption::KeyFiles;
 use crate::error::{Result, ServiceError};
 use crate::gate::{Gate, Guarded};
@@ -233,6 +233,20 @@ impl Service {
     #[must_use]
     pub fn kv(&self) -> Guarded<'_, Kv<'_>> {
         self.gate.guard(Kv::new(&self.backend))
+    }
+
+    /// Returns the operations on large values.
+    #[must_use]
+    pub fn large(&self) -> Guarded<'_, Large<'_>> {
+        self.gate.guard(Large::new(&self.backend, &self.waiters))
+    }
+
+    /// Returns the size of the largest value that `namespace` stores in one piece, in bytes. A larger
+    /// one needs [`Service::large`].
+    #[inline]
+    #[must_use]
+    pub fn value_len_max(&self, namespace: &Namespace) -> usize {
+        Large::new(&self.backend, &self.waiters).value_len_max(namespace)
     }
 
     /// Returns the operations on counters.

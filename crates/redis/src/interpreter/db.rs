@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ringwood_strong::model::limits::READ_LEN_MAX;
 use ringwood_strong::model::{Kind, Limit};
 use ringwood_strong::program::{self, Halt, Store};
+use ringwood_wire::{Encoded, Reader};
 
 use super::numbers::index;
 use crate::collection::{Collection, Damaged, Element, Rows, Shape};
@@ -43,7 +44,10 @@ pub(super) struct Db<'a> {
 pub(super) struct Head {
     /// `None` for a string.
     pub(super) shape: Option<Shape>,
+    /// Empty for a large value.
     pub(super) value: Bytes,
+    /// The size of a large value, which is a string whose bytes no command can read.
+    pub(super) large_len: Option<u64>,
     /// A Unix time in milliseconds.
     pub(super) expires_at: Option<i64>,
 }
@@ -136,10 +140,15 @@ impl<'a> Db<'a> {
         let Some(head) = self.store().get(key)? else {
             return Ok(None);
         };
-        let shape = (head.kind != Kind::PLAIN).then(|| Shape::of(head.kind).ok_or(Damaged));
+        let (shape, value, large_len) = match head.kind {
+            Kind::PLAIN => (None, head.value, None),
+            Kind::LARGE => (None, Bytes::new(), Some(large_len(&head.value))),
+            kind => (Some(Shape::of(kind).ok_or(Damaged)?), head.value, None),
+        };
         Ok(Some(Head {
-            shape: shape.transpose()?,
-            value: head.value,
+            shape,
+            value,
+            large_len,
             expires_at: (head.expires_at).map(|time| time.try_into().unwrap_or(i64::MAX)),
         }))
     }
@@ -158,7 +167,11 @@ impl<'a> Db<'a> {
             Expiry::At(time) => Some(time),
             Expiry::Keep => match self.head(key)? {
                 // This also keeps the lease and the media type.
-                Some(Head { shape: None, .. }) => {
+                Some(Head {
+                    shape: None,
+                    large_len: None,
+                    ..
+                }) => {
                     return Ok(self.store().update(key, value).map(drop)?);
                 }
                 head => head.and_then(|head| head.expires_at),
@@ -262,7 +275,18 @@ impl Shared for Db<'_> {
 
 impl Head {
     pub(super) fn string(self) -> Result<Bytes, ErrorReply> {
+        self.reject_large()?;
         self.shape.is_none().then_some(self.value).ok_or(WRONG_TYPE)
+    }
+
+    /// Fails for a large value. Its chunks belong to its key, so it cannot be moved or copied either.
+    pub(super) fn reject_large(&self) -> Result<(), ErrorReply> {
+        self.large_len.map_or(Ok(()), |len| {
+            Err(ErrorReply::new(format!(
+                "WRONGTYPE the key holds a large value ({len} bytes), which Redis commands can only \
+                 replace, expire or delete; read it with HTTP or gRPC"
+            )))
+        })
     }
 }
 
@@ -377,9 +401,17 @@ fn check_len(store: &dyn Store, len: u64) -> Outcome<()> {
     match store.value_len_max() {
         max if len <= max as u64 => Ok(()),
         max => fail(format!(
-            "ERR string exceeds maximum allowed size ({max} bytes)"
+            "ERR string exceeds maximum allowed size ({max} bytes); a value above \
+             limits.value_len needs a raw HTTP PUT or gRPC PutStream"
         )),
     }
+}
+
+/// Returns the size of a large value. Its manifest starts with a format byte, an upload id and the size.
+fn large_len(manifest: &[u8]) -> u64 {
+    let mut fields = Reader(manifest.get(1..).unwrap_or_default());
+    let len = u128::read(&mut fields).and_then(|_| u64::read(&mut fields));
+    len.unwrap_or(0)
 }
 
 fn unsigned(time: i64) -> u64 {

@@ -57,9 +57,10 @@ pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
 }
 
 fn rename(db: &Db<'_>, from: &Bytes, to: &Bytes, replaces: bool) -> Outcome {
-    if db.head(from)?.is_none() {
+    let Some(head) = db.head(from)? else {
         return fail("ERR no such key");
-    }
+    };
+    head.reject_large()?;
     let moves = from != to && (replaces || db.head(to)?.is_none());
     if moves {
         db.store().rename(from, to)?;
@@ -82,6 +83,7 @@ fn copy(db: &Db<'_>, from: &Bytes, to: &Bytes, mut options: Options<'_>) -> Outc
     let Some(head) = db.head(from)? else {
         return Ok(false.into());
     };
+    head.reject_large()?;
     if !replaces && db.head(to)?.is_some() {
         return Ok(false.into());
     }
@@ -143,10 +145,17 @@ fn random(db: &Db<'_>) -> Outcome {
 
 /// Returns the encoding that Redis typically has for a key of this type and size.
 fn encoding(db: &Db<'_>, key: &Bytes) -> Outcome {
-    let Some(Head { shape, value, .. }) = db.head(key)? else {
+    let Some(Head {
+        shape,
+        value,
+        large_len,
+        ..
+    }) = db.head(key)?
+    else {
         return Ok(Reply::Null);
     };
     Ok(Reply::bulk(match shape {
+        None if large_len.is_some() => "raw",
         None if args::integer(&value).is_ok() => "int",
         None if value.len() <= 44 => "embstr",
         None => "raw",
@@ -166,7 +175,7 @@ fn usage(db: &Db<'_>, key: &Bytes, mut options: Options<'_>) -> Outcome {
     let Some(head) = db.head(key)? else {
         return Ok(Reply::Null);
     };
-    let mut size = (key.len() + head.value.len()) as u64;
+    let mut size = (key.len() + head.value.len()) as u64 + head.large_len.unwrap_or(0);
     if let Some(shape) = head.shape {
         size += db.open(key, shape)?.estimate_rows_len()?;
     }

@@ -10,9 +10,10 @@ use crate::resp::Reply;
 const CELLS_MAX: usize = 16_000_000;
 
 pub(super) fn run(db: &Db<'_>, args: &[Bytes]) -> Outcome {
-    let string = |key| match db.head(key)?.map(|head| head.string()).transpose() {
-        Ok(value) => Ok(value.unwrap_or_default()),
-        Err(_) => fail("ERR The specified keys must contain string values"),
+    let string = |key| match db.head(key)? {
+        None => Ok(Bytes::new()),
+        Some(head) if head.shape.is_none() => Ok(head.string()?),
+        Some(_) => fail("ERR The specified keys must contain string values"),
     };
     let (a, b) = (string(&args[1])?, string(&args[2])?);
     let ([mut indexes, mut only_len, mut with_len], mut run_min) = ([false; 3], 0);

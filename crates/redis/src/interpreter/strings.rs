@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::db::{Db, Expiry, Outcome, fail};
+use super::db::{Db, Expiry, Head, Outcome, fail};
 use super::expiry::Unit;
 use super::numbers::{self, index};
 use crate::command::args::{self, Options, SYNTAX};
@@ -54,9 +54,24 @@ pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
         }
         Id::GetEx => get_and_expire(db, spec, key, &SetOptions::parse(spec, &args[2..])?),
         Id::MGet => (args[1..].iter())
-            .map(|key| Ok(db.head(key)?.and_then(|head| head.string().ok())))
+            .map(|key| {
+                let head = db.head(key)?;
+                // A null reply would pass a large value off as a missing key.
+                head.iter().try_for_each(|head| head.reject_large())?;
+                Ok(head.and_then(|head| head.string().ok()))
+            })
             .collect(),
-        Id::StrLen => Ok(Reply::count(db.string(key)?.map_or(0, |value| value.len()))),
+        Id::StrLen => Ok(match db.head(key)? {
+            None => Reply::count(0),
+            Some(Head {
+                large_len: Some(len),
+                ..
+            }) => Reply::count(len),
+            Some(head) => {
+                let len = head.string()?.len();
+                db.charge(len).map(|()| Reply::count(len))?
+            }
+        }),
         Id::GetRange | Id::SubStr => get_range(db, args),
         Id::SetRange => set_range(db, key, args::integer(&args[2])?, &args[3]),
         Id::Append => append(db, key, &args[2]),

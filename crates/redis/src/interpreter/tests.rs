@@ -150,7 +150,8 @@ fn interpreter_1_failed_command_changes_nothing_and_the_others_run() {
     let replies = run(store, Batch::Transaction, &lines);
     assert_eq!(
         replies[1],
-        "-ERR string exceeds maximum allowed size (4 bytes)"
+        "-ERR string exceeds maximum allowed size (4 bytes); a value above limits.value_len needs \
+         a raw HTTP PUT or gRPC PutStream"
     );
     assert!(replies[2].starts_with("-WRONGTYPE"));
     assert_eq!(replies[3], "*2 $1 1 $-1");

@@ -56,7 +56,7 @@ impl Part {
         range: PartRange,
     ) -> Result<Option<(u64, Self)>, Halt> {
         let head = store.get(key)?;
-        let Some(head) = head.filter(|head| head.kind != Kind::PLAIN) else {
+        let Some(head) = head.filter(|head| !matches!(head.kind, Kind::PLAIN | Kind::LARGE)) else {
             return Ok(None);
         };
         let mut collection = open(store, key, &head)?;

@@ -105,7 +105,10 @@ impl Call {
         let (app, limit) = (&self.app, self.request_len_max() + message::PREFIX_LEN);
         let mut body = RequestBody::new(body, Version::HTTP_2, &KnownHeaders::default());
         let read = body.read(limit, Code::BodyTooLarge, &app.limits, &app.bodies);
-        let mut received = read.await?;
+        let mut received = read.await.map_err(|problem| match self.action {
+            Some(Action::JsonPut | Action::Batch | Action::Txn) => problem.with_streaming_hint(),
+            _ => problem,
+        })?;
         // A transaction has three lists, and each is checked against its own limit later.
         let items_max = (app.service.batch_items_max()).max(limits::OPERATIONS_MAX);
         self.request_len = received.bytes.len();

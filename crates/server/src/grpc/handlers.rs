@@ -6,11 +6,13 @@
 pub(super) mod batch;
 pub(super) mod cluster;
 pub(super) mod counters;
+pub(super) mod get_stream;
 pub(super) mod health;
 pub(super) mod kv;
 pub(super) mod leases;
 pub(super) mod namespaces;
 mod options;
+pub(super) mod put_stream;
 pub(super) mod reflection;
 pub(super) mod scan;
 pub(super) mod sets;

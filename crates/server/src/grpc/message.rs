@@ -10,6 +10,7 @@ use prost::encoding::{DecodeContext, decode_key, skip_field};
 use ringwood_api::error::Code;
 use ringwood_service::{Result, ServiceError};
 
+use crate::http::request::body::{BodyStream, Received};
 use crate::http::transport::response_body::ResponseBody;
 
 pub(super) const CONTENT_TYPE: &str = "application/grpc";
@@ -46,16 +47,49 @@ pub(super) fn check_headers(headers: &HeaderMap) -> Result<()> {
 /// The keys and values are copies. A slice of the body would keep the whole body in memory for as
 /// long as a stream or the node holds a key.
 pub(super) fn decode<M: Message + Default>(body: &[u8], fields_max: usize) -> Result<M> {
-    let Some(([flag, len @ ..], message)) = body.split_first_chunk::<PREFIX_LEN>() else {
+    let Some((prefix, message)) = body.split_first_chunk() else {
         return Err(malformed("the call has no request message"));
     };
-    match flag {
-        0 => {}
-        1 => return Err(compressed()),
-        _ => return Err(malformed("the compression flag is neither 0 nor 1")),
+    decode_payload(message, announced_len(*prefix)?, fields_max)
+}
+
+/// Reads the next message of a client's stream, which may have `len_max` bytes. Returns `None` at
+/// the end of the stream. The second result holds the message's memory reservation.
+pub(super) async fn receive<M: Message + Default>(
+    body: &mut BodyStream<'_>,
+    len_max: usize,
+    fields_max: usize,
+) -> Result<Option<(M, Received)>> {
+    let prefix = body.read(PREFIX_LEN).await?.bytes;
+    let len = match prefix[..].try_into() {
+        Ok(prefix) => announced_len(prefix)?,
+        Err(_) if prefix.is_empty() => return Ok(None),
+        Err(_) => return Err(malformed("the stream ends within its prefix")),
+    };
+    if len > len_max {
+        let detail = format!("a message has {len} bytes; the limit is {len_max}");
+        return Err(ServiceError::new(Code::BodyTooLarge, detail));
     }
-    let len = u32::from_be_bytes(*len);
-    if u32::try_from(message.len()) != Ok(len) {
+    let mut received = body.read(len).await?;
+    let message = decode_payload(&std::mem::take(&mut received.bytes), len, fields_max)?;
+    Ok(Some((message, received)))
+}
+
+/// Decodes the prefix of a message, and returns the length of the rest.
+fn announced_len([flag, len @ ..]: [u8; PREFIX_LEN]) -> Result<usize> {
+    match flag {
+        0 => Ok(u32::from_be_bytes(len) as usize),
+        1 => Err(compressed()),
+        _ => Err(malformed("the compression flag is neither 0 nor 1")),
+    }
+}
+
+fn decode_payload<M: Message + Default>(
+    message: &[u8],
+    len: usize,
+    fields_max: usize,
+) -> Result<M> {
+    if message.len() != len {
         return Err(malformed(format_args!(
             "its prefix announces {len} bytes, and {} bytes follow",
             message.len()
@@ -86,12 +120,17 @@ fn check_field_count(mut message: &[u8], fields_max: usize) -> Result<()> {
 
 /// Encodes a response message into a buffer of its exact size.
 pub(super) fn encode(message: &impl Message) -> ResponseBody {
+    to_bytes(message).into()
+}
+
+/// Like [`encode`], for a caller that builds the body itself.
+pub(super) fn to_bytes(message: &impl Message) -> Bytes {
     let len = message.encoded_len();
     let mut buffer = Vec::with_capacity(PREFIX_LEN + len);
     buffer.put_u8(0);
     buffer.put_u32(u32::try_from(len).expect("the node limits results to far less than 4 GiB"));
     message.encode_raw(&mut buffer);
-    Bytes::from(buffer).into()
+    Bytes::from(buffer)
 }
 
 fn compressed() -> ServiceError {

@@ -11,8 +11,8 @@ use ringwood_service::{Result, ServiceError};
 
 use super::call::Call;
 use super::handlers::{
-    batch, cluster, counters, health, kv, leases, namespaces, reflection, scan, sets, transactions,
-    watch,
+    batch, cluster, counters, get_stream, health, kv, leases, namespaces, put_stream, reflection,
+    scan, sets, transactions, watch,
 };
 use super::{message, stream};
 use crate::http::remote::Remote;
@@ -74,6 +74,23 @@ macro_rules! streaming {
     };
 }
 
+/// Makes a [`Handler`] from a function that takes a stream of requests and returns a response.
+macro_rules! client_streaming {
+    ($handler:path) => {
+        |mut call, action, body| {
+            ResponseFuture::boxed(async move {
+                let app = Arc::clone(&call.app);
+                let result: Result<_> = async {
+                    let _permit = app.admit(action)?;
+                    Ok(message::encode(&$handler(&mut call, body).await?))
+                }
+                .await;
+                call.finish(result).await
+            })
+        }
+    };
+}
+
 /// Makes a [`Handler`] from a function that takes a stream of requests and returns a source.
 macro_rules! bidirectional {
     ($open:path) => {
@@ -104,6 +121,8 @@ macro_rules! methods {
 methods! {
     "/ringwood.v1.KvService/Get" JsonGet unary kv::get;
     "/ringwood.v1.KvService/Put" JsonPut unary kv::put;
+    "/ringwood.v1.KvService/PutStream" RawPut client_streaming put_stream::run;
+    "/ringwood.v1.KvService/GetStream" RawGet streaming get_stream::open;
     "/ringwood.v1.KvService/Delete" JsonDelete unary kv::delete;
     "/ringwood.v1.KvService/Batch" Batch unary batch::run;
     "/ringwood.v1.KvService/Scan" Scan streaming scan::open;

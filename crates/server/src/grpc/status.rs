@@ -91,7 +91,10 @@ fn status_code(code: Code) -> tonic::Code {
         Code::RouteNotFound | Code::EncodingUnsupported => Grpc::Unimplemented,
         Code::NamespaceExists | Code::LeaseExists => Grpc::AlreadyExists,
         Code::ChangedMeanwhile | Code::Contended | Code::LockHeld => Grpc::Aborted,
-        Code::CounterOverflow | Code::FutureRevision | Code::HistoryCompacted => Grpc::OutOfRange,
+        Code::CounterOverflow
+        | Code::FutureRevision
+        | Code::HistoryCompacted
+        | Code::RangeNotSatisfiable => Grpc::OutOfRange,
         Code::BodyTooLarge | Code::LeaseLimitReached | Code::NamespacesExhausted => {
             Grpc::ResourceExhausted
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ringwood_api::error::Code;
 use ringwood_env::{Clock, SystemClock};
 use ringwood_node::Node;
-use ringwood_service::admission::{Budget, RequestPermit, WaiterPermit};
+use ringwood_service::admission::{Budget, ChunkMemory, RequestPermit, WaiterPermit};
 use ringwood_service::network::{AllowList, TrustedProxies};
 use ringwood_service::telemetry::LogLimiter;
 use ringwood_service::{Service, Stage};
@@ -38,6 +38,8 @@ pub(crate) struct App {
     pub(crate) failure_log: LogLimiter,
     /// The memory for request bodies.
     pub(crate) bodies: Budget,
+    /// The part of `bodies` that uploads of large values may hold.
+    uploads: Budget,
     pub(crate) responses: Arc<ResponseBudget>,
     pub(crate) request_ids: RequestIds,
 }
@@ -55,6 +57,7 @@ impl App {
         Self {
             service: Service::new(node, limits.service(), tokens, &SystemClock, stage),
             bodies: Budget::new(limits.body_bytes),
+            uploads: Budget::new(limits.body_bytes / 2),
             request_ids: RequestIds::new(SystemClock.wall()),
             allow_from: AllowList::default(),
             trusted_proxies: TrustedProxies::default(),
@@ -63,6 +66,14 @@ impl App {
             limits,
             hosts,
             responses,
+        }
+    }
+
+    /// Returns the memory for the chunks of uploads.
+    pub(crate) fn upload_memory(&self) -> ChunkMemory<'_> {
+        ChunkMemory {
+            total: &self.bodies,
+            share: &self.uploads,
         }
     }
 

@@ -7,6 +7,7 @@ mod cluster;
 mod counters;
 mod encryption;
 mod kv;
+mod large;
 mod load;
 mod meta;
 mod namespaces;

@@ -19,7 +19,7 @@ use hyper::{Method, Request, StatusCode, Version};
 use ringwood_api::error::{Code, Outcome};
 use ringwood_node::Node;
 use ringwood_service::admission::{Deadline, RequestPermit};
-use ringwood_service::operations::{GuardedRead, implied_namespace};
+use ringwood_service::operations::implied_namespace;
 use ringwood_service::{Caller, Protocol, RequestContext, ServiceError, Stage};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -158,19 +158,15 @@ fn admit_to_fast_path(
         && (remote.identify(caller, request.version(), request.uri(), headers)).is_ok()
 }
 
-/// Completes a raw read that left the fast path because it needs the disk or other replicas.
+/// Completes a raw read that left the fast path because it must wait.
 async fn finish_read(
-    app: &App,
+    app: &Arc<App>,
     parts: Parts,
     exchange: Exchange,
-    read: GuardedRead,
+    read: raw::PendingRead,
 ) -> FullResponse {
     let result = match app.service.admit() {
-        Ok(_permit) => {
-            let headers = KnownHeaders::of(&parts.headers);
-            let context = exchange.context(app);
-            raw::finish(app, &context, &parts.method, &headers, read).await
-        }
+        Ok(_permit) => raw::finish(app, &exchange.context(app), &parts, read).await,
         Err(error) => Err(read.fail(error).into()),
     };
     let result = app.reserve(result).await;

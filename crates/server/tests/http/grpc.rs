@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod eventual;
+mod large;
 mod standard;
 mod strong;
 
@@ -71,7 +72,7 @@ impl Channel {
         let request = pb::GetRequest {
             namespace: namespace.into(),
             key: bytes(key),
-            options: None,
+            ..Default::default()
         };
         Ok(self.kv().get(request).await?.into_inner())
     }

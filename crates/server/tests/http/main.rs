@@ -19,6 +19,7 @@ mod default_levels;
 mod disk;
 mod grpc;
 mod json_bodies;
+mod large;
 mod members;
 mod metrics_reference;
 mod pages;

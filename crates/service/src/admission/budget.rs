@@ -81,6 +81,11 @@ impl Budget {
         (self.capacity as usize).saturating_sub(self.bytes.available_permits())
     }
 
+    /// Returns the size of the budget in bytes.
+    pub fn capacity(&self) -> usize {
+        self.capacity as usize
+    }
+
     fn clamp(&self, len: usize) -> u32 {
         u32::try_from(len).map_or(self.capacity, |len| len.min(self.capacity))
     }

@@ -90,7 +90,9 @@ impl Deadline {
         self.started_at + self.timeout
     }
 
-    pub(crate) fn timeout(&self) -> Duration {
+    /// Returns the time from the start of the request to its expiry.
+    #[must_use]
+    pub fn timeout(&self) -> Duration {
         self.timeout
     }
 

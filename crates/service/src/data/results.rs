@@ -110,6 +110,20 @@ impl From<KeyReply> for ItemResult {
 }
 
 impl Lookup {
+    /// Returns the value that has `version`, which may be one of several siblings.
+    ///
+    /// # Errors
+    /// `KEY_NOT_FOUND` if the key has no such value.
+    pub fn into_version(self, version: &str) -> Result<Entry> {
+        let entries = match self {
+            Self::Found(entry) => vec![entry],
+            Self::Siblings(entries) => entries,
+            Self::Missing(_) => Vec::new(),
+        };
+        let is_wanted = |entry: &Entry| entry.version().to_text() == version.as_bytes();
+        (entries.into_iter().find(is_wanted)).ok_or_else(ServiceError::no_such_version)
+    }
+
     #[inline]
     pub(super) fn from_reply(reply: Reply) -> Result<Self> {
         if let Reply::Key(reply) = reply

@@ -5,7 +5,8 @@
 //! into an error where the caller has no other way to report it.
 //!
 //! `reads` has gets, scans and watches, `writes` has the writes of one key, batches and
-//! transactions, `leases` has leases and locks, and `programs` runs programs. `increments` explains a failed increment.
+//! transactions, `leases` has leases and locks, and `programs` runs programs. `increments` explains
+//! a failed increment, and `uploads` commits large values.
 
 mod collections;
 mod increments;
@@ -13,6 +14,7 @@ mod kinds;
 mod leases;
 mod programs;
 mod reads;
+mod uploads;
 mod writes;
 
 use std::sync::Arc;

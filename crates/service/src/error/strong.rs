@@ -11,7 +11,8 @@ impl From<Error> for ServiceError {
             true => Outcome::Unknown,
             false => Outcome::NotApplied,
         };
-        Self::new(code_of(&error), error.to_string()).with_outcome(outcome)
+        let converted = Self::new(code_of(&error), error.to_string());
+        converted.with_outcome(outcome).with_streaming_hint()
     }
 }
 

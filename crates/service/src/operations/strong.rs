@@ -305,7 +305,7 @@ impl<'a> GuardedStrong<'a> {
 /// Gives a write the caller's own form of its idempotency key. An invalid key stays as it is, so that
 /// it gets its usual error.
 #[inline]
-fn own_write(context: &RequestContext<'_>, mut write: StrongWrite) -> StrongWrite {
+pub(super) fn own_write(context: &RequestContext<'_>, mut write: StrongWrite) -> StrongWrite {
     let is_valid = |key: &mut Bytes| (1..=limits::IDEMPOTENCY_KEY_LEN_MAX).contains(&key.len());
     let principal = context.principal();
     if let Some(key) = write.idempotency_key.take_if(is_valid) {

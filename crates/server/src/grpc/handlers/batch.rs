@@ -24,19 +24,25 @@ pub(in crate::grpc) async fn run(
     let gets = items.iter().filter(|item| is_get(item)).count();
     call.reserve_response(gets, items.len()).await?;
     let valid = items.iter().flatten().cloned().collect();
+    let check_size = |reply: Result<Reply>| {
+        if let (Ok(Reply::Get(found)), false) = (&reply, request.report_large) {
+            values::reject_large(&found.values)?;
+        }
+        reply
+    };
     if let Some(strong) = call.if_strong(&namespace) {
         let write = options::idempotent_write(request.options)?;
         let done = strong.batch(&context, valid, write).await?;
         return Ok(pb::BatchResponse {
             replayed: done.replayed,
-            ..report(items, strong_replies(done))
+            ..report(items, strong_replies(done).map(check_size))
         });
     }
     let options = options::eventual_write(request.options)?;
     let kv = call.app.service.kv();
     let results = kv.batch(&context, namespace, valid, options).await?.items;
     let replies = results.into_iter().map(|one| one.map(eventual_reply));
-    Ok(report(items, replies))
+    Ok(report(items, replies.map(check_size)))
 }
 
 fn decode(item: pb::BatchItem) -> Result<BatchItem> {

@@ -15,20 +15,18 @@ pub(in crate::grpc) async fn get(call: &Call, request: pb::GetRequest) -> Result
         call.context(),
         call.namespace_of(&request.namespace, &request.key)?,
     );
-    if let Some(strong) = call.if_strong(&namespace) {
+    let response = if let Some(strong) = call.if_strong(&namespace) {
         let options = options::strong_read(request.options)?;
-        let state = strong.get(&context, request.key, options).await?;
-        return Ok(pb::GetResponse {
-            values: Vec::from_iter(state.record.map(values::of_record)),
-            shard_revision: state.revision.get(),
-            stale: state.is_stale,
-            ..pb::GetResponse::default()
-        });
+        values::strong_get(strong.get(&context, request.key, options).await?)
+    } else {
+        let consistency = options::eventual_read(request.options)?;
+        let (kv, name) = (call.app.service.kv(), Some(namespace.name()));
+        values::eventual_get(kv.get(&context, name, &request.key, consistency).await?)
+    };
+    if !request.report_large {
+        values::reject_large(&response.values)?;
     }
-    let consistency = options::eventual_read(request.options)?;
-    let (kv, name) = (call.app.service.kv(), Some(namespace.name()));
-    let lookup = kv.get(&context, name, &request.key, consistency).await?;
-    Ok(values::eventual_get(lookup))
+    Ok(response)
 }
 
 pub(in crate::grpc) async fn put(call: &Call, request: pb::PutRequest) -> Result<pb::PutResponse> {

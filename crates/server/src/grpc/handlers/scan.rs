@@ -30,6 +30,7 @@ pub(in crate::grpc) struct Scanner {
     scan: Scan,
     options: Option<pb::ReadOptions>,
     snapshot: bool,
+    report_large: bool,
     /// The number of entries that the stream may still send.
     remaining: usize,
 }
@@ -51,6 +52,7 @@ pub(in crate::grpc) fn open(call: &Call, request: pb::ScanRequest) -> Result<Sca
         },
         options: request.options,
         snapshot: request.snapshot,
+        report_large: request.report_large || request.keys_only,
         remaining: match request.limit {
             0 => usize::MAX,
             limit => usize::try_from(limit).unwrap_or(usize::MAX),
@@ -69,6 +71,9 @@ impl Source for Scanner {
         let reservation = reserve_page(&call.app, &mut scan);
         let page = self.read(call, scan);
         let page = call.app.service.unless_stopping(page).await??;
+        if !self.report_large {
+            (page.entries.iter()).try_for_each(|entry| values::reject_large(&entry.values))?;
+        }
         self.remaining = match page.cursor {
             Some(_) => self.remaining.saturating_sub(page.entries.len()),
             None => 0,

@@ -54,7 +54,7 @@ pub(super) struct DecodedBatch {
 impl DecodedBatch {
     /// Reads the request body. `encoding` is the default for the items.
     pub(super) async fn read(call: &mut Call<'_>, encoding: Encoding) -> Result<Self> {
-        let received = call.read_json().await?;
+        let received = (call.read_json().await).map_err(Problem::with_streaming_hint)?;
         let mut body = match call.route.dialect {
             Dialect::Native => parse(&received.bytes)?,
             Dialect::Compat => parse::<CompatBatchBody>(&received.bytes)?

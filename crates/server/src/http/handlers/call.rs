@@ -19,7 +19,7 @@ use crate::http::request::json::parse_optional;
 use crate::http::request::params::{self, DEFAULT_PAGE_LEN};
 use crate::http::request::query::Query;
 use crate::http::request::ranges;
-use crate::http::response::problem::Result;
+use crate::http::response::problem::{Problem, Result};
 use crate::http::routes::Route;
 
 /// A request that has been routed, authenticated and admitted.
@@ -114,7 +114,8 @@ impl<'a> Call<'a> {
     /// Reads a body that holds one value, allowing `overhead` bytes for its encoding.
     pub(super) async fn read_value(&mut self, overhead: usize) -> Result<Received> {
         let limit = self.app.limits.value_len.saturating_add(overhead);
-        self.read_body(limit, Code::ValueTooLarge).await
+        let received = self.read_body(limit, Code::ValueTooLarge).await;
+        received.map_err(Problem::with_streaming_hint)
     }
 
     /// Reads a JSON body, without parsing it.
@@ -137,6 +138,15 @@ impl<'a> Call<'a> {
             .body
             .read(limit, too_large, &app.limits, &app.bodies)
             .await?;
+        self.accept_body(received, whole_len)
+    }
+
+    /// Checks a complete body against `whole_len`, the length in its `Content-Range`.
+    pub(super) fn accept_body(
+        &mut self,
+        received: Received,
+        whole_len: Option<usize>,
+    ) -> Result<Received> {
         if whole_len.is_some_and(|len| len != received.bytes.len()) {
             return Err(ranges::partial_write());
         }

@@ -10,7 +10,7 @@ use ringwood_api::json::{
 };
 use ringwood_node::{PageEntry, Put, Scan};
 use ringwood_service::admission::Reservation;
-use ringwood_service::data::{Lookup, Missing, ScanPage, Written};
+use ringwood_service::data::{LargeValue, Lookup, Missing, ScanPage, Written};
 use serde::Deserialize;
 
 use super::call::Call;
@@ -40,7 +40,9 @@ pub(super) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
         Lookup::Missing(missing) => return Err(not_found(&key, &missing, call.route.dialect)),
         Lookup::Siblings(siblings) => (None, entries::all(&key, siblings, encoding, now)),
         Lookup::Found(entry) => {
-            check_encoding(entry.value(), encoding)?;
+            if LargeValue::of_entry(&entry).is_none() {
+                check_encoding(entry.value(), encoding)?;
+            }
             let etag = Etag::of(entry.version());
             (Some(etag), entries::single(&key, entry, encoding, now))
         }

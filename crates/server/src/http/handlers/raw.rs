@@ -2,24 +2,27 @@
 //!
 //! Reads support preconditions and a single byte range. [`begin`] is
 //! synchronous, so that the router can complete a cached read without a future. The handlers of
-//! strong namespaces share [`wanted`] and [`respond`].
+//! strong namespaces share [`wanted`], [`respond`] and [`respond_large`].
 
 use std::mem::take;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::http::request::Parts;
 use hyper::{Method, Response, StatusCode};
 use ringwood_api::error::Code;
 use ringwood_api::json::{Encoding, EntryReply};
 use ringwood_env::UnixMillis;
 use ringwood_node::{Entry, Put, ReplicaAcks};
-use ringwood_service::RequestContext;
-use ringwood_service::data::{self, Lookup};
+use ringwood_service::data::{self, Download, LargeValue, Lookup, Upload};
 use ringwood_service::operations::GuardedRead;
+use ringwood_service::{RequestContext, ServiceError};
 use ringwood_types::ContextToken;
 
 use super::call::Call;
+use super::large::{self, RawValue};
 use crate::http::app::App;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::request::preconditions::{self, Etag, Verdict};
@@ -28,7 +31,7 @@ use crate::http::request::{params, ranges};
 use crate::http::response::headers::{CONTEXT, EXPIRES_AT, replica_headers};
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, empty, entries};
-use crate::http::routes::Route;
+use crate::http::routes::{self, Action, Route};
 use crate::http::transport::response_body::ResponseBody;
 
 /// A stored value may be a web page. In a browser, this policy gives it no origin and no scripts.
@@ -43,10 +46,28 @@ const CONTEXT_LEN: usize = ContextToken::TIME_LEN;
 pub(crate) enum Read {
     /// The read completed from memory.
     Ready(Found),
-    /// The read needs the disk or other replicas. Pass it to [`finish`].
-    Pending(GuardedRead),
+    /// The read must wait. Pass it to [`finish`].
+    Pending(PendingRead),
     /// The namespace is strong, or the request has further parameters. Dispatch it like any other.
     General,
+}
+
+/// The remaining work of a raw read.
+pub(crate) enum PendingRead {
+    /// The read needs the disk or other replicas.
+    Lookup(GuardedRead),
+    /// The read has found a large value, whose chunks must be fetched.
+    Chunks(Box<Found>),
+}
+
+impl PendingRead {
+    /// Gives up the read because of `error`, and returns the error.
+    pub(crate) fn fail(self, error: ServiceError) -> ServiceError {
+        match self {
+            Self::Lookup(read) => read.fail(error),
+            Self::Chunks(_) => error,
+        }
+    }
 }
 
 /// Starts a `GET` or `HEAD`, and completes it if that needs no waiting.
@@ -66,33 +87,58 @@ pub(crate) fn begin(
     let namespace = params::namespace(route.namespace)?;
     let kv = app.service.kv();
     match kv.begin_get(context, namespace.as_deref(), &key, consistency)? {
-        data::Read::Ready(lookup) => Found::of(lookup, method, headers).map(Read::Ready),
-        data::Read::Pending(read) => Ok(Read::Pending(read)),
+        data::Read::Ready(lookup) => Ok(match Found::of(lookup, method, headers)? {
+            found if found.large.is_none() => Read::Ready(found),
+            found => Read::Pending(PendingRead::Chunks(Box::new(found))),
+        }),
+        data::Read::Pending(read) => Ok(Read::Pending(PendingRead::Lookup(read))),
         data::Read::Strong => Ok(Read::General),
     }
 }
 
 /// Waits for a read that [`begin`] could not complete.
 pub(crate) async fn finish(
-    app: &App,
+    app: &Arc<App>,
     context: &RequestContext<'_>,
-    method: &Method,
-    headers: &KnownHeaders<'_>,
-    read: GuardedRead,
+    parts: &Parts,
+    read: PendingRead,
 ) -> Result<FullResponse> {
-    let lookup = app.service.kv().finish_get(context, read).await?;
-    Ok(Found::of(lookup, method, headers)?.into_response(HeaderMap::new()))
+    let found = match read {
+        PendingRead::Chunks(found) => *found,
+        PendingRead::Lookup(read) => {
+            let lookup = app.service.kv().finish_get(context, read).await?;
+            Found::of(lookup, &parts.method, &KnownHeaders::of(&parts.headers))?
+        }
+    };
+    if found.large.is_none() {
+        return Ok(found.into_response(HeaderMap::new()));
+    }
+    // Decoding the request again keeps the key out of the state of every small read.
+    let route = routes::find(&parts.method, parts.uri.path());
+    let route = route.ok().expect("the read was started with this route");
+    let key = params::key(route.key, &mut Query::new(parts.uri.query()))?;
+    let name = params::namespace(route.namespace)?;
+    Box::pin(found.stream(app, context, &parts.method, name.as_deref(), &key)).await
 }
 
 pub(super) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
     let key = call.key()?;
     let consistency = call.consistency()?;
+    let version = call.query.take("version")?;
     call.query.finish()?;
     let (kv, namespace) = (call.app.service.kv(), call.namespace_name()?);
-    let lookup = kv
+    let mut lookup = kv
         .get(&call.context, namespace.as_deref(), &key, consistency)
         .await?;
-    Ok(Found::of(lookup, call.method, &call.headers)?.into_response(HeaderMap::new()))
+    if let Some(version) = version {
+        lookup = Lookup::Found(lookup.into_version(&version)?);
+    }
+    let found = Found::of(lookup, call.method, &call.headers)?;
+    if found.large.is_none() {
+        return Ok(found.into_response(HeaderMap::new()));
+    }
+    let (context, name) = (&call.context, namespace.as_deref());
+    Box::pin(found.stream(call.app, context, call.method, name, &key)).await
 }
 
 pub(super) async fn put(mut call: Call<'_>) -> Result<FullResponse> {
@@ -101,17 +147,26 @@ pub(super) async fn put(mut call: Call<'_>) -> Result<FullResponse> {
     let ttl = params::ttl(&mut call.query)?;
     call.query.finish()?;
     let content_type = params::content_type(&call.headers)?;
-    // `received` keeps its memory reservation until the write is done.
-    let mut received = call.read_value(0).await?;
-    let put = Put {
+    let mut put = Put {
         key: write.key,
-        value: take(&mut received.bytes),
+        value: Bytes::new(),
         content_type,
         ttl,
         context: write.causal_context,
     };
-    let kv = call.app.service.kv();
-    let written = kv.put(&call.context, namespace, put, write.options).await?;
+    let written = match large::read_value(&mut call, &namespace).await? {
+        // `received` keeps its memory reservation until the write is done.
+        RawValue::Small(mut received) => {
+            put.value = take(&mut received.bytes);
+            let kv = call.app.service.kv();
+            kv.put(&call.context, namespace, put, write.options).await?
+        }
+        RawValue::Large(prefix) => {
+            let upload = Upload::eventual(put, write.options);
+            let uploaded = Box::pin(large::upload(call, &namespace, upload, prefix));
+            uploaded.await?.into_eventual()?
+        }
+    };
     let mut response = empty(StatusCode::NO_CONTENT);
     let headers = response.headers_mut();
     headers.reserve(8);
@@ -140,7 +195,8 @@ pub(super) async fn delete(call: Call<'_>) -> Result<FullResponse> {
 /// Returns the 409 for a key with siblings. It lists them, with the context that resolves them.
 fn siblings_conflict(siblings: Vec<Entry>) -> Box<Problem> {
     let detail = format!(
-        "concurrent writes have left {} values; put one value with this {CONTEXT} to replace them all",
+        "concurrent writes have left {} values; read one with ?version=, or put one value with this \
+         {CONTEXT} to replace them all",
         siblings.len()
     );
     let context = siblings.first().map(Entry::context);
@@ -159,6 +215,7 @@ fn siblings_conflict(siblings: Vec<Entry>) -> Box<Problem> {
 /// A value, and the part of it that the client requested.
 pub(crate) struct Found {
     entry: Entry,
+    large: Option<Box<LargeValue>>,
     etag: Etag,
     wanted: Wanted,
 }
@@ -180,64 +237,123 @@ impl Found {
             Lookup::Siblings(siblings) => return Err(siblings_conflict(siblings)),
         };
         let etag = Etag::of(entry.version());
-        let wanted = wanted(method, head, etag.as_bytes(), entry.value().len())?;
+        let large = LargeValue::of_entry(&entry).map(Box::new);
+        let len = (large.as_ref()).map_or(entry.value().len(), |large| large_len(large.size()));
+        let wanted = wanted(method, head, etag.as_bytes(), len)?;
         Ok(Self {
             entry,
+            large,
             etag,
             wanted,
         })
     }
 
-    /// Builds the response. `headers` must be empty; its allocation is reused.
+    /// Builds the response for a value that is not large. `headers` must be empty; its allocation is
+    /// reused.
     pub(crate) fn into_response(self, mut headers: HeaderMap) -> FullResponse {
-        let Self {
-            entry,
-            etag,
-            wanted,
-        } = self;
+        self.describe(&mut headers);
+        let content_type = content_type(self.entry.content_type());
+        respond(headers, content_type, self.entry.into_value(), self.wanted)
+    }
+
+    /// Builds the response for a large value, which is the value of `key` in the namespace `name`.
+    async fn stream(
+        self,
+        app: &Arc<App>,
+        context: &RequestContext<'_>,
+        method: &Method,
+        name: Option<&str>,
+        key: &[u8],
+    ) -> Result<FullResponse> {
+        let mut headers = HeaderMap::new();
+        self.describe(&mut headers);
+        let operation = Action::RawGet.operation();
+        let namespace = (app.service.namespaces()).resolve(context, operation, name)?;
+        let value = self.large.expect("the caller has checked the size");
+        let download = Download::new(namespace, Bytes::copy_from_slice(key), *value)?;
+        respond_large(app, context, method, headers, download, self.wanted).await
+    }
+
+    #[inline]
+    fn describe(&self, headers: &mut HeaderMap) {
+        let (entry, etag) = (&self.entry, &self.etag);
         headers.reserve(10);
         let answered = entry.answered();
-        describe(
-            &mut headers,
-            &etag,
-            &entry.context(),
-            entry.deadline(),
-            answered,
-        );
-        let content_type = content_type(entry.content_type());
-        respond(headers, content_type, entry.into_value(), wanted)
+        describe(headers, etag, &entry.context(), entry.deadline(), answered);
     }
+}
+
+/// Converts the size of a large value to the type of byte ranges.
+pub(super) fn large_len(size: u64) -> usize {
+    usize::try_from(size).unwrap_or(usize::MAX)
+}
+
+/// Like [`respond`], for a large value. It fetches no chunk for a response without a body.
+pub(super) async fn respond_large(
+    app: &Arc<App>,
+    context: &RequestContext<'_>,
+    method: &Method,
+    headers: HeaderMap,
+    mut download: Download,
+    wanted: Wanted,
+) -> Result<FullResponse> {
+    let len = large_len(download.size());
+    let mut response = head(headers, content_type(download.content_type()), len, &wanted);
+    let part = match wanted {
+        Wanted::Nothing => return Ok(response),
+        Wanted::Whole => 0..len,
+        Wanted::Part(part) => part,
+    };
+    (response.headers_mut()).insert(header::CONTENT_LENGTH, part.len().into());
+    if *method != Method::HEAD {
+        download.select(part.start as u64..part.end as u64);
+        *response.body_mut() = large::download(app, context, download).await?;
+    }
+    Ok(response)
 }
 
 /// Builds the response to a read from the `headers` that describe the value.
 #[inline]
 pub(super) fn respond(
-    mut headers: HeaderMap,
+    headers: HeaderMap,
     content_type: HeaderValue,
     value: impl AsRef<[u8]> + Into<ResponseBody> + Send + 'static,
     wanted: Wanted,
 ) -> FullResponse {
+    let mut response = head(headers, content_type, value.as_ref().len(), &wanted);
+    match wanted {
+        Wanted::Nothing => {}
+        Wanted::Whole => *response.body_mut() = value.into(),
+        Wanted::Part(part) => *response.body_mut() = Bytes::from_owner(value).slice(part).into(),
+    }
+    response
+}
+
+/// Builds the response to a read of a value of `len` bytes, without its body.
+#[inline]
+fn head(
+    mut headers: HeaderMap,
+    content_type: HeaderValue,
+    len: usize,
+    wanted: &Wanted,
+) -> FullResponse {
     let mut response = Response::new(ResponseBody::default());
-    if wanted == Wanted::Nothing {
+    if *wanted == Wanted::Nothing {
         *response.headers_mut() = headers;
         *response.status_mut() = StatusCode::NOT_MODIFIED;
         return response;
     }
     headers.insert(header::CONTENT_TYPE, content_type);
     headers.insert(header::CONTENT_SECURITY_POLICY, SANDBOX);
-    let len = value.as_ref().len();
     if len > ACCEPT_RANGES_LEN {
         headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
     }
-    *response.body_mut() = if let Wanted::Part(part) = wanted {
+    if let Wanted::Part(part) = wanted {
         let content_range = format!("bytes {}-{}/{len}", part.start, part.end - 1);
         let content_range = HeaderValue::from_str(&content_range).expect("digits fit a header");
         headers.insert(header::CONTENT_RANGE, content_range);
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
-        ResponseBody::from(Bytes::from_owner(value).slice(part))
-    } else {
-        value.into()
-    };
+    }
     *response.headers_mut() = headers;
     response
 }

@@ -54,6 +54,7 @@ const STRONG_ONLY: &[&str] = &[
 lists! {
     READ: "key64" "r" "w" "sloppy" "read" "max_stale_ms" "min_revision";
     WRITE: "key64" "r" "w" "sloppy" "durability";
+    RAW_GET: "key64" "r" "w" "sloppy" "read" "max_stale_ms" "min_revision" "version";
     RAW_PUT: "key64" "r" "w" "sloppy" "durability" "ttl" "lease";
     JSON_GET: "key64" "r" "w" "sloppy" "encoding" "read" "max_stale_ms" "min_revision";
     JSON_PUT: "key64" "r" "w" "sloppy" "durability" "ttl" "encoding" "lease";
@@ -111,7 +112,7 @@ const fn native(action: Action) -> Operation {
     use Shape::{AnyJson, Bytes, Json, Lines, Nothing, OptionalJson, Text};
     match action {
         Action::RawGet => op("Read a value as raw bytes", Bytes)
-            .query(READ)
+            .query(RAW_GET)
             .headers(CONDITIONS_AND_RANGE)
             .reply_headers(RAW_GET_REPLY),
         Action::RawPut => op("Store the request body as a value", Nothing)

@@ -64,6 +64,10 @@ fn query_parameter(name: &str) -> (Type, &'static str) {
         "names" => (String, "The only metrics to return, separated by commas"),
         "seconds" => (Integer, "The length of the history, from 1 to 600"),
         "url" => (String, "The backup target"),
+        "version" => (
+            String,
+            "Read only this version, which may be one of several siblings",
+        ),
         "versions" => (Boolean, "Read the stored version from each replica"),
         "keys_only" => (Boolean, "Omit the values"),
         "read" => (String, "In a strong namespace: leader, follower or stale"),

@@ -1,7 +1,9 @@
 //! Reads a request body into memory, subject to a size limit, a minimum rate and a memory budget.
 //!
 //! Memory is reserved as bytes arrive, not for the announced length, so a client cannot occupy the
-//! budget without sending data.
+//! budget without sending data. A large value is read piece by piece instead (see [`BodyStream`]).
+
+mod stream;
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -19,6 +21,8 @@ use crate::http::request::headers::KnownHeaders;
 use crate::http::response::problem::{Problem, Result};
 use ringwood_api::error::Code;
 use ringwood_service::admission::{Budget, Reservation};
+
+pub(crate) use stream::BodyStream;
 
 /// A body up to this size needs no reservation. The connection limit bounds their total.
 const SMALL: usize = 16 << 10;
@@ -46,7 +50,8 @@ pub(crate) struct RequestBody {
     given_up: bool,
 }
 
-/// A complete body with its memory reservation.
+/// A body, or a part of one, with its memory reservation.
+#[derive(Default)]
 pub(crate) struct Received {
     pub(crate) bytes: Bytes,
     /// Whether reading may have involved waiting.
@@ -82,21 +87,43 @@ impl RequestBody {
                 format!("the request body has at least {len} bytes; the limit is {limit}"),
             )
         };
-        let hint = self.incoming.size_hint();
-        if hint.lower() > limit as u64 {
-            return Err(refuse(hint.lower()));
+        if let Some(len) = self.announced_len().filter(|&len| len > limit as u64) {
+            return Err(refuse(len));
         }
-        let max_len = usize::try_from(hint.exact().unwrap_or(limit as u64)).unwrap_or(limit);
+        let received = self.read_beyond(limit, limits, budget).await?;
+        match received.bytes.len() {
+            len if len > limit => Err(refuse(len as u64)),
+            _ => Ok(received),
+        }
+    }
+
+    /// Returns the length of the unread body, if the request states it.
+    pub(crate) fn announced_len(&self) -> Option<u64> {
+        self.incoming.size_hint().exact()
+    }
+
+    /// Reads until the body ends, or until more than `limit` bytes have arrived.
+    ///
+    /// # Errors
+    /// Those of [`RequestBody::read`], except for the size.
+    pub(crate) async fn read_beyond(
+        &mut self,
+        limit: usize,
+        limits: &Limits,
+        budget: &Budget,
+    ) -> Result<Received> {
+        let max_len = self.announced_len().and_then(|len| len.try_into().ok());
+        let max_len = max_len.unwrap_or(limit).min(limit);
+        let is_contended = || budget.waiting() > 0;
         let mut reservation = None;
         let mut pace = None;
         let mut first = Bytes::new();
         let mut rest: Option<BytesMut> = None;
         let mut received = 0;
-        while let Some(data) = self.frame(&mut pace, limits, received, budget).await? {
+        while received <= limit
+            && let Some(data) = (self.frame(&mut pace, limits, received, &is_contended)).await?
+        {
             received += data.len();
-            if received > limit {
-                return Err(refuse(received as u64));
-            }
             if received > SMALL {
                 let begun = Instant::now();
                 cover(&mut reservation, received, max_len, limits, budget).await?;
@@ -149,12 +176,12 @@ impl RequestBody {
         &mut self,
         pace: &Pace,
         holds: bool,
-        budget: &Budget,
+        is_contended: &impl Fn() -> bool,
     ) -> Result<Next, TooSlow> {
         loop {
             match timeout_at(pace.next_check(holds), self.incoming.frame()).await {
                 Ok(next) => return Ok(next),
-                Err(_) if pace.is_over(holds && budget.waiting() > 0) => return Err(TooSlow),
+                Err(_) if pace.is_over(holds && is_contended()) => return Err(TooSlow),
                 Err(_) => {}
             }
         }
@@ -167,8 +194,10 @@ impl RequestBody {
         pace: &mut Option<Pace>,
         limits: &Limits,
         received: usize,
-        budget: &Budget,
+        is_contended: &impl Fn() -> bool,
     ) -> Result<Option<Bytes>> {
+        // The first poll sends `100 Continue`.
+        self.expects_continue = false;
         loop {
             let come =
                 poll_fn(|context| Poll::Ready(Pin::new(&mut self.incoming).poll_frame(context)));
@@ -176,7 +205,7 @@ impl RequestBody {
                 Poll::Ready(next) => Ok(next),
                 Poll::Pending => {
                     let pace = pace.get_or_insert_with(|| Pace::new(limits));
-                    self.awaited(pace, received > SMALL, budget).await
+                    self.awaited(pace, received > SMALL, is_contended).await
                 }
             };
             let frame = match next {

@@ -4,7 +4,7 @@ use ringwood_api::json::{Encoding, EntryReply, KeyText, WriteReply};
 use ringwood_env::UnixMillis;
 use ringwood_lsm::Slice;
 use ringwood_node::{Entry, ReplicaAcks};
-use ringwood_service::data::Written;
+use ringwood_service::data::{LargeValue, Written};
 
 use super::headers::{hint_count, replica_count};
 use super::json::LazyText;
@@ -75,10 +75,19 @@ fn set_replicas(reply: &mut EntryReply<LazyText>, acks: &ReplicaAcks) {
 }
 
 fn set_value(reply: &mut EntryReply<LazyText>, entry: Entry, encoding: Encoding, now: UnixMillis) {
-    reply.content_type = entry.content_type().map(str::to_owned);
     reply.version = Some(LazyText::Version(entry.version()));
     set_expiry(reply, entry.deadline(), now);
+    if let Some(large) = LargeValue::of_entry(&entry) {
+        return set_size(reply, &large);
+    }
+    reply.content_type = entry.content_type().map(str::to_owned);
     set_bytes(reply, entry.into_value(), encoding);
+}
+
+/// Sets the size and the media type of a large value.
+pub(crate) fn set_size(reply: &mut EntryReply<LazyText>, value: &LargeValue) {
+    reply.content_type = value.content_type().map(str::to_owned);
+    reply.omit_value(value.size());
 }
 
 /// Sets the expiry time and the remaining time to live.

@@ -78,6 +78,12 @@ impl Problem {
         self
     }
 
+    /// Applies [`ServiceError::with_streaming_hint`].
+    pub(crate) fn with_streaming_hint(mut self: Box<Self>) -> Box<Self> {
+        self.error = self.error.with_streaming_hint();
+        self
+    }
+
     pub(crate) fn code(&self) -> Code {
         self.error.code()
     }

@@ -18,7 +18,7 @@ use ringwood_lsm::Slice;
 
 use crate::http::transport::response_budget::SMALL_LEN_MAX;
 use crate::http::transport::timeouts::ConnectionMonitor;
-use ringwood_service::admission::Reservation;
+use ringwood_service::admission::{ChunkReservation, Reservation};
 
 pub(crate) use stream::NextPart;
 use stream::Rest;
@@ -36,6 +36,8 @@ pub struct ResponseBody {
 enum Tail {
     Stream(Rest),
     Trailers(HeaderMap),
+    /// Resets the HTTP/2 stream, or closes the HTTP/1 connection.
+    Abort,
 }
 
 /// The bytes of a response.
@@ -119,6 +121,22 @@ impl From<Slice> for ResponseBody {
 }
 
 impl ResponseBody {
+    /// Returns a part of a download, which keeps its `memory` until it has been sent.
+    pub(crate) fn of_chunk(bytes: Bytes, memory: ChunkReservation) -> Self {
+        let (bytes, reservation) = memory.attach(bytes);
+        let mut body = Self::from(bytes);
+        body.hold.reservation = Some(reservation);
+        body
+    }
+
+    /// Returns the end of a stream that has failed. The client sees an incomplete response.
+    pub(crate) fn aborted() -> Self {
+        Self {
+            tail: Some(Box::new(Tail::Abort)),
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.bytes.len()
     }
@@ -179,7 +197,7 @@ impl ResponseBody {
 
 impl Body for ResponseBody {
     type Data = Chunk;
-    /// Resets a stream that the client does not read.
+    /// Resets a stream that has failed, or that the client does not read.
     type Error = h2::Error;
 
     fn poll_frame(
@@ -195,6 +213,7 @@ impl Body for ResponseBody {
         if this.bytes.is_empty() {
             return Poll::Ready(match this.tail.take().map(|tail| *tail) {
                 Some(Tail::Trailers(trailers)) => Some(Ok(Frame::trailers(trailers))),
+                Some(Tail::Abort) => Some(Err(h2::Reason::INTERNAL_ERROR.into())),
                 _ => None,
             });
         }

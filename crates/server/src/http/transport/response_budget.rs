@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use tokio::time::Instant;
 
-use ringwood_service::admission::{Budget, Reservation};
+use ringwood_service::admission::{Budget, ChunkMemory, Reservation};
 
 /// A response up to this size needs no reservation.
 pub(crate) const SMALL_LEN_MAX: usize = 16 << 10;
@@ -32,6 +32,8 @@ const BUILT_WAITERS_MAX: usize = 32;
 #[derive(Debug)]
 pub struct ResponseBudget {
     pub(crate) large: Budget,
+    /// The part of `large` that downloads of large values may hold.
+    downloads: Budget,
     small: AtomicUsize,
     small_limit: usize,
 }
@@ -43,6 +45,7 @@ impl ResponseBudget {
         let small_limit = bytes / 4;
         Self {
             large: Budget::new(bytes - small_limit),
+            downloads: Budget::new((bytes - small_limit) / 2),
             small: AtomicUsize::new(0),
             small_limit,
         }
@@ -59,6 +62,14 @@ impl ResponseBudget {
         match self.large.waiting() < BUILT_WAITERS_MAX {
             true => self.large.take(len, until).await,
             false => self.large.try_take(len),
+        }
+    }
+
+    /// Returns the memory for the chunks of downloads.
+    pub(crate) fn download_memory(&self) -> ChunkMemory<'_> {
+        ChunkMemory {
+            total: &self.large,
+            share: &self.downloads,
         }
     }
 

@@ -291,7 +291,7 @@ impl ConnectionMonitor {
         }
         let mut is_overdue = false;
         let left = if has_unsent {
-            let slack = match self.responses.large.waiting() > 0 {
+            let slack = match self.responses.download_memory().is_contended() {
                 true => limits.write_timeout.min(CONTENDED_SLACK),
                 false => limits.write_timeout,
             };

@@ -83,6 +83,7 @@ async fn invalid_batch_item_fails_alone_in_both_modes() {
             .unwrap();
         let items = operations.iter().cloned();
         let request = pb::BatchRequest {
+            report_large: false,
             namespace: namespace.into(),
             items: items.map(|operation| pb::BatchItem { operation }).collect(),
             options: None,

@@ -18,13 +18,13 @@ use ringwood_protocol::quorum::Level;
 use ringwood_redis::command::{Command, Id};
 use ringwood_redis::interpreter;
 use ringwood_redis::resp::Reply;
-use ringwood_strong::model::{Error, Limit, limits};
+use ringwood_strong::model::{Error, Kind, Limit, limits};
 use ringwood_strong::program::{Halt, Head, MemoryStore, Store};
 use ringwood_types::ContextToken;
 
 use crate::backend::Backend;
 use crate::context::RequestContext;
-use crate::data::{ItemResult, Kv, Lookup, RequestedConsistency, WriteOptions};
+use crate::data::{ItemResult, Kv, LargeValue, Lookup, RequestedConsistency, WriteOptions};
 use crate::error::{Result, ServiceError};
 
 /// The options of `SET` that depend on the key's previous state.
@@ -151,6 +151,9 @@ impl Copied {
         let (causal, mut head) = (entry.context(), Head::default());
         head.expires_at = entry.deadline();
         if self.needs_values {
+            if LargeValue::of_entry(&entry).is_some() {
+                head.kind = Kind::LARGE;
+            }
             head.value = Bytes::from_owner(entry.into_value());
         }
         self.len += head.value.len();

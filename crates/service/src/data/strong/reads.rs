@@ -17,6 +17,7 @@ use ringwood_strong::model::{self, KeyRange, ReadMode, Record, Revision};
 use super::Strong;
 use super::kinds::require_value;
 use crate::context::RequestContext;
+use crate::data::LargeValue;
 use crate::error::{Result, ServiceError};
 
 /// The size of the keys and values, in bytes, after which a step of a watch ends.
@@ -54,6 +55,7 @@ impl KeyState {
     pub fn counter(&self) -> Result<Option<i64>> {
         let parse = |record: &Record| {
             let text = std::str::from_utf8(&record.value).ok();
+            let text = text.filter(|_| LargeValue::of_record(record).is_none());
             text.and_then(|text| text.parse().ok()).ok_or_else(|| {
                 let detail = format!(
                     "the value of key {} is not a decimal 64-bit integer; read it as a key",

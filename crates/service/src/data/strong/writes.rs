@@ -136,16 +136,7 @@ impl Strong<'_> {
             conditions: checks.iter().map(condition).collect(),
             ..Transaction::of(operation)
         };
-        let mut verdict = self.commit(context, transaction, write).await?;
-        if let Some(check) = verdict.failed.and_then(|index| checks.get(index as usize)) {
-            return Err(precondition_failed(check));
-        }
-        let result = verdict.results.pop();
-        Ok(Committed {
-            result: result.ok_or_else(ServiceError::unexpected_write_reply)?,
-            revision: verdict.revision,
-            replayed: verdict.replayed,
-        })
+        sole_result(self.commit(context, transaction, write).await?, checks)
     }
 
     /// Runs `then` if all `requirements` hold, and `otherwise` if not. In the verdict, `failed` is
@@ -248,7 +239,7 @@ impl Strong<'_> {
     }
 
     /// Applies backpressure and runs a transaction.
-    async fn commit(
+    pub(super) async fn commit(
         self,
         context: &RequestContext<'_>,
         mut transaction: Transaction,
@@ -279,8 +270,21 @@ impl Strong<'_> {
     }
 }
 
+/// Returns the result of a transaction with one operation, whose conditions are `checks`.
+pub(super) fn sole_result(mut verdict: Verdict, checks: &[Check]) -> Result<Committed<OpResult>> {
+    if let Some(check) = verdict.failed.and_then(|index| checks.get(index as usize)) {
+        return Err(precondition_failed(check));
+    }
+    let result = verdict.results.pop();
+    Ok(Committed {
+        result: result.ok_or_else(ServiceError::unexpected_write_reply)?,
+        revision: verdict.revision,
+        replayed: verdict.replayed,
+    })
+}
+
 /// Rejects a level that a majority may not satisfy. A lower level gets a majority anyway.
-fn check_write_level(level: Option<Level>) -> Result<()> {
+pub(super) fn check_write_level(level: Option<Level>) -> Result<()> {
     if matches!(level, Some(Level::All | Level::Exactly(2..))) {
         let detail = "a strong namespace acknowledges a write once a majority has stored it, and \
                       cannot wait for another number of replicas; omit the consistency level";

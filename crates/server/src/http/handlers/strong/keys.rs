@@ -4,6 +4,7 @@
 //! its transaction.
 
 use std::mem::take;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -12,12 +13,13 @@ use ringwood_api::error::Code;
 use ringwood_api::json::{CountBody, CounterReply};
 use ringwood_node::{Put, Ttl};
 use ringwood_service::ServiceError;
-use ringwood_service::data::{Committed, KeyState, StrongWrite};
+use ringwood_service::data::{Committed, Download, KeyState, LargeValue, StrongWrite, Upload};
 use ringwood_service::operations::GuardedStrong;
 use ringwood_strong::model::{Check, LeaseId, OpResult, Operation, Record, limits};
 
 use super::{options, records};
 use crate::http::handlers::call::Call;
+use crate::http::handlers::large::{self, RawValue};
 use crate::http::handlers::{kv, raw};
 use crate::http::request::json::parse_optional;
 use crate::http::request::params;
@@ -31,12 +33,17 @@ const NAMESPACE_ID: HeaderName = HeaderName::from_static("ringwood-namespace-id"
 const LEASE: HeaderName = HeaderName::from_static("ringwood-lease");
 
 pub(super) async fn raw_get(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
-    let (_, state) = read(&mut call, strong).await?;
+    let version = call.query.take("version")?;
+    let (key, state) = read(&mut call, strong).await?;
     let mut headers = HeaderMap::with_capacity(12);
     headers.extend(records::read_headers(&state));
     let record = existing(state)?;
+    if version.is_some_and(|version| version != record.revision.to_string()) {
+        return Err(ServiceError::no_such_version().into());
+    }
     let etag = records::etag(record.revision);
-    let len = record.value.len();
+    let large = LargeValue::of_record(&record);
+    let len = (large.as_ref()).map_or(record.value.len(), |large| raw::large_len(large.size()));
     let wanted = raw::wanted(call.method, &call.headers, etag.as_bytes(), len)?;
     headers.insert(header::ETAG, etag);
     if call.headers.if_none_match.is_some() {
@@ -46,6 +53,12 @@ pub(super) async fn raw_get(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Re
     headers.insert(CREATE_REVISION, record.created.get().into());
     headers.extend(record.lease.map(|lease| (LEASE, lease.get().into())));
     headers.extend(record.expires_at.map(|time| (EXPIRES_AT, time.into())));
+    if let Some(value) = large {
+        let download = Download::new(Arc::clone(strong.namespace()), key, value)?;
+        let (app, context, method) = (call.app, &call.context, call.method);
+        let response = raw::respond_large(app, context, method, headers, download, wanted);
+        return Box::pin(response).await;
+    }
     let content_type = raw::content_type(record.content_type.as_deref());
     Ok(raw::respond(headers, content_type, record.value, wanted))
 }
@@ -58,7 +71,9 @@ pub(super) async fn json_get(
     let (key, state) = read(&mut call, strong).await?;
     let headers = records::read_headers(&state);
     let record = existing(state)?;
-    kv::check_encoding(&record.value, encoding)?;
+    if LargeValue::of_record(&record).is_none() {
+        kv::check_encoding(&record.value, encoding)?;
+    }
     let etag = records::etag(record.revision);
     let mut response = match preconditions::evaluate(&call.headers, Some(etag.as_bytes()))? {
         Verdict::NotModified => empty(StatusCode::NOT_MODIFIED),
@@ -134,13 +149,20 @@ pub(super) async fn raw_put(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Re
     let target = KeyWrite::decode(&mut call)?;
     let (mut put, lease) = target.decode_put(&mut call)?;
     put.content_type = params::content_type(&call.headers)?;
-    // `received` keeps its memory reservation until the write is done.
-    let mut received = call.read_value(0).await?;
-    put.value = take(&mut received.bytes);
-    let put = strong.put_operation(put, lease)?;
-    let done = strong
-        .write(&call.context, put, &target.checks, target.write)
-        .await?;
+    let KeyWrite { checks, write, .. } = target;
+    let done = match large::read_value(&mut call, strong.namespace()).await? {
+        // `received` keeps its memory reservation until the write is done.
+        RawValue::Small(mut received) => {
+            put.value = take(&mut received.bytes);
+            let put = strong.put_operation(put, lease)?;
+            strong.write(&call.context, put, &checks, write).await?
+        }
+        RawValue::Large(prefix) => {
+            let upload = Upload::strong(put, lease, checks, write);
+            let uploaded = Box::pin(large::upload(call, strong.namespace(), upload, prefix));
+            uploaded.await?.into_strong()?
+        }
+    };
     let mut response = empty(StatusCode::NO_CONTENT);
     if let OpResult::Stored {
         revision,

@@ -4,7 +4,7 @@ use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use ringwood_api::json::{Encoding, EntryReply, KeyText, WriteReply, WriteStatus};
 use ringwood_env::UnixMillis;
 use ringwood_lsm::Slice;
-use ringwood_service::data::{Committed, KeyState, collection_type};
+use ringwood_service::data::{Committed, KeyState, LargeValue, collection_type};
 use ringwood_strong::model::{OpResult, Record, Revision};
 
 use crate::http::response::headers::REPLICAS;
@@ -17,7 +17,8 @@ const REPLAYED: HeaderName = HeaderName::from_static("idempotent-replayed");
 const QUORUM: &str = "quorum";
 const ONE: &str = "one";
 
-/// Describes a key with its record. A collection has its type instead of a value.
+/// Describes a key with its record. Instead of a value, a collection has its type and a large value
+/// its size.
 pub(super) fn entry(
     key: &[u8],
     record: Record,
@@ -26,7 +27,9 @@ pub(super) fn entry(
 ) -> EntryReply<LazyText> {
     let mut reply = metadata(key, &record);
     entries::set_expiry(&mut reply, record.expires_at, now);
-    if reply.collection.is_none() {
+    if let Some(large) = LargeValue::of_record(&record) {
+        entries::set_size(&mut reply, &large);
+    } else if reply.collection.is_none() {
         reply.content_type = record.content_type;
         entries::set_bytes(&mut reply, Slice::from_owner(record.value), encoding);
     }

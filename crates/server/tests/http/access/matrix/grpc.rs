@@ -20,7 +20,9 @@ macro_rules! request {
 /// Returns the namespaces in which a method is called.
 fn namespaces(method: &str) -> &'static [&'static str] {
     match method {
-        "Get" | "Put" | "Delete" | "Batch" | "Scan" => &["default", STRONG],
+        "Get" | "GetStream" | "Put" | "PutStream" | "Delete" | "Batch" | "Scan" => {
+            &["default", STRONG]
+        }
         "GetCounter" | "IncrementCounter" | "DeleteCounter" => &["counters", STRONG],
         "GetSet" | "UpdateSet" => &["sets"],
         // The default namespace cannot be dropped.
@@ -52,6 +54,8 @@ fn requests(method: &str, namespace: &str, lease: u64) -> Vec<(Allowed, Vec<u8>)
         ],
         "Get" => (READ, request!(GetRequest { namespace: name(), key: key() })),
         "Put" => (WRITE, request!(PutRequest { namespace: name(), key: key() })),
+        "GetStream" => (READ, request!(GetStreamRequest { namespace: name(), key: key() })),
+        "PutStream" => (WRITE, request!(PutStreamRequest { namespace: name(), key: key(), last: true })),
         "Delete" => (WRITE, request!(DeleteRequest { namespace: name(), key: key() })),
         "Scan" => (READ, request!(ScanRequest { namespace: name(), prefix: key() })),
         "GetCounter" => (READ, request!(GetCounterRequest { namespace: name(), key: key() })),

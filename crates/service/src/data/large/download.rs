@@ -1,0 +1,153 @@
+//! Downloads of large values: fetches the chunks of a range in order, and reads a few ahead.
+//!
+//! A download waits for memory only when it holds none, and reads ahead only with spare memory.
+//! Downloads therefore cannot block each other for good.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringwood_api::error::Code;
+use ringwood_node::Namespace;
+use ringwood_node::large::Manifest;
+use tokio::task::JoinHandle;
+
+use super::{Large, LargeValue, Steps, WINDOW, memory_exhausted, task_failed};
+use crate::admission::{ChunkMemory, ChunkReservation};
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+
+/// The state of a read of a large value.
+pub struct Download {
+    namespace: Arc<Namespace>,
+    key: Bytes,
+    manifest: Arc<Manifest>,
+    /// The bytes to return.
+    range: Range<u64>,
+    /// The chunks that have not been requested yet.
+    unrequested: Range<u32>,
+    /// The reads in flight, in order. Each keeps its memory until it ends, even if the download is
+    /// dropped.
+    reads: VecDeque<JoinHandle<Result<Piece>>>,
+}
+
+/// The next bytes of a download. They are never empty, and never more than one chunk.
+pub struct Piece {
+    /// The bytes.
+    pub bytes: Bytes,
+    /// Their memory, which the adapter keeps until it has sent them.
+    pub memory: ChunkReservation,
+}
+
+impl Download {
+    /// Prepares the download of the whole `value`, which a read of `key` has found.
+    ///
+    /// # Errors
+    /// `CORRUPT_DATA` if the manifest cannot be decoded.
+    pub fn new(namespace: Arc<Namespace>, key: Bytes, value: LargeValue) -> Result<Self> {
+        let manifest = value.manifest.ok_or_else(|| {
+            let detail = "the manifest of this large value is damaged; write the value again";
+            ServiceError::new(Code::CorruptData, detail)
+        })?;
+        Ok(Self {
+            namespace,
+            key,
+            range: 0..manifest.len,
+            unrequested: 0..manifest.chunk_count(),
+            manifest: Arc::new(manifest),
+            reads: VecDeque::new(),
+        })
+    }
+
+    /// Limits the download to `range`, which must lie within the value. Call it before the first
+    /// piece.
+    pub fn select(&mut self, range: Range<u64>) {
+        self.unrequested = match range.is_empty() {
+            true => 0..0,
+            false => self.manifest.chunks_of(range.clone()),
+        };
+        self.range = range;
+    }
+
+    /// Returns the size of the whole value in bytes.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.manifest.len
+    }
+
+    /// Returns the media type that the writer supplied.
+    #[must_use]
+    pub fn content_type(&self) -> Option<&str> {
+        self.manifest.content_type.as_deref()
+    }
+
+    /// Returns whether all pieces have been returned.
+    #[must_use]
+    pub fn is_done(&self) -> bool {
+        self.unrequested.is_empty() && self.reads.is_empty()
+    }
+
+    /// Returns the namespace and the key.
+    pub(crate) fn subject(&self) -> (Arc<Namespace>, Bytes) {
+        (Arc::clone(&self.namespace), self.key.clone())
+    }
+
+    /// Starts the read of the next chunk.
+    fn request(&mut self, steps: &Steps, memory: ChunkReservation) {
+        let Some(index) = self.unrequested.next() else {
+            return;
+        };
+        let (steps, namespace) = (steps.clone(), Arc::clone(&self.namespace));
+        let (manifest, range) = (Arc::clone(&self.manifest), self.range.clone());
+        self.reads.push_back(tokio::spawn(async move {
+            let chunk = manifest.read_chunk(&steps, &namespace, index).await?;
+            let chunk = chunk.ok_or_else(chunk_is_gone)?;
+            let start = manifest.chunk_range(index).start;
+            let within = |position: u64| {
+                let offset = usize::try_from(position.saturating_sub(start));
+                offset.map_or(chunk.len(), |offset| offset.min(chunk.len()))
+            };
+            let bytes = chunk.slice(within(range.start)..within(range.end));
+            Ok(Piece { bytes, memory })
+        }));
+    }
+}
+
+impl Large<'_> {
+    /// Returns the next piece of `download`, or `None` after the last one. Drop the previous piece
+    /// first. After an error, the download cannot continue.
+    ///
+    /// # Errors
+    /// Fails if no memory becomes free before the deadline, if a chunk stays unavailable, or if the
+    /// value has been replaced and its chunks are gone.
+    pub async fn next_piece(
+        self,
+        context: &RequestContext<'_>,
+        download: &mut Download,
+        memory: ChunkMemory<'_>,
+    ) -> Result<Option<Piece>> {
+        let steps = Steps::new(self, &context.deadline);
+        let chunk_len = download.manifest.chunk_len as usize;
+        if download.reads.is_empty() && !download.unrequested.is_empty() {
+            let reserved = memory.take(chunk_len, context.deadline.expires_at()).await;
+            download.request(&steps, reserved.ok_or_else(memory_exhausted)?);
+        }
+        while download.reads.len() < WINDOW
+            && !download.unrequested.is_empty()
+            && let Some(reserved) = memory.take_spare(chunk_len)
+        {
+            download.request(&steps, reserved);
+        }
+        match download.reads.pop_front() {
+            Some(read) => read.await.map_err(task_failed)?.map(Some),
+            None => Ok(None),
+        }
+    }
+}
+
+fn chunk_is_gone() -> ServiceError {
+    let detail = "a chunk of this value is missing, probably because the value was replaced or \
+                  deleted during the read; read the key again";
+    ServiceError::new(Code::ChangedMeanwhile, detail)
+}
