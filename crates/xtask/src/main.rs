@@ -99,6 +99,10 @@ enum Chore {
     PartitionTest(system::partition_test::Arguments),
     /// Time backups and a restore of a cluster, and measure their effect on a client.
     BackupTest(system::backup_test::Arguments),
+    /// Stream a large value through five nodes while one is killed, and check memory and disk space.
+    LargeTest(system::large_test::Arguments),
+    /// Compare the streaming of large values with puts of 1 MiB, and their effect on small requests.
+    LargeBench(system::large_test::bench::Arguments),
     /// Measure memory and latency while clients send or read very slowly.
     AttackTest(system::attack_test::Arguments),
     /// Check the defence against DNS rebinding with a real browser.
@@ -151,6 +155,8 @@ fn run(chore: Chore) -> Result<()> {
         Chore::TreeTest(arguments) => system::tree_test::run(&root(), &arguments),
         Chore::HealTest(arguments) => system::heal_test::run(&root(), &arguments),
         Chore::PartitionTest(arguments) => system::partition_test::run(&root(), &arguments),
+        Chore::LargeTest(arguments) => system::large_test::run(&root(), &arguments),
+        Chore::LargeBench(arguments) => system::large_test::bench::run(&root(), &arguments),
         Chore::BackupTest(arguments) => system::backup_test::run(&root(), &arguments),
         Chore::AttackTest(arguments) => system::attack_test::run(&root(), &arguments),
         Chore::BrowserTest(arguments) => system::browser_test::run(&root(), &arguments),

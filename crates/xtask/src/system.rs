@@ -8,6 +8,7 @@ pub(crate) mod full_disk_test;
 pub(crate) mod heal_test;
 pub(crate) mod idle_test;
 pub(crate) mod kill_test;
+pub(crate) mod large_test;
 pub(crate) mod partition_test;
 pub(crate) mod ring_test;
 pub(crate) mod shard_test;

@@ -36,7 +36,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use client::Client;
-use cluster::Urls;
+pub(crate) use cluster::Urls;
 use faults::Faults;
 pub(crate) use nodes::Nodes;
 use requests::Counts;

@@ -28,7 +28,7 @@ impl Urls {
         urls.clone()
     }
 
-    pub(super) fn set(&self, urls: Vec<String>) {
+    pub(crate) fn set(&self, urls: Vec<String>) {
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = urls;
     }
 
@@ -36,7 +36,7 @@ impl Urls {
         self.create_namespace(SIBLINGS, &json!({ "conflicts": "siblings" }))
     }
 
-    pub(super) fn create_namespace(&self, name: &str, policy: &Value) -> Result<()> {
+    pub(crate) fn create_namespace(&self, name: &str, policy: &Value) -> Result<()> {
         let namespace = json!({ "name": name, "policy": policy });
         let url = format!("{}/v1/namespaces", self.get()[0]);
         let made = http::agent().post(url).send(namespace.to_string())?;

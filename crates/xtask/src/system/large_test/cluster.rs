@@ -1,0 +1,104 @@
+//! The nodes of the tests of large values, with their memory and disk space.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use anyhow::Result;
+
+use super::transfer::MIB;
+use crate::process;
+use crate::server::Server;
+use crate::system::ring_test::Urls;
+
+/// The `storage.memory_budget` of each node.
+pub(super) const MEMORY_BUDGET: u64 = 128 * MIB;
+
+pub(super) struct Cluster {
+    nodes: Vec<Server>,
+    urls: Urls,
+    /// The highest resident memory of the processes that have ended, in bytes.
+    peak: u64,
+}
+
+impl Cluster {
+    /// Starts `count` nodes, and waits until all partitions have their replicas.
+    pub(super) fn start(
+        binary: &Path,
+        directory: &Path,
+        count: u16,
+        encrypt: bool,
+    ) -> Result<Self> {
+        let key_file = directory.join("master.key");
+        fs::write(&key_file, "5c".repeat(32))?;
+        fs::set_permissions(&key_file, fs::Permissions::from_mode(0o600))?;
+        let first_peer = process::free_address()?;
+        let start_node = |number: u16| {
+            let mut settings = vec![
+                format!("cluster.name=n{number}"),
+                "storage.chunk_reclaim_delay=1s".to_owned(),
+                format!("storage.memory_budget={}MiB", MEMORY_BUDGET / MIB),
+            ];
+            settings.extend(encrypt.then(|| format!("encryption_key_file={}", key_file.display())));
+            if number == 1 {
+                settings.push(format!("cluster.peer_listen={first_peer}"));
+            } else {
+                settings.push(format!("cluster.peer_listen={}", process::free_address()?));
+                settings.push(format!("cluster.join={first_peer}"));
+            }
+            let directory = directory.join(format!("n{number}"));
+            fs::create_dir(&directory)?;
+            Server::start_with(binary, &directory, &settings)
+        };
+        let nodes = (1..=count).map(start_node).collect::<Result<Vec<_>>>()?;
+        let urls = Urls::default();
+        urls.set(nodes.iter().map(|node| node.url().to_owned()).collect());
+        urls.until_whole()?;
+        Ok(Self {
+            nodes,
+            urls,
+            peak: 0,
+        })
+    }
+
+    /// Returns the URL of the first node.
+    pub(super) fn url(&self) -> &str {
+        self.nodes[0].url()
+    }
+
+    pub(super) fn urls(&self) -> &Urls {
+        &self.urls
+    }
+
+    /// Returns the size of the data files of all nodes. The write-ahead log does not count, because
+    /// it keeps some empty segments for reuse.
+    pub(super) fn stored_bytes(&self) -> Result<u64> {
+        let files = (self.nodes.iter()).flat_map(|node| walkdir::WalkDir::new(node.data_dir()));
+        let is_log = |file: &walkdir::DirEntry| file.path().extension() == Some("log".as_ref());
+        let files = files.flatten().filter(|file| !is_log(file));
+        Ok(files
+            .filter_map(|file| Some(file.metadata().ok()?.len()))
+            .sum())
+    }
+
+    pub(super) fn kill(&mut self, index: usize) -> Result<()> {
+        self.record_peak(index)?;
+        self.nodes[index].kill()
+    }
+
+    pub(super) fn restart(&mut self, index: usize) -> Result<()> {
+        self.nodes[index].restart()
+    }
+
+    /// Stops all nodes, and returns the highest resident memory that any process had, in bytes.
+    pub(super) fn stop(mut self) -> Result<u64> {
+        (0..self.nodes.len()).try_for_each(|index| self.kill(index))?;
+        Ok(self.peak)
+    }
+
+    fn record_peak(&mut self, index: usize) -> Result<()> {
+        let peak = process::peak_rss_kib(self.nodes[index].pid())? << 10;
+        self.peak = self.peak.max(peak);
+        Ok(())
+    }
+}
