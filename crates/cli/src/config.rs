@@ -336,6 +336,7 @@ impl Loaded {
         node.engine.log_segment_len = storage.log_segment_len.0;
         node.engine.open_tables_max = storage.open_tables_max;
         node.engine.clock_leap_max = storage.clock_leap_max.into();
+        node.chunk_reclaim_delay = storage.chunk_reclaim_delay.into();
         node.data.block_len = storage.block_len.len();
         node.data.compression = data_compression;
         node.data.bottom_compression = bottom;

@@ -85,6 +85,9 @@ pub struct NodeConfig {
     pub page_len_max: usize,
     /// A scan page ends once it has skipped this many deleted or expired keys. Default: 10,000.
     pub page_skips_max: usize,
+    /// How long the chunks of an unused large value are kept, so that running downloads can finish.
+    /// Default: 60 seconds.
+    pub chunk_reclaim_delay: Duration,
     /// The total memory for scans that are parked between two pages, in addition to the engine's
     /// budget. Default: 16 MiB.
     pub parked_scans_len: usize,
@@ -113,6 +116,7 @@ impl NodeConfig {
             namespaces_max: 1024,
             page_entries_max: 10_000,
             page_len_max: 8 << 20,
+            chunk_reclaim_delay: Duration::from_secs(60),
             page_skips_max: 10_000,
             parked_scans_len: 16 << 20,
             parked_scans_time: Duration::from_secs(10),

@@ -57,7 +57,7 @@ pub struct Namespace {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Purpose {
     Clients,
-    /// The put of the manifest of a large value.
+    /// The put of the manifest of a large value, and the reclaimer's requests for it.
     Manifest,
     /// The handle is a chunk namespace.
     Chunks,

@@ -36,6 +36,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_backup::BackupId;
+use ringwood_backup::ledger::{Job, Work};
 use ringwood_env::{Random, SystemRandom, UnixMillis};
 use tokio::sync::Notify;
 
@@ -72,6 +73,15 @@ impl BackupRuntime {
             job_started: Notify::new(),
             backend,
             ledger,
+        }
+    }
+
+    /// Returns whether the ledger shows a running backup, or cannot be read.
+    pub(crate) async fn may_be_backing_up(&self) -> bool {
+        let is_backup = |job: &Job| matches!(job.work, Work::Backup { .. });
+        match self.ledger.read().await {
+            Ok(known) => known.ledger.running().is_some_and(is_backup),
+            Err(_) => true,
         }
     }
 

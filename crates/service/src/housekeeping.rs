@@ -2,9 +2,11 @@
 //!
 //! Once a second the node samples its health state, checks its data directory, releases resources
 //! that clients have abandoned, and reclaims space if the disk is full. A cluster member also
-//! exchanges quota usage with its peers. `history` samples the node's load.
+//! exchanges quota usage with its peers. `history` samples the node's load, and `reclaim` deletes the
+//! chunks of large values that are no longer used.
 
 pub(crate) mod history;
+pub(crate) mod reclaim;
 
 use std::time::Duration;
 

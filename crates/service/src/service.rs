@@ -95,6 +95,7 @@ impl Service {
     pub async fn run_housekeeping(&self) {
         tokio::join!(
             housekeeping::run(&self.backend),
+            housekeeping::reclaim::run(&self.backend, &self.backups),
             self.backups.run(),
             follow_key_file(&self.backend)
         );

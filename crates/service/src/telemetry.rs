@@ -8,6 +8,7 @@ pub mod engine_metrics;
 mod health;
 mod histogram;
 pub mod history;
+mod large_metrics;
 mod log_limiter;
 mod page;
 pub mod process_metrics;

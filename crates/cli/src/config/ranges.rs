@@ -64,6 +64,7 @@ pub(super) fn numbers(raw: &mut Raw) -> Vec<Number<'_>> {
         key("storage.log_segment_len", &mut s.log_segment_len, 16 * KIB..=GIB),
         key("storage.open_tables_max", &mut s.open_tables_max, 16..=MILLION).clamps(16..=u64::MAX),
         key("storage.clock_leap_max", &mut s.clock_leap_max, SECOND..=36_500 * DAY),
+        key("storage.chunk_reclaim_delay", &mut s.chunk_reclaim_delay, SECOND..=30 * DAY),
         key("limits.value_len", &mut l.value_len, 1..=VALUE_LEN_MAX).clamps(0..=VALUE_LEN_MAX),
         key("limits.object_len", &mut l.object_len, 1..=TIB),
         key("limits.batch_len", &mut l.batch_len, 4 * KIB..=GIB).clamps(ANY),

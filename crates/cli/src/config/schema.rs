@@ -178,6 +178,9 @@ pub(crate) struct RawStorage {
     /// Largest forward jump of the machine's clock that the store follows, beyond the time that has
     /// passed since it last trusted the clock.
     pub(super) clock_leap_max: Span,
+    /// How long the chunks of a replaced or deleted large value are kept, so that running downloads
+    /// can finish. An upload is discarded once its node has been unreachable for the same time.
+    pub(super) chunk_reclaim_delay: Span,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -338,6 +341,7 @@ impl Default for RawStorage {
             log_segment_len: Bytes(64 << 20),
             open_tables_max: 4096,
             clock_leap_max: Span(3_600_000),
+            chunk_reclaim_delay: Span(60_000),
         }
     }
 }

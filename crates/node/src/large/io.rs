@@ -132,18 +132,24 @@ impl<'a, I: LargeIo> Chunks<'a, I> {
         }
     }
 
-    /// Deletes keys in one batch, and fails if any of the deletes fails.
-    pub(super) async fn delete_all(&self, keys: Vec<Bytes>) -> Result<(), I::Error> {
+    /// Deletes keys, with one batch if possible.
+    pub(super) async fn delete_all(&self, keys: &[Bytes]) -> Result<(), I::Error> {
         let delete = |key| BatchItem::Delete { key, context: None };
         let request = Request::Batch {
             namespace: Arc::clone(&self.namespace),
-            items: keys.into_iter().map(delete).collect(),
+            items: keys.iter().cloned().map(delete).collect(),
             durability: None,
         };
-        match self.execute(Level::Quorum, WRITE_LEVEL, request).await? {
-            Reply::Batch(results) => Ok(results.into_iter().try_for_each(|one| one.map(drop))?),
-            _ => unreachable!("a batch has one result per item"),
+        let Reply::Batch(results) = self.execute(Level::Quorum, WRITE_LEVEL, request).await? else {
+            unreachable!("a batch has one result per item");
+        };
+        // A key with a future timestamp can only be deleted alone (`ahead-2`).
+        for (key, result) in keys.iter().zip(results) {
+            if result.is_err() {
+                self.delete(key.clone()).await?;
+            }
         }
+        Ok(())
     }
 
     pub(super) async fn put_record(
@@ -171,15 +177,11 @@ impl<'a, I: LargeIo> Chunks<'a, I> {
         Ok((record.transpose()).map_err(|_| NodeError::DamagedLargeValue { chunk: None })?)
     }
 
-    /// Deletes an upload record, and returns the version of the tombstone.
-    pub(super) async fn delete_record(
-        &self,
-        kind: RecordKind,
-        upload: UploadId,
-    ) -> Result<Version, I::Error> {
+    /// Deletes a key, and returns the version of the tombstone.
+    pub(super) async fn delete(&self, key: Bytes) -> Result<Version, I::Error> {
         let request = Request::Delete {
             namespace: Arc::clone(&self.namespace),
-            key: kind.key(upload),
+            key,
             context: None,
             durability: None,
         };

@@ -10,8 +10,8 @@
 //! [`ReclaimIo`], which the server and the simulator implement.
 //!
 //! # Invariants
-//! - `large-1` (30): a manifest is written only after a quorum has synced each of its chunks.
-//! - `large-2` (30): a chunk is deleted only if no replica holds its manifest and none ever will.
+//! - `large-1` (36): a manifest is written only after a quorum has synced each of its chunks.
+//! - `large-2` (36): a chunk is deleted only if no replica holds its manifest and none ever will.
 
 mod io;
 mod probe;

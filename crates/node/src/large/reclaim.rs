@@ -52,19 +52,21 @@ const CHECKS_MAX: usize = 1 << 16;
 pub struct ReclaimOptions {
     /// How long the chunks of a value stay after a pass has found it unused, so that running
     /// downloads can finish. An upload is closed once its node has not answered for the same time.
-    /// Default: 60 seconds.
     pub delay: Duration,
-    /// The least pause between two passes. Default: 10 seconds.
+    /// The least pause between two passes.
     pub pass_interval: Duration,
-    /// The pause between two sweeps. The first one starts after 1/24 of it. Default: 24 hours.
+    /// The pause between two sweeps. The first one starts after 1/24 of it.
     pub sweep_interval: Duration,
 }
 
-impl Default for ReclaimOptions {
-    fn default() -> Self {
+impl ReclaimOptions {
+    /// Returns the node's configured delay, with a pass at least every 10 seconds and a daily sweep.
+    #[must_use]
+    pub fn of(node: &Node) -> Self {
+        let delay = node.shared.limits.chunk_reclaim_delay;
         Self {
-            delay: Duration::from_secs(60),
-            pass_interval: Duration::from_secs(10),
+            delay,
+            pass_interval: delay.min(Duration::from_secs(10)),
             sweep_interval: Duration::from_secs(24 * 3600),
         }
     }
@@ -236,7 +238,7 @@ impl Reclaimer {
         }
         let chunks = Chunks::of(io, namespace)?;
         delete_chunks(io, &chunks, upload, record.chunks).await?;
-        chunks.delete_record(RecordKind::Commit, upload).await?;
+        chunks.delete(RecordKind::Commit.key(upload)).await?;
         self.current.checks.remove(&upload);
         self.current.waiting -= 1;
         io.node().shared.uploads.values_reclaimed.add(1);
@@ -263,7 +265,7 @@ async fn close<I: ReclaimIo>(io: &I, owner: &Namespace, upload: UploadId) -> Res
     let chunks = Chunks::of(io, owner)?;
     // INVARIANT upload-1: only after another key of the upload has been found is the delete final.
     let size = chunks.record(RecordKind::Size, upload).await?;
-    chunks.delete_record(RecordKind::Open, upload).await?;
+    chunks.delete(RecordKind::Open.key(upload)).await?;
     let Some(size) = size else {
         return Ok(());
     };
@@ -272,7 +274,7 @@ async fn close<I: ReclaimIo>(io: &I, owner: &Namespace, upload: UploadId) -> Res
         delete_chunks(io, &chunks, upload, size.chunks).await?;
         io.node().shared.uploads.uploads_reclaimed.add(1);
     }
-    chunks.delete_record(RecordKind::Size, upload).await?;
+    chunks.delete(RecordKind::Size.key(upload)).await?;
     Ok(())
 }
 
@@ -287,7 +289,7 @@ async fn delete_chunks<I: ReclaimIo>(
         let keys = (first..count).take(batch_len);
         let keys: Vec<_> = keys.map(|index| chunk_key(upload, index)).collect();
         let deleted = keys.len() as u64;
-        chunks.delete_all(keys).await?;
+        chunks.delete_all(&keys).await?;
         io.node().shared.uploads.chunks_deleted.add(deleted);
     }
     Ok(())

@@ -17,6 +17,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
@@ -42,9 +43,6 @@ use crate::validate::Validator;
 
 /// The number of chunks in the first size record. The bound doubles when the upload reaches it.
 const FIRST_BOUND: u32 = 16;
-/// The time that the manifest of a strong key has to reach its shard, in milliseconds. It includes
-/// the skew between the clocks of the uploading node and the shard's leader.
-const COMMIT_WINDOW_MS: u64 = 60_000;
 
 /// The options of an [`Upload`].
 #[derive(Clone, Copy, Debug)]
@@ -57,6 +55,9 @@ pub struct UploadOptions {
     pub len: Option<u64>,
     /// The size of a chunk in bytes. Default and maximum: [`CHUNK_LEN`].
     pub chunk_len: usize,
+    /// The time that the manifest of a strong key has to reach its shard. It must cover the skew
+    /// between the clocks of this node and the shard's leader. Default: 60 seconds.
+    pub commit_window: Duration,
 }
 
 impl Default for UploadOptions {
@@ -65,6 +66,7 @@ impl Default for UploadOptions {
             level: Level::Quorum,
             len: None,
             chunk_len: CHUNK_LEN,
+            commit_window: Duration::from_secs(60),
         }
     }
 }
@@ -79,6 +81,7 @@ pub struct Upload {
     put: Put,
     level: Level,
     chunk_len: u32,
+    commit_window: Duration,
     /// The number of chunks in the last acknowledged size record.
     bound: AtomicU32,
     /// The size of each chunk that a quorum has acknowledged, by index.
@@ -128,6 +131,7 @@ impl Upload {
                 put: put.clone(),
                 level: chunk_level(node, (namespace, &put.key), options.level),
                 chunk_len,
+                commit_window: options.commit_window,
                 bound: AtomicU32::new(0),
                 stored: Mutex::default(),
             };
@@ -155,8 +159,8 @@ impl Upload {
     /// Stores chunk `index`, counted from 0. Up to 16 consecutive chunks may be in flight at once.
     ///
     /// # Errors
-    /// [`NodeError::QuotaExceeded`], or the errors of a quorum write that persist through a few
-    /// retries.
+    /// [`NodeError::QuotaExceeded`], [`NodeError::UploadClosed`], or the errors of a quorum write
+    /// that persist through a few retries.
     pub async fn write_chunk<I: LargeIo>(
         &self,
         io: &I,
@@ -195,15 +199,13 @@ impl Upload {
     pub async fn seal<I: LargeIo>(self, io: &I) -> Result<Sealed, I::Error> {
         let (manifest, id) = (self.manifest()?, self.id());
         let chunks = Chunks::of(io, &self.active.namespace)?;
-        let commit_limit = io.node().strong_time().saturating_add(COMMIT_WINDOW_MS);
+        let window = u64::try_from(self.commit_window.as_millis()).unwrap_or(u64::MAX);
+        let commit_limit = io.node().strong_time().saturating_add(window);
         let record = self.record(manifest.chunk_count(), commit_limit);
         let commit = (RecordKind::Commit, id);
         retry(io, || chunks.put_record(commit, &record, WRITE_LEVEL)).await?;
         // INVARIANT large-2: the read starts after the commit record is acknowledged.
-        let open = retry(io, || chunks.record(RecordKind::Open, id)).await?;
-        if open.is_none() && !is_planted(Plant::ClosedUploadCommitted) {
-            return Err(NodeError::UploadClosed.into());
-        }
+        self.check_open(io, &chunks).await?;
         Ok(Sealed {
             namespace: Arc::new(self.active.namespace.for_manifest()),
             put: Put {
@@ -244,10 +246,22 @@ impl Upload {
         let bound = index.saturating_add(1).checked_next_power_of_two();
         let record = self.record(bound.unwrap_or(u32::MAX).max(FIRST_BOUND), 0);
         let chunks = Chunks::of(io, &self.active.namespace)?;
+        if index > 0 {
+            // A client should not send gigabytes to an upload that has been closed.
+            self.check_open(io, &chunks).await?;
+        }
         let size = (RecordKind::Size, self.id());
         retry(io, || chunks.put_record(size, &record, WRITE_LEVEL)).await?;
         self.bound.fetch_max(record.chunks, Relaxed);
         Ok(())
+    }
+
+    async fn check_open<I: LargeIo>(&self, io: &I, chunks: &Chunks<'_, I>) -> Result<(), I::Error> {
+        let open = retry(io, || chunks.record(RecordKind::Open, self.id())).await?;
+        match open.is_some() || is_planted(Plant::ClosedUploadCommitted) {
+            true => Ok(()),
+            false => Err(NodeError::UploadClosed.into()),
+        }
     }
 
     fn record(&self, chunks: u32, commit_limit: UnixMillis) -> UploadRecord {
@@ -330,7 +344,7 @@ impl Sealed {
     }
 
     /// Returns the transaction that puts the manifest in a strong namespace. The caller may add
-    /// conditions on the key, and must run it within a minute.
+    /// conditions on the key, and must run it within the commit window.
     #[must_use]
     pub fn transaction(&self, expiry: Expiry, lease: Option<LeaseId>) -> Transaction {
         let put = model::Put {

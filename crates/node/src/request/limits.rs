@@ -1,5 +1,7 @@
 //! Size limits on keys, values, batches and pages.
 
+use std::time::Duration;
+
 use crate::config::NodeConfig;
 use crate::error::NodeError;
 use crate::storage::PREFIX_LEN;
@@ -20,6 +22,7 @@ pub(crate) struct Limits {
     pub(crate) page_entries_max: usize,
     pub(crate) page_len_max: usize,
     pub(crate) page_skips_max: usize,
+    pub(crate) chunk_reclaim_delay: Duration,
 }
 
 impl Limits {
@@ -32,6 +35,7 @@ impl Limits {
             page_entries_max: config.page_entries_max,
             page_len_max: config.page_len_max,
             page_skips_max: config.page_skips_max,
+            chunk_reclaim_delay: config.chunk_reclaim_delay,
         }
     }
 }

@@ -3,7 +3,7 @@
 //! The child modules define the stored forms. `crate::large` contains the protocol.
 //!
 //! # Invariants
-//! - `large-store-1` (30): a replica assigns a version to a manifest only while it is in sync and
+//! - `large-store-1` (36): a replica assigns a version to a manifest only while it is in sync and
 //!   holds the upload's open record. It checks both under the lock of the partition.
 
 mod keys;

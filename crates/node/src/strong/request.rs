@@ -125,6 +125,8 @@ impl Node {
             self.prepare_programs(namespace, transaction)?;
         }
         match &request {
+            // The reclaimer's lookups are not client traffic.
+            Request::Get { .. } if namespace.is_for_uploads() => {}
             Request::Get { key, .. } => {
                 check_key(key)?;
                 self.shared.counters.keys_read.add(1);

@@ -4,7 +4,7 @@ use ringwood_lsm::{KeyspaceStatistics, LATENCY_BOUNDS_US, Latency, Statistics};
 use ringwood_node::{Node, NodeStatistics};
 
 use super::page::{Page, ratio, seconds};
-use super::{capacity_metrics, clock_metrics};
+use super::{capacity_metrics, clock_metrics, large_metrics};
 
 /// Writes the metrics of the node, its engine and its clock.
 pub fn render(node: &Node, page: &mut Page) {
@@ -33,6 +33,7 @@ pub fn render(node: &Node, page: &mut Page) {
         failed,
     );
     clock_metrics::render(node, &engine, page);
+    large_metrics::render(node, page);
 }
 
 fn render_intents(node: &Node, page: &mut Page) {

@@ -117,7 +117,7 @@ impl<I: ReclaimIo> Usage<'_, I> {
         };
         if !matches!(check.stage, Stage::Closed(at, _) | Stage::Bounded(at, _) if at == epoch) {
             let chunks = Chunks::of(self.io, self.namespace)?;
-            let deleted = chunks.delete_record(RecordKind::Open, self.upload).await?;
+            let deleted = chunks.delete(RecordKind::Open.key(self.upload)).await?;
             check.stage = Stage::Closed(epoch, [deleted.dot].into_iter().collect());
         }
         if let Stage::Closed(_, delete) = &check.stage
@@ -246,7 +246,7 @@ impl<I: ReclaimIo> Usage<'_, I> {
     }
 
     async fn strong(&self, request: Request) -> Result<Response, I::Error> {
-        let namespace = Arc::new(self.namespace.without_rate_limit());
+        let namespace = Arc::new(self.namespace.for_manifest());
         self.io.strong(&namespace, request).await
     }
 

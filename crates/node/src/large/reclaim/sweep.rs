@@ -100,7 +100,7 @@ impl Sweep {
                 continue;
             };
             if is_orphaned(&chunks, upload).await? {
-                chunks.delete_all(vec![key]).await?;
+                chunks.delete(key).await?;
                 io.node().shared.uploads.chunks_deleted.add(1);
             } else if self.known.len() < KNOWN_MAX {
                 self.known.insert(upload);
@@ -118,6 +118,6 @@ async fn is_orphaned<I: ReclaimIo>(chunks: &Chunks<'_, I>, id: UploadId) -> Resu
         }
     }
     // INVARIANT large-2: the delete that the read has seen may not have reached a quorum.
-    chunks.delete_record(RecordKind::Open, id).await?;
+    chunks.delete(RecordKind::Open.key(id)).await?;
     Ok(chunks.record(RecordKind::Commit, id).await?.is_none())
 }

@@ -7,6 +7,7 @@
 //! ```text
 //! format u8 = 1 | upload id u128 | length u64 | chunk length u32 | optional content type
 //! ```
+//! `ringwood-redis` reads the length from its fixed position.
 
 use std::ops::Range;
 

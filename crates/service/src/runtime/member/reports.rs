@@ -1,10 +1,11 @@
-//! Polls other nodes for their reports: on demand for status, hot keys and history, and continuously
-//! for cluster-wide quotas (decision 51).
+//! Polls other nodes for their reports: on demand for status, hot keys, history and uploads, and
+//! continuously for cluster-wide quotas (decision 51).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringwood_node::large::{UploadProbe, UploadReport};
 use ringwood_node::{
     HotKeysReport, HotKeysRequest, NodeReport, ReportRequest, ShardsReport, ShardsRequest,
 };
@@ -71,6 +72,17 @@ impl Member {
         request: HistoryRequest,
     ) -> Vec<(NodeId, Result<HistoryReport, Failure>)> {
         self.ask_each(nodes, request, REPORT_TIMEOUT).await
+    }
+
+    /// Asks another node about an upload. Returns `None` if it does not answer `within` this time.
+    pub(crate) async fn probe_upload(
+        &self,
+        node: NodeId,
+        probe: &UploadProbe,
+        within: Duration,
+    ) -> Option<UploadReport> {
+        let until = Instant::now() + within;
+        self.peers.call(node, probe, until).await.ok()
     }
 
     async fn ask_each<Q>(

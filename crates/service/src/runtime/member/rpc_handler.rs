@@ -60,6 +60,7 @@ impl RpcHandler for MemberRpcHandler {
             | Kind::TimedReplicaBatch
             | Kind::Pull
             | Kind::ScrubRequest
+            | Kind::UploadProbe
             | Kind::HandOver
                 if !self.node.admits_peer(from) =>
             {
@@ -102,6 +103,11 @@ impl RpcHandler for MemberRpcHandler {
                         .await?
                         .to_vec(),
                 )
+            }
+            Kind::UploadProbe => {
+                let (probe, node) = (Encoded::decode(&payload).ok()?, self.node.clone());
+                let report = spawn_blocking(move || node.answer_upload_probe(&probe)).await;
+                Some(report.ok()?.ok()?.to_vec())
             }
             Kind::HotKeysRequest => {
                 ringwood_node::HotKeysRequest::decode(&payload).ok()?;
