@@ -53,6 +53,15 @@ impl Plant {
                 (mix.tokens, mix.auto_rebalance, mix.clients) = (true, true, 1);
                 (mix.crash_every, mix.faults_for) = (3 * SECOND, 20 * SECOND);
             }
+            Self::Node(
+                NodePlant::ManifestBeforeChunks
+                | NodePlant::SiblingManifestIgnored
+                | NodePlant::AbsentReplicaIgnored
+                | NodePlant::ClosedUploadCommitted,
+            ) => {
+                mix = mix.without_faults().with_large_values();
+                (mix.cut_every, mix.ttl) = (6 * SECOND, 0.0);
+            }
             Self::GroupTorn => (mix.batches, mix.keys) = (0.3, 5),
             Self::AllIsOne => mix.levels = 0.8,
             // Requests with TTLs, custom levels or batches use coordinators that the node creates,

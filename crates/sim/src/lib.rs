@@ -20,6 +20,8 @@
 //! [`Mix::with_strong`] replaces the clients by those of a strong namespace. `strong` contains these
 //! clients and their checks.
 //!
+//! [`Mix::with_large_values`] replaces them by clients that upload and read large values.
+//!
 //! [`bootstrap`] is a separate, smaller simulation of the election that founds a cluster.
 
 #[cfg(feature = "plant")]

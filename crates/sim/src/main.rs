@@ -34,6 +34,10 @@ struct Arguments {
     /// nodes and 15 seconds.
     #[arg(long, conflicts_with_all = ["backups", "hot_key"])]
     strong: bool,
+    /// Run clients of large values instead. This changes the defaults to at most five nodes and 30
+    /// seconds.
+    #[arg(long, conflicts_with_all = ["backups", "hot_key", "strong", "tokens"])]
+    large: bool,
     /// Also create and revoke tokens.
     #[arg(long, conflicts_with = "strong")]
     tokens: bool,
@@ -56,6 +60,9 @@ impl Arguments {
         }
         if self.strong {
             mix = mix.with_strong();
+        }
+        if self.large {
+            mix = mix.with_large_values();
         }
         mix.tokens = self.tokens;
         mix.faults_for = self.seconds.map_or(mix.faults_for, |count| count * SECOND);

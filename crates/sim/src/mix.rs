@@ -131,6 +131,9 @@ pub struct Mix {
     pub tokens: bool,
     /// The strong namespace, if any. It is never drawn from the seed; see [`Mix::with_strong`].
     pub strong: Option<StrongMix>,
+    /// Whether the clients use large values. It is never drawn from the seed; see
+    /// [`Mix::with_large_values`].
+    pub large: bool,
     /// A rare event to provoke. Only tests set it; it is never drawn from the seed.
     pub aim: Option<Aim>,
     /// The bug to inject, if any.
@@ -221,6 +224,32 @@ impl Mix {
             keys: 8,
             // A backup need not hold the writes that a sloppy quorum acknowledged.
             sloppy: false,
+            ..self
+        }
+    }
+
+    /// Returns this configuration with clients of large values instead of the others.
+    #[must_use]
+    pub fn with_large_values(self) -> Self {
+        let with_shards = self.clone().with_strong();
+        Self {
+            large: true,
+            strong: with_shards.strong.map(|strong| StrongMix {
+                starts_alone: false,
+                rolls_back_founder: false,
+                ..strong
+            }),
+            members: with_shards.members.max(3),
+            spares: with_shards.spares.min(2),
+            coordinators: with_shards.coordinators,
+            kept: ConflictPolicy::Siblings,
+            faults_for: 30 * SECOND,
+            healing_for: with_shards.healing_for,
+            auto_rebalance: true,
+            clients: 0,
+            keys: 0,
+            ownerless: false,
+            outage_every: 0,
             ..self
         }
     }
@@ -336,6 +365,7 @@ impl Mix {
             store_failures: 0.0,
             tokens: false,
             strong: None,
+            large: false,
             aim: None,
             #[cfg(feature = "plant")]
             plant: None,

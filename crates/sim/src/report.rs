@@ -87,6 +87,8 @@ pub struct Report {
     pub tokens_revoked: u64,
     /// Changes of tokens that were checked for reaching every node in time.
     pub tokens_spread: u64,
+    /// Uploads of large values that their clients abandoned.
+    pub large_abandoned: u64,
     /// The results of the clients of the strong namespace.
     pub strong: Counts,
 }

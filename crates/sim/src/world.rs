@@ -18,6 +18,7 @@ mod health;
 mod held;
 mod intents;
 mod kept;
+mod large;
 mod minting;
 mod nodes;
 #[cfg(feature = "plant")]
@@ -56,6 +57,7 @@ use cluster::{Asked, CHANGES_WITHIN, Letter};
 use coalescing::Woken;
 use epochs::Epochs;
 use intents::Intents;
+use large::{Action, LargeRun};
 use minting::Minting;
 use streams::{StreamEvent, StreamMessage, Streams};
 use strong::{StrongEvent, StrongRun};
@@ -178,6 +180,8 @@ enum Event {
     Strong(StrongEvent),
     /// A change of the tokens, or its deadline.
     Token(TokenEvent),
+    /// A step of a run with large values.
+    Large(Action),
 }
 
 #[derive(Clone, Copy)]
@@ -230,6 +234,7 @@ enum Message {
     },
     Stream(StreamMessage),
     Letter(Letter),
+    Large(Action),
     Strong {
         sender: NodeId,
         frame: Frame,
@@ -301,6 +306,7 @@ pub struct World {
     leaves_fewer: Option<NodeId>,
     backups: Backups,
     strong: StrongRun,
+    large: LargeRun,
     tokens: TokenHistory,
     healing: bool,
     finishing: bool,
@@ -370,6 +376,7 @@ impl World {
             leaves_fewer: None,
             backups: Backups::default(),
             strong: StrongRun::default(),
+            large: LargeRun::default(),
             tokens: TokenHistory::default(),
             healing: true,
             finishing: false,
@@ -387,6 +394,7 @@ impl World {
         #[cfg(feature = "plant")]
         self.plant_in_nodes();
         let lived = match self.mix.strong {
+            _ if self.mix.large => self.live_large(),
             Some(strong) => self.live_strong(strong),
             None => self.live_on(),
         };
@@ -456,6 +464,9 @@ impl World {
             None => self.make_kept(),
             Some(_) if starts_alone => self.expect_success(false),
             Some(_) => self.create_strong_namespace()?,
+        }
+        if self.mix.large {
+            self.make_kept();
         }
         self.set_settings();
         (self.began, self.healing) = (self.now, false);
@@ -698,6 +709,7 @@ impl World {
             Event::Stream(event) => self.on_stream_event(event),
             Event::Backup(event) => self.on_backup_event(event),
             Event::Strong(event) => self.on_strong_event(event),
+            Event::Large(action) => action.run(self),
             Event::Token(event) => self.on_token_event(event),
         }
     }

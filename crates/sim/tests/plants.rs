@@ -99,6 +99,17 @@ fn bugs_in_backups_are_detected() {
     assert_detected(Plant::Backup, cases);
 }
 
+#[test]
+fn bugs_in_large_values_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Node::ManifestBeforeChunks, &[36], 30, 0),
+        (Node::SiblingManifestIgnored, &[36], 30, 0),
+        (Node::AbsentReplicaIgnored, &[36], 100, 0),
+        (Node::ClosedUploadCommitted, &[36], 100, 0),
+    ];
+    assert_detected(Plant::Node, cases);
+}
+
 /// The other bugs need rare sequences of events. The tests of `ringwood_strong` and
 /// `ringwood_backup` cover them.
 #[test]

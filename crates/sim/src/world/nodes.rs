@@ -28,6 +28,7 @@ impl World {
         let may_repeat = match &message {
             Message::Question { request, .. } => !request.is_mint(),
             Message::Answer { .. } | Message::Strong { .. } => true,
+            Message::Large(_) => false,
             Message::Stream(message) => matches!(message, StreamMessage::Replies(..)),
             Message::Letter(letter) => matches!(letter, Letter::Tell(..)),
         };
@@ -77,6 +78,7 @@ impl World {
                 self.told(call, reply);
             }
             Message::Stream(message) => self.on_stream_message(to, message),
+            Message::Large(action) => action.run(self),
             Message::Letter(letter) => self.read_letter(to, letter),
             Message::Strong { sender, frame } => {
                 // A connection's handshake refuses another node that has taken over the address.

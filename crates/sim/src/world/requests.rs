@@ -78,11 +78,12 @@ impl World {
         self.drive(op);
     }
 
-    /// Drops the coordinators and the backup tasks of a member that has stopped.
+    /// Drops the coordinators and the tasks of a member that has stopped.
     pub(super) fn drop_work(&mut self, member: usize) {
         self.running.retain(|_, running| running.at.0 != member);
         self.streams.drop_member(member);
         self.drop_tasks(member);
+        self.drop_large_tasks(member);
         self.drop_strong_requests(member);
     }
 

@@ -32,7 +32,7 @@ use clients::Clients;
 use replicas::Observations;
 
 /// The name of the strong namespace.
-const NAMESPACE: &str = "strong";
+pub(super) const NAMESPACE: &str = "strong";
 /// Once the cluster has healed, nodes get `WELL_AFTER` to notice it. Every request must then
 /// succeed, and the clients work for another `WELL_FOR`.
 const WELL_AFTER: Moment = 3 * SECOND;
@@ -148,7 +148,9 @@ impl World {
             }
             self.pass(SECOND / 10)?;
         };
-        self.start_clients(layout);
+        if !self.mix.large {
+            self.start_clients(layout);
+        }
         self.schedule_strong(0, Step::Inspect);
         Ok(())
     }
@@ -185,7 +187,7 @@ impl World {
     }
 
     /// Lets time pass, and stops early at a violation.
-    fn pass(&mut self, duration: Moment) -> Result<(), Broken> {
+    pub(super) fn pass(&mut self, duration: Moment) -> Result<(), Broken> {
         let end = self.now + duration;
         while self.now < end && self.broken.is_none() {
             self.live_until(end.min(self.now + SECOND / 10));
@@ -194,11 +196,11 @@ impl World {
     }
 
     /// Lets time pass until `problem` finds nothing, for at most [`PATIENCE`].
-    fn until(&mut self, problem: fn(&Self) -> Option<String>) -> Result<(), Broken> {
+    pub(super) fn until(&mut self, problem: fn(&Self) -> Option<String>) -> Result<(), Broken> {
         self.until_within(PATIENCE, problem)
     }
 
-    fn until_healed(&mut self) -> Result<(), Broken> {
+    pub(super) fn until_healed(&mut self) -> Result<(), Broken> {
         let problem = |world: &Self| world.lacks().or_else(|| world.pending_change());
         self.until_within(self.mix.healing_for, problem)
     }

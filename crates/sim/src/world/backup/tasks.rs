@@ -106,6 +106,8 @@ impl World {
     pub(in crate::world) fn reply_to_task(&mut self, op: OpId, reply: Result<Reply, NodeError>) {
         if let Some(responder) = self.backups.tasks.requests.remove(&op) {
             self.schedule(0, Step::Resume(responder, Response::Reply(Box::new(reply))));
+        } else {
+            self.reply_to_large(op, reply);
         }
     }
 
@@ -162,7 +164,7 @@ impl World {
         }
     }
 
-    fn execute_for_task(&mut self, member: usize, op: OpId, step: Execution) {
+    pub(in crate::world) fn execute_for_task(&mut self, member: usize, op: OpId, step: Execution) {
         let (now, deadline) = (self.time(), self.time().after(REQUEST_TIMEOUT));
         let drive = match step {
             Execution::Reply(reply) => return self.reply_to_task(op, reply),

@@ -95,6 +95,7 @@ impl World {
 
     fn perform_strong(&mut self, member: usize, effect: Effect) {
         match effect {
+            Effect::Reply { id, outcome } if self.mix.large => self.respond_to_large(id, outcome),
             Effect::Reply { id, outcome } => self.respond(id, outcome),
             Effect::Send(frame) => self.send_frame(member, frame),
             Effect::Write(ticket) => {

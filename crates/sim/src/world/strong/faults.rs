@@ -18,7 +18,7 @@ use crate::queue::{MILLI, Moment, SECOND};
 use crate::strong::Broken;
 
 impl World {
-    pub(super) fn foresee_leader_fault(&mut self) {
+    pub(in crate::world) fn foresee_leader_fault(&mut self) {
         if let every @ 1.. = self.strong_mix().leader_fault_every {
             self.schedule_strong(self.random.below(2 * every), Step::StrikeLeader);
         }

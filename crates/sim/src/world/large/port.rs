@@ -1,0 +1,169 @@
+//! The [`LargeIo`] and the [`ReclaimIo`] that a task sees.
+
+use std::future::poll_fn;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex};
+use std::task::Poll;
+use std::time::Duration;
+
+use ringwood_node::large::{LargeIo, ReclaimIo, UploadProbe, UploadReport};
+use ringwood_node::{Execution, Namespace, Node, NodeError, Reply};
+use ringwood_protocol::Time;
+use ringwood_strong::client::{Request, Response};
+use ringwood_strong::driver::Input;
+use ringwood_strong::model::Error;
+use ringwood_types::NodeId;
+
+use super::tasks::{Call, Responder, TaskId};
+use crate::history::OpId;
+use crate::queue::{Moment, SECOND};
+use crate::world::World;
+
+/// The time limit of a probe and of a strong request.
+const TIMEOUT: Moment = SECOND;
+
+/// One task's access to its node and to the simulator.
+pub(super) struct Port {
+    task: TaskId,
+    member: usize,
+    node: Node,
+    calls: Sender<Call>,
+    /// The time at which the last call started.
+    now: Arc<AtomicU64>,
+}
+
+impl Port {
+    pub(super) fn new((task, member): (TaskId, usize), node: Node, calls: Sender<Call>) -> Self {
+        Self {
+            task,
+            member,
+            node,
+            calls,
+            now: Arc::default(),
+        }
+    }
+
+    /// Runs `work` in the event loop, and returns its result.
+    pub(super) async fn with<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut World) -> T + Send + 'static,
+    ) -> T {
+        let start = |world: &mut World, responder| {
+            let value = work(world);
+            world.finish_call(0, responder, value);
+        };
+        self.call(start).await
+    }
+
+    /// Runs `start` in the event loop, and waits until the responder has received a value.
+    async fn call<T: Send + 'static>(
+        &self,
+        start: impl FnOnce(&mut World, Responder<T>) + Send + 'static,
+    ) -> T {
+        let (slot, now) = (Arc::new(Mutex::new(None)), Arc::clone(&self.now));
+        let responder = Responder {
+            task: self.task,
+            member: self.member,
+            slot: Arc::clone(&slot),
+        };
+        let call: Call = Box::new(move |world| {
+            now.store(world.now, Relaxed);
+            start(world, responder);
+        });
+        assert!(self.calls.send(call).is_ok(), "the task owns the receiver");
+        let take = || slot.lock().expect("no task has panicked").take();
+        poll_fn(|_| take().map_or(Poll::Pending, Poll::Ready)).await
+    }
+}
+
+impl LargeIo for Port {
+    type Error = NodeError;
+
+    fn node(&self) -> &Node {
+        &self.node
+    }
+
+    async fn complete(&self, step: Execution) -> Result<Reply, NodeError> {
+        let start = |world: &mut World, responder: Responder<_>| {
+            let (op, member) = (OpId(world.large.tasks.next_id()), responder.member);
+            world.large.tasks.coordinated.insert(op, responder);
+            world.execute_for_task(member, op, step);
+        };
+        self.call(start).await
+    }
+
+    fn is_transient(error: &NodeError) -> bool {
+        error.retryable()
+    }
+
+    async fn sleep(&self, duration: Duration) {
+        let delay = Moment::try_from(duration.as_micros()).expect("a short pause");
+        (self.call(move |world, responder| world.finish_call(delay, responder, ()))).await;
+        // A further call brings the port's time up to date.
+        self.with(|_| ()).await;
+    }
+}
+
+impl ReclaimIo for Port {
+    fn now(&self) -> Time {
+        Time::from_micros(self.now.load(Relaxed))
+    }
+
+    async fn strong(
+        &self,
+        namespace: &Arc<Namespace>,
+        request: Request,
+    ) -> Result<Response, NodeError> {
+        let (id, now) = (self.with(|world| (world.large.tasks.next_id(), world.time()))).await;
+        let deadline = now.after(Duration::from_micros(TIMEOUT));
+        let prepared = (self.node).prepare_strong(id, namespace, request, None, deadline)?;
+        let start = move |world: &mut World, responder: Responder<_>| {
+            let member = responder.member;
+            world.finish_call(2 * TIMEOUT, responder.clone(), Err(Error::OutcomeUnknown));
+            world.large.tasks.strong.insert(id, responder);
+            world.tell_driver(member, Input::Request(prepared));
+        };
+        Ok(self.call(start).await?)
+    }
+
+    async fn probe(&self, to: NodeId, probe: UploadProbe) -> Option<UploadReport> {
+        let start = move |world: &mut World, responder: Responder<_>| {
+            world.finish_call(TIMEOUT, responder.clone(), None);
+            if let Some(at) = world.address(responder.member, to) {
+                let from = responder.member;
+                world.send_action(from, at, move |world| {
+                    world.answer_probe((at, to), &probe, responder);
+                });
+            }
+        };
+        self.call(start).await
+    }
+
+    async fn on_disk<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Node) -> Result<T, NodeError> + Send + 'static,
+    ) -> Result<T, NodeError> {
+        work(&self.node)
+    }
+
+    async fn is_backup_running(&self) -> bool {
+        false
+    }
+}
+
+impl World {
+    /// Answers a probe on the member `at`, if that is still the node `id`.
+    fn answer_probe(
+        &mut self,
+        (at, id): (usize, NodeId),
+        probe: &UploadProbe,
+        responder: Responder<Option<UploadReport>>,
+    ) {
+        if let Some(node) = self.node(at).filter(|node| node.identity().node == id) {
+            let (report, to) = (node.answer_upload_probe(probe).ok(), responder.member);
+            self.tell(|| format!("n{at} answers {probe:?} of n{to} with {report:?}"));
+            self.send_action(at, to, move |world| world.finish_call(0, responder, report));
+        }
+    }
+}
