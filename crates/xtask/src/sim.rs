@@ -25,6 +25,9 @@ pub(crate) struct Arguments {
     /// Run the clients of a strong namespace instead.
     #[arg(long, conflicts_with = "backups")]
     strong: bool,
+    /// Run clients of large values instead.
+    #[arg(long, conflicts_with_all = ["backups", "strong", "tokens"])]
+    large: bool,
     /// Also create and revoke tokens.
     #[arg(long, conflicts_with = "strong")]
     tokens: bool,
@@ -60,6 +63,9 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     }
     if arguments.strong {
         command.arg("--strong");
+    }
+    if arguments.large {
+        command.arg("--large");
     }
     if arguments.tokens {
         command.arg("--tokens");
