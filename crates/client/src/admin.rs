@@ -232,6 +232,8 @@ pub struct Limits {
     pub batch_items: usize,
     /// The largest body of a batch, in bytes.
     pub batch_len: usize,
-    /// The largest value, in bytes.
+    /// The largest value in a batch or a transaction, in bytes. Scans omit larger values.
     pub value_len: usize,
+    /// The largest value of a put, in bytes.
+    pub object_len: u64,
 }

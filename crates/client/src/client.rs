@@ -204,6 +204,7 @@ impl Client {
             batch_items: limits.batch_items,
             batch_len: limits.batch_len,
             value_len: limits.value_len,
+            object_len: (limits.object_len.unwrap_or(0)).max(limits.value_len as u64),
         }))
     }
 

@@ -46,6 +46,9 @@ pub enum ErrorKind {
     /// The server's certificate was rejected, or the server does not use TLS. The request was not
     /// sent. The client tries its other addresses, but does not retry this one.
     Tls,
+    /// The reader of a [streamed put](crate::request::PutStream) failed, or did not have the declared
+    /// size. Nothing was stored.
+    Source,
 }
 
 impl Error {
@@ -213,7 +216,7 @@ impl Error {
             ErrorKind::Rejected => self.is(Code::Unavailable),
             // A proxy reports that the server behind it is down or slow.
             ErrorKind::UnexpectedResponse => matches!(self.0.problem.status, 502..=504),
-            ErrorKind::Redirected | ErrorKind::InvalidConfig => false,
+            ErrorKind::Redirected | ErrorKind::InvalidConfig | ErrorKind::Source => false,
         }
     }
 }
@@ -228,6 +231,7 @@ impl fmt::Display for Error {
         match self.0.kind {
             ErrorKind::Rejected => return self.0.problem.fmt(out),
             ErrorKind::InvalidConfig => out.write_str(why),
+            ErrorKind::Source => write!(out, "cannot read the value, so nothing was stored: {why}"),
             ErrorKind::Unreachable => write!(out, "cannot reach {url}: {why}"),
             ErrorKind::Tls => write!(out, "cannot connect securely to {url}: {why}"),
             ErrorKind::ConnectionLost => write!(out, "lost the connection to {url}: {why}"),

@@ -1,12 +1,14 @@
 //! Runs a call to completion: chooses nodes, makes attempts, hedges slow reads and retries.
 //!
 //! `call` describes a request, `attempt` sends it once, `retry` decides what follows a failure, and
-//! `discovery` keeps the ring current.
+//! `discovery` keeps the ring current. `upload` sends a large value, which it takes from a `source`.
 
 mod attempt;
 mod call;
 mod discovery;
 mod retry;
+mod source;
+mod upload;
 
 use std::hash::{BuildHasher, RandomState};
 use std::pin::pin;
@@ -20,10 +22,11 @@ use futures_util::stream::FuturesUnordered;
 use ringwood_api::json::NamespaceReply;
 use tokio::time::{Instant, sleep_until};
 
-use self::attempt::Received;
+pub(crate) use self::attempt::Received;
 pub(crate) use self::call::{Call, Effect, namespace_path, token_path};
 use self::discovery::Discovery;
 use self::retry::{Next, Retry};
+pub(crate) use self::source::{Reader, Source};
 use crate::config::Config;
 use crate::error::Result;
 use crate::routing::Router;

@@ -37,11 +37,17 @@
 //!
 //! Otherwise the write fails, and [`Error::outcome`] is [`Outcome::Unknown`].
 //!
+//! # Large values
+//!
+//! [`Namespace::put_stream`] and [`Namespace::get_stream`] transfer values of any size with little
+//! memory. Scans, batches, transactions and watches report only the
+//! [size](Entry::omitted_size) of a large value.
+//!
 //! # Compatibility
 //!
 //! The client works with servers of release 0.6.0 and later, and ignores fields that it does not
-//! know. Discovery needs release 0.7.0. The API exposes types of `bytes` 1, `serde` 1 and the
-//! `Stream` trait of `futures` 0.3.
+//! know. Discovery needs release 0.7.0. The API exposes types of `bytes` 1, `serde` 1, the
+//! `Stream` trait of `futures` 0.3 and the `AsyncRead` trait of `tokio` 1.
 
 pub mod admin;
 pub mod blocking;

@@ -6,8 +6,10 @@ use std::time::{Duration, SystemTime};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
+use ringwood_api::error::Code;
 use ringwood_api::json::EntryReply;
 
+use crate::error::{Error, Result};
 use crate::transport::Response;
 
 /// The number of replicas that must take part in a read or a write.
@@ -86,8 +88,13 @@ impl fmt::Display for LeaseId {
 pub struct Entry {
     /// The key.
     pub key: Bytes,
-    /// The value. It is empty in a scan of keys only, and for a collection.
+    /// The value. It is empty in a scan of keys only, for a collection, and if it was
+    /// [omitted](Entry::omitted_size). [`Entry::loaded`] checks for the last two cases.
     pub value: Bytes,
+    /// The size in bytes of a value that this entry does not contain. Scans, batches, transactions
+    /// and watches omit large values. Read one with [`Namespace::get`](crate::Namespace::get) or
+    /// [`Namespace::get_stream`](crate::Namespace::get_stream).
+    pub omitted_size: Option<u64>,
     /// The media type. A get reports `application/octet-stream` if none was stored.
     pub content_type: Option<String>,
     /// Identifies the write that stored the value. A merged value has no version.
@@ -184,6 +191,28 @@ impl Siblings {
 }
 
 impl Entry {
+    /// Returns the size of the value in bytes, even if the value was omitted.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.omitted_size.unwrap_or(self.value.len() as u64)
+    }
+
+    /// Returns the value, if this entry contains it.
+    ///
+    /// # Errors
+    /// `VALUE_TOO_LARGE` if the value was omitted, and `WRONG_TYPE` for a collection.
+    pub fn loaded(&self) -> Result<&Bytes> {
+        if let Some(size) = self.omitted_size {
+            let detail =
+                format!("the value has {size} bytes and was not loaded; read it by its key");
+            return Err(Error::new(Code::ValueTooLarge, &detail));
+        }
+        match &self.collection {
+            Some(kind) => Err(Error::new(Code::WrongType, &format!("the key is a {kind}"))),
+            None => Ok(&self.value),
+        }
+    }
+
     fn decode(key: &Bytes, reply: EntryReply) -> Option<Self> {
         let value = match reply.value {
             Some(_) => reply.value_bytes()?.into(),
@@ -192,6 +221,7 @@ impl Entry {
         Some(Self {
             key: key.clone(),
             value,
+            omitted_size: reply.size,
             context: CausalContext::of(reply.context.as_deref()),
             expires_at: reply.expires_at.and_then(time_of),
             revision: number(reply.revision.as_deref()),
@@ -210,6 +240,7 @@ impl Entry {
         Self {
             key,
             value: response.body.clone(),
+            omitted_size: None,
             content_type: response.header("content-type").map(str::to_owned),
             revision: written.revision.and(number(written.version.as_deref())),
             version: written.version,

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::io::AsyncRead;
 
 use crate::error::{Error, Result};
 use crate::model::{Consistency, LeaseId};
 use crate::request::{
-    self, AcquireLock, Batch, BatchItem, Counter, Delete, Get, GetSiblings, GrantLease, Lease,
-    Method, Put, RawRequest, Scan, Set, Transaction, Txn, Update, Watch,
+    self, AcquireLock, Batch, BatchItem, Counter, Delete, Get, GetSiblings, GetStream, GrantLease,
+    Lease, Method, Put, PutStream, RawRequest, Scan, Set, Transaction, Txn, Update, Watch,
 };
 use crate::routing::Place;
 use crate::scope::Scope;
@@ -65,6 +66,31 @@ impl Namespace {
     /// Stores a value.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Put {
         Put::new(self.scope.clone(), copy(key), value.into())
+    }
+
+    /// Stores everything that `reader` yields as one value, without holding it in memory.
+    ///
+    /// ```no_run
+    /// # async fn example(kv: ringwood_client::Namespace) -> Result<(), Box<dyn std::error::Error>> {
+    /// # let (file, mut copy) = (tokio::io::empty(), tokio::io::sink());
+    /// kv.put_stream("video", file).content_type("video/mp4").await?;
+    /// if let Some(mut video) = kv.get_stream("video").await? {
+    ///     tokio::io::copy(&mut video, &mut copy).await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn put_stream<'a>(
+        &self,
+        key: impl AsRef<[u8]>,
+        reader: impl AsyncRead + Send + 'a,
+    ) -> PutStream<'a> {
+        PutStream::new(self.put(key, Bytes::new()), Box::pin(reader))
+    }
+
+    /// Reads the value of a key, or a range of it, without holding it in memory.
+    pub fn get_stream(&self, key: impl AsRef<[u8]>) -> GetStream {
+        GetStream::new(self.scope.clone(), copy(key))
     }
 
     /// Deletes a key.

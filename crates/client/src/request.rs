@@ -100,9 +100,12 @@ macro_rules! stream {
 
 mod batch;
 mod counter;
+mod download;
 mod get;
+mod get_stream;
 mod lease;
 mod lock;
+mod put_stream;
 mod raw;
 mod scan;
 mod set;
@@ -115,8 +118,10 @@ mod write;
 pub use batch::{Batch, BatchItem, ItemResult};
 pub use counter::{Counter, CounterValue, Increment};
 pub use get::{Get, GetSiblings};
+pub use get_stream::{GetStream, ValueStream};
 pub use lease::{GrantLease, KeepAlive, Lease, LeaseStatus};
 pub use lock::{AcquireLock, Lock};
+pub use put_stream::PutStream;
 pub use raw::{Method, RawRequest};
 pub use scan::{Entries, Page, Scan};
 pub use set::{ChangeSet, Set, SetPage};

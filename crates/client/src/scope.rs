@@ -9,7 +9,7 @@ use hyper::Method;
 
 use crate::cache::Cache;
 use crate::error::Result;
-use crate::executor::{Call, Effect, Executor, namespace_path};
+use crate::executor::{Call, Effect, Executor, Source, namespace_path};
 use crate::model::Consistency;
 use crate::routing::{Place, Target};
 use crate::transport::Response;
@@ -105,6 +105,17 @@ impl Scope {
     pub(crate) async fn send_write(&self, call: Call, keys: Option<&[Bytes]>) -> Result<Response> {
         let _invalidation = self.cache.as_ref().map(|cache| cache.invalidation(keys));
         self.send(call).await
+    }
+
+    /// Like [`Scope::send_write`], with the value of `source` as the body.
+    pub(crate) async fn upload(
+        &self,
+        call: Call,
+        source: Source<'_>,
+        keys: &[Bytes],
+    ) -> Result<Response> {
+        let _invalidation = (self.cache.as_ref()).map(|cache| cache.invalidation(Some(keys)));
+        self.executor.upload(call, source, self.timeout).await
     }
 
     fn is_default(&self) -> bool {

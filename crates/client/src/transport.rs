@@ -10,12 +10,14 @@
 mod address;
 mod connection;
 mod endpoint;
+mod request_body;
 mod response;
 mod tls;
 
 pub(crate) use address::Address;
-pub(crate) use connection::Body;
+pub(crate) use connection::{Body, Connection};
 pub(crate) use endpoint::Endpoint;
+pub(crate) use request_body::{Piece, RequestBody};
 pub use response::Response;
-pub(crate) use response::{BODY_LEN_MAX, Expected};
+pub(crate) use response::{BODY_LEN_MAX, Expected, STREAMED_ABOVE};
 pub(crate) use tls::trust_only;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Uri;
 use hyper::header::{AUTHORIZATION, HOST, HeaderName};
+use hyper::http::response::Parts;
 use ringwood_api::error::{Code, Outcome};
 use tokio::time::{Instant, timeout_at};
 
@@ -13,7 +14,7 @@ use super::Executor;
 use super::call::Call;
 use super::discovery::RING_PATH;
 use crate::error::{Error, ErrorKind, Result};
-use crate::transport::{BODY_LEN_MAX, Body, Endpoint, Expected, Response};
+use crate::transport::{BODY_LEN_MAX, Body, Endpoint, Response};
 
 const EPOCH: HeaderName = HeaderName::from_static("ringwood-epoch");
 const TIMEOUT: HeaderName = HeaderName::from_static("ringwood-timeout-ms");
@@ -23,7 +24,7 @@ const TIMEOUT_MS_MAX: u64 = u32::MAX as u64;
 /// An accepted response.
 pub(crate) struct Received {
     pub(crate) response: Response,
-    /// The unread body, if the call expects a stream.
+    /// The unread body, if the response is a stream or a large value.
     pub(crate) stream: Option<Body>,
 }
 
@@ -36,10 +37,11 @@ pub(super) struct Failure {
 
 /// How far an attempt has come.
 #[derive(Default)]
-struct Progress {
+pub(super) struct Progress {
     /// The attempt has passed the client's own limit on connections.
-    has_slot: bool,
-    may_be_sent: bool,
+    pub(super) has_slot: bool,
+    /// The server may have received the whole request.
+    pub(super) may_be_sent: bool,
     node_lags: bool,
 }
 
@@ -62,6 +64,18 @@ impl Executor {
                 None
             }
         };
+        self.classify(&endpoint, call, result, &progress)
+    }
+
+    /// Gives a failed attempt its outcome, and updates the health of the endpoint. `None` stands for
+    /// a timeout.
+    pub(super) fn classify<T>(
+        &self,
+        endpoint: &Arc<Endpoint>,
+        call: &Call,
+        result: Option<Result<T>>,
+        progress: &Progress,
+    ) -> Result<T, Failure> {
         let error = match result {
             Some(Ok(received)) => {
                 endpoint.mark_up();
@@ -80,7 +94,7 @@ impl Executor {
             false => error,
         };
         if error.is_node_failure() && progress.has_slot {
-            self.router.report_down(&endpoint);
+            self.router.report_down(endpoint);
         }
         let outcome = match error.kind() {
             ErrorKind::Rejected => error.outcome(),
@@ -114,7 +128,19 @@ impl Executor {
         let epoch = self.discovery.epoch();
         let request = self.encode(endpoint, call, uri, epoch, until)?;
         progress.may_be_sent = true;
-        let (head, mut body) = connection.send(request).await?;
+        let head = connection.send(request).await?;
+        self.receive(endpoint, call, epoch, head, progress).await
+    }
+
+    /// Checks the head of a response, and reads its body unless that is streamed.
+    pub(super) async fn receive(
+        self: &Arc<Self>,
+        endpoint: &Arc<Endpoint>,
+        call: &Call,
+        epoch: u64,
+        (head, mut body): (Parts, Body),
+        progress: &mut Progress,
+    ) -> Result<Received> {
         let mut response = Response::new(head, Arc::clone(endpoint), call.is_write());
         let is_expected = response.matches(call.expected);
         if !is_expected && !response.is_problem() {
@@ -124,12 +150,15 @@ impl Executor {
         if self.config.routing.discovers() && call.path != RING_PATH {
             progress.node_lags = self.observe_epoch(epoch, &response);
         }
-        if is_expected && call.expected == Expected::Lines {
+        if is_expected && response.is_streamed(call.expected) {
             let stream = Some(body);
             return Ok(Received { response, stream });
         }
         response.body = body.read_all(BODY_LEN_MAX).await?;
-        endpoint.recycle(body);
+        // After an early response to an upload, the connection still waits for the value.
+        if progress.may_be_sent {
+            endpoint.recycle(body);
+        }
         let error = (!is_expected).then(|| response.to_error());
         let stream = None;
         match error.filter(|error| !call.accepted.iter().any(|&code| error.is(code))) {
@@ -138,7 +167,7 @@ impl Executor {
         }
     }
 
-    fn encode(
+    pub(super) fn encode(
         &self,
         endpoint: &Endpoint,
         call: &Call,

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_api::json::EntryReply;
 
+use super::download::{read_whole, replaced};
 use crate::cache::{Cache, Cached};
 use crate::error::Result;
 use crate::executor::Call;
@@ -14,12 +15,21 @@ use crate::scope::Scope;
 use crate::transport::{Expected, Response};
 
 /// A read of one value. It yields `None` for a missing key.
+///
+/// It loads a value of up to 1 GiB. Above 1 MiB, the timeout limits each wait for the server, and not
+/// the whole transfer. [`GetStream`](super::GetStream) reads any value with little memory.
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Get {
     scope: Scope,
     key: Bytes,
     merge: Option<Merge>,
     max_age: Option<Duration>,
+    reads: StrongReads,
+}
+
+/// The options that let other replicas than the leader serve a read of a strong namespace.
+#[derive(Clone, Copy, Default)]
+struct StrongReads {
     max_stale: Option<Duration>,
     min_revision: Option<u64>,
     from_follower: bool,
@@ -34,9 +44,7 @@ impl Get {
             key,
             merge: None,
             max_age: None,
-            max_stale: None,
-            min_revision: None,
-            from_follower: false,
+            reads: StrongReads::default(),
         }
     }
 
@@ -65,19 +73,19 @@ impl Get {
 
     /// In a strong namespace: lets any replica serve a linearizable read.
     pub fn on_follower(mut self) -> Self {
-        self.from_follower = true;
+        self.reads.from_follower = true;
         self
     }
 
     /// In a strong namespace: accepts a stale read that has all writes older than `max_stale`.
     pub fn max_stale(mut self, max_stale: Duration) -> Self {
-        self.max_stale = Some(max_stale);
+        self.reads.max_stale = Some(max_stale);
         self
     }
 
     /// In a strong namespace: accepts a stale read that includes this revision of the key's shard.
     pub fn min_revision(mut self, revision: u64) -> Self {
-        self.min_revision = Some(revision);
+        self.reads.min_revision = Some(revision);
         self
     }
 
@@ -87,30 +95,20 @@ impl Get {
                 Lookup::Value(entry) => return Ok(Some(entry)),
                 Lookup::Other(response) => response,
             },
-            _ => self.scope.send(self.call()).await?,
+            _ => {
+                let (scope, key, reads) = (&self.scope, &self.key, self.reads);
+                read_whole(scope, || reads.call(scope, key)).await?
+            }
         };
         let mut siblings = decode(&self.key, &response)?;
+        if self.merge.is_some() {
+            load_omitted(&self.scope, &mut siblings).await?;
+        }
         match &mut self.merge {
             Some(merge) => Ok(siblings.merged(merge)),
             None if siblings.entries.len() > 1 => Err(response.to_error()),
             None => Ok(siblings.entries.pop()),
         }
-    }
-
-    fn call(&self) -> Call {
-        let mut call = call(&self.scope, &self.key);
-        if self.from_follower {
-            call.query("read", "follower");
-        }
-        if let Some(time) = self.max_stale {
-            call.query("max_stale_ms", time.as_millis().to_string());
-        }
-        if let Some(revision) = self.min_revision {
-            call.query("min_revision", revision.to_string());
-        }
-        call.target.any_replica |=
-            self.from_follower || self.max_stale.is_some() || self.min_revision.is_some();
-        call
     }
 
     /// Reads through the cache. The future does not borrow `self`, whose callback is not `Sync`.
@@ -119,7 +117,11 @@ impl Get {
         cache: &'a Cache,
         max_age: Duration,
     ) -> impl Future<Output = Result<Lookup>> + use<'a> {
-        let (scope, key, call) = (self.scope.clone(), self.key.clone(), self.call());
+        let (scope, key, call) = (
+            self.scope.clone(),
+            self.key.clone(),
+            self.reads.call(&self.scope, &self.key),
+        );
         async move {
             let level = scope.consistency.map_or("", Consistency::as_str);
             let request = format!("{level}{}", call.path);
@@ -136,6 +138,24 @@ impl Get {
             cache.set(request, item);
             Ok(entry.map_or(Lookup::Other(response), Lookup::Value))
         }
+    }
+}
+
+impl StrongReads {
+    fn call(self, scope: &Scope, key: &Bytes) -> Call {
+        let mut call = call(scope, key);
+        if self.from_follower {
+            call.query("read", "follower");
+        }
+        if let Some(time) = self.max_stale {
+            call.query("max_stale_ms", time.as_millis().to_string());
+        }
+        if let Some(revision) = self.min_revision {
+            call.query("min_revision", revision.to_string());
+        }
+        call.target.any_replica |=
+            self.from_follower || self.max_stale.is_some() || self.min_revision.is_some();
+        call
     }
 }
 
@@ -163,7 +183,7 @@ async fn revalidate(
         // No value has the version 0.
         let version = cached.and_then(|one| one.entry.version.as_deref());
         call.header("if-none-match", &format!("\"{}\"", version.unwrap_or("0")));
-        let response = scope.send(call.clone()).await?;
+        let response = read_whole(scope, || call.clone()).await?;
         let fresh = Entry::of_response(key.clone(), &response);
         let entry = match (response.status(), cached.take()) {
             (200, _) => Some(fresh),
@@ -180,6 +200,8 @@ async fn revalidate(
 }
 
 /// A read of all values of a key, with their causal context.
+///
+/// It loads large values too. A [get in a batch](super::BatchItem::get) lists them only by their size.
 #[must_use = "a request does nothing until it is awaited"]
 pub struct GetSiblings {
     pub(crate) scope: Scope,
@@ -192,9 +214,35 @@ impl GetSiblings {
     options!(consistency);
 
     async fn send(self) -> Result<Siblings> {
-        let response = self.scope.send(call(&self.scope, &self.key)).await?;
-        decode(&self.key, &response)
+        let response = read(&self.scope, &self.key).await?;
+        let mut siblings = decode(&self.key, &response)?;
+        load_omitted(&self.scope, &mut siblings).await?;
+        Ok(siblings)
     }
+}
+
+/// Reads a key without options, and returns the response with its whole body.
+pub(super) async fn read(scope: &Scope, key: &Bytes) -> Result<Response> {
+    read_whole(scope, || call(scope, key)).await
+}
+
+/// Loads the large values of a key that has siblings, which the server lists only by their size.
+pub(super) async fn load_omitted(scope: &Scope, siblings: &mut Siblings) -> Result<()> {
+    if siblings.entries.len() < 2 {
+        return Ok(());
+    }
+    for entry in &mut siblings.entries {
+        if entry.omitted_size.take().is_some() {
+            let mut call = call(scope, &entry.key);
+            call.query("version", entry.version.as_deref().unwrap_or_default());
+            let response = Box::pin(read_whole(scope, || call.clone())).await?;
+            if response.status() != 200 {
+                return Err(replaced());
+            }
+            entry.value = response.body;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn call(scope: &Scope, key: &Bytes) -> Call {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde::Deserialize;
 
+use super::get::load_omitted;
 use crate::error::Result;
 use crate::executor::Call;
 use crate::model::{Entry, JsonEntry, Merge, Siblings};
@@ -22,7 +23,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// A scan in key order. Call [`Scan::stream`] for all entries, or await it for one [`Page`].
 ///
-/// A key with siblings has one entry for each, unless the scan [merges](Scan::merge) them.
+/// A key with siblings has one entry for each, unless the scan [merges](Scan::merge) them. A scan
+/// does not load a large value, but reports its [size](Entry::omitted_size).
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Scan {
     scope: Scope,
@@ -110,7 +112,7 @@ impl Scan {
         self
     }
 
-    /// Combines the siblings of each key, newest first, into one value.
+    /// Combines the siblings of each key, newest first, into one value. Large siblings are loaded.
     pub fn merge<V: Into<Bytes>>(
         mut self,
         mut merge: impl FnMut(&[Entry]) -> V + Send + 'static,
@@ -170,7 +172,10 @@ impl Scan {
         let mut entries = Vec::with_capacity(reply.items.len());
         for item in reply.items {
             let siblings: Option<Siblings> = item.decode();
-            let siblings = siblings.ok_or_else(|| response.unexpected("an invalid entry"))?;
+            let mut siblings = siblings.ok_or_else(|| response.unexpected("an invalid entry"))?;
+            if self.merge.is_some() {
+                load_omitted(&self.scope, &mut siblings).await?;
+            }
             match &mut self.merge {
                 Some(merge) => entries.extend(siblings.merged(merge)),
                 None => entries.extend(siblings.entries),

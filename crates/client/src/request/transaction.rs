@@ -63,7 +63,14 @@ impl Transaction {
                 let detail = "a key with this prefix is a collection, which has no plain value";
                 return Err(Error::new(Code::WrongType, detail));
             }
-            stored.extend((page.entries.into_iter()).map(|entry| (entry.key, Some(entry.value))));
+            for entry in page.entries {
+                // If a large value changes before it is loaded, the condition on the range fails.
+                let loaded = match entry.omitted_size {
+                    Some(_) => Get::new(self.scope.clone(), entry.key.clone()).await?,
+                    None => Some(entry.clone()),
+                };
+                stored.insert(entry.key, loaded.map(|entry| entry.value));
+            }
             let unchanged = page.range_token.map(Condition::range_unchanged);
             self.state().reads.extend(unchanged);
             if page.cursor.is_none() {

@@ -73,7 +73,14 @@ impl Update {
         let mut contention = Contention::new(self.scope.timeout);
         loop {
             self.scope.timeout = contention.time_left();
-            let base = self.read().await?;
+            let base = match self.read().await {
+                // Another client replaced a large value while it was read.
+                Err(error) if error.is(Code::PreconditionFailed) => {
+                    contention.pause().await?;
+                    continue;
+                }
+                base => base?,
+            };
             let value = (self.change)(base.entry.as_ref().map(|entry| &entry.value[..]));
             self.scope.timeout = contention.time_left();
             let Err(error) = self.write(base, value.clone()).await else {
@@ -89,13 +96,16 @@ impl Update {
     }
 
     async fn read(&mut self) -> Result<Base> {
-        let mut response = self.scope.send(get::call(&self.scope, &self.key)).await?;
+        let mut response = get::read(&self.scope, &self.key).await?;
         // A strong namespace has served a stale read, which may lack the key.
         if response.header("ringwood-replicas") == Some("one") {
             self.scope.consistency = Some(Consistency::Quorum);
-            response = self.scope.send(get::call(&self.scope, &self.key)).await?;
+            response = get::read(&self.scope, &self.key).await?;
         }
         let mut siblings = get::decode(&self.key, &response)?;
+        if self.merge.is_some() {
+            get::load_omitted(&self.scope, &mut siblings).await?;
+        }
         Ok(Base {
             is_strong: response.header("ringwood-revision").is_some(),
             context: siblings.context.clone(),

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use hyper::Method;
 
 use crate::error::Result;
-use crate::executor::Call;
+use crate::executor::{Call, Source};
 use crate::model::{CausalContext, LeaseId, Written};
 use crate::scope::{Scope, WriteOptions};
 use crate::time::whole_seconds;
@@ -46,6 +46,8 @@ macro_rules! replaces {
 }
 
 /// A write of one value.
+///
+/// For a value above 1 MiB, the timeout limits each wait for the server, and not the whole transfer.
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Put {
     scope: Scope,
@@ -107,10 +109,15 @@ impl Put {
         self
     }
 
-    async fn send(self) -> Result<Written> {
+    async fn send(mut self) -> Result<Written> {
+        let value = std::mem::take(&mut self.value);
+        self.send_from(Source::of_bytes(value)).await
+    }
+
+    /// Sends the put with the value of `source`.
+    pub(super) async fn send_from(self, source: Source<'_>) -> Result<Written> {
         let call = self.scope.read_key("raw", &self.key);
         let mut call = self.scope.write(Method::PUT, call, &self.options);
-        call.body = self.value;
         if let Some(ttl) = &self.ttl {
             call.query("ttl", ttl);
         }
@@ -120,7 +127,15 @@ impl Put {
         if let Some(content_type) = &self.content_type {
             call.header("content-type", content_type);
         }
-        write(&self.scope, &self.key, call, &self.replaces).await
+        let (mut call, keys) = (prepare(call, &self.replaces), slice::from_ref(&self.key));
+        let response = match source.small() {
+            Some(value) => {
+                call.body = value;
+                self.scope.send_write(call, Some(keys)).await?
+            }
+            None => Box::pin(self.scope.upload(call, source, keys)).await?,
+        };
+        Ok(Written::of_response(&response))
     }
 }
 
@@ -151,11 +166,13 @@ impl Delete {
     async fn send(self) -> Result<Written> {
         let call = self.scope.read_key("raw", &self.key);
         let call = self.scope.write(Method::DELETE, call, &self.options);
-        write(&self.scope, &self.key, call, &self.replaces).await
+        let (call, keys) = (prepare(call, &self.replaces), slice::from_ref(&self.key));
+        let response = self.scope.send_write(call, Some(keys)).await?;
+        Ok(Written::of_response(&response))
     }
 }
 
-async fn write(scope: &Scope, key: &Bytes, mut call: Call, replaces: &Replaces) -> Result<Written> {
+fn prepare(mut call: Call, replaces: &Replaces) -> Call {
     call.expected = Expected::Acknowledgement;
     if let Some(context) = &replaces.context {
         call.header("ringwood-context", context.as_str());
@@ -166,6 +183,5 @@ async fn write(scope: &Scope, key: &Bytes, mut call: Call, replaces: &Replaces) 
     if replaces.if_absent {
         call.header("if-none-match", "*");
     }
-    let response = scope.send_write(call, Some(slice::from_ref(key))).await?;
-    Ok(Written::of_response(&response))
+    call
 }

@@ -8,7 +8,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Waker};
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper::http::response::Parts;
@@ -16,15 +16,16 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
 use super::address::Address;
+use super::request_body::RequestBody;
 use super::tls::{self, Stream};
 use crate::config::Trust;
 use crate::error::{Error, ErrorKind, Result};
 
 /// `None` once the connection has closed.
-type Driver = Option<Box<http1::Connection<TokioIo<Stream>, Full<Bytes>>>>;
+type Driver = Option<Box<http1::Connection<TokioIo<Stream>, RequestBody>>>;
 
 pub(crate) struct Connection {
-    sender: http1::SendRequest<Full<Bytes>>,
+    sender: http1::SendRequest<RequestBody>,
     driver: Driver,
 }
 
@@ -59,8 +60,16 @@ impl Connection {
     /// Sends a request and waits for the head of its response.
     ///
     /// The error is `Unreachable` only if no byte of the request was written.
-    pub(crate) async fn send(mut self, request: hyper::Request<Bytes>) -> Result<(Parts, Body)> {
-        let response = self.sender.try_send_request(request.map(Full::new));
+    pub(crate) async fn send(self, request: hyper::Request<Bytes>) -> Result<(Parts, Body)> {
+        self.send_body(request.map(RequestBody::from)).await
+    }
+
+    /// Like [`Connection::send`], with a body that may be streamed.
+    pub(crate) async fn send_body(
+        mut self,
+        request: hyper::Request<RequestBody>,
+    ) -> Result<(Parts, Body)> {
+        let response = self.sender.try_send_request(request);
         let response = drive(&mut self.driver, response).await.map_err(|error| {
             let kind = match error.message() {
                 Some(_) => ErrorKind::Unreachable,

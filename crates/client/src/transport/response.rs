@@ -21,6 +21,8 @@ use crate::error::{Error, ErrorKind, Result};
 
 /// The largest body, or line of a stream, that the client reads.
 pub(crate) const BODY_LEN_MAX: usize = 1 << 30;
+/// A larger value is sent and received in pieces, and the timeout then applies to each piece.
+pub(crate) const STREAMED_ABOVE: u64 = 1 << 20;
 /// Every successful response of Ringwood has this header.
 const REQUEST_ID: &str = "x-request-id";
 /// Every successful response of the raw API has this header.
@@ -31,7 +33,7 @@ const REPLICAS: &str = "ringwood-replicas";
 pub(crate) enum Expected {
     /// The acknowledgement of a raw put or delete.
     Acknowledgement,
-    /// A raw value, or the confirmation that it has not changed.
+    /// A raw value, a range of it, or the confirmation that it has not changed.
     Value,
     Json,
     /// The empty response to `Prefer: return=minimal`, or JSON if the preference was ignored.
@@ -112,12 +114,23 @@ impl Response {
         match expected {
             // A proxy that turns the write into a GET returns Ringwood's headers too, but with 200.
             Expected::Acknowledgement => status == 204 && has(REPLICAS),
-            Expected::Value => matches!(status, 200 | 304) && has(REPLICAS),
+            Expected::Value => matches!(status, 200 | 206 | 304) && has(REPLICAS),
             _ if !has(REQUEST_ID) => false,
             Expected::Minimal if status == 204 => has("preference-applied"),
             Expected::Json | Expected::Minimal => has_type("application/json"),
             Expected::Lines => has_type("application/x-ndjson"),
             Expected::Text => has_type("text/plain"),
+        }
+    }
+
+    /// Returns whether the caller reads the body of a response of the `expected` kind in pieces.
+    pub(crate) fn is_streamed(&self, expected: Expected) -> bool {
+        match expected {
+            Expected::Lines => true,
+            Expected::Value => {
+                self.status() != 304 && self.number::<u64>("content-length") > Some(STREAMED_ABOVE)
+            }
+            _ => false,
         }
     }
 
