@@ -20,8 +20,8 @@
 //! | `cert` | Create and inspect TLS certificates |
 //! | `config` | Print the effective configuration |
 //!
-//! `retry` and `idempotency` are not commands. They hold the backoff and the `--idempotency-key`
-//! option that several commands share.
+//! `retry`, `idempotency` and `transfer` are not commands. They hold the backoff, the
+//! `--idempotency-key` option and the streaming of values, which several commands share.
 
 pub(crate) mod audit;
 pub(crate) mod backup;
@@ -45,6 +45,7 @@ mod retry;
 pub(crate) mod serve;
 pub(crate) mod status;
 pub(crate) mod token;
+mod transfer;
 
 use anyhow::Result;
 

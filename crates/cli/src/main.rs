@@ -19,6 +19,7 @@ mod config;
 mod interrupt;
 mod memory;
 mod outcome;
+mod part_file;
 #[cfg(test)]
 mod reference;
 mod text_input;

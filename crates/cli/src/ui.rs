@@ -8,3 +8,4 @@ pub(crate) mod help;
 pub(crate) mod human;
 pub(crate) mod output;
 pub(crate) mod terminal;
+pub(crate) mod transfer;

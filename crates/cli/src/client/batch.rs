@@ -79,7 +79,7 @@ impl Client {
 
     /// Sends one item through the raw API. Returns `None` unless it is a well-formed put; the
     /// caller then sends it as a batch and the server reports the problem.
-    fn put_raw(&self, put: &Value) -> Option<Result<Value>> {
+    pub(crate) fn put_raw(&self, put: &Value) -> Option<Result<Value>> {
         let is_known = |field: &String| PUT_FIELDS.contains(&&**field);
         if put["op"] != "put" || !put.as_object()?.keys().all(is_known) {
             return None;

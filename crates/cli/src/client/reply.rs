@@ -55,6 +55,8 @@ pub(crate) fn split_siblings(mut entry: EntryReply) -> Vec<EntryReply> {
 pub(crate) fn keep_stored_fields(entry: &mut EntryReply) {
     (entry.context, entry.ttl) = (None, None);
     (entry.replicas, entry.replica_nodes) = (None, None);
+    // Decoding loses the encoding `none` of a large value.
+    entry.size.inspect(|&size| entry.omit_value(size));
     let siblings = entry.values.iter_mut().flatten();
     siblings.for_each(keep_stored_fields);
 }

@@ -7,7 +7,7 @@
 //! `tree_import`, `tree_export`, `ndjson` and `csv` implement the formats. The last two only convert
 //! records, and leave the transfer to `import` and `export`. `window` sends the records of an import,
 //! `value_field` interprets the value of a JSON item, and `collections` transfers hashes, sets, lists
-//! and sorted sets. The formats share `journal` (resume
+//! and sorted sets, and `large` transfers large values. The formats share `journal` (resume
 //! state), `workers` (a thread pool), `pages` (a scan with retries) and `summary` (progress and
 //! totals).
 
@@ -16,6 +16,7 @@ mod csv;
 mod export;
 mod import;
 mod journal;
+mod large;
 mod ndjson;
 mod pages;
 mod summary;

@@ -59,7 +59,7 @@ impl Retry {
         loop {
             match attempt() {
                 Ok(done) => {
-                    *self.last_progress.lock().expect("the lock is not poisoned") = Instant::now();
+                    self.note_progress();
                     return Ok(done);
                 }
                 Err(error) if !error.is_worth_waiting() || self.is_over() => return Err(error),
@@ -70,6 +70,11 @@ impl Retry {
                 }
             }
         }
+    }
+
+    /// Starts the timeout again, for an attempt that takes long but advances.
+    pub(crate) fn note_progress(&self) {
+        *self.last_progress.lock().expect("the lock is not poisoned") = Instant::now();
     }
 
     /// Ends the retries on all threads.

@@ -3,22 +3,23 @@
 //! An export writes the pages of a scan in key order and advances the journal after each page. A
 //! resumed export truncates the file to the length that the journal records.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::{self, BufWriter, Seek, SeekFrom, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use ringwood_api::json::EntryReply;
 
-use crate::client::{Client, Range};
+use crate::client::{Client, Range, split_siblings};
 use crate::commands::retry::{Retry, RetryArgs};
 use crate::outcome::{Outcome, UsageError};
+use crate::part_file::PartFile;
 use crate::ui::output::{self, Format, printable};
 
 use super::collections::{self, Parts};
 use super::journal::{Progress, ProgressFile};
+use super::large::{self, Download};
 use super::pages::{Pages, SnapshotArgs};
 use super::summary::Summary;
 
@@ -26,8 +27,8 @@ const PAGE: usize = 1000;
 
 /// A file format that an export can write.
 pub(super) trait Layout {
-    /// Whether the file may have the parts of collections, each as a line of JSON.
-    const HAS_COLLECTIONS: bool = false;
+    /// Whether the file may have the parts of collections and of large values, each as a line of JSON.
+    const HAS_PARTS: bool = false;
 
     /// Names the format and its options. A journal is valid only for the same name.
     fn name(&self) -> String;
@@ -92,7 +93,8 @@ impl ExportArgs {
         // ORDER: read a page before the file is opened, so that a rejected scan leaves it intact.
         let mut page = pages.next()?;
         let replaced = file.filter(|path| self.journal.is_none() && path.is_file());
-        let (replacement, part) = replaced.and_then(Replacement::begin).unzip();
+        // If the directory cannot be written, the export overwrites the file in place.
+        let (replacement, part) = replaced.and_then(|path| PartFile::begin(path).ok()).unzip();
         let mut out: Box<dyn Write> = match part {
             Some(part) => Box::new(BufWriter::new(part)),
             None => open(file, &progress)?,
@@ -103,7 +105,7 @@ impl ExportArgs {
             out.flush()?;
             progress.offset = header.len() as u64;
         }
-        let mut records = Vec::new();
+        let (mut records, meter) = (Vec::new(), summary.meter());
         while let Some(entries) = page {
             for entry in entries {
                 progress.last_key = entry.key_bytes();
@@ -112,19 +114,24 @@ impl ExportArgs {
                     progress.offset += records.len() as u64;
                     out.write_all(records)
                 };
-                match entry.collection {
-                    None => {
+                match (entry.collection, large_size(&entry)) {
+                    (None, Some(_)) if L::HAS_PARTS => {
+                        let write = |line: &[u8]| write(line).inspect(|()| meter(line.len()));
+                        write_large(&pages, layout, entry, write, &mut summary)?;
+                    }
+                    (None, Some(size)) => summary.skip(printable(key), large::unsupported(size)),
+                    (None, None) => {
                         let len = entry.value_bytes().map_or(0, |value| value.len());
                         records.clear();
                         layout.write(&mut records, entry)?;
                         write(&records)?;
                         summary.add(len as u64);
                     }
-                    Some(_) if L::HAS_COLLECTIONS => {
+                    (Some(_), _) if L::HAS_PARTS => {
                         let parts = Parts::new(client, &retry, key, pages.snapshot());
                         write_parts(parts, write, &mut summary)?;
                     }
-                    Some(kind) => summary.skip(printable(key), collections::unsupported(kind)),
+                    (Some(kind), _) => summary.skip(printable(key), collections::unsupported(kind)),
                 }
                 progress.items += 1;
             }
@@ -134,7 +141,7 @@ impl ExportArgs {
             page = pages.next()?;
         }
         drop(out);
-        replacement.map_or(Ok(()), Replacement::finish)?;
+        replacement.map_or(Ok(()), PartFile::finish)?;
         progress_file.finish()?;
         // Keep the summary off stdout if the exported records are there.
         summary.finish(file.map_or(Format::Table, |_| format), retry.retries())
@@ -156,45 +163,34 @@ fn write_parts(
     Ok(())
 }
 
-/// A temporary file that replaces an earlier export once it is complete, so that a failed export
-/// does not destroy the earlier one. An export with a journal appends to the file itself instead.
-struct Replacement {
-    part: PathBuf,
-    path: PathBuf,
+/// Writes the values of a key that has a large one, oldest sibling first.
+fn write_large(
+    pages: &Pages<'_>,
+    layout: &impl Layout,
+    entry: EntryReply,
+    mut write: impl FnMut(&[u8]) -> io::Result<()>,
+    summary: &mut Summary,
+) -> Result<()> {
+    let has_siblings = entry.values.is_some();
+    for value in split_siblings(entry).into_iter().rev() {
+        if value.size.is_none() {
+            let mut record = Vec::new();
+            summary.add(value.value_bytes().map_or(0, |bytes| bytes.len() as u64));
+            layout.write(&mut record, value)?;
+            write(&record)?;
+        } else if let Some(download) = Download::start(pages, &value, has_siblings)? {
+            let size = download.size();
+            download.write_parts(&value, &mut write)?;
+            summary.add(size);
+        }
+    }
+    Ok(())
 }
 
-impl Replacement {
-    /// Creates the temporary file. Returns `None` if that fails; the export then overwrites in
-    /// place.
-    fn begin(path: &Path) -> Option<(Self, File)> {
-        // Replace the target of a symbolic link, not the link.
-        let path = fs::canonicalize(path).ok()?;
-        let mut part = path.clone().into_os_string();
-        // Include the process id, because another export may be writing the same file.
-        part.push(format!(".{}.part", std::process::id()));
-        let part = PathBuf::from(part);
-        let mut options = OpenOptions::new();
-        options.write(true).create_new(true).mode(0o600);
-        let file = options.open(&part).ok()?;
-        let replacement = Self { part, path };
-        let permissions = fs::metadata(&replacement.path).ok()?.permissions();
-        file.set_permissions(permissions).ok()?;
-        Some((replacement, file))
-    }
-
-    fn finish(self) -> Result<()> {
-        // A file that is a mount point cannot be replaced by renaming.
-        fs::rename(&self.part, &self.path)
-            .or_else(|_| fs::copy(&self.part, &self.path).map(drop))
-            .with_context(|| format!("cannot replace {}", self.path.display()))
-    }
-}
-
-impl Drop for Replacement {
-    fn drop(&mut self) {
-        // After a successful rename, the file is already gone.
-        let _ = fs::remove_file(&self.part);
-    }
+/// Returns the size of the key's first large value, if it has one.
+fn large_size(entry: &EntryReply) -> Option<u64> {
+    let mut siblings = entry.values.iter().flatten();
+    entry.size.or_else(|| siblings.find_map(|one| one.size))
 }
 
 fn open(file: Option<&Path>, progress: &Progress) -> Result<Box<dyn Write>> {

@@ -20,6 +20,7 @@ use crate::ui::output::{Format, printable};
 
 use super::collections::Part;
 use super::journal::{Progress, ProgressFile};
+use super::large::Upload;
 use super::summary::Summary;
 use super::window::Window;
 
@@ -28,6 +29,7 @@ pub(super) const RECORD_LEN_MAX: usize = 64 << 20;
 /// Maximum size of a window. A window is acknowledged completely before the next one is sent.
 const WINDOW_BYTES: usize = 16 << 20;
 const WINDOW_RECORDS: usize = 8000;
+const WINDOW_LARGE_VALUES: usize = 16;
 /// An expiry time below this bound, in the year 1973, was probably given in seconds.
 const PLAUSIBLE_EXPIRY_MIN: u64 = 100_000_000_000;
 
@@ -49,6 +51,9 @@ pub(super) enum Writes {
     Puts(Vec<Put>),
     /// A part of a collection.
     Part(Part),
+    /// A large value, for which the source has also read the records of all further parts. The put
+    /// has its content type and its expiry.
+    Large(Upload, Box<Put>),
 }
 
 impl Writes {
@@ -63,6 +68,10 @@ impl Writes {
                     }
                 }
             }
+            Self::Large(upload, mut put) => match put.item(now_ms()) {
+                Ok(fields) => window.push_large(upload, fields),
+                Err(why) => summary.skip(printable(&put.key), why.to_owned()),
+            },
             Self::Part(part) => match part.expires_at().map(|at| seconds_left(at, now_ms())) {
                 Some(Err(why)) => summary.skip(printable(part.key()), why.to_owned()),
                 _ => window.push_part(part),
@@ -126,6 +135,13 @@ impl Put {
             entry,
             ttl,
         })
+    }
+
+    /// Removes the value, and returns it with the key.
+    pub(super) fn take_value(&mut self) -> (&[u8], Vec<u8>) {
+        let value = self.entry.value_bytes().unwrap_or_default();
+        self.entry.value = None;
+        (&self.key, value)
     }
 
     /// Returns the key if the value is empty.
@@ -271,7 +287,15 @@ impl<S: Source> Reader<S> {
                 return Ok(Filled::AtEnd);
             };
             if self.records >= self.records_before && line as u64 > self.lines_before {
-                self.source.writes(record)?.add_to(window, summary);
+                let writes = self.source.writes(record)?;
+                if let Writes::Large(upload, _) = &writes {
+                    self.records += upload.parts - 1;
+                    // Each large value has an open file, so a window takes only a few.
+                    bytes += WINDOW_BYTES / WINDOW_LARGE_VALUES;
+                    bytes += usize::try_from(upload.size)
+                        .map_or(WINDOW_BYTES, |len| len.min(WINDOW_BYTES));
+                }
+                writes.add_to(window, summary);
                 (bytes, records) = (bytes + len, records + 1);
             }
             self.records += 1;

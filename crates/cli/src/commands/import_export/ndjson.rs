@@ -1,11 +1,11 @@
 //! The `import ndjson` and `export ndjson` commands. Each item is a JSON object with a key, its
-//! value and its expiry time, or with a part of a collection.
+//! value and its expiry time, or with a part of a collection or of a large value.
 
 use anyhow::Result;
 use clap::Args;
 use ringwood_api::json::{CollectionBody, CollectionType, Element, Encoding, EntryReply};
-use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::de::{Error as _, IgnoredAny, IntoDeserializer};
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use crate::client::Client;
@@ -17,6 +17,7 @@ use crate::ui::output::{self, Format};
 use super::collections::Part;
 use super::export::{ExportArgs, Layout};
 use super::import::{Extent, ImportArgs, Put, RECORD_LEN_MAX, Source, Writes, key_of};
+use super::large::Upload;
 use super::value_field::{self, DefaultEncoding, as_integer};
 
 /// Import keys from newline-delimited JSON, as written by `export ndjson`.
@@ -25,7 +26,8 @@ use super::value_field::{self, DefaultEncoding, as_integer};
 /// `"encoding":"utf8"`). Optional fields are `content_type`, and `expires_at` (Unix milliseconds)
 /// or `ttl` (seconds, or "never"). Items for the same key are applied in order. The items may also
 /// be indented, or be the elements of a JSON array. A part of a hash, set, list or sorted set has
-/// `type`, `offset` and `elements` instead of `value`.
+/// `type`, `offset` and `elements` instead of `value`. A part of a large value also has `size` and
+/// `offset`.
 #[derive(Args, Debug)]
 pub(crate) struct ImportNdjson {
     #[command(flatten)]
@@ -71,11 +73,12 @@ impl ExportNdjson {
     }
 }
 
-/// The layout of an export: one line for each key, and for each part of a collection.
+/// The layout of an export: one line for each key, and for each part of a collection or a large
+/// value.
 struct Lines;
 
 impl Layout for Lines {
-    const HAS_COLLECTIONS: bool = true;
+    const HAS_PARTS: bool = true;
 
     fn name(&self) -> String {
         "ndjson".to_owned()
@@ -98,6 +101,7 @@ struct Item {
     key: Option<String>,
     key64: Option<String>,
     value: Option<String>,
+    #[serde(deserialize_with = "encoding")]
     encoding: Option<Encoding>,
     content_type: Option<String>,
     expires_at: Option<Value>,
@@ -108,6 +112,8 @@ struct Item {
     #[serde(rename = "type")]
     kind: Option<CollectionType>,
     offset: Option<u64>,
+    /// The size of the large value of which this item is a part.
+    size: Option<u64>,
     #[serde(deserialize_with = "ringwood_api::json::objects")]
     elements: Vec<Element>,
     // These fields describe the original write and do not apply to the import.
@@ -145,6 +151,9 @@ impl Source for Items {
     fn writes(&mut self, object: JsonObject) -> Result<Writes, InputError> {
         let invalid = |why: String| InputError::at(object.line, why);
         let mut item: Item = value_field::parse(&object)?;
+        if let Some(size) = item.size {
+            return self.large(item, size, object.line);
+        }
         if item.kind.is_some() || item.offset.is_some() || !item.elements.is_empty() {
             return self.part(item).map(Writes::Part).map_err(invalid);
         }
@@ -158,18 +167,17 @@ impl Source for Items {
                 return Err(invalid(why.to_owned()));
             }
         };
-        let into_put = |item: Item| {
-            let value = item.value.as_deref().unwrap_or_default();
-            let entry = EntryReply {
-                key: key.clone(),
-                key64: key64.clone(),
-                encoding: Some(self.encoding.resolve(item.encoding, value, self.format)),
-                value: item.value,
-                content_type: item.content_type,
-                expires_at: expiry_time(item.expires_at).map_err(invalid)?,
-                ..EntryReply::default()
-            };
-            Put::new(entry, item.ttl.map(as_integer)).map_err(invalid)
+        let into_put = |item: Item| match item.size {
+            Some(_) => Err(invalid(
+                "a part of a large value cannot be in `values`".to_owned(),
+            )),
+            None => self
+                .put(Item {
+                    key: key.clone(),
+                    key64: key64.clone(),
+                    ..item
+                })
+                .map_err(invalid),
         };
         // Send the newest last, so that it wins in a last-write-wins namespace.
         let puts: Result<_, _> = values.into_iter().rev().map(into_put).collect();
@@ -178,6 +186,67 @@ impl Source for Items {
 }
 
 impl Items {
+    fn put(&mut self, item: Item) -> Result<Put, String> {
+        let value = item.value.as_deref().unwrap_or_default();
+        let entry = EntryReply {
+            key: item.key,
+            key64: item.key64,
+            encoding: Some(self.encoding.resolve(item.encoding, value, self.format)),
+            value: item.value,
+            content_type: item.content_type,
+            expires_at: expiry_time(item.expires_at)?,
+            ..EntryReply::default()
+        };
+        Put::new(entry, item.ttl.map(as_integer))
+    }
+
+    /// Reads all parts of the large value that starts with the item `first` on `line`.
+    fn large(&mut self, first: Item, size: u64, line: usize) -> Result<Writes, InputError> {
+        let mut put = (self.large_part(first, size, 0)).map_err(|why| InputError::at(line, why))?;
+        let (key, mut bytes) = put.take_value();
+        let mut upload = Upload::new(key.to_vec(), size)?;
+        loop {
+            upload.append(&bytes)?;
+            let len = upload.len;
+            if len == size {
+                return Ok(Writes::Large(upload, Box::new(put)));
+            }
+            let Some(object) = self.objects.next()?.filter(|_| len < size) else {
+                let why =
+                    format!("the parts of this value have {len} bytes, but its `size` is {size}");
+                return Err(InputError::at(line, why));
+            };
+            let invalid = |why| {
+                let why =
+                    format!("the large value that starts on line {line} is incomplete: {why}");
+                InputError::at(object.line, why)
+            };
+            let item = value_field::parse(&object)?;
+            let mut part = self.large_part(item, size, len).map_err(invalid)?;
+            let (key, next) = part.take_value();
+            if key != upload.key {
+                return Err(invalid("this part has another key".to_owned()));
+            }
+            bytes = next;
+        }
+    }
+
+    /// Interprets an item as the part at `offset` of a value of `size` bytes.
+    fn large_part(&mut self, item: Item, size: u64, offset: u64) -> Result<Put, String> {
+        if item.kind.is_some() || !item.elements.is_empty() || !item.values.is_empty() {
+            return Err(
+                "a part of a large value cannot have `type`, `elements` or `values`".into(),
+            );
+        }
+        if (item.size, item.offset) != (Some(size), Some(offset)) {
+            return Err(format!(
+                "expected the part with `size` {size} and `offset` {offset}; the parts of a value \
+                 must follow each other in order"
+            ));
+        }
+        self.put(item)
+    }
+
     /// Interprets an item as a part of a collection.
     fn part(&mut self, item: Item) -> Result<Part, String> {
         let (Some(kind), Some(first)) = (item.kind, item.elements.first()) else {
@@ -204,6 +273,17 @@ impl Items {
             expires_at: expiry_time(item.expires_at)?,
         };
         Ok(Part::new(key, body))
+    }
+}
+
+/// Explains the encoding `none`, which a scan gives a large value instead of its bytes.
+fn encoding<'de, D: Deserializer<'de>>(json: D) -> Result<Option<Encoding>, D::Error> {
+    match Option::<String>::deserialize(json)?.as_deref() {
+        None => Ok(None),
+        Some("none") => Err(D::Error::custom(
+            "the item has only the size of a large value; `export ndjson` writes its bytes",
+        )),
+        Some(name) => Encoding::deserialize(name.into_deserializer()).map(Some),
     }
 }
 

@@ -4,6 +4,9 @@
 //! namespace is read from one snapshot, so that the export contains no part of a transaction. Only
 //! the cursor names that snapshot, so such a scan cannot resume from a key.
 
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, Result};
 use clap::Args;
 use ringwood_api::error::Code;
@@ -12,6 +15,9 @@ use ringwood_api::json::{EntryReply, PageReply};
 use crate::client::{Client, ClientError, Range};
 use crate::commands::retry::Retry;
 use crate::outcome::UsageError;
+
+/// How often a long download reads the snapshot, which ends after a minute without a read.
+const RENEW_EVERY: Duration = Duration::from_secs(15);
 
 /// The option that exports a strong namespace without a snapshot.
 #[derive(Args, Debug, Default)]
@@ -47,13 +53,15 @@ impl SnapshotArgs {
 /// Reads a range in key order, without the keys that belong to a lease. An imported lock would have
 /// no holder and would never be released.
 pub(crate) struct Pages<'a> {
-    client: &'a Client,
-    retry: &'a Retry,
+    pub(super) client: &'a Client,
+    pub(super) retry: &'a Retry,
     range: Range,
     cursor: Option<String>,
     last_key: Option<Vec<u8>>,
     done: bool,
     snapshot: Option<String>,
+    /// The latest cursor of the snapshot, and when the snapshot was last read.
+    renewal: Option<(String, Cell<Instant>)>,
 }
 
 impl<'a> Pages<'a> {
@@ -72,12 +80,28 @@ impl<'a> Pages<'a> {
             last_key,
             done: false,
             snapshot: None,
+            renewal: None,
         }
     }
 
     /// Returns the watch cursor that names the snapshot of the pages, if they have one.
     pub(crate) fn snapshot(&self) -> Option<&str> {
         self.snapshot.as_deref()
+    }
+
+    /// Keeps the snapshot from expiring while no page is read.
+    pub(super) fn keep_snapshot(&self) {
+        if let Some((cursor, read_at)) = &self.renewal
+            && read_at.get().elapsed() >= RENEW_EVERY
+        {
+            read_at.set(Instant::now());
+            let range = Range {
+                page: 1,
+                ..self.range.clone()
+            };
+            // If the snapshot is lost, the next page reports that.
+            let _ = self.client.page(&range, Some(cursor));
+        }
     }
 
     /// Returns the next non-empty page, or `None` at the end.
@@ -91,6 +115,9 @@ impl<'a> Pages<'a> {
                 self.last_key = Some(last);
             }
             self.done = page.cursor.is_none();
+            if let Some(cursor) = page.cursor.clone().filter(|_| self.range.snapshot) {
+                self.renewal = Some((cursor, Cell::new(Instant::now())));
+            }
             self.cursor = page.cursor;
             self.snapshot = page.watch_cursor.filter(|_| self.range.snapshot);
             page.items.retain(|item| item.lease.is_none());

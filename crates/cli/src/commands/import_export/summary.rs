@@ -1,6 +1,7 @@
 //! The progress display and final totals of an import or export.
 
 use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 use anyhow::Result;
@@ -85,6 +86,16 @@ impl Summary {
         self.done += 1;
         self.bytes += bytes;
         self.progress.inc(1);
+    }
+
+    /// Returns a function that shows how many bytes have been transferred. Any thread
+    /// may call it with the size of a piece.
+    pub(crate) fn meter(&self) -> impl Fn(usize) + Sync + use<> {
+        let (progress, noun, total) = (self.progress.clone(), self.noun, AtomicU64::new(0));
+        move |len| {
+            let total = total.fetch_add(len as u64, Relaxed) + len as u64;
+            progress.set_message(format!("{noun}, {}", human::bytes(total)));
+        }
     }
 
     pub(crate) fn skip(&mut self, name: String, why: String) {

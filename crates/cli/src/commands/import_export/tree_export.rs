@@ -2,8 +2,8 @@
 //!
 //! Keys are untrusted paths, so the export never writes outside the target directory.
 
-use std::fs;
-use std::io::{self, ErrorKind};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
@@ -17,6 +17,7 @@ use crate::ui::output::{Format, printable};
 
 use super::collections;
 use super::journal::ProgressFile;
+use super::large::Download;
 use super::pages::{Pages, SnapshotArgs};
 use super::summary::Summary;
 
@@ -70,27 +71,36 @@ impl ExportTree {
             ..Range::default()
         };
         let mut pages = Pages::new(client, &retry, range, progress.last_key.clone());
+        let meter = summary.meter();
         while let Some(items) = pages.next()? {
             for item in &items {
                 let key = item.key_bytes().context("the server sent an invalid key")?;
-                let value = item.value_bytes();
-                let unsupported = item.collection.map(collections::unsupported);
-                let written = match &value {
-                    Some(value) => self.write(&key, value),
-                    None if item.values.is_some() => Ok(Some(HAS_SIBLINGS)),
-                    None if unsupported.is_some() => Ok(unsupported.as_deref()),
-                    None => anyhow::bail!("the server sent no value for {}", printable(&key)),
+                let written = match (item.value_bytes(), item.collection) {
+                    (Some(value), _) => {
+                        let written = self.write(&key, |file| Ok(file.write_all(&value)?));
+                        Some((value.len() as u64, written))
+                    }
+                    (None, Some(kind)) => {
+                        summary.skip(printable(&key), collections::unsupported(kind));
+                        None
+                    }
+                    _ if item.values.is_some() => Some((0, Ok(Some(HAS_SIBLINGS)))),
+                    _ if item.size.is_some() => Download::start(&pages, item, false)?
+                        .map(|download| (download.size(), self.download(&key, download, &meter))),
+                    _ => anyhow::bail!("the server sent no value for {}", printable(&key)),
                 };
                 match written {
-                    Ok(None) => summary.add(value.map_or(0, |value| value.len() as u64)),
-                    Ok(Some(why)) => summary.skip(printable(&key), why.to_owned()),
-                    Err(error) if is_invalid_name(&error) => {
-                        summary.skip(
-                            printable(&key),
-                            format!("is not a valid file name: {error}"),
-                        );
-                    }
-                    Err(error) => return Err(error).with_context(cannot_write),
+                    None => {}
+                    Some((len, Ok(None))) => summary.add(len),
+                    Some((_, Ok(Some(why)))) => summary.skip(printable(&key), why.to_owned()),
+                    Some((_, Err(error))) => match error.downcast_ref::<io::Error>() {
+                        Some(cause) if is_invalid_name(cause) => {
+                            let why = format!("is not a valid file name: {cause}");
+                            summary.skip(printable(&key), why);
+                        }
+                        Some(_) => return Err(error).with_context(cannot_write),
+                        None => return Err(error),
+                    },
                 }
                 progress.items += 1;
                 progress.last_key = Some(key);
@@ -101,8 +111,28 @@ impl ExportTree {
         summary.finish(format, retry.retries())
     }
 
-    /// Writes one file. Returns the reason instead if the key cannot be used as a path.
-    fn write(&self, key: &[u8], value: &[u8]) -> io::Result<Option<&'static str>> {
+    fn download(
+        &self,
+        key: &[u8],
+        mut download: Download<'_>,
+        meter: impl Fn(usize),
+    ) -> Result<Option<&'static str>> {
+        self.write(key, |file| {
+            while let Some(piece) = download.next()? {
+                file.write_all(&piece)?;
+                meter(piece.len());
+            }
+            Ok(())
+        })
+    }
+
+    /// Writes one file, whose content comes from `fill`. Returns the reason instead if the key cannot
+    /// be used as a path.
+    fn write(
+        &self,
+        key: &[u8],
+        fill: impl FnOnce(&mut File) -> Result<()>,
+    ) -> Result<Option<&'static str>> {
         let below = Path::new(std::ffi::OsStr::from_bytes(
             &key[self.prefix.len().min(key.len())..],
         ));
@@ -123,7 +153,7 @@ impl ExportTree {
         fs::create_dir_all(parent)?;
         // Write and rename, so that an interruption leaves no partial file.
         let next = parent.join(format!(".ringwood-export-{}", std::process::id()));
-        let written = fs::write(&next, value).and_then(|()| fs::rename(&next, &path));
+        let written = fill(&mut File::create(&next)?).and_then(|()| Ok(fs::rename(&next, &path)?));
         if written.is_err() {
             // Best-effort cleanup; the write error is the one to report.
             let _ = fs::remove_file(&next);
@@ -207,7 +237,8 @@ mod tests {
             snapshot: SnapshotArgs::default(),
             retry: RetryArgs::default(),
         };
-        assert_eq!(export.write(b"p/a/b", b"1").unwrap(), None);
+        let write = |key: &[u8], value: &[u8]| export.write(key, |file| Ok(file.write_all(value)?));
+        assert_eq!(write(b"p/a/b", b"1").unwrap(), None);
         assert_eq!(fs::read(directory.path().join("a/b")).unwrap(), b"1");
         for key in [
             &b"p/../x"[..],
@@ -218,7 +249,7 @@ mod tests {
             b"p/a/b/c",
             b"p/",
         ] {
-            assert!(export.write(key, b"2").unwrap().is_some(), "{key:?}");
+            assert!(write(key, b"2").unwrap().is_some(), "{key:?}");
         }
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
         assert_eq!(fs::read(directory.path().join("a/b")).unwrap(), b"1");

@@ -5,37 +5,37 @@
 
 use std::collections::HashSet;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io::{self, Seek};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::SyncSender;
 use std::time::UNIX_EPOCH;
 
 use anyhow::Result;
-use bytes::Bytes;
 use clap::Args;
-use ringwood_client::ErrorKind;
-use ringwood_client::blocking::Wait;
+use ringwood_client::blocking::{self, Wait};
 use sha2::{Digest, Sha256};
 use walkdir::WalkDir;
 
 use crate::client::{Client, ClientError};
 use crate::commands::retry::{Retry, RetryArgs};
+use crate::commands::transfer::{Furthest, Observed, next_piece};
 use crate::outcome::{Outcome, unreadable};
 use crate::ui::output::Format;
 
 use super::journal::{Journal, Stamp};
+use super::large::concerns_one_value;
 use super::summary::Summary;
 use super::workers::run_pipeline;
 
-/// Upper bound on any server's value size limit. Larger files are skipped without a request.
-const VALUE_LEN_MAX: u64 = 16 << 20;
+/// The size of a larger file is declared, so that the server can reject it before its transfer.
+const UNDECLARED_LEN_MAX: u64 = 1 << 20;
 
 /// Import every file below a directory.
 ///
 /// The key is the prefix followed by the file's relative path. The content type is derived from the
-/// file extension. Symbolic links and files above the value size limit are skipped and listed at
-/// the end.
+/// file extension. Large files are streamed. Symbolic links and files above the server's size limit
+/// are skipped and listed at the end.
 #[derive(Args, Debug)]
 pub(crate) struct ImportTree {
     /// Directory to import.
@@ -105,7 +105,8 @@ impl ImportTree {
             &self.directory,
         )?;
         let mut summary = Summary::start(format, "files");
-        let store = |found| store(client, &retry, &known, found);
+        let meter = summary.meter();
+        let store = |found| store(client, &retry, &known, &meter, found);
         let mut skipped = HashSet::new();
         // Both passes skip the same entries, and each entry is listed once.
         let mut record = |done: Option<FileResult>, journal: &mut Journal| match &done {
@@ -193,7 +194,13 @@ impl ImportTree {
     }
 }
 
-fn store(client: &Client, retry: &Retry, known: &Journal, found: Entry) -> FileResult {
+fn store(
+    client: &Client,
+    retry: &Retry,
+    known: &Journal,
+    meter: &(impl Fn(usize) + Sync),
+    found: Entry,
+) -> FileResult {
     let (path, key, stamp) = match found {
         Entry::Other { name, why } => {
             return FileResult::Skipped {
@@ -207,33 +214,42 @@ fn store(client: &Client, retry: &Retry, known: &Journal, found: Entry) -> FileR
         return FileResult::Before;
     }
     let name = || path.display().to_string();
-    let value = match read(&path) {
-        Ok(value) => value,
-        Err(why) => return FileResult::Skipped { name: name(), why },
+    let mut file = match File::open(&path) {
+        Ok(file) => file,
+        Err(error) => return cannot_read(name(), &error),
     };
-    let (content_type, value) = (mime_guess::from_path(&path).first_raw(), Bytes::from(value));
-    let put = || match (client.data().put(&key, value.clone()), content_type) {
-        (put, Some(content_type)) => put.content_type(content_type).wait(),
-        (put, None) => put.wait(),
+    let content_type = mime_guess::from_path(&path).first_raw();
+    let mut furthest = Furthest::new(retry);
+    let put = || {
+        // A regular file can always be rewound.
+        let _ = file.rewind();
+        furthest.restart();
+        let mut hash = Sha256::new();
+        let reader = Observed(&file, |piece: &[u8]| {
+            hash.update(piece);
+            furthest.advance(piece.len());
+            meter(piece.len());
+        });
+        let put = client.data().put_stream(&key, blocking::source(reader));
+        let put = put.size(Some(stamp.len).filter(|&len| len > UNDECLARED_LEN_MAX));
+        let put = (content_type.into_iter()).fold(put, |put, text| put.content_type(text));
+        put.wait()?;
+        Ok(format!("{:x}", hash.finalize()))
     };
     match retry.run(put) {
-        Ok(_) => FileResult::Stored {
-            key,
-            stamp,
-            hash: hash(&value),
-        },
+        Ok(hash) => FileResult::Stored { key, stamp, hash },
         Err(error) => classify_error(error, name()),
     }
 }
 
 /// Classifies an error as specific to this file or as fatal for the import.
 fn classify_error(error: ClientError, name: String) -> FileResult {
-    match (error.kind(), error.status()) {
-        (ErrorKind::Rejected, Some(400 | 413 | 414 | 431)) => FileResult::Skipped {
+    match concerns_one_value(&error) {
+        true => FileResult::Skipped {
             name,
             why: error.to_string(),
         },
-        _ => FileResult::Failed(error),
+        false => FileResult::Failed(error),
     }
 }
 
@@ -246,12 +262,13 @@ fn compare(client: &Client, retry: &Retry, found: Entry) -> FileResult {
         }
     };
     let name = || path.display().to_string();
-    let value = match read(&path) {
-        Ok(value) => value,
-        Err(why) => return FileResult::Skipped { name: name(), why },
-    };
-    match retry.run(|| client.data().get(&key).wait()) {
-        Ok(Some(stored)) if hash(&stored.value) == hash(&value) => FileResult::Same,
+    let mut hash = Sha256::new();
+    if let Err(error) = File::open(&path).and_then(|mut file| io::copy(&mut file, &mut hash)) {
+        return cannot_read(name(), &error);
+    }
+    let hash = hash.finalize();
+    match stored_hash(client, retry, &key).map(|stored| stored.map(Sha256::finalize)) {
+        Ok(Some(stored)) if stored == hash => FileResult::Same,
         Ok(Some(_)) => FileResult::Skipped {
             name: name(),
             why: "the stored value differs from the file".into(),
@@ -279,20 +296,19 @@ fn account(done: Option<FileResult>, summary: &mut Summary, journal: &mut Journa
     Ok(())
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let cannot = |error: io::Error| format!("cannot be read: {error}");
-    let mut value = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(VALUE_LEN_MAX + 1).read_to_end(&mut value))
-        .map_err(cannot)?;
-    if value.len() as u64 > VALUE_LEN_MAX {
-        return Err(format!(
-            "is larger than {VALUE_LEN_MAX} bytes, which no server accepts"
-        ));
+/// Downloads a value and returns its hash, or `None` if the key is missing.
+fn stored_hash(client: &Client, retry: &Retry, key: &[u8]) -> Result<Option<Sha256>, ClientError> {
+    let Some(mut stream) = retry.run(|| client.data().get_stream(key).wait())? else {
+        return Ok(None);
+    };
+    let mut hash = Sha256::new();
+    while let Some(piece) = next_piece(&mut stream, retry)? {
+        hash.update(&piece);
     }
-    Ok(value)
+    Ok(Some(hash))
 }
 
-fn hash(bytes: &[u8]) -> String {
-    format!("{:x}", Sha256::digest(bytes))
+fn cannot_read(name: String, error: &io::Error) -> FileResult {
+    let why = format!("cannot be read: {error}");
+    FileResult::Skipped { name, why }
 }

@@ -1,7 +1,8 @@
 //! Sends a window of put items in parallel batches.
 //!
 //! The items are distributed over lanes by key hash, and each lane sends its batches one after
-//! another. A part of a collection is a request of its own in that sequence. That keeps the writes to one key in order.
+//! another. A part of a collection, or a large value, is a request of its own in that sequence. That
+//! keeps the writes to one key in order.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
@@ -14,6 +15,7 @@ use crate::commands::retry::Retry;
 use crate::ui::output::printable;
 
 use super::collections::Part;
+use super::large::Upload;
 use super::summary::Summary;
 
 /// Maximum size of one request. The server's limits apply if they are lower.
@@ -31,8 +33,15 @@ struct Lane {
     items: Vec<Value>,
     /// The value size of each item.
     lens: Vec<usize>,
-    /// The parts of collections, each with the number of items that precede it.
-    parts: Vec<(usize, Part)>,
+    /// The writes outside batches, each with the number of items that precede it.
+    singles: Vec<(usize, Single)>,
+}
+
+/// A write that needs a request of its own.
+enum Single {
+    Part(Part),
+    /// A large value, and a put item with its other fields.
+    Large(Upload, Value),
 }
 
 /// The result of one item: its value size, or its key and the error.
@@ -55,7 +64,13 @@ impl Window {
     /// Adds a part of a collection to the lane of its key.
     pub(super) fn push_part(&mut self, part: Part) {
         let lane = self.lane(part.key());
-        lane.parts.push((lane.items.len(), part));
+        lane.singles.push((lane.items.len(), Single::Part(part)));
+    }
+
+    /// Adds a large value to the lane of its key.
+    pub(super) fn push_large(&mut self, upload: Upload, fields: Value) {
+        let lane = self.lane(&upload.key);
+        (lane.singles).push((lane.items.len(), Single::Large(upload, fields)));
     }
 
     fn lane(&mut self, key: &[u8]) -> &mut Lane {
@@ -111,10 +126,16 @@ impl Window {
 impl Lane {
     fn send(self, client: &Client, retry: &Retry, sent: &mut Vec<Sent>) -> Result<(), ClientError> {
         let mut start = 0;
-        for (end, part) in &self.parts {
+        for (end, single) in &self.singles {
             self.send_items(start..*end, client, retry, sent)?;
-            let stored = part.store(client, retry)?.map(|()| part.size());
-            sent.push(stored.map_err(|why| (printable(part.key()), why)));
+            let (key, len, stored) = match single {
+                Single::Part(part) => (part.key(), part.size(), part.store(client, retry)?),
+                Single::Large(upload, fields) => {
+                    let len = usize::try_from(upload.size).unwrap_or(usize::MAX);
+                    (&upload.key[..], len, upload.store(fields, client, retry)?)
+                }
+            };
+            sent.push(stored.map(|()| len).map_err(|why| (printable(key), why)));
             start = *end;
         }
         self.send_items(start..self.items.len(), client, retry, sent)
@@ -135,12 +156,13 @@ impl Lane {
         let bytes_max = BATCH_BYTES.min(batch_capacity(&limits));
         while !items.is_empty() {
             let mut bytes = 0;
-            let fits = |item: &&Value| {
+            let fits = |&(item, &len): &(&Value, &usize)| {
                 bytes += len_in_batch(item);
-                bytes <= bytes_max
+                bytes <= bytes_max && len <= limits.value_len
             };
             let count = items
                 .iter()
+                .zip(lens)
                 .take(BATCH_ITEMS.min(limits.batch_items))
                 .take_while(fits)
                 .count()
@@ -163,7 +185,10 @@ fn send_batch(
     let mut left: Vec<usize> = (0..items.len()).collect();
     retry.run(|| {
         let some: Vec<_> = left.iter().map(|&at| &items[at]).collect();
-        let report = client.batch(&some)?;
+        // A batch would reject a large value. It is always alone.
+        let is_large = lens[0] > client.limits()?.value_len;
+        let raw = is_large.then(|| client.put_raw(some[0])).flatten();
+        let report = raw.unwrap_or_else(|| client.batch(&some))?;
         let results = report["results"].as_array().map_or(&[][..], Vec::as_slice);
         let transient = settle(items, lens, &mut left, results, sent);
         match transient {

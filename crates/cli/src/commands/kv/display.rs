@@ -10,6 +10,7 @@ use ringwood_api::json::EntryReply;
 use serde_json::Value;
 
 use crate::client::{Client, split_siblings};
+use crate::ui::human;
 use crate::ui::output::{self, Format};
 
 /// Bytes of a value that are printed without `--full`.
@@ -81,16 +82,17 @@ impl ValueDisplay {
         Ok(())
     }
 
-    /// Formats the value of an entry, or the type of a Redis collection, such as `(hash)`.
+    /// Formats the value of an entry, the size of a large value, or the type of a Redis collection, such as `(hash)`.
     pub(super) fn content(self, entry: &EntryReply) -> Option<String> {
-        match entry.collection {
-            Some(kind) => Some(format!("({kind})")),
-            None => Some(self.value(&entry.value_bytes()?)),
+        match (entry.collection, entry.size) {
+            (Some(kind), _) => Some(format!("({kind})")),
+            (None, Some(size)) => Some(large_value(size)),
+            (None, None) => Some(self.value(&entry.value_bytes()?)),
         }
     }
 
     /// Formats a value on one line.
-    pub(super) fn value(self, value: &[u8]) -> String {
+    fn value(self, value: &[u8]) -> String {
         let cut = match self.full {
             true => value,
             false => &value[..value.len().min(PREVIEW_LEN)],
@@ -109,6 +111,11 @@ impl ValueDisplay {
             item["encoding"] = "utf8".into();
         }
     }
+}
+
+/// Describes a value that is too large to print.
+pub(super) fn large_value(size: u64) -> String {
+    format!("(large value, {})", human::bytes(size))
 }
 
 /// Quotes and escapes a key for a message.

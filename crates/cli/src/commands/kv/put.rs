@@ -1,0 +1,233 @@
+//! The `put` command: stores an argument, a file or stdin.
+
+use std::fs::File;
+use std::io::{self, Cursor, IsTerminal, Read};
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use clap::Args;
+use ringwood_client::blocking::{self, Wait};
+use ringwood_client::request::PutStream;
+use ringwood_client::{CausalContext, LeaseId};
+use serde_json::json;
+
+use super::display::{namespace_label, quoted};
+use crate::client::Client;
+use crate::commands::idempotency::IdempotencyArgs;
+use crate::commands::transfer::Observed;
+use crate::config::units::Seconds;
+use crate::outcome::{Outcome, UsageError, unreadable};
+use crate::ui::output::{self, Format};
+use crate::ui::{human, transfer};
+
+/// Bytes of a value that are read before the upload starts.
+const HEAD_LEN: u64 = 1 << 20;
+
+/// Store a value under a key.
+///
+/// A file or a pipe is streamed, so the value may be larger than memory. The key keeps its old value
+/// until the new one is complete.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  ringwood put greeting hello
+  ringwood put photos/1 --file photo.jpg --content-type image/jpeg
+  date | ringwood put now --ttl 1h30m
+  ringwood put nothing \"\"                       store an empty value
+  ringwood -n names put ada 1815 --if-absent    in a strong namespace: never overwrite")]
+pub(crate) struct Put {
+    /// Key to write.
+    key: String,
+    /// Value to store. Without a value or --file, it is read from a pipe on stdin.
+    #[arg(conflicts_with = "file")]
+    value: Option<String>,
+    /// Read the value from a file. `-` reads stdin and accepts an empty value.
+    #[arg(short, long)]
+    file: Option<PathBuf>,
+    /// Time to live: seconds, a duration such as 90s, 1h30m or 7d, or `never`.
+    #[arg(long, value_name = "TIME|never", allow_hyphen_values = true)]
+    ttl: Option<Ttl>,
+    /// Media type of the value, such as image/jpeg.
+    #[arg(long)]
+    content_type: Option<String>,
+    /// Acknowledge the write before it is synced to disk. A power failure can lose it.
+    #[arg(long)]
+    buffered: bool,
+    /// Causal context from `get -o json`. The write replaces the siblings that this read returned.
+    #[arg(long)]
+    context: Option<String>,
+    /// Write only if the key still has this revision from `get -o json`, and otherwise exit with 4.
+    /// Needs a strong namespace.
+    #[arg(long, value_name = "REVISION")]
+    if_revision: Option<u64>,
+    /// Write only if the key does not exist, and otherwise exit with 4. Needs a strong namespace.
+    #[arg(long, conflicts_with = "if_revision")]
+    if_absent: bool,
+    /// Delete the key when this lease ends. Needs a strong namespace.
+    #[arg(long, value_name = "ID")]
+    lease: Option<u64>,
+    #[command(flatten)]
+    idempotency: IdempotencyArgs,
+}
+
+/// The value of `--ttl`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ttl {
+    Never,
+    For(Seconds),
+}
+
+/// The value to store, and its size if that is known.
+struct Input {
+    reader: Box<dyn Read + Send>,
+    len: Option<u64>,
+}
+
+impl FromStr for Ttl {
+    type Err = String;
+
+    fn from_str(text: &str) -> std::result::Result<Self, String> {
+        match text {
+            "never" => Ok(Self::Never),
+            text => {
+                let seconds = text.parse::<Seconds>();
+                let seconds = seconds.map_err(|error| format!("{error}, or never"))?;
+                match seconds.0 {
+                    0 => Err("the time to live must be at least one second".to_owned()),
+                    _ => Ok(Self::For(seconds)),
+                }
+            }
+        }
+    }
+}
+
+impl Put {
+    /// Stores the value and waits for the acknowledgement.
+    ///
+    /// # Errors
+    /// [`ClientError`](crate::client::ClientError), or if the value cannot be read.
+    pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
+        let input = self.open()?;
+        let (bar, mut len) = (transfer::bar(format, input.len), 0);
+        let reader = Observed(input.reader, |piece: &[u8]| {
+            len += piece.len() as u64;
+            bar.set_position(len);
+        });
+        let put = (client.data()).put_stream(&self.key, blocking::source(reader));
+        let written = self.with_options(client, put.size(input.len))?.wait();
+        bar.finish_and_clear();
+        let version = written?.version;
+        if format == Format::Json {
+            let reply =
+                json!({ "key": self.key, "status": "stored", "len": len, "version": version });
+            output::json(&mut io::stdout(), &reply)?;
+        }
+        output::note(
+            format,
+            format_args!(
+                "stored {} under {} in {}",
+                human::bytes(len),
+                quoted(self.key.as_bytes()),
+                namespace_label(client)
+            ),
+        );
+        Ok(Outcome::Done)
+    }
+
+    fn with_options<'a>(&self, client: &Client, mut put: PutStream<'a>) -> Result<PutStream<'a>> {
+        put = match self.ttl {
+            None => put,
+            Some(Ttl::Never) => put.no_ttl(),
+            Some(Ttl::For(Seconds(seconds))) => put.ttl(Duration::from_secs(seconds)),
+        };
+        if let Some(content_type) = &self.content_type {
+            put = put.content_type(content_type);
+        }
+        put = put.context(self.context.as_ref().map(CausalContext::new));
+        if let Some(revision) = self.if_revision {
+            put = put.if_revision(revision);
+        }
+        if let Some(lease) = self.lease {
+            put = put.lease(LeaseId::new(lease));
+        }
+        if let Some(key) = self.idempotency.key(client)? {
+            put = put.idempotency_key(key);
+        }
+        put = if self.if_absent { put.if_absent() } else { put };
+        put = if self.buffered { put.buffered() } else { put };
+        Ok(put)
+    }
+
+    /// Opens the argument, the file or stdin. Without `--file -`, a terminal or an empty pipe is an
+    /// error, so that a forgotten value does not overwrite the key.
+    fn open(&self) -> Result<Input> {
+        let stdin = || Input::new(io::stdin(), None).context("cannot read stdin");
+        match (&self.value, &self.file) {
+            (Some(text), _) => Ok(Input::of_bytes(text.clone().into_bytes())),
+            (None, Some(path)) if path == Path::new("-") => stdin(),
+            (None, Some(path)) => Input::of_file(path).map_err(|error| unreadable(path, error)),
+            (None, None) if io::stdin().is_terminal() => {
+                Err(no_value(&self.key, "was given").into())
+            }
+            (None, None) => match stdin()? {
+                Input { len: Some(0), .. } => {
+                    Err(no_value(&self.key, "was read from stdin").into())
+                }
+                input => Ok(input),
+            },
+        }
+    }
+}
+
+impl Input {
+    fn of_bytes(value: Vec<u8>) -> Self {
+        Self {
+            len: Some(value.len() as u64),
+            reader: Box::new(Cursor::new(value)),
+        }
+    }
+
+    fn of_file(path: &Path) -> io::Result<Self> {
+        let file = File::open(path)?;
+        let metadata = file.metadata()?;
+        // Pipes, devices and the files below `/proc` report no size.
+        let len = Some(metadata.len()).filter(|&len| metadata.is_file() && len >= HEAD_LEN);
+        Self::new(file, len)
+    }
+
+    /// Reads the start of a value, which shows whether it is small.
+    fn new(mut reader: impl Read + Send + 'static, len: Option<u64>) -> io::Result<Self> {
+        let mut head = Vec::new();
+        if (reader.by_ref().take(HEAD_LEN).read_to_end(&mut head)? as u64) < HEAD_LEN {
+            return Ok(Self::of_bytes(head));
+        }
+        let reader = Box::new(Cursor::new(head).chain(reader));
+        Ok(Self { reader, len })
+    }
+}
+
+fn no_value(key: &str, missing: &str) -> UsageError {
+    let key = quoted(key.as_bytes());
+    UsageError::new(format!("no value for {key} {missing}; nothing was stored")).with_help(format!(
+        "pass the value as an argument, with --file FILE, or through a pipe; `ringwood put {key} \
+         \"\"` stores an empty value"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ttl_is_a_positive_number_of_seconds_or_never() {
+        let parameter = str::parse::<Ttl>;
+        assert_eq!(parameter("1h30m"), Ok(Ttl::For(Seconds(5400))));
+        assert_eq!(parameter("60"), Ok(Ttl::For(Seconds(60))));
+        assert_eq!(parameter("never"), Ok(Ttl::Never));
+        for bad in ["0", "-1", "soon", "1500ms", "99999999999999999999"] {
+            assert!(parameter(bad).is_err(), "{bad}");
+        }
+    }
+}
