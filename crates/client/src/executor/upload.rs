@@ -29,6 +29,9 @@ use crate::transport::{Connection, Endpoint, Piece, RequestBody, Response};
 
 /// How long an upload waits for `100 Continue`, which a proxy may not pass on.
 const CONTINUE_WAIT: Duration = Duration::from_secs(1);
+/// After the last piece, the server still stores the buffered chunks and then the manifest. Each of
+/// these steps has the whole timeout.
+const FINAL_STEPS: u32 = 4;
 /// The most attempts of one upload that transfer data.
 const TRANSFERS_MAX: u32 = 3;
 
@@ -141,7 +144,7 @@ impl Attempt<'_, '_> {
             head = &mut response => head?,
             fed = self.feed(&pieces, &accepted) => {
                 fed?;
-                timeout(self.stall, response).await.map_err(|_| stalled())??
+                timeout(self.stall.saturating_mul(FINAL_STEPS), response).await.map_err(|_| stalled())??
             }
         };
         let receiving = executor.receive(endpoint, self.call, epoch, head, &mut self.progress);

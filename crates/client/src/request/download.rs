@@ -166,10 +166,12 @@ impl Download {
         call.header("if-match", etag);
         let Range { start, end } = self.remaining;
         call.header("range", &format!("bytes={start}-{}", end - 1));
-        let mut received = match self.scope.executor.run(call, self.scope.timeout).await {
-            Err(error) if error.is(Code::PreconditionFailed) => return Err(replaced()),
-            received => received?,
-        };
+        let mut received = request(&self.scope, call.clone()).await?;
+        // The key has gained a sibling, so the version must be selected.
+        if received.response.status() == Code::Siblings.status() {
+            call.query("version", etag.trim_matches('"'));
+            received = request(&self.scope, call).await?;
+        }
         let response = &received.response;
         if response.status() >= 400 || response.header("etag") != Some(etag.as_str()) {
             return Err(replaced());
@@ -186,6 +188,13 @@ impl Download {
             Some(body) => self.body = Some((body, Arc::clone(&received.response.endpoint))),
             None => self.buffered = Some(std::mem::take(&mut received.response.body)),
         }
+    }
+}
+
+async fn request(scope: &Scope, call: Call) -> Result<Received> {
+    match scope.executor.run(call, scope.timeout).await {
+        Err(error) if error.is(Code::PreconditionFailed) => Err(replaced()),
+        received => received,
     }
 }
 

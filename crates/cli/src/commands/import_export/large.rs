@@ -76,8 +76,7 @@ impl<'a> Download<'a> {
         let key = (entry.key_bytes()).context("the server sent an invalid key")?;
         let revision = pages.snapshot().and(entry.revision.as_deref());
         let revision: Option<u64> = revision.and_then(|text| text.parse().ok());
-        let version = entry.version.as_ref().filter(|_| is_sibling);
-        let get = || {
+        let get = |version: Option<&String>| {
             let get = pages.client.data().get_stream(&key);
             let get = revision
                 .into_iter()
@@ -87,7 +86,16 @@ impl<'a> Download<'a> {
                 .fold(get, |get, one| get.version(one))
                 .wait()
         };
-        match pages.retry.run(get).map_err(|error| explain(error, &key))? {
+        let listed = entry.version.as_ref();
+        let stream = match pages.retry.run(|| get(listed.filter(|_| is_sibling))) {
+            // The key has gained a sibling since the scan.
+            Err(error) if error.is(Code::Siblings) => match pages.retry.run(|| get(listed)) {
+                Ok(None) => Err(error),
+                stream => stream,
+            },
+            stream => stream,
+        };
+        match stream.map_err(|error| explain(error, &key))? {
             Some(stream) => Ok(Some(Self { pages, key, stream })),
             None if revision.is_some() || is_sibling => Err(changed(&key)),
             None => Ok(None),

@@ -10,11 +10,11 @@ use anyhow::{Context, Result};
 use clap::Args;
 use ringwood_client::blocking::{self, Wait};
 use ringwood_client::request::PutStream;
-use ringwood_client::{CausalContext, LeaseId};
+use ringwood_client::{CausalContext, LeaseId, Written};
 use serde_json::json;
 
 use super::display::{namespace_label, quoted};
-use crate::client::Client;
+use crate::client::{Client, ClientError, ErrorExt};
 use crate::commands::idempotency::IdempotencyArgs;
 use crate::commands::transfer::Observed;
 use crate::config::units::Seconds;
@@ -24,6 +24,8 @@ use crate::ui::{human, transfer};
 
 /// Bytes of a value that are read before the upload starts.
 const HEAD_LEN: u64 = 1 << 20;
+/// The most attempts to upload a file whose transfer breaks off.
+const ATTEMPTS_MAX: u32 = 3;
 
 /// Store a value under a key.
 ///
@@ -83,6 +85,8 @@ enum Ttl {
 struct Input {
     reader: Box<dyn Read + Send>,
     len: Option<u64>,
+    /// Whether the value is in a regular file, and larger than [`HEAD_LEN`].
+    is_large_file: bool,
 }
 
 impl FromStr for Ttl {
@@ -107,18 +111,29 @@ impl Put {
     /// Stores the value and waits for the acknowledgement.
     ///
     /// # Errors
-    /// [`ClientError`](crate::client::ClientError), or if the value cannot be read.
+    /// [`ClientError`], or if the value cannot be read.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let input = self.open()?;
-        let (bar, mut len) = (transfer::bar(format, input.len), 0);
-        let reader = Observed(input.reader, |piece: &[u8]| {
-            len += piece.len() as u64;
-            bar.set_position(len);
-        });
-        let put = (client.data()).put_stream(&self.key, blocking::source(reader));
-        let written = self.with_options(client, put.size(input.len))?.wait();
-        bar.finish_and_clear();
-        let version = written?.version;
+        let mut attempts = 0;
+        let (written, len) = loop {
+            let input = self.open()?;
+            let can_repeat = input.is_large_file;
+            let (written, len) = self.upload(client, input, format)?;
+            attempts += 1;
+            match written {
+                // The SDK cannot rewind a reader, so it gives up if its server fails in mid-transfer.
+                Err(error)
+                    if can_repeat
+                        && len > 2 * HEAD_LEN
+                        && attempts < ATTEMPTS_MAX
+                        && error.is_transient()
+                        && error.had_no_effect() =>
+                {
+                    output::warn(format, &format!("the upload starts again: {error}"));
+                }
+                written => break (written?, len),
+            }
+        };
+        let version = written.version;
         if format == Format::Json {
             let reply =
                 json!({ "key": self.key, "status": "stored", "len": len, "version": version });
@@ -134,6 +149,23 @@ impl Put {
             ),
         );
         Ok(Outcome::Done)
+    }
+
+    /// Sends the value once. Returns the server's answer and the number of bytes that were read.
+    fn upload(
+        &self,
+        client: &Client,
+        input: Input,
+        format: Format,
+    ) -> Result<(Result<Written, ClientError>, u64)> {
+        let (bar, mut len) = (transfer::bar(format, input.len), 0);
+        let reader = Observed(input.reader, |piece: &[u8]| {
+            len += piece.len() as u64;
+            bar.set_position(len);
+        });
+        let put = (client.data()).put_stream(&self.key, blocking::source(reader));
+        let written = self.with_options(client, put.size(input.len))?.wait();
+        Ok((written, len))
     }
 
     fn with_options<'a>(&self, client: &Client, mut put: PutStream<'a>) -> Result<PutStream<'a>> {
@@ -186,6 +218,7 @@ impl Input {
         Self {
             len: Some(value.len() as u64),
             reader: Box::new(Cursor::new(value)),
+            is_large_file: false,
         }
     }
 
@@ -204,7 +237,11 @@ impl Input {
             return Ok(Self::of_bytes(head));
         }
         let reader = Box::new(Cursor::new(head).chain(reader));
-        Ok(Self { reader, len })
+        Ok(Self {
+            reader,
+            len,
+            is_large_file: len.is_some(),
+        })
     }
 }
 
