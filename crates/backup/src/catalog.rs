@@ -288,6 +288,7 @@ pub async fn commit(
         uploaded_bytes: 0,
         stored_bytes: 0,
         collections: BTreeSet::new(),
+        largest_values: BTreeMap::new(),
     };
     for names in manifest.parts.clone().chunks(PARTS_IN_MEMORY) {
         let reads: Vec<_> = names
@@ -348,11 +349,15 @@ fn describe(namespace: &Namespace) -> NamespaceEntry {
 fn add_part(manifest: &mut Manifest, index: &PartIndex) {
     manifest.uploaded_bytes += index.stored_len;
     manifest.collections.extend(&index.collections);
-    for segment in index.segments() {
-        manifest.stored_bytes += segment.len;
-        if layout::owner(&segment.name).as_ref() == Some(&manifest.id) {
-            manifest.uploaded_bytes += segment.len;
+    for (name, len) in index.objects() {
+        manifest.stored_bytes += len;
+        if layout::owner(name).as_ref() == Some(&manifest.id) {
+            manifest.uploaded_bytes += len;
         }
+    }
+    for value in index.large.values() {
+        let largest = manifest.largest_values.entry(value.namespace).or_default();
+        *largest = value.bytes.max(*largest);
     }
     for namespace in &mut manifest.namespaces {
         if let Some(usage) = index.namespaces.get(&namespace.id) {

@@ -4,6 +4,7 @@
 //! ```text
 //! formats 1 and 2   CHECKSUM " ringwood-backup " FORMAT "\n" JSON
 //! format 3          CHECKSUM " ringwood-backup 3\n" KEY-ID "\n" sealed JSON
+//! format 4          CHECKSUM " ringwood-backup 4\n" [KEY-ID] "\n" JSON, sealed if there is a key
 //! ```
 //! `CHECKSUM` is the XXH3-128 of all bytes after it, as 32 hexadecimal digits. Every format keeps
 //! this first line, so a reader can tell a corrupt document from a newer one, and from one whose
@@ -17,8 +18,11 @@ use crate::cipher::Cipher;
 use crate::error::{Error, Result};
 use crate::layout::{self, checksum};
 
-/// The newest version of the backup format that this build reads. It adds encryption.
-pub const FORMAT: u32 = 3;
+/// The newest version of the backup format that this build reads. Only a document that refers to
+/// large values has it.
+pub const FORMAT: u32 = 4;
+/// The format of any other encrypted document.
+const ENCRYPTED_FORMAT: u32 = 3;
 /// The format of a plain document that refers to collections.
 const COLLECTIONS_FORMAT: u32 = 2;
 /// The format of any other plain document, which every release reads.
@@ -34,12 +38,20 @@ pub(crate) trait Document: Serialize {
     fn has_collections(&self) -> bool {
         false
     }
+
+    /// Returns whether the document refers to large values.
+    fn has_large_values(&self) -> bool {
+        false
+    }
 }
 
 /// Returns the content of the object with this [stem](layout::stem).
 pub(crate) fn encode(document: &impl Document, cipher: Cipher<'_>, stem: &str) -> Bytes {
     let head = match (cipher.key_id(), document.has_collections()) {
-        (Some(key), _) => format!("{MAGIC}{FORMAT}\n{key}\n"),
+        (key, _) if document.has_large_values() => {
+            format!("{MAGIC}{FORMAT}\n{}\n", key.unwrap_or_default())
+        }
+        (Some(key), _) => format!("{MAGIC}{ENCRYPTED_FORMAT}\n{key}\n"),
         (None, true) => format!("{MAGIC}{COLLECTIONS_FORMAT}\n"),
         (None, false) => format!("{MAGIC}{FIRST_FORMAT}\n"),
     };
@@ -64,7 +76,8 @@ impl<'a> Envelope<'a> {
             checked.ok_or_else(|| Error::corrupt(name, "its checksum does not match"))?;
         let (key, body) = match split_format(checked) {
             Some((FIRST_FORMAT..=COLLECTIONS_FORMAT, json)) => (None, json),
-            Some((FORMAT, rest)) => {
+            Some((FORMAT, [b'\n', json @ ..])) => (None, json),
+            Some((ENCRYPTED_FORMAT | FORMAT, rest)) => {
                 let line = split_line(rest).filter(|(key, _)| layout::is_key_id(key));
                 let (key, sealed) = line.ok_or_else(|| Error::corrupt(name, "it names no key"))?;
                 (Some(key), sealed)
@@ -133,8 +146,8 @@ mod tests {
 
     #[test]
     fn newer_format_is_not_reported_as_corruption() {
-        let checked = b" ringwood-backup 4\n\xff\x00";
+        let checked = b" ringwood-backup 5\n\xff\x00";
         let error = decode(&[checksum(checked).as_bytes(), checked].concat()).unwrap_err();
-        assert!(matches!(error, Error::NewerFormat { found: 4, .. }));
+        assert!(matches!(error, Error::NewerFormat { found: 5, .. }));
     }
 }

@@ -145,9 +145,29 @@ pub enum Error {
     #[error("a shard of the strong namespace {0:?} changed its leader while it was being read")]
     CutLost(String),
 
+    /// A chunk of a large value does not exist.
+    #[error(
+        "the large value of \"{key}\" in {namespace:?} lacks a chunk, so it cannot be backed up; \
+         write the key again, or delete it"
+    )]
+    ChunkMissing {
+        /// The name of the namespace.
+        namespace: String,
+        /// The start of the key, escaped.
+        key: String,
+    },
+
     /// The job has ended, or the partition was assigned to another node.
     #[error("the node lost its assignment")]
     Revoked,
+}
+
+/// The number of bytes of a key that an error shows.
+const KEY_SHOWN: usize = 100;
+
+/// Escapes the start of a key for a message.
+pub(crate) fn shown_key(key: &[u8]) -> String {
+    key[..key.len().min(KEY_SHOWN)].escape_ascii().to_string()
 }
 
 impl Error {

@@ -18,7 +18,10 @@ const LAYERS_MAX: usize = 8;
 pub(crate) fn reusable(mut base: PartIndex) -> PartIndex {
     let size = |layer: &Layer| layer.iter().map(|segment| segment.bytes).sum();
     let sizes: Vec<u64> = base.layers.iter().map(size).collect();
-    (base.layers).truncate(reusable_count(&sizes, base.total().bytes));
+    // The bytes of large values are outside the layers.
+    let large: u64 = base.large.values().map(|value| value.bytes).sum();
+    let live_bytes = base.total().bytes.saturating_sub(large);
+    (base.layers).truncate(reusable_count(&sizes, live_bytes));
     if base.layers.is_empty() {
         return PartIndex::default();
     }

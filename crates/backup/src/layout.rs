@@ -5,7 +5,7 @@
 //! catalog/ID.plan               written first; pins the base of an incremental backup
 //! catalog/ID.manifest           written last; lists one part index per partition
 //! parts/ID/PARTITION-CHECKSUM   a part index: the layers of one partition
-//! data/ID/PARTITION-CHECKSUM    a segment of keys and values
+//! data/ID/PARTITION-CHECKSUM    a segment of keys and values, or a part of a large value
 //! ```
 //! In an encrypted backup, the last two have the id of the key as a further folder:
 //! `data/ID/KEY-ID/PARTITION-CHECKSUM`. The checksum is then that of the encrypted content.

@@ -10,9 +10,11 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `layout`, `document`, `manifest`, `segment` | The stored format |
+//! | `large` | Stores the bytes of large values |
 //! | `cipher` | Encrypts and authenticates objects |
 //! | `layers` | Merges a partition's full and incremental layers |
 //! | [`catalog`] | Begins, commits and lists backups |
+//! | `source` | Reads the data that is backed up |
 //! | `upload`, `restore`, `verify` | The work on one partition |
 //! | `strong` | Reads and writes strong namespaces |
 //! | `prune` | Retention, and removal of unreferenced objects |
@@ -29,6 +31,7 @@
 //!   restore starts a later generation, so that no revision is issued twice.
 //! - `backup-5`: every object of an encrypted backup is encrypted with the key that its plan names.
 //!   Backups share objects only if both are plain or both have the same key.
+//! - `backup-6`: a part index is written only after all bytes of each large value in its partition.
 
 pub mod catalog;
 mod cipher;
@@ -37,6 +40,7 @@ mod document;
 mod error;
 mod id;
 mod injected_bugs;
+mod large;
 mod layers;
 mod layout;
 pub mod ledger;
@@ -47,6 +51,7 @@ mod prune;
 mod replicas;
 mod restore;
 mod segment;
+mod source;
 mod store;
 mod strong;
 mod upload;
@@ -68,7 +73,8 @@ pub use progress::{Progress, Tally};
 pub use prune::{Pruned, Retention, prune};
 pub use replicas::{Replicas, RequestError};
 pub use restore::{clear_partition, restore_partition};
+pub use source::Source;
 pub use store::{Fetched, Store, StoreError};
 pub use strong::CutPage;
-pub use upload::{Source, upload_partition};
+pub use upload::upload_partition;
 pub use verify::{verify_partition, verify_restorable};

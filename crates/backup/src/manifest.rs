@@ -93,16 +93,23 @@ pub struct Manifest {
     pub namespaces: Vec<NamespaceEntry>,
     /// The part indexes, by partition.
     pub parts: Vec<String>,
-    /// The size of the segments and part indexes that this backup wrote, in bytes.
+    /// The size of the objects that this backup wrote, in bytes.
     pub uploaded_bytes: u64,
-    /// The size of all segments that this backup refers to, in bytes.
+    /// The size of all segments and large values that this backup refers to, in bytes.
     pub stored_bytes: u64,
     /// The ids of the namespaces whose segments may contain collections.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub collections: BTreeSet<u32>,
+    /// The size in bytes of the largest value of each namespace that has large values, by its id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub largest_values: BTreeMap<u32, u64>,
 }
 
 impl Document for Manifest {
+    fn has_large_values(&self) -> bool {
+        !self.largest_values.is_empty()
+    }
+
     fn has_collections(&self) -> bool {
         !self.collections.is_empty()
     }
@@ -176,12 +183,19 @@ pub(crate) struct PartIndex {
     /// The ids of the namespaces that have a collection in any layer, even a deleted one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) collections: BTreeSet<u32>,
+    /// The live large values, by the upload id in their manifests.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) large: BTreeMap<String, LargeValue>,
     /// The size of the object from which the index was read.
     #[serde(skip)]
     pub(crate) stored_len: u64,
 }
 
 impl Document for PartIndex {
+    fn has_large_values(&self) -> bool {
+        !self.large.is_empty()
+    }
+
     fn has_collections(&self) -> bool {
         !self.collections.is_empty()
     }
@@ -204,6 +218,29 @@ pub(crate) struct SegmentRef {
     pub(crate) bytes: u64,
     /// The ids of the first and the last namespace.
     pub(crate) namespaces: (u32, u32),
+}
+
+/// The bytes of a large value.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct LargeValue {
+    /// The id of its namespace.
+    pub(crate) namespace: u32,
+    /// The size of the value.
+    pub(crate) bytes: u64,
+    /// The XXH3-128 of the value.
+    pub(crate) checksum: String,
+    /// Its parts, in order.
+    pub(crate) objects: Vec<LargeObject>,
+}
+
+/// An object with consecutive bytes of a large value.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct LargeObject {
+    pub(crate) name: String,
+    /// The size of the object.
+    pub(crate) len: u64,
+    /// The size of its bytes before compression.
+    pub(crate) bytes: u64,
 }
 
 /// A number of keys, and the size of these keys and their values.
@@ -235,8 +272,12 @@ impl PartIndex {
         }
     }
 
-    pub(crate) fn segments(&self) -> impl Iterator<Item = &SegmentRef> {
-        self.layers.iter().flatten()
+    /// Returns the name and the size of each object that the index refers to.
+    pub(crate) fn objects(&self) -> impl Iterator<Item = (&str, u64)> {
+        let segments = self.layers.iter().flatten();
+        let large = self.large.values().flat_map(|value| &value.objects);
+        let segments = segments.map(|one| (one.name.as_str(), one.len));
+        segments.chain(large.map(|one| (one.name.as_str(), one.len)))
     }
 
     /// Returns the live keys of all namespaces together.

@@ -183,8 +183,8 @@ async fn needed_by(store: &impl Store, catalog_names: &[String]) -> Result<Neede
             let indexes = store::run_all(reads.collect()).await;
             let indexes = indexes.map_err(|cause| unprunable(&entry.id, cause))?;
             if !is_injected(InjectedBug::SharedObjectPruned) {
-                let segments = indexes.iter().flat_map(PartIndex::segments);
-                needed.objects.extend(segments.map(|one| one.name.clone()));
+                let objects = indexes.iter().flat_map(PartIndex::objects);
+                (needed.objects).extend(objects.map(|(name, _)| name.to_owned()));
             }
         }
         needed.objects.extend(parts);

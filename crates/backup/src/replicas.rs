@@ -1,13 +1,18 @@
 //! The interface to the cluster's data, and the retries that all jobs share.
 
+use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_node::{Execution, Namespace, Node, NodeError, Reply};
+use ringwood_protocol::quorum::Level;
 use ringwood_strong::{client, model};
 
 use crate::error::{Error, Result};
+
+/// The level at which a backup reads and a restore writes.
+pub(crate) const LEVEL: Level = Level::Quorum;
 
 /// The pause before the first retry. It doubles up to `PAUSE_MAX`.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -60,6 +65,12 @@ pub(crate) fn request_len(replicas: &impl Replicas) -> usize {
     })
 }
 
+/// Returns whether a namespace has been dropped, even if another one has its name now.
+pub(crate) fn is_dropped(replicas: &impl Replicas, namespace: &Namespace) -> bool {
+    let current = replicas.node().namespace(namespace.name());
+    !current.is_ok_and(|one| one.id() == namespace.id())
+}
+
 /// The reason why a read or a write failed.
 #[derive(Clone, Debug)]
 pub struct RequestError {
@@ -75,6 +86,12 @@ impl From<NodeError> for RequestError {
             cause: error.to_string(),
             is_transient: error.retryable(),
         }
+    }
+}
+
+impl fmt::Display for RequestError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.cause)
     }
 }
 

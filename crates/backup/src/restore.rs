@@ -3,6 +3,7 @@
 //! The keys are written as a client would write them, at a strict quorum. They get new dots and are
 //! routed by the ring of the restoring cluster, which may have any size (invariant 26).
 
+mod large;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -17,10 +18,11 @@ use crate::manifest::{Manifest, SegmentRef};
 use crate::progress::Tally;
 use crate::replicas::{Replicas, request_len};
 use crate::segment::{Key, Record, Sections};
+use crate::source::read_page;
 use crate::store::Store;
 use crate::strong;
-use crate::upload::read_page;
 
+use large::LargeWriter;
 use writer::Writer;
 
 /// The maximum number of keys in a batch.
@@ -76,6 +78,18 @@ pub async fn restore_partition(
             tally.keys += batch.iter().filter(|one| one.key.row.is_none()).count() as u64;
             tally.bytes += bytes;
             replicas.pace(bytes).await?;
+            let large = LargeWriter {
+                store,
+                replicas,
+                namespace,
+                index: &index,
+                index_name: &manifest.parts[partition.index()],
+            };
+            let (with_large, batch): (Vec<_>, Vec<_>) =
+                batch.into_iter().partition(Record::has_large_value);
+            for record in &with_large {
+                tally.bytes += Box::pin(large.write(record)).await?;
+            }
             let written = match namespace.policy().is_strong() {
                 true => (loader.write(replicas, namespace, &batch, next.as_ref())).await,
                 false => Writer::new(replicas, namespace, token).write(batch).await,

@@ -17,12 +17,15 @@
 //! The last field of each line occurs only in a collection. Its head is an entry with a type, and
 //! each of its rows follows as an entry with a row key.
 //!
+//! A large value appears as its manifest, with the content type that marks one. See `large`.
+//!
 //! In an encrypted backup, each of the two frames is sealed separately.
 
 use std::io::{self, Read, Write};
 
 use bytes::{Buf, Bytes};
 use ringwood_env::UnixMillis;
+use ringwood_node::large::is_manifest;
 use ringwood_strong::model::Kind;
 use ringwood_wire::{Encoded, Reader, Writer};
 use xxhash_rust::xxh3::xxh3_128;
@@ -37,12 +40,12 @@ use crate::store::{self, Store};
 /// A segment ends once its uncompressed entries reach this size. This bounds memory use.
 const SEGMENT_LEN: usize = 8 << 20;
 /// The fastest regular level. A backup shares its CPU with client requests.
-const COMPRESSION_LEVEL: i32 = 1;
+pub(crate) const COMPRESSION_LEVEL: i32 = 1;
 /// The limit on the length of an entry, well above the largest value.
 const ENTRY_LEN_MAX: u32 = 64 << 20;
 const KEY_SECTION: &str = "keys";
 const VALUE_SECTION: &str = "values";
-const IN_MEMORY: &str = "compressing into memory cannot fail";
+pub(crate) const IN_MEMORY: &str = "compressing into memory cannot fail";
 
 /// A key with its namespace. Segments are sorted by it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -149,6 +152,11 @@ impl Record {
     /// Returns whether the record is the head or a row of a collection.
     pub(crate) const fn is_of_collection(&self) -> bool {
         self.kind.is_some() || self.key.row.is_some()
+    }
+
+    /// Returns whether any of the values is the manifest of a large value.
+    pub(crate) fn has_large_value(&self) -> bool {
+        (self.values.iter()).any(|value| is_manifest(Some(&value.content_type)))
     }
 
     /// Returns the size of the key and its values.

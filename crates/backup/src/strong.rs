@@ -20,7 +20,7 @@ use ringwood_strong::model::{
 use ringwood_types::PartitionId;
 
 use crate::error::{Error, Result};
-use crate::replicas::{Backoff, Replicas, RequestError, request_len};
+use crate::replicas::{Backoff, Replicas, RequestError, is_dropped, request_len};
 use crate::segment::Record;
 
 /// The maximum number of keys in a page.
@@ -146,11 +146,6 @@ async fn read(
 
 fn reading(namespace: &Namespace) -> String {
     format!("read the strong namespace {:?}", namespace.name())
-}
-
-fn is_dropped(replicas: &impl Replicas, namespace: &Namespace) -> bool {
-    let current = replicas.node().namespace(namespace.name());
-    !current.is_ok_and(|one| one.id() == namespace.id())
 }
 
 /// Writes the records of a backup to a strong namespace, in their order.
@@ -279,7 +274,7 @@ fn put(record: &Record) -> Option<Operation> {
 
 /// Converts the error of a request. All requests of a job can be repeated, so an unknown outcome is
 /// transient too.
-fn request_error(error: impl Into<NodeError>) -> RequestError {
+pub(crate) fn request_error(error: impl Into<NodeError>) -> RequestError {
     let error = error.into();
     RequestError {
         is_transient: error.retryable() || error.outcome() == Outcome::Unknown,

@@ -2,70 +2,33 @@
 //!
 //! Both sides are sorted, so the comparison streams and its memory does not grow with the data. It
 //! compares content, not versions, and is therefore correct for any base.
+//!
+//! Large values are copied after the last key, because the cut of a strong namespace would expire
+//! meanwhile. The cluster reclaims no replaced value while a backup runs.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringwood_node::{Namespace, NodeError, Page, Reply, Scan};
-use ringwood_protocol::quorum::Level;
-use ringwood_strong::client::{ScanCursor, WatchCursor};
-use ringwood_strong::model::{Item, RowPage};
+use ringwood_node::Namespace;
+use ringwood_strong::model::Item;
 use ringwood_types::PartitionId;
 
 use crate::cipher::Cipher;
 use crate::document;
 use crate::error::{Error, Result};
 use crate::injected_bugs::{InjectedBug, is_injected};
+use crate::large::{Found, LargeValues};
 use crate::layers::{self, Merged};
 use crate::layout;
 use crate::manifest::{Layer, PartIndex, Plan};
 use crate::progress::Tally;
-use crate::replicas::{Backoff, Replicas, RequestError, request_len};
 use crate::segment::{Key, Record, Sections, SegmentWriter, ValueList};
+use crate::source::Source;
 use crate::store::{self, Store};
-use crate::strong::{self, CutPage};
+use crate::strong;
 
-/// The maximum number of keys in a page.
-const PAGE_ENTRIES: usize = 1000;
 /// How often a task starts again with a new cut before it gives the partition back.
 const NEW_CUTS_MAX: usize = 4;
-
-/// The data that is backed up: a running cluster, or the directories of a stopped one.
-pub trait Source: Sync {
-    /// A position in the cut of a strong namespace.
-    type CutCursor: Send;
-    /// Names the cut of a strong namespace, for reading the rows of its collections.
-    type Cut: Send + Sync;
-
-    /// Returns all namespaces.
-    fn namespaces(&self) -> Vec<Arc<Namespace>>;
-
-    /// Returns the page of a partition's live keys that follows the page with this `cursor`.
-    fn read(
-        &self,
-        namespace: &Arc<Namespace>,
-        partition: PartitionId,
-        cursor: Option<String>,
-    ) -> impl Future<Output = Result<Page>> + Send;
-
-    /// Returns the page of a strong namespace that follows the page with this `cursor`. Without a
-    /// cursor, it takes a new cut.
-    fn read_cut(
-        &self,
-        namespace: &Arc<Namespace>,
-        cursor: Option<Self::CutCursor>,
-    ) -> impl Future<Output = Result<CutPage<Self::CutCursor, Self::Cut>>> + Send;
-
-    /// Returns the rows that follow the row key `after` in the collection `item`, as of `cut`.
-    fn read_rows(
-        &self,
-        namespace: &Arc<Namespace>,
-        cut: &Self::Cut,
-        item: &Item,
-        after: Option<Bytes>,
-    ) -> impl Future<Output = Result<RowPage>> + Send;
-}
 
 /// Stores one partition of the backup that `plan` describes.
 ///
@@ -84,27 +47,40 @@ pub async fn upload_partition(
     if plan.key.is_none() && !store.keys().is_empty() {
         return Err(Error::PlainUpload);
     }
+    let mut known = LargeValues::new();
     for _ in 0..NEW_CUTS_MAX {
-        match upload_once(store, source, plan, partition).await {
-            Err(error @ Error::CutLost(_)) => {
+        match upload_once(store, source, plan, partition, &mut known).await {
+            // A value whose chunk is gone may have been replaced.
+            Err(error @ (Error::CutLost(_) | Error::ChunkMissing { .. })) => {
                 tracing::warn!(%error, %partition, "uploading the partition again from a new cut");
             }
             result => return result,
         }
     }
-    upload_once(store, source, plan, partition).await
+    upload_once(store, source, plan, partition, &mut known).await
 }
 
+/// `known` collects the large values that the base or an earlier attempt has stored.
 async fn upload_once(
     store: &impl Store,
     source: &impl Source,
     plan: &Plan,
     partition: PartitionId,
+    known: &mut LargeValues,
 ) -> Result<Tally> {
     if let Some(base) = plan.base_parts.get(partition.index()) {
         let incremental = async {
             let base = PartIndex::read(store, base).await?;
-            upload_changes(store, source, plan, partition, layers::reusable(base)).await
+            known.extend(base.large.clone());
+            upload_changes(
+                store,
+                source,
+                plan,
+                partition,
+                layers::reusable(base),
+                known,
+            )
+            .await
         };
         match incremental.await {
             Err(error) if error.is_damage() => {
@@ -113,7 +89,7 @@ async fn upload_once(
             result => return result,
         }
     }
-    upload_changes(store, source, plan, partition, PartIndex::default()).await
+    upload_changes(store, source, plan, partition, PartIndex::default(), known).await
 }
 
 /// Uploads the difference from the layers of `index`, and adds it to them.
@@ -123,6 +99,7 @@ async fn upload_changes(
     plan: &Plan,
     partition: PartitionId,
     index: PartIndex,
+    known: &mut LargeValues,
 ) -> Result<Tally> {
     let base = &index.layers.clone();
     let mut upload = Upload {
@@ -134,6 +111,7 @@ async fn upload_changes(
         base_head: None,
         segment: None,
         layer: Layer::new(),
+        large: Vec::new(),
         index,
     };
     upload.base_head = upload.base.next().await?;
@@ -146,6 +124,7 @@ async fn upload_changes(
             upload.add_strong(source, namespace).await?;
         }
     }
+    Box::pin(upload.copy_large(source, known)).await?;
     upload.finish().await
 }
 
@@ -161,6 +140,8 @@ struct Upload<'a, S> {
     segment: Option<SegmentWriter>,
     /// The segments written so far.
     layer: Layer,
+    /// The large values whose manifests have been added.
+    large: Vec<Found>,
     index: PartIndex,
 }
 
@@ -175,9 +156,16 @@ impl<S: Store> Upload<'_, S> {
         loop {
             let page = source.read(namespace, self.partition, cursor).await?;
             for live in &page.entries {
-                let values = ValueList::new(&live.values().collect::<Vec<_>>());
-                let key = Key::new(namespace.id().get(), live.key.clone());
-                self.add(key, values).await?;
+                let mut values = Vec::new();
+                for one in live.values() {
+                    let stored = (one.content_type(), one.value());
+                    let is_kept = self.keeps(source, namespace, &live.key, stored)?;
+                    values.extend(is_kept.then_some(one));
+                }
+                if !values.is_empty() {
+                    let key = Key::new(namespace.id().get(), live.key.clone());
+                    self.add(key, ValueList::new(&values)).await?;
+                }
             }
             cursor = page.cursor;
             if cursor.is_none() {
@@ -193,6 +181,10 @@ impl<S: Store> Upload<'_, S> {
             let page = source.read_cut(namespace, cursor).await?;
             (self.index.generations).insert(namespace.id().get(), page.generation.get());
             for item in page.items.iter().filter(|item| strong::is_kept(item)) {
+                let stored = (item.record.content_type.as_deref(), &*item.record.value);
+                if !self.keeps(source, namespace, &item.key, stored)? {
+                    continue;
+                }
                 let key = Key::new(namespace.id().get(), item.key.clone());
                 self.add(key, ValueList::of_strong(&item.record)).await?;
                 if let Some(collection) = item.record.collection {
@@ -233,6 +225,47 @@ impl<S: Store> Upload<'_, S> {
                 return Ok(());
             }
         }
+    }
+
+    /// Returns whether a value with its content type belongs in the backup, and notes a large one.
+    fn keeps(
+        &mut self,
+        source: &impl Source,
+        namespace: &Arc<Namespace>,
+        key: &Bytes,
+        stored: (Option<&str>, &[u8]),
+    ) -> Result<bool> {
+        match Found::of(namespace, key, stored)? {
+            Some(found) if source.gives_up(namespace, &found.manifest) => return Ok(false),
+            found => self.large.extend(found),
+        }
+        Ok(true)
+    }
+
+    /// Adds the bytes of all large values, and shares those that are `known`.
+    async fn copy_large(&mut self, source: &impl Source, known: &mut LargeValues) -> Result<()> {
+        for found in std::mem::take(&mut self.large) {
+            let Found {
+                namespace,
+                key,
+                manifest,
+            } = &found;
+            let id = manifest.upload.to_string();
+            let value = match known.get(&id) {
+                Some(value) if value.is_present(self.store).await? => value.clone(),
+                _ => {
+                    let read = |index| source.read_chunk(namespace, key, manifest, index);
+                    found
+                        .copy(self.store, (self.plan, self.partition), read)
+                        .await?
+                }
+            };
+            let usage = self.index.namespaces.entry(value.namespace).or_default();
+            usage.bytes += value.bytes;
+            known.insert(id.clone(), value.clone());
+            self.index.large.insert(id, value);
+        }
+        Ok(())
     }
 
     /// Adds the next live entry.
@@ -282,19 +315,25 @@ impl<S: Store> Upload<'_, S> {
     async fn finish(mut self) -> Result<Tally> {
         self.advance_base(None).await?;
         let mut objects = Vec::from_iter(self.seal_segment());
-        let uploaded: u64 = self.layer.iter().map(|segment| segment.len).sum();
         if !self.layer.is_empty() {
             self.index.layers.push(self.layer);
         }
         let stem = self.plan.stem(layout::PARTS, self.partition);
         let index = document::encode(&self.index, self.cipher, &stem);
         let total = self.index.total();
+        let is_new = |(name, _): &(&str, u64)| layout::owner(name).as_ref() == Some(&self.plan.id);
+        let uploaded: u64 = self
+            .index
+            .objects()
+            .filter(is_new)
+            .map(|(_, len)| len)
+            .sum();
         let tally = Tally {
             keys: total.keys,
             bytes: total.bytes,
             uploaded_bytes: uploaded + index.len() as u64,
         };
-        // INVARIANT backup-2: a part index exists only if all its segments do.
+        // INVARIANT backup-2, backup-6: a part index exists only if all its objects do.
         let name = layout::content_name(&stem, &index);
         objects.push((name, index));
         if is_injected(InjectedBug::ManifestBeforeData) {
@@ -304,91 +343,5 @@ impl<S: Store> Upload<'_, S> {
             store::put(self.store, &name, content).await?;
         }
         Ok(tally)
-    }
-}
-
-/// A running cluster is read at a quorum (INVARIANT backup-1).
-impl<R: Replicas> Source for R {
-    type CutCursor = ScanCursor;
-    type Cut = WatchCursor;
-
-    fn namespaces(&self) -> Vec<Arc<Namespace>> {
-        self.node().namespace_admin().all()
-    }
-
-    async fn read(
-        &self,
-        namespace: &Arc<Namespace>,
-        partition: PartitionId,
-        cursor: Option<String>,
-    ) -> Result<Page> {
-        let page = read_page(self, namespace, partition, cursor, false).await?;
-        let values = page.entries.iter().flat_map(|entry| entry.values());
-        let values: usize = values.map(|value| value.value().len()).sum();
-        let keys: usize = page.entries.iter().map(|entry| entry.key.len()).sum();
-        self.pace((keys + values) as u64).await?;
-        Ok(page)
-    }
-
-    async fn read_cut(
-        &self,
-        namespace: &Arc<Namespace>,
-        cursor: Option<ScanCursor>,
-    ) -> Result<CutPage<ScanCursor>> {
-        let page = strong::read_page(self, namespace, cursor).await?;
-        let lens = (page.items.iter()).map(|item| item.key.len() + item.record.value.len());
-        self.pace(lens.sum::<usize>() as u64).await?;
-        Ok(page)
-    }
-
-    async fn read_rows(
-        &self,
-        namespace: &Arc<Namespace>,
-        cut: &WatchCursor,
-        item: &Item,
-        after: Option<Bytes>,
-    ) -> Result<RowPage> {
-        let page = strong::read_rows(self, namespace, cut, item, after).await?;
-        let lens = page.rows.iter().map(|(row, value)| row.len() + value.len());
-        self.pace(lens.sum::<usize>() as u64).await?;
-        Ok(page)
-    }
-}
-
-/// Reads one page of a partition at a quorum, with retries. A namespace that has been dropped has
-/// no keys.
-pub(crate) async fn read_page(
-    replicas: &impl Replicas,
-    namespace: &Arc<Namespace>,
-    partition: PartitionId,
-    cursor: Option<String>,
-    keys_only: bool,
-) -> Result<Page> {
-    let node = replicas.node();
-    let level = match is_injected(InjectedBug::OneReplicaRead) {
-        true => Level::One,
-        false => Level::Quorum,
-    };
-    let mut backoff = Backoff::default();
-    loop {
-        let scan = Scan {
-            limit: PAGE_ENTRIES.min(node.page_entries_max()),
-            len_max: Some(request_len(replicas)),
-            cursor: cursor.clone(),
-            keys_only,
-            ..Scan::default()
-        };
-        let reply = match node.scan_partition(level, namespace, partition, scan) {
-            Ok(step) => replicas.complete(step).await,
-            Err(NodeError::NoSuchNamespace { .. }) => return Ok(Page::default()),
-            Err(error) => Err(error.into()),
-        };
-        let error = match reply {
-            Ok(Reply::Page(page)) => return Ok(page),
-            Ok(_) => RequestError::unexpected_reply(),
-            Err(error) => error,
-        };
-        let action = format!("read partition {partition} of {:?}", namespace.name());
-        backoff.after(replicas, error.during(action)).await?;
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ringwood_node::large::is_manifest;
 use ringwood_types::PartitionId;
 
 use crate::error::{Error, Result};
@@ -9,7 +10,7 @@ use crate::layers::Merged;
 use crate::manifest::{Manifest, Usage};
 use crate::progress::Tally;
 use crate::replicas::Replicas;
-use crate::segment::Sections;
+use crate::segment::{Sections, Value};
 use crate::store::Store;
 
 /// The number of bytes between two calls of the throttle.
@@ -28,7 +29,7 @@ pub async fn verify_partition(
     verify_restorable(store, replicas, manifest, partition, |_| usize::MAX).await
 }
 
-/// Like [`verify_partition`], and also checks each value against the limit that `value_len_max`
+/// Like [`verify_partition`], and also checks each ordinary value against the limit that `value_len_max`
 /// returns for the id of its namespace.
 ///
 /// # Errors
@@ -41,19 +42,32 @@ pub async fn verify_restorable(
     value_len_max: impl Fn(u32) -> usize,
 ) -> Result<Tally> {
     let index = manifest.part(store, partition).await?;
+    let name = &manifest.parts[partition.index()];
     let mut records = Merged::new(store, &index.layers, Sections::All, |_| true);
     let mut found = BTreeMap::<u32, Usage>::new();
     let mut unpaced = 0;
     while let Some(record) = records.next().await? {
         let limit = value_len_max(record.key.namespace);
         // The limit applies to the elements of a collection, and not to the rows that hold them.
-        let mut values = record.values.iter().filter(|_| !record.is_of_collection());
+        let is_limited = |value: &&Value| !is_manifest(Some(&value.content_type));
+        let values = record.values.iter().filter(|_| !record.is_of_collection());
+        let mut values = values.filter(is_limited);
         if let Some(value) = values.find(|value| value.data.len() > limit) {
             let len = value.data.len();
             return Err(Error::ValueTooLarge { len, limit });
         }
         let usage = found.entry(record.key.namespace).or_default();
         usage.add(record.key.row.is_some(), record.bytes());
+        for value in &record.values {
+            let Some((_, large)) = index.large_value(name, value)? else {
+                continue;
+            };
+            usage.bytes += large.bytes;
+            let mut reader = large.reader(name);
+            while let Some(bytes) = reader.next(store).await? {
+                replicas.pace(bytes.len() as u64).await?;
+            }
+        }
         unpaced += record.bytes();
         if unpaced >= STEP {
             replicas.pace(std::mem::take(&mut unpaced)).await?;
@@ -62,7 +76,7 @@ pub async fn verify_restorable(
     replicas.pace(unpaced).await?;
     if found != index.namespaces {
         let why = "its segments do not contain the keys that it counts";
-        return Err(Error::corrupt(&manifest.parts[partition.index()], why));
+        return Err(Error::corrupt(name, why));
     }
     // The segments may also hold a namespace that was dropped during the backup.
     let listed = || {

@@ -18,14 +18,18 @@ use ringwood_node::{
     Ttl,
 };
 
-use crate::error::Result;
-use crate::replicas::{Backoff, Replicas, RequestError};
+use crate::error::{Result, shown_key};
+use crate::replicas::{Backoff, LEVEL, Replicas, RequestError};
 use crate::segment::{Record, Value};
 
 /// The number of increments in flight. A batch cannot carry them.
 const INCREMENTS_IN_FLIGHT: usize = 32;
-/// The number of bytes of a key that an error shows.
-const KEY_SHOWN: usize = 100;
+/// The consistency of every request of a restore.
+pub(super) const STRICT: Consistency = Consistency {
+    read: LEVEL,
+    write: LEVEL,
+    sloppy: Some(false),
+};
 
 /// The failed writes of one attempt, as the index of the record and the cause.
 type Failures = Vec<(usize, RequestError)>;
@@ -62,8 +66,7 @@ impl<'a, R: Replicas> Writer<'a, R> {
             let Some((at, error)) = worst.cloned() else {
                 return Ok(());
             };
-            let key = &records[at].key.key;
-            let key = key[..key.len().min(KEY_SHOWN)].escape_ascii();
+            let key = shown_key(&records[at].key.key);
             let action = format!("write the key \"{key}\" to {:?}", self.namespace.name());
             failures.sort_by_key(|(at, _)| *at);
             failures.dedup_by_key(|(at, _)| *at);
@@ -73,6 +76,17 @@ impl<'a, R: Replicas> Writer<'a, R> {
             records = Vec::from_iter(failures.iter().map(|(at, _)| records[*at].clone()));
             backoff.after(self.replicas, error.during(action)).await?;
         }
+    }
+
+    /// Reads the values of one key.
+    pub(super) async fn read(&self, key: &Bytes) -> Result<Vec<Entry>, RequestError> {
+        let reply = self
+            .batch(vec![BatchItem::Get { key: key.clone() }])
+            .await
+            .pop();
+        reply
+            .ok_or_else(RequestError::unexpected_reply)?
+            .map(values_of)
     }
 
     async fn attempt(&self, records: &[Record]) -> Failures {
@@ -89,9 +103,7 @@ impl<'a, R: Replicas> Writer<'a, R> {
         let (mut failures, mut missing) = (Failures::new(), Vec::new());
         for (at, (record, stored)) in records.iter().zip(stored).enumerate() {
             let stored = match stored {
-                Ok(KeyReply::Entry(entry)) => vec![entry],
-                Ok(KeyReply::Siblings(entries)) => entries,
-                Ok(_) => Vec::new(),
+                Ok(reply) => values_of(reply),
                 Err(error) => {
                     failures.push((at, error));
                     continue;
@@ -178,13 +190,17 @@ impl<'a, R: Replicas> Writer<'a, R> {
     }
 
     async fn execute(&self, request: Request) -> Result<Reply, RequestError> {
-        let strict = Consistency {
-            sloppy: Some(false),
-            ..Consistency::default()
-        };
         let node = self.replicas.node();
-        let step = node.execute(node.now(), strict, request);
+        let step = node.execute(node.now(), STRICT, request);
         self.replicas.complete(step).await
+    }
+}
+
+fn values_of(reply: KeyReply) -> Vec<Entry> {
+    match reply {
+        KeyReply::Entry(entry) => vec![entry],
+        KeyReply::Siblings(entries) => entries,
+        _ => Vec::new(),
     }
 }
 

@@ -7,6 +7,7 @@ mod collections;
 mod damage;
 mod encryption;
 mod format;
+mod large;
 mod pruning;
 mod round_trip;
 mod strong;

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use ringwood_backup::{CutPage, Result, Source, catalog, upload_partition};
+use ringwood_node::large::Manifest;
 use ringwood_node::{Mode, Namespace, Page, Policy};
 use ringwood_strong::client::{Request, Response, ScanCursor, WatchCursor};
 use ringwood_strong::model::{Expiry, Item, Operation, Put, Record, RowPage, Transaction};
@@ -133,6 +134,16 @@ impl Source for Disturbed {
         after: Option<Bytes>,
     ) -> Result<RowPage> {
         self.node.read_rows(namespace, cut, item, after).await
+    }
+
+    async fn read_chunk(
+        &self,
+        namespace: &Namespace,
+        key: &[u8],
+        manifest: &Manifest,
+        index: u32,
+    ) -> Result<Option<Bytes>> {
+        self.node.read_chunk(namespace, key, manifest, index).await
     }
 }
 

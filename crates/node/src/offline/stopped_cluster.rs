@@ -276,6 +276,43 @@ impl StoppedCluster {
         Ok(page)
     }
 
+    /// Returns the live copies of one key, without joining them. This suits a key that is written only
+    /// once, such as a chunk. Blocks on disk I/O.
+    ///
+    /// # Errors
+    /// Fails if a directory is corrupt or cannot be read.
+    pub fn copies_of_key(
+        &self,
+        namespace: &Namespace,
+        key: &Bytes,
+        now: UnixMillis,
+    ) -> Result<Vec<PageEntry>, NodeError> {
+        let partition = self.ring().partition(key, namespace.policy().routing);
+        let stored_key = StoredKey::new(namespace.id(), partition, key);
+        let mut copies = Vec::new();
+        for node in self.replicas(partition) {
+            let only = Bound::Included(stored_key.as_ref());
+            let iter = node.range((only, only))?;
+            let state = KeyState::new(iter.valid().then(|| ReplicaRecord {
+                record: Bytes::copy_from_slice(iter.value()),
+                deadline: iter.deadline(),
+            }));
+            let state = state.map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
+            if let Some(found) = state.stored().filter(|_| state.has_value(now)) {
+                let (location, stored) = ((namespace, partition), (found.record, found.deadline));
+                let secret = &node.identity.secret;
+                copies.push(PageEntry::decode(
+                    secret,
+                    location,
+                    key.clone(),
+                    stored,
+                    now,
+                )?);
+            }
+        }
+        Ok(copies)
+    }
+
     /// Closes all directories.
     ///
     /// # Errors
@@ -323,15 +360,18 @@ impl StoppedNode {
         partition: PartitionId,
         after: Option<&[u8]>,
     ) -> Result<Iter, NodeError> {
+        // No key is empty, so excluding the empty key excludes nothing.
+        let after = StoredKey::new(namespace.id(), partition, after.unwrap_or_default());
+        let (_, end) = partition_range(namespace.id(), partition);
+        self.range((Bound::Excluded(after.as_ref()), Bound::Excluded(&end[..])))
+    }
+
+    fn range(&self, range: (Bound<&[u8]>, Bound<&[u8]>)) -> Result<Iter, NodeError> {
         let options = ReadOptions {
             fill_cache: false,
             show_expired: true,
             ..ReadOptions::default()
         };
-        // No key is empty, so excluding the empty key excludes nothing.
-        let after = StoredKey::new(namespace.id(), partition, after.unwrap_or_default());
-        let (_, end) = partition_range(namespace.id(), partition);
-        let range = (Bound::Excluded(after.as_ref()), Bound::Excluded(&end[..]));
         let mut iter = self.data.range(range, &options)?;
         iter.seek_to_first()?;
         Ok(iter)

@@ -71,6 +71,7 @@ impl<'a> RestoredNamespaces<'a> {
             if policy.created_by.is_some() || self.manifest.collections.contains(&target.source) {
                 self.backend.node.require(Feature::Programs)?;
             }
+            self.check_large_values(target)?;
             if policy.is_strong() {
                 target.generation = Some(self.generation(target, request)?.get());
             }
@@ -123,6 +124,25 @@ impl<'a> RestoredNamespaces<'a> {
             return Err(ServiceError::new(Code::NamespaceNotFound, detail));
         }
         Ok(targets)
+    }
+
+    /// Checks that this cluster accepts the large values of a namespace.
+    fn check_large_values(&self, target: &RestoreTarget) -> Result<()> {
+        let Some(&len) = self.manifest.largest_values.get(&target.source) else {
+            return Ok(());
+        };
+        self.backend.node.require(Feature::LargeValues)?;
+        let limits = &self.backend.admission.limits;
+        let limit = limits.object_len.max(limits.value_len as u64);
+        if len > limit {
+            let detail = format!(
+                "namespace {:?} has a value of {len} bytes in the backup, and this node accepts at \
+                 most {limit}, so nothing was restored; raise `limits.object_len` on all nodes",
+                target.name
+            );
+            return Err(ServiceError::new(Code::ValueTooLarge, detail));
+        }
+        Ok(())
     }
 
     /// Returns the lowest generation of a restored strong namespace, if this cluster can have one.

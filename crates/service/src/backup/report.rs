@@ -170,6 +170,7 @@ impl From<Error> for ServiceError {
                 Code::BackupKeyMismatch
             }
             Error::ValueTooLarge { .. } => Code::ValueTooLarge,
+            Error::ChunkMissing { .. } => Code::CorruptData,
             _ if error.is_transient() => Code::Unavailable,
             Error::Cluster { .. } => Code::ClusterRefused,
             _ => Code::BackupUnreadable,

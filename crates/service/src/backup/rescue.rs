@@ -3,8 +3,9 @@
 //! The result is an ordinary full backup. Its cut is the time at which the oldest directory was
 //! copied or stopped.
 
+use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
@@ -13,6 +14,7 @@ use ringwood_backup::catalog::{self, Entry, State};
 use ringwood_backup::{CutPage, Error, Source, upload_partition};
 use ringwood_env::{Clock, SystemClock, UnixMillis};
 use ringwood_lsm::Options;
+use ringwood_node::large::{Manifest as ValueManifest, chunk_key};
 use ringwood_node::{Copies, Namespace, NodeError, Page, StoppedCluster};
 use ringwood_strong::model::{Item, RowPage};
 use ringwood_strong::salvage::{Elements, Salvage};
@@ -43,6 +45,8 @@ pub struct Rescued {
     pub shards_missing: usize,
     /// The number of shards with too few copies to be sure of their latest writes.
     pub shards_below_quorum: usize,
+    /// The number of large values that were left out because they lack a chunk.
+    pub large_values_missing: usize,
 }
 
 /// Reads one directory for each element of `directories`, and writes a backup to `url`. The first
@@ -53,7 +57,8 @@ pub struct Rescued {
 ///
 /// # Errors
 /// Fails if the directories are not those of one cluster, or the target cannot be written. Unless
-/// `allow_missing` is set, it also fails if a partition or a shard has no replica among the directories.
+/// `allow_missing` is set, it also fails if a partition or a shard has no replica among the directories,
+/// or a large value lacks a chunk.
 pub async fn rescue(
     directories: &[Options],
     url: &str,
@@ -86,11 +91,22 @@ pub async fn rescue(
     let cut = cluster.stopped_at().unwrap_or(now).min(now);
     // A backup without a shard is partial too, although the shard's home partition may be present.
     let lost = u32::try_from(missing.max(shards_missing)).unwrap_or(partitions);
-    let plan = catalog::begin_offline(&target, new_backup_id(cut), ring, cut, lost).await?;
-    let source = Directories { cluster, now };
+    let mut plan = catalog::begin_offline(&target, new_backup_id(cut), ring, cut, lost).await?;
+    let source = Directories {
+        cluster,
+        now,
+        given_up: allow_missing.then(Mutex::default),
+    };
     for (done, partition) in (1..).zip(ring.partitions().iter()) {
-        upload_partition(&target, &source, &plan, partition).await?;
+        let uploaded = upload_partition(&target, &source, &plan, partition).await;
+        uploaded.map_err(explain_missing_chunk)?;
         on_progress(done, partitions);
+    }
+    let given_up = source.given_up.as_ref().and_then(|all| all.lock().ok());
+    let large_values_missing = given_up.map_or(0, |all| all.len());
+    if large_values_missing > 0 && lost == 0 {
+        // Mark the backup as partial before it is committed.
+        plan = catalog::begin_offline(&target, plan.id, ring, cut, 1).await?;
     }
     let (namespaces, settings) = (
         source.namespaces(),
@@ -110,7 +126,19 @@ pub async fn rescue(
         below_quorum,
         shards_missing,
         shards_below_quorum,
+        large_values_missing,
     })
+}
+
+fn explain_missing_chunk(error: Error) -> ServiceError {
+    let Error::ChunkMissing { namespace, key } = error else {
+        return error.into();
+    };
+    let detail = format!(
+        "the large value of \"{key}\" in {namespace:?} lacks a chunk in these directories; add the \
+         directories of the other nodes, or accept the loss with --allow-missing"
+    );
+    ServiceError::new(Code::LastCopy, detail)
 }
 
 /// Counts the partitions or shards that have no replica, and those that have too few.
@@ -124,9 +152,29 @@ struct Directories {
     cluster: StoppedCluster,
     /// Values that have expired by this time are left out.
     now: UnixMillis,
+    /// The upload ids of the large values that were left out. `None` if none may be.
+    given_up: Option<Mutex<BTreeSet<u128>>>,
 }
 
 impl Directories {
+    /// Returns a chunk if a directory has an intact copy.
+    fn chunk(
+        &self,
+        namespace: &Namespace,
+        manifest: &ValueManifest,
+        index: u32,
+    ) -> Result<Option<Bytes>, NodeError> {
+        let Some(chunks) = namespace.chunks() else {
+            return Ok(None);
+        };
+        let copies =
+            (self.cluster).copies_of_key(chunks, &chunk_key(manifest.upload, index), self.now)?;
+        let mut values = copies.iter().flat_map(|copy| copy.values());
+        let intact =
+            values.find(|one| manifest.verify_chunk(index, one.content_type(), one.value()));
+        Ok(intact.map(|one| Bytes::copy_from_slice(one.value())))
+    }
+
     fn salvage_page(
         &self,
         namespace: &Namespace,
@@ -189,6 +237,32 @@ impl Source for Directories {
         let shard = namespace.sharding(self.cluster.ring()).of_key(&item.key);
         let page = cut.page(shard, item, after.as_deref(), PAGE_LEN);
         page.map_err(|error| unreadable(namespace, &error.into()))
+    }
+
+    async fn read_chunk(
+        &self,
+        namespace: &Namespace,
+        _key: &[u8],
+        manifest: &ValueManifest,
+        index: u32,
+    ) -> Result<Option<Bytes>, Error> {
+        self.chunk(namespace, manifest, index)
+            .map_err(|error| Error::Cluster {
+                action: format!("read a large value of {:?}", namespace.name()),
+                cause: error.to_string(),
+                is_transient: false,
+            })
+    }
+
+    fn gives_up(&self, namespace: &Namespace, manifest: &ValueManifest) -> bool {
+        let Some(given_up) = &self.given_up else {
+            return false;
+        };
+        let is_lost = |index| matches!(self.chunk(namespace, manifest, index), Ok(None));
+        let lacks_chunk = (0..manifest.chunk_count()).any(is_lost);
+        let mut given_up = given_up.lock().unwrap_or_else(PoisonError::into_inner);
+        given_up.extend(lacks_chunk.then_some(manifest.upload.get()));
+        lacks_chunk
     }
 }
 

@@ -35,7 +35,8 @@ pub(crate) struct Rescue {
     /// Data directories or checkpoints, at most one of each node.
     #[arg(value_name = "DIR", required = true)]
     directories: Vec<PathBuf>,
-    /// Continue if a partition or a shard has no replica in the directories. Its keys are lost.
+    /// Continue if a partition or a shard has no replica in the directories. Its keys are lost,
+    /// and so is each large value that lacks a chunk.
     #[arg(long)]
     allow_missing: bool,
     #[command(flatten)]
@@ -93,6 +94,7 @@ fn report(rescued: &Rescued, format: Format) -> Result<()> {
         below_quorum,
         shards_missing,
         shards_below_quorum,
+        large_values_missing,
     } = rescued;
     if *missing > 0 {
         let warning = format!(
@@ -125,6 +127,13 @@ fn report(rescued: &Rescued, format: Format) -> Result<()> {
             output::warn(format, &warning);
         }
     }
+    if *large_values_missing > 0 {
+        let warning = format!(
+            "{large_values_missing} large values lack a chunk in these directories, so the backup \
+             does not have them"
+        );
+        output::warn(format, &warning);
+    }
     let json = json!({
         "backup": backup,
         "partitions": partitions,
@@ -132,6 +141,7 @@ fn report(rescued: &Rescued, format: Format) -> Result<()> {
         "partitions_below_quorum": below_quorum,
         "shards_missing": shards_missing,
         "shards_below_quorum": shards_below_quorum,
+        "large_values_missing": large_values_missing,
     });
     let (keys, bytes) = rows::totals(backup);
     let (keys, bytes) = (describe::count(keys, "key"), human::bytes(bytes));

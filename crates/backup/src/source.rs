@@ -1,0 +1,168 @@
+//! The interface to the data that is backed up, and its implementation for a running cluster.
+
+use std::future::Future;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ringwood_node::large::Manifest as ValueManifest;
+use ringwood_node::{Namespace, NodeError, Page, Reply, Scan};
+use ringwood_protocol::quorum::Level;
+use ringwood_strong::client::{ScanCursor, WatchCursor};
+use ringwood_strong::model::{Item, RowPage};
+use ringwood_types::PartitionId;
+
+use crate::error::Result;
+use crate::injected_bugs::{InjectedBug, is_injected};
+use crate::large;
+use crate::replicas::{Backoff, LEVEL, Replicas, RequestError, request_len};
+use crate::strong::{self, CutPage};
+
+/// The maximum number of keys in a page.
+const PAGE_ENTRIES: usize = 1000;
+
+/// The data that is backed up: a running cluster, or the directories of a stopped one.
+pub trait Source: Sync {
+    /// A position in the cut of a strong namespace.
+    type CutCursor: Send;
+    /// Names the cut of a strong namespace, for reading the rows of its collections.
+    type Cut: Send + Sync;
+
+    /// Returns all namespaces.
+    fn namespaces(&self) -> Vec<Arc<Namespace>>;
+
+    /// Returns the page of a partition's live keys that follows the page with this `cursor`.
+    fn read(
+        &self,
+        namespace: &Arc<Namespace>,
+        partition: PartitionId,
+        cursor: Option<String>,
+    ) -> impl Future<Output = Result<Page>> + Send;
+
+    /// Returns the page of a strong namespace that follows the page with this `cursor`. Without a
+    /// cursor, it takes a new cut.
+    fn read_cut(
+        &self,
+        namespace: &Arc<Namespace>,
+        cursor: Option<Self::CutCursor>,
+    ) -> impl Future<Output = Result<CutPage<Self::CutCursor, Self::Cut>>> + Send;
+
+    /// Returns the rows that follow the row key `after` in the collection `item`, as of `cut`.
+    fn read_rows(
+        &self,
+        namespace: &Arc<Namespace>,
+        cut: &Self::Cut,
+        item: &Item,
+        after: Option<Bytes>,
+    ) -> impl Future<Output = Result<RowPage>> + Send;
+
+    /// Returns a verified chunk of the large value of `key`, or `None` if the chunk does not exist.
+    fn read_chunk(
+        &self,
+        namespace: &Namespace,
+        key: &[u8],
+        manifest: &ValueManifest,
+        index: u32,
+    ) -> impl Future<Output = Result<Option<Bytes>>> + Send;
+
+    /// Returns whether the backup leaves out a large value that is known to lack chunks. The caller
+    /// must then mark the backup as partial.
+    fn gives_up(&self, _namespace: &Namespace, _manifest: &ValueManifest) -> bool {
+        false
+    }
+}
+
+/// A running cluster is read at a quorum (INVARIANT backup-1).
+impl<R: Replicas> Source for R {
+    type CutCursor = ScanCursor;
+    type Cut = WatchCursor;
+
+    fn namespaces(&self) -> Vec<Arc<Namespace>> {
+        self.node().namespace_admin().all()
+    }
+
+    async fn read(
+        &self,
+        namespace: &Arc<Namespace>,
+        partition: PartitionId,
+        cursor: Option<String>,
+    ) -> Result<Page> {
+        let page = read_page(self, namespace, partition, cursor, false).await?;
+        let values = page.entries.iter().flat_map(|entry| entry.values());
+        let values: usize = values.map(|value| value.value().len()).sum();
+        let keys: usize = page.entries.iter().map(|entry| entry.key.len()).sum();
+        self.pace((keys + values) as u64).await?;
+        Ok(page)
+    }
+
+    async fn read_cut(
+        &self,
+        namespace: &Arc<Namespace>,
+        cursor: Option<ScanCursor>,
+    ) -> Result<CutPage<ScanCursor>> {
+        let page = strong::read_page(self, namespace, cursor).await?;
+        let lens = (page.items.iter()).map(|item| item.key.len() + item.record.value.len());
+        self.pace(lens.sum::<usize>() as u64).await?;
+        Ok(page)
+    }
+
+    async fn read_rows(
+        &self,
+        namespace: &Arc<Namespace>,
+        cut: &WatchCursor,
+        item: &Item,
+        after: Option<Bytes>,
+    ) -> Result<RowPage> {
+        let page = strong::read_rows(self, namespace, cut, item, after).await?;
+        let lens = page.rows.iter().map(|(row, value)| row.len() + value.len());
+        self.pace(lens.sum::<usize>() as u64).await?;
+        Ok(page)
+    }
+
+    async fn read_chunk(
+        &self,
+        namespace: &Namespace,
+        key: &[u8],
+        manifest: &ValueManifest,
+        index: u32,
+    ) -> Result<Option<Bytes>> {
+        large::read_chunk(self, namespace, key, manifest, index).await
+    }
+}
+
+/// Reads one page of a partition at a quorum, with retries. A namespace that has been dropped has
+/// no keys.
+pub(crate) async fn read_page(
+    replicas: &impl Replicas,
+    namespace: &Arc<Namespace>,
+    partition: PartitionId,
+    cursor: Option<String>,
+    keys_only: bool,
+) -> Result<Page> {
+    let node = replicas.node();
+    let level = match is_injected(InjectedBug::OneReplicaRead) {
+        true => Level::One,
+        false => LEVEL,
+    };
+    let mut backoff = Backoff::default();
+    loop {
+        let scan = Scan {
+            limit: PAGE_ENTRIES.min(node.page_entries_max()),
+            len_max: Some(request_len(replicas)),
+            cursor: cursor.clone(),
+            keys_only,
+            ..Scan::default()
+        };
+        let reply = match node.scan_partition(level, namespace, partition, scan) {
+            Ok(step) => replicas.complete(step).await,
+            Err(NodeError::NoSuchNamespace { .. }) => return Ok(Page::default()),
+            Err(error) => Err(error.into()),
+        };
+        let error = match reply {
+            Ok(Reply::Page(page)) => return Ok(page),
+            Ok(_) => RequestError::unexpected_reply(),
+            Err(error) => error,
+        };
+        let action = format!("read partition {partition} of {:?}", namespace.name());
+        backoff.after(replicas, error.during(action)).await?;
+    }
+}
