@@ -14,6 +14,15 @@ async fn started() -> (Running, Client) {
     (server, client)
 }
 
+/// Like [`started`], with large values turned off.
+async fn started_without_large_values() -> (Running, Client) {
+    let mut config = ServerConfig::default();
+    config.limits.object_len = config.limits.value_len as u64;
+    let server = Running::with(config).await;
+    let client = Client::connect(server.address).await;
+    (server, client)
+}
+
 fn hasty() -> ServerConfig {
     ServerConfig {
         limits: Limits {
@@ -300,7 +309,7 @@ async fn cursors_serve_the_range_they_were_given_out_for() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lengths_are_taken_up_to_their_limit() {
-    let (_server, mut client) = started().await;
+    let (_server, mut client) = started_without_large_values().await;
     let limit = 1 << 20;
     for (len, status) in [(limit - 1, 204), (limit, 204), (limit + 1, 413)] {
         let answer = client.put("/kv/large", &vec![b'x'; len]).await;
@@ -327,7 +336,7 @@ async fn lengths_are_taken_up_to_their_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_body_that_is_refused_need_not_be_sent_first() {
-    let (server, _client) = started().await;
+    let (server, _client) = started_without_large_values().await;
     for (head, code) in [
         ("Content-Length: 4194304", "VALUE_TOO_LARGE"),
         (
@@ -377,7 +386,7 @@ async fn keys_are_taken_up_to_their_limit() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn chunked_bodies_are_held_to_the_same_limit() {
-    let (server, mut client) = started().await;
+    let (server, mut client) = started_without_large_values().await;
     let head = b"PUT /kv/a HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n";
     client.send(head).await;
     client.send(b"5\r\nhello\r\n6\r\n world\r\n0\r\n\r\n").await;

@@ -1,10 +1,15 @@
 //! Large values over HTTP and the Redis protocol.
 
+use http_body_util::BodyExt;
+use ringwood_node::large::{Manifest, chunk_key};
+use ringwood_node::{Consistency, KeyReply, Node, Reply, Request};
 use ringwood_server::ServerConfig;
 use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use crate::Running;
-use crate::client::{Answer, Client, Http2};
+use crate::client::{Answer, Client, Http2, request};
 use crate::resp::{self, Redis};
 
 /// The size of the test values, which spans several chunks and ends within one.
@@ -104,7 +109,7 @@ async fn value_is_streamed_in_and_out_in_every_mode() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn json_reports_the_size_instead_of_the_manifest() {
+async fn stream_1_json_reports_the_size_instead_of_the_manifest() {
     for policy in [json!({}), json!({"mode": "strong"})] {
         let (server, mut client, path) = start(ServerConfig::default(), policy).await;
         stored(client.call("PUT", path, &VIDEO, &value(1)).await);
@@ -144,8 +149,82 @@ async fn one_sibling_is_read_by_its_version() {
     assert_eq!(unknown.code(), "KEY_NOT_FOUND");
 }
 
+/// Deletes one chunk of the key `k` in the namespace `n`.
+fn lose_chunk(node: &Node, index: u32) {
+    let (namespace, levels) = (node.namespace("n").unwrap(), Consistency::default());
+    let Ok(Reply::Key(KeyReply::Entry(entry))) = node.get(levels, &namespace, b"k").wait() else {
+        panic!("the key has no value");
+    };
+    let manifest = Manifest::of(entry.content_type(), entry.value()).unwrap();
+    let delete = Request::Delete {
+        namespace: namespace.chunks().unwrap().clone(),
+        key: chunk_key(manifest.unwrap().upload, index),
+        context: None,
+        durability: None,
+    };
+    node.execute(node.now(), levels, delete).wait().unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn failed_upload_leaves_the_old_value() {
+async fn missing_chunk_aborts_only_the_downloads_that_need_it() {
+    let (server, mut client, path) = start(ServerConfig::default(), json!({})).await;
+    stored(client.put(path, &value(1)).await);
+    lose_chunk(&server.node, 1);
+    let after = client
+        .call("GET", path, &[("Range", "bytes=2097152-")], b"")
+        .await;
+    assert!(after.status == 206 && after.body == value(1)[2 << 20..]);
+    let within = client
+        .call("GET", path, &[("Range", "bytes=1048576-")], b"")
+        .await;
+    assert_eq!(within.code(), "CHANGED_MEANWHILE");
+
+    let mut http2 = Http2::connect(server.address).await;
+    let response = http2
+        .call("GET", &format!("http://localhost{path}"), &[], b"")
+        .await;
+    assert_eq!(response.status(), 200);
+    response.into_body().collect().await.unwrap_err();
+    let mut socket = TcpStream::connect(server.address).await.unwrap();
+    socket
+        .write_all(&request("GET", path, &[], b""))
+        .await
+        .unwrap();
+    let mut response = Vec::new();
+    socket.read_to_end(&mut response).await.unwrap();
+    assert!(response.starts_with(b"HTTP/1.1 200") && response.len() < LEN);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transactions_and_watches_report_the_size() {
+    let (_server, mut client, path) =
+        start(ServerConfig::default(), json!({"mode": "strong"})).await;
+    let page = client.get("/v1/namespaces/n/kv").await.json();
+    stored(client.put(path, &value(1)).await);
+    let get = json!([{"op": "get", "key": "k"}]);
+    let txn = json!({"if": [{"key": "k", "value": ""}], "else": get});
+    let txn = client
+        .json("POST", "/v1/namespaces/n/txn", &txn)
+        .await
+        .json();
+    assert_eq!(txn["succeeded"], false, "{txn}");
+    let cursor = page["watch_cursor"].as_str().unwrap();
+    let watch = format!("/v1/namespaces/n/watch?prefix=k&cursor={cursor}");
+    assert_eq!(client.get(&watch).await.status, 200);
+    let event = loop {
+        let mut line: Value = serde_json::from_slice(&client.chunk().await).unwrap();
+        if let Some(event) = line["events"].get_mut(0) {
+            break event.take();
+        }
+    };
+    for entry in [&txn["results"][0], &event] {
+        assert_eq!(entry["size"], LEN, "{entry}");
+        assert!(entry.get("value").is_none() && entry.get("content_type").is_none());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stream_2_failed_upload_leaves_the_old_value() {
     let policy = json!({"value_len_max": LEN - 1});
     let (server, mut client, path) = start(ServerConfig::default(), policy).await;
     stored(client.put(path, b"old").await);

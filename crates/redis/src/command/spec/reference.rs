@@ -16,7 +16,8 @@ All of them work in a strong namespace. The column *Eventual* marks those that a
 ## Differences in all commands
 
 - **Keys** have 1 byte to 64 KiB. Writing the empty key is an error.
-- **Strings and elements** are limited to the namespace's maximum value size, which is 1 MiB by default.
+- **Strings and elements** are limited to 1 MiB by default. Commands cannot read, rename or copy a
+  [large value](../concepts/large-values.md#redis-commands).
 - **Work is bounded.** A command or transaction writes up to 15 MiB, replies with up to 16 MiB, and reads up to about two million
   small elements. A command beyond a [limit](limits.md#redis-commands) returns an error and changes nothing.
   Such an error, a quota or a full disk fails a transaction as a whole.

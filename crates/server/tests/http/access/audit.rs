@@ -76,6 +76,29 @@ async fn access_3_line_has_the_keys_and_the_true_outcome() {
 }
 
 #[tokio::test]
+async fn access_3_transfer_of_a_large_value_is_authorized_and_has_one_line() {
+    let secured = Secured::start().await;
+    let mut tenant = secured.tenant("a").await;
+    let value = json!("x".repeat(2 << 20));
+    for key in ["a/1", "b/1"] {
+        let path = format!("{STRONG_PATH}/raw/{key}");
+        tenant.call("PUT", &path, value.clone()).await;
+        tenant.get(&path).await;
+    }
+    let lines = secured.audit_lines().await;
+    let expected = json!([
+        ["put", ["a/1"], null],
+        ["get", ["a/1"], null],
+        ["put", ["b/1"], "FORBIDDEN"],
+        ["get", ["b/1"], "FORBIDDEN"],
+    ]);
+    assert_eq!(
+        columns(&lines, "a", &["operation", "keys", "code"]),
+        expected
+    );
+}
+
+#[tokio::test]
 async fn access_3_each_redis_command_has_its_own_outcome() {
     let secured = Secured::start().await;
     let token = secured.issue("writer", Role::Writer, None);

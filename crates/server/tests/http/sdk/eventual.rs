@@ -5,8 +5,10 @@ use std::time::Duration;
 use ringwood_client::admin::PolicySpec;
 use ringwood_client::request::{BatchItem, ItemResult};
 use ringwood_client::{Client, Code, Entry, Outcome};
+use ringwood_server::ServerConfig;
 
 use super::start;
+use crate::Running;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -49,7 +51,11 @@ async fn any_bytes_survive_puts_batches_and_scans() {
 
 #[tokio::test]
 async fn oversized_requests_are_rejected_and_not_applied() {
-    let (_server, client) = start().await;
+    let mut config = ServerConfig::default();
+    config.limits.object_len = 4 << 20;
+    let server = Running::with(config).await;
+    let builder = Client::builder([server.address.to_string()]);
+    let client = builder.connect().await.unwrap();
     let kv = client.default_namespace();
     for (put, code) in [
         (kv.put("k", vec![0; 8 << 20]), Code::ValueTooLarge),
