@@ -6,14 +6,14 @@
 use ringwood_env::UnixMillis;
 use ringwood_lsm::ReadOptions;
 use ringwood_node::{
-    HintDelivery, HintDeliveryResponse, KeyRequest, Node, PeerRequest, ReplicaRequest,
-    StatusResponse,
+    GroupRequest, HintDelivery, HintDeliveryResponse, KeyRequest, Node, PeerRequest,
+    ReplicaRequest, StatusResponse, WriteGroup,
 };
 use ringwood_protocol::causality::Path;
 use ringwood_types::{DotSet, Incarnation, Object, PartitionId, RecordHead, Routing, Version};
 use ringwood_wire::Encoded;
 
-use super::group::stored;
+use super::group::in_a_row;
 use super::{NAMESPACE, World, key_name};
 use crate::history::{Kind, Told};
 
@@ -129,8 +129,14 @@ fn brought(hint: PeerRequest) -> Vec<Version> {
         let object = Object::decode(record, None).expect("a record");
         return Vec::from_iter(object.latest().map(|latest| latest.version));
     }
-    let writes = stored(&hint).into_iter().flat_map(|(_, writes)| writes);
-    writes.map(|(_, version)| version).collect()
+    match hint {
+        PeerRequest::Group(GroupRequest {
+            writes,
+            request: WriteGroup::Store { last },
+            ..
+        }) => in_a_row(last, writes.len()).collect(),
+        _ => Vec::new(),
+    }
 }
 
 /// Returns the stored version of a key and its expiry time. The outer `None` means that the read
