@@ -1,12 +1,13 @@
 //! Backup and restore with real processes and `file://` targets.
 //!
-//! `restore`, `jobs` and `collections` use one node, `bad_targets` adds damaged and unusable targets, and `cluster`
-//! uses five nodes. This file has their helpers.
+//! `restore`, `jobs` and `collections` use one node, `bad_targets` adds damaged and unusable targets, `large` uses three
+//! nodes and `cluster` five. This file has their helpers.
 
 mod bad_targets;
 mod cluster;
 mod collections;
 mod jobs;
+mod large;
 mod restore;
 
 use std::collections::BTreeMap;

@@ -74,7 +74,8 @@ fn tree_import_skips_and_lists_unstorable_files() {
     fs::write(tree.join("too-long"), vec![0; (1 << 20) + 1]).unwrap();
     fs::write(tree.join("far-too-long"), vec![0; 17 << 20]).unwrap();
     std::os::unix::fs::symlink("/etc", tree.join("link")).unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let limit = ["--set", "limits.value_len=1MiB"];
+    let server = Server::start_with(&directory.path().join("data"), &limit);
     let imported = run(server
         .command(&["-o", "json", "import", "tree", "--verify"])
         .arg(&tree));
@@ -92,7 +93,7 @@ fn tree_import_skips_and_lists_unstorable_files() {
     let named = summary["skipped_names"].to_string();
     for (name, why) in [
         ("too-long", "VALUE_TOO_LARGE"),
-        ("far-too-long", "no server accepts"),
+        ("far-too-long", "VALUE_TOO_LARGE"),
         ("link", "symbolic link"),
     ] {
         assert!(named.contains(name) && named.contains(why), "{named}");

@@ -23,6 +23,7 @@ mod hangup;
 mod hot_key;
 mod import_export;
 mod input_files;
+mod large;
 mod limits;
 mod operations;
 mod ownerless;

@@ -17,7 +17,7 @@ use crate::support::{Ran, Server, ringwood, run};
 const KEYS: usize = 1000;
 
 /// Starts a balanced cluster whose nodes are named `PREFIX0`, `PREFIX1` and so on.
-fn start_cluster(site: &Site, prefix: &str, size: usize) -> Vec<Server> {
+pub(super) fn start_cluster(site: &Site, prefix: &str, size: usize) -> Vec<Server> {
     let peers: Vec<String> = (0..size).map(|_| free_address()).collect();
     let (join, expect) = (peers.join(","), size.to_string());
     let start = |(number, peer): (usize, &String)| {
