@@ -1,6 +1,8 @@
 /** @file Namespaces, the key browser, editing, and siblings. */
 
 import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
+import { readFile } from "node:fs/promises";
 import { before } from "node:test";
 import { until } from "./support/cluster.js";
 import { attempt, button, keyAddress, press, row, sees, submit } from "./support/page.js";
@@ -192,6 +194,28 @@ export function data(cluster, pageTest) {
       assert.equal(await text("carts", "ada"), "milk, tea");
     },
   );
+
+  pageTest("a large value is shown by its size and downloaded", "#/data", async (page) => {
+    const large = randomBytes(3 << 19);
+    const headers = { Authorization: `Bearer ${cluster.token}` };
+    await cluster.put("carts", "video", Buffer.from("small"));
+    for (const namespace of ["bank", "carts"]) {
+      const url = `${cluster.url}/v1/namespaces/${namespace}/raw/video`;
+      assert.equal((await fetch(url, { method: "PUT", headers, body: large })).status, 204);
+      await page.goto(keyAddress(namespace, "video"));
+      await sees(page, namespace === "bank" ? "Revision" : "Sibling 2");
+      await sees(page, "1.5 MiB");
+      assert.equal(await button(page, "Edit").count(), 0);
+      assert.equal(await button(page, "Keep this one").count(), namespace === "carts" ? 1 : 0);
+      const [saved] = await Promise.all([
+        page.waitForEvent("download"),
+        button(page, "Download").first().click(),
+      ]);
+      assert.ok(large.equals(await readFile(await saved.path())));
+      await press(page, "Delete");
+      await submit(page, "Delete key");
+    }
+  });
 
   pageTest(
     "a Redis collection is listed and deleted, and a counter is set",

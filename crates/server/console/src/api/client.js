@@ -88,6 +88,33 @@ export async function request(method, path, options = {}) {
 }
 
 /**
+ * Returns an address from which the browser can save a response of any size. A link cannot carry the
+ * token, so with a token the response first goes into a blob, which browsers keep on disk if it is
+ * large.
+ *
+ * @param {string} path
+ * @param {Options} options
+ * @returns {Promise<string | Blob>}
+ * @throws {ApiError}
+ */
+export async function downloadSource(path, options) {
+  if (token === null) return url(path, options).href;
+  let response, text;
+  try {
+    // The transfer may take any time, so it has no timeout.
+    const signal = options.signal ?? null;
+    response = await fetch(url(path, options), { ...init("GET", options), signal });
+    if (response.ok) return await response.blob();
+    text = await response.text();
+  } catch {
+    throw new ApiError("The download broke off. Try again, or use ringwood get --file.", 0);
+  }
+  if (response.status === 401) unauthorized?.();
+  const body = parse(text);
+  throw new ApiError(explain(response.status, body, false), response.status, body?.code);
+}
+
+/**
  * @param {string} path
  * @param {Options} options
  */

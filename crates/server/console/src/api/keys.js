@@ -4,7 +4,7 @@
  */
 
 import { fromBase64, fromText, toBase64 } from "../lib/bytes.js";
-import { ApiError, request } from "./client.js";
+import { ApiError, downloadSource, request } from "./client.js";
 
 /** @import { Collection, Entry, KeyFields, Namespace } from "./types.js" */
 
@@ -72,6 +72,18 @@ export async function readKey(namespace, key, signal) {
     if (error instanceof ApiError && error.code === "KEY_NOT_FOUND") return undefined;
     throw error;
   }
+}
+
+/**
+ * Returns the address or the content of a large value, for the browser to save.
+ *
+ * @param {string} namespace
+ * @param {Uint8Array} key
+ * @param {string | undefined} version Selects one of several siblings.
+ */
+export function largeValueSource(namespace, key, version) {
+  const query = { key64: toBase64(key), version };
+  return downloadSource(`${namespacePath(namespace)}/raw/`, { query });
 }
 
 /**

@@ -163,6 +163,8 @@ export interface KeyFields {
 export interface Entry extends KeyFields {
   type?: string;
   value?: string;
+  /** The size in bytes of a large value, which the entry does not contain. */
+  size?: number;
   values?: Entry[];
   content_type?: string;
   version?: string;

@@ -13,7 +13,7 @@ import { emptyState, errorState, loadingState, notice } from "../../ui/states.js
 import { editKey } from "./editor.js";
 import { holdsValues } from "./policy.js";
 import { replicasCard } from "./replicas.js";
-import { valueView } from "./value-view.js";
+import { largeValueView, valueView } from "./value-view.js";
 
 /** @import { Collection, Entry } from "../../api/types.js" */
 
@@ -78,10 +78,14 @@ async function describe(subject) {
   }
   if (entry.values)
     return { content: siblingsView(subject, entry, entry.values), actions: [remove(entry)] };
+  if (entry.size !== undefined) {
+    const view = largeValueView(namespace.name, key, undefined);
+    return { content: [valueFacts(entry, entry.size), view], actions: [remove(entry)] };
+  }
   const value = fromBase64(entry.value ?? "");
   const edit = () => editKey(namespace, { key, replaced: entry, draft: entry }, onChange);
   return {
-    content: [valueFacts(entry, value), valueView(value, key)],
+    content: [valueFacts(entry, value.length), valueView(value, key)],
     actions: [canEdit(subject, value) && button("Edit", edit, { style: "small" }), remove(entry)],
   };
 }
@@ -98,11 +102,11 @@ function canEdit({ session, namespace }, value) {
 
 /**
  * @param {Entry} entry
- * @param {Uint8Array} value
+ * @param {number} size
  */
-function valueFacts({ content_type, ttl, expires_at, revision, version, lease }, value) {
+function valueFacts({ content_type, ttl, expires_at, revision, version, lease }, size) {
   return facts([
-    ["Size", bytes(value.length)],
+    ["Size", bytes(size)],
     ["Content type", content_type],
     [
       "Expires",
@@ -132,7 +136,9 @@ function siblingsView(subject, entry, siblings) {
     const title = `Sibling ${index + 1}`;
     const keep = () => confirmKeep(subject, entry, sibling, title);
     const merge = () => editKey(namespace, { key, replaced: entry, draft: sibling }, onChange);
-    const actions = [
+    // Keeping a sibling writes its bytes again, and the page does not have those of a large one.
+    const isLarge = sibling.size !== undefined;
+    const actions = !isLarge && [
       session.can("write") && button("Keep this one", keep, { style: "small" }),
       canEdit(subject, value) && button("Edit and keep", merge, { style: "small" }),
     ];
@@ -141,13 +147,16 @@ function siblingsView(subject, entry, siblings) {
       "section",
       { "aria-label": title },
       heading,
-      valueView(value, key),
-      valueFacts(sibling, value),
+      isLarge ? largeValueView(namespace.name, key, sibling.version) : valueView(value, key),
+      valueFacts(sibling, sibling.size ?? value.length),
       h("div", { class: "actions" }, actions),
     );
   });
+  const forLarge = siblings.some((one) => one.size !== undefined)
+    ? " To keep a large value, download it and store it with ringwood put --context."
+    : "";
   const advice = session.can("write")
-    ? "Keep one of them, or edit one into a merged value."
+    ? `Keep one of them, or edit one into a merged value.${forLarge}`
     : "A token that may write can resolve them.";
   return [
     notice("warning", `Concurrent writes left ${siblings.length} siblings`, advice),

@@ -1,5 +1,6 @@
-/** @file Shows a value as text, as indented JSON or as a hex dump. */
+/** @file Shows a value as text, as indented JSON or as a hex dump, and offers its download. */
 
+import { largeValueSource } from "../../api/keys.js";
 import { hexDump, toText } from "../../lib/bytes.js";
 import { h, replace } from "../../lib/dom.js";
 import { bytes } from "../../lib/format.js";
@@ -44,7 +45,7 @@ export function valueView(value, key) {
       ? "Hex"
       : "Text";
   show(first);
-  const save = button("Download", () => download(value, key), { style: "small" });
+  const save = button("Download", () => download(new Blob([value]), key), { style: "small" });
   return h(
     "div",
     { class: "value-view" },
@@ -55,12 +56,41 @@ export function valueView(value, key) {
 }
 
 /**
- * @param {Uint8Array<ArrayBuffer>} value
+ * Offers the download of a value that is too large to load into the page.
+ *
+ * @param {string} namespace
+ * @param {Uint8Array} key
+ * @param {string | undefined} version Selects one of several siblings.
+ */
+export function largeValueView(namespace, key, version) {
+  const note = h("small", { role: "status" }, "This value is too large to show.");
+  const save = button("Download", start, { style: "small" });
+
+  async function start() {
+    save.disabled = true;
+    replace(note, "Downloading. Keep this tab open.");
+    try {
+      download(await largeValueSource(namespace, key, version), key);
+      replace(note, "The browser is saving the value.");
+    } catch (error) {
+      replace(note, /** @type {Error} */ (error).message);
+    }
+    save.disabled = false;
+  }
+
+  return h("div", { class: "value-view" }, h("div", { class: "toolbar" }, note, save));
+}
+
+/**
+ * @param {string | Blob} source An address or the content.
  * @param {Uint8Array} key
  */
-function download(value, key) {
-  // With the stored content type, a browser could open the value as a page of this origin.
-  const href = URL.createObjectURL(new Blob([value], { type: "application/octet-stream" }));
+function download(source, key) {
+  // With the stored content type, a browser could open a blob as a page of this origin.
+  const href =
+    typeof source === "string"
+      ? source
+      : URL.createObjectURL(source.slice(0, source.size, "application/octet-stream"));
   h("a", { href, download: toText(key)?.split("/").at(-1) || "value" }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
