@@ -37,7 +37,8 @@ pub(crate) struct Arguments {
     /// Size of the value, in MiB.
     #[arg(long, default_value_t = 2048)]
     mebibytes: u64,
-    /// The longest wait for the space of the failed uploads, in seconds. 0 skips that check.
+    /// The longest wait for the disk space of the failed uploads, in seconds. With 0, the test only
+    /// checks that their chunks are deleted.
     #[arg(long, default_value_t = 900)]
     reclaim_seconds: u64,
     /// Use this `ringwood` binary instead of building one.
@@ -52,11 +53,13 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let directory = tempfile::Builder::new().disable_cleanup(true).tempdir()?;
     eprintln!("large test: in {}", directory.path().display());
     let mut cluster = Cluster::start(&binary, directory.path(), 5, true)?;
-    let empty = cluster.stored_bytes()?;
+    let empty = cluster.stored_bytes();
     fail_uploads(&cluster)?;
+    let full = cluster.stored_bytes();
+    wait_for_reclamation(&cluster)?;
     let reclaimed = match Duration::from_secs(arguments.reclaim_seconds) {
         Duration::ZERO => Value::Null,
-        patience => wait_for_space(&cluster, empty, patience)?,
+        patience => wait_for_space(&cluster, (empty, full), patience)?,
     };
     let transfers = transfer_under_faults(&mut cluster, arguments.mebibytes * MIB)?;
     let peak = cluster.stop()?;
@@ -90,7 +93,7 @@ fn fail_uploads(cluster: &Cluster) -> Result<()> {
             problem["code"] == code && problem["outcome"] == "not_applied",
             "expected {code} and not_applied: {problem}"
         );
-        let mut found = agent.get(format!("{url}{key}?r=all")).call()?;
+        let mut found = agent.get(format!("{url}{key}?r=3")).call()?;
         ensure!(
             found.body_mut().read_to_vec()? == OLD_VALUE.as_bytes(),
             "a failed upload has changed {key}"
@@ -99,18 +102,44 @@ fn fail_uploads(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Waits until the node that received the failed uploads has deleted their chunks.
+fn wait_for_reclamation(cluster: &Cluster) -> Result<()> {
+    let (began, url) = (Instant::now(), format!("{}/metrics", cluster.url()));
+    let count = |line: &str| {
+        let count = line.strip_prefix("ringwood_large_uploads_reclaimed_total ")?;
+        count.parse::<u64>().ok()
+    };
+    loop {
+        let page = http::agent()
+            .get(&url)
+            .call()?
+            .body_mut()
+            .read_to_string()?;
+        if page.lines().find_map(count) >= Some(2) {
+            return Ok(());
+        }
+        let is_late = began.elapsed() > Duration::from_secs(60);
+        ensure!(
+            !is_late,
+            "the chunks of the failed uploads were not deleted"
+        );
+        thread::sleep(Duration::from_millis(100));
+    }
+}
+
 /// Waits until nine tenths of the space of the failed uploads have come back.
-fn wait_for_space(cluster: &Cluster, empty: u64, patience: Duration) -> Result<Value> {
-    let (began, used) = (
-        Instant::now(),
-        cluster.stored_bytes()?.saturating_sub(empty),
-    );
+fn wait_for_space(
+    cluster: &Cluster,
+    (empty, full): (u64, u64),
+    patience: Duration,
+) -> Result<Value> {
+    let (began, used) = (Instant::now(), cluster.stored_bytes().saturating_sub(empty));
     ensure!(
         used > FAILED_LEN,
         "the failed uploads stored only {used} bytes"
     );
     loop {
-        let left = cluster.stored_bytes()?.saturating_sub(empty);
+        let left = cluster.stored_bytes().saturating_sub(empty);
         if left < used / 10 {
             let seconds = began.elapsed().as_secs();
             return Ok(

@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::Result;
 
@@ -22,7 +23,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts `count` nodes, and waits until all partitions have their replicas.
+    /// Starts `count` nodes, and waits until the partitions are spread over all of them.
     pub(super) fn start(
         binary: &Path,
         directory: &Path,
@@ -54,6 +55,9 @@ impl Cluster {
         let urls = Urls::default();
         urls.set(nodes.iter().map(|node| node.url().to_owned()).collect());
         urls.until_whole()?;
+        let rebalance = ["--url", nodes[0].url(), "cluster", "rebalance", "--wait"];
+        process::stdout(Command::new(binary).args(rebalance))?;
+        urls.until_whole()?;
         Ok(Self {
             nodes,
             urls,
@@ -70,15 +74,10 @@ impl Cluster {
         &self.urls
     }
 
-    /// Returns the size of the data files of all nodes. The write-ahead log does not count, because
-    /// it keeps some empty segments for reuse.
-    pub(super) fn stored_bytes(&self) -> Result<u64> {
-        let files = (self.nodes.iter()).flat_map(|node| walkdir::WalkDir::new(node.data_dir()));
-        let is_log = |file: &walkdir::DirEntry| file.path().extension() == Some("log".as_ref());
-        let files = files.flatten().filter(|file| !is_log(file));
-        Ok(files
-            .filter_map(|file| Some(file.metadata().ok()?.len()))
-            .sum())
+    /// Returns the size of the data directories of all nodes.
+    pub(super) fn stored_bytes(&self) -> u64 {
+        let directories = self.nodes.iter().map(Server::data_dir);
+        directories.map(process::bytes_below).sum()
     }
 
     pub(super) fn kill(&mut self, index: usize) -> Result<()> {
