@@ -177,6 +177,11 @@ impl Loaded {
         for (key, change) in ranges::clamp(&mut self.raw) {
             self.warn(key, [change]);
         }
+        // An operator who has limited the size of values keeps that limit after an upgrade.
+        if self.origin("limits.object_len") == DEFAULT && self.origin("limits.value_len") != DEFAULT
+        {
+            self.raw.limits.object_len = self.raw.limits.value_len;
+        }
         let (filter, warnings) = log_filter::correct(&self.raw.log.filter);
         self.raw.log.filter = filter;
         self.warn("log.filter", warnings);
@@ -332,6 +337,7 @@ impl Loaded {
         node.engine.log_segment_len = storage.log_segment_len.0;
         node.engine.open_tables_max = storage.open_tables_max;
         node.engine.clock_leap_max = storage.clock_leap_max.into();
+        node.chunk_reclaim_delay = storage.chunk_reclaim_delay.into();
         node.data.block_len = storage.block_len.len();
         node.data.compression = data_compression;
         node.data.bottom_compression = bottom;
@@ -367,6 +373,7 @@ impl Loaded {
             server.allowed_hosts.push(host.to_owned());
         }
         server.limits.value_len = limits.value_len.len();
+        server.limits.object_len = limits.object_len.0;
         server.limits.batch_len = limits.batch_len.len();
         server.limits.connections = limits.connections;
         server.limits.requests = limits.requests;

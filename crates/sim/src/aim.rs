@@ -54,6 +54,15 @@ impl Plant {
                 (mix.tokens, mix.auto_rebalance, mix.clients) = (true, true, 1);
                 (mix.crash_every, mix.faults_for) = (3 * SECOND, 20 * SECOND);
             }
+            Self::Node(
+                NodePlant::ManifestBeforeChunks
+                | NodePlant::SiblingManifestIgnored
+                | NodePlant::AbsentReplicaIgnored
+                | NodePlant::ClosedUploadCommitted,
+            ) => {
+                mix = mix.without_faults().with_large_values();
+                (mix.cut_every, mix.ttl) = (6 * SECOND, 0.0);
+            }
             Self::Node(NodePlant::StableClockOfOneRegion | NodePlant::HorizonOfOneRegion) => {
                 mix = with_two_regions(mix, false);
                 (mix.audit_every, mix.drop) = (SECOND / 2, 0.1);

@@ -20,6 +20,7 @@
 //! [`Mix::with_strong`] replaces the clients by those of a strong namespace. `strong` contains these
 //! clients and their checks.
 //!
+//! [`Mix::with_large_values`] replaces them by clients that upload and read large values.
 //! [`Mix::with_regions`] spreads the nodes over two regions, with a slow link that is often cut.
 //!
 //! [`bootstrap`] is a separate, smaller simulation of the election that founds a cluster.

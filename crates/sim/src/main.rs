@@ -34,6 +34,10 @@ struct Arguments {
     /// nodes and 15 seconds.
     #[arg(long, conflicts_with_all = ["backups", "hot_key"])]
     strong: bool,
+    /// Run clients of large values instead. This changes the defaults to at most five nodes and 30
+    /// seconds.
+    #[arg(long, conflicts_with_all = ["backups", "hot_key", "strong", "tokens"])]
+    large: bool,
     /// Spread the nodes over two regions, with WAN delay and cuts. This changes the defaults to six
     /// to eight nodes and 45 seconds. With --strong, it lasts 25 seconds and also moves the home.
     #[arg(long, conflicts_with_all = ["backups", "hot_key", "nodes"])]
@@ -60,6 +64,9 @@ impl Arguments {
         }
         if self.strong {
             mix = mix.with_strong();
+        }
+        if self.large {
+            mix = mix.with_large_values();
         }
         if self.regions {
             mix = mix.with_regions();

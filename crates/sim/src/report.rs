@@ -87,6 +87,8 @@ pub struct Report {
     pub tokens_revoked: u64,
     /// Changes of tokens that were checked for reaching every node in time.
     pub tokens_spread: u64,
+    /// Uploads of large values that their clients abandoned.
+    pub large_abandoned: u64,
     /// Cuts of the link between the regions.
     pub wan_cuts: u64,
     /// Requests at a local level that began while a link was cut, and succeeded.

@@ -18,6 +18,7 @@ mod health;
 mod held;
 mod intents;
 mod kept;
+mod large;
 mod minting;
 mod nodes;
 #[cfg(feature = "plant")]
@@ -57,6 +58,7 @@ use cluster::{Asked, CHANGES_WITHIN, Letter};
 use coalescing::Woken;
 use epochs::Epochs;
 use intents::Intents;
+use large::{Action, LargeRun};
 use minting::Minting;
 use regions::{RegionEvent, RegionRun, ShippingMessage};
 use streams::{StreamEvent, StreamMessage, Streams};
@@ -180,6 +182,8 @@ enum Event {
     Strong(StrongEvent),
     /// A change of the tokens, or its deadline.
     Token(TokenEvent),
+    /// A step of a run with large values.
+    Large(Action),
     /// An event of a run with regions.
     Region(RegionEvent),
 }
@@ -234,6 +238,7 @@ enum Message {
     },
     Stream(StreamMessage),
     Letter(Letter),
+    Large(Action),
     Shipping(ShippingMessage),
     Strong {
         sender: NodeId,
@@ -306,6 +311,7 @@ pub struct World {
     leaves_fewer: Option<NodeId>,
     backups: Backups,
     strong: StrongRun,
+    large: LargeRun,
     tokens: TokenHistory,
     regions: RegionRun,
     healing: bool,
@@ -382,6 +388,7 @@ impl World {
             leaves_fewer: None,
             backups: Backups::default(),
             strong: StrongRun::default(),
+            large: LargeRun::default(),
             tokens: TokenHistory::default(),
             regions: RegionRun::default(),
             healing: true,
@@ -400,6 +407,7 @@ impl World {
         #[cfg(feature = "plant")]
         self.plant_in_nodes();
         let lived = match self.mix.strong {
+            _ if self.mix.large => self.live_large(),
             Some(strong) => self.live_strong(strong),
             None => self.live_on(),
         };
@@ -473,6 +481,9 @@ impl World {
             None => self.make_kept(),
             Some(_) if starts_alone => self.expect_success(false),
             Some(_) => self.create_strong_namespace()?,
+        }
+        if self.mix.large {
+            self.make_kept();
         }
         self.start_regions()?;
         self.set_settings();
@@ -714,6 +725,7 @@ impl World {
             Event::Stream(event) => self.on_stream_event(event),
             Event::Backup(event) => self.on_backup_event(event),
             Event::Strong(event) => self.on_strong_event(event),
+            Event::Large(action) => action.run(self),
             Event::Token(event) => self.on_token_event(event),
             Event::Region(event) => self.on_region_event(event),
         }

@@ -25,6 +25,9 @@ pub(crate) struct Arguments {
     /// Run the clients of a strong namespace instead.
     #[arg(long, conflicts_with = "backups")]
     strong: bool,
+    /// Run clients of large values instead.
+    #[arg(long, conflicts_with_all = ["backups", "strong", "tokens"])]
+    large: bool,
     /// Spread the nodes over two regions, with WAN delay and cuts.
     #[arg(long, conflicts_with_all = ["backups", "nodes"])]
     regions: bool,
@@ -63,6 +66,9 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     }
     if arguments.strong {
         command.arg("--strong");
+    }
+    if arguments.large {
+        command.arg("--large");
     }
     if arguments.regions {
         command.arg("--regions");

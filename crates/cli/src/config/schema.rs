@@ -182,13 +182,20 @@ pub(crate) struct RawStorage {
     /// Largest forward jump of the machine's clock that the store follows, beyond the time that has
     /// passed since it last trusted the clock.
     pub(super) clock_leap_max: Span,
+    /// How long the chunks of a replaced or deleted large value are kept, so that running downloads
+    /// can finish. An upload is discarded once its node has been unreachable for the same time.
+    pub(super) chunk_reclaim_delay: Span,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RawLimits {
-    /// Maximum size of a value. It is clamped to half of `storage.log_segment_len` minus 4 KiB.
+    /// Maximum size of a value that is stored in one piece, and of any value in JSON, a batch or a
+    /// Redis command. It is clamped to half of `storage.log_segment_len` minus 4 KiB.
     pub(super) value_len: Bytes,
+    /// Maximum size of a large value, which is streamed and stored in chunks. If `value_len` is set
+    /// and this key is not, it equals `value_len`, so that no larger value is accepted.
+    pub(super) object_len: Bytes,
     /// Maximum size of the body of a batch request, and of a Redis command or transaction.
     pub(super) batch_len: Bytes,
     /// Maximum number of items in a batch.
@@ -339,6 +346,7 @@ impl Default for RawStorage {
             log_segment_len: Bytes(64 << 20),
             open_tables_max: 4096,
             clock_leap_max: Span(3_600_000),
+            chunk_reclaim_delay: Span(60_000),
         }
     }
 }
@@ -347,6 +355,7 @@ impl Default for RawLimits {
     fn default() -> Self {
         Self {
             value_len: Bytes(1 << 20),
+            object_len: Bytes(5 << 30),
             batch_len: Bytes(8 << 20),
             batch_items: 10_000,
             page_items: 10_000,

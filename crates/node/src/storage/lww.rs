@@ -46,6 +46,9 @@ impl PartitionStore {
         check_epoch(epoch, guard.replica_state(partition).epoch)?;
         namespace.check_alive()?;
         self.check_lag()?;
+        for write in writes {
+            self.admit_write(&mut guard, namespace, write, tier)?;
+        }
         let last = self.assign_versions(&mut guard, namespace, writes, times, now, tier)?;
         guard.restrict_to_keys(writes.iter().map(|write| write.key));
         let versioned = || writes.iter().zip(group_versions(last, writes.len()));

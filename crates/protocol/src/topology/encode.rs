@@ -13,9 +13,8 @@
 //! for groups, and appends `groups | highest generation u16` to a snapshot. It begins with the command
 //! that records protocol 5, which a release with an earlier protocol must not be able to apply.
 //! Format 5 has the fields of format 4, and only does the same for protocol 6. Format 6 begins with
-//! protocol 7. It adds the commands for tokens, and appends `tokens` to a snapshot. Format 7 has
-//! the fields of format 6, and begins with protocol 8. Format 8 begins with protocol 9. It adds the
-//! commands for regions, and appends `regions | homes`. Each command and
+//! protocol 7. It adds the commands for tokens, and appends `tokens` to a snapshot. Format 7 begins
+//! with protocol 8. It adds the commands for regions, and appends `regions | homes`. Each command and
 //! snapshot is written in the lowest format that can hold it, so that earlier releases can read it.
 //!
 //! Fields are encoded in the order of the macro invocations below. A list is prefixed with its
@@ -59,8 +58,7 @@ const FORMAT_WITH_PROTOCOL: u8 = 3;
 const FORMAT_WITH_GROUPS: u8 = 4;
 const FORMAT_WITH_PROGRAMS: u8 = 5;
 const FORMAT_WITH_TOKENS: u8 = 6;
-const FORMAT_WITH_LARGE_VALUES: u8 = 7;
-const FORMAT_WITH_REGIONS: u8 = 8;
+const FORMAT_WITH_REGIONS: u8 = 7;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,9 +125,6 @@ impl Command {
             Self::CreateToken { .. } | Self::RevokeToken { .. } => FORMAT_WITH_TOKENS,
             Self::RaiseProtocol { version } if *version >= Feature::Regions.protocol() => {
                 FORMAT_WITH_REGIONS
-            }
-            Self::RaiseProtocol { version } if *version >= Feature::LargeValues.protocol() => {
-                FORMAT_WITH_LARGE_VALUES
             }
             Self::RaiseProtocol { version } if *version >= Feature::Tokens.protocol() => {
                 FORMAT_WITH_TOKENS
@@ -224,8 +219,6 @@ impl Topology {
     fn format(&self) -> u8 {
         if self.supports(Feature::Regions) {
             FORMAT_WITH_REGIONS
-        } else if self.supports(Feature::LargeValues) {
-            FORMAT_WITH_LARGE_VALUES
         } else if self.supports(Feature::Tokens) {
             FORMAT_WITH_TOKENS
         } else if self.supports(Feature::Programs) {
@@ -627,7 +620,7 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[9, 0]), Err(Unreadable::Format(9)));
+        assert_eq!(Request::from_bytes(&[8, 0]), Err(Unreadable::Format(8)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
             Topology::from_snapshot(&[9]).err(),

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::time::Duration;
 
 use ringwood_api::json::RegionRow;
-use ringwood_node::{Node, NodeReport, RegionShipping};
+use ringwood_node::{Node, NodeReport, RegionShipping, ShippingReport};
 use ringwood_protocol::region::RegionId;
 use ringwood_protocol::swim::State;
 use ringwood_protocol::topology::{Partition, Region, RegionState, Regions, Topology};
@@ -32,12 +33,12 @@ pub(super) fn replicas(regions: &Regions) -> BTreeMap<String, u8> {
 }
 
 /// Collects the lag and the queue of each region from the nodes of the others.
-pub(super) async fn shipping(backend: &Backend, snapshot: &ClusterSnapshot) -> Vec<RegionShipping> {
+pub(super) async fn shipping(backend: &Backend, snapshot: &ClusterSnapshot) -> ShippingReport {
     match backend.member() {
         Some(member) if snapshot.topology.regions().is_stretched() => {
             member.region_shipping().await
         }
-        _ => Vec::new(),
+        _ => ShippingReport::default(),
     }
 }
 
@@ -46,13 +47,13 @@ pub(super) fn rows(
     backend: &Backend,
     snapshot: &ClusterSnapshot,
     reports: &BTreeMap<NodeId, NodeReport>,
-    shipping: &[RegionShipping],
+    shipping: &ShippingReport,
 ) -> Vec<RegionRow> {
     let (topology, regions) = (&snapshot.topology, snapshot.topology.regions());
     let own = topology.region_of(backend.node.identity().node);
     let row = |region: &Region| {
         let nodes = || topology.nodes_in(region.id).map(|node| node.id);
-        let shipped = shipping.iter().find(|one| one.region == region.name);
+        let shipped = shipping.to(region.id);
         // Nothing is shipped to the only region with data, or to a region without data.
         let has_senders = regions.is_stretched() && region.replicas > 0;
         RegionRow {
@@ -65,10 +66,10 @@ pub(super) fn rows(
             voters: (nodes().filter(|&id| snapshot.raft_members.has_voter(id))).count(),
             partitions_incomplete: count_incomplete(topology, region),
             lag_seconds: match has_senders {
-                true => shipped.and_then(|one| one.lag).map(|lag| lag.as_secs_f64()),
+                true => shipped.and_then(|one| one.lag_ms).map(seconds),
                 false => Some(0.0),
             },
-            reported_lag_seconds: shipped.map_or(0.0, |one| one.reported_lag.as_secs_f64()),
+            reported_lag_seconds: shipped.map_or(0.0, |one| seconds(one.known_lag_ms)),
             queued_writes: shipped.map_or(0, |one| one.queued_entries),
             queued_bytes: shipped.map_or(0, |one| one.queued_bytes),
         }
@@ -76,6 +77,10 @@ pub(super) fn rows(
     let mut rows = Vec::from_iter(regions.iter().filter(|_| regions.are_used()).map(row));
     rows.sort_by(|a, b| a.name.cmp(&b.name));
     rows
+}
+
+fn seconds(millis: u64) -> f64 {
+    Duration::from_millis(millis).as_secs_f64()
 }
 
 fn count_incomplete(topology: &Topology, region: &Region) -> usize {
@@ -104,7 +109,7 @@ pub(super) fn render_metrics(node: &Node, snapshot: &ClusterSnapshot, page: &mut
         page.sample("", &label("region", &region.name), reachable.count());
     }
     let report = node.shipping().report();
-    let of = |region: &Region| report.regions.iter().find(|one| one.region == region.name);
+    let of = |region: &Region| report.to(region.id);
     let mut family = |name, kind, help, value: &dyn Fn(&RegionShipping) -> u64| {
         page.family(name, kind, help);
         for region in topology.regions().with_replicas() {
@@ -142,9 +147,9 @@ pub(super) fn render_metrics(node: &Node, snapshot: &ClusterSnapshot, page: &mut
         "Age of the oldest write from this node that a quorum of a serving region lacks, or +Inf if the age is unknown.",
     );
     for region in topology.regions().serving() {
-        let seconds = of(region).map_or(Some(0.0), |one| one.lag.map(|lag| lag.as_secs_f64()));
-        let value: &dyn Display = match &seconds {
-            Some(seconds) => seconds,
+        let lag = of(region).map_or(Some(0.0), |one| one.lag_ms.map(seconds));
+        let value: &dyn Display = match &lag {
+            Some(lag) => lag,
             None => &"+Inf",
         };
         page.sample("", &label("region", &region.name), value);

@@ -28,6 +28,7 @@ impl World {
         let may_repeat = match &message {
             Message::Question { request, .. } => !request.is_mint(),
             Message::Answer { .. } | Message::Strong { .. } => true,
+            Message::Large(_) => false,
             Message::Stream(message) => matches!(message, StreamMessage::Replies(..)),
             Message::Shipping(_) => false,
             Message::Letter(letter) => matches!(letter, Letter::Tell(..)),
@@ -79,6 +80,7 @@ impl World {
                 self.told(call, reply);
             }
             Message::Stream(message) => self.on_stream_message(to, message),
+            Message::Large(action) => action.run(self),
             Message::Shipping(message) => self.on_shipping_message(to, message),
             Message::Letter(letter) => self.read_letter(to, letter),
             Message::Strong { sender, frame } => {

@@ -36,8 +36,7 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 
 use client::Client;
-use cluster::Urls;
-pub(crate) use cluster::are_equal;
+pub(crate) use cluster::{Urls, are_equal};
 use faults::Faults;
 pub(crate) use nodes::Nodes;
 use requests::Counts;

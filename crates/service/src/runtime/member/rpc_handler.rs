@@ -62,6 +62,7 @@ impl RpcHandler for MemberRpcHandler {
             | Kind::TimedReplicaBatch
             | Kind::Pull
             | Kind::ScrubRequest
+            | Kind::UploadProbe
             | Kind::HandOver
             | Kind::ShippingRequest
                 if !self.node.admits_peer(from) =>
@@ -105,6 +106,11 @@ impl RpcHandler for MemberRpcHandler {
                         .await?
                         .to_vec(),
                 )
+            }
+            Kind::UploadProbe => {
+                let (probe, node) = (Encoded::decode(&payload).ok()?, self.node.clone());
+                let report = spawn_blocking(move || node.answer_upload_probe(&probe)).await;
+                Some(report.ok()?.ok()?.to_vec())
             }
             Kind::ShippingRequest => {
                 let request = Encoded::decode(&payload).ok()?;
