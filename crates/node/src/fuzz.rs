@@ -7,7 +7,7 @@ use ringwood_wire::{Encoded, Kind};
 
 use crate::cursor::{CursorError, Position, Secret, sign};
 use crate::large::{UploadProbe, UploadReport};
-use crate::offline::region_recovery::{PLAN_HEADER, RecoveryPlan};
+use crate::offline::region_recovery::{RecoveryPlan, seal_plan};
 use crate::storage::large::{Manifest, UploadId, UploadRecord};
 
 const SECRET: Secret = Secret([7; 32]);
@@ -55,10 +55,10 @@ pub fn large_value(bytes: &[u8]) {
     let _ = (UploadProbe::decode(bytes), UploadReport::decode(bytes));
 }
 
-/// Parses arbitrary bytes as a recovery plan, both as they are and after a valid header.
+/// Parses arbitrary bytes as a recovery plan, both as they are and with a valid header and checksum.
 pub fn recovery_plan(bytes: &[u8]) {
     let _ = RecoveryPlan::from_bytes(bytes);
-    let _ = RecoveryPlan::from_bytes(&[PLAN_HEADER, bytes].concat());
+    let _ = RecoveryPlan::from_bytes(&seal_plan(bytes));
 }
 
 /// Parses arbitrary bytes as the messages of shipping, and decompresses a shipment.

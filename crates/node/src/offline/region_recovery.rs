@@ -14,20 +14,21 @@
 //! # Format
 //! ```text
 //! "ringwood recovery" | format u8 = 1 | region | new cluster id | generation margin u16 |
-//! survivors | last term, last index | snapshot of the old topology
+//! survivors | last term, last index | snapshot of the old topology | XXH3-64 of all earlier bytes
 //! ```
 
 use ringwood_protocol::raft::{Index, Term};
 use ringwood_protocol::topology::{Node, NodeRole, NodeState, Refused, Topology};
 use ringwood_types::{ClusterId, NodeId};
 use ringwood_wire::{Encoded, encoded_fields};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::force_new_cluster::{OfflineMember, check_no_lost_entries};
 use crate::error::OpenError;
 use crate::injected_bugs::with_planted_bug;
 use crate::metadata::MetadataLog;
 
-pub(crate) const PLAN_HEADER: &[u8] = b"ringwood recovery\x01";
+const PLAN_HEADER: &[u8] = b"ringwood recovery\x01";
 
 /// The survivors of a region, and the most recent topology that any of them has.
 #[derive(Clone, Debug)]
@@ -61,7 +62,7 @@ encoded_fields!(Record {
 #[non_exhaustive]
 pub enum RecoveryError {
     /// The bytes are not a plan that this version can read.
-    #[error("the file is not a recovery plan of this version of Ringwood")]
+    #[error("the file is damaged, or is not a recovery plan of this version of Ringwood")]
     Unreadable,
     /// The plan is for another cluster or region.
     #[error("the plan is for another cluster or region, or this node has already applied it")]
@@ -90,7 +91,7 @@ impl RecoveryPlan {
     /// Encodes the plan. It contains the cluster's cursor secret and the hashes of its tokens.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        [PLAN_HEADER, &self.record.to_vec()].concat()
+        seal_plan(&self.record.to_vec())
     }
 
     /// Decodes a plan.
@@ -99,7 +100,10 @@ impl RecoveryPlan {
     /// [`RecoveryError::Unreadable`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, RecoveryError> {
         let decode = || {
-            let record = Record::decode(bytes.strip_prefix(PLAN_HEADER)?).ok()?;
+            // INVARIANT recover-3: a damaged copy must not yield another topology under the same id.
+            let (sealed, checksum) = bytes.split_last_chunk::<8>()?;
+            let sealed = (xxh3_64(sealed).to_le_bytes() == *checksum).then_some(sealed)?;
+            let record = Record::decode(sealed.strip_prefix(PLAN_HEADER)?).ok()?;
             let topology = Topology::from_snapshot(&record.snapshot).ok()?;
             Some(Self { record, topology })
         };
@@ -146,6 +150,13 @@ impl RecoveryPlan {
             record.generation_margin,
         )
     }
+}
+
+/// Adds the header and the checksum to the encoded fields of a plan.
+pub(crate) fn seal_plan(record: &[u8]) -> Vec<u8> {
+    let mut bytes = [PLAN_HEADER, record].concat();
+    bytes.extend(xxh3_64(&bytes).to_le_bytes());
+    bytes
 }
 
 impl OfflineMember {

@@ -1,7 +1,7 @@
 //! `ringwood recover --region`: adds a stopped node to a recovery plan, or applies that plan.
 
-use std::fs::{self, OpenOptions};
-use std::io::{ErrorKind, Write};
+use std::fs::{self, File, OpenOptions};
+use std::io::{ErrorKind, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
@@ -14,6 +14,9 @@ use super::path;
 use crate::outcome::{Outcome, unreadable};
 use crate::ui::confirm;
 use crate::ui::output::{self, Format};
+
+/// An upper bound on the size of a plan, in bytes. No more is read of a file that is named by mistake.
+const PLAN_LEN_MAX: u64 = 256 << 20;
 
 /// The options that recover a whole region.
 #[derive(Args, Debug)]
@@ -48,7 +51,7 @@ impl RegionOptions {
 }
 
 fn add(node: &OfflineMember, region: &str, file: &Path, format: Format) -> Result<Outcome> {
-    let earlier = match fs::read(file) {
+    let earlier = match read(file) {
         Ok(bytes) => Some(decode(file, &bytes)?),
         Err(error) if error.kind() == ErrorKind::NotFound => None,
         Err(error) => return Err(unreadable(file, error).into()),
@@ -75,7 +78,7 @@ fn apply(
     yes: bool,
     format: Format,
 ) -> Result<Outcome> {
-    let bytes = fs::read(file).map_err(|error| unreadable(file, error))?;
+    let bytes = read(file).map_err(|error| unreadable(file, error))?;
     let plan = decode(file, &bytes)?;
     node.check_recovery(region, &plan)?;
     let name = node.name().to_owned();
@@ -105,6 +108,14 @@ fn apply(
         vec![vec!["recovered".into(), message]]
     })?;
     Ok(Outcome::Done)
+}
+
+fn read(file: &Path) -> std::io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(file)?
+        .take(PLAN_LEN_MAX)
+        .read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 fn decode(file: &Path, bytes: &[u8]) -> Result<RecoveryPlan> {

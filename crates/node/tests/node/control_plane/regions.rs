@@ -28,6 +28,17 @@ fn voters(world: &World, at: usize) -> Vec<ringwood_types::NodeId> {
     cluster.status().members.voters().to_vec()
 }
 
+fn assert_damage_is_refused(plan: &[u8]) {
+    for at in 0..plan.len() {
+        let mut flipped = plan.to_vec();
+        flipped[at] ^= 1;
+        for damaged in [&flipped[..], &plan[..at]] {
+            let decoded = RecoveryPlan::from_bytes(damaged);
+            assert!(matches!(decoded, Err(RecoveryError::Unreadable)), "{at}");
+        }
+    }
+}
+
 /// Returns a cluster that was founded without regions, stored the key `a`, and then gained the
 /// region `us`.
 fn stretched() -> World {
@@ -142,6 +153,7 @@ fn survivors_of_a_region_form_a_new_cluster_with_their_data() {
 
     let open = |world: &World, at| OfflineMember::open(&world.config(at).engine).unwrap();
     let mut plan = open(&world, 3).add_to_recovery("us", None).unwrap();
+    assert_damage_is_refused(&plan.to_bytes());
     let early = open(&world, 4).recover_region("us", &plan);
     assert!(matches!(early, Err(RecoveryError::NotAdded)), "{early:?}");
     let stranger = open(&world, 0).add_to_recovery("us", Some(plan.clone()));
