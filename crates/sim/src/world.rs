@@ -91,6 +91,9 @@ const WELL_FOR: Moment = 10 * SECOND;
 /// The time allowed for the final reads, after which all replicas must be equal.
 const LAST_READS_FOR: Moment = 5 * SECOND;
 
+/// The replicas of a key, grouped by the state that a client would see on them.
+type Holders = BTreeMap<Option<String>, Vec<NodeId>>;
+
 /// A scheduled event.
 enum Event {
     /// A message arrives.
@@ -586,27 +589,44 @@ impl World {
     /// Invariant 9, as far as read repair ensures it: after the final read of each key, all its
     /// replicas are equal.
     fn check_replicas(&mut self) -> Result<(), (u8, String)> {
+        let states = self.replica_states(self.now)?;
+        match states.iter().find(|(_, held)| held.len() > 1) {
+            Some((key, held)) => Err((9, format!("replicas of {key:?} differ: {held:?}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Reads every key on all its replicas, and omits the versions that have expired at `time`.
+    fn replica_states(&mut self, time: Moment) -> Result<Vec<(Bytes, Holders)>, (u8, String)> {
         let nodes = || self.members.iter().filter_map(Member::serving);
         let node = nodes().max_by_key(|node| node.view().map(|view| view.epoch()));
         let node = node.expect("somebody serves").clone();
-        let kept = node.namespace(kept::NAMESPACE).expect("it was made");
+        let mut states = Vec::new();
         for key in 0..self.mix.keys {
-            self.check_key(&node, (NAMESPACE, Routing::WholeKey), &key_name(key))?;
-            let at = (kept.id(), kept.policy().routing);
-            self.check_key(&node, at, &kept::name(FIRST_KEPT + key))?;
+            let kept = node.namespace(kept::NAMESPACE).expect("it was made");
+            for (at, key) in [
+                ((NAMESPACE, Routing::WholeKey), key_name(key)),
+                (
+                    (kept.id(), kept.policy().routing),
+                    kept::name(FIRST_KEPT + key),
+                ),
+            ] {
+                states.push((key.clone(), self.holders(&node, at, &key, time)?));
+            }
         }
-        Ok(())
+        Ok(states)
     }
 
-    fn check_key(
+    fn holders(
         &mut self,
         asked: &Node,
         (namespace, routing): (NamespaceId, Routing),
         key: &Bytes,
-    ) -> Result<(), (u8, String)> {
+        time: Moment,
+    ) -> Result<Holders, (u8, String)> {
         let view = asked.view().expect("it serves");
         let replicas = *view.route(key, routing).1;
-        let mut held: BTreeMap<Option<String>, Vec<NodeId>> = BTreeMap::new();
+        let mut held = Holders::new();
         for &id in replicas.nodes() {
             let request = PeerRequest::Key(KeyRequest {
                 epoch: replicas.epoch(),
@@ -626,13 +646,10 @@ impl World {
             let ReplicaExecution::Reply(PeerReply::Found(found)) = serving else {
                 return Err((27, format!("{id} does not answer: {serving:?}")));
             };
-            let says = found.and_then(|found| says(&found.record, found.deadline, self.now));
+            let says = found.and_then(|found| says(&found.record, found.deadline, time));
             held.entry(says).or_default().push(id);
         }
-        match held.len() {
-            0..=1 => Ok(()),
-            _ => Err((9, format!("replicas of {key:?} differ: {held:?}"))),
-        }
+        Ok(held)
     }
 
     fn sum_up(&self) -> Report {

@@ -3,7 +3,7 @@
 //! `RINGWOOD_STRONG_SEEDS` sets the number of seeds. For long runs, use `cargo xtask sim --strong`.
 #![allow(clippy::unwrap_used)]
 
-use ringwood_sim::{Mix, RegionMix, Report, SECOND, StrongCounts, World};
+use ringwood_sim::{Mix, RegionLoss, RegionMix, Report, SECOND, StrongCounts, World};
 
 fn run(seed: u64) -> Report {
     let lived = World::new(Mix::draw(seed).with_strong()).live();
@@ -60,7 +60,9 @@ fn run_in_regions(adjust: impl Fn(&mut RegionMix)) -> Report {
     let is_quiet = |mix: &Mix| mix.regions.is_some_and(|regions| regions.only_wan_faults);
     let mut mix = mixes.find(is_quiet).unwrap();
     mix.faults_for = 10 * SECOND;
-    adjust(mix.regions.as_mut().unwrap());
+    let regions = mix.regions.as_mut().unwrap();
+    (regions.fails_over, regions.loss) = (false, None);
+    adjust(regions);
     let lived = World::new(mix).live();
     lived.unwrap_or_else(|violation| panic!("{violation}"))
 }
@@ -69,7 +71,7 @@ fn run_in_regions(adjust: impl Fn(&mut RegionMix)) -> Report {
 fn home_serves_every_request_during_cuts_and_fails_over_when_it_is_lost() {
     let report = run_in_regions(|regions| {
         (regions.cut_every, regions.switchover_every) = (2 * SECOND, 0);
-        regions.fails_over = true;
+        (regions.fails_over, regions.loss) = (true, Some(RegionLoss::Removed));
     });
     assert!(report.local_during_cut > 0, "{report:?}");
     assert_eq!(report.failovers, 1);
@@ -78,10 +80,21 @@ fn home_serves_every_request_during_cuts_and_fails_over_when_it_is_lost() {
 #[test]
 fn switchovers_under_load_keep_the_history_strictly_serializable() {
     let report = run_in_regions(|regions| {
-        (regions.switchover_every, regions.fails_over) = (SECOND, false);
+        regions.switchover_every = SECOND;
     });
     assert!(
         report.switchovers > 0 && report.strong.committed > 0,
+        "{report:?}"
+    );
+}
+
+#[test]
+fn learners_keep_all_writes_when_their_region_is_recovered() {
+    let report = run_in_regions(|regions| {
+        (regions.switchover_every, regions.loss) = (0, Some(RegionLoss::Recovered));
+    });
+    assert!(
+        report.forced > 0 && report.strong.committed > 0,
         "{report:?}"
     );
 }

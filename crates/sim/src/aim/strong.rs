@@ -93,6 +93,7 @@ fn with_learners(mix: Mix) -> Mix {
         only_wan_faults: true,
         switchover_every: 0,
         fails_over: false,
+        loss: None,
         ..regions
     });
     Mix {

@@ -113,6 +113,7 @@ impl World {
             self.expect_success(false);
             self.fail_over()?;
         }
+        self.lose_region_with_shards()?;
         self.enter(Phase::Verifying);
         self.until(|world| world.running_client())?;
         self.until(Self::unsettled_copy)?;

@@ -1,7 +1,7 @@
-//! The home of the strong namespace in a run with regions: switchovers, a failover, and the promise
-//! that the home does not depend on the WAN.
+//! The home of the strong namespace in a run with regions: switchovers, a failover, the loss of a
+//! region, and the promise that the home does not depend on the WAN.
 //!
-//! The history checks accept no lost write. The failover therefore happens when all copies are equal.
+//! The history checks accept no lost write. A region is therefore lost only when all copies are equal.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use ringwood_protocol::topology::{Group, Home};
 
 use super::super::World;
 use super::Step;
-use crate::mix::SITES;
+use crate::mix::{RegionLoss, SITES};
 use crate::queue::{Moment, SECOND};
 use crate::strong::Broken;
 use crate::strong::invariant::LIVENESS;
@@ -70,6 +70,21 @@ impl World {
         self.report.failovers += 1;
         self.pass(returns_at - self.now)?;
         self.until_healed()?;
+        self.until(Self::unsettled_copy)
+    }
+
+    /// Removes or recovers the second region, if the mix asks for that. After a recovery, the periodic
+    /// `accept-loss` continues the shards.
+    pub(super) fn lose_region_with_shards(&mut self) -> Result<(), Broken> {
+        let Some(loss) = self.mix.regions.and_then(|regions| regions.loss) else {
+            return Ok(());
+        };
+        self.expect_success(false);
+        if loss == RegionLoss::Removed && self.has_home(SITES[LOST]) {
+            self.until_home(SITES[SURVIVING], false)?;
+        }
+        self.until(Self::unsettled_copy)?;
+        self.lose_region()?;
         self.until(Self::unsettled_copy)
     }
 
