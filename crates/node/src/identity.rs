@@ -44,7 +44,8 @@ pub(crate) enum NodeFormat {
     Programs = 4,
     /// The store has an issued token, or metadata that can describe one. It needs release 0.8.0.
     Tokens = 5,
-    /// The store has a large value, or metadata that can describe regions. It needs release 0.9.0.
+    /// The store has a large value, the default level `each-quorum`, or metadata that can describe
+    /// regions. It needs release 0.9.0.
     LargeValues = 6,
 }
 

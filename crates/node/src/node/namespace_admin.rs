@@ -13,7 +13,7 @@ use super::{Node, NodeInner};
 use crate::cursor::Position;
 use crate::error::NodeError;
 use crate::identity::NodeFormat;
-use crate::namespace::{Namespace, Policy, PolicyChange};
+use crate::namespace::{DefaultLevel, Namespace, Policy, PolicyChange};
 use crate::request::NamespacePage;
 
 /// The namespace id in cursors of the namespace list. Real ids start at 1.
@@ -199,6 +199,9 @@ impl NamespaceAdmin<'_> {
     /// reports a newer directory, instead of a damaged catalog.
     fn upgrade_format_for(self, policy: &Policy) -> Result<(), NodeError> {
         let format = match (policy.read_consistency, policy.write_consistency) {
+            (Some(DefaultLevel::EachQuorum), _) | (_, Some(DefaultLevel::EachQuorum)) => {
+                NodeFormat::LargeValues
+            }
             _ if policy.created_by.is_some() => NodeFormat::Programs,
             _ if policy.is_strong() => NodeFormat::StrongNamespaces,
             (None, None) => return Ok(()),

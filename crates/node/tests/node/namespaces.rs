@@ -398,6 +398,20 @@ fn first_default_level_upgrades_the_node_format() {
     assert!(has_new_format(&world.after_power_cut(0)));
 }
 
+#[test]
+fn default_level_each_quorum_upgrades_the_node_format_to_6() {
+    let world = World::new();
+    let change = PolicyChange {
+        read_consistency: Some(Some(DefaultLevel::EachQuorum)),
+        ..PolicyChange::default()
+    };
+    world.node().namespace_admin().update(NS, &change).unwrap();
+    let world = world.after_power_cut(0);
+    let system = world.node().engine().keyspace("system").unwrap();
+    let identity = system.get(b"identity").unwrap().unwrap();
+    assert!(identity.starts_with(br#"{"format":6,"#));
+}
+
 fn strong(shards: u32) -> Policy {
     Policy {
         mode: Mode::Strong,
