@@ -412,9 +412,9 @@ fn topology_26_recovered_region_keeps_its_replicas_and_skips_incarnations() {
 }
 
 #[test]
-fn regions_wait_for_protocol_9_and_use_format_8() {
-    let old = Topology::bootstrap(origin(1)).limited_to(8);
-    assert_eq!(old.to_snapshot()[0], 7);
+fn regions_wait_for_protocol_8_and_use_format_7() {
+    let old = Topology::bootstrap(origin(1)).limited_to(7);
+    assert_eq!(old.to_snapshot()[0], 6);
     let (proposer, number, feature) = (node(0x77), 1, Feature::Regions);
     let id = CommandId { proposer, number };
     for (command, fields) in [
@@ -435,7 +435,7 @@ fn regions_wait_for_protocol_9_and_use_format_8() {
         assert_eq!(refused, Err(Refused::NotUpgraded { feature }));
         let request = Request { id, command };
         let bytes = request.to_bytes();
-        let start = [b"\x08\x77\0\0\0\0\0\0\0\x01", fields].concat();
+        let start = [b"\x07\x77\0\0\0\0\0\0\0\x01", fields].concat();
         assert!(bytes.starts_with(&start), "{request:?}: {bytes:?}");
         assert_eq!(Request::from_bytes(&bytes), Ok(request));
     }
@@ -444,7 +444,7 @@ fn regions_wait_for_protocol_9_and_use_format_8() {
     cluster.must(Command::SetMaxLag { seconds: 9 });
     let snapshot = cluster.topology.to_snapshot();
     let stored = Topology::from_snapshot(&snapshot).unwrap();
-    assert_eq!(snapshot[0], 8);
+    assert_eq!(snapshot[0], 7);
     assert_eq!(stored.regions(), cluster.topology.regions());
     assert!(stored.nodes().eq(cluster.topology.nodes()));
 }
