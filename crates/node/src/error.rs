@@ -387,7 +387,7 @@ impl fmt::Display for QuorumError {
             let regions = self.regions.join(" and in region ");
             write!(
                 f,
-                "the consistency level needs every region, but too few replicas are available in \
+                "the request needs every region, but too few replicas are available in \
                  region {regions}: "
             )?;
         }

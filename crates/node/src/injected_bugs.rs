@@ -57,6 +57,10 @@ pub enum Plant {
     AbsentReplicaIgnored,
     /// An upload writes its manifest although it has been closed as abandoned.
     ClosedUploadCommitted,
+    /// The chunks of a large value reach a quorum only in the uploader's region.
+    ChunksInOneRegion,
+    /// Reclamation asks only the replicas of its own region.
+    RemoteManifestIgnored,
     /// The stable clock covers only the replicas of this node's region.
     StableClockOfOneRegion,
     /// The last-write-wins horizon covers only the origins of this node's region.

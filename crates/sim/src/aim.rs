@@ -63,6 +63,10 @@ impl Plant {
                 mix = mix.without_faults().with_large_values();
                 (mix.cut_every, mix.ttl) = (6 * SECOND, 0.0);
             }
+            Self::Node(NodePlant::ChunksInOneRegion | NodePlant::RemoteManifestIgnored) => {
+                mix = with_wan_cuts(mix.with_large_values(), None);
+                mix.clients = 0;
+            }
             Self::Node(NodePlant::StableClockOfOneRegion | NodePlant::HorizonOfOneRegion) => {
                 mix = with_two_regions(mix, false);
                 (mix.audit_every, mix.drop) = (SECOND / 2, 0.1);

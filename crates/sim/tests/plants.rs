@@ -143,6 +143,8 @@ fn bugs_in_large_values_are_detected() {
         (Node::SiblingManifestIgnored, &[36], 30, 0),
         (Node::AbsentReplicaIgnored, &[36], 100, 0),
         (Node::ClosedUploadCommitted, &[36], 100, 0),
+        (Node::ChunksInOneRegion, &[36], 30, 0),
+        (Node::RemoteManifestIgnored, &[36], 100, 0),
     ];
     assert_detected(Plant::Node, cases);
 }

@@ -21,8 +21,10 @@ use crate::request::{BatchItem, Consistency, KeyReply, Put, Reply, Request};
 use crate::storage::Entry;
 use crate::storage::large::{RecordKind, UploadId, UploadRecord};
 
-/// The lowest level at which chunks and upload records are written. Every quorum read must
-/// intersect it.
+/// The lowest level at which chunks and upload records are written and deleted.
+///
+/// A quorum read in any region intersects it, so all reads here are local. A manifest is shipped
+/// like any value, and finds its chunks in whichever region it reaches.
 pub(super) const WRITE_LEVEL: Level = Level::EachQuorum;
 
 /// The pauses between the attempts of a request that is safe to repeat.
@@ -166,7 +168,7 @@ impl<'a, I: LargeIo> Chunks<'a, I> {
         self.put(put, level).await
     }
 
-    /// Reads an upload record from a quorum.
+    /// Reads an upload record from a quorum of the local region.
     pub(super) async fn record(
         &self,
         kind: RecordKind,

@@ -10,8 +10,10 @@
 //! [`ReclaimIo`], which the server and the simulator implement.
 //!
 //! # Invariants
-//! - `large-1` (36): a manifest is written only after a quorum has synced each of its chunks.
-//! - `large-2` (36): a chunk is deleted only if no replica holds its manifest and none ever will.
+//! - `large-1` (36): a manifest is written only after a quorum of every region has synced each of
+//!   its chunks.
+//! - `large-2` (36): a chunk is deleted only if no replica in any region holds its manifest, and
+//!   none ever will.
 
 mod io;
 mod probe;

@@ -47,8 +47,8 @@ const FIRST_BOUND: u32 = 16;
 /// The options of an [`Upload`].
 #[derive(Clone, Copy, Debug)]
 pub struct UploadOptions {
-    /// The write level of the client's request. Chunks are written at this level or at a quorum,
-    /// whichever is higher. Default: a quorum.
+    /// The write level of the client's request. Chunks are written at `each-quorum`, or at `all`
+    /// if this level needs more than a majority. Default: a quorum.
     pub level: Level,
     /// The size of the value in bytes, if the client has announced it. An upload that cannot fit in
     /// the namespace's quota then fails at once.
@@ -182,9 +182,13 @@ impl Upload {
             value: bytes,
             ..Put::default()
         };
+        let level = match is_planted(Plant::ChunksInOneRegion) {
+            true => Level::Quorum,
+            false => self.level,
+        };
         match is_planted(Plant::ManifestBeforeChunks) {
             true => drop(chunks.put(put, Level::One).await),
-            false => retry(io, || chunks.put(put.clone(), self.level)).await?,
+            false => retry(io, || chunks.put(put.clone(), level)).await?,
         }
         node.shared.uploads.chunks_written.add(1);
         (self.stored.lock().unwrap_or_else(PoisonError::into_inner)).insert(index, len);
@@ -293,13 +297,18 @@ impl Active {
     }
 }
 
-/// Returns the level that the client requested if it needs more replicas than [`WRITE_LEVEL`].
+/// Returns the level of the chunks of a key for which the client has `requested` a level.
+///
+/// INVARIANT large-1: a local level is never used, even with one region, because the cluster can
+/// gain a region during the upload. More copies than a majority therefore mean all replicas.
 fn chunk_level(node: &Node, (namespace, key): (&Namespace, &[u8]), requested: Level) -> Level {
-    let partition = node.shared.store.partition(namespace, key);
-    let replicas = (node.view()).map_or(1, |view| view.replicas(partition).read_set_len());
+    let targets = (node.placement()).targets(node.shared.store.partition(namespace, key));
+    let replicas = targets.map_or(1, |targets| targets.replicas().local().read_set_len());
     match (requested.of(replicas), WRITE_LEVEL.of(replicas)) {
-        (Ok(copies), Ok(least)) if copies <= least => WRITE_LEVEL,
-        _ => requested,
+        (Ok(copies), Ok(least)) if copies <= least && requested != Level::All => WRITE_LEVEL,
+        (Ok(_), _) => Level::All,
+        // The first write of the upload reports that the level is impossible.
+        (Err(_), _) => requested,
     }
 }
 

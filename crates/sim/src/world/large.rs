@@ -2,7 +2,7 @@
 //!
 //! The cluster and its faults are those of a run with a strong namespace. Clients upload, read and
 //! delete values with tiny chunks in a last-write-wins, a siblings and a strong namespace, and every
-//! node runs the real reclaimer.
+//! node runs the real reclaimer. With regions, the home of the strong namespace also moves.
 //!
 //! - `tasks` polls the futures of `ringwood_node::large`, and `port` connects them to the cluster.
 //! - `clients` contains the requests, and checks each value that a client reads.
@@ -17,9 +17,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_node::large::{ReclaimOptions, Reclaimer};
+use ringwood_protocol::topology::Region;
 
 use super::World;
 use super::cluster::CHANGES_WITHIN;
+use crate::mix::SITES;
 use crate::queue::{MILLI, Moment, SECOND};
 use crate::report::Report;
 use crate::strong::Broken;
@@ -69,6 +71,7 @@ impl World {
         self.form()?;
         self.tick_large();
         self.foresee_leader_fault();
+        self.foresee_switchover();
         self.pass(self.mix.faults_for)?;
 
         self.heal();
@@ -77,8 +80,10 @@ impl World {
         self.until_healed()?;
         self.until(Self::busy_large_client)?;
         self.until_reclaimed()?;
-        self.read_all_large_values();
-        self.until(Self::busy_large_client)?;
+        for site in self.data_sites() {
+            self.read_all_large_values(site);
+            self.until(Self::busy_large_client)?;
+        }
         self.broken.take().map_or(Ok(()), Err)?;
         Ok(Report {
             lived: self.now,
@@ -106,6 +111,15 @@ impl World {
         }
         self.check_manifests();
         self.later(TICK, Self::tick_large);
+    }
+
+    /// Returns the sites whose region serves clients. Without regions, all nodes are at site 0.
+    fn data_sites(&self) -> Vec<usize> {
+        let Some(topology) = self.mix.regions.and_then(|_| self.topology()) else {
+            return vec![0];
+        };
+        let site = |region: &Region| SITES.iter().position(|&name| name == region.name);
+        topology.regions().serving().filter_map(site).collect()
     }
 
     fn busy_large_client(&self) -> Option<String> {

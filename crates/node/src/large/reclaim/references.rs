@@ -12,7 +12,8 @@
 //!    replica never stores a version whose dot it has seen, so the manifest cannot return.
 //!
 //! The check waits while a replica is absent, joining or rebuilding, and while a former incarnation
-//! is not settled, because its dots have no known bound.
+//! is not settled, because its dots have no known bound. It asks the replicas of all regions, so
+//! step 3 also waits for a version that is still queued for another region.
 //!
 //! A strong namespace has a fence in the log of the shard instead; see `ringwood_strong::manifests`.
 
@@ -151,9 +152,12 @@ impl<I: ReclaimIo> Usage<'_, I> {
             nodes.retain(is_healthy);
             return Some((replicas.epoch(), nodes));
         }
+        if is_planted(Plant::RemoteManifestIgnored) {
+            nodes.retain(|&one| view.region_of(one) == view.region_of(me));
+        }
         let mut stages = view.retired(partition).iter().map(|one| &one.stage);
         let is_steady = nodes.iter().all(is_healthy)
-            && replicas.readers().len() == nodes.len()
+            && replicas.readers().len() == replicas.nodes().len()
             && stages.all(|stage| matches!(stage, RetirementStage::Settled { .. }));
         is_steady.then(|| (replicas.epoch(), nodes))
     }

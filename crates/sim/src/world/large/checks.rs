@@ -18,6 +18,14 @@ use crate::world::World;
 /// The length of the namespace and the partition in a key of the keyspace `data`.
 const PREFIX_LEN: usize = 6;
 
+/// The state of the cluster when an upload began.
+pub(super) struct UploadStart {
+    /// The number of times that a node had lost its data.
+    losses: u64,
+    /// The sites whose region served clients.
+    sites: Vec<usize>,
+}
+
 /// The large values on one node.
 #[derive(Default)]
 struct Stored {
@@ -62,39 +70,42 @@ impl World {
         }
     }
 
-    /// Checks, before a manifest is written, that two nodes may hold each chunk. `losses` is the
-    /// result of [`World::disk_losses`] at the start of the upload.
+    /// Records the state of the cluster for [`World::check_chunks_durable`].
+    pub(super) fn upload_start(&self) -> UploadStart {
+        UploadStart {
+            losses: self.disk_losses(),
+            sites: self.data_sites(),
+        }
+    }
+
+    /// Checks, before a manifest is written, that two nodes of each region may hold each chunk.
     pub(super) fn check_chunks_durable(
         &mut self,
         namespace: &Namespace,
         manifest: &Manifest,
-        losses: u64,
+        start: &UploadStart,
     ) {
         let all = self.stored_large();
-        let unreadable = self
-            .members
-            .iter()
-            .filter(|one| !one.is_spare)
-            .count()
-            .saturating_sub(all.len());
-        let lost = usize::try_from(self.disk_losses() - losses).expect("a few losses");
+        let lost = usize::try_from(self.disk_losses() - start.losses).expect("a few losses");
         for index in 0..manifest.chunk_count() {
             let key = chunk_key(manifest.upload, index);
-            let holders = all
-                .iter()
-                .filter(|(_, one)| one.keys.contains_key(&key))
-                .count();
-            if holders + unreadable + lost < 2 {
+            let may_hold = |&at: &usize| match all.iter().find(|(other, _)| *other == at) {
+                Some((_, stored)) => stored.keys.contains_key(&key),
+                None => !self.members[at].is_spare,
+            };
+            let holders = Vec::from_iter((0..self.members.len()).filter(may_hold));
+            let count = |site: usize| holders.iter().filter(|&&at| self.site(at) == site).count();
+            if start.sites.iter().any(|&site| count(site) + lost < 2) {
                 let name = namespace.name();
                 return self.violate_large(format!(
-                    "{manifest:?} of {name} is sealed, and {holders} nodes hold chunk {index}"
+                    "{manifest:?} of {name} is sealed, and only nodes {holders:?} may hold chunk {index}"
                 ));
             }
         }
     }
 
     /// Returns the number of times that a node has lost its data.
-    pub(super) const fn disk_losses(&self) -> u64 {
+    const fn disk_losses(&self) -> u64 {
         let report = &self.report;
         report.wiped + report.restored + report.rotten + report.removed + report.given_up
     }
@@ -194,7 +205,10 @@ impl Stored {
                 continue;
             };
             let group = topology.groups().get(node.strong_group(&namespace, key));
-            if group.is_some_and(|group| group.voters.contains(&GroupMember { node: me, disk })) {
+            let member = GroupMember { node: me, disk };
+            if group
+                .is_some_and(|one| one.voters.contains(&member) || one.learners.contains(&member))
+            {
                 let record = decode_record(&value, Bytes::copy_from_slice).expect("a record");
                 self.add(record.content_type.as_deref(), &record.value);
             }

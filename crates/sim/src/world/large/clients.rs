@@ -68,10 +68,11 @@ impl World {
         })
     }
 
-    /// Starts a client that must be able to read every key.
-    pub(super) fn read_all_large_values(&mut self) {
-        let serving = self.members.iter().position(|one| one.serving().is_some());
-        let member = serving.expect("the cluster has healed");
+    /// Starts a client at `site` that must be able to read every key.
+    pub(super) fn read_all_large_values(&mut self, site: usize) {
+        let is_there = |&at: &usize| self.site(at) == site && self.members[at].serving().is_some();
+        let member = (0..self.members.len()).find(is_there);
+        let member = member.expect("the cluster has healed");
         let task = self.spawn_large(member, async |port| {
             for at in NAMESPACES
                 .into_iter()
@@ -123,7 +124,7 @@ impl<'a> Client<'a> {
             commit_window: Duration::from_secs(3),
             ..UploadOptions::default()
         };
-        let losses = self.port.with(|world| world.disk_losses()).await;
+        let start = self.port.with(|world| world.upload_start()).await;
         let upload = Upload::begin(self.port, &self.namespace, put, options).await?;
         // A few uploads outgrow their first size record.
         let chunks = *self.random.pick(&[1, 2, 2, 3, 3, 4, 5, 18]);
@@ -155,7 +156,7 @@ impl<'a> Client<'a> {
         let check = move |world: &mut World| {
             world.tell(|| format!("{manifest:?} of {} is sealed", namespace.name()));
             world.large.uploads.sealed.insert(manifest.upload);
-            world.check_chunks_durable(&namespace, &manifest, losses);
+            world.check_chunks_durable(&namespace, &manifest, &start);
         };
         self.port.with(check).await;
         self.hesitate().await;

@@ -24,7 +24,7 @@ const LOST: usize = 1;
 const STOPPED_FOR: Moment = 12 * SECOND;
 
 impl World {
-    pub(super) fn foresee_switchover(&mut self) {
+    pub(in crate::world) fn foresee_switchover(&mut self) {
         if let Some(every @ 1..) = self.mix.regions.map(|regions| regions.switchover_every) {
             self.schedule_strong(self.random.below(2 * every), Step::SwitchHome);
         }
