@@ -11,12 +11,13 @@
 //! The reclaimer stores nothing, and it is safe for several nodes to work on one upload. A record is
 //! deleted only after the chunks that it describes, so a later pass repeats interrupted work.
 
+mod concurrent;
 mod references;
 mod sweep;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -80,7 +81,8 @@ pub struct Reclaimer {
     sweep: Sweep,
     /// The results of the previous pass.
     previous: Findings,
-    current: Findings,
+    /// The results of the running pass, which works on several partitions at a time.
+    current: Mutex<Findings>,
 }
 
 /// The uploads that one pass could not finish.
@@ -105,7 +107,7 @@ impl Reclaimer {
             next_pass: now.after(options.pass_interval),
             sweep: Sweep::new(now.after(options.sweep_interval / 24)),
             previous: Findings::default(),
-            current: Findings::default(),
+            current: Mutex::default(),
         }
     }
 
@@ -123,11 +125,13 @@ impl Reclaimer {
         if !node.supports(Feature::LargeValues) {
             return;
         }
-        for (namespace, upload) in node.shared.uploads.take_ended() {
+        let ended = node.shared.uploads.take_ended().into();
+        concurrent::for_each(ended, |(namespace, upload)| async move {
             if let Ok(namespace) = node.shared.catalog.find_id(namespace) {
                 log_failure(close(io, &namespace, upload).await);
             }
-        }
+        })
+        .await;
         if io.now() >= self.next_pass {
             self.pass(io).await;
         }
@@ -146,11 +150,14 @@ impl Reclaimer {
             if !has_keys.await.unwrap_or(false) {
                 continue;
             }
-            for &partition in &partitions {
-                log_failure(self.pass_partition(io, &namespace, partition).await);
-            }
+            let (reclaimer, namespace) = (&*self, &namespace);
+            concurrent::for_each(partitions.clone(), |partition| async move {
+                log_failure(reclaimer.pass_partition(io, namespace, partition).await);
+            })
+            .await;
         }
-        self.previous = std::mem::take(&mut self.current);
+        let findings = std::mem::take(&mut *lock(&self.current));
+        self.previous = findings;
         let pending = self.previous.waiting + self.previous.unanswered.len() as u64;
         node.shared.uploads.pending.store(pending, Relaxed);
         let pause = (PAUSE_PER_VALUE * self.previous.in_use).max(self.options.pass_interval);
@@ -158,7 +165,7 @@ impl Reclaimer {
     }
 
     async fn pass_partition<I: ReclaimIo>(
-        &mut self,
+        &self,
         io: &I,
         namespace: &Arc<Namespace>,
         partition: PartitionId,
@@ -187,7 +194,7 @@ impl Reclaimer {
 
     /// Takes the next step for one record of an upload.
     async fn examine<I: ReclaimIo>(
-        &mut self,
+        &self,
         io: &I,
         namespace: &Arc<Namespace>,
         (kind, upload): (RecordKind, UploadId),
@@ -204,7 +211,7 @@ impl Reclaimer {
 
     /// Advances the check of a committed value, and deletes its chunks once the check has passed.
     async fn examine_value<I: ReclaimIo>(
-        &mut self,
+        &self,
         io: &I,
         namespace: &Arc<Namespace>,
         upload: UploadId,
@@ -215,45 +222,48 @@ impl Reclaimer {
             namespace,
             upload,
             record,
+            findings: &self.current,
         };
-        let earlier = self.previous.checks.remove(&upload);
+        let earlier = self.previous.checks.get(&upload).cloned();
         if usage.is_visible().await? {
-            self.current.in_use = self.current.in_use.saturating_add(1);
+            let mut findings = lock(&self.current);
+            findings.in_use = findings.in_use.saturating_add(1);
             return Ok(());
         }
         // The manifest of a running upload may be about to arrive.
         if earlier.is_none() && self.is_running(io, upload, record.node).await {
             return Ok(());
         }
-        self.current.waiting += 1;
-        if self.current.checks.len() >= CHECKS_MAX {
+        lock(&self.current).waiting += 1;
+        if lock(&self.current).checks.len() >= CHECKS_MAX {
             return Ok(());
         }
-        let check = earlier.unwrap_or_else(|| Check::new(io.now().after(self.options.delay)));
-        let check = self.current.checks.entry(upload).or_insert(check);
-        let unreachable = &mut self.current.unreachable;
+        let mut check = earlier.unwrap_or_else(|| Check::new(io.now().after(self.options.delay)));
+        let is_unused = usage.is_unused(&mut check).await;
+        lock(&self.current).checks.insert(upload, check);
         // ORDER: a backup that starts after the value is known to be unused cannot read it.
-        if !usage.is_unused(check, unreachable).await? || io.is_backup_running().await {
+        if !is_unused? || io.is_backup_running().await {
             return Ok(());
         }
         let chunks = Chunks::of(io, namespace)?;
         delete_chunks(io, &chunks, upload, record.chunks).await?;
         chunks.delete(RecordKind::Commit.key(upload)).await?;
-        self.current.checks.remove(&upload);
-        self.current.waiting -= 1;
+        let mut findings = lock(&self.current);
+        findings.checks.remove(&upload);
+        findings.waiting -= 1;
         io.node().shared.uploads.values_reclaimed.add(1);
         Ok(())
     }
 
     /// Returns whether `node` is receiving an upload, or has been unreachable only briefly.
-    async fn is_running<I: ReclaimIo>(&mut self, io: &I, upload: UploadId, node: NodeId) -> bool {
+    async fn is_running<I: ReclaimIo>(&self, io: &I, upload: UploadId, node: NodeId) -> bool {
         let probe = UploadProbe::Activity { upload };
-        match ask(io, node, probe, &mut self.current.unreachable).await {
+        match ask(io, node, probe, &self.current).await {
             Some(UploadReport::Activity { is_active }) => is_active,
             _ => {
                 let since = self.previous.unanswered.get(&upload).copied();
                 let since = since.unwrap_or_else(|| io.now());
-                self.current.unanswered.insert(upload, since);
+                lock(&self.current).unanswered.insert(upload, since);
                 io.now().since(since) < self.options.delay
             }
         }
@@ -295,22 +305,22 @@ async fn delete_chunks<I: ReclaimIo>(
     Ok(())
 }
 
-/// Sends a probe to any node, unless that node is in `unreachable`. A failure adds it there.
+/// Sends a probe to any node, unless that node has already failed to answer in this pass.
 async fn ask<I: ReclaimIo>(
     io: &I,
     to: NodeId,
     probe: UploadProbe,
-    unreachable: &mut Vec<NodeId>,
+    findings: &Mutex<Findings>,
 ) -> Option<UploadReport> {
     if to == io.node().identity().node {
         let answer = io.on_disk(move |node| node.answer_upload_probe(&probe));
         return answer.await.ok();
     }
-    if unreachable.contains(&to) {
+    if lock(findings).unreachable.contains(&to) {
         return None;
     }
     let report = io.probe(to, probe).await;
-    unreachable.extend(report.is_none().then_some(to));
+    (lock(findings).unreachable).extend(report.is_none().then_some(to));
     report
 }
 
@@ -327,6 +337,10 @@ fn led_partitions(node: &Node) -> Vec<PartitionId> {
     };
     let partitions = node.identity().ring.partitions();
     partitions.iter().filter(leads).collect()
+}
+
+fn lock(findings: &Mutex<Findings>) -> MutexGuard<'_, Findings> {
+    findings.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn log_failure<E: std::fmt::Display>(result: Result<(), E>) {

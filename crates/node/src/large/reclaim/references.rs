@@ -17,7 +17,7 @@
 //!
 //! A strong namespace has a fence in the log of the shard instead; see `ringwood_strong::manifests`.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Health;
@@ -27,7 +27,7 @@ use ringwood_strong::manifests::CopyCheck;
 use ringwood_strong::model::{self, OpResult, Operation, ReadMode, Revision, Transaction};
 use ringwood_types::{DotSet, Epoch, NodeId};
 
-use super::ask;
+use super::{Findings, ask};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::large::io::{Chunks, ReclaimIo};
 use crate::large::probe::{UploadProbe, UploadReport};
@@ -35,14 +35,14 @@ use crate::namespace::Namespace;
 use crate::storage::large::{Manifest, RecordKind, UploadId, UploadRecord};
 
 /// The progress of the check of one upload, which lasts several passes.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Check {
     /// The last step waits until this time, so that running downloads can finish.
     not_before: Time,
     stage: Stage,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Stage {
     Start,
     /// The open record was deleted with the dot in the set.
@@ -67,6 +67,7 @@ pub(super) struct Usage<'a, I> {
     pub(super) namespace: &'a Arc<Namespace>,
     pub(super) upload: UploadId,
     pub(super) record: &'a UploadRecord,
+    pub(super) findings: &'a Mutex<Findings>,
 }
 
 impl<I: ReclaimIo> Usage<'_, I> {
@@ -93,26 +94,18 @@ impl<I: ReclaimIo> Usage<'_, I> {
     }
 
     /// Advances `check` as far as possible, and returns whether it has passed (`large-2`).
-    pub(super) async fn is_unused(
-        &self,
-        check: &mut Check,
-        unreachable: &mut Vec<NodeId>,
-    ) -> Result<bool, I::Error> {
+    pub(super) async fn is_unused(&self, check: &mut Check) -> Result<bool, I::Error> {
         match check.stage {
             Stage::Unused => {}
             _ if self.namespace.policy().is_strong() => {
-                self.check_shard(check, unreachable).await?
+                self.check_shard(check).await?;
             }
-            _ => self.check_replicas(check, unreachable).await?,
+            _ => self.check_replicas(check).await?,
         }
         Ok(matches!(check.stage, Stage::Unused))
     }
 
-    async fn check_replicas(
-        &self,
-        check: &mut Check,
-        unreachable: &mut Vec<NodeId>,
-    ) -> Result<(), I::Error> {
+    async fn check_replicas(&self, check: &mut Check) -> Result<(), I::Error> {
         let Some((epoch, replicas)) = self.steady_replicas() else {
             return Ok(());
         };
@@ -122,13 +115,13 @@ impl<I: ReclaimIo> Usage<'_, I> {
             check.stage = Stage::Closed(epoch, [deleted.dot].into_iter().collect());
         }
         if let Stage::Closed(_, delete) = &check.stage
-            && let Some(bound) = self.round((epoch, &replicas), delete, unreachable).await
+            && let Some(bound) = self.round((epoch, &replicas), delete).await
         {
             check.stage = Stage::Bounded(epoch, bound);
         }
         if let Stage::Bounded(_, bound) = &check.stage
             && self.io.now() >= check.not_before
-            && (self.round((epoch, &replicas), bound, unreachable).await).is_some()
+            && (self.round((epoch, &replicas), bound).await).is_some()
         {
             check.stage = Stage::Unused;
         }
@@ -168,7 +161,6 @@ impl<I: ReclaimIo> Usage<'_, I> {
         &self,
         (expected, replicas): (Epoch, &[NodeId]),
         required: &DotSet,
-        unreachable: &mut Vec<NodeId>,
     ) -> Option<DotSet> {
         let mut minted = DotSet::new();
         for &replica in replicas {
@@ -178,7 +170,7 @@ impl<I: ReclaimIo> Usage<'_, I> {
                 upload: self.upload,
                 required: required.clone(),
             };
-            match ask(self.io, replica, probe, unreachable).await? {
+            match ask(self.io, replica, probe, self.findings).await? {
                 UploadReport::Unused {
                     epoch,
                     incarnation,
@@ -190,11 +182,7 @@ impl<I: ReclaimIo> Usage<'_, I> {
         Some(minted)
     }
 
-    async fn check_shard(
-        &self,
-        check: &mut Check,
-        unreachable: &mut Vec<NodeId>,
-    ) -> Result<(), I::Error> {
+    async fn check_shard(&self, check: &mut Check) -> Result<(), I::Error> {
         let (node, key) = (self.io.node(), &self.record.key);
         let id = node.strong_group(self.namespace, key);
         let Some(group) = node.groups().and_then(|view| view.groups.get(id).cloned()) else {
@@ -203,9 +191,7 @@ impl<I: ReclaimIo> Usage<'_, I> {
         match check.stage {
             Stage::Fenced(revision) if revision.generation() == group.generation.get() => {
                 if self.io.now() >= check.not_before
-                    && self
-                        .all_copies_store(revision, group.hosts, unreachable)
-                        .await
+                    && self.all_copies_store(revision, group.hosts).await
                 {
                     check.stage = Stage::Unused;
                 }
@@ -231,17 +217,12 @@ impl<I: ReclaimIo> Usage<'_, I> {
         })
     }
 
-    async fn all_copies_store(
-        &self,
-        revision: Revision,
-        hosts: Vec<NodeId>,
-        unreachable: &mut Vec<NodeId>,
-    ) -> bool {
+    async fn all_copies_store(&self, revision: Revision, hosts: Vec<NodeId>) -> bool {
         let mut copy_check = CopyCheck::new(revision, hosts);
         while let Some(&host) = copy_check.missing().first() {
             let (namespace, key) = (self.namespace.id(), self.record.key.clone());
             let probe = UploadProbe::Shard { namespace, key };
-            match ask(self.io, host, probe, unreachable).await {
+            match ask(self.io, host, probe, self.findings).await {
                 Some(UploadReport::Shard { copies }) => copy_check.record(host, copies),
                 _ => return false,
             }

@@ -1,7 +1,8 @@
 //! The executor for uploads, downloads and reclaimers.
 //!
 //! A task belongs to one member. It makes no progress while the member is paused, and is dropped when
-//! the member stops. A task waits for one call at a time, so the executor needs no wakers.
+//! the member stops. A task is polled whenever one of its calls ends, so the executor needs no
+//! wakers.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -129,7 +130,12 @@ impl World {
     }
 
     /// Completes a call with `value` after `delay`.
-    pub(super) fn finish_call<T: 'static>(&mut self, delay: Moment, responder: Responder<T>, value: T) {
+    pub(super) fn finish_call<T: 'static>(
+        &mut self,
+        delay: Moment,
+        responder: Responder<T>,
+        value: T,
+    ) {
         self.later(delay, move |world| {
             // The task has dropped its handle if the call is already complete.
             if Arc::strong_count(&responder.slot) > 1 {
