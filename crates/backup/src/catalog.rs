@@ -32,6 +32,7 @@ pub struct Entry {
 
 /// The state of a backup.
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly all backups are complete")]
 pub enum State {
     /// The backup can be restored.
     Complete(Plan, Manifest),

@@ -57,6 +57,10 @@ impl Changes {
 /// The change of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would change the public API"
+)]
 pub enum Event {
     /// The key was created or overwritten.
     Put(Entry),

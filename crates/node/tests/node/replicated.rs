@@ -53,12 +53,12 @@ impl Cluster {
     /// Founds a cluster with one node for each entry of `regions`, and three replicas per region.
     pub(crate) fn in_regions(regions: &[&str]) -> Self {
         let (nodes, mut origin) = Self::open_nodes(regions.len());
-        let placed = |at: usize| NewNode {
-            region: regions[at].to_owned(),
+        let placed = |(at, region): (usize, &&str)| NewNode {
+            region: (*region).to_owned(),
             ..member(&nodes[at], at)
         };
-        origin.node = placed(0);
-        let others: Vec<_> = (1..nodes.len()).map(placed).collect();
+        let mut others: Vec<_> = regions.iter().enumerate().map(placed).collect();
+        origin.node = others.remove(0);
         let cluster = Self {
             topology: Topology::found(origin, &others).unwrap(),
             nodes,

@@ -55,11 +55,10 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let mut cluster = Cluster::start(&binary, directory.path(), 5, true)?;
     let empty = cluster.stored_bytes();
     fail_uploads(&cluster)?;
-    let full = cluster.stored_bytes();
     wait_for_reclamation(&cluster)?;
     let reclaimed = match Duration::from_secs(arguments.reclaim_seconds) {
         Duration::ZERO => Value::Null,
-        patience => wait_for_space(&cluster, (empty, full), patience)?,
+        patience => wait_for_space(&cluster, empty, patience)?,
     };
     let transfers = transfer_under_faults(&mut cluster, arguments.mebibytes * MIB)?;
     let peak = cluster.stop()?;
@@ -128,11 +127,7 @@ fn wait_for_reclamation(cluster: &Cluster) -> Result<()> {
 }
 
 /// Waits until nine tenths of the space of the failed uploads have come back.
-fn wait_for_space(
-    cluster: &Cluster,
-    (empty, full): (u64, u64),
-    patience: Duration,
-) -> Result<Value> {
+fn wait_for_space(cluster: &Cluster, empty: u64, patience: Duration) -> Result<Value> {
     let (began, used) = (Instant::now(), cluster.stored_bytes().saturating_sub(empty));
     ensure!(
         used > FAILED_LEN,

@@ -54,7 +54,7 @@ fn add(node: &OfflineMember, region: &str, file: &Path, format: Format) -> Resul
     let earlier = match read(file) {
         Ok(bytes) => Some(decode(file, &bytes)?),
         Err(error) if error.kind() == ErrorKind::NotFound => None,
-        Err(error) => return Err(unreadable(file, error).into()),
+        Err(error) => return Err(unreadable(file, error)),
     };
     let plan = node.add_to_recovery(region, earlier)?;
     save(file, &plan.to_bytes()).with_context(|| format!("cannot write {}", file.display()))?;
