@@ -48,9 +48,9 @@ impl fmt::Display for OwnerlessFailure {
         f.write_str("no replica accepted the write, and ")?;
         match self {
             Self::Siblings => f.write_str("other nodes can hold only last-write-wins writes"),
-            Self::SoleReplica => {
-                f.write_str("other nodes cannot hold writes for a partition with one replica")
-            }
+            Self::SoleReplica => f.write_str(
+                "other nodes cannot hold writes for a partition with one replica in their region",
+            ),
             Self::NotEnabled => f.write_str(
                 "other nodes cannot hold it until every member runs version 0.5.0 or later",
             ),
@@ -61,13 +61,14 @@ impl fmt::Display for OwnerlessFailure {
     }
 }
 
-/// Returns whether a partition may have intents.
+/// Returns whether the local region of `replicas` may hold intents for their partition.
 ///
 /// A sole replica deletes keys without tombstones, so an intent could bring a deleted key back. The
-/// same applies while a move leads to or from a sole replica.
+/// same applies while a move leads to or from a sole replica. Other regions do not count, because
+/// they can be removed without waiting for the intents.
 #[must_use]
 pub fn are_allowed(replicas: &ReplicaSet) -> bool {
-    smaller_set(replicas) > 1
+    smaller_set(&replicas.local()) > 1
 }
 
 /// Returns the number of holders that a write at `level` needs, or `None` if the level is

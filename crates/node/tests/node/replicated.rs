@@ -52,6 +52,12 @@ impl Cluster {
 
     /// Founds a cluster with one node for each entry of `regions`, and three replicas per region.
     pub(crate) fn in_regions(regions: &[&str]) -> Self {
+        Self::in_regions_with_spares(regions, &[])
+    }
+
+    /// Like [`Self::in_regions`], and then adds a node without replicas for each entry of `spares`.
+    pub(crate) fn in_regions_with_spares(founders: &[&str], spares: &[&str]) -> Self {
+        let regions = [founders, spares].concat();
         let (nodes, mut origin) = Self::open_nodes(regions.len());
         let placed = |(at, region): (usize, &&str)| NewNode {
             region: (*region).to_owned(),
@@ -59,11 +65,15 @@ impl Cluster {
         };
         let mut others: Vec<_> = regions.iter().enumerate().map(placed).collect();
         origin.node = others.remove(0);
-        let cluster = Self {
+        let spares = others.split_off(founders.len() - 1);
+        let mut cluster = Self {
             topology: Topology::found(origin, &others).unwrap(),
             nodes,
             number: 0,
         };
+        for node in spares {
+            cluster.must(Command::AddNode { node });
+        }
         cluster.tell_all();
         cluster
     }

@@ -11,6 +11,7 @@ use ringwood_node::{
     ShippingRequest, ShippingResponse, StatusRequest, WriteGroup,
 };
 use ringwood_protocol::Time;
+use ringwood_protocol::handoff::{HandoffResult, HintQueue};
 use ringwood_protocol::quorum::{Failure, Health};
 use ringwood_protocol::streaming::Task;
 use ringwood_protocol::topology::{Command, RegionId, View};
@@ -322,4 +323,26 @@ fn cluster_with_one_region_has_no_queue() {
     let node = cluster.nodes[0].node();
     assert!(!node.shipping().has_work() && node.engine().keyspace("shipping").is_err());
     assert_eq!(node.shipping().report().regions, []);
+}
+
+#[test]
+fn node_of_a_removed_region_delivers_no_hints() {
+    let mut link = Link::new();
+    link.cluster.mint(MINTER, b"key", value("1"));
+    link.down = vec![3];
+    link.ship();
+    let cluster = &mut link.cluster;
+    let queue = HintQueue {
+        target: cluster.id(3),
+        partition: cluster.partition_of(b"key"),
+    };
+    cluster.must(Command::RemoveRegion { name: "us".into() });
+    cluster.tell_all();
+    let mut targets = Vec::new();
+    for node in [4, 5].map(|at| cluster.nodes[at].node()) {
+        let page = node.hints().next_page(node.now(), queue);
+        assert_eq!(page.err(), Some(HandoffResult::NotNow));
+        targets.extend(node.hints().backlog_by_target().into_keys());
+    }
+    assert_eq!(targets, [queue.target], "no hint is queued for `eu`");
 }

@@ -98,7 +98,8 @@ impl<'a> Planner<'a> {
                 let sources = match transition.joins {
                     Some(_) => Ok(self.streamed_from(began)?),
                     // A sole replica keeps no tombstones, so no intent may arrive there (rule 24).
-                    None if at.new_set().count() == 1
+                    // The only replica of a region becomes one if the other regions are removed.
+                    None if self.topology.moved_set(at).len() == 1
                         && !self.node.intents().are_delivered_since(began) =>
                     {
                         return None;

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use ringwood_node::{Payload, PeerReply, PeerRequest, WriteGroup, reset_clock};
+use ringwood_node::{Outcome, Payload, PeerReply, PeerRequest, WriteGroup, reset_clock};
 use ringwood_protocol::quorum::Level;
 use ringwood_protocol::topology::View;
 use ringwood_types::ClusterId;
 
-use super::first_sent;
 use super::outage::{Outage, REPLICAS};
+use super::{assert_fails, first_sent};
+use crate::replicated::Cluster;
 use crate::world::START;
 
 const DAY_MS: u64 = 86_400_000;
@@ -81,4 +82,16 @@ fn delete_on_a_recovered_node_wins_over_its_own_intent() {
     let (_, mint) = first_sent(&outage, |one| matches!(one, WriteGroup::MintIntent { .. }));
     let repeated = outage.cluster.answer(3, PeerRequest::Group(mint));
     assert_eq!(repeated, PeerReply::Obsolete);
+}
+
+/// The removal of `us` would leave a sole replica, which discards the intents of other nodes.
+#[test]
+fn region_with_one_replica_holds_no_intents() {
+    let cluster = Cluster::in_regions_with_spares(&["eu", "us", "us", "us"], &["eu"]);
+    let mut outage = Outage::of(cluster);
+    outage.settle();
+    outage.down = &[0];
+    let result = outage.put(4, "key", "value");
+    assert_fails(result, Outcome::NotApplied, "one replica in their region");
+    assert_eq!(outage.intents(), [0; 5]);
 }

@@ -91,7 +91,7 @@ impl Context {
         let view = self.node.shared.intent_view()?;
         Some(if self.namespace.policy().conflicts.keeps_siblings() {
             Err(OwnerlessFailure::Siblings)
-        } else if !are_allowed(view.replicas(self.partition)) {
+        } else if !are_allowed(&self.node.placement().replicas_in(&view, self.partition)) {
             Err(OwnerlessFailure::SoleReplica)
         } else if !view.supports(Feature::OwnerlessWrites) {
             Err(OwnerlessFailure::NotEnabled)

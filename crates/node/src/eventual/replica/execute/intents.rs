@@ -45,7 +45,7 @@ impl Executor<'_> {
             let me = view.node(shared.identity.node);
             me.is_some_and(|me| me.state == NodeState::Joined && me.role == NodeRole::Data)
                 && view.supports(Feature::OwnerlessWrites)
-                && are_allowed(view.replicas(partition))
+                && are_allowed(&shared.placement().replicas_in(view, partition))
         };
         let may_hold = || shared.intent_view().as_deref().is_some_and(is_holder);
         let encoded = PeerRequest::Group(request.clone()).to_vec();
