@@ -7,7 +7,8 @@
 //! - A put of a sibling would add another sibling, so the key is read first. If the read misses an
 //!   earlier put that arrives later, the value is stored twice, and reads show it once.
 //! - A counter is read first too. An earlier increment may be invisible to that read and still
-//!   arrive later, so the increment also carries an idempotency id.
+//!   arrive later, so the increment also carries an idempotency id. It names the same actor in every
+//!   region, because a node of another region may repeat the partition.
 
 use std::sync::Arc;
 
@@ -172,12 +173,13 @@ impl<'a, R: Replicas> Writer<'a, R> {
     async fn increment(&self, counter: &Put) -> Result<Reply, RequestError> {
         let total = str::from_utf8(&counter.value).ok();
         let total = total.and_then(|text| text.parse().ok());
+        let placement = self.replicas.node().placement();
         let request = Request::Increment {
             namespace: Arc::clone(self.namespace),
             key: counter.key.clone(),
             by: total.ok_or(NodeError::CounterOverflow)?,
             id: Some(self.increment_id.clone()),
-            actor: None,
+            actor: placement.actor_of_all_regions(self.namespace, &counter.key),
             durability: Some(Durability::Synced),
         };
         self.execute(request).await.map_err(|mut error| {

@@ -10,6 +10,7 @@ use std::sync::{Arc, PoisonError};
 use ringwood_protocol::quorum::{Health, Nodes, Replica, ReplicaSet, ReplicaTargets, Stage};
 use ringwood_protocol::topology::{NodeRole, NodeState, RegionId, View, ViewNode};
 use ringwood_types::{Incarnation, NodeId, PartitionId};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::slow_peers::OpClass;
 use super::{Node, NodeInner};
@@ -194,6 +195,22 @@ impl PlacementView<'_> {
             .into_iter()
             .min_by_key(|(node, _)| (unhealthy.contains_key(node), *node != me));
         best.map(|(_, actor)| actor)
+    }
+
+    /// Chooses an actor for `key` on which the nodes of all regions agree, so that an increment with
+    /// an id can be repeated in any region. It is in the first serving region.
+    ///
+    /// Returns `None` with a single region, where all coordinators choose the same actor anyway.
+    #[must_use]
+    pub fn actor_of_all_regions(self, namespace: &Namespace, key: &[u8]) -> Option<Incarnation> {
+        let partition = self.shared.store.partition(namespace, key);
+        let view = self.shared.view.load_full()?;
+        let replicas = Some(view.replicas(partition)).filter(|all| all.spans_regions())?;
+        let first = replicas.seen_from(None).local();
+        let actors = self.actors(partition).ok()?.into_iter();
+        let chosen = (actors.filter(|&(node, _)| first.contains(node)))
+            .max_by_key(|&(node, _)| xxh3_64_with_seed(key, node.get()));
+        chosen.map(|(_, actor)| actor)
     }
 
     /// Returns the replicas of all regions that may apply increments in a partition, with their

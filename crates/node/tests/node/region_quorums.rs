@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use ringwood_node::{
-    Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply, KeyRequest,
-    NodeError, Outcome, PeerReply, PeerRequest, ReplicaRequest, Reply, Request, Scan,
+    ConflictPolicy, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply,
+    KeyRequest, NodeError, Outcome, PeerReply, PeerRequest, Policy, ReplicaRequest, Reply, Request,
+    Scan,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Health, Level};
@@ -60,6 +61,31 @@ fn put_request(cluster: &Cluster, at: usize, key: &str, len: usize) -> Request {
     Request::Put {
         namespace: cluster.nodes[at].namespace(DEFAULT_NAMESPACE),
         put: put(key, vec![7; len]),
+        durability: None,
+    }
+}
+
+/// Creates the namespace `counters` on every node.
+pub(crate) fn create_counters(cluster: &Cluster) {
+    for world in &cluster.nodes {
+        let policy = Policy {
+            conflicts: ConflictPolicy::PnCounter,
+            ..Policy::default()
+        };
+        world.create("counters", policy);
+    }
+}
+
+/// Returns an increment by 1. With an `id`, it names the actor on which all regions agree.
+pub(crate) fn increment(cluster: &Cluster, at: usize, key: &str, id: Option<&str>) -> Request {
+    let world = &cluster.nodes[at];
+    let (namespace, placement) = (world.namespace("counters"), world.node().placement());
+    Request::Increment {
+        actor: id.and_then(|_| placement.actor_of_all_regions(&namespace, key.as_bytes())),
+        namespace,
+        key: bytes(key),
+        by: 1,
+        id: id.map(bytes),
         durability: None,
     }
 }
@@ -135,6 +161,24 @@ fn a_large_value_is_sent_to_another_region_only_if_it_is_not_shipped() {
         run(&cluster, (EU, Level::EachQuorum), request, observe).unwrap();
         assert_eq!(values_sent, if is_shipped { 0 } else { 2 });
         assert!(is_found(&cluster, US, Level::Quorum));
+    }
+}
+
+#[test]
+fn an_increment_with_the_actor_of_all_regions_counts_once() {
+    let cluster = Cluster::in_regions(&REGIONS);
+    create_counters(&cluster);
+    for at in [US, EU, US + 1] {
+        let request = increment(&cluster, at, "hits", Some("restore"));
+        run(&cluster, (at, Level::EachQuorum), request, |_, _| {}).unwrap();
+    }
+    let request = Request::Get {
+        namespace: cluster.nodes[US].namespace("counters"),
+        key: bytes("hits"),
+    };
+    match run(&cluster, (US, Level::All), request, |_, _| {}) {
+        Ok(Reply::Key(KeyReply::Entry(entry))) => assert_eq!(entry.value(), b"1"),
+        other => panic!("{other:?}"),
     }
 }
 
