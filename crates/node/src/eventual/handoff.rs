@@ -19,20 +19,23 @@
 //! HintDeliveryResponse  flag, [one result per processed hint: count u32, flags] | watermark
 //! ```
 
+mod submit;
+
 use std::collections::BTreeMap;
 
 use ringwood_env::UnixMillis;
-use ringwood_lsm::{ReadTier, Ticket};
 use ringwood_protocol::handoff::{HandoffResult, HintQueue};
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::{Epoch, NodeId, PartitionId};
-use ringwood_wire::{Encoded, Kind, RpcRequest, encoded_fields};
+use ringwood_wire::{Kind, RpcRequest, encoded_fields};
 
 use crate::error::NodeError;
-use crate::eventual::replica::{PeerReply, PeerRequest, ReplicaExecution};
+use crate::eventual::replica::PeerReply;
 use crate::identity::watermark::DurableWatermark;
 use crate::node::Node;
 use crate::storage::hint_store::{Hint, HintBacklog};
+
+pub(super) use submit::{Submitted, submit_runs};
 
 /// A request that delivers hints to their replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -226,13 +229,11 @@ impl HintedHandoff<'_> {
         };
         let epoch = view.replicas(partition).epoch();
         // Submit all hints before waiting for the first, so that they share a group commit.
-        let submit = delivery
-            .hints
-            .iter()
-            .map(|hint| self.submit(now, hint, epoch));
-        let submitted: Vec<_> = submit.collect();
+        // Hints get this node's own epoch, so they are not fenced. Their holder may not know the
+        // partition's epoch, and no quorum counts their delivery.
+        let submitted = submit_runs(self.node, now, &[(epoch, &delivery.hints[..])]);
         let db = self.node.engine();
-        let results = submitted.into_iter().map(|(ticket, reply)| {
+        let results = submitted.into_iter().flatten().map(|(ticket, reply)| {
             let written = ticket.map_or(Ok(()), |ticket| db.wait_for(ticket).map(drop));
             match reply.after_write(written) {
                 PeerReply::Stored(_) => Some(true),
@@ -244,38 +245,6 @@ impl HintedHandoff<'_> {
         HintDeliveryResponse {
             taken: Some(results.map_while(|result| result).collect()),
             mark: self.node.replica().watermark(),
-        }
-    }
-
-    /// Submits one hint as a store request in `epoch`.
-    ///
-    /// Ordinary hints get this node's own epoch, so they are not fenced. Their holder may not know
-    /// the partition's epoch, and no quorum counts their delivery.
-    pub(super) fn submit(
-        self,
-        now: UnixMillis,
-        hint: &[u8],
-        epoch: Epoch,
-    ) -> (Option<Ticket>, PeerReply) {
-        let request = PeerRequest::decode(hint).ok();
-        let Some(request) = request.and_then(|request| request.with_store_epoch(epoch)) else {
-            return (None, PeerReply::Failed(Failure::Refused));
-        };
-        let mut execution = self.node.replica().serve_from(now, request, ReadTier::Disk);
-        loop {
-            execution = match execution {
-                ReplicaExecution::Reply(reply) => return (None, reply),
-                ReplicaExecution::Pending(ticket, reply) => return (Some(ticket), reply),
-                ReplicaExecution::Behind(ticket, deferred) => {
-                    // The request can be retried whether the pending write succeeded or failed.
-                    let _ = self.node.engine().wait_for(ticket);
-                    deferred.run(now)
-                }
-                ReplicaExecution::Blocking(deferred) => deferred.run(now),
-                // This node has applied the holder's epoch. It does not know the namespace if that
-                // was dropped, or if the holder lags too. In the latter case repair brings the write.
-                ReplicaExecution::Early(_) => return (None, PeerReply::Failed(Failure::Refused)),
-            };
         }
     }
 }

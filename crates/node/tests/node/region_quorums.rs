@@ -19,7 +19,7 @@ const US: usize = 3;
 
 /// Runs a request with node `at` as its coordinator. `observe` sees each request to a replica
 /// before the replica executes it.
-fn run(
+pub(crate) fn run(
     cluster: &Cluster,
     (at, level): (usize, Level),
     request: Request,

@@ -12,12 +12,13 @@ use ringwood_node::{
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::handoff::{HandoffResult, HintQueue};
-use ringwood_protocol::quorum::{Failure, Health};
+use ringwood_protocol::quorum::{Failure, Health, Level};
 use ringwood_protocol::streaming::Task;
 use ringwood_protocol::topology::{Command, RegionId, View};
 use ringwood_types::{Epoch, Hlc};
 use ringwood_wire::Encoded;
 
+use crate::region_quorums::{create_counters, increment, run};
 use crate::replicated::{Cluster, FIRST, content, mint, store};
 use crate::world::{START, bytes};
 
@@ -345,4 +346,24 @@ fn node_of_a_removed_region_delivers_no_hints() {
         targets.extend(node.hints().backlog_by_target().into_keys());
     }
     assert_eq!(targets, [queue.target], "no hint is queued for `eu`");
+}
+
+#[test]
+fn hot_counters_of_different_partitions_share_the_syncs_of_a_shipment() {
+    const INCREMENTS: u64 = 20;
+    let mut link = Link::new();
+    create_counters(&link.cluster);
+    let other = link.cluster.nodes[MINTER].key_of_another_partition("hits");
+    for _ in 0..INCREMENTS {
+        for key in ["hits", &other] {
+            let request = increment(&link.cluster, MINTER, key, None);
+            run(&link.cluster, (MINTER, Level::Quorum), request, |_, _| {}).unwrap();
+        }
+    }
+    let replica = link.cluster.nodes[REMOTE[0]].node().clone();
+    let before = replica.engine().statistics().log_syncs;
+    link.ship();
+    assert_eq!(link.equal(), [true; 3]);
+    let syncs = replica.engine().statistics().log_syncs - before;
+    assert!(syncs <= INCREMENTS + 2, "{syncs} syncs");
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_env::UnixMillis;
-use ringwood_lsm::Ticket;
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::View;
 use ringwood_types::{DotSet, Epoch, NodeId, PartitionId};
@@ -13,6 +12,7 @@ use super::message::{Origin, Outcome, Query, Reply, ShippingRequest, ShippingRes
 use super::relay::Relay;
 use super::{Shipping, replicas_in};
 use crate::anti_entropy::streaming::StatusRequest;
+use crate::eventual::handoff::{Submitted, submit_runs};
 use crate::eventual::replica::PeerReply;
 
 /// The state of a request after [`Shipping::serve`] returns.
@@ -75,19 +75,18 @@ impl Shipping<'_> {
     ) -> Vec<Outcome> {
         let (node, db) = (self.node, self.node.engine());
         let me = node.identity().node;
-        // Submit all writes before waiting for the first, so that they share a group commit.
-        let submit = |(epoch, slice): &(Epoch, Slice)| {
+        // A replica that is behind the relay may refuse a write that it accepts a moment later.
+        let is_replica = |(epoch, slice): &(Epoch, Slice)| {
             let replicas = replicas_in(view, slice.partition, view.region_of(me));
-            // A replica that is behind the relay may refuse a write that it accepts a moment later.
-            let is_replica = replicas.is_some_and(|all| all.contains(me) && all.epoch() >= *epoch);
-            let requests = slice.requests.iter();
-            let submitted = requests.map(|request| node.hints().submit(now, request, *epoch));
-            is_replica.then(|| submitted.collect::<Vec<_>>())
+            replicas.is_some_and(|all| all.contains(me) && all.epoch() >= *epoch)
         };
-        let submitted: Vec<_> = slices.iter().map(submit).collect();
+        let accepted = slices.iter().filter(|slice| is_replica(slice));
+        let runs = Vec::from_iter(accepted.map(|(epoch, slice)| (*epoch, &slice.requests[..])));
+        // Submit all writes before waiting for the first, so that they share a group commit.
+        let mut submitted = submit_runs(node, now, &runs).into_iter();
         // INVARIANT handoff-node-2: a node with an older topology may not know the namespace yet.
         let may_reject = || view.epoch() >= origin.epoch && db.failure().is_none();
-        let wait = |writes: Option<Vec<(Option<Ticket>, PeerReply)>>| {
+        let wait = |writes: Option<Vec<Submitted>>| {
             let Some(writes) = writes else {
                 return Outcome::NotNow {};
             };
@@ -104,7 +103,8 @@ impl Shipping<'_> {
             }
             outcome
         };
-        submitted.into_iter().map(wait).collect()
+        let writes = (slices.iter()).map(|slice| is_replica(slice).then(|| submitted.next())?);
+        writes.map(wait).collect()
     }
 
     /// Reports the partitions that have seen the wanted dots, and schedules a repair of the others.
