@@ -88,8 +88,8 @@ pub enum StoppedClusterError {
 pub struct Copies {
     /// The number of directories with an in-sync replica.
     pub found: usize,
-    /// The number that is certain to include every write that a quorum acknowledged.
-    pub needed: usize,
+    /// Whether they are certain to include every write that a quorum acknowledged in any region.
+    pub is_enough: bool,
 }
 
 impl StoppedCluster {
@@ -154,12 +154,12 @@ impl StoppedCluster {
     /// Counts the replicas of a partition.
     #[must_use]
     pub fn copies(&self, partition: PartitionId) -> Copies {
-        let replicas = self.nodes[0].topology.as_ref().map_or(1, |topology| {
-            topology.partitions()[partition.index()].read_set().len()
-        });
+        let found = Vec::from_iter(self.replicas(partition).map(|node| node.identity.node));
+        let is_enough =
+            |all: &Topology| all.has_all_writes(&all.partitions()[partition.index()], &found);
         Copies {
-            found: self.replicas(partition).count(),
-            needed: replicas + 1 - majority(replicas),
+            found: found.len(),
+            is_enough: self.topology().is_none_or(is_enough),
         }
     }
 
@@ -183,7 +183,7 @@ impl StoppedCluster {
             // A standalone node creates a copy only when it starts to serve.
             return Copies {
                 found: 1,
-                needed: 1,
+                is_enough: true,
             };
         };
         let votes = |copy: &&CopyRecord| {
@@ -194,11 +194,11 @@ impl StoppedCluster {
             // An outdated copy is better than none, but never enough.
             (0, 1..) => Copies {
                 found: 1,
-                needed: 2,
+                is_enough: false,
             },
             (found, _) => Copies {
                 found,
-                needed: voters + 1 - majority(voters),
+                is_enough: found + majority(voters) > voters,
             },
         }
     }

@@ -182,6 +182,18 @@ fn an_increment_with_the_actor_of_all_regions_counts_once() {
     }
 }
 
+#[test]
+fn a_rescue_needs_a_read_quorum_of_every_region() {
+    let cluster = Cluster::in_regions(&REGIONS);
+    let topology = &cluster.topology;
+    let has_all_writes = |nodes: &[usize]| {
+        let nodes = Vec::from_iter(nodes.iter().map(|&at| cluster.id(at)));
+        topology.has_all_writes(&topology.partitions()[0], &nodes)
+    };
+    assert!(has_all_writes(&[0, 1, 3, 5]));
+    assert!(!has_all_writes(&[0, 1, 2, 3]));
+}
+
 /// Copies the record of a key from the origin to the node `to`.
 fn ship(cluster: &Cluster, key: &[u8], to: usize) {
     let PeerReply::Found(Some(found)) = cluster.serve(EU, key, ReplicaRequest::Read) else {

@@ -143,7 +143,7 @@ fn explain_missing_chunk(error: Error) -> ServiceError {
 
 /// Counts the partitions or shards that have no replica, and those that have too few.
 fn count_incomplete(all: impl IntoIterator<Item = Copies>) -> (usize, usize) {
-    let incomplete = all.into_iter().filter(|one| one.found < one.needed);
+    let incomplete = all.into_iter().filter(|one| !one.is_enough);
     let (missing, too_few): (Vec<_>, Vec<_>) = incomplete.partition(|one| one.found == 0);
     (missing.len(), too_few.len())
 }

@@ -63,6 +63,17 @@ impl Topology {
         witnesses.collect()
     }
 
+    /// Returns whether the in-sync replicas on `nodes` have every write that a quorum has
+    /// acknowledged. They must include N − W + 1 replicas of each serving region.
+    #[must_use]
+    pub fn has_all_writes(&self, partition: &Partition, nodes: &[NodeId]) -> bool {
+        self.regions.serving().all(|region| {
+            let readers = self.in_region(region.id, partition.read_set());
+            let counts = |one: &&&Replica| !one.rebuilding && nodes.contains(&one.node);
+            readers.iter().filter(counts).count() >= meets_quorum(readers.len())
+        })
+    }
+
     /// Returns the region in which a partition is moving, or the first region if it is idle.
     #[must_use]
     pub fn moving_region(&self, partition: &Partition) -> RegionId {
