@@ -21,7 +21,12 @@ use super::message::{
 use super::pacing::{Backoff, Window};
 use super::{is_majority, replicas_in};
 use crate::node::Node;
-use crate::storage::hint_store::regions::{HintRun, QueueId, QueueState, RegionQueues};
+use crate::storage::hint_store::regions::{
+    DISK_LIMIT_MIN, HintRun, QueueId, QueueState, RegionQueues,
+};
+
+/// The time between two measurements of the free disk space while the queues are long.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Ships the writes of one node. The owner calls [`Self::poll`] every [`Self::INTERVAL`].
 #[derive(Debug)]
@@ -35,6 +40,7 @@ pub struct Shipper {
     queue_backoff: Backoff<QueueId>,
     relay_backoff: Backoff<NodeId>,
     catch_up: CatchUp,
+    next_disk_check: Time,
 }
 
 /// A request that the owner must send. Its result must be passed to [`Shipper::on_response`].
@@ -81,6 +87,7 @@ impl Shipper {
             queue_backoff: Backoff::default(),
             relay_backoff: Backoff::default(),
             catch_up: CatchUp::default(),
+            next_disk_check: Time::ZERO,
         }
     }
 
@@ -92,6 +99,11 @@ impl Shipper {
         };
         self.abandon_stuck(now, queues);
         let mut pending = queues.survey();
+        let queued_len: u64 = pending.iter().map(|state| state.len).sum();
+        if queued_len > DISK_LIMIT_MIN / 2 && self.next_disk_check <= now {
+            node.shared.store.region_hints.limit_to_free_space();
+            self.next_disk_check = now.after(DISK_CHECK_INTERVAL);
+        }
         pending.sort_by_key(|state| state.head.map(|(time, _)| time));
         let mut calls = Vec::new();
         for mut shipment in self.collect(now, &view, queues, &pending) {

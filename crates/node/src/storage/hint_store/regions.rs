@@ -49,6 +49,9 @@ pub(crate) use queue::{HintRun, QueueState};
 /// The keyspace of region hints.
 pub(crate) const KEYSPACE: &str = "shipping";
 
+/// The size in bytes that the hints for a region may have, however little disk space is free.
+pub(crate) const DISK_LIMIT_MIN: u64 = 16 << 20;
+
 /// The value of [`RegionQueues::oldest`] while no serving region lacks a write.
 const NONE_PENDING: UnixMillis = UnixMillis::MAX;
 
@@ -63,6 +66,8 @@ pub(crate) struct RegionHints {
     queues: OnceLock<RegionQueues>,
     /// The maximum size of the hints for one region, in bytes.
     len_max: AtomicU64,
+    /// A second limit on that size, which depends on the free disk space.
+    disk_limit: AtomicU64,
     /// The lag beyond which this node mints no new writes, in milliseconds. 0 means no limit.
     lag_max_ms: AtomicU64,
 }
@@ -123,6 +128,7 @@ impl RegionHints {
             batch_len_max,
             queues: OnceLock::new(),
             len_max: Settings::default().hint_bytes_max.into(),
+            disk_limit: AtomicU64::new(u64::MAX),
             lag_max_ms: AtomicU64::new(0),
         };
         match hints.db.keyspace(KEYSPACE) {
@@ -155,6 +161,16 @@ impl RegionHints {
     /// Applies the size limit from the cluster settings. Each region has a budget of that size.
     pub(crate) fn configure(&self, settings: &Settings) {
         self.len_max.store(settings.hint_bytes_max, Relaxed);
+    }
+
+    /// Limits the hints for each region to the disk space that is still free for writes. They then
+    /// take at most half of the space that would be free without them, so a long cut cannot fill the
+    /// disk with hints. Blocks on disk I/O.
+    pub(crate) fn limit_to_free_space(&self) {
+        let disk = self.db.statistics();
+        let free = disk.disk_available.unwrap_or(u64::MAX);
+        let limit = free.saturating_sub(disk.disk_headroom).max(DISK_LIMIT_MIN);
+        self.disk_limit.store(limit, Relaxed);
     }
 
     /// Sets the limit of [`Self::is_lagging`]. Zero removes it.
@@ -190,7 +206,11 @@ impl RegionHints {
             return submit(batch);
         }
         let (request, time) = (encode(), all.now());
-        let (len, len_max) = (format::hint_len(&request), self.len_max.load(Relaxed));
+        let len = format::hint_len(&request);
+        let len_max = self
+            .len_max
+            .load(Relaxed)
+            .min(self.disk_limit.load(Relaxed));
         let mut staged = Vec::new();
         // INVARIANT region-hints-1.
         for queue in locked.iter_mut().filter(|queue| queue.is_open()) {

@@ -130,6 +130,22 @@ fn region_hints_3_overflow_keeps_the_age_across_a_crash() {
 }
 
 #[test]
+fn queue_stops_growing_before_it_fills_the_disk() {
+    let fixture = Fixture::new();
+    let stats = fixture.hints.db.statistics();
+    let capacity = stats.disk_headroom + stats.log_disk_bytes + (1 << 30);
+    fixture.disk.set_capacity(Some(capacity));
+    fixture.hints.limit_to_free_space();
+    let totals = fixture.queues().totals(QUEUE.region);
+    for (queued_len, dropped) in [(1 << 29, 0), (capacity, 1)] {
+        totals.queued_len.store(queued_len, Relaxed);
+        fixture.mint("a", 7);
+        assert_eq!(totals.dropped.load(Relaxed), dropped);
+    }
+    assert_eq!(fixture.state().unwrap().flag.since, Some(START + 1000));
+}
+
+#[test]
 fn hint_that_would_overfill_the_log_record_is_dropped() {
     let fixture = Fixture::new();
     fixture.mint(&"a".repeat(1000), 7);
