@@ -306,7 +306,8 @@ impl NewHome {
         };
         let reply: Reply<HomeReply> = client.post(&path, &body)?;
         let loss = match &reply.forced_shards[..] {
-            [] => "no write is lost".to_owned(),
+            // An earlier failover may have lost writes, even one whose response never arrived.
+            [] => "this command has lost no write".to_owned(),
             shards => format!("the shards {shards:?} may lack acknowledged writes"),
         };
         match format {
