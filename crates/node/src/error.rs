@@ -201,6 +201,20 @@ pub enum NodeError {
         limit: u64,
     },
 
+    /// A large value does not fit in the rest of the namespace's storage quota.
+    #[error(
+        "a value of {len} bytes would exceed the quota of namespace {name:?}, which is {limit} bytes; \
+         raise the quota, or delete keys and retry once their space has been freed"
+    )]
+    UploadOverQuota {
+        /// The namespace.
+        name: String,
+        /// The announced size of the value in bytes.
+        len: u64,
+        /// The quota in bytes.
+        limit: u64,
+    },
+
     /// This node is a cluster member but has not received the topology yet. Retry shortly or use
     /// another node.
     #[error("this node has not heard from its cluster yet; retry shortly or use another node")]

@@ -22,7 +22,7 @@ use crate::error::NodeError;
 pub use policy::{
     ConflictPolicy, Creator, DefaultLevel, Mode, Policy, PolicyChange, TTL_SECONDS_MAX,
 };
-use quota::{RateShare, SizeEstimate, TokenBucket};
+use quota::{RateShare, Shortage, SizeEstimate, TokenBucket};
 
 /// The bit that is set in the id of a chunk namespace.
 const CHUNKS_BIT: u32 = 1 << 31;
@@ -49,6 +49,8 @@ pub struct Namespace {
     pub(crate) bytes: Arc<SizeEstimate>,
     /// The `bytes` of the chunk namespace or, in a chunk namespace, those of its owner.
     paired_bytes: Arc<SizeEstimate>,
+    /// Shared by all handles of the namespace and of its chunk namespace.
+    pub(crate) shortage: Arc<Shortage>,
     chunks: Option<Arc<Self>>,
     purpose: Purpose,
 }
@@ -104,6 +106,7 @@ impl Namespace {
             share: Arc::default(),
             bytes: Arc::default(),
             paired_bytes: Arc::default(),
+            shortage: Arc::default(),
             chunks: None,
             purpose: Purpose::Clients,
         }
@@ -127,6 +130,7 @@ impl Namespace {
             share: Arc::default(),
             bytes: Arc::clone(&self.paired_bytes),
             paired_bytes: Arc::clone(&self.bytes),
+            shortage: Arc::clone(&self.shortage),
             chunks: None,
             purpose: Purpose::Chunks,
         });

@@ -152,12 +152,23 @@ impl<'a> Validator<'a> {
 
     /// Checks that `len` more bytes fit in the storage quota.
     pub(crate) fn check_space(self, len: u64) -> Result<(), NodeError> {
-        match self.namespace.policy().bytes_max {
-            Some(limit) if self.namespace.quota_bytes().saturating_add(len) > limit => {
-                Err(self.over_quota(limit))
-            }
-            _ => Ok(()),
+        let Self { shared, namespace } = self;
+        let Some(limit) = namespace.policy().bytes_max else {
+            return Ok(());
+        };
+        let free = limit.saturating_sub(namespace.quota_bytes());
+        if len <= free {
+            return Ok(());
         }
+        if len <= limit {
+            namespace.shortage.record(shared.clock.monotonic());
+        }
+        if free == 0 {
+            return Err(self.over_quota(limit));
+        }
+        shared.counters.puts_over_quota.add(1);
+        let name = namespace.name().into();
+        Err(NodeError::UploadOverQuota { name, len, limit })
     }
 
     /// Checks the size of a value against the limits of the namespace and the node.

@@ -156,7 +156,7 @@ fn code_of(error: &NodeError) -> Code {
         NodeError::BatchTooLarge { .. } => Code::BatchTooLarge,
         NodeError::Unprocessed => Code::Unprocessed,
         NodeError::RateLimited { .. } => Code::RateLimited,
-        NodeError::QuotaExceeded { .. } => Code::QuotaExceeded,
+        NodeError::QuotaExceeded { .. } | NodeError::UploadOverQuota { .. } => Code::QuotaExceeded,
         NodeError::NoView | NodeError::UploadClosed => Code::Unavailable,
         NodeError::NotUpgraded { .. } => Code::UpgradeRequired,
         NodeError::HasReplicas | NodeError::TooFewReplicas => Code::InsufficientReplicas,

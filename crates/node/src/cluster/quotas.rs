@@ -8,6 +8,8 @@
 //! ```text
 //! Usage  namespace u32 | bytes varint | requests per second varint
 //! ```
+//! A chunk namespace has no rate limit. Its last field is 1 if the node has recently refused an
+//! upload for lack of quota, which makes the peers compact their part of the namespace too.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +25,7 @@ use crate::node::Node;
 pub struct Usage {
     namespace: NamespaceId,
     bytes: u64,
-    /// Requests per second, including rejected ones.
+    /// Requests per second, including rejected ones. For chunks, 1 during a shortage of quota.
     demand: u64,
 }
 
@@ -56,10 +58,14 @@ impl ClusterQuotas<'_> {
         let limited = namespaces.iter().filter(|one| {
             one.policy().bytes_max.is_some() || one.policy().requests_per_second.is_some()
         });
+        let now = self.node.shared.clock.monotonic();
         let usage = limited.map(|one| Usage {
             namespace: one.id(),
             bytes: one.bytes.local_bytes(),
-            demand: one.share.demand(),
+            demand: match one.holds_chunks() {
+                true => one.shortage.is_local(now).into(),
+                false => one.share.demand(),
+            },
         });
         usage.collect()
     }
@@ -143,7 +149,9 @@ impl ClusterQuotas<'_> {
             // on nodes without a report are as large as the others.
             let all = bytes.saturating_mul(parts) / replicas.max(1);
             namespace.bytes.set_in_cluster(all);
-            if let Some(limit) = namespace.policy().requests_per_second {
+            if namespace.holds_chunks() {
+                (namespace.shortage).set_remote(demands.iter().any(|&one| one > 0));
+            } else if let Some(limit) = namespace.policy().requests_per_second {
                 namespace.share.divide(limit, demands);
             }
         }

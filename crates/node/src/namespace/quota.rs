@@ -4,7 +4,7 @@
 //! background (see `report`), and requests read only local atomics. For a namespace without quotas,
 //! the only cost is a check of its policy.
 
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 const SECOND: u64 = 1_000_000_000;
@@ -27,6 +27,8 @@ const COMPACTION_BYTES_PER_SECOND: u64 = 4 << 20;
 const COMPACTION_INTERVAL_SECONDS: u64 = 10;
 /// The pause after a failed compaction, which has probably filled the disk for all namespaces.
 const BACKOFF_AFTER_FAILURE: Duration = Duration::from_secs(300);
+/// How long a [`Shortage`] lasts. It covers the time in which a deleted value keeps its chunks.
+const SHORTAGE_SECONDS: u64 = 300;
 
 /// A token bucket that holds one second's worth of tokens and starts full.
 #[derive(Debug, Default)]
@@ -181,6 +183,11 @@ impl SizeEstimate {
                 || waited >= (here / COMPACTION_BYTES_PER_SECOND).max(COMPACTION_INTERVAL_SECONDS))
     }
 
+    /// Returns whether the last compaction is too recent for a namespace that still accepts puts.
+    pub(crate) fn was_just_compacted(&self, now: Duration) -> bool {
+        now.as_secs() < self.compacted_at.load(Relaxed) + COMPACTION_INTERVAL_SECONDS
+    }
+
     /// Records a compaction that covered `written` bytes of writes.
     pub(crate) fn record_compaction(&self, written: u64, now: Duration) {
         self.compacted_at.store(now.as_secs(), Relaxed);
@@ -210,6 +217,38 @@ impl SizeEstimate {
         if self.since.swap(flushes, Relaxed) != flushes {
             self.put.store(0, Relaxed);
         }
+    }
+}
+
+/// Whether a node has recently refused an upload that did not fit in the rest of a storage quota.
+///
+/// The namespace is then below its quota, so nothing else would compact it, although deleted data
+/// may be all that stands in the way. During a shortage, every node compacts the namespace as if it
+/// were full.
+#[derive(Debug, Default)]
+pub(crate) struct Shortage {
+    /// The end of this node's own shortage, in monotonic seconds.
+    until: AtomicU64,
+    /// Whether a peer reports one.
+    is_remote: AtomicBool,
+}
+
+impl Shortage {
+    /// Records that this node has refused an upload. `now` is monotonic time.
+    pub(crate) fn record(&self, now: Duration) {
+        self.until.store(now.as_secs() + SHORTAGE_SECONDS, Relaxed);
+    }
+
+    pub(crate) fn set_remote(&self, exists: bool) {
+        self.is_remote.store(exists, Relaxed);
+    }
+
+    pub(crate) fn is_local(&self, now: Duration) -> bool {
+        now.as_secs() < self.until.load(Relaxed)
+    }
+
+    pub(crate) fn exists(&self, now: Duration) -> bool {
+        self.is_local(now) || self.is_remote.load(Relaxed)
     }
 }
 

@@ -50,25 +50,26 @@ impl Maintenance<'_> {
         }
     }
 
-    /// Reclaims space in the namespaces that are at their storage quota, by compacting their
-    /// tables when that is due.
+    /// Reclaims space in the namespaces that are at their storage quota or have too little of it
+    /// left for an upload, by compacting their tables when that is due.
     ///
     /// This can take a long time. Call it periodically from a dedicated thread.
     pub fn reclaim_space(self) {
         let NodeInner { catalog, store, .. } = self.shared;
         for namespace in catalog.by_id() {
             let limit = namespace.policy().bytes_max.unwrap_or(u64::MAX);
-            let bytes = &namespace.bytes;
-            // An estimated size includes memtables. Wait for their flush, which may free enough.
+            let (bytes, now) = (&namespace.bytes, self.shared.clock.monotonic());
+            let needs_space = match namespace.quota_bytes() >= limit {
+                // An estimated size includes memtables. Wait for their flush, which may free enough.
+                true => !bytes.has_unflushed_writes(),
+                // Puts continue below the quota, so the memtables may never be empty.
+                false => namespace.shortage.exists(now) && !bytes.was_just_compacted(now),
+            };
             // The size of a strong namespace includes no obsolete data.
-            if namespace.policy().is_strong()
-                || namespace.quota_bytes() < limit
-                || bytes.local_bytes() == 0
-                || bytes.has_unflushed_writes()
-            {
+            if !needs_space || namespace.policy().is_strong() || bytes.local_bytes() == 0 {
                 continue;
             }
-            let (written, now) = (bytes.written(), self.shared.clock.monotonic());
+            let written = bytes.written();
             // On a full disk the engine runs the compactions that fit on its own.
             if !bytes.is_compaction_due(limit, now) || store.db().is_disk_full() {
                 continue;

@@ -78,7 +78,7 @@ impl PartitionStore {
         match &merged {
             Ok(()) => tracing::info!(
                 namespace = name,
-                "compacted a namespace that had reached its storage quota"
+                "compacted a namespace that was at or near its storage quota"
             ),
             Err(error) => tracing::warn!(namespace = name, %error, "cannot compact the namespace"),
         }

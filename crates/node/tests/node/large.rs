@@ -1,14 +1,12 @@
 //! Large values on a standalone node. The simulator covers clusters.
 
 use std::ops::Bound;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ringwood_env::{Clock, ManualClock};
+use ringwood_env::{Clock, ManualClock, Random, SeededRandom};
 use ringwood_lsm::ReadOptions;
 use ringwood_node::large::{
     LargeIo, Manifest, ReclaimIo, ReclaimOptions, Reclaimer, Sealed, Upload, UploadOptions,
@@ -22,6 +20,8 @@ use ringwood_protocol::Time;
 use ringwood_strong::client;
 use ringwood_strong::model::MANIFEST_CONTENT_TYPE;
 use ringwood_types::NodeId;
+
+use crate::world::{flush_with_live_data, run};
 
 const CHUNK_LEN: usize = 100;
 const DELAY: Duration = Duration::from_secs(60);
@@ -81,13 +81,6 @@ impl ReclaimIo for Store {
 
     async fn is_backup_running(&self) -> bool {
         self.is_backing_up.load(Relaxed)
-    }
-}
-
-fn run<T>(future: impl Future<Output = T>) -> T {
-    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(value) => value,
-        Poll::Pending => unreachable!("no call of the store yields"),
     }
 }
 
@@ -359,11 +352,44 @@ fn chunks_count_towards_the_quota_of_their_namespace() {
         ..Policy::default()
     });
     let is_over = |error| matches!(error, Some(NodeError::QuotaExceeded { .. }));
-    assert!(is_over(store.begin(put("k"), Some(2001)).err()));
+    let refused = store.begin(put("k"), Some(2001)).unwrap_err();
+    assert!(matches!(refused, NodeError::UploadOverQuota { .. }));
     let upload = store.begin(put("k"), None).unwrap();
     let write = |index| run(upload.write_chunk(&store, index, vec![0; CHUNK_LEN].into())).err();
     assert!(is_over((0..20).find_map(write)));
     assert!(is_over(store.put(&store.namespace, put("small")).err()));
+}
+
+/// The namespace never reaches its quota, and is written to all the time.
+#[test]
+fn refused_upload_frees_the_quota_of_a_replaced_value() {
+    let store = Store::new(Policy {
+        bytes_max: Some(20_000),
+        ..Policy::default()
+    });
+    let upload = store.begin(put("k"), None).unwrap();
+    let random = SeededRandom::new(1);
+    for index in 0..80 {
+        let chunk = (0..CHUNK_LEN).map(|_| random.next_u64().to_le_bytes()[0]);
+        run(upload.write_chunk(&store, index, chunk.collect())).unwrap();
+    }
+    let sealed = run(upload.seal(&store)).unwrap();
+    sealed.put(Consistency::default(), None).wait().unwrap();
+    drop(sealed);
+    flush_with_live_data(&store.node);
+    store.put(&store.namespace, put("k")).unwrap();
+    store.reclaim_for(DELAY * 2);
+    let fits_after_a_while = || {
+        for _ in 0..3 {
+            store.clock.advance(Duration::from_secs(10));
+            store.node.maintenance().sweep(store.node.now());
+            store.put(&store.namespace, put("small")).unwrap();
+            store.node.maintenance().reclaim_space();
+        }
+        store.begin(put("k"), Some(15_000)).is_ok()
+    };
+    assert!(!fits_after_a_while());
+    assert!(fits_after_a_while());
 }
 
 #[test]

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use ringwood_env::{Random, SeededRandom};
+use ringwood_node::large::{LargeIo, Upload, UploadOptions};
 use ringwood_node::{
-    BatchItem, DEFAULT_NAMESPACE as NS, Execution, NodeError, Payload, Policy, PolicyChange, Put,
-    Request,
+    BatchItem, DEFAULT_NAMESPACE as NS, Execution, Node, NodeError, Payload, Policy, PolicyChange,
+    Put, Reply, Request,
 };
 
 use crate::replicated::{Cluster, store};
-use crate::world::{World, bytes, put};
+use crate::world::{World, bytes, flush_with_live_data, put, run};
 
 fn rated(per_second: u64) -> Policy {
     Policy {
@@ -440,4 +441,63 @@ fn node_compacts_its_small_share_of_a_full_namespace() {
     let data = cluster.nodes[1].node().engine().keyspace("data").unwrap();
     let len = data.approximate_len(&[0], &[1]).unwrap();
     assert!(len < 8000, "{len} bytes for one value of 4000");
+}
+
+/// The coordinator of an upload that is refused before it sends a request.
+struct Refusing<'a>(&'a Node);
+
+impl LargeIo for Refusing<'_> {
+    type Error = NodeError;
+
+    fn node(&self) -> &Node {
+        self.0
+    }
+
+    async fn complete(&self, _: Execution) -> Result<Reply, NodeError> {
+        unreachable!("the upload was admitted")
+    }
+
+    fn is_transient(_: &NodeError) -> bool {
+        false
+    }
+
+    async fn sleep(&self, _: Duration) {}
+}
+
+#[test]
+fn refused_upload_makes_the_other_nodes_compact() {
+    let cluster = Cluster::replicas(2, 0);
+    cluster.limit(r#"{"bytes_max":100000}"#);
+    let random = SeededRandom::new(1);
+    for words in [8000, 1] {
+        let value = (0..words).flat_map(|_| random.next_u64().to_le_bytes());
+        let payload = Payload::Put {
+            value: value.collect(),
+            content_type: String::new(),
+            deadline: None,
+        };
+        cluster.mint(1, b"key", payload);
+        match words {
+            1 => flush_with_live_data(cluster.nodes[1].node()),
+            _ => cluster.nodes[1].node().engine().flush().unwrap(),
+        }
+    }
+    let coordinator = cluster.nodes[0].node();
+    let namespace = coordinator.namespace(NS).unwrap();
+    let bytes_after_a_while = || {
+        for _ in 0..15 {
+            cluster.share_quotas();
+            cluster.nodes[1].node().maintenance().reclaim_space();
+        }
+        coordinator.cluster_quotas().bytes(&namespace)
+    };
+    assert!(bytes_after_a_while() > 20_000);
+    let options = UploadOptions {
+        len: Some(90_000),
+        ..UploadOptions::default()
+    };
+    let io = Refusing(coordinator);
+    let refused = run(Upload::begin(&io, &namespace, put("k", ""), options));
+    assert!(matches!(refused, Err(NodeError::UploadOverQuota { .. })));
+    assert!(bytes_after_a_while() < 10_000);
 }

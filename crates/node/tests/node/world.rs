@@ -1,14 +1,16 @@
 //! A test fixture: one node with its own disk, clock and seed, and shorthands for requests.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_env::faulty::{Class, CrashMode, Failure, Fault, FaultPlan, FaultyDisk, Operation};
-use ringwood_env::{ManualClock, SeededRandom};
+use ringwood_env::{ManualClock, Random, SeededRandom};
 use ringwood_node::{
-    BatchItem, Consistency, DEFAULT_NAMESPACE, Entry, Execution, KeyReply, Namespace, Node,
-    NodeConfig, NodeError, OpenError, Page, Policy, Put, Reply, Request, Scan, Ttl,
+    BatchItem, Consistency, DEFAULT_NAMESPACE, Durability, Entry, Execution, KeyReply, Namespace,
+    Node, NodeConfig, NodeError, OpenError, Page, Policy, Put, Reply, Request, Scan, Ttl,
 };
 use ringwood_types::{PartitionCount, Routing, Version};
 
@@ -292,5 +294,23 @@ fn key_reply(reply: Result<Reply, NodeError>) -> Result<KeyReply, NodeError> {
     match reply? {
         Reply::Key(reply) => Ok(reply),
         other => panic!("{other:?}"),
+    }
+}
+
+/// Flushes with so much live data of no namespace that the engine does not compact by itself.
+pub(crate) fn flush_with_live_data(node: &Node) {
+    let random = SeededRandom::new(2);
+    let words = (0..100_000).flat_map(|_| random.next_u64().to_le_bytes());
+    let data = node.engine().keyspace("data").unwrap();
+    let value: Vec<u8> = words.collect();
+    data.put(&[0x7f; 8], &value, Durability::Buffered).unwrap();
+    node.engine().flush().unwrap();
+}
+
+/// Runs a future that never waits.
+pub(crate) fn run<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(value) => value,
+        Poll::Pending => unreachable!("the future has yielded"),
     }
 }

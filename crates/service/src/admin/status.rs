@@ -47,7 +47,7 @@ impl<'a> Status<'a> {
                 batch_items: node.batch_items_max(),
                 batch_len: limits.batch_len,
                 value_len: limits.value_len,
-                object_len: Some(limits.object_len.max(limits.value_len as u64)),
+                object_len: Some(limits.streamed_len_max()),
             },
             encryption: encryption::describe(self.backend),
             checkpoint: checkpoint.map(|progress| CheckpointState {

@@ -20,6 +20,13 @@ pub struct Limits {
     pub behind_bytes: usize,
 }
 
+impl Limits {
+    /// Returns the size of the largest value of a raw or streamed put, in bytes.
+    pub(crate) fn streamed_len_max(&self) -> u64 {
+        self.object_len.max(self.value_len as u64)
+    }
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Self {

@@ -132,8 +132,7 @@ impl<'a> RestoredNamespaces<'a> {
             return Ok(());
         };
         self.backend.node.require(Feature::LargeValues)?;
-        let limits = &self.backend.admission.limits;
-        let limit = limits.object_len.max(limits.value_len as u64);
+        let limit = self.backend.admission.limits.streamed_len_max();
         if len > limit {
             let detail = format!(
                 "namespace {:?} has a value of {len} bytes in the backup, and this node accepts at \

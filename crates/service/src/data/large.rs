@@ -61,7 +61,7 @@ impl<'a> Large<'a> {
     fn check_len(self, namespace: &Namespace, len: u64) -> Result<()> {
         let limits = &self.backend.admission.limits;
         let (limit, name) = match namespace.policy().value_len_max {
-            Some(limit) if limit < limits.object_len.max(limits.value_len as u64) => {
+            Some(limit) if limit < limits.streamed_len_max() => {
                 (limit, "the namespace's value_len_max")
             }
             _ if limits.object_len > limits.value_len as u64 => {
