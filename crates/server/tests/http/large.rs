@@ -245,6 +245,14 @@ async fn stream_2_failed_upload_leaves_the_old_value() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn conditional_upload_counts_as_one_request() {
+    let policy = json!({"mode": "strong", "requests_per_second": 1});
+    let (_server, mut client, path) = start(ServerConfig::default(), policy).await;
+    let if_absent = [("If-None-Match", "*")];
+    stored(client.call("PUT", path, &if_absent, &value(1)).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn strong_upload_has_conditions_and_an_idempotency_key() {
     let (server, mut client, path) =
         start(ServerConfig::default(), json!({"mode": "strong"})).await;

@@ -168,11 +168,13 @@ impl Large<'_> {
     ) -> Result<large::Upload> {
         let least = self.value_len_max(namespace) as u64 + 1;
         self.check_len(namespace, upload.len.unwrap_or(least))?;
-        if namespace.policy().is_strong() {
+        let namespace = &if namespace.policy().is_strong() {
             let strong = Strong::new(self.backend, self.waiters, namespace)?;
             let conditions = (upload.lease, &upload.checks[..]);
-            (strong.check_upload(context, &upload.put, conditions, &upload.write)).await?;
-        }
+            (strong.check_upload(context, &upload.put, conditions, &upload.write)).await?
+        } else {
+            Arc::clone(namespace)
+        };
         let consistency = upload.write.options.consistency;
         let options = UploadOptions {
             level: consistency.for_read(namespace.policy()).write,

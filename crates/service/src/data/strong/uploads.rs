@@ -1,8 +1,10 @@
 //! The two steps of a large value's upload that involve its shard: the early check of its conditions,
 //! and the transaction that stores its manifest.
 
-use ringwood_node::Put;
+use std::sync::Arc;
+
 use ringwood_node::large::Sealed;
+use ringwood_node::{Namespace, Put};
 use ringwood_strong::model::{Check, LeaseId, OpResult, Operation, Transaction};
 
 use super::writes::{check_write_level, sole_result};
@@ -15,29 +17,37 @@ type Conditions<'a> = (Option<LeaseId>, &'a [Check]);
 
 impl Strong<'_> {
     /// Fails if the put would fail in the present state of its key and its lease.
+    ///
+    /// An upload counts once towards the rate limit. If the check has been charged, the returned
+    /// handle of the namespace is therefore exempt from that limit.
     pub(in crate::data) async fn check_upload(
         self,
         context: &RequestContext<'_>,
         put: &Put,
         (lease, checks): Conditions<'_>,
         write: &StrongWrite,
-    ) -> Result<()> {
+    ) -> Result<Arc<Namespace>> {
         check_write_level(&self.backend.node, write.options.consistency.write)?;
         Self::put_operation(self.namespace, put.clone(), lease)?;
+        let mut namespace = Arc::clone(self.namespace);
         // The first attempt of a retry may have changed the key, and the retry must get its result.
         if write.idempotency_key.is_some() {
-            return Ok(());
+            return Ok(namespace);
         }
+        let exempt = || Arc::new(self.namespace.without_rate_limit());
         if let Some(lease) = lease {
             self.lease(context, lease, false).await?;
+            namespace = exempt();
         }
         if !checks.is_empty() {
             let get = Operation::Get {
                 key: put.key.clone(),
             };
-            (self.write(context, get, checks, StrongWrite::default())).await?;
+            let strong = Strong::new(self.backend, self.waiters, &namespace)?;
+            (strong.write(context, get, checks, StrongWrite::default())).await?;
+            namespace = exempt();
         }
-        Ok(())
+        Ok(namespace)
     }
 
     /// Stores the manifest of `sealed`. The value of `put` must be a digest of the content.
