@@ -1,8 +1,8 @@
 //! The homes of strong namespaces: voters and learners, switchover, failover and recovery.
 
 use ringwood_protocol::topology::{
-    Command, Generation, Group, GroupMember, Home, HomeRefusal, NewNode, Refused, RegionRefusal,
-    Survivor, Topology,
+    Command, CommandId, Generation, Group, GroupMember, Home, HomeRefusal, NewNode, Refused,
+    RegionRefusal, Request, Survivor, Topology,
 };
 use ringwood_types::NamespaceId;
 
@@ -171,4 +171,40 @@ fn eventual_namespace_has_no_home() {
         survivors: Vec::new(),
     };
     assert_eq!(cluster.refuses(command), HomeRefusal::NotStrong.into());
+}
+
+/// `RINGWOOD_WRITE_FIXTURE=1` writes the fixture if it does not exist.
+#[test]
+#[allow(clippy::disallowed_methods)] // The fixture is a real file.
+fn format_7_is_stable_and_begins_with_the_raise_to_protocol_8() {
+    let directory = env!("CARGO_MANIFEST_DIR");
+    let path = format!("{directory}/tests/fixtures/topology-7.snapshot");
+    let mut cluster = two_regions();
+    let tie_breaker = node_in("ap", 7);
+    cluster.must(Command::AddNode { node: tie_breaker });
+    cluster.must(Command::SetMaxLag { seconds: 90 });
+    cluster.must(set_home(&cluster, "us", &[(1, 5)]));
+    cluster.must(create(&cluster, "spread", "all"));
+    if std::env::var_os("RINGWOOD_WRITE_FIXTURE").is_some() && !std::fs::exists(&path).unwrap() {
+        std::fs::write(&path, cluster.topology.to_snapshot()).unwrap();
+    }
+    let snapshot = std::fs::read(&path).unwrap();
+    let stored = Topology::from_snapshot(&snapshot).unwrap();
+    assert_eq!(stored.to_snapshot(), snapshot);
+    assert_eq!((snapshot[0], stored.protocol()), (7, 8));
+    let regions = stored.regions();
+    let sizes = regions.iter().map(|one| (&*one.name, one.replicas));
+    assert_eq!(Vec::from_iter(sizes), [("eu", 3), ("us", 3), ("ap", 0)]);
+    assert_eq!(regions.max_lag_seconds(), 90);
+    let homes = stored.groups().iter().map(|one| one.region.name(regions));
+    assert_eq!(Vec::from_iter(homes), ["us", "us", "all", "all"].map(Some));
+    let first = stored.groups().iter().next().unwrap();
+    assert_eq!(nodes(&first.learners), [1, 2, 3]);
+
+    let (proposer, number) = (node(0x77), 1);
+    let request = Request {
+        id: CommandId { proposer, number },
+        command: Command::RaiseProtocol { version: 8 },
+    };
+    assert_eq!(request.to_bytes(), b"\x07\x77\0\0\0\0\0\0\0\x01\x29\x08\0");
 }

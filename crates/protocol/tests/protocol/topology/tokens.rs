@@ -174,20 +174,3 @@ fn format_6_is_stable_and_begins_with_the_raise_to_protocol_7() {
         assert_eq!(Request::from_bytes(&bytes), Ok(request));
     }
 }
-
-/// Format 7 has the fields of format 6. It keeps release 0.8.0 away from a cluster with large values.
-#[test]
-fn format_7_is_stable_and_begins_with_the_raise_to_protocol_8() {
-    let snapshot = &include_bytes!("../../fixtures/topology-7.snapshot")[..];
-    let topology = Topology::from_snapshot(snapshot).unwrap();
-    assert_eq!(topology.to_snapshot(), snapshot);
-    assert_eq!((snapshot[0], topology.protocol()), (7, 8));
-    assert_eq!(names(&topology), ["app", "root"]);
-
-    let (proposer, number) = (node(0x77), 1);
-    let request = Request {
-        id: CommandId { proposer, number },
-        command: Command::RaiseProtocol { version: 8 },
-    };
-    assert_eq!(request.to_bytes(), b"\x07\x77\0\0\0\0\0\0\0\x01\x29\x08\0");
-}
