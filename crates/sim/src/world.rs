@@ -350,7 +350,8 @@ impl World {
             if mix.page_skips_max > 0 {
                 member.limit_page_skips(mix.page_skips_max);
             }
-            member.strong_settings = mix.strong.map(|strong| strong.settings(at));
+            let has_wan = mix.regions.is_some();
+            member.strong_settings = mix.strong.map(|strong| strong.settings(at, has_wan));
             member
         };
         let machines = mix.members + mix.spares + mix.coordinators;

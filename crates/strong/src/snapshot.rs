@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ringwood_protocol::topology::{Group, GroupMember};
 use ringwood_wire::{encoded_fields, encoded_variants};
 
 use crate::log::{Applied, Position};
@@ -122,8 +123,13 @@ impl Permits {
         Self { holders, count }
     }
 
-    pub(crate) fn acquire(&self) -> Option<Permit> {
-        (Arc::strong_count(&self.holders) <= self.count).then(|| Permit {
+    /// Returns a permit for a transfer to the member `to` of `group`, if one is free.
+    ///
+    /// A transfer to a learner in another region can take long, and does not restore a quorum. Such
+    /// transfers leave the last permit to the members that are meant to vote.
+    pub(crate) fn acquire(&self, group: &Group, to: GroupMember) -> Option<Permit> {
+        let reserved = usize::from(self.count > 1 && group.learners.contains(&to));
+        (Arc::strong_count(&self.holders) + reserved <= self.count).then(|| Permit {
             _holder: Arc::clone(&self.holders),
         })
     }

@@ -136,7 +136,7 @@ impl Mix {
 
 impl StrongMix {
     /// Returns the settings of the driver of the node with the index `member`.
-    pub(crate) fn settings(&self, member: usize) -> Settings {
+    pub(crate) fn settings(&self, member: usize, has_wan: bool) -> Settings {
         let mut settings = Settings::default();
         settings.group.interpreter = &ListInterpreter;
         if self.has_stubborn_node && member == 0 {
@@ -149,6 +149,12 @@ impl StrongMix {
             settings.group.backlog_len_max = 4096;
             settings.group.history_min = Duration::from_millis(200);
             settings.group.snapshots_max = 1;
+        }
+        // Each chunk of a snapshot takes a round trip, so the smallest ones are too slow for a WAN.
+        if self.tiny_limits && has_wan {
+            settings.group.batch_len_max = 8192;
+            settings.group.message_len_max = 4096;
+            settings.group.snapshots_max = 2;
         }
         settings
     }

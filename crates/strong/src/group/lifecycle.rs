@@ -288,7 +288,8 @@ impl Group {
         }
         let slot = store.allocate();
         self.abandon_snapshot();
-        let permit = self.host.receiving.acquire()?;
+        let group = &self.config.as_ref()?.group;
+        let permit = self.host.receiving.acquire(group, member.host())?;
         let incoming = Incoming::new(now.monotonic, chunk, CopyRecord { slot, ..record }, permit);
         self.receiving = Some(Receiving { incoming, route });
         Some(())

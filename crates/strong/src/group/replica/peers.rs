@@ -186,7 +186,7 @@ impl Replica {
         if !is_member || leadership.snapshots.contains_key(&to) {
             return;
         }
-        let Some(permit) = self.host.sending.acquire() else {
+        let Some(permit) = self.host.sending.acquire(&turn.config.group, to.host()) else {
             return;
         };
         self.snapshots_started += 1;

@@ -93,3 +93,14 @@ fn failover_continues_from_a_learner_and_the_old_home_drops_its_tail() {
     cluster.converge();
     assert_eq!(value_of(cluster.call(0, get("k", ANY_AGE))).unwrap(), "old");
 }
+
+#[test]
+fn snapshots_for_learners_leave_one_permit_to_voters() {
+    let group = two_regions().metadata.group();
+    let (voter, learner) = (group.target[0], group.learners[0]);
+    let permits = crate::snapshot::Permits::new(3);
+    let held = Vec::from_iter((0..3).filter_map(|_| permits.acquire(&group, learner)));
+    assert_eq!(held.len(), 2);
+    let last = permits.acquire(&group, voter);
+    assert!(last.is_some() && permits.acquire(&group, voter).is_none());
+}
