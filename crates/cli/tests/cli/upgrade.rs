@@ -18,6 +18,10 @@
 //!
 //! `fixtures/make-tokens.sh` wrote a fifth fixture with release 0.8.0. It is a standalone node with node
 //! format 5 that was killed. Of its four tokens, one was revoked, and one lost its namespace.
+//!
+//! `fixtures/make-regions.sh` wrote a sixth fixture with release 0.9.0. It has node format 6, the regions
+//! `eu` (`n1` and `n2`) and `us` (`n3`), and a large value in an eventual and in a strong namespace. `n3`
+//! missed the last nine writes, which are queued for its region.
 
 use std::path::Path;
 use std::process::Command;
@@ -179,6 +183,36 @@ fn a_node_of_release_0_8_0_keeps_its_tokens_and_takes_them_into_a_cluster() {
     }
 }
 
+#[test]
+fn a_cluster_of_release_0_9_0_keeps_its_large_values_and_ships_its_queues() {
+    let directory = tempfile::tempdir().unwrap();
+    unpack("regions-0.9.0.tar.gz", directory.path());
+    let peers = NODES.map(|_| free_address());
+    let start = |at| start_copy(directory.path(), &peers, at);
+    let eu = [start(0), start(1)];
+    wait_until("eu serves", || eu.iter().all(serves));
+    let remote = |field: &str| get_json(&eu[0], "/v1/cluster/regions")[1][field].take();
+    wait_until("both nodes report their queues", || {
+        remote("queued_writes") == 9
+    });
+
+    let us = start(2);
+    wait_until("the queues are shipped", || {
+        serves(&us) && remote("lag_seconds") == 0.0
+    });
+    for number in 0..8 {
+        assert_eq!(stdout(&us, &["get", &format!("key/{number}")]), "queued");
+    }
+    assert_eq!(us.run(&["get", "deleted"]).code, 3);
+    assert_eq!(get_json(&us, "/v1/namespaces/bank")["home"], "eu");
+    let large = "a".repeat(1 << 20) + "second chunk";
+    for namespace in ["default", "bank"] {
+        wait_until("us returns the large value", || {
+            us.run(&["get", "-n", namespace, "large"]).out == large
+        });
+    }
+}
+
 fn unpack(name: &str, directory: &Path) {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
     let mut tar = Command::new("tar");
@@ -190,21 +224,25 @@ fn unpack(name: &str, directory: &Path) {
 pub(crate) fn start_fixture(name: &str, directory: &Path) -> Vec<Server> {
     unpack(name, directory);
     let peers = NODES.map(|_| free_address());
-    let join = peers.join(",");
-    let start = |(name, peer): (&&str, &String)| {
-        let data = directory.join(name);
-        // An unpacked directory is a copy, which serves only once it is known to be up to date.
-        let vouched = run(ringwood(&["vouch"]).arg(&data));
-        assert_eq!(vouched.code, 0, "{vouched:?}");
-        let arguments = ["--name", name, "--peer-listen", peer, "--join", &join];
-        Server::begin_at(&data, &free_address(), &arguments)
-    };
-    let nodes: Vec<_> = NODES.iter().zip(&peers).map(start).collect();
-    wait_until("all nodes serve", || {
-        let serves = |node: &Server| node.run(&["scan", "--limit", "1"]).code == 0;
-        nodes.iter().all(serves)
-    });
+    let start = |at| start_copy(directory, &peers, at);
+    let nodes: Vec<_> = (0..NODES.len()).map(start).collect();
+    wait_until("all nodes serve", || nodes.iter().all(serves));
     nodes
+}
+
+/// Starts node `at` of an unpacked fixture. `peers` has the peer addresses of all its nodes.
+fn start_copy(directory: &Path, peers: &[String], at: usize) -> Server {
+    let (name, peer, join) = (NODES[at], &peers[at], peers.join(","));
+    let data = directory.join(name);
+    // An unpacked directory is a copy, which serves only once it is known to be up to date.
+    let vouched = run(ringwood(&["vouch"]).arg(&data));
+    assert_eq!(vouched.code, 0, "{vouched:?}");
+    let arguments = ["--name", name, "--peer-listen", peer, "--join", &join];
+    Server::begin_at(&data, &free_address(), &arguments)
+}
+
+fn serves(node: &Server) -> bool {
+    node.run(&["scan", "--limit", "1"]).code == 0
 }
 
 fn assert_fixture_data(node: &Server) {
