@@ -44,7 +44,8 @@ pub struct HintDelivery {
     pub epoch: Epoch,
     /// The partition of the hints' keys.
     pub partition: PartitionId,
-    /// The hints as encoded [`PeerRequest`]s, oldest first. An empty list reports dropped hints.
+    /// The hints as encoded [`PeerRequest`](crate::PeerRequest)s, oldest first. An empty list reports
+    /// dropped hints.
     pub hints: Vec<Box<[u8]>>,
 }
 
