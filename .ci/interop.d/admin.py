@@ -52,7 +52,7 @@ from replies import expect, expect_problem
 
 
 def use_namespaces(client: Client) -> None:
-    body = models.CreateBody("pets", models.RequestedPolicy(default_ttl=60))
+    body = models.CreateBody("pets", policy=models.RequestedPolicy(default_ttl=60))
     created = namespace_create_post_v_1_namespaces.sync(client=client, body=body)
     assert expect(models.NamespaceReply, created).policy.default_ttl == 60
     change = models.PolicyChange(default_ttl=None, read_consistency=None)

@@ -100,7 +100,7 @@ def batches(client: Client) -> None:
 
 
 def siblings(client: Client) -> None:
-    namespace = models.CreateBody("carts", models.RequestedPolicy(conflicts="siblings"))
+    namespace = models.CreateBody("carts", policy=models.RequestedPolicy(conflicts="siblings"))
     created = namespace_create_post_v_1_namespaces.sync(client=client, body=namespace)
     expect(models.NamespaceReply, created)
     items = [models.Item(models.Operation.PUT, key="k", value=value) for value in ("YQ==", "Yg==")]

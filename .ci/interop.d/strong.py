@@ -30,7 +30,7 @@ NS = "strong"
 
 
 def use_strong(client: Client, contract: Contract) -> None:
-    namespace = models.CreateBody(NS, models.RequestedPolicy(mode="strong"))
+    namespace = models.CreateBody(NS, policy=models.RequestedPolicy(mode="strong"))
     created = namespace_create_post_v_1_namespaces.sync(client=client, body=namespace)
     assert expect(models.NamespaceReply, created).policy.shards == 1
     revision = compare_and_set(client)
