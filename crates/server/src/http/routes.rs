@@ -431,10 +431,10 @@ fn capture<'a>(pattern: &str, path: &'a str) -> Option<Captured<'a>> {
         // The last literal can also be a key, as in `PUT /api/v1/kv/range`.
         "" if rest.is_empty() => path.rsplit('/').next()?,
         pattern if !pattern.starts_with('{') => return None,
-        "{name}" => Some(rest).filter(|name| !name.is_empty() && !name.contains('/'))?,
-        pattern if pattern.starts_with("{id}") => {
-            let id = rest.strip_suffix(&pattern["{id}".len()..]);
-            id.filter(|id| !id.is_empty() && !id.contains('/'))?
+        pattern if pattern.starts_with("{id}") || pattern.starts_with("{name}") => {
+            let (_, suffix) = pattern.split_once('}')?;
+            let segment = rest.strip_suffix(suffix);
+            segment.filter(|segment| !segment.is_empty() && !segment.contains('/'))?
         }
         pattern => {
             let pattern = pattern.strip_prefix("{ns}")?;
@@ -508,7 +508,7 @@ mod tests {
         for resource in RESOURCES {
             for path in resource.paths {
                 let path = path.replace("{ns}", "n").replace("{key}", "k");
-                let path = path.replace("{id}", "7");
+                let path = path.replace("{id}", "7").replace("{name}", "us");
                 for (method, expected) in resource.methods {
                     assert_eq!(
                         action(method.clone(), &path),
