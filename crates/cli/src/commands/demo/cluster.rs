@@ -157,6 +157,7 @@ impl Cluster {
             self.add(number, stored.or(given.map(str::to_owned)))
                 .await?;
         }
+        self.found_regions_together();
         self.launch(numbers).await?;
         let first = self.members.values().next().map(|member| member.node.url());
         let first = first.context("the cluster has no nodes")?;
@@ -274,6 +275,7 @@ impl Cluster {
             peer_listen: at(port + PEER_OFFSET),
             proxy_address: at(port + PROXY_OFFSET),
             join: None,
+            founders: Vec::new(),
             region,
         };
         if let Some(region) = &node.region {
@@ -326,6 +328,7 @@ impl Cluster {
             let others = through.filter(|(through, _)| through != number);
             member.node.join = others.map(|(_, proxy_address)| proxy_address);
             member.process = Some(member.node.start()?);
+            member.node.founders.clear();
         }
         let mut message = Vec::new();
         for number in &numbers {

@@ -41,6 +41,8 @@ pub(super) struct Node {
     pub(super) proxy_address: SocketAddr,
     /// The member to join through, or `None` for the first node.
     pub(super) join: Option<SocketAddr>,
+    /// The nodes that found the cluster together with this one. Unless it is empty, `join` is ignored.
+    pub(super) founders: Vec<SocketAddr>,
     pub(super) region: Option<String>,
 }
 
@@ -91,7 +93,11 @@ impl Node {
             std::fs::write(self.dir.join(REGION_FILE), region)?;
             command.args(["--region", region]);
         }
-        if let Some(join) = self.join {
+        if !self.founders.is_empty() {
+            let founders = Vec::from_iter(self.founders.iter().map(SocketAddr::to_string));
+            command.args(["--bootstrap-expect", &founders.len().to_string()]);
+            command.args(["--join", &founders.join(",")]);
+        } else if let Some(join) = self.join {
             command.args(["--join", &join.to_string()]);
         }
         // The user's `RINGWOOD_*` variables must not configure the nodes.

@@ -137,7 +137,7 @@ fn shards(shards: &ShardsSummary) -> Option<String> {
 /// Summarizes a region: its replicas, its nodes and its lag.
 fn region(region: &RegionRow) -> String {
     let name = printable(region.name.as_bytes());
-    let here = if region.local { " (this node)" } else { "" };
+    let here = if region.local { " (local)" } else { "" };
     let nodes = format!(
         "{} of {} nodes reachable",
         region.nodes_reachable, region.nodes

@@ -32,6 +32,18 @@ pub(in crate::commands::demo) struct Shipping {
 }
 
 impl Cluster {
+    /// Makes the nodes of a new cluster with several regions found it together. All regions then
+    /// serve at once, whereas filling one takes several round trips for each partition.
+    pub(super) fn found_regions_together(&mut self) {
+        let nodes = || self.members.values().map(|member| &member.node);
+        if self.region_names().len() > 1 && !nodes().any(|node| node.data().is_dir()) {
+            let founders = Vec::from_iter(nodes().map(|node| node.proxy_address));
+            for member in self.members.values_mut() {
+                member.node.founders.clone_from(&founders);
+            }
+        }
+    }
+
     /// Makes the cluster replicate to every region that has nodes, one region after the other.
     pub(super) async fn replicate_to_regions(&mut self) -> Result<()> {
         for region in self.region_names() {
