@@ -267,9 +267,9 @@ impl<'a> RestoredNamespaces<'a> {
         settings.replicas = settings
             .replicas
             .filter(|&count| usize::from(count) <= nodes);
-        // A cluster that is being upgraded would reject this setting.
         // Several regions each have their own number of replicas.
         settings.replicas = settings.replicas.filter(|_| !view.regions().is_stretched());
+        // A cluster that is being upgraded would reject this setting.
         settings.auto_rebalance =
             (self.manifest.auto_rebalance).filter(|_| view.supports(Feature::AutoRebalance));
         let no_plan = LatestPlan::default();

@@ -146,17 +146,17 @@ impl FaultProxy {
         let mut connections = JoinSet::new();
         loop {
             tokio::select! {
-                            dialled = self.listener.accept() => match dialled {
-                                Ok((stream, _)) => {
-                                    let (name, cuts) = (self.name.clone(), self.cuts.clone());
-                                    let wan = self.wan.clone();
-            connections.spawn(proxy_connection(stream, name, self.node, cuts, wan));
-                                }
-                                // Probably too many open files. Other connections may close soon.
-                                Err(_) => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
-                            },
-                            Some(_) = connections.join_next() => {}
-                        }
+                dialled = self.listener.accept() => match dialled {
+                    Ok((stream, _)) => {
+                        let (name, cuts) = (self.name.clone(), self.cuts.clone());
+                        let wan = self.wan.clone();
+                        connections.spawn(proxy_connection(stream, name, self.node, cuts, wan));
+                    }
+                    // Probably too many open files. Other connections may close soon.
+                    Err(_) => tokio::time::sleep(std::time::Duration::from_millis(50)).await,
+                },
+                Some(_) = connections.join_next() => {}
+            }
         }
     }
 }

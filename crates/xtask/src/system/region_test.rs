@@ -1,10 +1,10 @@
 //! The region test: a serving cluster gains a second region, loses the link to it, and heals.
 //!
-//! Six real processes run behind the proxies of `ringwood demo`, with 80 ms between the regions.
+//! Six real processes run behind the proxies of `ringwood demo`, with a delay between the regions.
 //! Clients in both regions put, delete and read their own keys throughout. The test checks that:
 //!
 //! - both regions serve at `quorum` during the cut;
-//! - a write that needs the other region fails, and its outcome is true;
+//! - a write that needs the other region fails, its error names that region, and its outcome is true;
 //! - the reported lag does not understate the length of the cut;
 //! - afterwards all six replicas are equal, no acknowledged write is lost and no deleted key returns;
 //! - conflicting writes resolve by the policy of their namespace.
@@ -29,7 +29,6 @@ use super::ring_test::Nodes;
 use crate::http::ask;
 use crate::{binary, process};
 
-const CLIENTS_PER_REGION: u64 = 2;
 const PATIENCE: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(200);
 /// The interval between the writes that need the other region during the cut.
@@ -41,6 +40,12 @@ pub(crate) struct Arguments {
     /// Duration of the cut, in seconds.
     #[arg(long, default_value_t = 300)]
     cut_seconds: u64,
+    /// Number of clients in each region. Each sends up to 25 requests per second.
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=64))]
+    clients: u64,
+    /// Round-trip time between the regions.
+    #[arg(long, default_value = "80ms")]
+    round_trip: String,
     /// The profile to build the binary with.
     #[arg(long, default_value = "release")]
     profile: String,
@@ -61,19 +66,22 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
     let directory = tempfile::Builder::new().disable_cleanup(true).tempdir()?;
     eprintln!("region test: in {}", directory.path().display());
-    let mut nodes = Nodes::start_demo(&binary, directory.path(), 3, &["--regions=1"])?;
+    let options = ["--regions=1", "--round-trip", &arguments.round_trip];
+    let mut nodes = Nodes::start_demo(&binary, directory.path(), 3, &options)?;
     nodes.urls().until_whole()?;
     let eu = Region::find(&nodes, "eu")?;
     conflicts::prepare(&eu)?;
-    let mut clients = eu.clients()?;
+    let mut clients = eu.clients(arguments.clients)?;
     step("add region", &mut clients, || {
         nodes.change(&["add-region", "us"]).map(|()| Value::Null)
     })?;
     let regions = [eu, Region::find(&nodes, "us")?];
-    clients.extend(regions[1].clients()?);
+    clients.extend(regions[1].clients(arguments.clients)?);
     until_shipped(&regions)?;
 
-    let mut strict = regions.each_ref().map(|one| Client::new(one, u64::MAX));
+    let mut strict = regions
+        .each_ref()
+        .map(|one| Client::new(one, arguments.clients));
     nodes.order(&["cut"])?;
     clients.iter_mut().try_for_each(Client::delete_old_keys)?;
     let duration = Duration::from_secs(arguments.cut_seconds);
@@ -107,8 +115,8 @@ impl Region {
     }
 
     /// Creates the clients of this region, and writes their first keys.
-    fn clients(&self) -> Result<Vec<Client>> {
-        let clients = (0..CLIENTS_PER_REGION).map(|number| Client::new(self, number));
+    fn clients(&self, count: u64) -> Result<Vec<Client>> {
+        let clients = (0..count).map(|number| Client::new(self, number));
         let mut clients = Vec::from_iter(clients);
         in_parallel(&mut clients, Client::fill)?;
         Ok(clients)
@@ -147,11 +155,19 @@ fn step(name: &str, clients: &mut [Client], action: impl FnOnce() -> Result<Valu
 /// Keeps the link cut for `duration`, and checks what clients and operators see meanwhile.
 fn cut(regions: &[Region; 2], strict: &mut [Client], duration: Duration) -> Result<Value> {
     conflicts::write(regions)?;
-    let (began, mut errors) = (Instant::now(), Vec::new());
-    while errors.is_empty() || began.elapsed() < duration {
-        errors = in_parallel(strict, Client::write_to_both_regions)?;
+    let began = Instant::now();
+    let first_errors = in_parallel(strict, Client::write_to_both_regions)?;
+    // Once the other region is known to be down, such a write must be refused without an effect.
+    let last_errors = loop {
         thread::sleep(STRICT_WRITE_INTERVAL.min(duration.saturating_sub(began.elapsed())));
-    }
+        let errors = in_parallel(strict, Client::write_to_both_regions)?;
+        let are_refused = errors.iter().all(|one| one["outcome"] == "not_applied");
+        if are_refused && began.elapsed() >= duration {
+            break errors;
+        }
+        let is_early = began.elapsed() < duration + PATIENCE;
+        ensure!(is_early, "the outcome stays unknown: {errors:?}");
+    };
     let mut views = Vec::new();
     for region in regions {
         // Both regions have had an unshipped write since `began`.
@@ -171,7 +187,7 @@ fn cut(regions: &[Region; 2], strict: &mut [Client], duration: Duration) -> Resu
         );
         views.push(other);
     }
-    Ok(json!({ "regions": views, "last_errors": errors }))
+    Ok(json!({ "regions": views, "first_errors": first_errors, "last_errors": last_errors }))
 }
 
 /// Waits until each region reaches the other, and knows its lag to be below one second.

@@ -41,8 +41,8 @@ pub(crate) enum Region {
     /// Remove a region and all its nodes from the cluster.
     ///
     /// Writes that the region has acknowledged and not yet shipped are lost. Its nodes can return
-    /// only with empty disks. Run the command against a node of another region. The command asks for confirmation on a terminal and
-    /// requires --yes otherwise.
+    /// only with empty disks. Run the command against a node of another region. It asks for
+    /// confirmation on a terminal and requires --yes otherwise.
     Remove {
         /// Name of the region.
         name: String,

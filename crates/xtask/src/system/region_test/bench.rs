@@ -3,8 +3,12 @@
 //! A cluster of one region and a cluster of two run side by side, and take turns under the same
 //! load. The load has a fixed rate, and latency counts from the scheduled time of a request, so a
 //! stall delays the requests behind it too. The values are random, so compression saves nothing.
+//!
+//! A real second region has its own processors and disks. `--separate` approximates that on one machine.
 
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,9 +19,11 @@ use super::conflicts::succeeded;
 use super::{PATIENCE, Region, in_parallel, until_shipped};
 use crate::draw::Draw;
 use crate::system::ring_test::Nodes;
-use crate::{binary, http};
+use crate::{binary, http, process};
 
 const CONNECTIONS: u32 = 6;
+/// The nodes of the second region.
+const REMOTE_NODES: [&str; 3] = ["n4", "n5", "n6"];
 const VALUE_LEN: usize = 1000;
 /// The pause between two probes of the lag, and between two reads of one probe.
 const PROBE_PAUSE: Duration = Duration::from_millis(250);
@@ -39,6 +45,10 @@ pub(crate) struct Arguments {
     /// Duration of a round, in seconds.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=3600))]
     seconds: u32,
+    /// Run the second region on core 1 with its data in this directory, and all else on core 0.
+    /// The directory should be on another disk, or in memory like /dev/shm.
+    #[arg(long, value_name = "DIR")]
+    separate: Option<PathBuf>,
     /// Use this `ringwood` binary instead of building one.
     #[arg(long)]
     binary: Option<PathBuf>,
@@ -49,6 +59,7 @@ struct Subject {
     nodes: Nodes,
     /// The first region takes the writes, and the last one is probed for them.
     regions: Vec<Region>,
+    p50s: Vec<Duration>,
     p99s: Vec<Duration>,
     lag_max: Duration,
     bytes_written: u64,
@@ -59,8 +70,24 @@ struct Subject {
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let binary = binary::given_or_built(root, arguments.binary.as_deref(), "release")?;
     let directories = [tempfile::tempdir()?, tempfile::tempdir()?];
+    let remote = (arguments.separate.as_ref().map(tempfile::tempdir_in)).transpose()?;
+    if let Some(remote) = &remote {
+        // The processes that start from now on inherit the core.
+        pin(std::process::id().into(), 0)?;
+        for node in REMOTE_NODES {
+            std::fs::create_dir(remote.path().join(node))?;
+            symlink(remote.path().join(node), directories[1].path().join(node))?;
+        }
+    }
     let mut one = Subject::start(&binary, directories[0].path(), &["eu"])?;
     let mut two = Subject::start(&binary, directories[1].path(), &["eu", "us"])?;
+    if remote.is_some() {
+        let status = two.status()?;
+        let rows = status["rows"].as_array().context("the demo lists nodes")?;
+        for row in rows.iter().filter(|row| row["region"] == "us") {
+            pin(row["pid"].as_u64().context("the node runs")?, 1)?;
+        }
+    }
     for round in 0..arguments.rounds {
         let mut order = [&mut one, &mut two];
         order.rotate_left(round as usize % 2);
@@ -71,6 +98,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let wan_ratio = two.wan_bytes as f64 / two.bytes_written as f64;
     let figures = json!({
         "puts_per_second": arguments.rate,
+        "p50_ms": { "one_region": millis(&one.p50s), "two_regions": millis(&two.p50s) },
         "p99_ms": { "one_region": millis(&one.p99s), "two_regions": millis(&two.p99s) },
         "p99_ratio": p99_ratio,
         "lag_max_seconds": two.lag_max.as_secs_f64(),
@@ -109,6 +137,7 @@ impl Subject {
         Ok(Self {
             nodes,
             regions,
+            p50s: Vec::new(),
             p99s: Vec::new(),
             lag_max: Duration::ZERO,
             bytes_written: 0,
@@ -128,6 +157,7 @@ impl Subject {
             (loads, lag.join().expect("the probe does not panic"))
         });
         let (times, bytes): (Vec<_>, Vec<_>) = loads?.into_iter().unzip();
+        self.p50s.push(percentile(&times.concat(), 50));
         self.p99s.push(percentile(&times.concat(), 99));
         self.lag_max = self.lag_max.max(lag?);
         self.bytes_written += bytes.iter().sum::<u64>();
@@ -139,11 +169,20 @@ impl Subject {
     }
 
     fn wan_bytes_so_far(&self) -> Result<u64> {
-        let status: Value = serde_json::from_str(&self.nodes.output(&["status", "-o", "json"])?)?;
-        status["wan_bytes"]
-            .as_u64()
-            .context("the demo counts bytes")
+        (self.status()?["wan_bytes"].as_u64()).context("the demo counts bytes")
     }
+
+    fn status(&self) -> Result<Value> {
+        let status = self.nodes.output(&["status", "-o", "json"])?;
+        Ok(serde_json::from_str(&status)?)
+    }
+}
+
+/// Restricts all threads of a process to one core.
+fn pin(pid: u64, core: u8) -> Result<()> {
+    let mut taskset = Command::new("taskset");
+    taskset.args(["--all-tasks", "--pid", "--cpu-list"]);
+    process::stdout(taskset.arg(core.to_string()).arg(pid.to_string())).map(drop)
 }
 
 /// Sends the share of one connection. Returns the latencies, and the bytes of the keys and values.

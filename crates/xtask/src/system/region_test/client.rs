@@ -46,6 +46,8 @@ pub(super) struct Counts {
 
 pub(super) struct Client {
     name: String,
+    /// The text by which an error names the other region.
+    other_region: &'static str,
     urls: Vec<String>,
     agent: Agent,
     draw: Draw,
@@ -76,6 +78,10 @@ impl Client {
     pub(super) fn new(region: &Region, number: u64) -> Self {
         Self {
             name: format!("{}-{number}", region.name),
+            other_region: match region.name {
+                "eu" => "region us",
+                _ => "region eu",
+            },
             urls: region.urls.clone(),
             agent: http::agent(),
             draw: Draw(number),
@@ -123,8 +129,9 @@ impl Client {
         for level in ["all", "each-quorum"] {
             let failure = self.write(self.writes, Method::PUT, level)?;
             last = failure.with_context(|| format!("a write at {level} succeeded in the cut"))?;
+            let detail = last["detail"].as_str().unwrap_or_default();
             ensure!(
-                last["retryable"] == true,
+                last["retryable"] == true && detail.contains(self.other_region),
                 "unclear error at {level}: {last}"
             );
         }
