@@ -7,7 +7,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Subcommand;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ringwood_api::json::{
-    ChangeReply, ClusterReply, RegionRow, RegionsReply, SettingsBody, SettingsReply,
+    ChangeReply, ClusterReply, NodesReply, RegionRow, RegionsReply, SettingsBody, SettingsReply,
 };
 use serde_json::json;
 
@@ -118,12 +118,18 @@ fn add(client: &Client, name: &str, replicas: u8, wait: Wait, format: Format) ->
             };
         }
         ensure!(
-            region.nodes >= usize::from(replicas),
-            "the change is committed, but {name} has too few nodes for {replicas} replicas; join \
-             more nodes with --region {name}"
+            count_data_nodes(client, name)? >= usize::from(replicas),
+            "the change is committed, but {name} has too few data nodes for {replicas} replicas; \
+             join more with --region {name}"
         );
         thread::sleep(POLL_INTERVAL);
     }
+}
+
+fn count_data_nodes(client: &Client, region: &str) -> Result<usize> {
+    let NodesReply { mut nodes } = client.get_json("/v1/cluster/nodes")?;
+    nodes.retain(|one| one.region == region && one.role == "data" && one.state != "removed");
+    Ok(nodes.len())
 }
 
 fn remove(client: &Client, name: &str, yes: bool, format: Format) -> Result<Outcome> {

@@ -1,7 +1,7 @@
 //! Detects a poor fit between the nodes and the partitions: too few nodes for the replicas, too few
 //! partitions for the nodes, and a node that has not received its share.
 
-use ringwood_api::json::NodeRow;
+use ringwood_api::json::{NodeRow, RegionRow};
 
 use crate::ui::human;
 
@@ -16,7 +16,7 @@ const PARTITIONS_PER_NODE: usize = 4;
 /// Returns the warnings about placement. A standalone node has none.
 pub(super) fn detect(now: &Reading) -> Vec<Warning> {
     let warnings = [
-        too_few_nodes(now),
+        too_few_nodes(now).or_else(|| too_few_nodes_in_region(now)),
         too_few_partitions(now).or_else(|| empty_member(now)),
     ];
     warnings.into_iter().flatten().collect()
@@ -35,6 +35,21 @@ fn too_few_nodes(now: &Reading) -> Option<Warning> {
         action: format!(
             "Join more data nodes, or run `ringwood cluster settings --replicas {nodes}` to accept \
              fewer replicas."
+        ),
+    })
+}
+
+fn too_few_nodes_in_region(now: &Reading) -> Option<Warning> {
+    let RegionRow { name, replicas, .. } = now.cluster.summary.regions.iter().find(|region| {
+        let nodes = data_nodes(now).filter(|node| node.region == region.name);
+        nodes.count() < usize::from(region.replicas)
+    })?;
+    Some(Warning {
+        severe: false,
+        message: format!("The region {name} has too few data nodes for {replicas} replicas."),
+        action: format!(
+            "Join more data nodes with `--region {name}`, or accept fewer replicas with `ringwood \
+             cluster settings --region-replicas`."
         ),
     })
 }

@@ -1,4 +1,4 @@
-//! Detects regions that are unreachable, lag behind, or have too few nodes.
+//! Detects regions that are unreachable or lag behind.
 
 use ringwood_api::json::RegionRow;
 
@@ -12,11 +12,7 @@ const RUNBOOK: &str = "docs/operations/regions.md";
 
 /// Returns the warnings about regions. A cluster without regions has none.
 pub(super) fn detect(regions: &[RegionRow]) -> Vec<Warning> {
-    let warning = |region| {
-        unreachable(regions, region)
-            .or_else(|| too_few_nodes(region))
-            .or_else(|| lagging(region))
-    };
+    let warning = |region| unreachable(regions, region).or_else(|| lagging(region));
     regions.iter().filter_map(warning).collect()
 }
 
@@ -52,18 +48,6 @@ fn unreachable(regions: &[RegionRow], region: &RegionRow) -> Option<Warning> {
         action: format!(
             "Restore the link or the nodes, and the regions catch up automatically. Do not remove \
              single nodes. If the region is lost for good, follow {RUNBOOK}."
-        ),
-    })
-}
-
-fn too_few_nodes(region: &RegionRow) -> Option<Warning> {
-    let RegionRow { name, replicas, .. } = region;
-    (region.nodes < usize::from(*replicas)).then(|| Warning {
-        severe: false,
-        message: format!("The region {name} has too few nodes for {replicas} replicas."),
-        action: format!(
-            "Join more data nodes with `--region {name}`, or accept fewer replicas with `ringwood \
-             cluster settings --region-replicas`."
         ),
     })
 }
