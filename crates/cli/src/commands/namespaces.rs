@@ -307,15 +307,19 @@ impl NewHome {
         let reply: Reply<HomeReply> = client.post(&path, &body)?;
         let loss = match &reply.forced_shards[..] {
             // An earlier failover may have lost writes, even one whose response never arrived.
-            [] => "this command has lost no write".to_owned(),
-            shards => format!("the shards {shards:?} may lack acknowledged writes"),
+            [] => ", and this command has lost no write",
+            shards => {
+                let warning = format!("the shards {shards:?} may lack acknowledged writes");
+                output::warn(format, &warning);
+                ""
+            }
         };
         match format {
             Format::Json => output::json(&mut io::stdout(), &reply)?,
             Format::Table => output::note(
                 format,
                 format_args!(
-                    "the home of namespace {name} is now {}, and {loss}; `ringwood cluster shards` shows the progress",
+                    "the home of namespace {name} is now {}{loss}; `ringwood cluster shards` shows the progress",
                     body.region
                 ),
             ),
