@@ -75,8 +75,8 @@ impl ServiceError {
     #[must_use]
     pub fn with_streaming_hint(mut self) -> Self {
         if matches!(self.code, Code::ValueTooLarge | Code::BodyTooLarge) {
-            self.detail +=
-                "; a value above limits.value_len needs a raw HTTP PUT or gRPC PutStream";
+            self.detail += "; a value above limits.value_len needs a raw HTTP PUT (/kv/{key} or \
+                            /v1/namespaces/{ns}/raw/{key}) or gRPC PutStream";
         }
         self
     }

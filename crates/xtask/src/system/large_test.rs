@@ -29,7 +29,7 @@ const OLD_VALUE: &str = "the old value";
 /// The size of each upload that fails.
 const FAILED_LEN: u64 = 48 * MIB;
 /// The namespace whose limit the oversized upload exceeds.
-const LIMITED_KEY: &str = "/v1/namespaces/limited/kv/large";
+const LIMITED_KEY: &str = "/v1/namespaces/limited/raw/large";
 
 /// Options of `cargo xtask large-test`.
 #[derive(clap::Args, Debug)]
