@@ -121,7 +121,7 @@ fn bugs_in_shipping_are_detected() {
         (Node::RegionHintWrittenLate, &[42], 30, 0),
         (Node::RegionHintDroppedUnflagged, &[42], 30, 0),
         (Node::LagResetByDroppedHint, &[44], 30, 0),
-        (Node::LagResetByLostDisk, &[44], 200, 0),
+        (Node::LagResetByLostDisk, &[44], 200, 5),
     ];
     assert_detected(Plant::Node, cases);
 }

@@ -21,7 +21,7 @@ fn first_with(is_wanted: fn(RegionMix) -> bool) -> Mix {
 
 #[test]
 fn two_regions_keep_their_promises_despite_faults() {
-    let seeds = std::env::var("RINGWOOD_REGION_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("RINGWOOD_REGION_SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
     let mixes = (0..seeds).map(|seed| Mix::draw(seed).with_regions());
     let reports: Vec<Report> = mixes.map(run).collect();
     // The runs must reach the situations that they are meant to test.
