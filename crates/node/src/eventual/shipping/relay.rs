@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_env::UnixMillis;
+use ringwood_lsm::Ticket;
 use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::quorum::{Health, ReplicaSet};
 use ringwood_protocol::topology::View;
@@ -121,21 +122,18 @@ impl Relay {
     #[must_use]
     pub fn finish(self, now: UnixMillis) -> ShippingResponse {
         let outcomes: Vec<_> = self.slices.iter().map(Tally::outcome).collect();
+        let mut last_hint = None;
         for (tally, &outcome) in self.slices.iter().zip(&outcomes) {
             let replicas = tally.replicas.filter(|_| outcome == Outcome::Stored {});
             for &target in replicas.iter().flat_map(ReplicaSet::nodes) {
                 if !tally.stored.contains(&target) {
-                    self.store_hints(now, target, &tally.slice);
+                    last_hint = self.store_hints(now, target, &tally.slice).or(last_hint);
                 }
             }
         }
-        let has_hints = |tally: &Tally| {
-            let replicas = tally.replicas.as_ref();
-            replicas.is_some_and(|replicas| tally.stored.len() < replicas.nodes().len())
-        };
         // The majority has the writes even if this fails, and repair brings them to the others.
-        if self.slices.iter().any(has_hints)
-            && let Err(error) = self.node.engine().sync()
+        if let Some(ticket) = last_hint
+            && let Err(error) = self.node.engine().wait_for(ticket)
         {
             tracing::warn!(%error, "cannot store hints for writes from another region");
         }
@@ -144,8 +142,9 @@ impl Relay {
         ShippingResponse { reply }
     }
 
-    /// Queues the hints of a slice. The hint store counts those that it cannot take as dropped.
-    fn store_hints(&self, now: UnixMillis, target: NodeId, slice: &Slice) {
+    /// Queues the hints of a slice, and returns the write of the last one. The hint store counts
+    /// those that it cannot take as dropped.
+    fn store_hints(&self, now: UnixMillis, target: NodeId, slice: &Slice) -> Option<Ticket> {
         let (shared, partition) = (&self.node.shared, slice.partition);
         // INVARIANT hints-3.
         let is_retired = || {
@@ -155,15 +154,14 @@ impl Relay {
             })
         };
         let queue = HintQueue { target, partition };
+        let mut last = None;
         for request in &slice.requests {
-            if shared
-                .hints
-                .append(queue, request, now, is_retired)
-                .is_err()
-            {
-                return;
+            match shared.hints.append(queue, request, now, is_retired) {
+                Ok(ticket) => last = ticket.or(last),
+                Err(_) => break,
             }
         }
+        last
     }
 }
 

@@ -46,6 +46,13 @@ impl Fixture {
         Self::open(self.disk.image(1), now)
     }
 
+    /// Makes the submitted changes durable. `Db::sync` would skip those that are still queued.
+    fn sync(&self) {
+        let mut batch = Batch::new();
+        batch.delete(self.queues().keyspace.id(), b"none").unwrap();
+        self.hints.db.write(&batch, Durability::Synced).unwrap();
+    }
+
     fn queues(&self) -> &RegionQueues {
         self.hints.queues().unwrap()
     }
@@ -159,7 +166,7 @@ fn region_hints_2_rejected_hints_raise_the_flag() {
     fixture.mint("a", 7);
     let run = fixture.read(u64::MAX);
     fixture.queues().remove(&run, false).unwrap();
-    fixture.hints.db.sync().unwrap();
+    fixture.sync();
     let state = fixture.crash(START + 60_000).state().unwrap();
     assert_eq!((state.count, state.since()), (0, Some(START)));
 }
@@ -175,7 +182,7 @@ fn catch_up_keeps_the_losses_that_follow_its_start() {
     assert_eq!(fixture.since(), Some(START + 1000));
     fixture.queues().begin_catch_up(QUEUE);
     fixture.queues().end_catch_up(QUEUE).unwrap();
-    fixture.hints.db.sync().unwrap();
+    fixture.sync();
     assert!(fixture.crash(START + 60_000).state().is_none());
 }
 
@@ -186,7 +193,7 @@ fn lag_of_a_lost_queue_is_unknown_until_a_catch_up_after_the_rebuild() {
     fixture.queues().begin_catch_up(QUEUE);
     fixture.route(false);
     fixture.queues().end_catch_up(QUEUE).unwrap();
-    fixture.hints.db.sync().unwrap();
+    fixture.sync();
 
     let fixture = fixture.crash(START + 60_000);
     assert!(fixture.state().unwrap().flag.is_unknown);
@@ -225,6 +232,6 @@ fn queue_of_a_removed_region_is_deleted() {
     ["a", "b"].iter().for_each(|one| fixture.mint(one, 7));
     fixture.queues().route(PARTITION, &[], false).unwrap();
     assert!(fixture.state().is_none());
-    fixture.hints.db.sync().unwrap();
+    fixture.sync();
     assert!(fixture.crash(START + 60_000).state().is_none());
 }
