@@ -723,6 +723,8 @@ impl World {
                     self.queue.push(self.now + lasts, Event::Mend { cut });
                 }
             }
+            // The end of the faults has restored these links, and a later step may have cut them.
+            Event::Mend { .. } if self.healing => {}
             Event::Mend { cut } => {
                 for link in cut {
                     self.cut.remove(&link);
