@@ -65,8 +65,9 @@ pub use feature::{BASELINE_PROTOCOL, Feature};
 pub use fixtures::settled;
 pub use group::{
     GROUPS_MAX, Generation, Group, GroupId, GroupMember, GroupView, Groups, StandaloneShards,
+    Survivor,
 };
-pub use home::{Home, HomeRefusal, Survivor};
+pub use home::{Home, HomeRefusal};
 pub use model::{
     AutoRebalance, Namespace, Node, NodeRole, NodeState, Partition, REPLICAS_MAX, Register,
     Replica, RetiredIncarnation, RetirementStage, Settings, Stage, Transition, is_name, majority,

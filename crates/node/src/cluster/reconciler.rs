@@ -5,6 +5,10 @@
 //! joining nodes their share (`auto_rebalance`), opens and removes `regions`, and runs incarnation GC. Every step follows from
 //! the committed topology and the health of the members, so a new leader continues where the
 //! previous one stopped.
+//!
+//! # Invariants
+//! - `regions-4`: a node of another region is marked as permanently failed only while other nodes of
+//!   that region respond. A cut between regions therefore never moves data.
 
 mod auto_rebalance;
 mod regions;

@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 
 use ringwood_types::{Epoch, Incarnation, NamespaceId, NodeId, PartitionId};
 
-use super::group::{Generation, Group, GroupId, GroupMember};
-use super::home::{Home, Survivor};
+use super::group::{Generation, Group, GroupId, GroupMember, Survivor};
+use super::home::Home;
 use super::model::Settings;
 pub use super::refusal::Refused;
 use super::token::Token;

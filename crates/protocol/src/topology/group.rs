@@ -24,6 +24,17 @@ use super::home::Home;
 /// The maximum number of groups in a cluster.
 pub const GROUPS_MAX: usize = 4096;
 
+/// The copy from which a shard continues in an emergency failover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Survivor {
+    /// The number of the shard.
+    pub shard: u16,
+    /// The generation to abandon.
+    pub generation: Generation,
+    /// The node that becomes the only voter of the next generation.
+    pub node: NodeId,
+}
+
 /// Identifies the group of one shard. Like a namespace id, it is never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupId {

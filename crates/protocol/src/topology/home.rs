@@ -2,9 +2,6 @@
 
 use core::fmt;
 
-use ringwood_types::NodeId;
-
-use super::group::Generation;
 use super::region::Regions;
 use crate::region::RegionId;
 
@@ -44,17 +41,6 @@ impl Home {
             Self::All => Some(Self::ALL_NAME),
         }
     }
-}
-
-/// The copy from which a shard continues in an emergency failover.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Survivor {
-    /// The number of the shard.
-    pub shard: u16,
-    /// The generation to abandon.
-    pub generation: Generation,
-    /// The node that becomes the only voter of the next generation.
-    pub node: NodeId,
 }
 
 /// The reason why a namespace cannot have a home.

@@ -7,7 +7,8 @@
 //! transfer may last as long as it makes progress.
 //!
 //! # Invariants
-//! - `stream-1`: no client sees a manifest. An adapter asks [`LargeValue`] before it encodes a value.
+//! - `stream-1`: no client sees a manifest. An adapter asks [`LargeValue`](super::LargeValue)
+//!   before it encodes a value.
 //! - `stream-2`: an upload that fails before it writes its manifest reports `not_applied`.
 
 mod download;
@@ -17,9 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_api::error::Code;
-use ringwood_node::large::{LargeIo, Manifest, is_manifest};
-use ringwood_node::{Entry, Execution, Namespace, Node, Reply};
-use ringwood_strong::model::Record;
+use ringwood_node::large::LargeIo;
+use ringwood_node::{Execution, Namespace, Node, Reply};
 
 use crate::admission::{Admission, Deadline, Waiters};
 use crate::backend::Backend;
@@ -36,13 +36,6 @@ const WINDOW: usize = 4;
 pub struct Large<'a> {
     backend: &'a Arc<Backend>,
     waiters: &'a Waiters,
-}
-
-/// A large value that a read has found. Pass it to [`Download::new`] to get its bytes.
-#[derive(Clone, Debug)]
-pub struct LargeValue {
-    /// `None` if the read has omitted the manifest, as a scan for keys does, or if it is damaged.
-    manifest: Option<Manifest>,
 }
 
 impl<'a> Large<'a> {
@@ -77,42 +70,6 @@ impl<'a> Large<'a> {
         }
         let detail = format!("the value has at least {len} bytes; the limit is {limit} ({name})");
         Err(ServiceError::new(Code::ValueTooLarge, detail))
-    }
-}
-
-impl LargeValue {
-    /// Returns the large value that `entry` stands for, or `None` if it holds its value itself.
-    #[inline]
-    #[must_use]
-    pub fn of_entry(entry: &Entry) -> Option<Self> {
-        Self::of(entry.content_type(), entry.value())
-    }
-
-    /// Like [`LargeValue::of_entry`], for a strong namespace.
-    #[inline]
-    #[must_use]
-    pub fn of_record(record: &Record) -> Option<Self> {
-        Self::of(record.content_type.as_deref(), &record.value)
-    }
-
-    /// Returns the size in bytes, or 0 if it is not known.
-    #[must_use]
-    pub fn size(&self) -> u64 {
-        self.manifest.as_ref().map_or(0, |manifest| manifest.len)
-    }
-
-    /// Returns the media type that the writer supplied.
-    #[must_use]
-    pub fn content_type(&self) -> Option<&str> {
-        self.manifest.as_ref()?.content_type.as_deref()
-    }
-
-    /// INVARIANT stream-1: the content type alone decides, so a damaged manifest is hidden too.
-    #[inline]
-    fn of(content_type: Option<&str>, value: &[u8]) -> Option<Self> {
-        is_manifest(content_type).then(|| Self {
-            manifest: Manifest::of(content_type, value).ok().flatten(),
-        })
     }
 }
 

@@ -4,8 +4,9 @@
 //! added, and tie-breaking sites last. Five votes are thus divided 3 + 2 between two regions, and
 //! 2 + 2 + 1 among three.
 //!
-//! INVARIANT voters-3: of two regions, the first keeps the majority if it has two data nodes. Of
-//! three or more, none has a majority. The group has three voters if five would break this rule.
+//! # Invariants
+//! - `voters-3`: of two regions, the first keeps the majority if it has two data nodes. Of
+//!   three or more, none has a majority. The group has three voters if five would break this rule.
 
 use std::collections::BTreeMap;
 

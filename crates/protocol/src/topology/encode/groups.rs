@@ -14,8 +14,8 @@ use alloc::vec::Vec;
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_wire::{Encoded, encoded_fields, encoded_variants};
 
-use super::super::group::{Generation, Group, GroupId, GroupMember};
-use super::super::home::{Home, HomeRefusal, Survivor};
+use super::super::group::{Generation, Group, GroupId, GroupMember, Survivor};
+use super::super::home::{Home, HomeRefusal};
 use super::super::state::Topology;
 
 const ONE_REGION: u8 = 1;

@@ -11,8 +11,8 @@ use core::cmp::Reverse;
 use ringwood_types::{Epoch, NamespaceId, NodeId, PartitionId};
 
 use super::super::command::Refused;
-use super::super::group::{Group, GroupId, GroupMember};
-use super::super::home::{Home, HomeRefusal, Survivor};
+use super::super::group::{Group, GroupId, GroupMember, Survivor};
+use super::super::home::{Home, HomeRefusal};
 use super::super::model::{Node, Replica};
 use super::{Change, Changed, Topology, distinct};
 use crate::region::RegionId;

@@ -33,7 +33,8 @@ const FIELDS_MAX: usize = 2 * limits::OPERATIONS_MAX;
 pub(in crate::grpc) async fn run(call: &mut Call, body: Incoming) -> Result<pb::PutResponse> {
     let app = Arc::clone(&call.app);
     let mut body = RequestBody::new(body, Version::HTTP_2, &KnownHeaders::default());
-    let (mut request, mut pieces) = Pieces::open(BodyStream::new(&app, &mut body, None)).await?;
+    let stream = BodyStream::new(&app.limits, app.upload_memory(), &mut body, None);
+    let (mut request, mut pieces) = Pieces::open(stream).await?;
     let namespace = call.namespace_of(&request.namespace, &request.key)?;
     let (large, size) = (app.service.large(), pieces.size);
     let limit = app.service.value_len_max(&namespace);

@@ -65,7 +65,12 @@ pub(super) async fn upload(
     }
     upload.len = body_len.or(whole_len);
     let (large, memory) = (call.app.service.large(), call.app.upload_memory());
-    let mut body = BodyStream::new(call.app, call.body, prefix);
+    let mut body = BodyStream::new(
+        &call.app.limits,
+        call.app.upload_memory(),
+        call.body,
+        prefix,
+    );
     let uploaded = large.upload(&call.context, namespace, upload, &mut body, memory);
     Ok(uploaded.await?)
 }

@@ -13,9 +13,10 @@ use ringwood_node::Namespace;
 use ringwood_node::large::Manifest;
 use tokio::task::JoinHandle;
 
-use super::{Large, LargeValue, Steps, WINDOW, memory_exhausted, task_failed};
+use super::{Large, Steps, WINDOW, memory_exhausted, task_failed};
 use crate::admission::{ChunkMemory, ChunkReservation};
 use crate::context::RequestContext;
+use crate::data::LargeValue;
 use crate::error::{Result, ServiceError};
 
 /// The state of a read of a large value.

@@ -33,8 +33,23 @@ pub(super) struct Port {
     now: Arc<AtomicU64>,
 }
 
+impl World {
+    /// Starts a task on a running member.
+    pub(super) fn spawn_large(
+        &mut self,
+        member: usize,
+        work: impl AsyncFnOnce(Port) + 'static,
+    ) -> TaskId {
+        let node = self.node(member).expect("the member is up");
+        self.start_large_task(member, |task, calls| {
+            let port = Port::new((task, member), node, calls);
+            Box::pin(async move { work(port).await })
+        })
+    }
+}
+
 impl Port {
-    pub(super) fn new((task, member): (TaskId, usize), node: Node, calls: Sender<Call>) -> Self {
+    fn new((task, member): (TaskId, usize), node: Node, calls: Sender<Call>) -> Self {
         Self {
             task,
             member,

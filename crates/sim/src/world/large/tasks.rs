@@ -16,7 +16,6 @@ use ringwood_node::{NodeError, Reply};
 use ringwood_strong::client::Outcome;
 use ringwood_strong::driver::ClientId;
 
-use super::port::Port;
 use crate::history::OpId;
 use crate::queue::Moment;
 use crate::world::{Event, Message, World};
@@ -84,17 +83,15 @@ impl Tasks {
 }
 
 impl World {
-    /// Starts a task on a running member.
-    pub(super) fn spawn_large(
+    /// Starts a task on a member. `start` gets the task's id and the channel for its calls.
+    pub(super) fn start_large_task(
         &mut self,
         member: usize,
-        work: impl AsyncFnOnce(Port) + 'static,
+        start: impl FnOnce(TaskId, Sender<Call>) -> LocalBoxFuture<'static, ()>,
     ) -> TaskId {
-        let node = self.node(member).expect("the member is up");
         let id = TaskId(self.large.tasks.next_id());
         let (sender, calls): (Sender<Call>, _) = channel();
-        let port = Port::new((id, member), node, sender);
-        let future = Box::pin(async move { work(port).await });
+        let future = start(id, sender);
         let task = Task {
             member,
             future,

@@ -6,17 +6,18 @@
 use std::mem::take;
 
 use bytes::{Bytes, BytesMut};
-use ringwood_service::admission::Reservation;
+use ringwood_service::admission::{ChunkMemory, Reservation};
 use ringwood_service::data::ValueSource;
 use tokio::time::Instant;
 
 use super::{Pace, Received, RequestBody, cover};
-use crate::http::app::App;
+use crate::http::limits::Limits;
 use crate::http::response::problem::Result;
 
 /// The unread rest of a request body.
 pub(crate) struct BodyStream<'a> {
-    app: &'a App,
+    limits: &'a Limits,
+    memory: ChunkMemory<'a>,
     body: &'a mut RequestBody,
     /// Bytes that have arrived and have not been returned.
     pending: Bytes,
@@ -30,11 +31,17 @@ pub(crate) struct BodyStream<'a> {
 
 impl<'a> BodyStream<'a> {
     /// Continues a body of which `prefix` has been read.
-    pub(crate) fn new(app: &'a App, body: &'a mut RequestBody, prefix: Option<Received>) -> Self {
+    pub(crate) fn new(
+        limits: &'a Limits,
+        memory: ChunkMemory<'a>,
+        body: &'a mut RequestBody,
+        prefix: Option<Received>,
+    ) -> Self {
         let (pending, prefix_memory) =
             prefix.map_or_else(Default::default, |one| (one.bytes, one._reservation));
         Self {
-            app,
+            limits,
+            memory,
             body,
             received: pending.len(),
             pending,
@@ -69,8 +76,7 @@ impl<'a> BodyStream<'a> {
         len: usize,
         max_len: usize,
     ) -> Result<()> {
-        let app = self.app;
-        cover(reservation, len, max_len, &app.limits, &app.bodies).await
+        cover(reservation, len, max_len, self.limits, self.memory.total).await
     }
 
     /// Returns the next bytes, or `None` at the end of the body.
@@ -82,7 +88,7 @@ impl<'a> BodyStream<'a> {
         if let Some(pace) = &mut self.pace {
             pace.waited(self.paused_at.elapsed());
         }
-        let (limits, memory) = (&self.app.limits, self.app.upload_memory());
+        let (limits, memory) = (self.limits, self.memory);
         let is_contended = || memory.is_contended();
         let data = (self.body).frame(&mut self.pace, limits, self.received, &is_contended);
         let data = data.await?;
