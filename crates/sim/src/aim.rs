@@ -64,8 +64,10 @@ impl Plant {
                 (mix.cut_every, mix.ttl) = (6 * SECOND, 0.0);
             }
             Self::Node(NodePlant::ChunksInOneRegion | NodePlant::RemoteManifestIgnored) => {
+                // A cut of the WAN stops all deletes, so single nodes pause instead.
                 mix = with_wan_cuts(mix.with_large_values(), None);
-                mix.clients = 0;
+                (mix.regions.iter_mut()).for_each(|regions| regions.cut_every = 0);
+                (mix.clients, mix.pause_every) = (0, 4 * SECOND);
             }
             Self::Node(NodePlant::StableClockOfOneRegion | NodePlant::HorizonOfOneRegion) => {
                 mix = with_two_regions(mix, false);

@@ -141,10 +141,10 @@ fn bugs_in_large_values_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::ManifestBeforeChunks, &[36], 30, 0),
         (Node::SiblingManifestIgnored, &[36], 30, 0),
-        (Node::AbsentReplicaIgnored, &[36], 100, 0),
-        (Node::ClosedUploadCommitted, &[36], 100, 0),
+        (Node::AbsentReplicaIgnored, &[36], 100, 4),
+        (Node::ClosedUploadCommitted, &[36], 100, 5),
         (Node::ChunksInOneRegion, &[36], 30, 0),
-        (Node::RemoteManifestIgnored, &[36], 100, 0),
+        (Node::RemoteManifestIgnored, &[36], 30, 0),
     ];
     assert_detected(Plant::Node, cases);
 }
