@@ -65,6 +65,9 @@ pub(crate) struct Demo {
     /// Round-trip time between regions.
     #[arg(long, value_name = "TIME", default_value = "80ms")]
     round_trip: Span,
+    /// Number of partitions, a power of two. The default is 256.
+    #[arg(long, value_name = "N")]
+    partitions: Option<u32>,
     /// Keep the nodes' data in this directory. By default it is deleted on exit.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -198,8 +201,7 @@ impl Demo {
         let begun = Instant::now();
         let nodes = self.regions_of_nodes()?;
         let control = Control::bind(self.base_port)?;
-        let round_trip = self.round_trip.into();
-        let mut cluster = Cluster::new(self.base_port, self.resp, self.dir.clone(), round_trip)?;
+        let mut cluster = Cluster::new(self)?;
         let started = tokio::select! {
             started = cluster.start(&nodes) => Some(started),
             () = &mut stop => None,

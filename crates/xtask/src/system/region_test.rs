@@ -1,6 +1,6 @@
 //! The region test: a serving cluster gains a second region, loses the link to it, and heals.
 //!
-//! Six real processes run behind the proxies of `ringwood demo`, with a delay between the regions.
+//! Six real processes run behind the proxies of `ringwood demo`, with 80 ms between the regions.
 //! Clients in both regions put, delete and read their own keys throughout. The test checks that:
 //!
 //! - both regions serve at `quorum` during the cut;
@@ -43,9 +43,9 @@ pub(crate) struct Arguments {
     /// Number of clients in each region. Each sends up to 25 requests per second.
     #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=64))]
     clients: u64,
-    /// Round-trip time between the regions.
-    #[arg(long, default_value = "80ms")]
-    round_trip: String,
+    /// Number of partitions. The time to fill the second region grows with it.
+    #[arg(long, default_value_t = 256)]
+    partitions: u32,
     /// The profile to build the binary with.
     #[arg(long, default_value = "release")]
     profile: String,
@@ -66,7 +66,8 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
     let directory = tempfile::Builder::new().disable_cleanup(true).tempdir()?;
     eprintln!("region test: in {}", directory.path().display());
-    let options = ["--regions=1", "--round-trip", &arguments.round_trip];
+    let partitions = format!("--partitions={}", arguments.partitions);
+    let options = ["--regions=1", &partitions];
     let mut nodes = Nodes::start_demo(&binary, directory.path(), 3, &options)?;
     nodes.urls().until_whole()?;
     let eu = Region::find(&nodes, "eu")?;

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 
 use self::regions::Shipping;
 use super::process::{Node, Process};
-use super::{Action, NODES_MAX, groups};
+use super::{Action, Demo, NODES_MAX, groups};
 use crate::client::Client;
 use crate::outcome::UsageError;
 
@@ -59,6 +59,8 @@ pub(super) struct Cluster {
     base_port: u16,
     /// Whether the nodes serve the Redis protocol.
     has_resp: bool,
+    /// The number of partitions of the ring, if the user has chosen one.
+    partitions: Option<u32>,
     dir: PathBuf,
     /// Whether the directory is deleted at shutdown, because `--dir` was not given.
     is_temporary: bool,
@@ -116,12 +118,8 @@ impl Cluster {
     ///
     /// # Errors
     /// If the directory cannot be created.
-    pub(super) fn new(
-        base_port: u16,
-        has_resp: bool,
-        dir: Option<PathBuf>,
-        round_trip: Duration,
-    ) -> Result<Self> {
+    pub(super) fn new(options: &Demo) -> Result<Self> {
+        let (base_port, dir) = (options.base_port, options.dir.clone());
         let is_temporary = dir.is_none();
         let dir = dir.unwrap_or_else(|| {
             let name = format!("ringwood-demo-{base_port}-{}", std::process::id());
@@ -133,12 +131,13 @@ impl Cluster {
         let dir = std::path::absolute(dir)?;
         Ok(Self {
             base_port,
-            has_resp,
+            has_resp: options.resp,
+            partitions: options.partitions,
             dir,
             is_temporary,
             members: BTreeMap::new(),
             cuts: BlockedRoutes::default(),
-            wan: Wan::new(round_trip),
+            wan: Wan::new(options.round_trip.into()),
             partition: None,
         })
     }
@@ -276,6 +275,7 @@ impl Cluster {
             proxy_address: at(port + PROXY_OFFSET),
             join: None,
             founders: Vec::new(),
+            partitions: self.partitions,
             region,
         };
         if let Some(region) = &node.region {

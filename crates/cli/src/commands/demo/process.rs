@@ -44,6 +44,7 @@ pub(super) struct Node {
     /// The nodes that found the cluster together with this one. Unless it is empty, `join` is ignored.
     pub(super) founders: Vec<SocketAddr>,
     pub(super) region: Option<String>,
+    pub(super) partitions: Option<u32>,
 }
 
 impl Node {
@@ -92,6 +93,9 @@ impl Node {
         if let Some(region) = &self.region {
             std::fs::write(self.dir.join(REGION_FILE), region)?;
             command.args(["--region", region]);
+        }
+        if let Some(partitions) = self.partitions {
+            command.args(["--partitions", &partitions.to_string()]);
         }
         if !self.founders.is_empty() {
             let founders = Vec::from_iter(self.founders.iter().map(SocketAddr::to_string));
