@@ -94,6 +94,7 @@ pub(super) fn components() -> Components {
     schemas.require_fields::<json::CheckpointState>();
     schemas.require_fields::<json::ClusterReply>();
     schemas.require_fields::<json::NodeRow>();
+    schemas.require_fields::<json::RegionRow>();
     schemas.require_fields::<json::Progress>();
     schemas.require_fields::<json::ShardsSummary>();
     schemas.require_fields::<json::ShardRow>();
