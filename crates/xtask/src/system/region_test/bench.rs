@@ -83,7 +83,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let mut two = Subject::start(&binary, directories[1].path(), &["eu", "us"])?;
     if remote.is_some() {
         let status = two.status()?;
-        let rows = status["rows"].as_array().context("the demo lists nodes")?;
+        let rows = status["nodes"].as_array().context("the demo lists nodes")?;
         for row in rows.iter().filter(|row| row["region"] == "us") {
             pin(row["pid"].as_u64().context("the node runs")?, 1)?;
         }
