@@ -31,6 +31,8 @@ fn voters(cluster: &mut Cluster) -> Vec<usize> {
 fn write_does_not_wait_for_learners_and_reaches_their_watches() {
     let mut cluster = two_regions();
     assert_eq!(voters(&mut cluster), EU);
+    // A learner that has just received its snapshot serves watches after the next heartbeat.
+    cluster.run_until(|cluster| cluster.status(4).leader.is_some());
     let watch = cluster.send(4, events_after(cluster.status(4).applied, 5000));
     let began = cluster.now;
     let revision = revision_of(cluster.call_leader(put("k", "new")));
