@@ -28,6 +28,8 @@ const KEY: &str = "/kv/large";
 const OLD_VALUE: &str = "the old value";
 /// The size of each upload that fails.
 const FAILED_LEN: u64 = 48 * MIB;
+/// The size of the chunks of both failed uploads, on their three replicas.
+const FAILED_STORED_LEN: u64 = 2 * 3 * FAILED_LEN;
 /// The namespace whose limit the oversized upload exceeds.
 const LIMITED_KEY: &str = "/v1/namespaces/limited/raw/large";
 
@@ -53,12 +55,11 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let directory = tempfile::Builder::new().disable_cleanup(true).tempdir()?;
     eprintln!("large test: in {}", directory.path().display());
     let mut cluster = Cluster::start(&binary, directory.path(), 5, true)?;
-    let empty = cluster.stored_bytes();
     fail_uploads(&cluster)?;
     wait_for_reclamation(&cluster)?;
     let reclaimed = match Duration::from_secs(arguments.reclaim_seconds) {
         Duration::ZERO => Value::Null,
-        patience => wait_for_space(&cluster, empty, patience)?,
+        patience => wait_for_space(&cluster, patience)?,
     };
     let transfers = transfer_under_faults(&mut cluster, arguments.mebibytes * MIB)?;
     let peak = cluster.stop()?;
@@ -126,16 +127,18 @@ fn wait_for_reclamation(cluster: &Cluster) -> Result<()> {
     }
 }
 
-/// Waits until nine tenths of the space of the failed uploads have come back.
-fn wait_for_space(cluster: &Cluster, empty: u64, patience: Duration) -> Result<Value> {
-    let (began, used) = (Instant::now(), cluster.stored_bytes().saturating_sub(empty));
+/// Waits until the data directories are smaller than a tenth of the chunks of the failed uploads.
+///
+/// The size before the uploads is no baseline, because it includes logs that are released at rest.
+fn wait_for_space(cluster: &Cluster, patience: Duration) -> Result<Value> {
+    let (began, used) = (Instant::now(), cluster.stored_bytes());
     ensure!(
-        used > FAILED_LEN,
+        used > FAILED_STORED_LEN,
         "the failed uploads stored only {used} bytes"
     );
     loop {
-        let left = cluster.stored_bytes().saturating_sub(empty);
-        if left < used / 10 {
+        let left = cluster.stored_bytes();
+        if left < FAILED_STORED_LEN / 10 {
             let seconds = began.elapsed().as_secs();
             return Ok(
                 json!({ "used_mib": used / MIB, "left_mib": left / MIB, "seconds": seconds }),
@@ -143,7 +146,7 @@ fn wait_for_space(cluster: &Cluster, empty: u64, patience: Duration) -> Result<V
         }
         ensure!(
             began.elapsed() < patience,
-            "the failed uploads still use {left} of {used} bytes"
+            "the nodes still use {left} of {used} bytes after the failed uploads"
         );
         thread::sleep(Duration::from_millis(500));
     }
@@ -174,7 +177,7 @@ fn check_no_plain_text(directory: &Path) -> Result<()> {
         let entry = entry?;
         if entry.file_type().is_file() {
             let bytes = fs::read(entry.path())?;
-            let has_marker = bytes.windows(MARKER.len()).any(|window| window == MARKER);
+            let has_marker = memchr::memmem::find(&bytes, MARKER).is_some();
             ensure!(!has_marker, "{} holds plain text", entry.path().display());
         }
     }
