@@ -25,6 +25,7 @@ use transfer::{Content, MARKER, MIB};
 
 const MEMORY_ALLOWANCE: u64 = 128 * MIB;
 const KEY: &str = "/kv/large";
+const UPLOADS_RECLAIMED: &str = "ringwood_large_uploads_reclaimed_total";
 const OLD_VALUE: &str = "the old value";
 /// The size of each upload that fails.
 const FAILED_LEN: u64 = 48 * MIB;
@@ -56,7 +57,6 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     eprintln!("large test: in {}", directory.path().display());
     let mut cluster = Cluster::start(&binary, directory.path(), 5, true)?;
     fail_uploads(&cluster)?;
-    wait_for_reclamation(&cluster)?;
     let reclaimed = match Duration::from_secs(arguments.reclaim_seconds) {
         Duration::ZERO => Value::Null,
         patience => wait_for_space(&cluster, patience)?,
@@ -77,7 +77,8 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     Ok(fs::remove_dir_all(directory.path())?)
 }
 
-/// Interrupts one upload, and lets another exceed the limit of its namespace.
+/// Interrupts one upload, and lets another exceed the limit of its namespace. The chunks of both
+/// must be deleted.
 fn fail_uploads(cluster: &Cluster) -> Result<()> {
     let (url, agent) = (cluster.url(), http::agent());
     let policy = json!({ "value_len_max": FAILED_LEN });
@@ -88,6 +89,7 @@ fn fail_uploads(cluster: &Cluster) -> Result<()> {
     ] {
         let stored = agent.put(format!("{url}{key}")).send(OLD_VALUE)?;
         ensure!(stored.status().is_success(), "a put failed: {stored:?}");
+        let reclaimed = cluster.sum_of(UPLOADS_RECLAIMED)?;
         let problem = transfer::upload_part(url, key, len, Content::new(FAILED_LEN + MIB))?;
         ensure!(
             problem["code"] == code && problem["outcome"] == "not_applied",
@@ -98,33 +100,23 @@ fn fail_uploads(cluster: &Cluster) -> Result<()> {
             found.body_mut().read_to_vec()? == OLD_VALUE.as_bytes(),
             "a failed upload has changed {key}"
         );
+        wait_for_reclamation(cluster, reclaimed)?;
     }
     Ok(())
 }
 
-/// Waits until the node that received the failed uploads has deleted their chunks.
-fn wait_for_reclamation(cluster: &Cluster) -> Result<()> {
-    let (began, url) = (Instant::now(), format!("{}/metrics", cluster.url()));
-    let count = |line: &str| {
-        let count = line.strip_prefix("ringwood_large_uploads_reclaimed_total ")?;
-        count.parse::<u64>().ok()
-    };
-    loop {
-        let page = http::agent()
-            .get(&url)
-            .call()?
-            .body_mut()
-            .read_to_string()?;
-        if page.lines().find_map(count) >= Some(2) {
-            return Ok(());
-        }
-        let is_late = began.elapsed() > Duration::from_secs(60);
+/// Waits until the cluster has reclaimed more than `earlier` uploads. The uploading node or a replica
+/// may be the first to do it.
+fn wait_for_reclamation(cluster: &Cluster, earlier: u64) -> Result<()> {
+    let began = Instant::now();
+    while cluster.sum_of(UPLOADS_RECLAIMED)? <= earlier {
         ensure!(
-            !is_late,
-            "the chunks of the failed uploads were not deleted"
+            began.elapsed() < Duration::from_secs(60),
+            "the chunks of a failed upload were not deleted"
         );
-        thread::sleep(Duration::from_millis(100));
+        thread::sleep(Duration::from_millis(250));
     }
+    Ok(())
 }
 
 /// Waits until the data directories are smaller than a tenth of the chunks of the failed uploads.

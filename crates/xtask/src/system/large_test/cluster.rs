@@ -5,12 +5,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use super::transfer::MIB;
-use crate::process;
 use crate::server::Server;
 use crate::system::ring_test::Urls;
+use crate::{http, process};
 
 /// The `storage.memory_budget` of each node.
 pub(super) const MEMORY_BUDGET: u64 = 128 * MIB;
@@ -78,6 +78,19 @@ impl Cluster {
     pub(super) fn stored_bytes(&self) -> u64 {
         let directories = self.nodes.iter().map(Server::data_dir);
         directories.map(process::bytes_below).sum()
+    }
+
+    /// Returns the sum over all nodes of a counter without labels.
+    pub(super) fn sum_of(&self, counter: &str) -> Result<u64> {
+        let read = |node: &Server| {
+            let mut response = http::agent()
+                .get(format!("{}/metrics", node.url()))
+                .call()?;
+            let page = response.body_mut().read_to_string()?;
+            let value = |line: &str| line.strip_prefix(counter)?.trim().parse::<u64>().ok();
+            (page.lines().find_map(value)).with_context(|| format!("{counter} is missing"))
+        };
+        self.nodes.iter().map(read).sum()
     }
 
     pub(super) fn kill(&mut self, index: usize) -> Result<()> {
