@@ -179,7 +179,8 @@ impl World {
         for &at in survivors.iter().chain(lost) {
             self.drop_work(at);
             self.members[at].crash(CrashMode::LoseAll);
-            self.members[at].is_spare = lost.contains(&at);
+            // A spare ignores the restart that an earlier crash has scheduled.
+            self.members[at].is_spare = true;
         }
         self.live_until(self.now + SILENCE);
         self.cut.clear();
@@ -188,7 +189,10 @@ impl World {
         recovered.map_err(|error| (27, format!("the recovery fails: {error}")))?;
         (self.epochs, self.regions.has_grown) = (Epochs::default(), false);
         (self.epochs.may_move, self.regions.crossings) = (true, Crossings::default());
-        survivors.iter().for_each(|&at| self.start(at));
+        for &at in survivors {
+            self.members[at].is_spare = false;
+            self.start(at);
+        }
         self.wait_until_whole()?;
         match self.renew_a_replica(SECOND_SITE)? {
             issued if issued > unknown => Ok(()),
