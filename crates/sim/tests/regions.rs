@@ -54,6 +54,12 @@ fn a_lost_region_is_removed_or_recovered() {
     }));
 }
 
+/// One node of the first region dies while another leaves, so two remain.
+#[test]
+fn a_first_region_with_two_nodes_heals() {
+    run(Mix::draw(953).with_regions());
+}
+
 #[test]
 fn repair_delivers_the_writes_of_a_queue_that_overflows() {
     let mut mix = first_with(|regions| regions.only_wan_faults && regions.long_cuts > 0.5);

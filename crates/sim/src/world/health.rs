@@ -78,6 +78,7 @@ impl World {
         let voters = match joined {
             0..=2 => 1,
             3..=4 => 3,
+            _ if needs_three_voters(topology) => 3,
             _ => 5,
         };
         let leader = self.leader();
@@ -131,4 +132,15 @@ impl World {
         let leaders = statuses.filter(|status| status.role == Role::Leader);
         leaders.max_by_key(|status| status.term)
     }
+}
+
+/// Returns whether the first of two regions has two data nodes. It then keeps the majority only in a
+/// metadata group of three (`voters-3`).
+fn needs_three_voters(topology: &Topology) -> bool {
+    let size = |region: &Region| {
+        let nodes = topology.nodes_in(region.id);
+        nodes.filter(|node| node.accepts_replicas()).count()
+    };
+    let sizes: Vec<_> = topology.regions().iter().map(size).collect();
+    matches!(sizes[..], [2, _])
 }
