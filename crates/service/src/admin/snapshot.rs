@@ -13,7 +13,7 @@ use ringwood_node::{Cluster, NodeInfo, NodeReport, RepairBacklog, StartupBlocker
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Members;
 use ringwood_protocol::swim::{FailureGuard, State};
-use ringwood_protocol::topology::{self, NodeState, Partition, Refused, Topology};
+use ringwood_protocol::topology::{self, NodeState, Partition, Refused, RegionRefusal, Topology};
 use ringwood_types::{NodeId, PartitionId};
 
 use crate::backend::Backend;
@@ -232,12 +232,18 @@ impl ClusterSnapshot {
         })
     }
 
-    /// Converts the rejection of a command into an error that refers to nodes by name.
+    /// Converts the rejection of a command into an error that refers to nodes and namespaces by
+    /// name.
     pub(super) fn rejection(&self, refused: &Refused) -> ServiceError {
-        ServiceError::new(
-            code_of_refused(refused),
-            self.with_names(&refused.to_string()),
-        )
+        let mut detail = self.with_names(&refused.to_string());
+        if let Refused::Region { why } = *refused
+            && let RegionRefusal::IsHome { namespace } = why
+            && let Some(known) = self.topology.namespaces().find(|one| one.id == namespace)
+        {
+            let by_name = format!("namespace {:?}", known.name);
+            detail = detail.replacen(&format!("namespace {namespace}"), &by_name, 1);
+        }
+        ServiceError::new(code_of_refused(refused), detail)
     }
 }
 
