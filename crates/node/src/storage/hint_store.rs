@@ -221,7 +221,12 @@ impl HintStore {
         let QueueSummary { since, dropped, .. } = summary;
         let (after, end) = (key(queue, since), key(queue, Hlc::from_bits(u64::MAX)));
         let range = (Bound::Excluded(&after[..]), Bound::Excluded(&end[..]));
-        let mut iter = self.keyspace.range(range, &ReadOptions::default())?;
+        // A hint is read only to be delivered, and may hold a chunk of a large value.
+        let options = ReadOptions {
+            fill_cache: false,
+            ..ReadOptions::default()
+        };
+        let mut iter = self.keyspace.range(range, &options)?;
         iter.seek_to_first()?;
         let (mut hints, mut len) = (Vec::new(), 0);
         while iter.valid() && (hints.is_empty() || len + iter.value().len() <= PAGE_LEN) {

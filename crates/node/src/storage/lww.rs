@@ -234,6 +234,7 @@ impl PartitionStore {
     ) -> Result<Option<Version>, NodeError> {
         let options = ReadOptions {
             tier,
+            fill_cache: key.is_cacheable(),
             show_expired: true,
             ..ReadOptions::default()
         };
@@ -253,12 +254,13 @@ impl PartitionStore {
         key: &[u8],
         tier: ReadTier,
     ) -> Result<Option<Found>, NodeError> {
+        let key = StoredKey::new(namespace, partition, key);
         let options = ReadOptions {
             tier,
+            fill_cache: key.is_cacheable(),
             show_expired: true,
             ..ReadOptions::default()
         };
-        let key = StoredKey::new(namespace, partition, key);
         Ok(self.data.get_with(key.as_ref(), &options)?)
     }
 }

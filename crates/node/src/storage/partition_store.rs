@@ -197,6 +197,7 @@ impl PartitionStore {
         let stored_key = StoredKey::new(namespace.id(), partition, key);
         let options = ReadOptions {
             tier,
+            fill_cache: stored_key.is_cacheable(),
             ..ReadOptions::default()
         };
         let found = self.data.get_with(stored_key.as_ref(), &options)?;

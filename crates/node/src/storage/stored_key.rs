@@ -11,6 +11,8 @@ use std::ops::Range;
 
 use ringwood_types::{NamespaceId, PartitionId};
 
+use crate::namespace::owner_id;
+
 /// Bytes before the user key.
 pub(crate) const PREFIX_LEN: usize = 6;
 
@@ -47,6 +49,15 @@ impl StoredKey {
             }
             _ => Self(Buffer::Heap([&namespace, &partition[..], key].concat())),
         }
+    }
+
+    /// Returns whether a read of this key should fill the block cache.
+    ///
+    /// Chunk namespaces bypass the cache. One download would otherwise evict all small values, and
+    /// entries of 1 MiB fragment the allocator's memory far beyond the budget.
+    #[inline]
+    pub(super) fn is_cacheable(&self) -> bool {
+        split(self.as_ref()).is_none_or(|(namespace, ..)| owner_id(namespace) == namespace)
     }
 }
 

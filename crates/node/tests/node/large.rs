@@ -423,3 +423,17 @@ fn clients_cannot_forge_a_manifest_or_upload_a_counter() {
     let error = counters.begin(put("k"), None).unwrap_err();
     assert!(matches!(error, NodeError::WrongNamespaceType { .. }));
 }
+
+#[test]
+fn download_does_not_fill_the_block_cache() {
+    let store = Store::new(Policy::default());
+    let sealed = run(store.write(put("k"), 200).seal(&store)).unwrap();
+    store.node.engine().flush().unwrap();
+    let cached = || {
+        let mut memory = store.node.engine().statistics().memory.into_iter();
+        memory.find(|&(name, _)| name == "cache").unwrap().1
+    };
+    let before = cached();
+    assert!(store.has_chunks(sealed.manifest()));
+    assert!(cached() < before + 50 * CHUNK_LEN, "{}", cached());
+}

@@ -286,7 +286,12 @@ pub(super) fn read_run(
 fn hints(keyspace: &Keyspace, id: QueueId, start: u64, end: u64) -> Result<Iter, Error> {
     let (start, end) = (format::hint_key(id, start), format::hint_key(id, end));
     let range = (Bound::Excluded(&start[..]), Bound::Included(&end[..]));
-    let mut iter = keyspace.range(range, &ReadOptions::default())?;
+    // A hint is read only to be delivered, and may hold a chunk of a large value.
+    let options = ReadOptions {
+        fill_cache: false,
+        ..ReadOptions::default()
+    };
+    let mut iter = keyspace.range(range, &options)?;
     iter.seek_to_first()?;
     Ok(iter)
 }
