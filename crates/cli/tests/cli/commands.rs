@@ -724,7 +724,7 @@ fn repl_skips_a_line_with_invalid_utf8() {
 fn long_help_shows_warnings_and_aliases() {
     for (command, text) in [
         (&["vouch"][..], "acknowledged writes are lost"),
-        (&["recover"], "Never start another node"),
+        (&["recover"], "Never start a node that was left out"),
         (&["import", "ndjson"], "expires_at"),
         (&["cluster", "leave"], "allow-under-replication"),
     ] {

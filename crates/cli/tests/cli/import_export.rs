@@ -364,7 +364,13 @@ fn largest_values_round_trip() {
     assert_eq!(read_tree(&path("copy")), read_tree(&path("tree")));
 
     // A server with a lower limit skips the large values and imports the rest.
-    let small = Server::start_with(&path("small"), &["--set", "limits.batch_len=4KiB"]);
+    let limits = [
+        "--set",
+        "limits.batch_len=4KiB",
+        "--set",
+        "limits.value_len=1MiB",
+    ];
+    let small = Server::start_with(&path("small"), &limits);
     let imported = import(&small);
     assert_eq!(imported.code, 6, "{imported:?}");
     let summary = imported.json();
