@@ -144,7 +144,7 @@ fn bugs_in_large_values_are_detected() {
         (Node::AbsentReplicaIgnored, &[36], 100, 4),
         (Node::ClosedUploadCommitted, &[36], 100, 5),
         (Node::ChunksInOneRegion, &[36], 30, 0),
-        (Node::RemoteManifestIgnored, &[36], 30, 0),
+        (Node::RemoteManifestIgnored, &[36], 30, 1),
     ];
     assert_detected(Plant::Node, cases);
 }
