@@ -127,12 +127,12 @@ fn newest_common_version_is_negotiated() {
     };
     let (one, other) = meet(with(1, 1, 4), None, with(2, 3, 9)).unwrap();
     assert_eq!((one.version, other.version), (4, 4));
-    let (refuser, refused_versions) = (Versions::new(8, 9).unwrap(), Versions::OURS);
+    let (refuser, refused_versions) = (Versions::new(98, 99).unwrap(), Versions::OURS);
     let expected = Refusal::Versions {
         refuser,
         refused: refused_versions,
     };
-    assert_eq!(refused(node(1), None, with(2, 8, 9)), expected);
+    assert_eq!(refused(node(1), None, with(2, 98, 99)), expected);
 }
 
 #[test]
