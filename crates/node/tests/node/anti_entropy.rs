@@ -13,7 +13,7 @@ use ringwood_node::{
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::{Failure, Page};
 use ringwood_protocol::topology::{Command, Partition, RetirementStage, Stage, TargetPlacement};
-use ringwood_types::{Dot, DotSet, Hlc, Incarnation, PartitionId, Routing};
+use ringwood_types::{Dot, DotSet, Hlc, Incarnation, PartitionId, RecordHead, Routing};
 use ringwood_wire::Encoded;
 
 use crate::cluster_world::{Packet, World};
@@ -297,6 +297,38 @@ fn incarnation_is_not_settled_and_blocks_purges_while_a_replica_may_have_more_do
         world.on_word = Box::new(|_| {});
         world.steps(20 * SECOND, World::at_rest);
     }
+}
+
+/// Rule 15: a replica that has left may still deliver a write as a hint. Its incarnation is retired
+/// only after its cleanup.
+#[test]
+fn purge_horizon_waits_for_a_replica_that_has_not_finished_its_cleanup() {
+    let (mut world, partition) = quiet(4);
+    let [a, b, c, d] = machines(&world, partition);
+    let stage = |world: &World| Some(decided(world, partition).transition.as_ref()?.stage);
+    plan(&mut world, partition, [b, c, d]);
+    world.steps(20 * SECOND, |world| stage(world) == Some(Stage::ReadNew));
+    world.write(a, "key", put());
+    let record = world.found(a, "key").unwrap().record;
+    let written = RecordHead::decode(&record).unwrap().version;
+    // Drop the result of the cleanup, so that the move stays in its last stage.
+    let is_cleanup =
+        |one: &(usize, usize, Packet)| matches!(one.2, Packet::Came(Input::CleanedUp { .. }));
+    world.steps(20 * SECOND, |world| world.packets.iter().any(is_cleanup));
+    world.packets.retain(|packet| !is_cleanup(packet));
+    for machine in &world.machines {
+        machine.clock.advance(Duration::from_millis(100));
+    }
+    let later = write(&world, b);
+    for at in [c, d] {
+        world.serve(at, "key", later.clone());
+    }
+    pass(&mut world, 25 * SECOND);
+    repair_now(&mut world, b, partition);
+    let stable = next_purge(&mut world, b, partition);
+    assert_eq!(stage(&world), Some(Stage::Cleanup));
+    assert!(!stable.seen.covers(written.dot));
+    assert!(stable.horizon < written.time, "{stable:?}");
 }
 
 /// Rule 20: increments may be in flight whose origins had not seen the delete.

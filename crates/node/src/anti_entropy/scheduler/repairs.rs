@@ -398,8 +398,11 @@ fn needs_convergence(at: &Partition) -> bool {
 /// Computes the state that all current replicas of a partition have reached, in every region.
 fn stable_state(cx: &Context<'_>, views: &mut PeerClocks, at: &Partition) -> StableClocks {
     let present: Vec<_> = at.members().map(|one| one.incarnation).collect();
+    // A replica that has left may still deliver hints, but is retired only after its cleanup.
+    let left = at.transition.iter().filter_map(|moves| moves.left);
     let retired = at.gone.iter().map(|one| one.incarnation);
-    let origins: Vec<_> = present.iter().copied().chain(retired).collect();
+    let former = left.map(|one| one.incarnation).chain(retired);
+    let origins: Vec<_> = present.iter().copied().chain(former).collect();
     views.keep(&origins);
     let only_local = |bug| {
         let topology = cx.topology.filter(|_| is_planted(bug))?;
