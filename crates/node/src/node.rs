@@ -114,7 +114,7 @@ pub(crate) struct NodeInner {
     pub(crate) admitted_peers: ArcSwapOption<Vec<NodeId>>,
     /// Serialises changes of `view`.
     view_lock: Mutex<()>,
-    /// Whether this node is the only replica of every partition. Requests then skip the view.
+    /// Whether this node is the sole replica of every partition. Requests then skip the view.
     is_standalone: AtomicBool,
     /// The peers that are not healthy.
     unhealthy: ArcSwap<BTreeMap<NodeId, Health>>,
@@ -304,14 +304,14 @@ impl Node {
 }
 
 impl NodeInner {
-    /// Returns whether this node is the only replica of every partition.
+    /// Returns whether this node is the sole replica of every partition.
     pub(crate) fn is_standalone(&self) -> bool {
         self.is_standalone.load(Acquire)
     }
 
-    /// Returns whether this node is the only replica of a partition, counting joining replicas.
+    /// Returns whether this node is the sole replica of a partition. See [`View::is_sole_replica`].
     pub(crate) fn is_sole_replica(&self, partition: PartitionId) -> bool {
-        let is_sole = |view: &View| view.replicas(partition).nodes() == [self.identity.node];
+        let is_sole = |view: &View| view.is_sole_replica(partition, self.identity.node);
         self.is_standalone() || self.view.load().as_deref().is_some_and(is_sole)
     }
 

@@ -143,8 +143,7 @@ impl HintedHandoff<'_> {
     /// The final result of this delivery attempt, if there is nothing to send.
     pub fn next_page(self, now: UnixMillis, queue: HintQueue) -> Result<HintPage, HandoffResult> {
         let view = self.node.view().ok_or(HandoffResult::NotNow)?;
-        // A removed region delivers no more writes. The removal may have left a sole replica, which
-        // keeps no tombstones, so a late hint could bring back a deleted key.
+        // A removed region delivers no more writes.
         let region = view.region_of(self.node.identity().node);
         view.regions().get(region).ok_or(HandoffResult::NotNow)?;
         let (hints, dropped) = self

@@ -276,6 +276,6 @@ fn replica_state(view: &View, partition: PartitionId, node: NodeId) -> ReplicaSt
         epoch: replicas.epoch(),
         incarnation: view.incarnation(partition, node),
         is_in_sync: replicas.minters().as_slice().contains(&node),
-        is_sole_replica: replicas.nodes() == [node],
+        is_sole_replica: view.is_sole_replica(partition, node),
     }
 }

@@ -4,7 +4,8 @@
 //!
 //! # Invariants
 //! - `store-1` (10): a delete omits its tombstone only if this node is the only replica, current or
-//!   pending. Then no other node can hold an older version.
+//!   pending, and the incarnations of all former replicas are closed. Then no other node can
+//!   deliver an older version.
 
 use std::ops::{Bound, Range};
 use std::sync::Mutex;
@@ -239,7 +240,7 @@ impl PartitionStore {
     /// 7).
     ///
     /// # Errors
-    /// [`NodeError::HasReplicas`] if one of the partitions has another current or pending replica.
+    /// [`NodeError::HasReplicas`] if this node is not the sole replica of all the partitions.
     pub(crate) fn submit(
         &self,
         namespace: &Namespace,

@@ -113,7 +113,8 @@ pub(crate) struct ReplicaState {
     pub(crate) incarnation: Option<Incarnation>,
     /// Whether the replica is complete: it is neither joining nor rebuilding.
     pub(crate) is_in_sync: bool,
-    /// Whether there is no other replica, current or pending.
+    /// Whether there is no other replica, current or pending, and no write of a former replica can
+    /// arrive any more.
     pub(crate) is_sole_replica: bool,
 }
 

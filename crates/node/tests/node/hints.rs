@@ -1,5 +1,7 @@
 //! Hinted handoff: a coordinator stores the writes that a replica missed and delivers them later.
 
+mod sole_replica;
+
 use std::collections::VecDeque;
 use std::time::Duration;
 

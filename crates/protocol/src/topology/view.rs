@@ -13,7 +13,7 @@ use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId, Ring, Routing};
 
 use super::feature::Feature;
 use super::group::{GroupMember, GroupView, Groups};
-use super::model::{self, NodeRole, NodeState, Partition, RetiredIncarnation};
+use super::model::{self, NodeRole, NodeState, Partition, RetiredIncarnation, RetirementStage};
 use super::region::Regions;
 use super::state::Topology;
 use crate::region::RegionId;
@@ -48,6 +48,8 @@ struct ViewPartition {
     /// In the order of `replicas`.
     incarnations: [Incarnation; REPLICAS_MAX],
     members_since: Epoch,
+    /// Whether a former replica's incarnation is not closed yet, so that its writes may still arrive.
+    accepts_late_writes: bool,
 }
 
 /// The routing table for one epoch.
@@ -162,6 +164,20 @@ impl View {
         Some(partition.incarnations[place])
     }
 
+    /// Returns whether `node` is the sole replica of a partition, which may delete keys without
+    /// tombstones.
+    ///
+    /// The partition must have no other replica, current or joining, and the incarnations of all
+    /// former replicas must be closed. Until then, a hint can deliver an older write of any key.
+    ///
+    /// # Panics
+    /// As [`replicas`](Self::replicas).
+    #[must_use]
+    pub fn is_sole_replica(&self, partition: PartitionId, node: NodeId) -> bool {
+        let partition = &self.partitions[partition.index()];
+        partition.replicas.nodes() == [node] && !partition.accepts_late_writes
+    }
+
     /// Returns the partition's incarnations that are undergoing incarnation GC.
     #[must_use]
     pub fn retired(&self, partition: PartitionId) -> &[RetiredIncarnation] {
@@ -268,6 +284,12 @@ impl ViewPartition {
         }
         let replicas = ReplicaSet::new(partition.epoch, stage, &replicas);
         let replicas = replicas.expect("a committed topology is valid");
+        let is_closed = |gone: &RetiredIncarnation| {
+            matches!(
+                gone.stage,
+                RetirementStage::Closed | RetirementStage::Settled { .. }
+            )
+        };
         Self {
             // INVARIANT regions-1: a filling region is not read and mints nothing.
             replicas: replicas.with_regions(|node| {
@@ -276,6 +298,9 @@ impl ViewPartition {
             }),
             incarnations,
             members_since: partition.members_since,
+            // The incarnation of a replica that has left is retired only after its cleanup.
+            accepts_late_writes: moves.is_some_and(|moves| moves.left.is_some())
+                || !partition.gone.iter().all(is_closed),
         }
     }
 }

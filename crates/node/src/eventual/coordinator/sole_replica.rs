@@ -23,7 +23,7 @@ pub(crate) fn wait<C>(node: Node, begin: impl FnOnce(Time, Time) -> C) -> Result
 where
     C: Coordinator<Outcome = Result<Reply, NodeError>>,
 {
-    if !node.shared.is_standalone() {
+    if !node.shared.is_standalone() && !is_only_replica(&node) {
         return Err(NodeError::HasReplicas);
     }
     let mut now = Time::ZERO;
@@ -49,17 +49,26 @@ where
     }
 }
 
+/// Returns whether no other node replicates any partition. Such a node is not standalone while it
+/// accepts late writes of former replicas.
+fn is_only_replica(node: &Node) -> bool {
+    node.view().is_some_and(|view| {
+        let mut partitions = view.ring().partitions().iter();
+        partitions.all(|partition| view.replicas(partition).nodes() == [node.identity().node])
+    })
+}
+
 fn serve(node: &Node, request: PeerRequest) -> PeerReply {
     let mut execution = node.replica().serve(node.now(), request);
     loop {
         execution = match execution {
             ReplicaExecution::Reply(reply) => return reply,
             ReplicaExecution::Pending(ticket, reply) => {
-                return reply.after_write(ticket.wait().map(drop));
+                return reply.after_write(node.engine().wait_for(ticket).map(drop));
             }
             ReplicaExecution::Behind(ticket, deferred) => {
                 // The request can be retried whether the pending write succeeded or failed.
-                let _ = ticket.wait();
+                let _ = node.engine().wait_for(ticket);
                 deferred.run(node.now())
             }
             ReplicaExecution::Blocking(deferred) | ReplicaExecution::Early(deferred) => {
