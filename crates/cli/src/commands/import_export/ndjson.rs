@@ -107,14 +107,16 @@ struct Item {
     expires_at: Option<Value>,
     ttl: Option<Value>,
     /// The siblings of the key, newest first.
-    #[serde(deserialize_with = "ringwood_api::json::objects")]
+    #[serde(deserialize_with = "list")]
     values: Vec<Self>,
     #[serde(rename = "type")]
     kind: Option<CollectionType>,
+    #[serde(deserialize_with = "offset")]
     offset: Option<u64>,
     /// The size of the large value of which this item is a part.
+    #[serde(deserialize_with = "size")]
     size: Option<u64>,
-    #[serde(deserialize_with = "ringwood_api::json::objects")]
+    #[serde(deserialize_with = "list")]
     elements: Vec<Element>,
     // These fields describe the original write and do not apply to the import.
     #[serde(rename = "version")]
@@ -154,7 +156,11 @@ impl Source for Items {
         if let Some(size) = item.size {
             return self.large(item, size, object.line);
         }
-        if item.kind.is_some() || item.offset.is_some() || !item.elements.is_empty() {
+        let is_collection = item.kind.is_some() || !item.elements.is_empty();
+        if !is_collection && item.offset.is_some() && item.value.is_some() {
+            return Err(invalid(missing_from_part("size")));
+        }
+        if is_collection || item.offset.is_some() {
             return self.part(item).map(Writes::Part).map_err(invalid);
         }
         let (key, key64) = (item.key.take(), item.key64.take());
@@ -238,13 +244,17 @@ impl Items {
                 "a part of a large value cannot have `type`, `elements` or `values`".into(),
             );
         }
-        if (item.size, item.offset) != (Some(size), Some(offset)) {
-            return Err(format!(
-                "expected the part with `size` {size} and `offset` {offset}; the parts of a value \
-                 must follow each other in order"
-            ));
-        }
-        self.put(item)
+        let found = match (item.size, item.offset) {
+            found if found == (Some(size), Some(offset)) => return self.put(item),
+            (None, Some(_)) => return Err(missing_from_part("size")),
+            (Some(_), None) => return Err(missing_from_part("offset")),
+            (Some(size), Some(offset)) => format!("`size` {size} and `offset` {offset}"),
+            (None, None) => "an item without them".to_owned(),
+        };
+        Err(format!(
+            "expected the part with `size` {size} and `offset` {offset}, but found {found}; the \
+             parts of a value must follow each other in order"
+        ))
     }
 
     /// Interprets an item as a part of a collection.
@@ -274,6 +284,41 @@ impl Items {
         };
         Ok(Part::new(key, body))
     }
+}
+
+fn missing_from_part(field: &str) -> String {
+    format!("`{field}` is missing or null; each part of a large value needs `size` and `offset`")
+}
+
+/// Reads an array of objects. `null`, which a data frame writes for an absent field, is an empty one.
+fn list<'de, D: Deserializer<'de>, T: Deserialize<'de>>(json: D) -> Result<Vec<T>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(transparent, bound = "T: Deserialize<'de>")]
+    struct List<T>(#[serde(deserialize_with = "ringwood_api::json::objects")] Vec<T>);
+
+    Ok(Option::<List<T>>::deserialize(json)?.map_or_else(Vec::new, |list| list.0))
+}
+
+fn size<'de, D: Deserializer<'de>>(json: D) -> Result<Option<u64>, D::Error> {
+    whole_number_field("size", json)
+}
+
+fn offset<'de, D: Deserializer<'de>>(json: D) -> Result<Option<u64>, D::Error> {
+    whole_number_field("offset", json)
+}
+
+/// Reads the optional field `name`, which may be written as `60`, `60.0` or `"60"`.
+fn whole_number_field<'de, D: Deserializer<'de>>(
+    name: &str,
+    json: D,
+) -> Result<Option<u64>, D::Error> {
+    let number = Option::<Value>::deserialize(json)?
+        .map(as_integer)
+        .map(|value| {
+            let why = || format!("`{name}` is {value}, but must be a whole number, 0 or more");
+            value.as_u64().ok_or_else(|| D::Error::custom(why()))
+        });
+    number.transpose()
 }
 
 /// Explains the encoding `none`, which a scan gives a large value instead of its bytes.
