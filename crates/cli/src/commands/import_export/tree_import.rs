@@ -7,7 +7,7 @@ use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::{self, Seek};
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::SyncSender;
 use std::time::UNIX_EPOCH;
 
@@ -261,24 +261,29 @@ fn compare(client: &Client, retry: &Retry, found: Entry) -> FileResult {
             return FileResult::Skipped { name, why };
         }
     };
-    let name = || path.display().to_string();
+    match stored_hash(client, retry, &key) {
+        Ok(stored) => compare_file(&path, stored),
+        Err(error) => classify_error(error, path.display().to_string()),
+    }
+}
+
+/// Compares a file with the hash of its stored value. Without a stored value the file is not read,
+/// because the import may have skipped it for its size.
+fn compare_file(path: &Path, stored: Option<Sha256>) -> FileResult {
+    let name = path.display().to_string();
+    let Some(stored) = stored else {
+        let why = "is not stored".into();
+        return FileResult::Skipped { name, why };
+    };
     let mut hash = Sha256::new();
-    if let Err(error) = File::open(&path).and_then(|mut file| io::copy(&mut file, &mut hash)) {
-        return cannot_read(name(), &error);
+    if let Err(error) = File::open(path).and_then(|mut file| io::copy(&mut file, &mut hash)) {
+        return cannot_read(name, &error);
     }
-    let hash = hash.finalize();
-    match stored_hash(client, retry, &key).map(|stored| stored.map(Sha256::finalize)) {
-        Ok(Some(stored)) if stored == hash => FileResult::Same,
-        Ok(Some(_)) => FileResult::Skipped {
-            name: name(),
-            why: "the stored value differs from the file".into(),
-        },
-        Ok(None) => FileResult::Skipped {
-            name: name(),
-            why: "is not stored".into(),
-        },
-        Err(error) => classify_error(error, name()),
+    if hash.finalize() == stored.finalize() {
+        return FileResult::Same;
     }
+    let why = "the stored value differs from the file".into();
+    FileResult::Skipped { name, why }
 }
 
 fn account(done: Option<FileResult>, summary: &mut Summary, journal: &mut Journal) -> Result<()> {
@@ -311,4 +316,20 @@ fn stored_hash(client: &Client, retry: &Retry, key: &[u8]) -> Result<Option<Sha2
 fn cannot_read(name: String, error: &io::Error) -> FileResult {
     let why = format!("cannot be read: {error}");
     FileResult::Skipped { name, why }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn verification_reads_a_file_only_if_its_key_is_stored() {
+        let directory = tempfile::tempdir().unwrap();
+        let reason = |stored| match compare_file(&directory.path().join("absent"), stored) {
+            FileResult::Skipped { why, .. } => why,
+            _ => panic!("an absent file must be skipped"),
+        };
+        assert_eq!(reason(None), "is not stored");
+        assert!(reason(Some(Sha256::new())).starts_with("cannot be read"));
+    }
 }
