@@ -100,7 +100,11 @@ fn help_for(code: Code) -> Option<&'static str> {
         Code::InsufficientReplicas => Some(
             "`ringwood status` shows which nodes are down; a lower `--consistency` needs \
              fewer replicas, and a write with `--sloppy` can use other nodes, but reads \
-             can then miss recent writes",
+             can then miss recent writes; the upload of a large value always needs a quorum",
+        ),
+        Code::BodyTimeout => Some(
+            "the server ends an upload that stalls; check the network, and if the value comes \
+             from a pipe that pauses, write it to a file first and use `put --file`",
         ),
         Code::ConditionUnsupported => Some(
             "`ringwood namespace create NAME --mode strong` creates a namespace that \
@@ -145,6 +149,13 @@ fn help_for(code: Code) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn help_covers_failed_uploads_of_large_values() {
+        let help = |code| Error::new(code, "").help().unwrap();
+        assert!(help(Code::BodyTimeout).contains("--file"));
+        assert!(help(Code::InsufficientReplicas).contains("large value always needs a quorum"));
+    }
 
     #[test]
     fn rejections_become_exit_codes() {

@@ -46,11 +46,13 @@ fn put_and_get_stream_files_pipes_and_ranges() {
         run(&server, here, "-o json put a --file in", 0).json()["len"],
         LEN
     );
-    assert_eq!(server.run_with(&["put", "b"], &value(2)).code, 0);
+    // `put` reads 16 MiB of a pipe ahead, so only a longer one is sent without its size.
+    let piped = value(2).repeat(8);
+    assert_eq!(server.run_with(&["put", "b"], &piped).code, 0);
 
     run(&server, here, "get a --file out", 0);
     assert!(fs::read(here.join("out")).unwrap() == value(1));
-    assert!(server.command(&["get", "b"]).output().unwrap().stdout == value(2));
+    assert!(server.command(&["get", "b"]).output().unwrap().stdout == piped);
     for (range, expected) in [
         ("1048570-1048580", 1_048_570..1_048_581),
         ("7-", 7..LEN),
@@ -176,6 +178,13 @@ fn ndjson_carries_large_values_and_csv_lists_them_as_skipped() {
         0,
     );
     assert!(fs::read(here.join("out")).unwrap() == value(1));
+
+    let unknown = run(&server, here, "-n to get k --sibling unknown", 3);
+    assert!(
+        unknown.err.contains("no value with this version"),
+        "{}",
+        unknown.err
+    );
 
     let csv = run(&server, here, "-n from export csv", 6);
     assert!(csv.err.contains("skipped k: has a value of 2.0 MiB") && csv.out.contains("last"));

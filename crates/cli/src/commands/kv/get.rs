@@ -99,7 +99,7 @@ impl Get {
             Err(error) if error.is(Code::Siblings) => {
                 return self.show_siblings(client, format, error);
             }
-            stream => stream?.ok_or_else(missing_key)?,
+            stream => stream?.ok_or_else(|| self.not_found())?,
         };
         let len = stream.range().end - stream.range().start;
         let is_terminal = output::stdout_is_terminal();
@@ -143,6 +143,16 @@ impl Get {
             Some(ByteRange::Last(count)) => get.last(count),
         };
         self.sibling.iter().fold(get, GetStream::version)
+    }
+
+    fn not_found(&self) -> ClientError {
+        match self.sibling {
+            None => missing_key(),
+            Some(_) => ClientError::new(
+                Code::KeyNotFound,
+                "the key has no value with this version; it may have been replaced or deleted",
+            ),
+        }
     }
 
     fn show_size(&self, entry: &Entry, format: Format) -> io::Result<()> {

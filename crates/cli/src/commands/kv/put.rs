@@ -22,8 +22,11 @@ use crate::outcome::{Outcome, UsageError, unreadable};
 use crate::ui::output::{self, Format};
 use crate::ui::{human, transfer};
 
-/// Bytes of a value that are read before the upload starts.
+/// Bytes of a regular file that are read before the upload starts.
 const HEAD_LEN: u64 = 1 << 20;
+/// Bytes of a pipe that are read before the upload starts. The server rejects a body that pauses, so
+/// a pipe is read to its end if the value can be within the highest `limits.value_len`.
+const PIPE_HEAD_LEN: u64 = 16 << 20;
 /// The most attempts to upload a file whose transfer breaks off.
 const ATTEMPTS_MAX: u32 = 3;
 
@@ -232,8 +235,9 @@ impl Input {
 
     /// Reads the start of a value, which shows whether it is small.
     fn new(mut reader: impl Read + Send + 'static, len: Option<u64>) -> io::Result<Self> {
+        let head_len = len.map_or(PIPE_HEAD_LEN, |_| HEAD_LEN);
         let mut head = Vec::new();
-        if (reader.by_ref().take(HEAD_LEN).read_to_end(&mut head)? as u64) < HEAD_LEN {
+        if (reader.by_ref().take(head_len).read_to_end(&mut head)? as u64) < head_len {
             return Ok(Self::of_bytes(head));
         }
         let reader = Box::new(Cursor::new(head).chain(reader));
@@ -265,6 +269,17 @@ mod tests {
         assert_eq!(parameter("never"), Ok(Ttl::Never));
         for bad in ["0", "-1", "soon", "1500ms", "99999999999999999999"] {
             assert!(parameter(bad).is_err(), "{bad}");
+        }
+    }
+
+    /// Such a pipe may pause for any time, because no request is open while it is read.
+    #[test]
+    fn pipe_below_16_mib_is_read_to_its_end_before_the_upload() {
+        let limit = 16 << 20;
+        for len in [3 << 20, limit - 1, limit, limit + 1] {
+            let mut input = Input::new(io::repeat(7).take(len), None).unwrap();
+            assert_eq!(input.len, (len < limit).then_some(len));
+            assert_eq!(io::copy(&mut input.reader, &mut io::sink()).unwrap(), len);
         }
     }
 }
