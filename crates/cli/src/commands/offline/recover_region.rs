@@ -11,7 +11,7 @@ use ringwood_node::{OfflineMember, RecoveryPlan};
 use serde_json::json;
 
 use super::path;
-use crate::outcome::{Outcome, unreadable};
+use crate::outcome::{Outcome, UsageError, unreadable};
 use crate::ui::confirm;
 use crate::ui::output::{self, Format};
 
@@ -33,6 +33,16 @@ pub(super) struct RegionOptions {
     /// Make this node a member of the new cluster that the finished plan in FILE describes.
     #[arg(long, value_name = "FILE", value_parser = path())]
     apply: Option<PathBuf>,
+    /// The nodes of the region that are lost, separated by commas. --apply refuses a plan that
+    /// lacks any other node of the region.
+    #[arg(
+        long,
+        value_name = "NODES",
+        value_delimiter = ',',
+        requires = "apply",
+        conflicts_with = "add_to"
+    )]
+    without: Vec<String>,
 }
 
 impl RegionOptions {
@@ -45,7 +55,10 @@ impl RegionOptions {
         let region = self.region.unwrap_or_default();
         match (self.add_to, self.apply) {
             (Some(file), _) => add(&node, &region, &file, format),
-            (None, file) => apply(node, &region, &file.unwrap_or_default(), yes, format),
+            (None, file) => {
+                let file = file.unwrap_or_default();
+                apply(node, &region, &file, &self.without, yes, format)
+            }
         }
     }
 }
@@ -63,7 +76,10 @@ fn add(node: &OfflineMember, region: &str, file: &Path, format: Format) -> Resul
     output::show(format, &done, |_| {
         let next = match missing.is_empty() {
             true => "copy the file to every survivor and run the command there with --apply".into(),
-            false => format!("add those that survive among {}", missing.join(", ")),
+            false => format!(
+                "before any --apply, add those that survive among {}",
+                missing.join(", ")
+            ),
         };
         let message = format!("the plan has {}; {next}", survivors.join(", "));
         vec![vec!["added".into(), message]]
@@ -75,12 +91,14 @@ fn apply(
     node: OfflineMember,
     region: &str,
     file: &Path,
+    without: &[String],
     yes: bool,
     format: Format,
 ) -> Result<Outcome> {
     let bytes = read(file).map_err(|error| unreadable(file, error))?;
     let plan = decode(file, &bytes)?;
     node.check_recovery(region, &plan)?;
+    check_finished(&plan.missing(), without)?;
     let name = node.name().to_owned();
     let lost = [plan.missing(), plan.abandoned()].concat().join(", ");
     let cost = format!(
@@ -110,6 +128,35 @@ fn apply(
     Ok(Outcome::Done)
 }
 
+/// Checks that the nodes that the plan lacks are exactly those that `--without` declares lost.
+///
+/// Each version of a plan describes another cluster, and applying it cannot be undone. Without this
+/// check, running `--add-to` and `--apply` on each node in turn would split the survivors into
+/// separate clusters.
+fn check_finished(missing: &[&str], without: &[String]) -> Result<(), UsageError> {
+    if let Some(name) = (without.iter()).find(|name| !missing.contains(&name.as_str())) {
+        let what = format!(
+            "--without names {name:?}, which is in the plan or is not a node of the region; \
+             nothing was changed"
+        );
+        return Err(UsageError::new(what).with_help(match missing {
+            [] => "the plan has every node of the region, so omit --without".to_owned(),
+            _ => format!("the plan lacks {}", missing.join(", ")),
+        }));
+    }
+    if (missing.iter()).all(|name| without.iter().any(|lost| lost == name)) {
+        return Ok(());
+    }
+    let what = format!(
+        "the plan lacks {}, and a node cannot be added after the plan has been applied; nothing \
+         was changed",
+        missing.join(", ")
+    );
+    Err(UsageError::new(what).with_help(
+        "run --add-to on every survivor first, and name the nodes that are lost with --without",
+    ))
+}
+
 fn read(file: &Path) -> std::io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(file)?
@@ -135,4 +182,32 @@ fn save(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
         let _ = fs::remove_file(&temporary);
     }
     saved
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(missing: &[&str], without: &[&str]) -> Result<(), String> {
+        let without = Vec::from_iter(without.iter().map(|&name| name.to_owned()));
+        check_finished(missing, &without).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn plan_is_applied_only_if_every_missing_node_is_declared_lost() {
+        assert_eq!(check(&[], &[]), Ok(()));
+        assert_eq!(check(&["n2", "n3"], &["n3", "n2"]), Ok(()));
+        for without in [&[][..], &["n3"]] {
+            let error = check(&["n2", "n3"], without).unwrap_err();
+            assert!(error.contains("the plan lacks n2, n3"), "{error}");
+        }
+    }
+
+    #[test]
+    fn without_rejects_a_node_that_the_plan_does_not_lack() {
+        for missing in [&[][..], &["n3"]] {
+            let error = check(missing, &["n1", "n3"]).unwrap_err();
+            assert!(error.contains("--without names \"n1\""), "{error}");
+        }
+    }
 }
