@@ -1,6 +1,6 @@
 //! The `cluster settings` command, which reads and changes cluster-wide settings at run time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use clap::Args;
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::regions::parse_replicas;
 use crate::client::{Client, Reply};
 use crate::config::units::{ByteRate, Bytes, Span};
+use crate::outcome::UsageError;
 use crate::ui::human;
 use crate::ui::output::{self, Format};
 
@@ -63,6 +64,7 @@ pub(crate) struct Settings {
 impl Settings {
     /// Applies the given changes, if any, and prints the settings.
     pub(super) fn run(&self, client: &Client, format: Format) -> Result<()> {
+        check_distinct(self.region_replicas.as_deref().unwrap_or_default())?;
         let changes = self.changes();
         let now: Reply<SettingsReply> = match json!(changes) == json!({}) {
             true => client.get_json("/v1/cluster/settings")?,
@@ -116,6 +118,17 @@ fn rows(settings: &Value) -> Vec<Vec<String>> {
     settings.map(row).collect()
 }
 
+/// Rejects a region that `--region-replicas` lists twice. The request would keep only the last count.
+fn check_distinct(counts: &[(String, u8)]) -> Result<(), UsageError> {
+    let mut seen = BTreeSet::new();
+    match counts.iter().find(|(name, _)| !seen.insert(name)) {
+        Some((name, _)) => Err(UsageError::new(format!(
+            "--region-replicas lists the region {name:?} twice; nothing was changed"
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Formats the setting in the form that its option takes.
 fn region_replicas(value: &Value) -> String {
     let regions = value.as_object().into_iter().flatten();
@@ -129,6 +142,14 @@ fn region_replicas(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn region_that_is_listed_twice_is_rejected() {
+        let check = |second: &str| check_distinct(&[("eu".into(), 3), (second.into(), 2)]);
+        assert!(check("us").is_ok());
+        let error = check("eu").unwrap_err().to_string();
+        assert!(error.contains("the region \"eu\" twice"), "{error}");
+    }
 
     #[test]
     fn settings_are_shown_with_their_units() {
