@@ -39,8 +39,10 @@ fn unreachable(regions: &[RegionRow], region: &RegionRow) -> Option<Warning> {
         );
     }
     if blocks_metadata(regions, region) {
-        message += " The other regions lack a majority of the metadata voters, so the cluster \
-            cannot be changed from here, and a node that restarts cannot serve.";
+        message += &format!(
+            " Without the region {name}, the metadata voters have no majority, so the cluster \
+             cannot be changed from here, and a node that restarts cannot serve."
+        );
     }
     Some(Warning {
         severe: region.replicas > 0,
@@ -96,7 +98,8 @@ mod tests {
         };
         assert!(matches!(&cut(2)[..], [one] if one.message.contains("or the link to it is cut")));
         assert!(!cut(2)[0].message.contains("majority"));
-        assert!(cut(3)[0].message.contains("majority"));
+        let expected = "Without the region us, the metadata voters have no majority";
+        assert!(cut(3)[0].message.contains(expected));
     }
 
     #[test]
