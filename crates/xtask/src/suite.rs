@@ -12,7 +12,7 @@ pub(crate) fn run(root: &Path) -> Result<()> {
         // `--doc` would rebuild all dependencies with fewer features.
         return cargo(root, &["test"], &["(line "]);
     }
-    cargo(root, &["test"], &[])
+    cargo(root, &["test", "--no-fail-fast"], &[])
 }
 
 fn has_nextest() -> bool {
