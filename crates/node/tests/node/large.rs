@@ -248,6 +248,12 @@ fn expired_value_is_removed_before_its_chunks() {
         let manifest = store.store(Put { ttl, ..put("k") });
         store.reclaim_for(Duration::from_secs(95));
         assert!(store.has_chunks(&manifest));
+        store.clock.advance(Duration::from_secs(10));
+        // The engine records the time on another thread, which the manual clock would outrun.
+        let now = store.node.now();
+        while !store.node.engine().has_expired(now, now).unwrap() {
+            std::thread::yield_now();
+        }
         store.reclaim_for(DELAY * 3);
         let data = store.node.engine().keyspace("data").unwrap();
         let options = ReadOptions {
