@@ -449,8 +449,9 @@ impl Recover {
         let strong = match shards {
             0 => String::new(),
             _ => format!(
-                " It has {shards_held} of {shards} shards of strong namespaces. The others would \
-                 start empty, and transactions across shards may be left partial."
+                " It has {shards_held} of {shards} shards of strong namespaces, which may lack \
+                 their latest writes. The others would start empty, and transactions across \
+                 shards may be left partial."
             ),
         };
         let tokens = match survivor.token_count() {

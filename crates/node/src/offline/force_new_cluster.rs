@@ -100,12 +100,15 @@ impl OfflineMember {
     }
 
     /// Returns the number of shards of strong namespaces, and the number of them in which this node
-    /// was last reported as a voter.
+    /// was last reported as a voter or is a learner.
     #[must_use]
     pub fn shards(&self) -> (usize, usize) {
         let groups = self.topology.groups();
-        let votes = |group: &&Group| group.voters.iter().any(|voter| voter.node == self.me);
-        (groups.len(), groups.iter().filter(votes).count())
+        let has_copy = |group: &&Group| {
+            let mut members = group.voters.iter().chain(&group.learners);
+            members.any(|member| member.node == self.me)
+        };
+        (groups.len(), groups.iter().filter(has_copy).count())
     }
 
     /// Returns the number of issued tokens that this node knows. A new cluster keeps them.

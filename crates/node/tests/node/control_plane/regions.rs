@@ -7,7 +7,7 @@ use ringwood_env::faulty::FaultyDisk;
 use ringwood_node::{
     JoinResponse, OfflineMember, Payload, RecoveryError, RecoveryPlan, StopReason,
 };
-use ringwood_protocol::topology::{Command, NodeState, RegionRefusal, Settings};
+use ringwood_protocol::topology::{Command, Generation, Home, NodeState, RegionRefusal, Settings};
 
 use crate::cluster_world::World;
 
@@ -137,6 +137,23 @@ fn removed_region_hands_over_its_votes_and_stops() {
         members.count() == 3 && voters(world, 3).len() == 3 && is_pruned
     });
     assert!(US.into_iter().all(|at| world.found(at, "a").is_some()));
+}
+
+#[test]
+fn recovery_counts_the_shards_that_a_node_holds_as_a_learner() {
+    let mut world = stretched();
+    let create = Command::CreateHomedNamespace {
+        name: "locks".into(),
+        policy: (*b"{}").into(),
+        shards: 2,
+        generation: Generation::FIRST,
+        home: Home::named("eu", world.topology(4).unwrap().regions()).unwrap(),
+    };
+    world.propose(4, create).unwrap().unwrap();
+    world.run_for(1);
+    world.machines[4].up = None;
+    let survivor = OfflineMember::open(&world.config(4).engine).unwrap();
+    assert_eq!(survivor.shards(), (2, 2));
 }
 
 #[test]
