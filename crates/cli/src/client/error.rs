@@ -87,6 +87,7 @@ fn help_for(code: Code) -> Option<&'static str> {
              client, or with `ringwood export ndjson --prefix KEY`",
         ),
         Code::NamespaceNotFound => Some("`ringwood namespace list` lists the namespaces"),
+        Code::RegionNotFound => Some("`ringwood cluster regions` lists the regions"),
         Code::TokenNotFound => Some("`ringwood token list` lists the issued tokens"),
         Code::RouteNotFound => Some(
             "the server may run an earlier release than this command; `ringwood status` shows its version",
@@ -100,7 +101,8 @@ fn help_for(code: Code) -> Option<&'static str> {
         Code::InsufficientReplicas => Some(
             "`ringwood status` shows which nodes are down; a lower `--consistency` needs \
              fewer replicas, and a write with `--sloppy` can use other nodes, but reads \
-             can then miss recent writes; the upload of a large value always needs a quorum",
+             can then miss recent writes; the upload of a large value always needs a quorum \
+             in every region",
         ),
         Code::BodyTimeout => Some(
             "the server ends an upload that stalls; check the network, and if the value comes \

@@ -108,6 +108,12 @@ pub(super) fn render_metrics(node: &Node, snapshot: &ClusterSnapshot, page: &mut
         let reachable = nodes.filter(|node| snapshot.state(node) < State::Down);
         page.sample("", &label("region", &region.name), reachable.count());
     }
+    page.family(
+        "ringwood_region_unspread_shards",
+        "gauge",
+        "Shards with the home `all` whose voters share one region, because the cluster lacks the nodes for three.",
+    );
+    page.sample("", "", topology.unspread_groups());
     let report = node.shipping().report();
     let of = |region: &Region| report.to(region.id);
     let mut family = |name, kind, help, value: &dyn Fn(&RegionShipping) -> u64| {

@@ -53,6 +53,8 @@ pub(super) fn detect(now: &Reading, before: Option<&Reading>) -> Vec<Warning> {
     warnings.extend(tls::detect(now));
     warnings.extend(audit::detect(now, before));
     warnings.extend(regions::detect(&now.cluster.summary.regions));
+    let unspread = now.integer("ringwood_region_unspread_shards");
+    warnings.extend(regions::unspread(unspread));
     warnings.extend(cluster::detect(now));
     warnings.extend(shards::detect(&now.cluster.summary.shards));
     warnings.extend(intents::detect(now));
@@ -228,11 +230,17 @@ fn counter_increases(now: &Reading, before: &Reading) -> Vec<Warning> {
         let count = now.errors().get(code).copied().unwrap_or(0.0);
         human::round(count - old.get(code).copied().unwrap_or(0.0))
     };
-    let all: [(u64, &str, &str); 8] = [
+    let all: [(u64, &str, &str); 9] = [
         (
             new_error("INSUFFICIENT_REPLICAS") + new_error("CLUSTER_UNDECIDED"),
             "requests failed because too few nodes responded.",
             "Check that the other nodes are running and that this node can reach them.",
+        ),
+        (
+            new_error("REGION_LAGGING"),
+            "writes were rejected because another region lags by more than max_lag_seconds.",
+            "Restore the link to that region, or raise the limit with `ringwood cluster settings \
+             --max-lag-seconds`.",
         ),
         (
             more("ringwood_write_stalls_total"),

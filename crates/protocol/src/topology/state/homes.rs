@@ -49,6 +49,18 @@ impl Topology {
         Home::Region(self.regions.serving_for(region))
     }
 
+    /// Returns the number of groups with the home `all` whose voters share one region, because the
+    /// cluster lacks the nodes for three.
+    #[must_use]
+    pub fn unspread_groups(&self) -> usize {
+        let is_unspread = |group: &&Group| {
+            let mut regions = group.target.iter().map(|one| self.region_of(one.node));
+            let first = regions.next();
+            group.region == Home::All && regions.all(|region| Some(region) == first)
+        };
+        self.groups.iter().filter(is_unspread).count()
+    }
+
     pub(super) fn set_home(
         &mut self,
         namespace: NamespaceId,

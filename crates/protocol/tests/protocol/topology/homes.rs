@@ -141,8 +141,10 @@ fn home_all_falls_back_to_one_region_while_the_third_has_no_node() {
     let (node, by_operator) = (node(7), true);
     cluster.must(Command::MarkPermanentlyFailed { node, by_operator });
     assert_eq!(nodes(&groups(&cluster)[0].target), [1, 2, 3]);
+    assert_eq!(cluster.topology.unspread_groups(), 2);
     cluster.must(Command::Returned { node });
     assert_eq!(groups(&cluster)[0].target.len(), 5);
+    assert_eq!(cluster.topology.unspread_groups(), 0);
 }
 
 #[test]

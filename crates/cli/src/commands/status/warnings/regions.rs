@@ -1,4 +1,4 @@
-//! Detects regions that are unreachable or lag behind.
+//! Detects regions that are unreachable or lag behind, and shards that lack a third region.
 
 use ringwood_api::json::RegionRow;
 
@@ -20,6 +20,21 @@ pub(super) fn detect(regions: &[RegionRow]) -> Vec<Warning> {
 pub(super) fn blocks_metadata(regions: &[RegionRow], region: &RegionRow) -> bool {
     let voters: usize = regions.iter().map(|one| one.voters).sum();
     region.is_unreachable() && region.voters > 0 && region.voters * 2 >= voters
+}
+
+/// Returns the warning about shards with the home `all` whose voters share one region.
+pub(super) fn unspread(shards: u64) -> Option<Warning> {
+    (shards > 0).then(|| Warning {
+        severe: false,
+        message: format!(
+            "Shards with the home `all` have all their voters in one region, so the loss of that \
+             region would stop their writes. Affected shards: {}.",
+            human::count(shards)
+        ),
+        action: "This home needs two serving regions and a data node in a third. Add what is \
+            missing, or choose one region with `ringwood namespace home`."
+            .to_owned(),
+    })
 }
 
 fn unreachable(regions: &[RegionRow], region: &RegionRow) -> Option<Warning> {
@@ -100,6 +115,12 @@ mod tests {
         assert!(!cut(2)[0].message.contains("majority"));
         let expected = "Without the region us, the metadata voters have no majority";
         assert!(cut(3)[0].message.contains(expected));
+    }
+
+    #[test]
+    fn shards_without_a_third_region_are_reported() {
+        assert_eq!(unspread(0), None);
+        assert!(unspread(3).unwrap().message.ends_with("shards: 3."));
     }
 
     #[test]

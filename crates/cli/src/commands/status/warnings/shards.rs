@@ -29,8 +29,8 @@ pub(super) fn detect(shards: &ShardsSummary) -> Vec<Warning> {
     let leaderless = warning(
         shards.leaderless.saturating_sub(shards.stuck),
         "have no leader",
-        "An election takes a few seconds. If this lasts, start the nodes that are down. `ringwood \
-         cluster shards` lists the voters of each shard.",
+        "An election takes a few seconds. If this lasts, start the nodes that are down, or restore \
+         the link to them. `ringwood cluster shards` lists the voters of each shard.",
     );
     stuck.into_iter().chain(leaderless).collect()
 }
