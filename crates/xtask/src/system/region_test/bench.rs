@@ -45,7 +45,7 @@ pub(crate) struct Arguments {
     /// Duration of a round, in seconds.
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=3600))]
     seconds: u32,
-    /// Run the second region on core 1 with its data in this directory, and all else on core 0.
+    /// Keep the second region's data in this directory, and give it only idle processor time.
     /// The directory should be on another disk, or in memory like /dev/shm.
     #[arg(long, value_name = "DIR")]
     separate: Option<PathBuf>,
@@ -72,8 +72,6 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let directories = [tempfile::tempdir()?, tempfile::tempdir()?];
     let remote = (arguments.separate.as_ref().map(tempfile::tempdir_in)).transpose()?;
     if let Some(remote) = &remote {
-        // The processes that start from now on inherit the core.
-        pin(std::process::id().into(), 0)?;
         for node in REMOTE_NODES {
             std::fs::create_dir(remote.path().join(node))?;
             symlink(remote.path().join(node), directories[1].path().join(node))?;
@@ -85,7 +83,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         let status = two.status()?;
         let rows = status["nodes"].as_array().context("the demo lists nodes")?;
         for row in rows.iter().filter(|row| row["region"] == "us") {
-            pin(row["pid"].as_u64().context("the node runs")?, 1)?;
+            run_when_idle(row["pid"].as_u64().context("the node runs")?)?;
         }
     }
     for round in 0..arguments.rounds {
@@ -178,11 +176,11 @@ impl Subject {
     }
 }
 
-/// Restricts all threads of a process to one core.
-fn pin(pid: u64, core: u8) -> Result<()> {
-    let mut taskset = Command::new("taskset");
-    taskset.args(["--all-tasks", "--pid", "--cpu-list"]);
-    process::stdout(taskset.arg(core.to_string()).arg(pid.to_string())).map(drop)
+/// Makes all threads of a process yield the processor to any other thread at once.
+fn run_when_idle(pid: u64) -> Result<()> {
+    let mut chrt = Command::new("chrt");
+    chrt.args(["--all-tasks", "--idle", "--pid", "0"]);
+    process::stdout(chrt.arg(pid.to_string())).map(drop)
 }
 
 /// Sends the share of one connection. Returns the latencies, and the bytes of the keys and values.
