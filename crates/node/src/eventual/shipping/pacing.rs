@@ -48,6 +48,11 @@ impl Window {
         }
     }
 
+    /// Returns whether so much is in flight that a backlog may be waiting for the responses.
+    pub(super) const fn is_busy(&self) -> bool {
+        self.len >= WINDOW_MIN / 2
+    }
+
     /// Counts a new shipment. Its bytes are added with [`Self::fill`].
     pub(super) const fn open(&mut self) {
         self.shipments += 1;
@@ -117,6 +122,18 @@ mod tests {
         assert_eq!(window.room(), WINDOW_MIN);
         (0..SHIPMENTS_MAX).for_each(|_| window.open());
         assert_eq!(window.room(), 0);
+    }
+
+    #[test]
+    fn window_is_busy_only_while_much_is_in_flight() {
+        let mut window = Window::default();
+        window.open();
+        window.fill(1000);
+        assert!(!window.is_busy());
+        window.fill(window.room());
+        assert!(window.is_busy());
+        window.close(WINDOW_MIN, true);
+        assert!(!window.is_busy());
     }
 
     #[test]

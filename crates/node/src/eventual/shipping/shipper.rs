@@ -27,8 +27,11 @@ use crate::storage::hint_store::regions::{
 
 /// The time between two measurements of the free disk space while the queues are long.
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two polls while little data is in flight. The writes of this period share a
+/// shipment, which costs each remote replica a sync however small it is.
+const BATCHING_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Ships the writes of one node. The owner calls [`Self::poll`] every [`Self::INTERVAL`].
+/// Ships the writes of one node. The owner calls [`Self::poll`] after each [`Self::interval`].
 #[derive(Debug)]
 pub struct Shipper {
     node: Node,
@@ -72,7 +75,7 @@ struct Shipment {
 }
 
 impl Shipper {
-    /// The time between two polls. The writes of this period share a shipment.
+    /// The shortest time between two polls, which applies while much data is in flight.
     pub const INTERVAL: Duration = Duration::from_millis(25);
 
     /// Creates the shipper of `node`. A node must not have two.
@@ -88,6 +91,15 @@ impl Shipper {
             relay_backoff: Backoff::default(),
             catch_up: CatchUp::default(),
             next_disk_check: Time::ZERO,
+        }
+    }
+
+    /// Returns the time until the next poll.
+    #[must_use]
+    pub fn interval(&self) -> Duration {
+        match self.windows.values().any(Window::is_busy) {
+            true => Self::INTERVAL,
+            false => BATCHING_INTERVAL,
         }
     }
 

@@ -57,7 +57,7 @@ impl ShippingDriver {
         loop {
             let view = self.node.view();
             let interval = match view.is_some_and(|view| view.regions().is_stretched()) {
-                true => Shipper::INTERVAL,
+                true => shipper.interval(),
                 false => UNSTRETCHED_INTERVAL,
             };
             tokio::select! {

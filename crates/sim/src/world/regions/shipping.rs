@@ -13,7 +13,7 @@ use super::super::{Message, World};
 use super::RegionEvent;
 use crate::queue::{Moment, SECOND};
 
-/// The time between two polls of the shippers, as in a server.
+/// The time between two polls of the shippers, as in a busy server.
 const TICK: Moment = Shipper::INTERVAL.subsec_micros() as Moment;
 /// See [`Relay::GRACE`].
 const GRACE: Moment = Relay::GRACE.subsec_micros() as Moment;
