@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 
 use crate::{binary, cargo, process};
 
-/// The latest release, 0.8.0.
-pub(crate) const LATEST: &str = "307bed6";
+/// The latest release, 0.9.0.
+pub(crate) const LATEST: &str = "a03c472";
 
 /// The crates whose API is a promise to users. Each has the folders below `crates` that define its
 /// API, its own folder first.
