@@ -47,6 +47,8 @@ pub(crate) enum NodeFormat {
     /// The store has a large value, the default level `each-quorum`, or metadata that can describe
     /// regions. It needs release 0.9.0.
     LargeValues = 6,
+    /// The store belongs to a cluster that has recorded peer protocol 9. It needs release 0.10.0.
+    WaitQueues = 7,
 }
 
 /// Raises the format of an open store.
@@ -85,7 +87,7 @@ impl FormatUpgrades {
 }
 
 const FIRST_FORMAT: u32 = NodeFormat::Baseline as u32;
-const FORMAT: u32 = NodeFormat::LargeValues as u32;
+const FORMAT: u32 = NodeFormat::WaitQueues as u32;
 
 /// A node's identity, and the parameters that were fixed when its cluster was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -31,6 +31,7 @@ use ringwood_strong::group::DirectReads;
 use ringwood_strong::model::Now;
 use ringwood_types::NodeId;
 use ringwood_wire::Reader;
+use ringwood_wire::Versions;
 
 use crate::identity::DIRECTORY_KEY;
 use crate::identity::watermark::DurableWatermark;
@@ -178,6 +179,7 @@ impl Strong {
             namespaces,
             regions: self.regions(),
             is_rolled_back: directory == Some(Directory::Copied),
+            protocol: (self.node.view()).map_or(Versions::OURS.newest(), |view| view.protocol()),
         };
         if let Err(error) = self.driver.configure(self.now(now), &configuration) {
             tracing::error!(%error, "cannot open the shards of strong namespaces; retrying");

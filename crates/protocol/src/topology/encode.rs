@@ -59,6 +59,7 @@ const FORMAT_WITH_GROUPS: u8 = 4;
 const FORMAT_WITH_PROGRAMS: u8 = 5;
 const FORMAT_WITH_TOKENS: u8 = 6;
 const FORMAT_WITH_REGIONS: u8 = 7;
+const FORMAT_WITH_WAIT_QUEUES: u8 = 8;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,7 +77,7 @@ impl fmt::Display for Unreadable {
             Self::Format(found) => {
                 write!(
                     f,
-                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_REGIONS}"
+                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_WAIT_QUEUES}"
                 )
             }
             Self::Malformed => f.write_str("the cluster metadata is corrupt"),
@@ -123,6 +124,9 @@ impl Command {
             | Self::CreateHomedNamespace { .. }
             | Self::SetHome { .. } => FORMAT_WITH_REGIONS,
             Self::CreateToken { .. } | Self::RevokeToken { .. } => FORMAT_WITH_TOKENS,
+            Self::RaiseProtocol { version } if *version >= Feature::WaitQueues.protocol() => {
+                FORMAT_WITH_WAIT_QUEUES
+            }
             Self::RaiseProtocol { version } if *version >= Feature::Regions.protocol() => {
                 FORMAT_WITH_REGIONS
             }
@@ -217,7 +221,9 @@ impl Topology {
     }
 
     fn format(&self) -> u8 {
-        if self.supports(Feature::Regions) {
+        if self.supports(Feature::WaitQueues) {
+            FORMAT_WITH_WAIT_QUEUES
+        } else if self.supports(Feature::Regions) {
             FORMAT_WITH_REGIONS
         } else if self.supports(Feature::Tokens) {
             FORMAT_WITH_TOKENS
@@ -299,7 +305,7 @@ impl Topology {
 /// Checks the format byte, and returns it with the bytes after it.
 fn checked(bytes: &[u8]) -> Result<(u8, &[u8]), Unreadable> {
     match bytes.split_first() {
-        Some((&format @ (FORMAT..=FORMAT_WITH_REGIONS), rest)) => Ok((format, rest)),
+        Some((&format @ (FORMAT..=FORMAT_WITH_WAIT_QUEUES), rest)) => Ok((format, rest)),
         Some((&other, _)) => Err(Unreadable::Format(other)),
         None => Err(Unreadable::Malformed),
     }

@@ -141,6 +141,8 @@ pub struct Configuration {
     /// Whether this node has no peers and its data directory may be an older copy. Its groups then
     /// skip the revisions that the original may have issued.
     pub is_rolled_back: bool,
+    /// The version of the peer protocol that every member supports. It never decreases.
+    pub protocol: u16,
 }
 
 /// The options that the groups of one namespace share.

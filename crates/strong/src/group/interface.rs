@@ -1,14 +1,15 @@
 //! The settings, inputs, outputs and status of a [`Group`](super::Group).
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ringwood_lsm::Durability;
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::{Role, Tuning};
-use ringwood_protocol::topology::{self, Command, Generation, GroupMember};
+use ringwood_protocol::topology::{self, Command, Feature, Generation, GroupMember};
 use ringwood_types::NodeId;
+use ringwood_wire::Versions;
 
 use super::direct::DirectReads;
 use super::job::Job;
@@ -30,6 +31,8 @@ pub struct Host {
     /// The size of the entries that wait to be written or applied in all groups, in bytes.
     pub(super) backlog_len: AtomicUsize,
     pub(super) direct_reads: DirectReads,
+    /// The version of the peer protocol that every member supports.
+    protocol: AtomicU16,
 }
 
 impl Host {
@@ -44,7 +47,19 @@ impl Host {
             backlog_len: AtomicUsize::new(0),
             settings,
             direct_reads,
+            protocol: AtomicU16::new(Versions::OURS.newest()),
         })
+    }
+
+    /// Sets the version of the peer protocol that every member supports. Default: this build's.
+    pub fn set_protocol(&self, protocol: u16) {
+        self.protocol.store(protocol, Ordering::Relaxed);
+    }
+
+    /// Returns whether every member of the cluster supports `feature`.
+    #[must_use]
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.protocol.load(Ordering::Relaxed) >= feature.protocol()
     }
 }
 

@@ -23,12 +23,10 @@ impl Hosted {
     ) -> Result<(), Error> {
         // Most topology changes concern no group.
         let is_same = |known: &Configuration| {
-            (known.view.me, &known.view.groups, &known.namespaces)
-                == (
-                    configuration.view.me,
-                    &configuration.view.groups,
-                    &configuration.namespaces,
-                )
+            known.view.me == configuration.view.me
+                && known.view.groups == configuration.view.groups
+                && known.namespaces == configuration.namespaces
+                && known.protocol == configuration.protocol
         };
         if self.configuration.as_ref().is_some_and(is_same) {
             return Ok(());
@@ -46,6 +44,7 @@ impl Hosted {
                 opened?
             }
         };
+        host.set_protocol(configuration.protocol);
         let dropped = self.groups.keys().filter(|&&id| groups.get(id).is_none());
         for id in dropped.copied().collect::<Vec<_>>() {
             self.with(id, Group::destroy);
