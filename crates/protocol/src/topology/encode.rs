@@ -502,6 +502,9 @@ encoded_variants!(Feature {
     8 => EncryptedBackups {},
     9 => Regions {},
     10 => LargeValues {},
+    11 => WaitQueues {},
+    12 => MajorityTime {},
+    13 => PartialFailures {},
 });
 
 encoded_variants!(AutoRebalance {
