@@ -18,7 +18,7 @@
 //! node, which is outside the simulation and has its own threads.
 //!
 //! [`Mix::with_strong`] replaces the clients by those of a strong namespace. `strong` contains these
-//! clients and their checks.
+//! clients and their checks. [`Mix::with_partial_faults`] also limits how long they may wait.
 //!
 //! [`Mix::with_large_values`] replaces them by clients that upload and read large values.
 //! [`Mix::with_regions`] spreads the nodes over two regions, with a slow link that is often cut.
@@ -46,7 +46,7 @@ mod strong;
 mod world;
 
 pub use checks::Violation;
-pub use mix::{Aim, LeaderFault, Mix, RegionLoss, RegionMix, StrongMix};
+pub use mix::{Aim, LeaderFault, Mix, PartialFault, ProgressMix, RegionLoss, RegionMix, StrongMix};
 pub use queue::SECOND;
 pub use report::Report;
 pub use strong::Counts as StrongCounts;

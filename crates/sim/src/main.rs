@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 use ringwood_node::CoverageProbe;
-use ringwood_sim::{Mix, SECOND, Story, World};
+use ringwood_sim::{Mix, PartialFault, SECOND, Story, World};
 use tracing_subscriber::EnvFilter;
 
 /// Run deterministic cluster simulations.
@@ -34,6 +34,10 @@ struct Arguments {
     /// nodes and 15 seconds.
     #[arg(long, conflicts_with_all = ["backups", "hot_key"])]
     strong: bool,
+    /// Check the progress of a strong namespace under partial faults, of all kinds or of this one.
+    /// This changes the defaults to at most five nodes and 30 seconds.
+    #[arg(long, value_name = "FAULT", conflicts_with_all = ["backups", "hot_key", "strong", "large", "regions", "tokens"])]
+    progress: Option<Option<PartialFault>>,
     /// Run clients of large values instead. This changes the defaults to at most five nodes and 30
     /// seconds.
     #[arg(long, conflicts_with_all = ["backups", "hot_key", "strong", "tokens"])]
@@ -64,6 +68,9 @@ impl Arguments {
         }
         if self.strong {
             mix = mix.with_strong();
+        }
+        if let Some(fault) = self.progress {
+            mix = mix.with_partial_faults(fault.map_or(PartialFault::all(), PartialFault::only));
         }
         if self.large {
             mix = mix.with_large_values();

@@ -51,6 +51,7 @@ pub(crate) struct Member {
     pub(crate) disk_is_slow: bool,
     /// The disk completes no write before this time.
     pub(crate) disk_stalled_until: Moment,
+    pub(crate) slow_syncs: SlowSyncs,
     /// The settings of the node's driver, in a run with a strong namespace.
     pub(crate) strong_settings: Option<driver::Settings>,
     /// Whether the disk is an image in which the node is the only voter, and the node has not been
@@ -94,6 +95,20 @@ pub(crate) struct Member {
     skew_ms: u64,
     shown: Moment,
     config: NodeConfig,
+}
+
+/// A period in which every write to a disk takes longer.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct SlowSyncs {
+    pub(crate) until: Moment,
+    pub(crate) delay: Moment,
+}
+
+impl SlowSyncs {
+    /// Returns the additional time for a write that starts `now`.
+    pub(crate) fn delay_at(self, now: Moment) -> Moment {
+        self.delay.min(self.until.saturating_sub(now))
+    }
 }
 
 /// A running node.
@@ -179,6 +194,7 @@ impl Member {
             paused_until: 0,
             disk_is_slow,
             disk_stalled_until: 0,
+            slow_syncs: SlowSyncs::default(),
             strong_settings: None,
             is_outgrown: false,
             is_rotten: false,

@@ -41,6 +41,8 @@ pub struct Report {
     pub rotten: u64,
     /// Clock jumps.
     pub leaps: u64,
+    /// Partial faults in a run with a strong namespace.
+    pub partial_faults: u64,
     /// Nodes that failed permanently and were removed.
     pub removed: u64,
     /// Requested joins, leaves and replacements.

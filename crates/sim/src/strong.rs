@@ -5,7 +5,8 @@
 //! returns an error as soon as a response is impossible by itself. Everything else goes into the
 //! [`History`], which is checked at the end of the run.
 //!
-//! - `transactions`, `expiry`, `leases` and `watches` are the clients.
+//! - `transactions`, `expiry`, `leases`, `watches` and `waiters` are the clients.
+//! - `progress` limits how long a client may wait.
 //! - `collections` has the transactions that run programs.
 //! - `requests` sends the requests that several clients share, and records their results.
 //! - `keys` names the keys, and `history` tracks their versions.
@@ -16,13 +17,16 @@ mod expiry;
 mod history;
 mod keys;
 mod leases;
+mod progress;
 mod requests;
 mod serializability;
 mod session;
 mod transactions;
+mod waiters;
 mod watches;
 
 use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
@@ -38,6 +42,7 @@ use session::{Mailbox, Session, Shared};
 
 pub use history::Counts;
 pub(crate) use leases::LEASE_TTL;
+pub(crate) use progress::{ADAPTS_WITHIN, requested_wait};
 pub(crate) use session::{Command, Phase};
 
 /// A violation: the number of the invariant, and a description.
@@ -54,6 +59,7 @@ pub(crate) mod invariant {
     pub(crate) const IDEMPOTENCY: u8 = 32;
     pub(crate) const WATCHES: u8 = 33;
     pub(crate) const LEASES: u8 = 34;
+    pub(crate) const PROGRESS: u8 = 37;
 }
 
 type Script = Pin<Box<dyn Future<Output = Result<(), Broken>>>>;
@@ -63,6 +69,8 @@ pub(crate) struct Workload {
     shared: Rc<Shared>,
     /// A client that has finished is `None`.
     clients: Vec<Option<(Script, Rc<Mailbox>)>>,
+    /// The number of clients that write. They come first.
+    writers: usize,
 }
 
 impl Workload {
@@ -76,14 +84,25 @@ impl Workload {
             clock_doubt: Cell::new(0),
             phase: Cell::new(Phase::Working),
             history: RefCell::new(History::default()),
+            steady: RefCell::default(),
         };
         let mut workload = Self {
             shared: Rc::new(shared),
             clients: Vec::new(),
+            writers: 0,
         };
         (0..mix.transactors).for_each(|_| workload.spawn(transactions::run));
         (0..mix.expirers).for_each(|_| workload.spawn(expiry::run));
         (0..mix.lockers).for_each(|_| workload.spawn(leases::run));
+        if let Some(progress) = mix.progress {
+            (0..progress.contenders).for_each(|_| workload.spawn(waiters::contend));
+            workload.spawn(waiters::write_beacon);
+            workload.spawn(expiry::keep_lasting_keys);
+        }
+        workload.writers = workload.clients();
+        if let Some(progress) = mix.progress {
+            (0..progress.watchers).for_each(|_| workload.spawn(waiters::watch_beacon));
+        }
         (0..mix.watchers).for_each(|_| workload.spawn(watches::run));
         workload.spawn(requests::read_final_state);
         if mix.programs > 0.0 {
@@ -102,11 +121,14 @@ impl Workload {
         self.clients.iter().position(Option::is_some)
     }
 
-    /// Returns the first client that writes and has not finished. Such clients come first.
+    /// Returns the first client that writes and has not finished.
     pub(crate) fn first_writer(&self) -> Option<usize> {
-        let mix = &self.shared.mix;
-        let writers = mix.transactors + mix.expirers + mix.lockers;
-        self.first_running().filter(|&client| client < writers)
+        self.first_running().filter(|&client| client < self.writers)
+    }
+
+    /// Announces a steady period, in which the limits of `progress` apply.
+    pub(crate) fn expect_progress(&self, period: Range<Moment>) {
+        self.shared.steady.borrow_mut().add(period);
     }
 
     pub(crate) fn enter(&self, phase: Phase) {
@@ -114,7 +136,7 @@ impl Workload {
     }
 
     /// Runs a client until it needs the simulator again. `outcome` is the result of its request, or
-    /// `None` after a sleep. `clock_doubt` bounds the difference between any two wall clocks so far.
+    /// `None` after a sleep. `clock_doubt` bounds the error of the time by which keys expire.
     ///
     /// Returns `None` if the client has finished.
     pub(crate) fn resume(
@@ -128,6 +150,9 @@ impl Workload {
         };
         self.shared.now.set(now);
         self.shared.clock_doubt.set(clock_doubt);
+        if let Some((sent, outcome)) = mailbox.sent.take().zip(outcome.as_ref()) {
+            (self.shared.steady.borrow()).check_request(client, sent, now, outcome)?;
+        }
         mailbox.outcome.set(outcome);
         match script
             .as_mut()

@@ -3,7 +3,11 @@
 //! `RINGWOOD_STRONG_SEEDS` sets the number of seeds. For long runs, use `cargo xtask sim --strong`.
 #![allow(clippy::unwrap_used)]
 
-use ringwood_sim::{Mix, RegionLoss, RegionMix, Report, SECOND, StrongCounts, World};
+use ringwood_sim::{Mix, PartialFault, RegionLoss, RegionMix, Report, SECOND, StrongCounts, World};
+
+fn seeds() -> u64 {
+    std::env::var("RINGWOOD_STRONG_SEEDS").map_or(3, |seeds| seeds.parse().unwrap())
+}
 
 fn run(seed: u64) -> Report {
     let lived = World::new(Mix::draw(seed).with_strong()).live();
@@ -12,7 +16,7 @@ fn run(seed: u64) -> Report {
 
 #[test]
 fn histories_are_strictly_serializable_under_all_faults() {
-    let seeds = std::env::var("RINGWOOD_STRONG_SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
+    let seeds = seeds();
     let reports: Vec<_> = (0..seeds).map(run).collect();
     let reached =
         |count: fn(&StrongCounts) -> u64| reports.iter().any(|one| count(&one.strong) > 0);
@@ -26,6 +30,43 @@ fn histories_are_strictly_serializable_under_all_faults() {
         assert!(reached(|counts| counts.events.min(counts.compacted)));
         assert!(reports.iter().any(|one| one.wiped > 0));
         assert!(reports.iter().any(|one| one.changes > 0));
+    }
+}
+
+/// Checks invariants 19 and 37 under each of `faults`.
+fn assert_progress(faults: &[PartialFault]) {
+    for &fault in faults {
+        for seed in 0..seeds().div_ceil(10) {
+            let lived = World::new(Mix::draw(seed).with_partial_faults(fault.only())).live();
+            let report = lived.unwrap_or_else(|violation| panic!("{fault:?}: {violation}"));
+            assert!(report.partial_faults > 0 && report.strong.events > 0);
+        }
+    }
+}
+
+#[test]
+fn progress_continues_with_a_slow_or_hung_disk() {
+    assert_progress(&[PartialFault::SlowDisk, PartialFault::HungDisk]);
+}
+
+#[test]
+fn progress_continues_with_one_cut_link() {
+    assert_progress(&[PartialFault::CutLink, PartialFault::OneWayLink]);
+}
+
+#[test]
+fn progress_continues_and_no_key_expires_early_with_one_wrong_clock() {
+    use PartialFault::{ClockAhead, ClockBehind, RestartAhead};
+    assert_progress(&[RestartAhead, ClockAhead, ClockBehind]);
+}
+
+#[test]
+fn progress_reaches_every_contender_for_a_lock() {
+    for seed in 0..seeds().div_ceil(10) {
+        let mut mix = Mix::draw(seed).with_partial_faults(&[]);
+        let strong = mix.strong.as_mut().unwrap();
+        strong.progress.as_mut().unwrap().contenders = 6;
+        assert!(World::new(mix).live().unwrap().strong.locks > 6);
     }
 }
 

@@ -37,6 +37,7 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
         compares_every_turn: false,
         forces_generation: false,
         rolls_back_founder: false,
+        progress: None,
     };
     match bug {
         Bug::FailureWithoutReadIndex => {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringwood_env::SeededRandom;
 use ringwood_strong::driver::Settings;
 
-use super::Mix;
+use super::{Mix, ProgressMix};
 use crate::interpreter::ListInterpreter;
 use crate::queue::{MILLI, Moment, SECOND};
 
@@ -53,6 +53,8 @@ pub struct StrongMix {
     pub forces_generation: bool,
     /// Whether the first node is restored from an image in which it is the only voter.
     pub rolls_back_founder: bool,
+    /// Set if the run checks progress during its faults; see [`Mix::with_partial_faults`].
+    pub progress: Option<ProgressMix>,
 }
 
 /// A fault that strikes the current leader of a shard.
@@ -66,10 +68,18 @@ pub enum LeaderFault {
     Pause,
     /// The leader's disk completes no write.
     StallDisk,
+    /// A leader or one of its peers has a [`PartialFault`](super::PartialFault).
+    Partial,
 }
 
 impl LeaderFault {
-    pub(crate) const ALL: [Self; 4] = [Self::Isolate, Self::Restart, Self::Pause, Self::StallDisk];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::Isolate,
+        Self::Restart,
+        Self::Pause,
+        Self::StallDisk,
+        Self::Partial,
+    ];
 }
 
 impl Mix {
@@ -113,6 +123,7 @@ impl Mix {
             has_stubborn_node: random.chance(0.25),
             rolls_back_founder: members >= 3 && random.chance(0.3),
             programs: *random.pick(&[0.0, 0.3, 0.6]),
+            progress: None,
         };
         Self {
             strong: Some(strong),

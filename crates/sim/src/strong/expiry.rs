@@ -1,7 +1,10 @@
-//! The client that writes a key with a TTL, and reads it on all replicas while it expires.
+//! The clients that write keys with a TTL, and read them on all replicas.
 //!
-//! The key must exist before its deadline and be gone afterwards, within the difference between the
+//! A key must exist before its deadline and be gone afterwards, within the difference between the
 //! clocks. Whatever the clocks show, it must never reappear.
+//!
+//! A run that checks progress has at most one wrong clock. That clock does not widen the tolerance,
+//! because a key may expire only when a majority of the clocks have reached its deadline.
 
 use bytes::Bytes;
 use ringwood_strong::client::{Request, Response};
@@ -13,9 +16,11 @@ use super::keys::Key;
 use super::requests::{Draft, mismatched, oldest_allowed};
 use super::serializability::Access;
 use super::session::Session;
-use crate::queue::{MILLI, Moment};
+use crate::queue::{MILLI, Moment, SECOND};
 
 const TTL: Moment = 400 * MILLI;
+/// A TTL that outlasts the run, but is shorter than the jump of a wrong clock.
+const LONG_TTL: Moment = 20 * 60 * SECOND;
 /// The number of reads of each key.
 const READS: usize = 8;
 
@@ -23,13 +28,14 @@ const READS: usize = 8;
 struct Written {
     key: Key,
     revision: Revision,
+    ttl: Moment,
     /// The TTL began between these times.
     span: (Moment, Moment),
 }
 
 pub(super) async fn run(session: Session) -> Result<(), Broken> {
     while session.is_working() {
-        if let Some(written) = put(&session).await? {
+        if let Some(written) = put(&session, Key::Expiring, TTL).await? {
             session.pause(TTL).await;
             let mut is_gone = false;
             for _ in 0..READS {
@@ -43,14 +49,34 @@ pub(super) async fn run(session: Session) -> Result<(), Broken> {
     Ok(())
 }
 
-async fn put(session: &Session) -> Result<Option<Written>, Broken> {
+/// Writes keys with a long TTL, and reads earlier ones. At the end, all of them must exist.
+pub(super) async fn keep_lasting_keys(session: Session) -> Result<(), Broken> {
+    let mut keys = Vec::new();
+    while session.is_working() {
+        keys.extend(put(&session, Key::Lasting, LONG_TTL).await?);
+        if !keys.is_empty() {
+            read(&session, session.random().pick(&keys)).await?;
+        }
+        session.pause(10 * session.mix().pause_max).await;
+    }
+    for written in &keys {
+        read(&session, written).await?;
+    }
+    Ok(())
+}
+
+async fn put(
+    session: &Session,
+    kind: fn(u32) -> Key,
+    ttl: Moment,
+) -> Result<Option<Written>, Broken> {
     let (id, began) = (session.history().next_id(), session.now());
-    let key = Key::Expiring(id);
+    let key = kind(id);
     let put = Put {
         key: key.name(),
         value: Bytes::new(),
         expiry: Expiry::After {
-            millis: TTL / MILLI,
+            millis: ttl / MILLI,
         },
         ..Put::default()
     };
@@ -66,6 +92,7 @@ async fn put(session: &Session) -> Result<Option<Written>, Broken> {
     Ok(Some(Written {
         key,
         revision,
+        ttl,
         span,
     }))
 }
@@ -80,7 +107,7 @@ async fn read(session: &Session, written: &Written) -> Result<bool, Broken> {
         .random()
         .pick(&[ReadMode::Leader, ReadMode::Follower, stale]);
     let (id, began) = (session.history().next_id(), oldest_allowed(session, mode));
-    let Written { key, span, .. } = *written;
+    let Written { key, ttl, span, .. } = *written;
     let is_gone = match session
         .send(Request::Get {
             key: key.name(),
@@ -94,12 +121,12 @@ async fn read(session: &Session, written: &Written) -> Result<bool, Broken> {
     };
     let (ended, doubt) = (session.now(), session.clock_doubt());
     let is_wrong = match is_gone {
-        true => ended.saturating_add(doubt) < span.0 + TTL,
-        false => (span.1 + TTL).saturating_add(doubt) < began,
+        true => ended.saturating_add(doubt) < span.0 + ttl,
+        false => (span.1 + ttl).saturating_add(doubt) < began,
     };
     if is_wrong {
         let what = format!(
-            "{key} was put within {span:?} for {TTL} µs; is it gone from {began} to {ended}: {is_gone}"
+            "{key} was put within {span:?} for {ttl} µs; is it gone from {began} to {ended}: {is_gone}"
         );
         return Err((EXPIRY, what));
     }

@@ -22,6 +22,10 @@ pub(crate) enum Key {
     Expiring(u32),
     /// A key that is put and deleted at random, so that a condition on it can fail and later hold.
     Gate(u32),
+    /// A key whose TTL outlasts the run.
+    Lasting(u32),
+    /// A key whose value is the time at which it was written.
+    Beacon(u32),
     /// A lock.
     Lock(u32),
     /// A key that is attached to a lease.
@@ -43,6 +47,8 @@ impl Key {
                 "expiring" => Self::Expiring,
                 "head" => Self::Head,
                 "gate" => Self::Gate,
+                "lasting" => Self::Lasting,
+                "beacon" => Self::Beacon,
                 "lock" => Self::Lock,
                 "leased" => Self::Leased,
                 _ => return None,
@@ -62,6 +68,8 @@ impl fmt::Display for Key {
             Self::Head(number) => write!(f, "head-{number}"),
             Self::Expiring(number) => write!(f, "expiring-{number}"),
             Self::Gate(number) => write!(f, "gate-{number}"),
+            Self::Lasting(number) => write!(f, "lasting-{number}"),
+            Self::Beacon(number) => write!(f, "beacon-{number}"),
             Self::Lock(number) => write!(f, "lock-{number}"),
             Self::Leased(number) => write!(f, "leased-{number}"),
         }

@@ -198,7 +198,7 @@ impl<'a> Holder<'a> {
     }
 }
 
-fn only_result(response: &Response) -> Option<&OpResult> {
+pub(super) fn only_result(response: &Response) -> Option<&OpResult> {
     match response {
         Response::Verdict(verdict) if verdict.results.len() == 1 => verdict.results.first(),
         _ => None,

@@ -8,7 +8,9 @@ use std::task::Poll;
 use ringwood_env::SeededRandom;
 use ringwood_strong::client::{Layout, Outcome, Request};
 
+use super::Broken;
 use super::history::History;
+use super::progress::{Sent, SteadyPeriods, requested_wait};
 use crate::mix::StrongMix;
 use crate::queue::Moment;
 
@@ -38,6 +40,7 @@ pub(super) struct Shared {
     pub(super) clock_doubt: Cell<Moment>,
     pub(super) phase: Cell<Phase>,
     pub(super) history: RefCell<History>,
+    pub(super) steady: RefCell<SteadyPeriods>,
 }
 
 /// The exchange between one client and the simulator.
@@ -45,6 +48,7 @@ pub(super) struct Shared {
 pub(super) struct Mailbox {
     pub(super) command: Cell<Option<Command>>,
     pub(super) outcome: Cell<Option<Outcome>>,
+    pub(super) sent: Cell<Option<Sent>>,
 }
 
 /// One client's handle.
@@ -60,6 +64,8 @@ impl Session {
 
     /// Sends a request to some node. If no response arrives, the outcome is unknown.
     pub(super) async fn send(&self, request: Request) -> Outcome {
+        let (at, wait) = (self.now(), requested_wait(&request));
+        self.mailbox.sent.set(Some(Sent { at, wait }));
         self.perform(Command::Send(Box::new(request))).await;
         self.mailbox
             .outcome
@@ -76,11 +82,22 @@ impl Session {
         self.sleep(self.random().below(limit)).await;
     }
 
+    /// Checks that a wait from `began` until now has taken at most `limit` of a steady period.
+    pub(super) fn check_wait(
+        &self,
+        waiter: &str,
+        began: Moment,
+        limit: Moment,
+    ) -> Result<(), Broken> {
+        let steady = self.shared.steady.borrow();
+        steady.check_wait(waiter, began..self.now(), limit)
+    }
+
     pub(super) fn now(&self) -> Moment {
         self.shared.now.get()
     }
 
-    /// Returns the largest difference between any two wall clocks so far.
+    /// Returns the largest error so far of the time by which keys expire.
     pub(super) fn clock_doubt(&self) -> Moment {
         self.shared.clock_doubt.get()
     }

@@ -185,6 +185,7 @@ impl World {
         self.members[member].disk_is_busy = true;
         let takes = 1 + self.random.below(self.mix.disk_max);
         let takes = if slow { takes * 100 } else { takes };
+        let takes = takes + self.members[member].slow_syncs.delay_at(self.now);
         let life = self.members[member].life;
         self.queue
             .push(self.now + takes, Event::DiskDone { member, life });

@@ -6,6 +6,7 @@
 //! - `driver` runs the turns of each node's driver, and performs its effects.
 //! - `clients` carries requests from the clients to the nodes.
 //! - `faults` strikes the leaders of shards, and forces new generations.
+//! - `partial` makes disks slow, cuts single links and sets clocks wrong.
 //! - `homes` moves the home of the namespace between regions.
 //! - `replicas` inspects the copies of the shards, and `rows` their stored rows.
 
@@ -13,6 +14,7 @@ mod clients;
 mod driver;
 mod faults;
 mod homes;
+mod partial;
 mod replicas;
 mod rows;
 
@@ -91,7 +93,10 @@ impl World {
         if strong.rolls_back_founder {
             self.schedule_strong(self.random.below(3 * SECOND), Step::RollBackFounder);
         }
-        self.pass(self.mix.faults_for)?;
+        match strong.progress {
+            Some(progress) => partial::run_episodes(self, progress.faults)?,
+            None => self.pass(self.mix.faults_for)?,
+        }
 
         self.heal();
         self.slow_down_clients();

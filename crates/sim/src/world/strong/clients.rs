@@ -1,7 +1,8 @@
 //! Carries the requests of the strong namespace's clients to nodes, and the responses back.
 //!
 //! Neither direction takes any time, so the history has the tightest possible bounds on real-time
-//! order. A client mostly stays with one node. It then keeps asking a deposed leader.
+//! order. A client mostly stays with one node. It then keeps asking a deposed leader. In a run that
+//! checks progress, a client leaves its node only while that is down, so a sick node must serve too.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use super::super::World;
 use super::{NAMESPACE, Step};
 use crate::queue::{MILLI, Moment, SECOND};
 use crate::strong::invariant::{LIVENESS, TRUE_OUTCOMES};
-use crate::strong::{Broken, Command, Counts, Phase, Workload};
+use crate::strong::{Broken, Command, Counts, Phase, Workload, requested_wait};
 
 /// The timeouts of requests. The longest is used once every request must succeed.
 const TIMEOUTS: [Moment; 4] = [300 * MILLI, SECOND, SECOND, 4 * SECOND];
@@ -135,7 +136,11 @@ impl World {
         };
         let member = self.choose_node(client);
         let is_safe = self.is_safe_at_home(member);
-        let timeout = if is_safe { TIMEOUTS[3] } else { timeout };
+        let timeout = match self.strong_mix().progress {
+            Some(_) => TIMEOUTS[3] + requested_wait(&request),
+            None if is_safe => TIMEOUTS[3],
+            None => timeout,
+        };
         self.tell(|| format!("c{client} sends #{id} to n{member}: {request:?}"));
         let pause = self.members[member].paused_until.saturating_sub(self.now);
         let deadline = self.time().after(Duration::from_micros(pause + timeout));
@@ -235,6 +240,10 @@ impl World {
     }
 
     fn choose_node(&mut self, client: usize) -> usize {
+        let own = client % self.members.len();
+        if self.strong_mix().progress.is_some() && self.members[own].serving().is_some() {
+            return own;
+        }
         let last = self.strong.clients.nodes[client];
         if self.members[last].serving().is_some() && self.random.chance(0.7) {
             return last;
@@ -264,7 +273,7 @@ impl World {
         }
     }
 
-    fn workload(&self) -> &Workload {
+    pub(super) fn workload(&self) -> &Workload {
         self.strong
             .clients
             .workload

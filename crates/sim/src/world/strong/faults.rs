@@ -13,7 +13,8 @@ use ringwood_protocol::topology::Command;
 
 use super::super::{Event, World};
 use super::Step;
-use crate::mix::LeaderFault;
+use super::partial::Episode;
+use crate::mix::{LeaderFault, PartialFault};
 use crate::queue::{MILLI, Moment, SECOND};
 use crate::strong::Broken;
 
@@ -50,6 +51,19 @@ impl World {
             LeaderFault::StallDisk => {
                 let until = &mut self.members[member].disk_stalled_until;
                 *until = (*until).max(self.now + lasts);
+            }
+            LeaderFault::Partial => {
+                let fault = *self.random.pick(PartialFault::all());
+                if fault.changes_clock() {
+                    // Only runs with clock jumps expect wrong clocks, and jumps never overlap.
+                    if self.mix.leap_every == 0 || self.members.iter().any(|one| one.leap_ms != 0) {
+                        return;
+                    }
+                    self.lifetimes.first_leap.get_or_insert(self.now);
+                }
+                if let Some(episode) = Episode::draw(self, fault, lasts) {
+                    episode.start(self);
+                }
             }
         }
     }

@@ -1,0 +1,119 @@
+//! Partial faults, which leave a node running but sick: a slow or hung disk, one cut link, or a wrong
+//! clock.
+//!
+//! In an ordinary run they overlap with all other faults, and only safety is checked meanwhile. In a
+//! run that checks progress they are the only faults, and occur one at a time.
+
+use ringwood_env::SeededRandom;
+use ringwood_protocol::raft::Role;
+
+use super::super::{Event, World};
+use crate::member::{Member, SlowSyncs};
+use crate::mix::PartialFault;
+use crate::queue::{MILLI, Moment, Queue, SECOND};
+use crate::strong::{ADAPTS_WITHIN, Broken};
+
+/// The length of the steady period before each fault.
+const HEALTHY_FOR: Moment = 3 * SECOND;
+/// The length of the steady period during each fault.
+const SICK_FOR: Moment = 5 * SECOND;
+/// How long a restart may take. A node waits three seconds for the clock of a peer that is down.
+const RESTART_MAX: Moment = 4 * SECOND;
+/// A running store follows a jump of this size.
+const HALF_HOUR_MS: i64 = 30 * 60 * 1000;
+const DAY_MS: i64 = 48 * HALF_HOUR_MS;
+
+/// One occurrence of a partial fault.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Episode {
+    fault: PartialFault,
+    victim: usize,
+    /// The other end of the cut link, or the node that is down. It or the victim leads a shard.
+    other: usize,
+    lasts: Moment,
+}
+
+/// Injects one of `faults` after another until the fault phase is over, and announces the steady
+/// periods to the clients.
+pub(super) fn run_episodes(world: &mut World, faults: &[PartialFault]) -> Result<(), Broken> {
+    let pass_steadily = |world: &mut World, adapting: Moment, steady: Moment| {
+        let start = world.now + adapting;
+        world.workload().expect_progress(start..start + steady);
+        world.pass(adapting + steady)
+    };
+    world.until(World::unsettled_group)?;
+    pass_steadily(world, ADAPTS_WITHIN, HEALTHY_FOR)?;
+    let end = world.now + world.mix.faults_for;
+    while world.now < end && !faults.is_empty() {
+        let fault = *world.random.pick(faults);
+        let adapting = match fault {
+            PartialFault::RestartAhead => RESTART_MAX + ADAPTS_WITHIN,
+            _ => ADAPTS_WITHIN,
+        };
+        if let Some(episode) = Episode::draw(world, fault, adapting + SICK_FOR) {
+            episode.start(world);
+        }
+        pass_steadily(world, adapting, SICK_FOR)?;
+        pass_steadily(world, ADAPTS_WITHIN, HEALTHY_FOR)?;
+    }
+    Ok(())
+}
+
+impl Episode {
+    /// Chooses a leader and another running node, if there are any, and makes one of them the victim.
+    pub(super) fn draw(world: &World, fault: PartialFault, lasts: Moment) -> Option<Self> {
+        let pick = |all: Vec<usize>| (!all.is_empty()).then(|| *world.random.pick(&all));
+        let leaders = (world.copies()).filter(|copy| copy.status.role == Some(Role::Leader));
+        let leader = pick(leaders.map(|copy| copy.member).collect())?;
+        let running = (0..world.members.len()).filter(|&at| world.members[at].is_up());
+        let peer = pick(running.filter(|&at| at != leader).collect())?;
+        let (victim, other) = *world.random.pick(&[(leader, peer), (peer, leader)]);
+        Some(Self {
+            fault,
+            victim,
+            other,
+            lasts,
+        })
+    }
+
+    /// Begins the fault, which ends by itself.
+    pub(super) fn start(self, world: &mut World) {
+        world.tell(|| format!("a partial fault begins: {self:?}"));
+        world.report.partial_faults += 1;
+        let victim = &mut world.members[self.victim];
+        self.inject(victim, &mut world.queue, &world.random, world.now);
+    }
+
+    fn inject(
+        self,
+        node: &mut Member,
+        queue: &mut Queue<Event>,
+        random: &SeededRandom,
+        now: Moment,
+    ) {
+        let (victim, other, lasts) = (self.victim, self.other, self.lasts);
+        let until = now + lasts;
+        let cut = |cut| Event::Cut { cut, lasts };
+        match self.fault {
+            PartialFault::SlowDisk => {
+                let delay = 600 * MILLI + random.below(600 * MILLI);
+                node.slow_syncs = SlowSyncs { until, delay };
+            }
+            PartialFault::HungDisk => node.disk_stalled_until = node.disk_stalled_until.max(until),
+            PartialFault::CutLink => queue.push(now, cut(vec![(victim, other), (other, victim)])),
+            PartialFault::OneWayLink => queue.push(now, cut(vec![(victim, other)])),
+            PartialFault::ClockAhead => node.leap_ms = *random.pick(&[HALF_HOUR_MS, DAY_MS]),
+            PartialFault::ClockBehind => node.leap_ms = -*random.pick(&[HALF_HOUR_MS, DAY_MS]),
+            PartialFault::RestartAhead => {
+                node.leap_ms = DAY_MS;
+                for (member, down_for) in [(other, lasts), (victim, random.below(300 * MILLI))] {
+                    queue.push(now, Event::Crash { member, down_for });
+                }
+            }
+        }
+        if self.fault.changes_clock() {
+            node.was_off_time = true;
+            queue.push(until, Event::SetClocks);
+        }
+    }
+}
