@@ -1,12 +1,18 @@
-//! Signal handling (SIGINT, SIGTERM, SIGHUP) for commands that must clean up before they exit.
+//! Signal handling for commands that must clean up before they exit.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
+
+use crate::os;
+
+const STOP_SIGNALS: [Signal; 2] = [Signal::INT, Signal::TERM];
 
 /// Returns a future that completes on SIGINT or SIGTERM.
 ///
@@ -16,48 +22,47 @@ use tokio::signal::unix::{SignalKind, signal};
 /// # Errors
 /// If a handler cannot be installed.
 pub(crate) fn stop_signal() -> Result<impl Future<Output = ()>> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    })
+    any_of(STOP_SIGNALS.into())
 }
 
-/// Like [`stop_signal`], but also completes on SIGHUP, for commands that end with their terminal.
-/// SIGHUP stays ignored if the parent ignored it, as `nohup` does.
+/// Like [`stop_signal`], for all of [`shutdown_signals`].
 ///
 /// # Errors
 /// If a handler cannot be installed.
 pub(crate) fn shutdown_signal() -> Result<impl Future<Output = ()>> {
-    let stop = stop_signal()?;
-    let mut hangup = match ignores_hangups() {
-        true => None,
-        false => Some(signal(SignalKind::hangup())?),
-    };
-    Ok(async move {
-        let hung_up = async {
-            match &mut hangup {
-                Some(hangup) => hangup.recv().await,
-                None => std::future::pending().await,
-            }
-        };
-        tokio::select! {
-            _ = hung_up => {}
-            () = stop => {}
-        }
-    })
+    any_of(shutdown_signals())
 }
 
-/// Returns whether SIGHUP is ignored. Returns `true` if `/proc` is unavailable, so that the
-/// inherited disposition stays in place.
-fn ignores_hangups() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_none_or(|mask| mask & 1 != 0)
+/// Returns the signals with which users, terminals and limits end a command. Apart from SIGINT and
+/// SIGTERM, a signal stays ignored if the parent has ignored it, as `nohup` does.
+pub(crate) fn shutdown_signals() -> Vec<Signal> {
+    let others = [
+        Signal::HUP,
+        Signal::QUIT,
+        Signal::USR1,
+        Signal::USR2,
+        Signal::ALARM,
+        Signal::XCPU,
+    ];
+    let others = others.into_iter().filter(|&one| !os::is_ignored(one));
+    others.chain(STOP_SIGNALS).collect()
+}
+
+fn any_of(signals: Vec<Signal>) -> Result<impl Future<Output = ()>> {
+    let listen = |one: Signal| signal(SignalKind::from_raw(one.as_raw()));
+    let mut listeners = signals
+        .into_iter()
+        .map(listen)
+        .collect::<Result<Vec<_>, _>>()?;
+    Ok(poll_fn(move |context| {
+        match listeners
+            .iter_mut()
+            .any(|one| one.poll_recv(context).is_ready())
+        {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        }
+    }))
 }
 
 /// Makes this process survive Ctrl-C. Its child processes still terminate on it.

@@ -7,7 +7,7 @@
 //! - `ui`: results on stdout, diagnostics on stderr, and terminal layout;
 //! - `client`: sets up the SDK, `ringwood-client`, and explains its errors;
 //! - `text_input`: decodes the text files that users supply;
-//! - `outcome`, `interrupt`, `memory`: exit codes, signal handling and the allocator hook.
+//! - `outcome`, `interrupt`, `os`, `memory`: exit codes, signal handling, system calls and the allocator hook.
 // `env::Disk` and `env::Clock` are for stored data. The CLI uses the user's files and real time.
 #![allow(clippy::disallowed_methods)]
 // The print macros panic on a closed pipe. Use `ui::output` instead.
@@ -18,6 +18,7 @@ mod commands;
 mod config;
 mod interrupt;
 mod memory;
+mod os;
 mod outcome;
 mod part_file;
 #[cfg(test)]
@@ -140,6 +141,9 @@ enum Command {
 }
 
 fn main() -> ExitCode {
+    if let Some(outcome) = commands::lock::guard::run_if_requested() {
+        return outcome.into();
+    }
     let parsed = help::lay_out(parser())
         .try_get_matches()
         .and_then(|matches| {

@@ -1,17 +1,20 @@
 //! The `lock` command: runs another program while it holds a lock in a strong namespace.
 //!
-//! The lock is held under a lease, so it is released even if this process dies. If the lease cannot
-//! be renewed, the program is stopped before another client can acquire the lock. That does not help
-//! if this process is paused or killed, so the program also gets the lock's fencing token.
+//! The lock is held under a lease, so it is released even if this process dies. The program and all
+//! processes that it has started end before the lock is released or the lease can expire. That does
+//! not help if the whole machine pauses, so the program also gets the lock's fencing token.
 //!
-//! `lease` keeps the lease alive, and `key_check` detects that the lock's key was deleted.
+//! `lease` keeps the lease alive, and `key_check` detects that the lock's key was deleted. `guard` is
+//! the process that runs the program, `channel` connects to it, and `tree` finds its descendants.
 
+mod channel;
+pub(crate) mod guard;
 mod key_check;
 mod lease;
+mod tree;
 
 use std::ffi::OsString;
-use std::os::unix::process::ExitStatusExt;
-use std::process::{self, Child, Command, ExitStatus};
+use std::process;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -21,16 +24,18 @@ use ringwood_api::error::Code;
 use ringwood_api::json::{Encoding, LockBody, LockReply};
 use ringwood_client::Method;
 use ringwood_client::blocking::Wait;
-use rustix::process::{Pid, Signal, kill_process};
 
 use crate::client::{Client, ClientError, ErrorExt};
 use crate::commands::fail_without_code_4;
 use crate::config::target::{FENCING_TOKEN, LEASE};
 use crate::config::units::{Seconds, Span};
-use crate::interrupt::Interrupts;
+use crate::interrupt;
+use crate::os::{self, Caught};
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::output::{self, Format};
 
+use channel::{Deadlines, Order, Report};
+use guard::Guard;
 use key_check::KeyCheck;
 use lease::KeptLease;
 
@@ -38,8 +43,6 @@ use lease::KeptLease;
 const ATTEMPT_WAIT: Duration = Duration::from_secs(1);
 /// The pause after a request for the lock that failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// How often the program and the lease are checked.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const NOT_RUN: &str = "the program was not run";
 
 /// Run a program while holding a lock in a strong namespace.
@@ -48,7 +51,8 @@ const NOT_RUN: &str = "the program was not run";
 /// exit code. The program finds the lock's fencing token in RINGWOOD_FENCING_TOKEN, and the id of its
 /// lease in RINGWOOD_LEASE. If the lease cannot be renewed, the program gets SIGTERM, then SIGKILL
 /// before the lease can expire, and the command exits with 5. If the lock's key is deleted, the
-/// program is killed at once, and the command also exits with 5.
+/// program is killed at once, and the command also exits with 5. These signals also reach the
+/// processes that the program has started, and the lock is held until all of them have ended.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -73,7 +77,7 @@ pub(crate) struct Lock {
 
 /// How the program ended.
 enum End {
-    Exited(ExitStatus),
+    Exited(i32),
     /// The lease ended, or was about to end, while the program was running.
     LeaseLost,
     /// The lock's key was deleted before the command released the lock.
@@ -86,28 +90,22 @@ impl Lock {
     /// # Errors
     /// If the lock cannot be acquired or the program cannot be started.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let interrupts = Interrupts::listen()?;
+        os::catch(interrupt::shutdown_signals()).context("cannot install signal handlers")?;
         let mut lease = match KeptLease::grant(client, &self.key, self.ttl()).context(NOT_RUN) {
             Ok(lease) => lease,
             Err(error) => return fail_without_code_4(error, format),
         };
-        let end = self
-            .acquire(client, &mut lease, &interrupts, format)
-            .and_then(|token| {
-                let key = KeyCheck::start(client, &self.key, &token);
-                self.supervise(self.start(&lease, &token)?, &lease, &key, &interrupts)
-            });
+        let end = self.acquire(client, &mut lease, format).and_then(|token| {
+            let key = KeyCheck::start(client, &self.key, &token);
+            self.supervise(self.start(&lease, &token)?, &lease, &key, format)
+        });
         let is_lost = matches!(end, Ok(End::LeaseLost));
         if !is_lost {
             self.release(client, &lease, format);
         }
         let cause = match end? {
-            End::Exited(status) if status.success() => return Ok(Outcome::Done),
-            // Shells report a program that a signal killed in the same way.
-            End::Exited(status) => {
-                let by_signal = status.signal().map(|signal| 128 + signal);
-                process::exit(status.code().or(by_signal).unwrap_or(1))
-            }
+            End::Exited(0) => return Ok(Outcome::Done),
+            End::Exited(code) => process::exit(code),
             End::LeaseLost => "its lease ended or could not be renewed",
             End::KeyDeleted => "its key was deleted or its lease was revoked",
         };
@@ -130,13 +128,7 @@ impl Lock {
 
     /// Waits for the lock and returns its fencing token. A lease that ends during the wait has
     /// guarded nothing yet, so it is replaced.
-    fn acquire(
-        &self,
-        client: &Client,
-        lease: &mut KeptLease,
-        interrupts: &Interrupts,
-        format: Format,
-    ) -> Result<String> {
+    fn acquire(&self, client: &Client, lease: &mut KeptLease, format: Format) -> Result<String> {
         let (started, limit) = (Instant::now(), self.wait.map_or(Duration::MAX, Span::into));
         let mut body = LockBody {
             lease: lease.id.to_string().into(),
@@ -151,7 +143,7 @@ impl Lock {
                 .data_without_options()
                 .request(Method::Post, "locks")
                 .key(&self.key);
-            let response = request.json(&body).wait();
+            let response = request.idempotent().json(&body).wait();
             let error: Option<ClientError> = match response.and_then(|reply| reply.json()) {
                 Ok(LockReply { token, .. }) if lease.remaining() > self.notice() => {
                     return Ok(token);
@@ -174,54 +166,66 @@ impl Lock {
             if is_held && !std::mem::replace(&mut is_announced, true) {
                 output::note(format, "waiting for the lock");
             }
-            if interrupts.wait(if is_held { Duration::ZERO } else { RETRY_PAUSE }) {
-                bail!("interrupted; {NOT_RUN}");
+            if !is_held {
+                thread::sleep(RETRY_PAUSE);
             }
+            fail_if_interrupted()?;
             body.wait_ms = left.min(ATTEMPT_WAIT).as_millis().try_into()?;
         }
     }
 
-    fn start(&self, lease: &KeptLease, token: &str) -> Result<Child> {
-        let (program, arguments) = self.command.split_first().context("no program was given")?;
-        let mut command = Command::new(program);
-        command.args(arguments);
-        command
-            .env(FENCING_TOKEN, token)
-            .env(LEASE, lease.id.to_string());
-        let failed = |error| UsageError::new(format!("cannot run {program:?}: {error}"));
-        Ok(command.spawn().map_err(failed)?)
+    fn start(&self, lease: &KeptLease, token: &str) -> Result<Guard> {
+        fail_if_interrupted()?;
+        let lease = lease.id.to_string();
+        Guard::spawn(&self.command, [(FENCING_TOKEN, token), (LEASE, &lease)]).context(NOT_RUN)
     }
 
-    /// Waits for the program to end. A signal to this process becomes a SIGTERM for the program, which
-    /// keeps the lock until it has exited.
+    /// Passes renewals, signals and the loss of the key to the guard, until no process is left.
     fn supervise(
         &self,
-        mut child: Child,
+        mut guard: Guard,
         lease: &KeptLease,
         key: &KeyCheck,
-        interrupts: &Interrupts,
+        format: Format,
     ) -> Result<End> {
-        let (mut is_stopping, mut is_lost) = (false, false);
+        let (mut announced, mut is_killed) = (None, false);
         loop {
-            if let Some(status) = child.try_wait()? {
-                if is_lost || lease.remaining().is_zero() {
-                    return Ok(End::LeaseLost);
+            let valid_until = lease.valid_until();
+            if announced.replace(valid_until) != Some(valid_until) {
+                guard.send(&Order::RunUntil(self.deadlines(lease)));
+            }
+            match os::take_caught() {
+                _ if key.is_deleted() && !std::mem::replace(&mut is_killed, true) => {
+                    guard.send(&Order::Kill)
                 }
-                key.refresh();
-                return Ok(match key.is_deleted() {
-                    true => End::KeyDeleted,
-                    false => End::Exited(status),
-                });
+                Some(Caught::Sent) => guard.send(&Order::Terminate),
+                Some(Caught::Typed) => guard.send(&Order::Interrupt),
+                None => {}
             }
-            let remaining = lease.remaining();
-            is_lost |= remaining <= self.notice();
-            if remaining <= self.notice() / 4 || key.is_deleted() {
-                child.kill()?;
-            } else if !is_stopping && (is_lost || interrupts.wait(Duration::ZERO)) {
-                is_stopping = true;
-                kill_process(Pid::from_child(&child), Signal::TERM)?;
+            match guard.poll()? {
+                None => {}
+                Some(Report::Lingering) => {
+                    output::note(format, "waiting for the program's background processes")
+                }
+                Some(Report::NotStarted(why)) => return Err(UsageError::new(why).into()),
+                Some(Report::Exited(code)) if !lease.remaining().is_zero() => {
+                    key.refresh();
+                    return Ok(match key.is_deleted() {
+                        true => End::KeyDeleted,
+                        false => End::Exited(code),
+                    });
+                }
+                Some(Report::Exited(_) | Report::Overdue) => return Ok(End::LeaseLost),
             }
-            thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    fn deadlines(&self, lease: &KeptLease) -> Deadlines {
+        // ORDER: a pause between these two readings of the clock makes the deadlines earlier.
+        let expires = channel::now() + lease.remaining();
+        Deadlines {
+            terminate: expires.saturating_sub(self.notice()),
+            kill: expires.saturating_sub(self.notice() / 4),
         }
     }
 
@@ -234,5 +238,12 @@ impl Lock {
             }
             _ => {}
         }
+    }
+}
+
+fn fail_if_interrupted() -> Result<()> {
+    match os::take_caught() {
+        Some(_) => bail!("interrupted; {NOT_RUN}"),
+        None => Ok(()),
     }
 }

@@ -184,7 +184,7 @@ fn free_base_port() -> String {
 }
 
 #[test]
-fn demo_reports_its_status_and_stops_on_request() {
+fn demo_reports_its_status_and_its_nodes_stop_with_it() {
     let directory = tempfile::tempdir().unwrap();
     let port = free_base_port();
     let demo = |arguments: &[&str]| {
@@ -208,4 +208,13 @@ fn demo_reports_its_status_and_stops_on_request() {
     assert!(!data.exists(), "the reply follows the cleanup");
     assert_eq!(run(&mut demo(&["status"])).code, 2);
     assert!(foreground.0.wait().unwrap().success());
+
+    if cfg!(target_os = "linux") {
+        let mut killed = Demo(start.spawn().unwrap());
+        let node = ("127.0.0.1", port.parse::<u16>().unwrap() + 1);
+        let is_listening = || std::net::TcpStream::connect(node).is_ok();
+        wait_until("the node listens", is_listening);
+        killed.0.kill().unwrap();
+        wait_until("the node has ended", || !is_listening());
+    }
 }

@@ -1,5 +1,7 @@
 //! The commands for strong namespaces: conditional writes, `txn`, `watch`, `lock` and exports.
 
+mod lock;
+
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
@@ -273,7 +275,11 @@ fn lock_asks_the_next_server_if_the_response_to_its_grant_is_lost() {
     let silent = Proxy::start(|_| Vec::new());
     let urls = format!("{},{}", silent.url, strong.server.url);
     let ran = strong.run(&["--url", &urls, "lock", "l", "--ttl", "15m", "--", "true"]);
-    assert_eq!((ran.code, silent.take_requests().len()), (0, 1), "{ran:?}");
+    let writes = silent
+        .take_requests()
+        .into_iter()
+        .filter(|one| !one.is_read());
+    assert_eq!((ran.code, writes.count()), (0, 1), "{ran:?}");
 }
 
 #[test]

@@ -120,7 +120,7 @@ impl Lease {
     /// # Errors
     /// The error of the first keep-alive.
     pub async fn hold(&self) -> Result<KeepAlive> {
-        self.hold_then(false).await
+        self.hold_then(false, std::future::pending()).await
     }
 
     /// Ends the lease, and returns the number of keys that were deleted with it.
@@ -134,8 +134,13 @@ impl Lease {
         Ok(response.json::<RevokeReply>()?.deleted)
     }
 
-    /// Like [`Lease::hold`]. With `revokes`, dropping the guard also revokes the lease.
-    pub(super) async fn hold_then(&self, revokes: bool) -> Result<KeepAlive> {
+    /// Like [`Lease::hold`]. With `revokes`, dropping the guard also revokes the lease. The guard
+    /// also counts as lost once `other_loss` completes.
+    pub(super) async fn hold_then(
+        &self,
+        revokes: bool,
+        other_loss: impl Future<Output = Error> + Send + 'static,
+    ) -> Result<KeepAlive> {
         let sent_at = Instant::now();
         let ttl = self.keep_alive().await?.ttl;
         let (report, state) = watch::channel(Ok(sent_at + ttl));
@@ -144,6 +149,7 @@ impl Lease {
         tokio::spawn(async move {
             tokio::select! {
                 error = lease.renew_until_lost(sent_at, ttl, &report) => drop(report.send(Err(error))),
+                error = other_loss => drop(report.send(Err(error))),
                 () = report.closed() => {}
             }
             report.closed().await;

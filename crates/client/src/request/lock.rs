@@ -7,19 +7,23 @@ use bytes::Bytes;
 use hyper::Method;
 use ringwood_api::error::Code;
 use ringwood_api::json::{LockBody, LockReply};
-use tokio::time::Instant;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
 
+use super::get::Get;
 use super::lease::{GrantLease, KeepAlive, Lease};
 use super::txn::Condition;
 use crate::error::{Error, Result};
 use crate::executor::Effect;
-use crate::model::value64;
+use crate::model::{Consistency, value64};
 use crate::scope::Scope;
 use crate::time::after;
 
 const DEFAULT_TTL: Duration = Duration::from_secs(10);
 /// The wait of one request. It is short, so that the client leaves a node that hangs.
 const WAIT_STEP: Duration = Duration::from_secs(10);
+/// The time between two reads of the key of a held lock.
+const KEY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A request for a lock. Its timeout applies in addition to the wait for other holders.
 #[must_use = "a request does nothing until it is awaited"]
@@ -67,8 +71,10 @@ impl AcquireLock {
         loop {
             let grant = GrantLease::new(self.scope.clone(), self.ttl);
             let lease = grant.for_key(&self.key).await?;
+            let (announce, acquired) = oneshot::channel();
+            let deleted = key_deleted(self.scope.clone(), self.key.clone(), acquired);
             // From here on, an error or a cancellation revokes the lease, and with it the lock.
-            let keep_alive = lease.hold_then(true).await?;
+            let keep_alive = lease.hold_then(true, deleted).await?;
             let token = tokio::select! {
                 biased;
                 error = keep_alive.lost() => Err(error),
@@ -76,6 +82,8 @@ impl AcquireLock {
             };
             match token {
                 Ok(token) => {
+                    // The receiver is gone only if the lease is already lost.
+                    let _ = announce.send(token);
                     return Ok(Lock {
                         key: self.key,
                         token,
@@ -120,6 +128,24 @@ impl AcquireLock {
     }
 }
 
+/// Completes when `key` no longer has the fencing token from `acquired`. A delete releases a lock and
+/// leaves its lease alive, so keep-alives do not reveal it.
+async fn key_deleted(mut scope: Scope, key: Bytes, acquired: oneshot::Receiver<u64>) -> Error {
+    let Ok(token) = acquired.await else {
+        return std::future::pending().await;
+    };
+    // A stale read could miss a lock that was just acquired.
+    scope.consistency = Some(Consistency::Quorum);
+    loop {
+        sleep(KEY_CHECK_INTERVAL).await;
+        let entry = Get::new(scope.clone(), key.clone()).await;
+        if entry.is_ok_and(|entry| entry.and_then(|entry| entry.create_revision) != Some(token)) {
+            let detail = "the lock's key was deleted or its lease has ended, so the lock is lost";
+            return Error::new(Code::LeaseNotFound, detail);
+        }
+    }
+}
+
 /// A lock that is held. A background task keeps its lease alive, and releases it after a drop.
 ///
 /// A paused holder can continue after it has lost the lock. Guard its writes with
@@ -151,13 +177,13 @@ impl Lock {
         &self.lease
     }
 
-    /// Waits until the lease has ended or may have ended, as [`KeepAlive::lost`] does. It does not
-    /// notice that another client has deleted the lock's key.
+    /// Waits until the lease has ended or may have ended, as [`KeepAlive::lost`] does, or until the
+    /// lock's key is gone. The client reads that key once a second.
     pub async fn lost(&self) -> Error {
         self.keep_alive.lost().await
     }
 
-    /// Returns whether the lease has ended or may have ended.
+    /// Returns whether the lock is lost or may be lost, as for [`Lock::lost`].
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.keep_alive.is_lost()

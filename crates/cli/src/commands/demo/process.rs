@@ -87,6 +87,8 @@ impl Node {
             .stderr(log)
             // Keep Ctrl-C from reaching the node. The demo shuts its nodes down itself.
             .process_group(0);
+        // SIGKILL also ends a paused node.
+        crate::os::signal_on_parent_death(&mut command, Signal::KILL);
         if let Some(address) = self.resp_listen {
             command.args(["--resp-listen", &address.to_string()]);
         }

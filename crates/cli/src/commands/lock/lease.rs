@@ -59,7 +59,11 @@ impl KeptLease {
 
     /// Returns the time for which the lease is certain to last, unless it is revoked.
     pub(super) fn remaining(&self) -> Duration {
-        lock(&self.valid_until).saturating_duration_since(Instant::now())
+        self.valid_until().saturating_duration_since(Instant::now())
+    }
+
+    pub(super) fn valid_until(&self) -> Instant {
+        *lock(&self.valid_until)
     }
 }
 

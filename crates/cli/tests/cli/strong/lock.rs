@@ -1,0 +1,221 @@
+//! No process of a program outlives the lock: signals, job control, terminals and a lost lock.
+#![cfg(target_os = "linux")]
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use ringwood_client::blocking::Wait;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+
+use super::Strong;
+use crate::support::{Terminal, wait_for};
+
+/// A step that records its id. After SIGTERM it takes a moment, and then records the lock's value.
+const STEP: &str = r#"
+trap 'sleep 0.1; "$RINGWOOD" get "$KEY" > "$KEY.seen"; exit' TERM
+sleep 30 &
+echo $$ > "$KEY.step"
+wait
+"#;
+/// A script whose first step runs in a process group of its own.
+const TWO_STEPS: &str =
+    "echo $PPID > $KEY.parent; bash -c 'set -m; sh step.sh & wait'; touch second";
+
+/// A `lock` command whose program has started its first step.
+struct Holder {
+    lock: Child,
+    step: Pid,
+}
+
+impl Strong {
+    fn in_directory(&self, mut command: Command, key: &str) -> Command {
+        self.file("step.sh", STEP);
+        command.current_dir(self.directory.path()).envs([
+            ("RINGWOOD", env!("CARGO_BIN_EXE_ringwood")),
+            ("RINGWOOD_URL", self.server.url.as_str()),
+            ("RINGWOOD_NAMESPACE", "s"),
+            ("KEY", key),
+        ]);
+        command
+    }
+
+    fn hold(&self, key: &str, ttl: &str, script: &str) -> Holder {
+        let line = [
+            "lock",
+            key,
+            "--value=held",
+            "--ttl",
+            ttl,
+            "--",
+            "sh",
+            "-c",
+            script,
+        ];
+        let mut command = self.in_directory(self.server.command(&line), key);
+        command
+            .process_group(0)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        Holder {
+            lock: command.spawn().unwrap(),
+            step: self.process(&format!("{key}.step")),
+        }
+    }
+
+    /// Waits until the file has content, and returns it.
+    fn written(&self, name: &str) -> String {
+        let read = || fs::read_to_string(self.directory.path().join(name)).ok();
+        wait_for(|| read().filter(|text| !text.is_empty()))
+            .trim()
+            .to_owned()
+    }
+
+    fn process(&self, file: &str) -> Pid {
+        Pid::from_raw(self.written(file).parse().unwrap()).unwrap()
+    }
+}
+
+impl Holder {
+    fn id(&self) -> Pid {
+        Pid::from_child(&self.lock)
+    }
+
+    /// Waits for the exit code, and checks that the step has ended first.
+    fn code(&mut self) -> Option<i32> {
+        let status = wait_for(|| self.lock.try_wait().unwrap());
+        assert!(!exists(self.step), "the step has outlived the lock");
+        status.code()
+    }
+}
+
+impl Drop for Holder {
+    fn drop(&mut self) {
+        let _ = self.lock.kill();
+        let _ = self.lock.wait();
+    }
+}
+
+fn exists(id: Pid) -> bool {
+    Path::new(&format!("/proc/{}", id.as_raw_nonzero())).exists()
+}
+
+fn wait_for_end(id: Pid) {
+    wait_for(|| (!exists(id)).then_some(()));
+}
+
+#[test]
+fn signal_stops_all_processes_before_the_lock_is_released() {
+    let strong = Strong::start("1");
+    // The tests may run with SIGHUP and SIGQUIT ignored.
+    for signal in [Signal::TERM, Signal::INT, Signal::USR1, Signal::ALARM] {
+        let key = format!("l{}", signal.as_raw());
+        let mut holder = strong.hold(&key, "15m", TWO_STEPS);
+        kill_process(holder.id(), signal).unwrap();
+        assert_eq!(holder.code(), Some(143), "{signal:?}");
+        assert_eq!(strong.written(&format!("{key}.seen")), "held");
+        assert_eq!(strong.run(&["get", &key]).code, 3);
+    }
+    assert!(!strong.directory.path().join("second").exists());
+}
+
+#[test]
+fn sigkill_of_the_command_its_group_or_its_guard_ends_all_processes() {
+    let strong = Strong::start("1");
+    let [alone, group, mut guarded] = ["a", "b", "c"].map(|key| strong.hold(key, "15m", TWO_STEPS));
+    kill_process(alone.id(), Signal::KILL).unwrap();
+    kill_process_group(group.id(), Signal::KILL).unwrap();
+    kill_process(strong.process("c.parent"), Signal::KILL).unwrap();
+    wait_for_end(alone.step);
+    wait_for_end(group.step);
+    assert_eq!(guarded.code(), Some(1));
+}
+
+#[test]
+fn deleted_key_ends_all_processes_even_if_the_guard_is_stopped() {
+    let strong = Strong::start("1");
+    for (key, signal) in [("a", Signal::CONT), ("b", Signal::STOP)] {
+        let mut holder = strong.hold(key, "15m", TWO_STEPS);
+        kill_process(strong.process(&format!("{key}.parent")), signal).unwrap();
+        assert_eq!(strong.run(&["delete", key]).code, 0);
+        assert_eq!(holder.code(), Some(5));
+    }
+}
+
+#[test]
+fn program_of_a_stopped_job_ends_before_the_next_holder_starts() {
+    let strong = Strong::start("1");
+    let script = "sh -c 'echo $$ > l.step; exec sleep 30'; true";
+    let mut holder = strong.hold("l", "5s", script);
+    kill_process_group(holder.id(), Signal::STOP).unwrap();
+    assert_eq!(strong.run(&["lock", "l", "--", "true"]).code, 0);
+    assert!(!exists(holder.step));
+    kill_process_group(holder.id(), Signal::CONT).unwrap();
+    assert_eq!(holder.code(), Some(5));
+}
+
+#[test]
+fn lock_is_held_for_a_background_process_but_not_for_a_daemon() {
+    let strong = Strong::start("1");
+    let script = "echo $$ > program; setsid sleep 30 & echo $! > daemon; sh step.sh & exit 7";
+    let mut holder = strong.hold("l", "15m", script);
+    wait_for_end(strong.process("program"));
+    kill_process(holder.id(), Signal::TERM).unwrap();
+    assert_eq!(holder.code(), Some(7));
+    assert_eq!(strong.written("l.seen"), "held");
+    kill_process(strong.process("daemon"), Signal::KILL).unwrap();
+}
+
+#[test]
+fn interactive_program_reads_the_terminal_and_handles_ctrl_c_and_ctrl_z() {
+    let strong = Strong::start("1");
+    strong.file("ask.sh", "trap 'echo yes > caught' INT; echo yes > ready; until read a; do :; done; echo $a > answer");
+    strong.file(
+        "job.sh",
+        "set -m; $RINGWOOD lock l --ttl 15m -- sh ask.sh; echo $? > stopped; fg",
+    );
+    let mut shell = strong.in_directory(Command::new("setsid"), "l");
+    shell.args(["--ctty", "bash", "job.sh"]);
+    let terminal = Terminal::open();
+    let mut shell = terminal.spawn(shell);
+    let mut keyboard = File::from(terminal);
+    for (typed, file, content) in [
+        ("", "ready", "yes"),
+        ("\x03", "caught", "yes"),
+        ("\x1a", "stopped", "148"),
+        ("Ada\n", "answer", "Ada"),
+    ] {
+        keyboard.write_all(typed.as_bytes()).unwrap();
+        assert_eq!(strong.written(file), content);
+    }
+    assert!(shell.wait().unwrap().success());
+}
+
+#[test]
+fn command_of_a_killed_prompt_ends_and_releases_its_lock() {
+    let strong = Strong::start("1");
+    let lines = File::open(strong.file("lines", "lock l --ttl 15m -- sh step.sh")).unwrap();
+    let mut prompt = strong.in_directory(strong.server.command(&["repl"]), "l");
+    let mut prompt = prompt.stdin(lines).spawn().unwrap();
+    let step = strong.process("l.step");
+    prompt.kill().unwrap();
+    prompt.wait().unwrap();
+    wait_for_end(step);
+    wait_for(|| (strong.run(&["get", "l"]).code == 3).then_some(()));
+}
+
+#[test]
+fn lock_of_the_sdk_is_lost_when_its_key_is_deleted() {
+    let strong = Strong::start("1");
+    let client = ringwood_client::Client::builder([&strong.server.url])
+        .build()
+        .unwrap();
+    let lock = client.namespace("s").lock("l").wait().unwrap();
+    assert!(!lock.is_lost());
+    assert_eq!(strong.run(&["delete", "l"]).code, 0);
+    wait_for(|| lock.is_lost().then_some(()));
+    assert!(lock.lost().wait().detail().contains("deleted"));
+}
