@@ -14,8 +14,9 @@ mod region;
 mod reply;
 mod scan;
 
-use std::fmt;
+use std::sync::mpsc::{self, Receiver};
 use std::time::Duration;
+use std::{fmt, thread};
 
 use clap::ValueEnum;
 use ringwood_api::json::NamespaceReply;
@@ -84,6 +85,8 @@ pub(crate) struct Options {
     pub(crate) namespace: String,
     pub(crate) level: Option<Level>,
     pub(crate) sloppy: Option<bool>,
+    /// Replaces the default wait for a response, and caps the waits that commands choose.
+    pub(crate) timeout: Option<Duration>,
 }
 
 /// The SDK's client and the selected namespace. Clones share connections and the current server.
@@ -97,10 +100,10 @@ pub(crate) struct Client {
 impl Client {
     /// Creates a client. It connects on first use.
     pub(crate) fn new(options: Options) -> Result<Self> {
-        let timeout = match options.servers.len() {
+        let timeout = options.timeout.unwrap_or(match options.servers.len() {
             1 => REQUEST_TIMEOUT,
             _ => FAILOVER_TIMEOUT,
-        };
+        });
         Self::build(options, timeout)
     }
 
@@ -120,7 +123,7 @@ impl Client {
             .retry(false)
             .idempotency_keys(false)
             .connect_timeout(CONNECT_TIMEOUT)
-            .attempt_timeout(attempt_timeout)
+            .attempt_timeout(attempt_timeout.min(options.timeout.unwrap_or(Duration::MAX)))
             .timeout(Duration::MAX);
         if let Some(token) = &options.token {
             builder = builder.token(token);
@@ -163,6 +166,24 @@ impl Client {
             };
             Self::new(options).expect("the options were accepted before")
         })
+    }
+
+    /// Sends a `GET` request to all servers at once, so that a frozen one delays no other. The
+    /// responses arrive with the client of their server.
+    pub(crate) fn get_from_each<T: DeserializeOwned + Send + 'static>(
+        &self,
+        path: &'static str,
+    ) -> Receiver<(Self, Result<T>)> {
+        let (sender, responses) = mpsc::channel();
+        for server in self.each() {
+            let sender = sender.clone();
+            thread::spawn(move || {
+                let response = server.get_json(path);
+                // The caller may not need further responses.
+                let _ = sender.send((server, response));
+            });
+        }
+        responses
     }
 
     /// Returns a client for the server at `address`, a `host:port`, with the current server's scheme.

@@ -19,8 +19,8 @@ pub enum Routing {
     AnyNode,
     /// Balances requests over the configured addresses, and never connects to another address.
     Configured,
-    /// Uses one configured address until it fails, and then the next one. The client runs no
-    /// background task, which suits short-lived programs.
+    /// Uses one configured address until it fails, and then the next one. The client sends
+    /// nothing between requests, which suits short-lived programs.
     Failover,
 }
 

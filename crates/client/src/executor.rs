@@ -2,10 +2,12 @@
 //!
 //! `call` describes a request, `attempt` sends it once, `retry` decides what follows a failure, and
 //! `discovery` keeps the ring current. `upload` sends a large value, which it takes from a `source`.
+//! `liveness` detects a frozen node.
 
 mod attempt;
 mod call;
 mod discovery;
+mod liveness;
 mod retry;
 mod source;
 mod upload;
@@ -25,6 +27,7 @@ use tokio::time::{Instant, sleep_until};
 pub(crate) use self::attempt::Received;
 pub(crate) use self::call::{Call, Effect, namespace_path, region_path, token_path};
 use self::discovery::Discovery;
+pub(crate) use self::liveness::Liveness;
 use self::retry::{Next, Retry};
 pub(crate) use self::source::{Reader, Source};
 use crate::config::Config;
@@ -69,7 +72,11 @@ impl Executor {
     }
 
     /// Runs a call. All its attempts and pauses share `timeout`.
-    pub(crate) async fn run(self: &Arc<Self>, call: Call, timeout: Duration) -> Result<Received> {
+    pub(crate) async fn run(
+        self: &Arc<Self>,
+        mut call: Call,
+        timeout: Duration,
+    ) -> Result<Received> {
         let uri = call.uri()?;
         self.poll_leaders(&call.target);
         let mut retry = Retry::new(&call, &self.config, Instant::now(), timeout);
@@ -82,25 +89,26 @@ impl Executor {
             if std::mem::take(&mut start_now) {
                 let (endpoint, now) = (self.pick(&call, &mut tried), Instant::now());
                 let until = retry.attempt_deadline(now);
-                running.push(self.attempt(endpoint, &call, &uri, until));
+                let earlier = tried[..tried.len() - 1].to_vec();
+                running.push(self.attempt(endpoint, earlier, &call, &uri, until));
                 next_start = retry.hedge_at(now).filter(|_| running.len() < HEDGED_MAX);
             }
             let mut timer = pin!(sleep_until(next_start.unwrap_or(retry.deadline)));
             let failure = tokio::select! {
-                           biased;
-                           Some(result) = running.next() => match result {
-                               Ok(mut received) => {
-            received.response.is_after_doubt = retry.is_unsettled();
-                                   self.demote_overtaken(&tried, running.len(), &received.response);
-                                   return Ok(received);
-                               }
-                               Err(failure) => failure,
-                           },
-                           () = &mut timer, if next_start.is_some() => {
-                               start_now = true;
-                               continue;
-                           }
-                       };
+                biased;
+                Some(result) = running.next() => match result {
+                    Ok(mut received) => {
+                        received.response.is_after_doubt = retry.is_unsettled();
+                        self.demote_overtaken(&tried, running.len(), &received.response);
+                        return Ok(received);
+                    }
+                    Err(failure) => failure,
+                },
+                () = &mut timer, if next_start.is_some() => {
+                    start_now = true;
+                    continue;
+                }
+            };
             let has_untried = self.router.pick(&call.target, &tried).is_some();
             let mut next = retry.after(&failure, has_untried, Instant::now());
             if next == Next::RetryIfStrong {

@@ -1,5 +1,6 @@
 //! Tests of retries, routing and discovery against small mock servers.
 
+mod frozen;
 mod large;
 mod mock;
 mod regions;

@@ -3,12 +3,16 @@
 //! The commands connect only to the addresses that they were given, so each address is asked for its
 //! region. An address that does not respond goes last, so that the command does not wait for it again.
 
-use std::thread;
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
 use ringwood_api::json::RingReply;
 
 use super::{CONNECT_TIMEOUT, Client, Options};
 use crate::outcome::UsageError;
+
+/// How long the other addresses may take after the first one has responded.
+const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
 impl Client {
     /// Returns a client that tries the servers in `region` first.
@@ -16,13 +20,7 @@ impl Client {
     /// # Errors
     /// [`UsageError`] if all servers respond and none is in `region`.
     pub(crate) fn preferring(&self, region: &str) -> anyhow::Result<Self> {
-        let regions: Vec<Option<String>> = thread::scope(|scope| {
-            let asking = self
-                .each()
-                .map(|server| scope.spawn(move || server.region()));
-            let asked = Vec::from_iter(asking).into_iter();
-            asked.map(|one| one.join().ok().flatten()).collect()
-        });
+        let regions = self.regions();
         let options = Options {
             servers: ordered(self.bases(), &regions, region)?,
             ..self.options.clone()
@@ -30,10 +28,20 @@ impl Client {
         Ok(Self::new(options)?)
     }
 
-    fn region(&self) -> Option<String> {
-        let client = self.with_timeout(CONNECT_TIMEOUT);
-        let ring: RingReply = client.get_json("/v1/cluster/ring").ok()?;
-        Some(ring.region)
+    /// Returns the region of each server that responds in time.
+    fn regions(&self) -> Vec<Option<String>> {
+        let responses = self.get_from_each::<RingReply>("/v1/cluster/ring");
+        let (mut regions, mut until) = (HashMap::new(), Instant::now() + CONNECT_TIMEOUT);
+        while let Ok((server, ring)) = responses.recv_timeout(until - Instant::now()) {
+            if let Ok(ring) = ring {
+                regions.insert(server.bases()[0].clone(), ring.region);
+                until = until.min(Instant::now() + STRAGGLER_WAIT);
+            }
+        }
+        self.bases()
+            .iter()
+            .map(|url| regions.get(url).cloned())
+            .collect()
     }
 }
 

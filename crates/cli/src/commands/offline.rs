@@ -156,8 +156,8 @@ fn server_of(data_dir: &Path, target: &Target) -> Result<Client> {
     let used = format!("{} is in use by another process", data_dir.display());
     let mut others = Vec::new();
     let mut unreachable = None;
-    for client in target.client()?.each() {
-        let node: NodeReply = match client.get_json("/v1/cluster/nodes/self") {
+    for (client, node) in target.client()?.get_from_each("/v1/cluster/nodes/self") {
+        let node: NodeReply = match node {
             Ok(node) => node,
             Err(error) => {
                 unreachable = Some(error);

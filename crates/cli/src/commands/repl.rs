@@ -18,13 +18,14 @@ use std::process::{self, Stdio};
 
 use anyhow::{Context, Result};
 use clap::{Arg, ArgMatches, Args, Command};
+use rustix::process::Signal;
 
 use crate::client::Client;
 use crate::config::target::{CA_CERT, SLOPPY, TOKEN_FILE, Target};
-use crate::interrupt;
 use crate::outcome::Outcome;
 use crate::ui::help;
 use crate::ui::output::{self, Format};
+use crate::{interrupt, os};
 
 /// Commands that are not available at the prompt.
 const EXCLUDED: [&str; 4] = ["dev", "serve", "repl", "completions"];
@@ -219,12 +220,19 @@ impl Session {
         if let Some(sloppy) = self.target.sloppy {
             command.env(SLOPPY, sloppy.to_string());
         }
+        if let Some(timeout) = self.target.timeout {
+            command.env("RINGWOOD_TIMEOUT", timeout.to_string());
+        }
+        if let Some(region) = &self.target.prefer_region {
+            command.env("RINGWOOD_PREFER_REGION", region);
+        }
         if output::is_quiet() {
             command.env("RINGWOOD_QUIET", "true");
         }
         if stdin == Stdin::Lines {
             command.stdin(Stdio::null());
         }
+        os::signal_on_parent_death(&mut command, Signal::TERM);
         let status = command.status().context("cannot start the command")?;
         Ok(status.code().map_or(Outcome::Error, Outcome::of_code))
     }

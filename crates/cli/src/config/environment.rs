@@ -16,6 +16,7 @@ const NON_KEY_VARIABLES: &[&str] = &[
     "QUIET",
     "CONSISTENCY",
     "SLOPPY",
+    "TIMEOUT",
     "PREFER_REGION",
     "TOKEN_FILE",
     "CA_CERT",

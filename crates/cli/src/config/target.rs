@@ -9,6 +9,7 @@ use clap::{ArgMatches, Args};
 use ringwood_service::tls::CertificateInfo;
 
 use crate::client::{Client, Level, Options};
+use crate::config::units::Span;
 use crate::config::{pem_file, token_file};
 use crate::outcome::UsageError;
 
@@ -51,6 +52,10 @@ pub(crate) struct Target {
         value_name = "REGION"
     )]
     pub(crate) prefer_region: Option<String>,
+
+    /// Time to wait for each response of a server. The default is 60s, or 15s with several addresses.
+    #[arg(long, global = true, env = "RINGWOOD_TIMEOUT", value_name = "TIME")]
+    pub(crate) timeout: Option<Span>,
 
     /// Namespace to use.
     #[arg(
@@ -135,6 +140,11 @@ impl Target {
                 format!("{variable} is empty; set a value, or unset it to use the default");
             return Err(UsageError::new(message).into());
         }
+        if self.timeout == Some(Span(0)) {
+            return Err(
+                UsageError::new("--timeout must be above zero, such as 500ms or 5s").into(),
+            );
+        }
         let ca_cert = self.ca_cert()?;
         let options = Options {
             token: self.token()?,
@@ -143,6 +153,7 @@ impl Target {
             ca_cert,
             namespace: self.namespace.clone(),
             level: self.consistency,
+            timeout: self.timeout.map(Span::into),
         };
         let client = Client::new(options)?;
         match &self.prefer_region {

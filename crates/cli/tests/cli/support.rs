@@ -132,6 +132,12 @@ impl Server {
         }
     }
 
+    /// Stops the process with SIGSTOP. Its kernel still accepts connections.
+    pub(crate) fn freeze(&self) {
+        let id = rustix::process::Pid::from_child(&self.child);
+        rustix::process::kill_process(id, rustix::process::Signal::STOP).unwrap();
+    }
+
     /// Kills the server with SIGKILL.
     pub(crate) fn kill(&mut self) {
         self.child.kill().unwrap();

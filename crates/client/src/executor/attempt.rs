@@ -10,9 +10,9 @@ use hyper::http::response::Parts;
 use ringwood_api::error::{Code, Outcome};
 use tokio::time::{Instant, timeout_at};
 
-use super::Executor;
 use super::call::Call;
 use super::discovery::RING_PATH;
+use super::{Executor, Liveness};
 use crate::error::{Error, ErrorKind, Result};
 use crate::transport::{BODY_LEN_MAX, Body, Endpoint, Response};
 
@@ -46,16 +46,24 @@ pub(super) struct Progress {
 }
 
 impl Executor {
-    /// Makes one attempt, which ends at `until`, and updates the health of the endpoint.
+    /// Makes one attempt, which ends at `until`, and updates the health of the endpoint. `earlier`
+    /// has the nodes that the call has already tried.
     pub(super) async fn attempt(
         self: &Arc<Self>,
         endpoint: Arc<Endpoint>,
+        earlier: Vec<Arc<Endpoint>>,
         call: &Call,
         uri: &Uri,
         until: Instant,
     ) -> Result<Received, Failure> {
         let mut progress = Progress::default();
-        let exchange = self.exchange(&endpoint, call, uri, until, &mut progress);
+        let liveness = Liveness {
+            executor: self,
+            endpoint: &endpoint,
+            target: &call.target,
+            earlier: &earlier,
+        };
+        let exchange = self.exchange(liveness, call, uri, until, &mut progress);
         // An expired deadline must not send a write that the client then abandons.
         let result = match Instant::now() < until {
             true => timeout_at(until, exchange).await.ok(),
@@ -111,25 +119,27 @@ impl Executor {
 
     async fn exchange(
         self: &Arc<Self>,
-        endpoint: &Arc<Endpoint>,
+        liveness: Liveness<'_>,
         call: &Call,
         uri: &Uri,
         until: Instant,
         progress: &mut Progress,
     ) -> Result<Received> {
+        let endpoint = liveness.endpoint;
         let _load = endpoint.begin_request();
-        // Requests that wait for a lock must not keep its holder from releasing it.
-        let _slot = match call.server_wait.is_zero() {
-            true => endpoint.slot().await,
-            false => None,
-        };
-        progress.has_slot = true;
-        let connection = endpoint.connection().await?;
+        let (_slot, connection) = liveness.connect(call, progress).await?;
         let epoch = self.discovery.epoch();
         let request = self.encode(endpoint, call, uri, epoch, until)?;
         progress.may_be_sent = true;
-        let head = connection.send(request).await?;
-        self.receive(endpoint, call, epoch, head, progress).await
+        let response = async {
+            let head = connection.send(request).await?;
+            self.receive(endpoint, call, epoch, head, progress).await
+        };
+        tokio::select! {
+            biased;
+            received = response => received,
+            error = liveness.abandons(call, until) => Err(error),
+        }
     }
 
     /// Checks the head of a response, and reads its body unless that is streamed.

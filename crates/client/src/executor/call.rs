@@ -3,10 +3,12 @@
 use std::fmt::{Display, Write};
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Method, Uri};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use ringwood_api::error::Code;
 use serde::Serialize;
 
@@ -18,6 +20,8 @@ const COMPONENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(
 /// The characters to escape in a key. Dots are escaped so that nothing normalizes `a/../b`.
 const KEY: &AsciiSet = &COMPONENT.remove(b'/');
 const URI_LEN_MAX: usize = 65_534;
+/// The longest query that leaves room for the other headers.
+const QUERY_LEN_MAX: usize = 120 << 10;
 
 /// What a second copy of a request would do. It decides the retries after an unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +43,8 @@ pub(crate) struct Call {
     pub(crate) method: Method,
     /// The path and the query.
     pub(crate) path: String,
+    /// The position of the key in `path`, if it has one.
+    pub(crate) key_at: Option<usize>,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
     pub(crate) expected: Expected,
@@ -62,6 +68,7 @@ impl Call {
         Self {
             method: Method::GET,
             path,
+            key_at: None,
             headers: HeaderMap::new(),
             body: Bytes::new(),
             expected: Expected::Json,
@@ -92,6 +99,7 @@ impl Call {
     pub(crate) fn push_key(&mut self, key: &[u8]) {
         let end = self.path.find('?').unwrap_or(self.path.len());
         let query = self.path.split_off(end);
+        self.key_at.get_or_insert(end + 1);
         let _ = write!(self.path, "/{}{query}", percent_encode(key, KEY));
     }
 
@@ -129,22 +137,37 @@ impl Call {
     }
 
     /// Validates the call and returns its request target.
-    pub(super) fn uri(&self) -> Result<Uri> {
+    pub(super) fn uri(&mut self) -> Result<Uri> {
+        if self.path.len() > URI_LEN_MAX {
+            self.move_query_to_header();
+        }
         let not_applied =
             |error: Error| error.with_write_outcome(self.is_write().then(Default::default));
         if let Some(error) = &self.invalid {
             return Err(not_applied(error.clone()));
-        }
-        if self.path.len() > URI_LEN_MAX {
-            let detail = "the escaped key does not fit in a request path of 65534 bytes; a batch \
-                          accepts keys of up to 65536 bytes";
-            return Err(not_applied(Error::new(Code::KeyTooLarge, detail)));
         }
         let uri = Uri::try_from(&self.path).ok();
         uri.filter(|_| self.path.starts_with('/')).ok_or_else(|| {
             let detail = format!("{:?} is not an absolute, percent-encoded path", self.path);
             not_applied(Error::new(Code::ParameterInvalid, &detail))
         })
+    }
+
+    /// Shortens a request target that a long key or cursor has taken beyond the limit.
+    fn move_query_to_header(&mut self) {
+        let end = self.path.find('?').unwrap_or(self.path.len());
+        if let Some(start) = self.key_at.take() {
+            let key = Vec::from_iter(percent_decode_str(self.path.drain(start..end).as_str()));
+            self.query("key64", URL_SAFE_NO_PAD.encode(key));
+        }
+        let target = std::mem::take(&mut self.path);
+        let (path, query) = target.split_once('?').unwrap_or((&target, ""));
+        if query.len() > QUERY_LEN_MAX || path.len() > URI_LEN_MAX {
+            let detail = "the escaped keys do not fit in a request; a key has at most 65536 bytes";
+            return self.reject(Code::KeyTooLarge, detail);
+        }
+        self.header("ringwood-query", query);
+        self.path = format!("{path}?query_in_header");
     }
 }
 

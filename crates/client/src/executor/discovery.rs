@@ -137,7 +137,10 @@ impl Executor {
                 let call = Call::read(LEADERSHIP_PATH.to_owned());
                 let uri = Uri::from_static(LEADERSHIP_PATH);
                 let until = Instant::now() + FETCH_TIMEOUT;
-                let received = executor.attempt(endpoint, &call, &uri, until).await.ok();
+                let received = executor
+                    .attempt(endpoint, Vec::new(), &call, &uri, until)
+                    .await
+                    .ok();
                 let reply = received.and_then(|received| received.response.json().ok());
                 leadership.set(reply.unwrap_or_default());
             });

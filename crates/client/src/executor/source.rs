@@ -62,6 +62,10 @@ impl<'a> Source<'a> {
         self.len
     }
 
+    pub(super) const fn is_in_memory(&self) -> bool {
+        self.reader.is_none()
+    }
+
     /// Returns to the start of the value. Returns `false` if a part of it is gone.
     pub(super) fn rewind(&mut self) -> bool {
         self.position = 0;

@@ -18,11 +18,11 @@ use hyper::{StatusCode, Uri};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use super::Executor;
 use super::attempt::{Failure, Progress};
-use super::call::Call;
+use super::call::{Call, Effect};
 use super::retry::{Next, Retry};
 use super::source::Source;
+use super::{Executor, Liveness};
 use crate::error::{Error, ErrorKind, Result};
 use crate::time::after;
 use crate::transport::{Connection, Endpoint, Piece, RequestBody, Response};
@@ -51,7 +51,7 @@ impl Executor {
     /// Runs a call with the value of `source` as its body.
     pub(crate) async fn upload(
         self: &Arc<Self>,
-        call: Call,
+        mut call: Call,
         mut source: Source<'_>,
         timeout: Duration,
     ) -> Result<Response> {
@@ -70,7 +70,13 @@ impl Executor {
                 transfer_began: None,
             };
             let until = retry.attempt_deadline(Instant::now());
-            let failure = match attempt.run(self, &endpoint, until).await {
+            let liveness = Liveness {
+                executor: self,
+                endpoint: &endpoint,
+                target: &call.target,
+                earlier: &tried[..tried.len() - 1],
+            };
+            let failure = match attempt.run(liveness, until).await {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
@@ -96,20 +102,23 @@ impl Executor {
 
 impl Attempt<'_, '_> {
     /// Makes the attempt, which must have a connection by `until`.
-    async fn run(
-        &mut self,
-        executor: &Arc<Executor>,
-        endpoint: &Arc<Endpoint>,
-        until: Instant,
-    ) -> Result<Response, Failure> {
+    async fn run(&mut self, liveness: Liveness<'_>, until: Instant) -> Result<Response, Failure> {
+        let (
+            Liveness {
+                executor, endpoint, ..
+            },
+            call,
+        ) = (liveness, self.call);
         let _load = endpoint.begin_request();
-        let connecting = async {
-            let slot = endpoint.slot().await;
-            self.progress.has_slot = true;
-            endpoint.connection().await.map(|open| (slot, open))
-        };
-        let result = match timeout_at(until, connecting).await.ok() {
-            Some(Ok((_slot, open))) => Some(self.exchange(executor, endpoint, open).await),
+        // An idempotency key does not help if the value cannot be read again.
+        let may_abandon = self.source.is_in_memory() || call.effect == Effect::Idempotent;
+        let connected = timeout_at(until, liveness.connect(call, &mut self.progress)).await;
+        let result = match connected.ok() {
+            Some(Ok((_slot, open))) => tokio::select! {
+                biased;
+                response = self.exchange(executor, endpoint, open) => Some(response),
+                error = liveness.abandons(call, until), if may_abandon => Some(Err(error)),
+            },
             Some(Err(error)) => Some(Err(error)),
             None => None,
         };

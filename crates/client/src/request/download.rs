@@ -13,7 +13,7 @@ use ringwood_api::error::Code;
 use tokio::time::{sleep, timeout};
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::executor::{Call, Received};
+use crate::executor::{Call, Liveness, Received};
 use crate::scope::Scope;
 use crate::time::backoff;
 use crate::transport::{BODY_LEN_MAX, Body, Endpoint, Response};
@@ -128,7 +128,14 @@ impl Download {
     async fn receive(&mut self, mut body: Body, endpoint: &Arc<Endpoint>) -> Result<Bytes> {
         let executor = &self.scope.executor;
         let stall = self.scope.timeout.min(executor.config.attempt_timeout);
-        let piece = match timeout(stall, body.chunk()).await {
+        let liveness = Liveness {
+            executor,
+            endpoint,
+            target: &self.call.target,
+            earlier: &[],
+        };
+        let chunk = liveness.unless_frozen(ErrorKind::TimedOut, body.chunk());
+        let piece = match timeout(stall, chunk).await {
             Ok(Ok(Some(piece))) => Ok(piece),
             Ok(Ok(None)) => Err(Error::of_kind(ErrorKind::ConnectionLost, "the body ended")),
             Ok(Err(error)) => Err(error),

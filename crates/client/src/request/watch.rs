@@ -12,8 +12,9 @@ use serde::Deserialize;
 use tokio::time::{sleep, timeout};
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::executor::Liveness;
 use crate::model::{Entry, JsonEntry};
-use crate::routing::Place;
+use crate::routing::{Place, Target};
 use crate::scope::Scope;
 use crate::time::backoff;
 use crate::transport::{BODY_LEN_MAX, Body, Expected, Response};
@@ -233,7 +234,15 @@ impl Reader {
     /// Reads one line, and keeps the connection unless it has failed.
     async fn read(&mut self, mut lines: Lines) -> Result<Changes> {
         let endpoint = Arc::clone(&lines.response.endpoint);
-        let line = lines.next().await;
+        let liveness = Liveness {
+            executor: &self.watch.scope.executor,
+            endpoint: &endpoint,
+            target: &Target::default(),
+            earlier: &[],
+        };
+        let line = liveness
+            .unless_frozen(ErrorKind::TimedOut, lines.next())
+            .await;
         let changes = line.and_then(|line| decode(line, &lines.response));
         let changes = changes.map_err(|error| {
             let router = &self.watch.scope.executor.router;

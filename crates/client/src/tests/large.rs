@@ -25,7 +25,7 @@ fn value(version: u8) -> Vec<u8> {
 }
 
 /// Starts a server that passes each connection to `serve`, with its number and the request's head.
-async fn raw_server<F: Future<Output = ()> + Send + 'static>(
+pub(super) async fn raw_server<F: Future<Output = ()> + Send + 'static>(
     serve: impl Fn(u8, String, BufReader<TcpStream>) -> F + Send + 'static,
 ) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -33,6 +33,9 @@ const PROBE_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// For an address that has never worked, which is probably in another network.
 const PROBE_PAUSE_MAX_UNSEEN: Duration = Duration::from_secs(60);
 const PROBE_BODY_LEN_MAX: usize = 64 << 10;
+/// For this long after a response, a node counts as running without a ping.
+pub(crate) const PING_INTERVAL: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) struct Endpoint {
     pub(crate) address: Address,
@@ -55,6 +58,10 @@ struct State {
     is_broken: bool,
     has_been_up: bool,
     next_probe: Instant,
+    /// The time of the latest successful request or answered ping.
+    responded: Option<Instant>,
+    /// The start of the latest ping in the background, unless the node has responded since.
+    pinged: Option<Instant>,
 }
 
 /// Counts a request towards the load of its endpoint, including its wait for a connection.
@@ -84,6 +91,8 @@ impl Endpoint {
                 is_broken: false,
                 has_been_up: is_up,
                 next_probe: Instant::now(),
+                responded: None,
+                pinged: None,
             }),
         })
     }
@@ -138,7 +147,39 @@ impl Endpoint {
     pub(crate) fn mark_up(&self) {
         let mut state = self.state();
         (state.failures, state.is_broken) = (0, false);
+        state.note_response();
         self.is_up.store(true, Relaxed);
+    }
+
+    pub(crate) fn has_responded_since(&self, time: Instant) -> bool {
+        self.state().responded >= Some(time)
+    }
+
+    /// Returns when the latest response stops showing that the node runs, unless that has passed.
+    pub(crate) fn next_ping(&self) -> Option<Instant> {
+        Some(self.state().responded? + PING_INTERVAL).filter(|&due| Instant::now() < due)
+    }
+
+    /// Waits until the node reacts to `GET /livez` in any way. Fails only if no connection opens.
+    pub(crate) async fn ping(&self) -> Result<()> {
+        let connection = self.connection().await?;
+        if let Ok((_, mut body)) = connection.send(self.liveness_request()).await {
+            self.state().note_response();
+            if body.read_all(PROBE_BODY_LEN_MAX).await.is_ok() {
+                self.recycle(body);
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts a ping in the background, unless a recent one is still unanswered.
+    pub(crate) fn start_ping(self: &Arc<Self>) {
+        let (mut state, now) = (self.state(), Instant::now());
+        if state.pinged.is_none_or(|time| now - time >= PING_INTERVAL) {
+            state.pinged = Some(now);
+            let endpoint = Arc::clone(self);
+            tokio::spawn(async move { timeout(PING_TIMEOUT, endpoint.ping()).await });
+        }
     }
 
     /// Takes the endpoint out of rotation until a probe or a request succeeds.
@@ -210,11 +251,7 @@ impl Endpoint {
 
     /// Checks that a server responds, and that a discovered address leads to the expected node.
     async fn check(&self, connection: Connection) -> Result<Connection> {
-        let request = hyper::Request::get(format!("{}/livez", self.address.base_path))
-            .header(HOST, &self.address.host_header)
-            .body(Bytes::new())
-            .expect("the address was validated");
-        let (head, mut body) = connection.send(request).await?;
+        let (head, mut body) = connection.send(self.liveness_request()).await?;
         // INVARIANT endpoint-1
         if let Some(expected) = &self.identity
             && (head.headers.get("ringwood-node")).is_none_or(|found| found != expected)
@@ -233,12 +270,23 @@ impl Endpoint {
         }
     }
 
+    fn liveness_request(&self) -> hyper::Request<Bytes> {
+        hyper::Request::get(format!("{}/livez", self.address.base_path))
+            .header(HOST, &self.address.host_header)
+            .body(Bytes::new())
+            .expect("the address was validated")
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl State {
+    fn note_response(&mut self) {
+        (self.responded, self.pinged) = (Some(Instant::now()), None);
+    }
+
     fn postpone_probe(&mut self) {
         let most = match self.has_been_up {
             true => PROBE_PAUSE_MAX,

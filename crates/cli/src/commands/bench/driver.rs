@@ -51,9 +51,13 @@ pub(crate) struct Plan {
 /// # Errors
 /// If the initial connections cannot be opened.
 pub(crate) async fn drive(plan: Plan, mut progress: Progress) -> Result<Report> {
-    let mut clients = Vec::new();
+    let mut clients: Vec<Client> = Vec::new();
     for number in 0..plan.connections {
-        let client = plan.client.starting_at(number, Duration::MAX);
+        let client = match number.checked_sub(plan.client.bases().len()) {
+            // Only the first connection to a frozen server waits for the failover.
+            Some(earlier) => clients[earlier].with_timeout(Duration::MAX),
+            None => plan.client.starting_at(number, Duration::MAX),
+        };
         // Open the connection before the measurement starts.
         client.get_text("/readyz").await?;
         clients.push(client);
@@ -192,7 +196,11 @@ impl Worker {
     }
 
     async fn write(&self, name: &str) -> Result<(), ClientError> {
-        let put = self.client.data().put(name, self.value.clone());
+        let put = self
+            .client
+            .data()
+            .put(name, self.value.clone())
+            .idempotent();
         let put = if self.plan.buffered {
             put.buffered()
         } else {

@@ -230,7 +230,11 @@ fn store(
             furthest.advance(piece.len());
             meter(piece.len());
         });
-        let put = client.data().put_stream(&key, blocking::source(reader));
+        // A tree has each key once, so a delayed copy of this put undoes no other file.
+        let put = client
+            .data()
+            .put_stream(&key, blocking::source(reader))
+            .idempotent();
         let put = put.size(Some(stamp.len).filter(|&len| len > UNDECLARED_LEN_MAX));
         let put = (content_type.into_iter()).fold(put, |put, text| put.content_type(text));
         put.wait()?;
