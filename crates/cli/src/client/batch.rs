@@ -8,6 +8,7 @@ use ringwood_api::json::{EntryReply, KeyText};
 use ringwood_client::admin::Limits;
 use ringwood_client::blocking::Wait;
 use ringwood_client::{CausalContext, ErrorKind, Method};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{Client, Result};
@@ -33,7 +34,7 @@ pub(crate) fn batch_capacity(limits: &Limits) -> usize {
 }
 
 /// Returns the encoded size of an item, including the comma after it.
-pub(crate) fn len_in_batch(item: &Value) -> usize {
+pub(crate) fn len_in_batch(item: &impl Serialize) -> usize {
     let mut len = ByteCounter(1);
     serde_json::to_writer(&mut len, item).expect("counting bytes cannot fail");
     len.0

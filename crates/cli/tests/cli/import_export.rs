@@ -1,5 +1,7 @@
 //! Round trips through import and export, including restarts of the server and of the transfer.
 
+mod extremes;
+
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;

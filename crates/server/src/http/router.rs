@@ -113,7 +113,7 @@ impl Service<Request<Incoming>> for Router {
             return ResponseFuture::general(remote, request, Some(exchange));
         }
         let context = exchange.context(app);
-        let query = Query::new(request.uri().query());
+        let query = Query::of(request.uri(), request.headers());
         let found = match raw::begin(app, &context, request.method(), &headers, route, query) {
             Ok(raw::Read::Ready(found)) => Ok(found),
             Ok(raw::Read::Pending(read)) => {
@@ -199,7 +199,7 @@ async fn respond(
                 method: &parts.method,
                 headers,
                 route,
-                query: Query::new(parts.uri.query()),
+                query: Query::of(&parts.uri, &parts.headers),
                 body: &mut body,
                 resolved: None,
             };

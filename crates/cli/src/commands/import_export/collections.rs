@@ -3,6 +3,9 @@
 //! A collection can be larger than memory, so it travels in parts. Each part is one item of the
 //! file, and names the position of its first element. The part at position 0 replaces the key. The
 //! server rejects a later part if an earlier one is missing, so an import never leaves a gap.
+//! An import divides a part that is too large for its server.
+
+use std::ops::Range;
 
 use anyhow::{Result, bail};
 use base64::Engine as _;
@@ -14,10 +17,12 @@ use ringwood_client::Method;
 use ringwood_client::blocking::Wait;
 use serde::Serialize;
 
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, len_in_batch};
 use crate::commands::idempotency::new_idempotency_key;
 use crate::commands::retry::Retry;
 use crate::ui::output::printable;
+
+use super::pages::Pages;
 
 /// The maximum number of elements in an exported part. The server returns fewer if they are large.
 const PART_ELEMENTS: usize = 1000;
@@ -60,26 +65,67 @@ impl Part {
         client: &Client,
         retry: &Retry,
     ) -> Result<Result<(), String>, ClientError> {
+        let body_len_max = retry.run(|| client.limits())?.batch_len;
+        let total = self.body.elements.len();
+        let (mut start, mut count) = (0, total);
+        while start < total {
+            count = count.min(total - start);
+            let piece = self.piece(start..start + count);
+            if count > 1 && len_in_batch(&piece) > body_len_max {
+                count = count.div_ceil(2);
+                continue;
+            }
+            match self.put(&piece, client, retry) {
+                Ok(_) => start += count,
+                // Only the server knows how many bytes the elements add to its log.
+                Err(error) if error.is(Code::TransactionTooLarge) && count > 1 => {
+                    count = count.div_ceil(2)
+                }
+                Err(error) if REJECTIONS.iter().any(|&code| error.is(code)) => {
+                    let (kind, position) = (piece.kind, self.body.offset + start as u64);
+                    return Ok(Err(format!(
+                        "the {kind} lacks its elements from position {position}: {error}"
+                    )));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Returns the request for some of the elements, which follows those for the earlier ones.
+    fn piece(&self, range: Range<usize>) -> CollectionBody {
+        let CollectionBody { kind, offset, .. } = self.body;
+        CollectionBody {
+            offset: match kind == CollectionType::List || range.start == 0 {
+                true => offset + range.start as u64,
+                // The earlier elements may have repeated each other, so their number is unknown.
+                false => offset.max(1),
+            },
+            elements: self.body.elements[range].to_vec(),
+            ..self.body
+        }
+    }
+
+    fn put(
+        &self,
+        piece: &CollectionBody,
+        client: &Client,
+        retry: &Retry,
+    ) -> Result<WriteReply, ClientError> {
         // Without the key, a delayed first attempt could replace the parts that follow it.
         let idempotency_key = new_idempotency_key();
-        let put = || {
+        retry.run(|| {
             let request = client
                 .data_without_options()
                 .request(Method::Put, "collections/");
             let request = request.query("key64", URL_SAFE_NO_PAD.encode(&self.key));
-            let request = request.idempotency_key(&idempotency_key).json(&self.body);
-            request.wait()?.json::<WriteReply>()
-        };
-        match retry.run(put) {
-            Ok(_) => Ok(Ok(())),
-            Err(error) if REJECTIONS.iter().any(|&code| error.is(code)) => {
-                let CollectionBody { kind, offset, .. } = self.body;
-                Ok(Err(format!(
-                    "the {kind} lacks its elements from position {offset}: {error}"
-                )))
-            }
-            Err(error) => Err(error),
-        }
+            request
+                .idempotency_key(&idempotency_key)
+                .json(piece)
+                .wait()?
+                .json()
+        })
     }
 }
 
@@ -103,11 +149,8 @@ pub(super) fn unsupported(kind: CollectionType) -> String {
 
 /// Reads the parts of one collection in order.
 pub(super) struct Parts<'a> {
-    client: &'a Client,
-    retry: &'a Retry,
+    pages: &'a Pages<'a>,
     key: &'a [u8],
-    /// The watch cursor of the snapshot that the export reads.
-    snapshot: Option<&'a str>,
     /// The revision of the first part.
     revision: Option<String>,
     /// The position of the next part, or `None` after the last one.
@@ -115,17 +158,10 @@ pub(super) struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    pub(super) fn new(
-        client: &'a Client,
-        retry: &'a Retry,
-        key: &'a [u8],
-        snapshot: Option<&'a str>,
-    ) -> Self {
+    pub(super) fn new(pages: &'a Pages<'a>, key: &'a [u8]) -> Self {
         Self {
-            client,
-            retry,
+            pages,
             key,
-            snapshot,
             revision: None,
             offset: Some(0),
         }
@@ -140,10 +176,15 @@ impl<'a> Parts<'a> {
         let Some(offset) = self.offset else {
             return Ok(None);
         };
-        let limit = PART_ELEMENTS.min(self.retry.run(|| self.client.limits())?.page_items);
-        let mut path = path(self.client, self.key) + &format!("&offset={offset}&limit={limit}");
-        path.extend(self.snapshot.map(|cursor| format!("&as_of={cursor}")));
-        let reply: CollectionReply = match self.retry.run(|| self.client.get_json(&path)) {
+        let (client, retry) = (self.pages.client, self.pages.retry);
+        let limit = PART_ELEMENTS.min(retry.run(|| client.limits())?.page_items);
+        let mut path = path(client, self.key) + &format!("&offset={offset}&limit={limit}");
+        path.extend(
+            self.pages
+                .snapshot()
+                .map(|cursor| format!("&as_of={cursor}")),
+        );
+        let reply: CollectionReply = match retry.run(|| client.get_json(&path)) {
             Err(error) if error.is(Code::KeyNotFound) && offset == 0 => return Ok(None),
             Err(error) if error.is(Code::KeyNotFound) || error.is(Code::WrongType) => {
                 return self.changed();

@@ -11,6 +11,7 @@ use anyhow::{Context, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use clap::{Args, ValueEnum};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ringwood_api::json::EntryReply;
 
 use crate::client::{Client, split_siblings};
@@ -19,7 +20,7 @@ use crate::text_input::table::{Row, Table};
 use crate::text_input::{InputError, TextReader};
 use crate::ui::output::{self, Format};
 
-use self::columns::{APOSTROPHE, Column, ColumnArgs, Columns};
+use self::columns::{APOSTROPHE, Column, ColumnArgs, Columns, PERCENT};
 use super::export::{ExportArgs, Layout};
 use super::import::{Extent, ImportArgs, RECORD_LEN_MAX, Source, Writes};
 
@@ -192,6 +193,10 @@ impl Layout for Dialect {
                 .value_bytes()
                 .context("the server sent an invalid value")?;
             let (key_text, value_text) = (self.as_text(&key), self.as_text(&value));
+            let content_type = entry.content_type.as_deref().unwrap_or_default();
+            // An import trims the content type.
+            let is_encoded = !self.verbatim
+                && self.as_text(content_type.as_bytes()) != Some(content_type.trim());
             let cell = |column| match column {
                 Column::Key => key_text.map(str::to_owned),
                 Column::Key64 => key_text.is_none().then(|| URL_SAFE_NO_PAD.encode(&key)),
@@ -199,9 +204,13 @@ impl Layout for Dialect {
                     Some(value_text.map_or_else(|| STANDARD.encode(&value), Into::into))
                 }
                 Column::Encoding => Some(value_text.map_or("base64", |_| "utf8").to_owned()),
+                Column::ContentType if is_encoded => {
+                    Some(utf8_percent_encode(content_type, NON_ALPHANUMERIC).to_string())
+                }
                 Column::ContentType => entry.content_type.clone(),
                 Column::ExpiresAt => entry.expires_at.map(|at| at.to_string()),
                 Column::Ttl => None,
+                Column::Escape if is_encoded => Some(PERCENT.to_owned()),
                 Column::Escape => (!self.verbatim).then(|| APOSTROPHE.to_owned()),
             };
             self.write_row(out, EXPORTED.map(|column| cell(column).unwrap_or_default()))?;

@@ -128,7 +128,7 @@ impl ExportArgs {
                         summary.add(len as u64);
                     }
                     (Some(_), _) if L::HAS_PARTS => {
-                        let parts = Parts::new(client, &retry, key, pages.snapshot());
+                        let parts = Parts::new(&pages, key);
                         write_parts(parts, write, &mut summary)?;
                     }
                     (Some(kind), _) => summary.skip(printable(key), collections::unsupported(kind)),

@@ -125,6 +125,15 @@ impl<'a> Call<'a> {
             .await
     }
 
+    /// Like [`Self::read_json`], but always with room for a field and a value of the largest size.
+    pub(super) async fn read_elements(&mut self) -> Result<Received> {
+        params::reject_content_encoding(&self.headers)?;
+        // Base64 adds a third to each of them.
+        let element_len = 3 * self.app.limits.value_len + 1024;
+        let limit = self.app.limits.batch_len.max(element_len);
+        self.read_body(limit, Code::BodyTooLarge).await
+    }
+
     /// Reads the JSON body of a route that has no query parameters. An empty body means `{}`.
     pub(super) async fn arguments<T: DeserializeOwned>(&mut self) -> Result<T> {
         self.query.finish()?;

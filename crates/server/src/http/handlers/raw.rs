@@ -116,7 +116,7 @@ pub(crate) async fn finish(
     // Decoding the request again keeps the key out of the state of every small read.
     let route = routes::find(&parts.method, parts.uri.path());
     let route = route.expect("the read was started with this route");
-    let key = params::key(route.key, &mut Query::new(parts.uri.query()))?;
+    let key = params::key(route.key, &mut Query::of(&parts.uri, &parts.headers))?;
     let name = params::namespace(route.namespace)?;
     Box::pin(found.stream(app, context, &parts.method, name.as_deref(), &key)).await
 }

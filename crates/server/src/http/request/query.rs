@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::str::FromStr;
 
+use hyper::{HeaderMap, Uri};
 use ringwood_api::error::Code;
 
 use crate::http::response::problem::{Problem, Result};
@@ -18,6 +19,19 @@ pub(crate) struct Query<'a> {
 }
 
 impl<'a> Query<'a> {
+    /// Returns the query of a request. The longest keys and cursors do not fit in a request target,
+    /// so the query `query_in_header` stands for the header `Ringwood-Query`.
+    #[inline]
+    pub(crate) fn of(uri: &'a Uri, headers: &'a HeaderMap) -> Self {
+        let query = uri.query();
+        let moved = query.filter(|&query| query == "query_in_header");
+        Self::new(
+            moved
+                .and_then(|_| headers.get("ringwood-query")?.to_str().ok())
+                .or(query),
+        )
+    }
+
     pub(crate) fn new(query: Option<&'a str>) -> Self {
         let pairs = query.unwrap_or_default().split('&');
         Self {

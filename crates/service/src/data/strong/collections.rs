@@ -10,12 +10,18 @@ use ringwood_node::NodeError;
 use ringwood_redis::collection::Element;
 use ringwood_redis::remote::{Part, PartRange, Request as Remote};
 use ringwood_strong::client::{Request, Response, WatchCursor};
-use ringwood_strong::model::{OpResult, Operation, PinnedRead, Revision, Transaction};
+use ringwood_strong::model::{
+    OpResult, Operation, PinnedRead, Revision, ShardId, Transaction, limits,
+};
 
 use super::kinds::{collection_type, shape_of};
 use super::{Committed, Strong, StrongWrite};
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
+
+/// The most bytes of elements in one read. The limit on the results of a transaction also counts
+/// their encoding and the head of the collection.
+const PART_LEN_MAX: usize = limits::RESULTS_LEN_MAX / 2;
 
 /// The elements to read from a collection.
 #[derive(Clone, Copy, Debug)]
@@ -72,12 +78,39 @@ impl Strong<'_> {
         let range = PartRange {
             offset: range.offset,
             limit: limit as u64,
-            len_max: range.len_max.min(self.backend.node.page_len_max()) as u64,
+            len_max: range
+                .len_max
+                .min(self.backend.node.page_len_max())
+                .min(PART_LEN_MAX) as u64,
         };
         let shard = self.sharding().of_key(&key);
         let get = Operation::Get { key: key.clone() };
+        let part = Remote::ReadPart { key, range }.on(shard);
+        let read = |operations| self.read_shard(context, shard, operations, snapshot.clone());
+        match read(vec![get.clone(), part.clone()]).await {
+            // One element can exceed the limit, and must then be the only result.
+            Err(error) if error.code() == Code::TransactionTooLarge => {}
+            results => return page_of(&results?),
+        }
+        let head = read(vec![get.clone()]).await?;
+        let elements = read(vec![part]).await?;
+        if read(vec![get]).await? != head {
+            let detail = "the collection changed while a large element was read; try again";
+            return Err(ServiceError::new(Code::Contended, detail));
+        }
+        page_of(&[head, elements].concat())
+    }
+
+    /// Runs read-only operations on the present state of a shard, or on its snapshot.
+    async fn read_shard(
+        self,
+        context: &RequestContext<'_>,
+        shard: ShardId,
+        operations: Vec<Operation>,
+        snapshot: Option<WatchCursor>,
+    ) -> Result<Vec<OpResult>> {
         let transaction = Transaction {
-            then: vec![get, Remote::ReadPart { key, range }.on(shard)],
+            then: operations,
             ..Transaction::default()
         };
         let request = match snapshot {
@@ -88,7 +121,7 @@ impl Strong<'_> {
             }
         };
         match self.call(request, &context.deadline).await? {
-            Response::Verdict(verdict) => page_of(&verdict.results),
+            Response::Verdict(verdict) => Ok(verdict.results),
             _ => Err(ServiceError::unexpected_reply()),
         }
     }

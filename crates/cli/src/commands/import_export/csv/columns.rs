@@ -4,6 +4,7 @@
 //! the user ignores it by name, because a misspelled expiry column would store the values for ever.
 
 use clap::Args;
+use percent_encoding::percent_decode_str;
 use ringwood_api::json::{Encoding, EntryReply};
 use serde_json::Value;
 
@@ -13,6 +14,8 @@ use crate::text_input::excerpt;
 
 /// The `escape` cell of a row whose cells lose one leading apostrophe in an import.
 pub(super) const APOSTROPHE: &str = "apostrophe";
+/// Like [`APOSTROPHE`], for a row whose content type is also percent-encoded.
+pub(super) const PERCENT: &str = "percent";
 
 /// A column that has a meaning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,10 +179,17 @@ impl Columns {
             let at = self.columns.iter().position(|&one| one == Some(column))?;
             cells.get(at).map(String::as_str)
         };
-        let is_escaped = match raw(Column::Escape).map(str::trim) {
+        let escape = raw(Column::Escape).map(str::trim);
+        let is_escaped = match escape {
             None | Some("") => false,
-            Some(APOSTROPHE) => true,
-            Some(other) => return Err(invalid(Column::Escape, other, "`apostrophe` or empty")),
+            Some(APOSTROPHE | PERCENT) => true,
+            Some(other) => {
+                return Err(invalid(
+                    Column::Escape,
+                    other,
+                    "`apostrophe`, `percent` or empty",
+                ));
+            }
         };
         let text = |column| {
             raw(column).map(|cell| match cell.strip_prefix('\'') {
@@ -196,7 +206,10 @@ impl Columns {
             key64: setting(Column::Key64).map(Into::into),
             value: text(Column::Value).map(Into::into),
             encoding: Some(encoding.unwrap_or(self.encoding)),
-            content_type: setting(Column::ContentType).map(Into::into),
+            content_type: setting(Column::ContentType).map(|cell| match escape {
+                Some(PERCENT) => percent_decode_str(cell).decode_utf8_lossy().into_owned(),
+                _ => cell.to_owned(),
+            }),
             expires_at: setting(Column::ExpiresAt).map(parse_expiry).transpose()?,
             ..EntryReply::default()
         };

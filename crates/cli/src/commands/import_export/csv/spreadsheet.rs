@@ -32,14 +32,17 @@ pub(super) fn needs_apostrophe(cell: &str) -> bool {
 }
 
 /// Returns whether a spreadsheet that splits rows at another delimiter than `delimiter` would find
-/// a formula inside `text`. An apostrophe protects only the start of a cell.
+/// a formula inside `text`. An apostrophe protects only the start of a cell. Such a spreadsheet
+/// also misses the quotes around the cell, so a line break starts a new row.
 pub(super) fn hides_formula(text: &str, delimiter: u8) -> bool {
     let is_other = |c| c != char::from(delimiter) && DELIMITERS.map(char::from).contains(&c);
     let starts_formula = |part: &str| {
-        let part = part.trim_start_matches([' ', '"']);
-        part.starts_with(['=', '+', '-', '@'])
+        let part = part.trim_start_matches(|c: char| c.is_whitespace() || c == '"');
+        part.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
     };
-    text.split(is_other).skip(1).any(starts_formula)
+    text.split(|c| is_other(c) || c == '\n')
+        .skip(1)
+        .any(starts_formula)
 }
 
 #[cfg(test)]
@@ -71,6 +74,8 @@ mod tests {
     fn formula_after_another_delimiter_is_found() {
         assert!(hides_formula("a;=1+1", b','));
         assert!(hides_formula("a,\"@x", b';'));
+        assert!(hides_formula("a\n=1", b','));
+        assert!(hides_formula("a;\t=1", b'\t'));
         assert!(!hides_formula("[1,-2]", b','));
         assert!(!hides_formula("a; b=1", b','));
     }

@@ -58,7 +58,7 @@ pub(super) async fn put(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result
     let write = options::write(&mut call)?;
     call.query.finish()?;
     // `received` keeps its memory reservation until the write is done.
-    let received = call.read_json().await?;
+    let received = call.read_elements().await?;
     let body: CollectionBody = parse(&received.bytes)?;
     let elements = body.elements.into_iter();
     let elements = elements.map(|one| decode(body.kind, one, body.encoding));
