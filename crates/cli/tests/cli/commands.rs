@@ -577,7 +577,7 @@ fn invalid_input_is_reported_and_changes_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start_with(directory.path(), &["--set", "limits.object_len=2MiB"]);
     assert_eq!(server.run(&["put", "k", "before"]).code, 0);
-    let (long, escaped) = ("k".repeat(66_000), "ü".repeat(20_000));
+    let (long, escaped) = ("k".repeat(66_000), "ü".repeat(50_000));
     let large = directory.path().join("large");
     fs::write(&large, vec![7; (2 << 20) + 1]).unwrap();
     // A sparse file larger than memory must be rejected without being read.

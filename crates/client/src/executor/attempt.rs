@@ -127,7 +127,7 @@ impl Executor {
     ) -> Result<Received> {
         let endpoint = liveness.endpoint;
         let _load = endpoint.begin_request();
-        let (_slot, connection) = liveness.connect(call, progress).await?;
+        let (_slot, connection) = liveness.connect(call, &mut progress.has_slot).await?;
         let epoch = self.discovery.epoch();
         let request = self.encode(endpoint, call, uri, epoch, until)?;
         progress.may_be_sent = true;

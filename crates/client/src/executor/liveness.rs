@@ -15,7 +15,6 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::Executor;
-use super::attempt::Progress;
 use super::call::{Call, Effect};
 use crate::error::{Error, ErrorKind, Result};
 use crate::routing::Target;
@@ -58,7 +57,7 @@ impl<'a> Liveness<'a> {
     pub(super) async fn connect(
         self,
         call: &Call,
-        progress: &mut Progress,
+        has_slot: &mut bool,
     ) -> Result<(Option<SemaphorePermit<'a>>, Connection)> {
         let connecting = async {
             // Requests that wait for a lock must not keep its holder from releasing it.
@@ -66,7 +65,7 @@ impl<'a> Liveness<'a> {
                 true => self.endpoint.slot().await,
                 false => None,
             };
-            progress.has_slot = true;
+            *has_slot = true;
             if self.needs_ping(call) {
                 Box::pin(self.endpoint.ping()).await?;
             }

@@ -112,7 +112,8 @@ impl Attempt<'_, '_> {
         let _load = endpoint.begin_request();
         // An idempotency key does not help if the value cannot be read again.
         let may_abandon = self.source.is_in_memory() || call.effect == Effect::Idempotent;
-        let connected = timeout_at(until, liveness.connect(call, &mut self.progress)).await;
+        let connected =
+            timeout_at(until, liveness.connect(call, &mut self.progress.has_slot)).await;
         let result = match connected.ok() {
             Some(Ok((_slot, open))) => tokio::select! {
                 biased;

@@ -59,7 +59,7 @@ async fn oversized_requests_are_rejected_and_not_applied() {
     let kv = client.default_namespace();
     for (put, code) in [
         (kv.put("k", vec![0; 8 << 20]), Code::ValueTooLarge),
-        (kv.put(vec![0; 30_000], ""), Code::KeyTooLarge),
+        (kv.put(vec![0; 100_000], ""), Code::KeyTooLarge),
         (kv.put("k", "").content_type("a\nb"), Code::HeaderInvalid),
     ] {
         let error = put.await.unwrap_err();
