@@ -4,6 +4,7 @@ mod cluster;
 mod collections;
 mod keys;
 mod leases;
+mod overload;
 mod transactions;
 mod watches;
 

@@ -2,11 +2,17 @@
 //!
 //! A lease belongs to one shard, and so do its keys. A lock is a key that was created under a lease.
 //! The revision that created the key is the lock's fencing token.
+//!
+//! All clients of a namespace share its request quota, so the quota must neither end a lease nor keep
+//! a lock held. Keep-alives are exempt. A release is exempt if a read finds something to release,
+//! which bounds the exempt writes by the charged ones.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
+use ringwood_node::Namespace;
 use ringwood_strong::client::{LockRequest, Request, Response};
 use ringwood_strong::model::{
     Check, Lease, LeaseId, NewLease, OpResult, Operation, Revision, limits,
@@ -40,7 +46,7 @@ pub struct LeaseState {
     pub remaining_ms: u64,
 }
 
-impl Strong<'_> {
+impl<'a> Strong<'a> {
     /// Grants a lease that ends `ttl_seconds` after its latest keep-alive.
     ///
     /// # Errors
@@ -84,7 +90,12 @@ impl Strong<'_> {
         keep_alive: bool,
     ) -> Result<LeaseState> {
         let request = Request::Lease { lease, keep_alive };
-        match self.call(request, &context.deadline).await? {
+        let exempt = self.exempt_namespace().filter(|_| keep_alive);
+        match self
+            .through(exempt.as_ref())
+            .call(request, &context.deadline)
+            .await?
+        {
             Response::Lease {
                 lease,
                 remaining_ms,
@@ -106,8 +117,15 @@ impl Strong<'_> {
         lease: LeaseId,
         write: StrongWrite,
     ) -> Result<Committed<u64>> {
-        let revoke = Operation::Revoke { lease };
-        let done = self.write(context, revoke, &[], write).await?;
+        let mut exempt = self.exempt_namespace();
+        if exempt.is_some() {
+            let state = self.through(exempt.as_ref()).lease(context, lease, false);
+            if !is_held(state.await)? {
+                exempt = None;
+            }
+        }
+        let (strong, revoke) = (self.through(exempt.as_ref()), Operation::Revoke { lease });
+        let done = strong.write(context, revoke, &[], write).await?;
         match done.result {
             OpResult::Deleted { keys } => Ok(done.with(keys)),
             _ => Err(ServiceError::unexpected_write_reply()),
@@ -162,8 +180,34 @@ impl Strong<'_> {
     ) -> Result<Committed<()>> {
         // A missing key passes the check of the token 0.
         let checks = [Check::token(token), Check::Exists { exists: true }];
-        let delete = Operation::Delete { key };
-        Ok(self.write(context, delete, &checks, write).await?.with(()))
+        let mut exempt = self.exempt_namespace();
+        if exempt.is_some() {
+            let (strong, get) = (
+                self.through(exempt.as_ref()),
+                Operation::Get { key: key.clone() },
+            );
+            let checked = strong.write(context, get, &checks, StrongWrite::default());
+            if !is_held(checked.await)? {
+                exempt = None;
+            }
+        }
+        let (strong, delete) = (self.through(exempt.as_ref()), Operation::Delete { key });
+        Ok(strong
+            .write(context, delete, &checks, write)
+            .await?
+            .with(()))
+    }
+
+    /// Returns a handle of the namespace without its request quota, if it has such a quota.
+    fn exempt_namespace(self) -> Option<Arc<Namespace>> {
+        let quota = self.namespace.policy().requests_per_second;
+        quota.map(|_| Arc::new(self.namespace.without_rate_limit()))
+    }
+
+    /// Returns the operations that use the handle `exempt`, if there is one.
+    fn through(self, exempt: Option<&'a Arc<Namespace>>) -> Self {
+        let namespace = exempt.unwrap_or(self.namespace);
+        Self { namespace, ..self }
     }
 
     /// Returns the id or the position that `target` selects.
@@ -184,5 +228,14 @@ impl Strong<'_> {
                 Err(ServiceError::new(Code::ParameterInvalid, detail))
             }
         }
+    }
+}
+
+/// Interprets the read that precedes a release. After a permanent error, the release still runs,
+/// because it may be a retry with a recorded result.
+fn is_held<T>(read: Result<T>) -> Result<bool> {
+    match read {
+        Err(error) if error.code().retryable() => Err(error.with_outcome(Outcome::NotApplied)),
+        read => Ok(read.is_ok()),
     }
 }
