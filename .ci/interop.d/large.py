@@ -1,5 +1,7 @@
 """Streams a large value between curl and grpcio, in both directions and with ranges.
 
+It also runs a hundred uploads at once on one channel.
+
 Usage: large.py BINARY
 """
 
@@ -20,12 +22,14 @@ PIECE_LEN = 700_000
 
 
 def main(binary: Path) -> None:
-    with node(binary) as url, tempfile.TemporaryDirectory() as directory:
+    patient = ("--set", f"limits.request_timeout={PATIENCE}s")
+    with node(binary, *patient) as url, tempfile.TemporaryDirectory() as directory:
         target = url.removeprefix("http://")
         with grpc.insecure_channel(target, [("grpc.enable_http_proxy", 0)]) as channel:
             kv = kv_pb2_grpc.KvServiceStub(channel)
             from_curl_to_grpc(url, kv, Path(directory) / "upload")
             from_grpc_to_curl(url, kv, Path(directory) / "download")
+            upload_concurrently(kv)
     print("large values: ok")
 
 
@@ -43,7 +47,7 @@ def from_curl_to_grpc(url: str, kv: kv_pb2_grpc.KvServiceStub, file: Path) -> No
 
 
 def from_grpc_to_curl(url: str, kv: kv_pb2_grpc.KvServiceStub, file: Path) -> None:
-    kv.PutStream(pieces(), timeout=PATIENCE)
+    kv.PutStream(pieces(VALUE), timeout=PATIENCE)
     assert curl(f"{url}/kv/grpc") == VALUE
     assert curl("--http2-prior-knowledge", f"{url}/kv/grpc") == VALUE
     file.write_bytes(VALUE[:1_234_567])
@@ -51,10 +55,18 @@ def from_grpc_to_curl(url: str, kv: kv_pb2_grpc.KvServiceStub, file: Path) -> No
     assert file.read_bytes() == VALUE
 
 
-def pieces() -> Iterator[kv_pb2.PutStreamRequest]:
-    yield kv_pb2.PutStreamRequest(key=b"grpc", size=len(VALUE))
-    for start in range(0, len(VALUE), PIECE_LEN):
-        yield kv_pb2.PutStreamRequest(data=VALUE[start : start + PIECE_LEN])
+def upload_concurrently(kv: kv_pb2_grpc.KvServiceStub) -> None:
+    calls = [kv.PutStream.future(pieces(VALUE[:1_500_000]), timeout=PATIENCE) for _ in range(100)]
+    errors = [str(error) for call in calls if (error := call.exception())]
+    # On a slow disk, the engine may rightly refuse some of the uploads.
+    errors = [error for error in errors if "writes are stalled" not in error]
+    assert not errors, f"{len(errors)} uploads failed: {errors[0]}"
+
+
+def pieces(value: bytes) -> Iterator[kv_pb2.PutStreamRequest]:
+    yield kv_pb2.PutStreamRequest(key=b"grpc", size=len(value))
+    for start in range(0, len(value), PIECE_LEN):
+        yield kv_pb2.PutStreamRequest(data=value[start : start + PIECE_LEN])
 
 
 def read(kv: kv_pb2_grpc.KvServiceStub, request: kv_pb2.GetStreamRequest) -> bytes:

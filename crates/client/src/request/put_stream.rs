@@ -23,7 +23,8 @@ macro_rules! as_for_put {
 /// A write of a value of any size, which is sent while it is read.
 ///
 /// The key keeps its old value unless the reader ends without an error. The timeout limits each wait
-/// for the server, and not the whole transfer or the reader.
+/// for the server, and not the whole transfer. A server tolerates a pause of the reader for up to its
+/// `limits.idle_timeout`, unless other uploads wait for memory.
 ///
 /// A reader cannot be rewound, so the client retries only until it has sent the first MiB. A later
 /// failure has the outcome [`NotApplied`](crate::Outcome::NotApplied) unless the whole value was sent.

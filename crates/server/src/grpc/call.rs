@@ -4,10 +4,9 @@ use std::mem::take;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use hyper::body::Incoming;
+use hyper::Response;
 use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::http::request::Parts;
-use hyper::{Response, Version};
 use prost::Message;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
@@ -100,10 +99,9 @@ impl Call {
     /// Reads and decodes the request. The second result holds the request's memory reservation.
     pub(super) async fn receive<M: Message + Default>(
         &mut self,
-        body: Incoming,
+        body: &mut RequestBody,
     ) -> Result<(M, Received)> {
         let (app, limit) = (&self.app, self.request_len_max() + message::PREFIX_LEN);
-        let mut body = RequestBody::new(body, Version::HTTP_2, &KnownHeaders::default());
         let read = body.read(limit, Code::BodyTooLarge, &app.limits, &app.bodies);
         let mut received = read.await.map_err(|problem| match self.action {
             Some(Action::JsonPut | Action::Batch | Action::Txn) => problem.with_streaming_hint(),

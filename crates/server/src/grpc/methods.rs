@@ -16,6 +16,7 @@ use super::handlers::{
 };
 use super::{message, stream};
 use crate::http::remote::Remote;
+use crate::http::request::body::RequestBody;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::router::ResponseFuture;
 use crate::http::routes::Action;
@@ -31,7 +32,10 @@ pub(super) fn dispatch(remote: &Remote, request: Request<Incoming>) -> ResponseF
     let checked = call.check_head(remote, &parts, &headers);
     match checked.and_then(|()| method.ok_or_else(unknown_method)) {
         Ok((action, handler)) => handler(call, action, body),
-        Err(error) => ResponseFuture::Ready(Some(call.fail(&error))),
+        Err(error) => {
+            RequestBody::of_grpc(body).discard();
+            ResponseFuture::Ready(Some(call.fail(&error)))
+        }
     }
 }
 
@@ -45,16 +49,19 @@ macro_rules! unary {
     ($handler:path) => {
         |mut call, action, body| {
             ResponseFuture::boxed(async move {
-                let app = Arc::clone(&call.app);
+                let (app, mut body) = (Arc::clone(&call.app), RequestBody::of_grpc(body));
                 let result: Result<_> = async {
                     // A request for a lock counts as a waiter, and needs no other permit.
                     let is_lock = action == Action::LockAcquire;
                     let _waiter = is_lock.then(|| app.admit_waiter()).transpose()?;
                     let _permit = app.admit(action)?;
-                    let (request, _received) = call.receive(body).await?;
+                    let (request, _received) = call.receive(&mut body).await?;
                     Ok(message::encode(&$handler(&call, request).await?))
                 }
                 .await;
+                if result.is_err() {
+                    body.discard();
+                }
                 call.finish(result).await
             })
         }
@@ -66,7 +73,7 @@ macro_rules! streaming {
     ($open:path) => {
         |mut call, _, body| {
             ResponseFuture::boxed(async move {
-                let received = call.receive(body).await;
+                let received = call.receive(&mut RequestBody::of_grpc(body)).await;
                 let source = received.and_then(|(request, _)| $open(&call, request));
                 stream::respond(call, source).await
             })
@@ -79,12 +86,15 @@ macro_rules! client_streaming {
     ($handler:path) => {
         |mut call, action, body| {
             ResponseFuture::boxed(async move {
-                let app = Arc::clone(&call.app);
+                let (app, mut body) = (Arc::clone(&call.app), RequestBody::of_grpc(body));
                 let result: Result<_> = async {
                     let _permit = app.admit(action)?;
-                    Ok(message::encode(&$handler(&mut call, body).await?))
+                    Ok(message::encode(&$handler(&mut call, &mut body).await?))
                 }
                 .await;
+                if result.is_err() {
+                    body.discard();
+                }
                 call.finish(result).await
             })
         }

@@ -40,6 +40,8 @@ pub(crate) struct App {
     pub(crate) bodies: Budget,
     /// The part of `bodies` that uploads of large values may hold.
     uploads: Budget,
+    /// The other part of `bodies`, as promised to the messages of gRPC uploads.
+    pub(crate) turns: Budget,
     pub(crate) responses: Arc<ResponseBudget>,
     pub(crate) request_ids: RequestIds,
 }
@@ -58,6 +60,7 @@ impl App {
             service: Service::new(node, limits.service(), tokens, &SystemClock, stage),
             bodies: Budget::new(limits.body_bytes),
             uploads: Budget::new(limits.body_bytes / 2),
+            turns: Budget::new(limits.body_bytes / 2),
             request_ids: RequestIds::new(SystemClock.wall()),
             allow_from: AllowList::default(),
             trusted_proxies: TrustedProxies::default(),

@@ -1,6 +1,7 @@
 //! The gRPC adapter, called through the clients that `tonic` generates.
 
 mod bad_input;
+mod channel;
 mod eventual;
 mod large;
 mod standard;

@@ -361,3 +361,17 @@ async fn redis_commands_neither_return_nor_copy_a_manifest() {
         redis.expect(&[("DEL k", "1"), ("EXISTS k", "0")]).await;
     }
 }
+
+#[tokio::test]
+async fn upload_that_is_ahead_of_the_minimum_rate_may_pause() {
+    let mut config = ServerConfig::default();
+    config.limits.body_timeout = std::time::Duration::from_secs(1);
+    let (value, pause) = (value(1), 3 * config.limits.body_timeout);
+    let (server, mut client, path) = start(config, json!({})).await;
+    let mut upload = begin_put(&server, path, &format!("Content-Length: {LEN}")).await;
+    upload.send(&value[..LEN / 2]).await;
+    tokio::time::sleep(pause).await;
+    upload.send(&value[LEN / 2..]).await;
+    stored(upload.answer(false).await);
+    assert!(client.get(path).await.body == value);
+}

@@ -7,8 +7,6 @@ use std::mem::take;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use hyper::Version;
-use hyper::body::Incoming;
 use ringwood_api::error::Code;
 use ringwood_node::Put;
 use ringwood_proto::v1 as pb;
@@ -23,17 +21,19 @@ use super::{kv, values};
 use crate::grpc::call::Call;
 use crate::grpc::message;
 use crate::http::request::body::{BodyStream, Received, RequestBody};
-use crate::http::request::headers::KnownHeaders;
 
 /// The size limit of one message: 4 MiB of data, and room for the other fields.
 const MESSAGE_LEN_MAX: usize = (4 << 20) + (256 << 10);
 /// The limit on the fields of one message, of which only the checks repeat.
 const FIELDS_MAX: usize = 2 * limits::OPERATIONS_MAX;
 
-pub(in crate::grpc) async fn run(call: &mut Call, body: Incoming) -> Result<pb::PutResponse> {
+pub(in crate::grpc) async fn run(
+    call: &mut Call,
+    body: &mut RequestBody,
+) -> Result<pb::PutResponse> {
     let app = Arc::clone(&call.app);
-    let mut body = RequestBody::new(body, Version::HTTP_2, &KnownHeaders::default());
-    let stream = BodyStream::new(&app.limits, app.upload_memory(), &mut body, None);
+    let stream =
+        BodyStream::new(&app.limits, app.upload_memory(), body, None).taking_turns(&app.turns);
     let (mut request, mut pieces) = Pieces::open(stream).await?;
     let namespace = call.namespace_of(&request.namespace, &request.key)?;
     let (large, size) = (app.service.large(), pieces.size);
@@ -145,6 +145,7 @@ impl ValueSource for Pieces<'_> {
     async fn next(&mut self) -> Result<Option<Bytes>> {
         while self.pending.is_empty() {
             self.memory = (Received::default(), None);
+            self.body.shrink_turn(self.received);
             let next = message::receive(&mut self.body, MESSAGE_LEN_MAX, FIELDS_MAX).await?;
             let Some((mut next, memory)): Option<(pb::PutStreamRequest, _)> = next else {
                 return self.check_end().map(|()| None);

@@ -69,6 +69,11 @@ impl RequestBody {
         }
     }
 
+    /// Wraps the body of a gRPC call.
+    pub(crate) fn of_grpc(incoming: Incoming) -> Self {
+        Self::new(incoming, Version::HTTP_2, &KnownHeaders::default())
+    }
+
     /// Reads the whole body, which may have at most `limit` bytes.
     ///
     /// # Errors
@@ -152,7 +157,8 @@ impl RequestBody {
 
     /// Drains the body of a rejected request in the background, up to a size and time limit.
     /// Closing with unread input would reset the connection, and the client could lose the error
-    /// response.
+    /// response. On HTTP/2, late data for a closed stream counts as a protocol error, and `hyper`
+    /// closes a connection after 1,024 of them.
     pub(crate) fn discard(mut self) {
         // A client that waits for `100 Continue` sends nothing, and reading would make it start.
         if self.expects_continue || self.given_up || self.incoming.is_end_stream() {
@@ -263,11 +269,12 @@ async fn cover(
     let until = Instant::now() + limits.request_timeout.min(WAIT);
     match budget.grow(reservation, by, until).await {
         true => Ok(()),
-        false => Err(Problem::new(
-            Code::Overloaded,
-            "the memory for request bodies is used up",
-        )),
+        false => Err(memory_exhausted()),
     }
+}
+
+fn memory_exhausted() -> Box<Problem> {
+    Problem::new(Code::Overloaded, "the memory for request bodies is used up")
 }
 
 /// The deadline for the next bytes of a body. A body may fall behind the minimum rate by a fixed
@@ -280,6 +287,7 @@ struct Pace {
 
 struct Deadline {
     at: Instant,
+    /// The most time that a body can earn by being ahead.
     slack: Duration,
     bytes_per_second: f64,
 }
@@ -290,6 +298,14 @@ impl Pace {
             normal: Deadline::new(limits.body_timeout, limits.body_rate),
             contended: Deadline::new(CONTENDED_SLACK, CONTENDED_RATE),
         }
+    }
+
+    /// Returns the pace of a streamed value, whose producer may pause. Being ahead earns it as much
+    /// time as an idle connection has.
+    fn of_stream(limits: &Limits) -> Self {
+        let mut pace = Self::new(limits);
+        pace.normal.slack = limits.idle_timeout.max(limits.body_timeout);
+        pace
     }
 
     fn record(&mut self, len: usize) {
@@ -378,6 +394,16 @@ mod tests {
         }
         assert!(!pace.is_over(false), "behind, but by less than ten seconds");
         wait(1500).await;
+        assert!(pace.is_over(false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stream_may_pause_for_the_idle_timeout_unless_others_wait() {
+        let mut pace = Pace::of_stream(&limits());
+        pace.record(1 << 20);
+        wait(299_000).await;
+        assert!(!pace.is_over(false) && pace.is_over(true));
+        wait(2000).await;
         assert!(pace.is_over(false));
     }
 

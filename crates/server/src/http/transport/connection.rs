@@ -73,9 +73,14 @@ const LINGER_TIME: Duration = Duration::from_secs(1);
 /// The HTTP/2 limit on concurrent streams. A gRPC channel has one connection, which its watches
 /// share with all its other calls.
 const STREAMS: u32 = 128;
-/// The HTTP/2 flow control windows for unread request bodies.
-const CONNECTION_WINDOW: u32 = 256 << 10;
+/// The HTTP/2 flow control window for the unread body of one request.
 const STREAM_WINDOW: u32 = 128 << 10;
+/// The window of the connection covers those of all streams. Otherwise the unread bytes of uploads
+/// that wait for memory would block all other requests, including those that hold the memory.
+const CONNECTION_WINDOW: u32 = STREAMS * STREAM_WINDOW;
+/// The limit on cancelled requests that `hyper` has read and not yet dropped. It exceeds the number
+/// that fit in one read, and [`Socket`] lets `hyper` drop them before the next read.
+const CANCELLED_STREAMS: usize = 4096;
 
 /// Serves requests from `stream` with `application` until either side closes the connection.
 /// `responses` is the response memory that all connections share.
@@ -127,7 +132,10 @@ where
     loop {
         let exchange = poll_fn(|context| {
             let ended = match monitor.is_multiplexed() {
-                true => repoller.poll(context, |context| connection.as_mut().poll(context)),
+                true => repoller.poll(context, |context| {
+                    monitor.forget_cancellations();
+                    connection.as_mut().poll(context)
+                }),
                 false => connection.as_mut().poll(context),
             };
             match handle.poll_send(context) {
@@ -184,6 +192,7 @@ fn protocol(limits: &Limits) -> auto::Builder<EagerExecutor> {
         .http2()
         .timer(TokioTimer::new())
         .max_concurrent_streams(STREAMS)
+        .max_pending_accept_reset_streams(CANCELLED_STREAMS)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .initial_stream_window_size(STREAM_WINDOW)
         .max_header_list_size(u32::try_from(limits.head_len).unwrap_or(u32::MAX))

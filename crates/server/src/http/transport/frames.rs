@@ -1,5 +1,5 @@
 //! Tracks HTTP/2 frame boundaries in the client's input, to detect an unfinished frame or header
-//! block.
+//! block, and cancelled streams.
 //!
 //! `hyper` buffers a partial frame or header block for as long as the rest takes to arrive, so the
 //! head timeout must be enforced here. `DATA` payloads are ignored, because bodies have their own
@@ -12,6 +12,7 @@
 const FRAME_HEAD: usize = 9;
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
 const CONTINUATION: u8 = 9;
 const END_HEADERS: u8 = 4;
 
@@ -24,6 +25,7 @@ pub(crate) struct FrameTracker {
     payload_left: usize,
     /// Whether the current header block continues in the next frame.
     continues: bool,
+    has_cancellation: bool,
 }
 
 /// The state of the input after some bytes were consumed.
@@ -55,6 +57,11 @@ impl FrameTracker {
         }
     }
 
+    /// Returns whether the client has cancelled a stream since the last call.
+    pub(crate) fn take_cancellation(&mut self) -> bool {
+        std::mem::take(&mut self.has_cancellation)
+    }
+
     fn pass_head<'a>(&mut self, bytes: &'a [u8]) -> &'a [u8] {
         let len = bytes.len().min(FRAME_HEAD - self.head_len);
         let (now, rest) = bytes.split_at(len);
@@ -74,6 +81,7 @@ impl FrameTracker {
     fn end(&mut self) {
         let [.., kind, flags, _, _, _, _] = self.head;
         self.continues = matches!(kind, HEADERS | CONTINUATION) && flags & END_HEADERS == 0;
+        self.has_cancellation |= kind == RST_STREAM;
         self.head_len = 0;
     }
 

@@ -5,6 +5,11 @@
 //! response would take two system calls, one for its message and one for its trailers. Small writes
 //! are therefore collected, and the connection sends them with [`SocketHandle::poll_send`] each time
 //! `hyper` has run out of work. An HTTP/1 connection writes directly, and takes no lock.
+//!
+//! The library also reads all available input before it starts a request, and closes the connection
+//! if too many of these requests are already cancelled. After a pause of the server, the input can
+//! hold any number of calls that have timed out. A read that contains a cancellation is therefore the
+//! last one of its poll.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -161,6 +166,10 @@ impl<T: AsyncRead + Unpin> AsyncRead for Socket<T> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.handle.monitor.has_cancellations() {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         let before = buffer.filled().len();
         let polled = match &mut self.own {
             Some(stream) => Pin::new(stream).poll_read(context, buffer),

@@ -43,6 +43,7 @@ pub(crate) struct ConnectionMonitor {
     preface: AtomicUsize,
     /// The frame boundaries after the preface.
     frames: Mutex<FrameTracker>,
+    has_cancellations: AtomicBool,
     /// When the unfinished request head began. On HTTP/2, any frame other than `DATA` counts.
     head_since: AtomicU64,
     idle_since: AtomicU64,
@@ -86,6 +87,7 @@ impl ConnectionMonitor {
             multiplexed: AtomicBool::new(false),
             preface: AtomicUsize::new(0),
             frames: Mutex::default(),
+            has_cancellations: AtomicBool::new(false),
             head_since: AtomicU64::new(0),
             idle_since: AtomicU64::new(1),
             write_blocked_since: AtomicU64::new(0),
@@ -135,13 +137,27 @@ impl ConnectionMonitor {
     }
 
     fn read_frames(&self, bytes: &[u8]) {
-        let progress = lock(&self.frames).pass(bytes);
+        let mut frames = lock(&self.frames);
+        let progress = frames.pass(bytes);
+        if frames.take_cancellation() {
+            self.has_cancellations.store(true, Relaxed);
+        }
         if progress.was_complete {
             self.head_since.store(0, Relaxed);
         }
         if progress.rest && self.head_since.load(Relaxed) == 0 {
             self.head_since.store(self.now(), Relaxed);
         }
+    }
+
+    /// Returns whether the current poll of the connection has read the cancellation of a stream.
+    pub(crate) fn has_cancellations(&self) -> bool {
+        self.has_cancellations.load(Relaxed)
+    }
+
+    /// Marks the start of a poll. The previous one has dropped the cancelled streams.
+    pub(crate) fn forget_cancellations(&self) {
+        self.has_cancellations.store(false, Relaxed);
     }
 
     pub(crate) fn is_multiplexed(&self) -> bool {

@@ -7,7 +7,7 @@ use crate::Running;
 use crate::large::{LEN, value};
 
 /// Returns the messages of a put of `value` that states neither its size nor its end.
-fn pieces(namespace: &str, value: &[u8]) -> Vec<pb::PutStreamRequest> {
+pub(super) fn pieces(namespace: &str, value: &[u8]) -> Vec<pb::PutStreamRequest> {
     let first = pb::PutStreamRequest {
         namespace: namespace.into(),
         key: bytes("k"),
@@ -24,7 +24,10 @@ fn pieces(namespace: &str, value: &[u8]) -> Vec<pb::PutStreamRequest> {
 }
 
 impl Channel {
-    async fn upload(&self, messages: Vec<pb::PutStreamRequest>) -> Result<pb::PutResponse, Status> {
+    pub(super) async fn upload(
+        &self,
+        messages: Vec<pb::PutStreamRequest>,
+    ) -> Result<pb::PutResponse, Status> {
         let response = self.kv().put_stream(tokio_stream::iter(messages)).await?;
         Ok(response.into_inner())
     }

@@ -7,7 +7,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use ring::digest;
@@ -24,10 +23,6 @@ use crate::auth::{Extent, Extents};
 use crate::context::RequestContext;
 use crate::data::{Committed, Strong, StrongWrite, WriteOptions, Written};
 use crate::error::{Result, ServiceError};
-
-/// The longest wait for the memory of the first chunk. A new upload gives up sooner than one that
-/// has made progress.
-const FIRST_CHUNK_WAIT: Duration = Duration::from_secs(2);
 
 /// The bytes of a value as they arrive from a client.
 pub trait ValueSource: Send {
@@ -248,7 +243,8 @@ impl<S: ValueSource> Cutter<'_, S> {
         let (chunk_len, chunks) = (chunks.chunk_len(), Arc::new(chunks));
         // A write that is in flight runs to its end, even if the upload is dropped.
         let (mut writes, mut index) = (VecDeque::<JoinHandle<Result<()>>>::new(), 0);
-        let mut patience = FIRST_CHUNK_WAIT.min(steps.timeout);
+        // A new upload gives up sooner than one that has made progress.
+        let mut patience = steps.timeout / 2;
         while self.has_more().await? {
             let reserved = memory.take(chunk_len, Instant::now() + patience).await;
             let reserved = reserved.ok_or_else(memory_exhausted)?;

@@ -2,15 +2,19 @@
 //!
 //! The minimum rate applies to the whole body, but only while the server is waiting for it. The time
 //! in which the server stores chunks or waits for memory does not count against the client.
+//!
+//! A gRPC upload holds whole messages, and collects the start of its value. If many uploads grew these
+//! buffers together, each could hold a part of the memory and wait for the rest. An upload therefore
+//! first waits for its *turn*: a promise of all the memory that it is expected to need.
 
 use std::mem::take;
 
 use bytes::{Bytes, BytesMut};
-use ringwood_service::admission::{ChunkMemory, Reservation};
+use ringwood_service::admission::{Budget, ChunkMemory, Reservation};
 use ringwood_service::data::ValueSource;
 use tokio::time::Instant;
 
-use super::{Pace, Received, RequestBody, cover};
+use super::{Pace, Received, RequestBody, SMALL, cover, memory_exhausted};
 use crate::http::limits::Limits;
 use crate::http::response::problem::Result;
 
@@ -27,6 +31,9 @@ pub(crate) struct BodyStream<'a> {
     pace: Option<Pace>,
     /// The time at which the server stopped waiting for the client.
     paused_at: Instant,
+    turns: Option<&'a Budget>,
+    /// The turn, and the size of the message for which it was taken.
+    turn: Option<(Reservation, usize)>,
 }
 
 impl<'a> BodyStream<'a> {
@@ -39,6 +46,8 @@ impl<'a> BodyStream<'a> {
     ) -> Self {
         let (pending, prefix_memory) =
             prefix.map_or_else(Default::default, |one| (one.bytes, one._reservation));
+        let mut pace = Pace::of_stream(limits);
+        pace.record(pending.len());
         Self {
             limits,
             memory,
@@ -46,8 +55,25 @@ impl<'a> BodyStream<'a> {
             received: pending.len(),
             pending,
             prefix_memory,
-            pace: None,
+            pace: Some(pace),
+            turns: None,
+            turn: None,
             paused_at: Instant::now(),
+        }
+    }
+
+    /// Makes [`BodyStream::read`] wait for a turn from `turns`.
+    pub(crate) fn taking_turns(mut self, turns: &'a Budget) -> Self {
+        self.turns = Some(turns);
+        self
+    }
+
+    /// Shrinks the turn to one message once the `consumed` bytes are too many to be collected.
+    pub(crate) fn shrink_turn(&mut self, consumed: u64) {
+        if let Some((turn, message_len)) = &mut self.turn
+            && consumed > self.limits.value_len as u64
+        {
+            turn.shrink_to(*message_len);
         }
     }
 
@@ -59,6 +85,7 @@ impl<'a> BodyStream<'a> {
         {
             self.pending = data.split_off(data.len().min(len - bytes.len()));
             let received = bytes.len() + data.len();
+            self.wait_for_turn(len).await?;
             self.cover(&mut reservation, received, len).await?;
             bytes.extend_from_slice(&data);
         }
@@ -79,6 +106,19 @@ impl<'a> BodyStream<'a> {
         cover(reservation, len, max_len, self.limits, self.memory.total).await
     }
 
+    /// Takes the turn when the first message needs memory, or when small ones add up to as much.
+    async fn wait_for_turn(&mut self, message_len: usize) -> Result<()> {
+        if let (Some(turns), None) = (self.turns, &self.turn)
+            && self.received - self.pending.len() > SMALL
+        {
+            // The collected bytes can exceed the limit by one message, which is still in memory.
+            let len = self.limits.value_len + 2 * message_len;
+            let turn = turns.take(len, Instant::now() + self.limits.request_timeout);
+            self.turn = Some((turn.await.ok_or_else(memory_exhausted)?, message_len));
+        }
+        Ok(())
+    }
+
     /// Returns the next bytes, or `None` at the end of the body.
     async fn data(&mut self) -> Result<Option<Bytes>> {
         if !self.pending.is_empty() {
@@ -89,7 +129,8 @@ impl<'a> BodyStream<'a> {
             pace.waited(self.paused_at.elapsed());
         }
         let (limits, memory) = (self.limits, self.memory);
-        let is_contended = || memory.is_contended();
+        let turns = self.turns;
+        let is_contended = || memory.is_contended() || turns.is_some_and(|all| all.waiting() > 0);
         let data = (self.body).frame(&mut self.pace, limits, self.received, &is_contended);
         let data = data.await?;
         self.received += data.as_ref().map_or(0, Bytes::len);
