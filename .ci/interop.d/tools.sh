@@ -17,20 +17,20 @@ install_python_tools() {
     cp "$source/requirements.txt" "$work/venv/"
 }
 
-# Unpacks Debian's package. Installing it would start a Prometheus server.
-unpack_prometheus() (
+# Unpacks Debian's package. Installing it would start a server.
+unpack_package() (
     command -v apt-get >/dev/null || return
     cd "$work"
-    rm -f prometheus_*.deb
-    { apt-get download prometheus || { apt-get update && apt-get download prometheus; }; } \
+    rm -f "$1"_*.deb
+    { apt-get download "$1" || { apt-get update && apt-get download "$1"; }; } \
         >apt.log 2>&1 &&
-        dpkg-deb --extract prometheus_*.deb prometheus &&
-        rm prometheus_*.deb
+        dpkg-deb --extract "$1"_*.deb "$1" &&
+        rm "$1"_*.deb
 )
 
 install_promtool() {
     command -v promtool >/dev/null && return
-    unpack_prometheus || true
+    unpack_package prometheus || true
     if ! command -v promtool >/dev/null && command -v micromamba >/dev/null; then
         rm -rf "$work/prometheus"
         micromamba create --quiet --yes --prefix "$work/prometheus" --channel conda-forge prometheus

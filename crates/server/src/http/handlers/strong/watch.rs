@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::header::{self, HeaderValue};
+use hyper::header::{self, HeaderName, HeaderValue};
 use ringwood_api::error::{Code, ProblemBody};
 use ringwood_api::json::{self as api, Encoding, EntryReply, EventOp, WatchEvent, WatchLine};
 use ringwood_env::UnixMillis;
@@ -35,6 +35,8 @@ use crate::http::transport::response_body::{NextPart, ResponseBody};
 /// The longest time between two lines. The lines also reveal a client that has gone.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 const NDJSON: HeaderValue = HeaderValue::from_static("application/x-ndjson");
+/// Unless this header is `no`, nginx holds the lines back until they fill a buffer.
+const PROXY_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 pub(super) async fn open(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let range = range(&mut call.query)?;
@@ -59,7 +61,9 @@ pub(super) async fn open(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Resul
     let line = watcher.line(first.events, &watcher.cursor, None);
     let line = watcher.app.reserve_body(line).await?;
     let mut response = FullResponse::new(line.followed_by(watcher.next_line()));
-    response.headers_mut().insert(header::CONTENT_TYPE, NDJSON);
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, NDJSON);
+    headers.insert(PROXY_BUFFERING, HeaderValue::from_static("no"));
     Ok(response)
 }
 
