@@ -59,7 +59,8 @@ impl Executor {
         })
     }
 
-    /// Returns an idempotency key that no other request has.
+    /// Returns an idempotency key that no other request has. Servers recognize an automatic key by its
+    /// 32 hexadecimal digits in a request without `User-Agent`, and ignore it in eventual namespaces.
     pub(crate) fn new_idempotency_key(&self) -> String {
         let number = self.keys_issued.fetch_add(1, Relaxed);
         let half = |part: u8| self.key_source.hash_one((number, part));

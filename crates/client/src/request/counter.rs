@@ -76,7 +76,7 @@ impl Counter {
 /// A change of a counter. It yields the new state.
 ///
 /// After an unknown outcome, the client repeats an increment only in a strong namespace, or with
-/// [`Increment::once`].
+/// [`Increment::once`]. In an eventual namespace, an explicit idempotency key is the increment's id.
 #[must_use = "a request does nothing until it is awaited"]
 pub struct Increment {
     scope: Scope,
@@ -100,11 +100,16 @@ impl Increment {
         self
     }
 
-    async fn send(self) -> Result<CounterValue> {
+    async fn send(mut self) -> Result<CounterValue> {
         let call = self.scope.read_key("counters", &self.key);
         let mut call = self.scope.write(Method::POST, call, &self.options);
         if self.body.actor.is_some() {
             call.effect = Effect::Idempotent;
+        }
+        // The field works in both modes, and no server takes it for an automatic key.
+        if self.body.id.is_none() && self.options.idempotency_key.is_some() {
+            self.body.id = self.options.idempotency_key.take();
+            call.headers.remove("idempotency-key");
         }
         call.json(&self.body);
         let keys = Some(slice::from_ref(&self.key));

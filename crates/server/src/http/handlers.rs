@@ -6,6 +6,7 @@ pub(crate) mod call;
 mod cluster;
 mod counters;
 mod encryption;
+mod ignored;
 mod kv;
 mod large;
 mod load;
@@ -18,6 +19,7 @@ pub(crate) mod strong;
 mod tokens;
 
 use self::call::Call;
+use self::ignored::Ignored;
 use super::request::preconditions;
 use super::response::FullResponse;
 use super::response::problem::Result;
@@ -28,10 +30,12 @@ pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
     if let Some(namespace) = call.strong_namespace()? {
         return Box::pin(strong::dispatch(call, namespace)).await;
     }
+    let mut ignored = Ignored::default();
     if !call.is_read() {
         preconditions::reject_on_write(&call.headers)?;
+        ignored = Ignored::of(call.route.action, &call.headers);
     }
-    match call.route.action {
+    let mut result = match call.route.action {
         Action::RawGet => raw::get(call).await,
         Action::RawPut => raw::put(call).await,
         Action::RawDelete => raw::delete(call).await,
@@ -114,5 +118,9 @@ pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
         Action::Metrics => meta::metrics(call).await,
         Action::OpenApi => meta::openapi(call),
         Action::Welcome => meta::welcome(call),
+    };
+    if let Ok(response) = &mut result {
+        ignored.report(response);
     }
+    result
 }

@@ -196,3 +196,74 @@ async fn caches_must_revalidate_every_read() {
         }
     }
 }
+
+#[tokio::test]
+async fn idempotency_key_is_the_id_of_an_eventual_increment() {
+    let server = Running::start().await;
+    let mut client = Client::connect(server.address).await;
+    let hex = "0123456789abcdef0123456789abcdef";
+    for (counter, key, body, value, ignored) in [
+        ("a", "one", "", 1, None),
+        ("a", "one", "", 1, None),
+        ("b", "one", "", 1, None),
+        ("a", hex, "", 2, None),
+        ("a", hex, "", 2, None),
+        ("a", "one", r#"{"id":"one"}"#, 2, None),
+        ("a", "two", r#"{"id":"one"}"#, 2, Some("Idempotency-Key")),
+    ] {
+        let (path, headers) = (
+            format!("/v1/counters/{counter}"),
+            [("Idempotency-Key", key)],
+        );
+        let answer = client.call("POST", &path, &headers, body.as_bytes()).await;
+        assert_eq!(answer.json()["value"], value, "{counter} {key} {body}");
+        assert_eq!(answer.header("ringwood-ignored"), ignored);
+    }
+}
+
+#[tokio::test]
+async fn only_an_explicit_key_of_the_rust_client_is_the_id_of_an_increment() {
+    let server = Running::start().await;
+    let builder = ringwood_client::Client::builder([format!("http://{}", server.address)]);
+    let counter = builder.build().unwrap().namespace("counters").counter("a");
+    let mut client = Client::connect(server.address).await;
+    let hex = "0123456789abcdef0123456789abcdef";
+    let automatic = [("Idempotency-Key", hex), ("Ringwood-Timeout-Ms", "9000")];
+    for value in [1, 2] {
+        let answer = client.call("POST", "/v1/counters/a", &automatic, b"").await;
+        assert_eq!(answer.json()["value"], value);
+    }
+    for _ in 0..2 {
+        let counted = counter.increment(1).idempotency_key(hex).await;
+        assert_eq!(counted.unwrap().value, 3);
+    }
+}
+
+#[tokio::test]
+async fn write_names_the_headers_that_had_no_effect() {
+    let server = Running::start().await;
+    let mut client = Client::connect(server.address).await;
+    let (key, context) = ("Idempotency-Key", "Ringwood-Context");
+    let strong = r#"{"name":"s","policy":{"mode":"strong"}}"#;
+    let batch = r#"{"items":[{"op":"delete","key":"k"}]}"#;
+    for (method, path, body, header, is_ignored) in [
+        ("PUT", "/kv/k", "", key, true),
+        ("DELETE", "/v1/kv/k", "", key, true),
+        ("POST", "/v1/batch", batch, key, true),
+        ("POST", "/v1/batch", batch, context, true),
+        ("POST", "/v1/counters/k", "", context, true),
+        ("POST", "/v1/sets/k", r#"{"add":["a"]}"#, key, true),
+        ("POST", "/v1/namespaces", strong, key, true),
+        ("PUT", "/v1/namespaces/s/raw/k", "", key, false),
+    ] {
+        let answer = client
+            .call(method, path, &[(header, "x")], body.as_bytes())
+            .await;
+        assert!(answer.status < 300, "{answer:?}");
+        assert_eq!(
+            answer.header("ringwood-ignored"),
+            is_ignored.then_some(header),
+            "{path}"
+        );
+    }
+}

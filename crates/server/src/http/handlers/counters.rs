@@ -8,6 +8,7 @@ use ringwood_service::data::{Counter, Increment};
 use ringwood_types::Incarnation;
 
 use super::call::Call;
+use super::ignored::{Ignored, chosen_key};
 use crate::http::request::json::parse_optional;
 use crate::http::response::headers::replica_headers;
 use crate::http::response::problem::{Problem, Result};
@@ -38,17 +39,23 @@ pub(super) async fn increment(mut call: Call<'_>) -> Result<FullResponse> {
         let detail = "the field `actor` must be the value of a Ringwood-Actor response header";
         Problem::new(Code::ParameterInvalid, detail)
     })?;
+    let id = (body.id.map(Bytes::from))
+        .or_else(|| chosen_key(&call.headers).map(Bytes::copy_from_slice));
+    let header = call.headers.idempotency_key;
+    let ignored = Ignored {
+        idempotency_key: header.is_some_and(|header| id.as_deref() != Some(header.as_bytes())),
+        ..Ignored::default()
+    };
     let increment = Increment {
         by: body.by,
-        id: body.id.map(Bytes::from),
+        id,
         actor,
     };
     let (counters, namespace) = (call.app.service.counters(), call.namespace_name()?);
-    respond(
-        counters
-            .increment(&call.context, namespace.as_deref(), key, increment, options)
-            .await?,
-    )
+    let counted = counters.increment(&call.context, namespace.as_deref(), key, increment, options);
+    let mut response = respond(counted.await?)?;
+    ignored.report(&mut response);
+    Ok(response)
 }
 
 pub(super) async fn delete(mut call: Call<'_>) -> Result<FullResponse> {

@@ -104,7 +104,8 @@ fn request_header(name: &str) -> &'static str {
         }
         "Idempotency-Key" => {
             "In a strong namespace, a retry with the same key within ten minutes returns the \
-             first result and has no further effect"
+             first result and has no further effect. In an eventual namespace, it is the default \
+             `id` of an increment, and other writes ignore it"
         }
         "Prefer" => "`return=minimal` omits the response body, and the read that it needs",
         "Range" => "One byte range of the value, such as `bytes=0-99`",

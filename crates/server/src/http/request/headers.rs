@@ -39,6 +39,7 @@ head! {
     host "host",
     /// Sent by browsers.
     origin "origin",
+    user_agent "user-agent",
     authorization "authorization",
     request_id "x-request-id",
     consistency "ringwood-consistency",
@@ -90,7 +91,7 @@ mod tests {
         for (name, value) in [
             (header::RANGE, "bytes=0-1"),
             (header::RANGE, "bytes=2-3"),
-            (header::USER_AGENT, "test"),
+            (header::ACCEPT, "test"),
             (header::HOST, "here"),
         ] {
             headers.append(name, HeaderValue::from_static(value));
