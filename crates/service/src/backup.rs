@@ -50,7 +50,8 @@ pub use operations::{Backups, DEFAULT_RATE};
 pub use rescue::{Rescued, rescue};
 
 use register::LedgerRegister;
-use target::{Target, TargetUrl};
+use target::Target;
+pub(crate) use target::TargetUrl;
 use worker::Worker;
 
 /// The time limit of each read, write and metadata change that a job makes.

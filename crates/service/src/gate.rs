@@ -12,16 +12,19 @@
 //!   expires or is revoked.
 //! - `access-3`: a request that names an operation has a line in the audit log, whether it is
 //!   refused, fails, succeeds or is abandoned. Health checks have none.
+//! - `access-4`: the line of an administrative operation names its object, unless only a malformed or
+//!   unauthenticated request would have named it.
 
 mod pass;
 
 use std::sync::OnceLock;
 
 use ringwood_api::error::Code;
+use ringwood_types::NodeId;
 
 pub(crate) use pass::Pass;
 
-use crate::audit::{self, AuditLog, Class};
+use crate::audit::{self, AuditLog, Class, Entry};
 use crate::auth::{Authenticator, Extents, Operation, Permission, Principal, Target, policy};
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -34,6 +37,8 @@ const UNKNOWN_OPERATION: &str = "unknown";
 pub(crate) struct Gate {
     authenticator: Authenticator,
     audit_log: OnceLock<AuditLog>,
+    /// The name of this node as the object of an operation.
+    node: String,
 }
 
 /// A group of operations behind the gate. Its methods are in [`operations`](crate::operations).
@@ -96,10 +101,11 @@ impl<'a, T> Guarded<'a, T> {
 }
 
 impl Gate {
-    pub(crate) fn new(authenticator: Authenticator) -> Self {
+    pub(crate) fn new(authenticator: Authenticator, node: NodeId) -> Self {
         Self {
             authenticator,
             audit_log: OnceLock::new(),
+            node: format!("node {node}"),
         }
     }
 
@@ -164,7 +170,10 @@ impl Gate {
             Some(log) if operation.permission() != Permission::Probe => {
                 context.caller.set_logged(true);
                 let entry = describe(context, Some(operation), target, |one| log.begin(one))?;
-                Ok(Pass::new(entry, target))
+                Ok(Pass::new(
+                    self.with_implied_object(entry, Some(operation)),
+                    target,
+                ))
             }
             _ => Ok(Pass::new(None, target)),
         }
@@ -189,7 +198,35 @@ impl Gate {
             Some(_) if error.code() != Code::AuditLogUnavailable => log.begin(request).ok()?,
             _ => None,
         });
-        Pass::new(entry, target).record(Some(error));
+        Pass::new(self.with_implied_object(entry, operation), target).record(Some(error));
+    }
+
+    /// Names the object of an administrative operation whose request has no choice of one.
+    fn with_implied_object(
+        &self,
+        entry: Option<Entry>,
+        operation: Option<Operation>,
+    ) -> Option<Entry> {
+        use Operation as Op;
+        let mut entry = entry?;
+        let object = match operation {
+            Some(
+                Op::ClusterPlan
+                | Op::ClusterApply
+                | Op::ClusterRebalance
+                | Op::ClusterCancel
+                | Op::ClusterAcceptLoss
+                | Op::ClusterRepair
+                | Op::ClusterSet,
+            ) => "cluster",
+            Some(Op::NodeVerify | Op::NodeRotateMasterKey | Op::NodeRotateDataKey) => &self.node,
+            Some(Op::BackupCancel) => "backup job",
+            Some(Op::BackupUnschedule) => "backup schedule",
+            Some(Op::TokenList) => "tokens",
+            _ => return Some(entry),
+        };
+        entry.target(object);
+        Some(entry)
     }
 
     /// Waits for `work`, but only while the token of `principal` is valid.

@@ -35,6 +35,7 @@ macro_rules! guarded {
     };
 }
 
+mod backups;
 mod cluster;
 mod eventual;
 mod large;
@@ -46,3 +47,4 @@ mod tokens;
 
 pub use eventual::{GuardedRead, implied_namespace};
 pub use strong::GuardedStrong;
+pub(crate) use tokens::loggable;

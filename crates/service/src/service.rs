@@ -29,6 +29,7 @@ use crate::error::{Result, ServiceError};
 use crate::gate::{Gate, Guarded};
 use crate::housekeeping;
 use crate::operations::GuardedStrong;
+use crate::operations::loggable;
 use crate::runtime::{Member, ReplicationDriver};
 use crate::telemetry::history::RequestCounts;
 use crate::tls::ClientTls;
@@ -57,7 +58,10 @@ impl Service {
         stage: watch::Receiver<Stage>,
     ) -> Self {
         let waiters = Waiters::new(limits.requests, stage.clone());
-        let gate = Gate::new(Authenticator::new(node.clone(), tokens));
+        let gate = Gate::new(
+            Authenticator::new(node.clone(), tokens),
+            node.identity().node,
+        );
         let backend = Arc::new(Backend::new(node, limits, clock.wall(), stage));
         Self {
             backups: BackupRuntime::new(Arc::clone(&backend)),
@@ -160,6 +164,7 @@ impl Service {
 
     /// Writes the audit log's line for a request that has failed before it reached its operation. Does
     /// nothing if the request has a line already. `operation` is `None` if the request matches no route.
+    /// For an administrative operation, `key` is the name of its object.
     pub fn log_failure(
         &self,
         context: &RequestContext<'_>,
@@ -167,8 +172,12 @@ impl Service {
         (namespace, key): (Option<&str>, Option<&[u8]>),
         error: &ServiceError,
     ) {
+        let is_admin = operation.is_some_and(Operation::is_administrative);
+        let subject = key.filter(|_| is_admin).map(String::from_utf8_lossy);
+        let key = key.filter(|_| !is_admin);
         let target = Target {
             namespace,
+            subject: subject.as_deref().map(loggable),
             ..Target::NONE
         };
         let target = target.extents(key.map(Extent::Key).into_iter());

@@ -208,6 +208,13 @@ async fn respond(
                 Ok(response) if !checks_itself && preconditions::are_present(&headers) => {
                     apply_preconditions(&headers, response)
                 }
+                // A caller without the role learns nothing else about its request.
+                Err(problem) => {
+                    let role = app
+                        .service
+                        .check_role(&exchange.caller.principal, route.action.operation());
+                    Err(role.err().map_or(problem, Into::into))
+                }
                 result => result,
             }
         }
@@ -249,7 +256,13 @@ fn admit<'a>(
     check_transfer_encoding(headers)?;
     client_hints::check(headers)?;
     let route = route.map_err(no_route)?;
-    (remote.app.service).check_role(&caller.principal, route.action.operation())?;
+    let (service, operation) = (&remote.app.service, route.action.operation());
+    // INVARIANT access-4: the gate refuses an administrative request once its object is known.
+    if let Err(denial) = service.check_role(&caller.principal, operation)
+        && !(operation.is_administrative() && service.is_unlogged(caller))
+    {
+        return Err(denial.into());
+    }
     Ok((route, remote.app.admit(route.action)?))
 }
 
@@ -382,7 +395,10 @@ impl Exchange {
             let implied = || implied_namespace(route.action.operation()).map(Into::into);
             params::namespace(route.namespace).ok()?.or_else(implied)
         });
-        let with_key = route.filter(|route| route.action.has_key() && !route.key.is_empty());
+        let names_object = |action: Action| {
+            action.has_key() || matches!(action, Action::TokenRevoke | Action::ClusterRemoveRegion)
+        };
+        let with_key = route.filter(|route| names_object(route.action) && !route.key.is_empty());
         let key = with_key.and_then(|route| params::key(route.key, &mut Query::new(None)).ok());
         let (operation, target) = (
             self.action.map(Action::operation),

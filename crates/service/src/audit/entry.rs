@@ -127,6 +127,11 @@ impl Entry {
         json::name_field(&mut self.0.details, "target", Some(name));
     }
 
+    /// Adds a further object of an administrative operation. Call it once for each `field`.
+    pub fn detail(&mut self, field: &'static str, text: &str) {
+        json::name_field(&mut self.0.details, field, Some(text));
+    }
+
     /// Adds the name of a Redis command. Call it once.
     pub fn command(&mut self, name: &str) {
         json::name_field(&mut self.0.details, "command", Some(name));

@@ -175,6 +175,12 @@ operations! {
 }
 
 impl Operation {
+    /// Returns whether the operation has the class [`Class::Admin`].
+    #[must_use]
+    pub const fn is_administrative(self) -> bool {
+        matches!(self.class(), Class::Admin)
+    }
+
     /// Returns the operation that a batch or a transaction is if it writes nothing. Any other
     /// operation is returned unchanged.
     pub(crate) const fn without_writes(self) -> Self {

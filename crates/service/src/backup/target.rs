@@ -23,7 +23,7 @@ use ringwood_lsm::EncryptionKey;
 use crate::error::{Result, ServiceError};
 
 pub(super) use client::blocking;
-pub(super) use location::TargetUrl;
+pub(crate) use location::TargetUrl;
 
 use client::Client;
 

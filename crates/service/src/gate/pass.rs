@@ -34,6 +34,13 @@ impl Pass {
         Self(Some(entry))
     }
 
+    /// Names a further object of the operation in `field`.
+    pub(crate) fn note(&mut self, field: &'static str, text: &str) {
+        if let Some(entry) = &mut self.0 {
+            entry.detail(field, text);
+        }
+    }
+
     /// Records `result` and returns it.
     #[inline]
     pub(crate) fn finish<T>(self, result: Result<T>) -> Result<T> {

@@ -1,21 +1,17 @@
-//! The guarded operations on the cluster: its reports, its changes and its backups.
+//! The guarded operations on the cluster: its reports and its changes.
 
 use bytes::Bytes;
 use ringwood_api::json::{
-    BackupBody, BackupList, BackupStatus, ChangeReply, ClusterReply, JobReply, LeadershipReply,
-    MovesReply, NodesReply, PartitionsReply, PlanReply, PruneBody, RegionsReply, RepairReply,
-    RestoreBody, RingReply, ScheduleBody, SettingsBody, SettingsReply, ShardsReply,
-    VerifyBackupBody, WhereReply,
+    ChangeReply, ClusterReply, LeadershipReply, MovesReply, NodesReply, PartitionsReply, PlanReply,
+    RegionsReply, RepairReply, RingReply, SettingsBody, SettingsReply, ShardsReply, WhereReply,
 };
 use ringwood_node::DEFAULT_NAMESPACE;
 
 use crate::admin::{ClusterControl, ClusterView};
 use crate::auth::{Operation, Target};
-use crate::backup::Backups;
 use crate::context::RequestContext;
 use crate::error::Result;
 use crate::gate::Guarded;
-use crate::telemetry::Page;
 
 guarded!(ClusterView {
     ClusterGet: fn summary() -> ClusterReply, Target::NONE;
@@ -58,39 +54,34 @@ guarded!(ClusterControl {
     ClusterStay: fn stay(node: &str) -> ChangeReply, Target::subject(node);
     ClusterRemove: fn remove(node: &str, allow_under_replication: bool) -> ChangeReply,
         Target::subject(node);
-    ClusterReplace: fn replace(old: &str, new: &str) -> ChangeReply, Target::subject(old);
     ClusterRemoveRegion: fn remove_region(name: &str) -> ChangeReply, Target::subject(name);
     ClusterAcceptLoss: fn accept_loss() -> ChangeReply, Target::NONE;
-    ClusterSet: fn update_settings(changes: &SettingsBody) -> SettingsReply, Target::NONE;
     ClusterRepair: fn repair() -> RepairReply, Target::NONE;
 });
 
-// The targets omit the URL, because a mistaken one can contain credentials.
-guarded!(Backups {
-    BackupList: fn list(url: &str) -> BackupList, Target::NONE;
-    BackupStatus: fn status() -> BackupStatus, Target::NONE;
-    BackupCreate: fn create(body: &BackupBody) -> JobReply, Target::NONE;
-    BackupVerify: fn verify(body: &VerifyBackupBody) -> JobReply, Target::NONE;
-    BackupPrune: fn prune(body: &PruneBody) -> JobReply, Target::NONE;
-    BackupRestore: fn restore(body: &RestoreBody) -> JobReply,
-        Target {
-            namespace: body.new_name.as_deref().or(body.namespace.as_deref()),
-            subject: body.id.as_deref(),
-            ..Target::NONE
-        };
-    BackupCancel: fn cancel() -> JobReply, Target::NONE;
-    BackupSchedule: fn set_schedule(body: &ScheduleBody) -> BackupStatus, Target::NONE;
-    BackupUnschedule: fn remove_schedule() -> BackupStatus, Target::NONE;
-});
+#[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
+impl Guarded<'_, ClusterControl<'_>> {
+    /// Runs [`ClusterControl::replace`]. The audit log gets both nodes.
+    pub async fn replace(
+        self,
+        context: &RequestContext<'_>,
+        old: &str,
+        new: &str,
+    ) -> Result<ChangeReply> {
+        let (control, mut pass) =
+            self.enter(context, Operation::ClusterReplace, Target::subject(old))?;
+        pass.note("replacement", new);
+        pass.finish(control.replace(context, old, new).await)
+    }
 
-impl Guarded<'_, Backups<'_>> {
-    /// Runs [`Backups::render_metrics`], as a step of the request for the node's metrics.
-    ///
-    /// # Errors
-    /// Those of the gate.
-    pub async fn render_metrics(self, context: &RequestContext<'_>, page: &mut Page) -> Result<()> {
-        let backups = self.step(context, Operation::Metrics, Target::NONE)?;
-        backups.render_metrics(context, page).await;
-        Ok(())
+    /// Runs [`ClusterControl::update_settings`]. The audit log gets the changes.
+    pub async fn update_settings(
+        self,
+        context: &RequestContext<'_>,
+        changes: &SettingsBody,
+    ) -> Result<SettingsReply> {
+        let (control, mut pass) = self.enter(context, Operation::ClusterSet, Target::NONE)?;
+        pass.note("settings", &serde_json::json!(changes).to_string());
+        pass.finish(control.update_settings(context, changes).await)
     }
 }

@@ -54,7 +54,7 @@ impl Guarded<'_, Tokens<'_>> {
 }
 
 /// Keeps a secret that a client has sent in place of a name out of the audit log.
-fn loggable(name: &str) -> &str {
+pub(crate) fn loggable(name: &str) -> &str {
     match name.contains(SECRET_PREFIX) {
         true => SECRET_PREFIX,
         false => name,

@@ -168,3 +168,38 @@ async fn access_3_abandoned_call_has_an_unknown_outcome() {
     let found = columns(&lines, "writer", &["operation", "keys", "outcome"]);
     assert_eq!(found, json!([["lock_acquire", ["k"], "unknown"]]));
 }
+
+#[tokio::test]
+async fn access_4_line_names_the_backup_or_the_token_but_no_credential() {
+    let secured = Secured::start().await;
+    let mut admin = secured
+        .user(&secured.issue("admin", Role::Admin, None))
+        .await;
+    let mut reader = secured
+        .user(&secured.issue("reader", Role::Reader, None))
+        .await;
+    let directory = tempfile::tempdir().unwrap();
+    let url = format!("file://{}", directory.path().display());
+    admin
+        .call(
+            "POST",
+            "/v1/backups",
+            json!({"url": "file://key:hunter2@/backups"}),
+        )
+        .await;
+    let job = admin
+        .call("POST", "/v1/backups", json!({"url": url}))
+        .await
+        .json();
+    reader
+        .call("POST", "/v1/backups/prune", json!({"url": url}))
+        .await;
+    reader.call("DELETE", "/v1/tokens/admin", Value::Null).await;
+    reader.call("POST", "/v1/tokens", json!("malformed")).await;
+    let lines = secured.audit_lines().await;
+    let expected = json!([["invalid URL", null], [url, text(&job["backup"])]]);
+    assert_eq!(columns(&lines, "admin", &["target", "backup"]), expected);
+    let expected = json!([[url, "denied"], ["admin", "denied"], [null, "denied"]]);
+    assert_eq!(columns(&lines, "reader", &["target", "outcome"]), expected);
+    assert!(!Value::from(lines).to_string().contains("hunter2"));
+}

@@ -205,6 +205,7 @@ impl Matrix {
                 line["principal"].is_null(),
                 verdict == Some(Verdict::Unauthenticated)
             );
+            assert!(!lacks_object(line), "access-4: {line}");
             admitted.extend((verdict == Some(Verdict::Admitted)).then(|| text(&line["operation"])));
         }
         admitted
@@ -217,6 +218,18 @@ fn expected(allowed: Allowed, credential: Credential) -> Verdict {
         Missing | Wrong | Expired | Revoked => Verdict::Unauthenticated,
         _ => Verdict::Forbidden,
     }
+}
+
+/// Returns whether the line of an administrative operation fails to name its object. The body of a
+/// request without a valid token is never read, so only its path can name the object.
+fn lacks_object(line: &Value) -> bool {
+    let name = text(&line["operation"]);
+    let is_admin = |one: &Operation| one.name() == name && one.is_administrative();
+    let is_in_path = matches!(&*name, "token_revoke" | "cluster_remove_region");
+    Operation::ALL.iter().any(is_admin)
+        && (is_in_path || !line["principal"].is_null())
+        && line["target"].is_null()
+        && line["namespace"].is_null()
 }
 
 fn logged_verdict(line: &Value) -> Verdict {

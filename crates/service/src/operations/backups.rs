@@ -1,0 +1,104 @@
+//! The guarded operations on backups. The audit log gets their URL, their job and their backup.
+
+use ringwood_api::json::{
+    BackupBody, BackupList, BackupStatus, JobReply, PruneBody, RestoreBody, ScheduleBody,
+    VerifyBackupBody,
+};
+
+use crate::auth::{Operation, Target};
+use crate::backup::{Backups, TargetUrl};
+use crate::context::RequestContext;
+use crate::error::Result;
+use crate::gate::{Guarded, Pass};
+use crate::telemetry::Page;
+
+guarded!(Backups {
+    BackupList: fn list(url: &str) -> BackupList, at(url);
+    BackupStatus: fn status() -> BackupStatus, Target::NONE;
+    BackupSchedule: fn set_schedule(body: &ScheduleBody) -> BackupStatus, at(&body.url);
+    BackupUnschedule: fn remove_schedule() -> BackupStatus, Target::NONE;
+});
+
+#[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
+impl Guarded<'_, Backups<'_>> {
+    /// Runs [`Backups::create`].
+    pub async fn create(self, context: &RequestContext<'_>, body: &BackupBody) -> Result<JobReply> {
+        let (backups, pass) = self.enter(context, Operation::BackupCreate, at(&body.url))?;
+        finish_job(pass, None, backups.create(context, body).await)
+    }
+
+    /// Runs [`Backups::verify`].
+    pub async fn verify(
+        self,
+        context: &RequestContext<'_>,
+        body: &VerifyBackupBody,
+    ) -> Result<JobReply> {
+        let (backups, pass) = self.enter(context, Operation::BackupVerify, at(&body.url))?;
+        finish_job(
+            pass,
+            body.id.as_deref(),
+            backups.verify(context, body).await,
+        )
+    }
+
+    /// Runs [`Backups::prune`].
+    pub async fn prune(self, context: &RequestContext<'_>, body: &PruneBody) -> Result<JobReply> {
+        let (backups, pass) = self.enter(context, Operation::BackupPrune, at(&body.url))?;
+        let ids = (!body.ids.is_empty()).then(|| body.ids.join(" "));
+        finish_job(pass, ids.as_deref(), backups.prune(context, body).await)
+    }
+
+    /// Runs [`Backups::restore`].
+    pub async fn restore(
+        self,
+        context: &RequestContext<'_>,
+        body: &RestoreBody,
+    ) -> Result<JobReply> {
+        let (url, id) = (loggable(&body.url), body.id.as_deref());
+        let target = Target {
+            namespace: body.new_name.as_deref().or(body.namespace.as_deref()),
+            ..Target::subject(id.unwrap_or(url))
+        };
+        let (backups, mut pass) = self.enter(context, Operation::BackupRestore, target)?;
+        pass.note("url", url);
+        finish_job(pass, id, backups.restore(context, body).await)
+    }
+
+    /// Runs [`Backups::cancel`].
+    pub async fn cancel(self, context: &RequestContext<'_>) -> Result<JobReply> {
+        let (backups, pass) = self.enter(context, Operation::BackupCancel, Target::NONE)?;
+        finish_job(pass, None, backups.cancel(context).await)
+    }
+
+    /// Runs [`Backups::render_metrics`], as a step of the request for the node's metrics.
+    pub async fn render_metrics(self, context: &RequestContext<'_>, page: &mut Page) -> Result<()> {
+        let backups = self.step(context, Operation::Metrics, Target::NONE)?;
+        backups.render_metrics(context, page).await;
+        Ok(())
+    }
+}
+
+fn at(url: &str) -> Target<'_> {
+    Target::subject(loggable(url))
+}
+
+/// Keeps an invalid URL out of the audit log, because it can contain credentials.
+fn loggable(url: &str) -> &str {
+    TargetUrl::parse(url).map_or("invalid URL", |_| url)
+}
+
+/// Records `result` with the number of its job, and with the job's backup or the `requested` one.
+fn finish_job(
+    mut pass: Pass,
+    requested: Option<&str>,
+    result: Result<JobReply>,
+) -> Result<JobReply> {
+    let job = result.as_ref().ok();
+    if let Some(job) = job {
+        pass.note("job", &job.number.to_string());
+    }
+    if let Some(backup) = job.and_then(|job| job.backup.as_deref()).or(requested) {
+        pass.note("backup", backup);
+    }
+    pass.finish(result)
+}
