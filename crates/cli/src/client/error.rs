@@ -106,7 +106,7 @@ fn help_for(code: Code) -> Option<&'static str> {
         ),
         Code::BodyTimeout => Some(
             "the server ends an upload that stalls; check the network, and if the value comes \
-             from a pipe that pauses, write it to a file first and use `put --file`",
+             from a pipe that pauses, set TMPDIR to a directory with room for twice the value",
         ),
         Code::ConditionUnsupported => Some(
             "`ringwood namespace create NAME --mode strong` creates a namespace that \

@@ -55,14 +55,16 @@ impl Retry {
         &self,
         mut attempt: impl FnMut() -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
-        let mut pause = PAUSE_FIRST;
+        let (began, mut pause) = (Instant::now(), PAUSE_FIRST);
         loop {
             match attempt() {
                 Ok(done) => {
                     self.note_progress();
                     return Ok(done);
                 }
-                Err(error) if !error.is_worth_waiting() || self.is_over() => return Err(error),
+                Err(error) if !error.is_worth_waiting() || self.is_over(began) => {
+                    return Err(error);
+                }
                 Err(_) => {
                     self.retries.fetch_add(1, Ordering::Relaxed);
                     thread::sleep(pause);
@@ -86,9 +88,10 @@ impl Retry {
         self.retries.load(Ordering::Relaxed)
     }
 
-    fn is_over(&self) -> bool {
+    /// The time before a call `began` does not count, because the command may have waited for a pipe.
+    fn is_over(&self, began: Instant) -> bool {
         let last = *self.last_progress.lock().expect("the lock is not poisoned");
-        self.stopped.load(Ordering::Relaxed) || last.elapsed() >= self.give_up_after
+        self.stopped.load(Ordering::Relaxed) || last.max(began).elapsed() >= self.give_up_after
     }
 }
 
@@ -121,6 +124,13 @@ mod tests {
         let refused = retry.run(|| Err::<(), _>(ClientError::new(Code::ValueTooLarge, "")));
         assert!(refused.unwrap_err().is(Code::ValueTooLarge));
         assert_eq!(retry.retries(), 2);
+    }
+
+    #[test]
+    fn pause_between_two_calls_does_not_use_up_the_timeout() {
+        let (retry, mut results) = (retry(5000), vec![Ok(()), Err(transient())]);
+        *retry.last_progress.lock().unwrap() -= Duration::from_secs(6);
+        retry.run(|| results.pop().unwrap()).unwrap();
     }
 
     #[test]

@@ -17,8 +17,6 @@ pub(crate) fn next_piece(
     stream: &mut ValueStream,
     retry: &Retry,
 ) -> Result<Option<Bytes>, ClientError> {
-    // The time that the caller spent on the previous piece was not a wait for the server.
-    retry.note_progress();
     let mut fatal = None;
     let piece = retry.run(|| match stream.next().wait().transpose() {
         // Any other error ends the stream, which a retry would take for the end of the value.

@@ -1,7 +1,9 @@
 //! Large values in `put`, `get`, `scan`, import and export, and in the SDK against a real server.
 
 use std::fs;
+use std::io::{Read, Write};
 use std::path::Path;
+use std::process::Stdio;
 
 use ringwood_client::Client;
 use ringwood_client::blocking::Wait;
@@ -46,7 +48,7 @@ fn put_and_get_stream_files_pipes_and_ranges() {
         run(&server, here, "-o json put a --file in", 0).json()["len"],
         LEN
     );
-    // `put` reads 16 MiB of a pipe ahead, so only a longer one is sent without its size.
+    // `put` keeps 16 MiB of a pipe in memory, so only a longer one needs a temporary file.
     let piped = value(2).repeat(8);
     assert_eq!(server.run_with(&["put", "b"], &piped).code, 0);
 
@@ -93,6 +95,35 @@ fn put_and_get_stream_files_pipes_and_ranges() {
         code == 0 && shown.starts_with("(large value, 2.0 MiB)"),
         "{shown:.200}"
     );
+}
+
+/// A restart ends an open request at once, as a timeout does after a long pause.
+#[test]
+fn put_and_get_outlast_their_connection_while_a_pipe_pauses() {
+    let directory = tempfile::tempdir().unwrap();
+    let (mut server, value) = (Server::start(directory.path()), value(1).repeat(10));
+    let (start, rest) = value.split_at(20 << 20);
+    let mut put = server
+        .command(&["put", "k"])
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
+    put.stdin.as_mut().unwrap().write_all(start).unwrap();
+    server.kill();
+    server.restart();
+    put.stdin.take().unwrap().write_all(rest).unwrap();
+    assert!(put.wait().unwrap().success());
+
+    let mut get = server
+        .command(&["get", "k"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    get.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    server.kill();
+    server.restart();
+    let output = get.wait_with_output().unwrap();
+    assert!(output.status.success() && output.stdout == value[1..]);
 }
 
 #[test]

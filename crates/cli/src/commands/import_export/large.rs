@@ -111,7 +111,6 @@ impl<'a> Download<'a> {
     /// # Errors
     /// If the server stays unavailable, or the value has been replaced.
     pub(super) fn next(&mut self) -> Result<Option<Bytes>> {
-        self.pages.keep_snapshot();
         next_piece(&mut self.stream, self.pages.retry).map_err(|error| explain(error, &self.key))
     }
 

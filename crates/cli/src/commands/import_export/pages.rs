@@ -4,8 +4,9 @@
 //! namespace is read from one snapshot, so that the export contains no part of a transaction. Only
 //! the cursor names that snapshot, so such a scan cannot resume from a key.
 
-use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::thread;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
@@ -16,7 +17,7 @@ use crate::client::{Client, ClientError, Range};
 use crate::commands::retry::Retry;
 use crate::outcome::UsageError;
 
-/// How often a long download reads the snapshot, which ends after a minute without a read.
+/// How often an export reads its snapshot, which ends after a minute without a read.
 const RENEW_EVERY: Duration = Duration::from_secs(15);
 
 /// The option that exports a strong namespace without a snapshot.
@@ -60,8 +61,8 @@ pub(crate) struct Pages<'a> {
     last_key: Option<Vec<u8>>,
     done: bool,
     snapshot: Option<String>,
-    /// The latest cursor of the snapshot, and when the snapshot was last read.
-    renewal: Option<(String, Cell<Instant>)>,
+    /// Dropping this ends the thread that keeps the snapshot.
+    renewal: Option<Sender<()>>,
 }
 
 impl<'a> Pages<'a> {
@@ -89,21 +90,6 @@ impl<'a> Pages<'a> {
         self.snapshot.as_deref()
     }
 
-    /// Keeps the snapshot from expiring while no page is read.
-    pub(super) fn keep_snapshot(&self) {
-        if let Some((cursor, read_at)) = &self.renewal
-            && read_at.get().elapsed() >= RENEW_EVERY
-        {
-            read_at.set(Instant::now());
-            let range = Range {
-                page: 1,
-                ..self.range.clone()
-            };
-            // If the snapshot is lost, the next page reports that.
-            let _ = self.client.page(&range, Some(cursor));
-        }
-    }
-
     /// Returns the next non-empty page, or `None` at the end.
     ///
     /// # Errors
@@ -116,7 +102,8 @@ impl<'a> Pages<'a> {
             }
             self.done = page.cursor.is_none();
             if let Some(cursor) = page.cursor.clone().filter(|_| self.range.snapshot) {
-                self.renewal = Some((cursor, Cell::new(Instant::now())));
+                self.renewal
+                    .get_or_insert_with(|| keep_snapshot(self.client, &self.range, cursor));
             }
             self.cursor = page.cursor;
             self.snapshot = page.watch_cursor.filter(|_| self.range.snapshot);
@@ -154,4 +141,19 @@ impl<'a> Pages<'a> {
         }
         self.retry.run(|| self.client.page(&self.range, None))
     }
+}
+
+/// Keeps the snapshot of `cursor` from expiring until the result is dropped. This needs a thread,
+/// because the export may be busy with a large value or blocked on a pipe.
+fn keep_snapshot(client: &Client, range: &Range, cursor: String) -> Sender<()> {
+    let (client, mut range) = (client.clone(), range.clone());
+    range.page = 1;
+    let (stop, stopped) = mpsc::channel();
+    thread::spawn(move || {
+        while stopped.recv_timeout(RENEW_EVERY) == Err(RecvTimeoutError::Timeout) {
+            // If the snapshot is lost, the next page reports that.
+            let _ = client.page(&range, Some(&cursor));
+        }
+    });
+    stop
 }

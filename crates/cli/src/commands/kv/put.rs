@@ -1,7 +1,8 @@
 //! The `put` command: stores an argument, a file or stdin.
 
-use std::fs::File;
-use std::io::{self, Cursor, IsTerminal, Read};
+mod input;
+
+use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use ringwood_client::request::PutStream;
 use ringwood_client::{CausalContext, LeaseId, Written};
 use serde_json::json;
 
+use self::input::Input;
 use super::display::{namespace_label, quoted};
 use crate::client::{Client, ClientError, ErrorExt};
 use crate::commands::idempotency::IdempotencyArgs;
@@ -22,12 +24,9 @@ use crate::outcome::{Outcome, UsageError, unreadable};
 use crate::ui::output::{self, Format};
 use crate::ui::{human, transfer};
 
-/// Bytes of a regular file that are read before the upload starts.
-const HEAD_LEN: u64 = 1 << 20;
-/// Bytes of a pipe that are read before the upload starts. The server rejects a body that pauses, so
-/// a pipe is read to its end if the value can be within the highest `limits.value_len`.
-const PIPE_HEAD_LEN: u64 = 16 << 20;
-/// The most attempts to upload a file whose transfer breaks off.
+/// The SDK itself repeats an upload that fails before it has read about this many bytes.
+const REPEATED_LEN: u64 = 2 << 20;
+/// The most attempts to upload a value whose transfer breaks off.
 const ATTEMPTS_MAX: u32 = 3;
 
 /// Store a value under a key.
@@ -84,14 +83,6 @@ enum Ttl {
     For(Seconds),
 }
 
-/// The value to store, and its size if that is known.
-struct Input {
-    reader: Box<dyn Read + Send>,
-    len: Option<u64>,
-    /// Whether the value is in a regular file, and larger than [`HEAD_LEN`].
-    is_large_file: bool,
-}
-
 impl FromStr for Ttl {
     type Err = String;
 
@@ -116,17 +107,21 @@ impl Put {
     /// # Errors
     /// [`ClientError`], or if the value cannot be read.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let mut attempts = 0;
+        let (mut input, mut attempts) = (self.open()?, 0);
+        if input.size().is_none() {
+            // The server's limit also bounds the copy of a pipe that never ends.
+            let len_max = client.limits()?.object_len;
+            let spooled = input.spool(&std::env::temp_dir(), len_max);
+            spooled.context("cannot copy the value to a file in TMPDIR; nothing was stored")?;
+        }
         let (written, len) = loop {
-            let input = self.open()?;
-            let can_repeat = input.is_large_file;
-            let (written, len) = self.upload(client, input, format)?;
+            let (written, len) = self.upload(client, &mut input, format)?;
             attempts += 1;
             match written {
                 // The SDK cannot rewind a reader, so it gives up if its server fails in mid-transfer.
                 Err(error)
-                    if can_repeat
-                        && len > 2 * HEAD_LEN
+                    if input.size().is_some()
+                        && len > REPEATED_LEN
                         && attempts < ATTEMPTS_MAX
                         && error.is_transient()
                         && error.had_no_effect() =>
@@ -158,16 +153,17 @@ impl Put {
     fn upload(
         &self,
         client: &Client,
-        input: Input,
+        input: &mut Input,
         format: Format,
     ) -> Result<(Result<Written, ClientError>, u64)> {
-        let (bar, mut len) = (transfer::bar(format, input.len), 0);
-        let reader = Observed(input.reader, |piece: &[u8]| {
+        let size = input.size();
+        let (bar, mut len) = (transfer::bar(format, size), 0);
+        let reader = Observed(input.reader()?, |piece: &[u8]| {
             len += piece.len() as u64;
             bar.set_position(len);
         });
         let put = (client.data()).put_stream(&self.key, blocking::source(reader));
-        let written = self.with_options(client, put.size(input.len))?.wait();
+        let written = self.with_options(client, put.size(size))?.wait();
         Ok((written, len))
     }
 
@@ -198,7 +194,7 @@ impl Put {
     /// Opens the argument, the file or stdin. Without `--file -`, a terminal or an empty pipe is an
     /// error, so that a forgotten value does not overwrite the key.
     fn open(&self) -> Result<Input> {
-        let stdin = || Input::new(io::stdin(), None).context("cannot read stdin");
+        let stdin = || Input::of_pipe(io::stdin()).context("cannot read stdin");
         match (&self.value, &self.file) {
             (Some(text), _) => Ok(Input::of_bytes(text.clone().into_bytes())),
             (None, Some(path)) if path == Path::new("-") => stdin(),
@@ -207,45 +203,12 @@ impl Put {
                 Err(no_value(&self.key, "was given").into())
             }
             (None, None) => match stdin()? {
-                Input { len: Some(0), .. } => {
+                input if input.size() == Some(0) => {
                     Err(no_value(&self.key, "was read from stdin").into())
                 }
                 input => Ok(input),
             },
         }
-    }
-}
-
-impl Input {
-    fn of_bytes(value: Vec<u8>) -> Self {
-        Self {
-            len: Some(value.len() as u64),
-            reader: Box::new(Cursor::new(value)),
-            is_large_file: false,
-        }
-    }
-
-    fn of_file(path: &Path) -> io::Result<Self> {
-        let file = File::open(path)?;
-        let metadata = file.metadata()?;
-        // Pipes, devices and the files below `/proc` report no size.
-        let len = Some(metadata.len()).filter(|&len| metadata.is_file() && len >= HEAD_LEN);
-        Self::new(file, len)
-    }
-
-    /// Reads the start of a value, which shows whether it is small.
-    fn new(mut reader: impl Read + Send + 'static, len: Option<u64>) -> io::Result<Self> {
-        let head_len = len.map_or(PIPE_HEAD_LEN, |_| HEAD_LEN);
-        let mut head = Vec::new();
-        if (reader.by_ref().take(head_len).read_to_end(&mut head)? as u64) < head_len {
-            return Ok(Self::of_bytes(head));
-        }
-        let reader = Box::new(Cursor::new(head).chain(reader));
-        Ok(Self {
-            reader,
-            len,
-            is_large_file: len.is_some(),
-        })
     }
 }
 
@@ -269,17 +232,6 @@ mod tests {
         assert_eq!(parameter("never"), Ok(Ttl::Never));
         for bad in ["0", "-1", "soon", "1500ms", "99999999999999999999"] {
             assert!(parameter(bad).is_err(), "{bad}");
-        }
-    }
-
-    /// Such a pipe may pause for any time, because no request is open while it is read.
-    #[test]
-    fn pipe_below_16_mib_is_read_to_its_end_before_the_upload() {
-        let limit = 16 << 20;
-        for len in [3 << 20, limit - 1, limit, limit + 1] {
-            let mut input = Input::new(io::repeat(7).take(len), None).unwrap();
-            assert_eq!(input.len, (len < limit).then_some(len));
-            assert_eq!(io::copy(&mut input.reader, &mut io::sink()).unwrap(), len);
         }
     }
 }
