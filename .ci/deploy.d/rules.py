@@ -18,6 +18,14 @@ def alerts() -> list[dict[str, Any]]:
     return [rule for group in rules["groups"] for rule in group["rules"]]
 
 
+def check_redis_codes() -> None:
+    """The Redis metric has no status label, so its alert must list the codes of server errors."""
+    reference = (ROOT / "docs/reference/errors.md").read_text()
+    codes = "|".join(sorted(re.findall(r"^\| `(\w+)` \| 5", reference, re.MULTILINE)))
+    selector = f'ringwood_resp_errors_total{{code=~"{codes}"}}'
+    assert any(selector in alert["expr"] for alert in alerts()), f"no alert has {selector}"
+
+
 def main() -> None:
     [tests] = documents(TESTS.read_text())
     cases = [case for test in tests["tests"] for case in test["alert_rule_test"]]
@@ -29,6 +37,7 @@ def main() -> None:
         assert alert["annotations"]["runbook"] == f"{RUNBOOKS}#{name.lower()}"
     sections = re.findall(r"^### (Ringwood\w+)$", (ROOT / RUNBOOKS).read_text(), re.MULTILINE)
     assert sections == names, f"{RUNBOOKS} needs one section for each alert, in the same order"
+    check_redis_codes()
     run("promtool", "check", "rules", RULES)
     run("promtool", "test", "rules", TESTS)
     print(f"alert rules: {len(names)} alerts have a firing case, a quiet case and a runbook")

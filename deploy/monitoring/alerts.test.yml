@@ -130,6 +130,21 @@ tests:
 
   - interval: 1m
     input_series:
+      - {series: 'ringwood_resp_batch_duration_seconds_count{job="ringwood", instance="n1", kind="data"}', values: 0+1000x60}
+      - {series: 'ringwood_resp_errors_total{job="ringwood", instance="n1", code="NO_LEADER"}', values: 0+5x30 250+100x29}
+      - {series: 'ringwood_resp_errors_total{job="ringwood", instance="n1", code="RATE_LIMITED"}', values: 0+500x60}
+    alert_rule_test:
+      - {alertname: RingwoodRedisCommandsFailing, eval_time: 30m, exp_alerts: []}
+      - alertname: RingwoodRedisCommandsFailing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: ringwood}
+            exp_annotations:
+              summary: "10% of Redis commands and pipelines fail with a server error."
+              runbook: docs/operations/alerts.md#ringwoodrediscommandsfailing
+
+  - interval: 1m
+    input_series:
       - {series: 'ringwood_capacity_used_ratio{job="ringwood", instance="n1"}', values: 0.69x30 0.75x30}
     alert_rule_test:
       - {alertname: RingwoodCapacityHigh, eval_time: 30m, exp_alerts: []}

@@ -87,6 +87,17 @@ groups:
           summary: "{{ $value | humanizePercentage }} of HTTP and gRPC requests fail with a server error."
           runbook: docs/operations/alerts.md#ringwoodrequestsfailing
 
+      # The codes are those of server errors. A failed pipeline counts once, so the divisor counts batches.
+      - alert: RingwoodRedisCommandsFailing
+        expr: |
+          sum by (job) (rate(ringwood_resp_errors_total{code=~"AUDIT_LOG_UNAVAILABLE|BACKUP_TARGET_UNAVAILABLE|CLUSTER_UNDECIDED|CONTENDED|CORRUPT_DATA|DEADLINE_EXCEEDED|DISK_FULL|INSUFFICIENT_REPLICAS|INTERNAL|IO_ERROR|NO_LEADER|OUTCOME_UNKNOWN|OVERLOADED|QUOTA_EXCEEDED|REGION_LAGGING|STORE_FAILED|TRANSFER_ENCODING_UNSUPPORTED|UNAVAILABLE|UNPROCESSED|WRITES_STALLED|WRITE_UNCONFIRMED"}[5m]))
+            / sum by (job) (rate(ringwood_resp_batch_duration_seconds_count[5m])) > 0.01
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of Redis commands and pipelines fail with a server error."
+          runbook: docs/operations/alerts.md#ringwoodrediscommandsfailing
+
   - name: ringwood-storage
     rules:
       - alert: RingwoodCapacityHigh
