@@ -58,8 +58,6 @@ def from_grpc_to_curl(url: str, kv: kv_pb2_grpc.KvServiceStub, file: Path) -> No
 def upload_concurrently(kv: kv_pb2_grpc.KvServiceStub) -> None:
     calls = [kv.PutStream.future(pieces(VALUE[:1_500_000]), timeout=PATIENCE) for _ in range(100)]
     errors = [str(error) for call in calls if (error := call.exception())]
-    # On a slow disk, the engine may rightly refuse some of the uploads.
-    errors = [error for error in errors if "writes are stalled" not in error]
     assert not errors, f"{len(errors)} uploads failed: {errors[0]}"
 
 

@@ -7,16 +7,23 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use ringwood_api::error::Code;
 use ringwood_node::Node;
+use tokio::sync::Semaphore;
 
 use super::deadline::Deadline;
 use super::gauge_guard::GaugeGuard;
 use super::limits::Limits;
 use crate::error::{Result, ServiceError};
 
+/// The engine refuses all writes while 32 groups wait for its log. A chunk fills one group, and the
+/// small writes behind it start another, so this limit keeps uploads from filling that queue.
+const CHUNK_WRITES_MAX: usize = 12;
+
 /// Decides whether and when a request may proceed.
 pub(crate) struct Admission {
     pub(crate) limits: Limits,
     in_flight: AtomicUsize,
+    /// Limits the chunks that all uploads are writing.
+    pub(crate) chunk_writes: Semaphore,
 }
 
 /// Counts one request as in flight until it is dropped.
@@ -30,6 +37,7 @@ impl Admission {
         Self {
             limits,
             in_flight: AtomicUsize::new(0),
+            chunk_writes: Semaphore::new(CHUNK_WRITES_MAX),
         }
     }
 
