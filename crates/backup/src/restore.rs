@@ -59,7 +59,7 @@ pub async fn restore_partition(
     let items_max = BATCH_ITEMS.min(replicas.node().batch_items_max());
     while let Some(namespace) = next.as_ref().map(|record| record.key.namespace) {
         let (mut batch, mut bytes) = (Vec::new(), 0);
-        let now = replicas.node().now();
+        let now = replicas.node().expiry_time();
         while batch.len() < items_max
             && bytes < request_len(replicas) as u64
             && let Some(mut record) = next.take_if(|record| record.key.namespace == namespace)

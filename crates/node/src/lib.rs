@@ -139,5 +139,5 @@ pub use ringwood_lsm::Durability;
 pub use ringwood_types::{PartitionCount, Routing};
 pub use storage::catalog::DEFAULT_NAMESPACE;
 pub use storage::hint_store::HintBacklog;
-pub use storage::{Draft, Entry, PartitionKey, PurgeProgress, StableClocks};
+pub use storage::{Draft, Entry, MajorityTime, PartitionKey, PurgeProgress, StableClocks};
 pub use strong::Strong;

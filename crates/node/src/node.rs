@@ -44,7 +44,7 @@ use crate::request::limits::Limits;
 use crate::scan::ScanCache;
 use crate::storage::catalog::Catalog;
 use crate::storage::hint_store::HintStore;
-use crate::storage::{PartitionStore, Rejection};
+use crate::storage::{MajorityTime, PartitionStore, Rejection};
 
 use arrivals::Arrivals;
 use idle::IdleTracker;
@@ -151,6 +151,21 @@ impl Node {
     pub fn now(&self) -> UnixMillis {
         let store = &self.shared.store;
         store.peer_time().correct_if_ahead(store.db().now())
+    }
+
+    /// Returns the times by which expired data is deleted and new TTLs start.
+    #[must_use]
+    pub fn majority_time(&self) -> MajorityTime {
+        let store = &self.shared.store;
+        store.majority.time(store.db().now())
+    }
+
+    /// Returns the time up to which reads of eventual namespaces treat values as expired. It is this
+    /// node's time, unless the peers show that no majority has reached that time.
+    #[must_use]
+    pub fn expiry_time(&self) -> UnixMillis {
+        let store = &self.shared.store;
+        store.majority.for_reads(store.db().now())
     }
 
     /// Returns whether this node may exchange data with `peer`. A sole voter refuses the peers that

@@ -44,8 +44,10 @@ mod stream_session;
 mod versioning;
 
 pub(crate) use clock_skew::PeerClockOffset;
+pub(crate) use clock_skew::majority::MajorityClock;
+pub use clock_skew::majority::MajorityTime;
 pub use entry::Entry;
-pub(crate) use expiry::{IncrementIdRetention, ReplicatedPartitions};
+pub(crate) use expiry::{IncrementIdRetention, MajorityExpiry, ReplicatedPartitions};
 pub(crate) use export::{PartitionStatus, partition_range};
 pub(crate) use import::{ImportedKey, PageImporter};
 pub(crate) use mint_intent::IntentOutcome;

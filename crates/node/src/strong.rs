@@ -115,11 +115,13 @@ impl Strong {
         self.driver.offer_reads(reads);
     }
 
-    /// Adds the node's wall clock to the monotonic time of a turn.
+    /// Adds the time of the majority to the monotonic time of a turn.
     #[must_use]
     pub fn now(&self, monotonic: Time) -> Now {
+        let time = self.node.majority_time();
         Now {
-            wall: self.node.strong_time(),
+            wall: time.reached,
+            uncertainty_ms: time.latest - time.reached,
             monotonic,
         }
     }
@@ -211,6 +213,9 @@ impl Strong {
 
     /// Runs the timers that are due, and completes the work of the inputs since the last turn.
     pub fn turn(&mut self, now: Now) {
+        let store = &self.node.shared.store;
+        let is_suspect = now.uncertainty_ms > 0 && store.peer_time().is_skewed(store.own_time());
+        self.driver.set_clock_suspect(is_suspect);
         self.driver.turn(now);
     }
 

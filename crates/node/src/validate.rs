@@ -102,12 +102,8 @@ impl<'a> Validator<'a> {
             self.check_value(&put.value)?;
             check_content_type(content_type)?;
         }
-        // INVARIANT clocks-2.
-        let deadline = expiry_time(
-            put.ttl,
-            policy,
-            shared.store.peer_time().correct_if_behind(now),
-        )?;
+        // INVARIANT majority-2.
+        let deadline = expiry_time(put.ttl, policy, || shared.store.majority.time(now).latest)?;
         let partition = shared.store.partition(namespace, &put.key);
         let context = self.context_time(partition, put.context.as_deref())?;
         self.check_quota(put, tier)?;
@@ -275,7 +271,7 @@ impl<'a> Validator<'a> {
 fn expiry_time(
     ttl: Ttl,
     policy: &Policy,
-    now: UnixMillis,
+    start: impl FnOnce() -> UnixMillis,
 ) -> Result<Option<UnixMillis>, NodeError> {
     let seconds = match ttl {
         Ttl::Never => None,
@@ -289,7 +285,7 @@ fn expiry_time(
             });
         }
     };
-    Ok(seconds.map(|seconds| now.saturating_add(seconds.saturating_mul(1000))))
+    Ok(seconds.map(|seconds| start().saturating_add(seconds.saturating_mul(1000))))
 }
 
 #[cfg(test)]
@@ -302,7 +298,7 @@ mod tests {
             default_ttl: Some(7),
             ..Policy::default()
         };
-        let deadline = |ttl| expiry_time(ttl, &policy, 1000);
+        let deadline = |ttl| expiry_time(ttl, &policy, || 1000);
         assert_eq!(deadline(Ttl::Default).unwrap(), Some(8000));
         assert_eq!(deadline(Ttl::Never).unwrap(), None);
         assert_eq!(deadline(Ttl::Seconds(1)).unwrap(), Some(2000));

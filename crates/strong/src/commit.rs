@@ -110,7 +110,7 @@ impl<C> Committer<C> {
     /// [`poll_woken`](Self::poll_woken) returns the ticket or the shard withdraws it.
     #[must_use]
     pub fn admit(&mut self, now: Now, ticket: u64, locks: &LockSet) -> bool {
-        self.locks.admit_request(now.wall, ticket, locks)
+        self.locks.admit_request(now.latest(), ticket, locks)
     }
 
     /// Removes a parked request, for example because it has timed out.

@@ -81,6 +81,7 @@ pub struct Driver {
     last_request: RequestId,
     next_tick: Time,
     is_draining: bool,
+    is_clock_suspect: bool,
     /// The calls being dispatched. The list is kept to reuse its memory.
     dispatching: Vec<CallKey>,
     effects: VecDeque<Effect>,
@@ -116,6 +117,7 @@ impl Driver {
             last_request: 0,
             next_tick: Time::ZERO,
             is_draining: false,
+            is_clock_suspect: false,
             dispatching: Vec::new(),
             effects: VecDeque::new(),
         }
@@ -125,6 +127,12 @@ impl Driver {
     /// [`configure`](Self::configure).
     pub fn offer_reads(&mut self, reads: DirectReads) {
         self.hosted.direct_reads = reads;
+    }
+
+    /// Sets whether this node's clock may be wrong, with no majority to correct it. Keys then expire
+    /// late in the groups that this node leads, so it hands them over if another node can lead.
+    pub const fn set_clock_suspect(&mut self, is_suspect: bool) {
+        self.is_clock_suspect = is_suspect;
     }
 
     /// Opens, configures and deletes groups to match `configuration`. This may wait for the disk.
@@ -262,7 +270,8 @@ impl Driver {
         }
         let is_stalled = waiting.is_some_and(|since| self.now.since(since) >= self.settings.stall)
             && !is_planted(Plant::StalledLeaderStays);
-        let is_unfit = self.db.is_disk_full() || self.hosted.problem().is_some();
+        let is_unfit =
+            self.db.is_disk_full() || self.hosted.problem().is_some() || self.is_clock_suspect;
         self.peers.can_lead = !(is_stalled || is_unfit || self.is_draining);
         for node in self.peers.tick() {
             self.interrupt(node);

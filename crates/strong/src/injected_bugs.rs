@@ -78,6 +78,8 @@ pub enum Plant {
     // Time
     /// A follower hides a key whose deadline has passed on its own clock.
     FollowerExpiresKey,
+    /// A node expires data and starts TTLs by its own clock, and not by the time of a majority.
+    ExpiryByOwnClock,
     /// A leader confirms a keep-alive without a read-index round.
     DeposedLeaderRenewsLease,
     /// A deposed leader keeps its lease timers, so it revokes leases that its successor renewed.

@@ -42,11 +42,22 @@ pub use verdict::{OpResult, Verdict};
 use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
 
-/// The time of one step, on the clocks of the node that takes it.
+/// The time at which a node takes one step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// Decides when keys and idempotency records expire.
+    /// A time that a majority of the nodes has reached. Keys, idempotency records and the history
+    /// expire by it. It can go back, and is 0 while the time of the other nodes is unknown.
     pub wall: UnixMillis,
+    /// How much later than `wall` the true time may be. It is 0 while a majority of the clocks agree.
+    pub uncertainty_ms: u64,
     /// Drives timeouts and the timers of leases.
     pub monotonic: Time,
+}
+
+impl Now {
+    /// Returns the latest time that may be the true one. A period that starts here cannot end early.
+    #[must_use]
+    pub const fn latest(self) -> UnixMillis {
+        self.wall.saturating_add(self.uncertainty_ms)
+    }
 }

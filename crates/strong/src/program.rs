@@ -58,8 +58,12 @@ impl Interpreter for NoInterpreter {
 /// there if it needs space that the shard lacks. Otherwise the whole program fails at its end.
 #[allow(clippy::missing_errors_doc)] // The errors are the same for all methods.
 pub trait Store {
-    /// Returns the leader's wall-clock time, which is constant during a run.
+    /// Returns the time up to which keys have expired. It is constant during a run.
     fn now(&self) -> UnixMillis;
+
+    /// Returns the time at which a new TTL starts. It is later than [`now`](Self::now) while the
+    /// clocks of the nodes disagree.
+    fn ttl_start(&self) -> UnixMillis;
 
     /// Returns a seed for the random choices of this run.
     fn seed(&self) -> u64;

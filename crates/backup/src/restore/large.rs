@@ -66,7 +66,7 @@ impl<S: Store, R: Replicas> LargeWriter<'_, S, R> {
             let mut backoff = Backoff::up_to(RETRIES_MAX);
             while let Err(error) = self.attempt(&wanted).await {
                 // The node refuses a value whose expiry time has passed in the meantime.
-                let now = self.replicas.node().now();
+                let now = self.replicas.node().expiry_time();
                 if value.expires_at.is_some_and(|expiry| expiry <= now) {
                     break;
                 }

@@ -32,6 +32,8 @@ use crate::storage::PeerClockOffset;
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// The time between two samples while this node's clock appears to be ahead.
 const RESAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+/// The time between two additional samples of the peers whose time is unknown or differs.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of peers to sample before serving. Half of the peers suffice if they agree.
 const STARTUP_SAMPLES: usize = 2;
 /// After this time the node serves without enough samples, assuming that the peers are down.
@@ -43,12 +45,19 @@ pub(super) struct ClockSkew {
     /// When this node started.
     since: Time,
     samples: BTreeMap<NodeId, PeerClockOffset>,
-    /// The peer that was sampled last. Peers are sampled in round-robin order.
-    last: Option<NodeId>,
-    sampled_at: Time,
+    all_peers: Rotation,
+    /// A missing or outdated sample can delay expiry, so these peers are sampled more often.
+    doubtful_peers: Rotation,
     /// Whether the start-up measurement has finished.
     is_measured: bool,
     is_ahead: bool,
+}
+
+/// Chooses peers in round-robin order.
+#[derive(Debug)]
+struct Rotation {
+    last: Option<NodeId>,
+    chosen_at: Time,
 }
 
 impl ClockSkew {
@@ -56,8 +65,8 @@ impl ClockSkew {
         Self {
             since: now,
             samples: BTreeMap::new(),
-            last: None,
-            sampled_at: now,
+            all_peers: Rotation::new(now),
+            doubtful_peers: Rotation::new(now),
             is_measured: false,
             is_ahead: false,
         }
@@ -95,9 +104,7 @@ impl ClockSkew {
     /// Samples the next peer if that is due, and reevaluates the skew.
     pub(super) fn tick(&mut self, cx: &mut Context, now: Time) {
         let topology = cx.metadata.topology();
-        let nodes = topology.into_iter().flat_map(|topology| topology.nodes());
-        let peers = nodes.filter(|node| node.id != cx.me && node.state.is_active());
-        let peers: Vec<NodeId> = peers.map(|node| node.id).collect();
+        let peers: Vec<NodeId> = active_peers(cx).collect();
         self.samples.retain(|node, _| peers.contains(node));
         let store = &cx.node.shared.store;
         // If two clocks disagree, a third one decides.
@@ -112,21 +119,29 @@ impl ClockSkew {
             (true, true) => RESAMPLE_INTERVAL,
             (true, false) => SAMPLE_INTERVAL,
         };
-        if now.since(self.sampled_at) >= interval {
-            self.sampled_at = now;
-            let next = peers.iter().find(|node| Some(**node) > self.last);
-            self.last = next.or(peers.first()).copied();
-            if let Some(next) = self.last {
-                cx.outbox.request_status(StatusPurpose::Time, next, []);
-            }
+        let is_doubtful = |peer: &NodeId| {
+            let agrees = |one: &PeerClockOffset| store.peer_time().agrees(*one, store.db().now());
+            !cx.health.is_unhealthy(*peer) && !self.samples.get(peer).is_some_and(agrees)
+        };
+        let doubtful = peers.iter().copied().filter(is_doubtful);
+        let due = [
+            self.all_peers.choose(now, interval, peers.iter().copied()),
+            self.doubtful_peers.choose(now, RECHECK_INTERVAL, doubtful),
+        ];
+        for peer in due.into_iter().flatten() {
+            cx.outbox.request_status(StatusPurpose::Time, peer, []);
         }
         self.evaluate(cx);
     }
 
-    /// INVARIANT clocks-1: passes the samples to the store, which assigns versions.
+    /// INVARIANT clocks-1: passes the samples to the store, which assigns versions and expires data.
     fn evaluate(&mut self, cx: &Context) {
         let store = &cx.node.shared.store;
         store.peer_time().set(self.samples.values());
+        if cx.metadata.topology().is_some() {
+            let samples = active_peers(cx).filter_map(|peer| self.samples.get(&peer).copied());
+            store.majority.set(active_peers(cx).count(), samples);
+        }
         // INVARIANT clocks-3. ORDER: read the wall clock first. A store that follows that clock is
         // then never behind the reading.
         let wall = cx.node.shared.clock.wall();
@@ -154,4 +169,35 @@ impl ClockSkew {
             false => tracing::info!("this node's time is no longer ahead of the other nodes"),
         }
     }
+}
+
+impl Rotation {
+    const fn new(now: Time) -> Self {
+        Self {
+            last: None,
+            chosen_at: now,
+        }
+    }
+
+    /// Returns the next of `peers`, if `interval` has passed since the last choice.
+    fn choose(
+        &mut self,
+        now: Time,
+        interval: Duration,
+        peers: impl Iterator<Item = NodeId>,
+    ) -> Option<NodeId> {
+        if now.since(self.chosen_at) < interval {
+            return None;
+        }
+        self.chosen_at = now;
+        self.last = peers.min_by_key(|&peer| (Some(peer) <= self.last, peer));
+        self.last
+    }
+}
+
+fn active_peers(cx: &Context) -> impl Iterator<Item = NodeId> {
+    let topology = cx.metadata.topology();
+    let nodes = topology.into_iter().flat_map(|topology| topology.nodes());
+    let peers = nodes.filter(|node| node.id != cx.me && node.state.is_active());
+    peers.map(|node| node.id)
 }

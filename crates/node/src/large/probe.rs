@@ -117,8 +117,9 @@ impl Node {
         store.db().wait_for(ticket)?;
         // ORDER: the keys are read after every version in the clock has become visible.
         if let Some(held) = store.held_manifest(namespace, key, upload)? {
-            if held.has_expired(self.now()) {
-                store.release_expired(namespace, key, &held, self.now())?;
+            let now = store.majority.for_deletion(self.now());
+            if held.has_expired(now) {
+                store.release_expired(namespace, key, &held, now)?;
             }
             return Ok(UploadReport::InUse);
         }

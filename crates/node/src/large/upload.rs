@@ -204,7 +204,7 @@ impl Upload {
         let (manifest, id) = (self.manifest()?, self.id());
         let chunks = Chunks::of(io, &self.active.namespace)?;
         let window = u64::try_from(self.commit_window.as_millis()).unwrap_or(u64::MAX);
-        let commit_limit = io.node().strong_time().saturating_add(window);
+        let commit_limit = io.node().majority_time().latest.saturating_add(window);
         let record = self.record(manifest.chunk_count(), commit_limit);
         let commit = (RecordKind::Commit, id);
         retry(io, || chunks.put_record(commit, &record, WRITE_LEVEL)).await?;

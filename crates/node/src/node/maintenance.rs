@@ -31,7 +31,7 @@ impl Maintenance<'_> {
     pub fn sweep(self, now: UnixMillis) {
         let NodeInner { catalog, store, .. } = self.shared;
         self.shared.parked.sweep(now);
-        if let Err(error) = self.shared.hints.expire(now) {
+        if let Err(error) = self.shared.hints.expire(store.majority.for_deletion(now)) {
             tracing::warn!(%error, "failed to drop expired hints");
         }
         let counts = self.shared.counters.read();

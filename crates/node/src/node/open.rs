@@ -9,7 +9,9 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, KeyspaceOptions, OpenReport};
+use ringwood_lsm::{
+    Batch, Db, Durability, Error, ExpiryFilter, Keyspace, KeyspaceOptions, OpenReport,
+};
 use ringwood_strong::format::STATE_KEYSPACE;
 use ringwood_strong::log::LOG_KEYSPACE;
 
@@ -35,7 +37,8 @@ use crate::storage::catalog::Catalog;
 use crate::storage::hint_store::HintStore;
 use crate::storage::hint_store::regions::{self, RegionHints};
 use crate::storage::{
-    IncrementIdRetention, PartitionStore, ReplicatedPartitions, VersionAllocator,
+    IncrementIdRetention, MajorityClock, MajorityExpiry, PartitionStore, ReplicatedPartitions,
+    VersionAllocator,
 };
 
 impl Node {
@@ -47,14 +50,17 @@ impl Node {
         config.validate()?;
         let elsewhere = Arc::new(ReplicatedPartitions::default());
         let mut engine = config.engine.clone();
-        engine
-            .expiry_filters
-            .insert(DATA.into(), Arc::<ReplicatedPartitions>::clone(&elsewhere));
-        let increment_ids = Arc::new(IncrementIdRetention::from_now(&engine.clock));
-        engine.expiry_filters.insert(
-            SYSTEM.into(),
-            Arc::<IncrementIdRetention>::clone(&increment_ids),
-        );
+        let majority = MajorityClock::new(Arc::clone(&engine.clock), config.clock_skew_max);
+        let majority = Arc::new(majority);
+        let mut add_filter = |keyspace: &str, inner: Arc<dyn ExpiryFilter>| {
+            let clock = Arc::clone(&majority);
+            let filter: Arc<dyn ExpiryFilter> = Arc::new(MajorityExpiry { clock, inner });
+            (engine.expiry_filters).insert(keyspace.into(), Arc::clone(&filter));
+            filter
+        };
+        let versions = add_filter(DATA, Arc::<ReplicatedPartitions>::clone(&elsewhere));
+        let increment_ids = IncrementIdRetention::from_now(&config.engine.clock);
+        let increment_ids = add_filter(SYSTEM, Arc::new(increment_ids));
         let db = Db::open(engine)?;
         log_open_report(db.open_report());
         check_keyspaces(&db, &config.engine.path)?;
@@ -64,7 +70,7 @@ impl Node {
         };
         let system = open_keyspace(&db, SYSTEM, system)?;
         let data = KeyspaceOptions {
-            expiry_filter: Some(Arc::<ReplicatedPartitions>::clone(&elsewhere)),
+            expiry_filter: Some(versions),
             ..config.data.clone()
         };
         let data = open_keyspace(&db, DATA, data)?;
@@ -83,6 +89,9 @@ impl Node {
         // A cluster member serves nothing until it has a view, because its partitions may have
         // other replicas.
         let is_standalone = !BootIds::exist(&system)? && BootstrapState::load(&system)?.is_none();
+        if is_standalone {
+            majority.set(0, []);
+        }
         let mint = VersionAllocator::open(
             system.clone(),
             is_standalone,
@@ -106,7 +115,15 @@ impl Node {
                 hints: HintStore::open(db.clone(), hints)?,
                 intents: IntentState::default(),
                 arrivals: Arrivals::default(),
-                store: PartitionStore::new(db, system, data, identity.ring, mint, region_hints),
+                store: PartitionStore::new(
+                    db,
+                    system,
+                    data,
+                    identity.ring,
+                    mint,
+                    region_hints,
+                    majority,
+                ),
                 view: ArcSwapOption::empty(),
                 is_standalone: AtomicBool::new(is_standalone),
                 unhealthy: ArcSwap::default(),

@@ -4,6 +4,10 @@
 //! wrong clock must notice this before it assigns timestamps or reports its time. [`PeerTime`]
 //! keeps the median of the peers' clocks as an offset from the local monotonic clock, so a jump of
 //! the local wall clock is detected at once, without a new sample.
+//!
+//! The child module `majority` derives the time by which data expires from the same samples.
+
+pub(super) mod majority;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;

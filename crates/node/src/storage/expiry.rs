@@ -3,7 +3,8 @@
 //! An expired version acts as a tombstone: other replicas must receive it, or an older value could
 //! come back (`models/CAUSALITY.md`, rule 16). [`ReplicatedPartitions`] keeps such versions during
 //! compaction, and `purge` removes them later. [`IncrementIdRetention`] protects increment ids
-//! against a wrong clock at start-up.
+//! against a wrong clock at start-up. The engine follows only the local clock, so a running node
+//! wraps both in [`MajorityExpiry`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,9 +14,28 @@ use ringwood_env::{Clock, UnixMillis};
 use ringwood_lsm::ExpiryFilter;
 use ringwood_types::PartitionId;
 
+use super::clock_skew::majority::MajorityClock;
 use super::increment_ids::RETENTION_MS;
 use super::stored_key::split;
 use crate::injected_bugs::{Plant, is_planted};
+
+/// INVARIANT majority-1: keeps an expired record until a majority has reached its deadline, and then
+/// leaves the decision to `inner`.
+#[derive(Debug)]
+pub(crate) struct MajorityExpiry {
+    pub(crate) clock: Arc<MajorityClock>,
+    pub(crate) inner: Arc<dyn ExpiryFilter>,
+}
+
+impl ExpiryFilter for MajorityExpiry {
+    fn may_forget(&self, key: &[u8], deadline: UnixMillis) -> bool {
+        self.inner.may_forget(key, deadline) && self.clock.for_deletion(deadline) == deadline
+    }
+
+    fn keeps_values(&self) -> bool {
+        true
+    }
+}
 
 /// One flag per partition that is set if other nodes hold replicas of it.
 #[derive(Debug)]

@@ -8,7 +8,7 @@
 //!   deliver an older version.
 
 use std::ops::{Bound, Range};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringwood_env::{Counter, UnixMillis};
@@ -22,6 +22,7 @@ use crate::error::{NodeError, Outcome};
 use crate::namespace::{Namespace, State};
 
 use super::clock_skew::PeerTime;
+use super::clock_skew::majority::MajorityClock;
 use super::entry::Entry;
 use super::garbage_forecast::{GarbageForecast, Lifetime};
 use super::hint_store::regions::RegionHints;
@@ -95,6 +96,7 @@ pub(crate) struct PartitionStore {
     /// Counts replicated writes that were discarded because a later version was already stored.
     pub(crate) discarded: Counter,
     pub(crate) garbage: GarbageForecast,
+    pub(crate) majority: Arc<MajorityClock>,
     /// Allows one clock reconciliation at a time, because each one scans a whole partition.
     pub(super) reconciling: Mutex<()>,
     /// Monotonic time of the last flush that was started to reclaim space.
@@ -109,6 +111,7 @@ impl PartitionStore {
         ring: Ring,
         allocator: VersionAllocator,
         region_hints: RegionHints,
+        majority: Arc<MajorityClock>,
     ) -> Self {
         Self {
             garbage: GarbageForecast::new(ring.partitions()),
@@ -118,6 +121,7 @@ impl PartitionStore {
             ring,
             allocator,
             region_hints,
+            majority,
             discarded: Counter::default(),
             reconciling: Mutex::new(()),
             last_space_flush: Mutex::new(None),

@@ -78,6 +78,7 @@ impl PartitionStore {
         after: Option<&PartitionKey>,
         now: UnixMillis,
     ) -> Result<PurgeProgress, NodeError> {
+        let now = self.majority.for_deletion(now);
         if after.is_none() {
             self.garbage.reset(partition);
         }

@@ -103,7 +103,7 @@ impl PartitionStore {
         let id = draft.id.map(|id| increment_id_key(partition, id));
         if let Some(id) = &id
             && let Some(counted) = self.system.get_with(id, &read_options(tier))?
-            && counted.deadline > Some(now)
+            && counted.deadline > Some(self.majority.for_deletion(now))
         {
             sometimes!(CountedBefore);
             let version = decode_increment_version(&counted.value)?;
@@ -124,6 +124,7 @@ impl PartitionStore {
         match guard.is_alone() {
             // INVARIANT store-1: no other node can hold an older version, so purge at once.
             true => {
+                let now = self.majority.for_deletion(now);
                 let (rest, _) = known.clocks().purge(&object, now, known.clocks().seen());
                 self.put_object(&key, &rest, &mut batch)?;
             }
@@ -133,7 +134,8 @@ impl PartitionStore {
         known.write(&self.system, partition, &mut batch)?;
         if let Some(id) = &id {
             // Keep the id for the full period by both the engine's clock and the peers' clocks.
-            let from = self.peer_time().correct_if_behind(self.db.now());
+            let own = self.db.now();
+            let from = self.majority.time(own).latest.max(own);
             let until = Some(from.saturating_add(RETENTION_MS));
             batch.put_parts(self.system.id(), id, &[&Record::tombstone(version)], until)?;
         }

@@ -55,7 +55,7 @@ impl Node {
     /// Returns the wall-clock time by which the keys of strong namespaces expire.
     #[must_use]
     pub fn strong_time(&self) -> UnixMillis {
-        self.shared.store.peer_time().correct_if_behind(self.now())
+        self.majority_time().reached
     }
 
     /// Returns the size of the largest value that `namespace` accepts, in bytes.

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use ringwood_env::faulty::FaultyDisk;
 use ringwood_node::{
-    ClusterInput, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply, Node,
-    Payload, PeerRequest, Put, Reply, Request, Ttl,
+    ClusterInput, ConflictPolicy, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution,
+    KeyReply, Node, Payload, PeerReply, Policy, Put, Reply, Request, StableClocks, StatusRequest,
+    Ttl,
 };
-use ringwood_types::Routing;
+use ringwood_protocol::quorum::Failure;
+use ringwood_types::{Hlc, Routing};
 
 use crate::cluster_world::World;
 use crate::world::{START, put};
@@ -28,20 +30,21 @@ impl World {
             panic!("it has replicas")
         };
         let mut coordinator = step.begin(self.now, self.now.after(Duration::from_secs(9)));
-        loop {
-            match coordinator.poll_effect().unwrap() {
-                Effect::Send {
-                    to,
-                    tag,
-                    request: PeerRequest::Key(asked),
-                } => {
-                    let reply = self.asked_by(at, self.machine(to), "key", asked.request);
+        let mut outcome = None;
+        while let Some(effect) = coordinator.poll_effect() {
+            match effect {
+                Effect::Send { to, tag, request } => {
+                    let reply = match self.node_of(to) {
+                        Some(_) => self.exchange(at, self.machine(to), request),
+                        None => PeerReply::Failed(Failure::Unreachable),
+                    };
                     coordinator.on_reply(self.now, tag, reply);
                 }
-                Effect::Reply(Ok(Reply::Key(reply))) => return reply,
+                Effect::Reply(Ok(Reply::Key(reply))) => outcome = Some(reply),
                 other => panic!("{other:?}"),
             }
         }
+        outcome.unwrap()
     }
 }
 
@@ -82,6 +85,145 @@ fn clocks_2_ttl_uses_the_time_of_the_majority() {
         );
         assert!(matches!(found, KeyReply::Entry(_)), "{found:?}");
     }
+}
+
+/// Stops all nodes, and restarts the first two with these times.
+fn restart_two(world: &mut World, walls: [u64; 2]) {
+    world.machines.iter_mut().for_each(|one| one.up = None);
+    for (at, wall) in walls.into_iter().enumerate() {
+        world.machines[at].clock.set_wall(wall);
+        world.start(at, None);
+    }
+    world.steps(4000, |world| world.serves(0) && world.serves(1));
+}
+
+/// Writes a key with a TTL of one minute through the first node, and returns its expiry time.
+fn put_for_a_minute(world: &World) -> Option<u64> {
+    let request = Request::Put {
+        namespace: world.node(0).namespace(DEFAULT_NAMESPACE).unwrap(),
+        put: Put {
+            ttl: Ttl::Seconds(60),
+            ..put("key", "value")
+        },
+        durability: None,
+    };
+    match world.request(0, request) {
+        KeyReply::Stored { deadline, .. } => deadline,
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Returns a cluster with an expiring key, whose first node is an hour ahead of the only other one
+/// that runs.
+fn expiring_key_on_a_fast_node() -> World {
+    let mut world = World::of(24, 3);
+    world.steps(8000, World::at_rest);
+    put_for_a_minute(&world);
+    restart_two(&mut world, [START + HOUR_MS, START]);
+    world
+}
+
+#[test]
+fn majority_1_fast_node_with_one_peer_does_not_hide_a_live_value() {
+    let world = expiring_key_on_a_fast_node();
+    let namespace = world.node(0).namespace(DEFAULT_NAMESPACE).unwrap();
+    let key = "key".into();
+    let found = world.request(0, Request::Get { namespace, key });
+    assert!(matches!(found, KeyReply::Entry(_)), "{found:?}");
+}
+
+#[test]
+fn majority_1_fast_node_with_one_peer_does_not_purge_a_live_value() {
+    let world = expiring_key_on_a_fast_node();
+    let node = world.node(0);
+    let (partition, _) = node.view().unwrap().route(b"key", Routing::WholeKey);
+    let (partitions, disk) = (vec![partition], 0);
+    let status = node.streaming().status(&StatusRequest { partitions, disk });
+    let status = status.unwrap().statuses.remove(0);
+    let stable = StableClocks {
+        epoch: status.epoch,
+        seen: status.seen.clone(),
+        horizon: Hlc::at(START + HOUR_MS),
+        settled: status.seen,
+    };
+    let purge = || node.streaming().purge(node.now(), partition, &stable, None);
+    assert_eq!(purge().unwrap().keys, 0);
+    world.machines[0].clock.advance(Duration::from_secs(61));
+    assert_eq!(purge().unwrap().keys, 1);
+}
+
+#[test]
+fn majority_1_compaction_on_a_fast_sole_replica_keeps_a_live_value() {
+    let mut world = World::of(24, 1);
+    world.coordinators.insert(1);
+    world.grow(2);
+    world.run_for(2);
+    let payload = Payload::Put {
+        value: "value".into(),
+        content_type: String::new(),
+        deadline: Some(START + 60_000),
+    };
+    world.write(0, "key", payload);
+    let (clock, engine) = (&world.machines[0].clock, world.node(0).engine());
+    clock.set_wall(START + HOUR_MS / 2);
+    for is_live in [true, false] {
+        engine.keyspace("data").unwrap().compact().unwrap();
+        assert_eq!(world.found(0, "key").is_some(), is_live);
+        clock.advance(Duration::from_secs(61));
+    }
+}
+
+#[test]
+fn majority_1_fast_node_with_one_peer_keeps_its_hints() {
+    let mut world = World::of(24, 3);
+    world.steps(8000, World::at_rest);
+    world.machines[2].up = None;
+    put_for_a_minute(&world);
+    restart_two(&mut world, [START + 500 * HOUR_MS, START]);
+    let node = world.node(0);
+    node.maintenance().sweep(node.now());
+    assert_eq!(node.hints().backlog().count, 1);
+}
+
+#[test]
+fn majority_1_fast_node_with_one_peer_counts_a_retried_increment_once() {
+    // The fast node is the origin of the increment in one of these cases.
+    for walls in [[START + 2 * HOUR_MS, START], [START, START + 2 * HOUR_MS]] {
+        let mut world = World::of(24, 2);
+        let policy = Policy {
+            conflicts: ConflictPolicy::PnCounter,
+            ..Policy::default()
+        };
+        let (_, first) = world.machines[0].up.as_ref().unwrap();
+        let create = first.create_namespace("counts", &policy).unwrap();
+        world.propose(0, create).unwrap().unwrap();
+        world.run_for(20);
+        let count = |world: &World| {
+            let increment = Request::Increment {
+                namespace: world.node(0).namespace("counts").unwrap(),
+                key: "key".into(),
+                by: 1,
+                id: Some("id".into()),
+                actor: None,
+                durability: None,
+            };
+            match world.request(0, increment) {
+                KeyReply::Entry(entry) => entry.value().escape_ascii().to_string(),
+                other => panic!("{other:?}"),
+            }
+        };
+        assert_eq!(count(&world), "1");
+        restart_two(&mut world, walls);
+        assert_eq!(count(&world), "1");
+    }
+}
+
+#[test]
+fn majority_2_slow_node_with_one_peer_does_not_shorten_a_ttl() {
+    let mut world = World::of(24, 3);
+    world.steps(8000, World::at_rest);
+    restart_two(&mut world, [START, START + HOUR_MS]);
+    assert_eq!(put_for_a_minute(&world), Some(START + HOUR_MS + 60_000));
 }
 
 /// Found by the simulator: the node rejected all writes of its peers and was never rebuilt.

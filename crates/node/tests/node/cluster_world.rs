@@ -538,7 +538,6 @@ impl World {
         request: ReplicaRequest,
     ) -> PeerReply {
         let view = self.machines[by].up.as_ref().unwrap().0.view().unwrap();
-        let (node, _) = self.machines[at].up.as_ref().unwrap();
         let (_, replicas) = view.route(key.as_bytes(), Routing::WholeKey);
         let request = PeerRequest::Key(KeyRequest {
             epoch: replicas.epoch(),
@@ -546,6 +545,12 @@ impl World {
             key: key.into(),
             request,
         });
+        self.exchange(by, at, request)
+    }
+
+    /// Sends a request from the machine `by` to the machine `at`, and returns the durable reply.
+    pub(crate) fn exchange(&self, by: usize, at: usize, request: PeerRequest) -> PeerReply {
+        let (node, _) = self.machines[at].up.as_ref().unwrap();
         let serving = match node.replica().serve(node.now(), request) {
             ReplicaExecution::Blocking(deferred) => deferred.run(node.now()),
             other => other,

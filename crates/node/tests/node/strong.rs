@@ -2,6 +2,7 @@
 //! All times are simulated.
 
 mod world;
+mod wrong_clock;
 
 use std::time::Duration;
 

@@ -30,13 +30,18 @@ impl Unit {
 
     /// Converts `arg`, which must be at least `min`, to a Unix time in milliseconds.
     pub(super) fn time(self, db: &Db<'_>, spec: &Spec, arg: &[u8], min: i64) -> Outcome<i64> {
+        let number = Some(args::integer(arg)?).filter(|&number| number >= min);
+        // A TTL of zero or less deletes the key, so it must give a time that has passed.
+        let start = match number {
+            Some(1..) => db.store().ttl_start().try_into().unwrap_or(i64::MAX),
+            _ => db.now(),
+        };
         let (factor, base) = match self {
-            Self::Seconds => (1000, db.now()),
-            Self::Millis => (1, db.now()),
+            Self::Seconds => (1000, start),
+            Self::Millis => (1, start),
             Self::UnixSeconds => (1000, 0),
             Self::UnixMillis => (1, 0),
         };
-        let number = Some(args::integer(arg)?).filter(|&number| number >= min);
         let time = number.and_then(|number| number.checked_mul(factor)?.checked_add(base));
         let error = || format!("ERR invalid expire time in '{}' command", spec.name);
         Ok(time.ok_or_else(|| ErrorReply::new(error()))?)

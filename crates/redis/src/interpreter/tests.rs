@@ -232,3 +232,12 @@ fn keys_can_be_inspected_and_flushed() {
     ];
     check(&mut MemoryStore::new(1), &steps);
 }
+
+#[test]
+fn ttl_starts_at_the_latest_possible_time_and_a_ttl_of_zero_still_deletes() {
+    let mut store = MemoryStore::new(1_000_000);
+    store.uncertainty_ms = 60_000;
+    let lines = ["SET key 1 EX 5", "TTL key", "EXPIRE key 0", "EXISTS key"];
+    let replies = run(&mut store, Batch::Transaction, &lines);
+    assert_eq!(replies, ["+OK", ":65", ":1", ":0"]);
+}

@@ -22,6 +22,8 @@ pub struct Setting {
     pub sharding: Sharding,
     /// See [`Store::now`].
     pub now: UnixMillis,
+    /// See [`Store::ttl_start`].
+    pub ttl_start: UnixMillis,
     /// See [`Store::seed`].
     pub seed: u64,
     /// See [`Store::value_len_max`].
@@ -181,6 +183,10 @@ impl Store for RemoteStore<'_> {
         self.setting.now
     }
 
+    fn ttl_start(&self) -> UnixMillis {
+        self.setting.ttl_start
+    }
+
     fn seed(&self) -> u64 {
         self.setting.seed
     }
@@ -201,7 +207,7 @@ impl Store for RemoteStore<'_> {
             value: head.value.clone(),
             expires_at: head.expires_at,
         });
-        let default = (self.setting.default_ttl_ms).map(|ttl| self.now().saturating_add(ttl));
+        let default = (self.setting.default_ttl_ms).map(|ttl| self.ttl_start().saturating_add(ttl));
         head.expires_at = head.expires_at.or(default);
         let local = Local {
             head: Some(head),

@@ -70,6 +70,7 @@ impl Shards {
         let setting = Setting {
             sharding: self.sharding,
             now: NOW,
+            ttl_start: NOW,
             seed: 0,
             value_len_max: 1000,
             default_ttl_ms: None,

@@ -149,7 +149,10 @@ impl<'a> Tokens<'a> {
                 "the lifetime of a token must be from 1 to {TTL_SECONDS_MAX} seconds; omit it for a token that does not expire"
             )));
         }
-        let created_at = self.backend.node.now();
+        // A new token can replace one that has expired by its creation time, so a fast clock must not
+        // set that time.
+        let now = self.backend.node.now();
+        let created_at = self.backend.node.expiry_time().min(now);
         let token = Token {
             name: body.name.clone(),
             hash: secret.hash(),
@@ -161,7 +164,7 @@ impl<'a> Tokens<'a> {
             },
             scope: self.scope(body)?,
             created_at,
-            expires_at: (body.expires_in).map(|seconds| created_at.saturating_add(seconds * 1000)),
+            expires_at: (body.expires_in).map(|seconds| now.saturating_add(seconds * 1000)),
         };
         token.check().map_err(NodeError::from)?;
         Ok(token)

@@ -86,7 +86,7 @@ impl<C> Coordinator<C> {
             Err(error) => return host.answer(caller, Err(error), Release::Now),
         };
         let attempt = AttemptId {
-            started: if is_cut { 0 } else { now.wall },
+            started: if is_cut { 0 } else { now.latest() },
             home: self.shard,
             tenure: self.tenure,
             sequence: self.next_sequence,

@@ -14,7 +14,7 @@ use ringwood_wire::{Encoded, encoded_fields};
 use super::record::{CopyRecord, Position};
 use super::{Store, decode, segments_key, unreadable};
 use crate::format::Slot;
-use crate::model::Error;
+use crate::model::{Error, Now};
 
 /// A segment is closed at this fraction of the retention time or of the size limit.
 const SEGMENTS: u32 = 16;
@@ -103,17 +103,20 @@ impl History {
     /// stored state. Returns the new floor if it has moved.
     pub(crate) fn trim(
         &mut self,
-        now: UnixMillis,
+        now: Now,
         retention: Retention,
         stored: Index,
     ) -> Option<Position> {
-        // A time in the future counts as an age too, so that a clock that was set back cannot keep
-        // entries for ever.
-        let age = |segment: &Segment| Duration::from_millis(now.abs_diff(segment.time));
+        // A segment that a fast clock has dated starts to age when that clock is corrected.
+        let time = now.latest();
+        for segment in self.closed.iter_mut().chain(&mut self.open) {
+            segment.time = segment.time.min(time);
+        }
+        let age = |segment: &Segment| Duration::from_millis(now.wall.saturating_sub(segment.time));
         let is_full = self.has_full_segment(retention.len_max);
         let is_due = |open: &mut Segment| is_full || age(open) >= retention.time / SEGMENTS;
         if let Some(open) = self.open.take_if(is_due) {
-            self.closed.push_back(Segment { time: now, ..open });
+            self.closed.push_back(Segment { time, ..open });
             self.is_changed = true;
         }
         let (mut len, mut floor) = (self.len(), None);
@@ -156,13 +159,21 @@ mod tests {
         held_after: None,
     };
 
+    fn at(second: u64, uncertain_seconds: u64) -> Now {
+        Now {
+            wall: second * 1000,
+            uncertainty_ms: uncertain_seconds * 1000,
+            ..Now::default()
+        }
+    }
+
     /// Adds one entry per second, and returns the floor after the last one.
     fn floor_after(entries: u64, len: usize, retention: Retention, stored: u64) -> u64 {
         let (mut history, mut floor) = (History::default(), 0);
         for second in 1..=entries {
             let (index, term) = (Index::new(second), Term::new(1));
             history.push(Position { index, term }, len, second * 1000);
-            let trimmed = history.trim(second * 1000, retention, Index::new(stored));
+            let trimmed = history.trim(at(second, 0), retention, Index::new(stored));
             floor = trimmed.map_or(floor, |position| position.index.get());
         }
         floor
@@ -172,6 +183,18 @@ mod tests {
     fn entries_stay_for_the_retention_time_and_little_longer() {
         assert_eq!(floor_after(160, 1, RETENTION, 1000), 0);
         assert!((329..=340).contains(&floor_after(500, 1, RETENTION, 1000)));
+    }
+
+    #[test]
+    fn correcting_a_fast_or_a_slow_clock_does_not_shorten_the_history() {
+        for disputed in [at(5000, 4000), at(1000, 4000)] {
+            let (index, term) = (Index::new(1), Term::new(1));
+            let mut history = History::default();
+            history.push(Position { index, term }, 100, disputed.latest());
+            let times = [disputed, at(5000, 0), at(5159, 0), at(5160, 0)];
+            let dropped = times.map(|now| history.trim(now, RETENTION, index).is_some());
+            assert_eq!(dropped, [false, false, false, true]);
+        }
     }
 
     #[test]

@@ -92,7 +92,7 @@ pub enum Check {
     /// The key, which was absent at `revision`, has not been created since. The check also fails
     /// if the leader cannot know that, as after an election.
     AbsentSince { revision: Revision },
-    /// Neither the leader's clock nor the shard's [fence](super::Operation::Fence) has reached `time`.
+    /// Neither the leader's time nor the shard's [fence](super::Operation::Fence) has reached `time`.
     /// Otherwise the transaction fails with [`Error::TimedOut`]. The put of a manifest needs this check.
     CommitLimit { time: UnixMillis },
 }

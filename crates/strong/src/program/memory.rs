@@ -16,6 +16,8 @@ pub struct MemoryStore {
     pub seed: u64,
     /// The value of [`Store::value_len_max`].
     pub value_len_max: usize,
+    /// The lead of [`Store::ttl_start`] over [`Store::now`].
+    pub uncertainty_ms: u64,
     now: UnixMillis,
     keys: BTreeMap<Bytes, Entry>,
     /// The state at the latest mark of each key that has changed since.
@@ -41,6 +43,7 @@ impl MemoryStore {
         Self {
             seed: 0,
             value_len_max: limits::TRANSACTION_LEN_MAX,
+            uncertainty_ms: 0,
             now,
             keys: BTreeMap::new(),
             marked: None,
@@ -88,6 +91,10 @@ impl MemoryStore {
 impl Store for MemoryStore {
     fn now(&self) -> UnixMillis {
         self.now
+    }
+
+    fn ttl_start(&self) -> UnixMillis {
+        self.now.saturating_add(self.uncertainty_ms)
     }
 
     fn seed(&self) -> u64 {

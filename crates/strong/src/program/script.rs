@@ -48,7 +48,7 @@ impl Interpreter for Script {
 fn command(text: &str, store: &mut dyn Store) -> Result<String, Halt> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let key = &bytes(words.get(1).unwrap_or(&""));
-    let now = store.now();
+    let now = store.ttl_start();
     let time = |ttl: &[&str]| ttl.first().map(|ttl| now + ttl.parse::<u64>().unwrap());
     let done = |()| "ok".to_owned();
     Ok(match &words[..] {

@@ -32,6 +32,7 @@ impl DirectReader {
         let view = View::new(keyspace, self.slot, tier, [None; 2], Revision::NONE).at(&snapshot);
         let environment = Environment {
             now,
+            ttl_start: now,
             last: Revision::NONE,
             revision: Revision::NONE,
             leases: 0,

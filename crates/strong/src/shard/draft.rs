@@ -37,7 +37,10 @@ const LEASE_EFFECT_LEN: usize = 48;
 /// Everything besides the rows that an evaluation depends on.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Environment {
+    /// Deadlines up to this time have passed.
     pub(super) now: UnixMillis,
+    /// The time at which a new TTL starts. It is later than `now` while the clocks disagree.
+    pub(super) ttl_start: UnixMillis,
     /// The revision of the last entry in the log.
     pub(super) last: Revision,
     /// The revision of the entry that will hold the effects, or [`Revision::NONE`] if unknown.

@@ -225,7 +225,7 @@ fn put(draft: &mut Draft<'_>, put: &Put) -> Result<OpResult, Halt> {
     if let Some(lease) = put.lease {
         live_lease(draft, lease)?;
     }
-    let expires_at = put.expiry.time(draft.environment.now);
+    let expires_at = put.expiry.time(draft.environment.ttl_start);
     let record = Record {
         lease: put.lease,
         expires_at,
@@ -249,7 +249,7 @@ fn increment(
 ) -> Result<OpResult, Halt> {
     let current = draft.get(key)?;
     let mut record = current.clone().unwrap_or_else(|| Record {
-        expires_at: expiry.time(draft.environment.now),
+        expires_at: expiry.time(draft.environment.ttl_start),
         value: Bytes::from_static(b"0"),
         ..Record::default()
     });

@@ -71,7 +71,7 @@ pub(super) fn record(
     };
     let deadline = Deadline {
         time: environment
-            .now
+            .ttl_start
             .saturating_add(limits::IDEMPOTENCY_WINDOW.as_secs() * 1000),
         kind: Expiring::Request,
         key: request.key.clone(),

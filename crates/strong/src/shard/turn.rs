@@ -52,6 +52,7 @@ impl Turn<'_> {
     pub(super) fn environment(&self, needs_locks: bool) -> Environment {
         Environment {
             now: self.context.now.wall,
+            ttl_start: self.context.now.latest(),
             last: self.context.last_index,
             revision: self.context.last_index.next(),
             leases: self.tenure.timers.leases(),

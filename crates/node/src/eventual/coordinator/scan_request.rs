@@ -106,7 +106,7 @@ impl PreparedScan {
             keys_only: scan.keys_only,
             limit: scan.limit,
             len_max,
-            now: self.now,
+            now: store.majority.for_reads(self.now),
             deadline,
         };
         let scan = QuorumScan::new(page, partitions.into_iter().map(targets), now)

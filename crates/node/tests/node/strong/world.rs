@@ -196,8 +196,11 @@ impl StrongWorld {
         self.cluster.step();
         let mut frames = Vec::new();
         for at in 0..self.hosts.len() {
-            self.turn(at, &mut frames);
+            if self.cluster.machines[at].up.is_some() {
+                self.turn(at, &mut frames);
+            }
         }
+        frames.retain(|(_, frame)| self.cluster.node_of(frame.to).is_some());
         for (sender, Frame { to, kind, payload }) in frames {
             let (from, to) = (self.cluster.id(sender), self.cluster.machine(to));
             let is_lost = self.isolated.contains(&sender) || self.isolated.contains(&to);

@@ -41,7 +41,7 @@ pub(super) async fn execute(
     let (kv, spec) = (Kv::new(backend), command.spec());
     let has_siblings = namespace.policy().conflicts.keeps_siblings();
     let mut copy = Copied {
-        store: MemoryStore::new(backend.node.now()),
+        store: empty_store(backend, spec.writes()),
         contexts: BTreeMap::from_iter(command.keys().map(|key| (key.clone(), None))),
         needs_values: !spec.writes() && !matches!(spec.id, Id::Exists | Id::Touch | Id::Type),
         len: 0,
@@ -164,6 +164,17 @@ impl Copied {
         self.contexts.insert(key, Some(causal));
         Ok(())
     }
+}
+
+/// Returns a store in which keys expire, and new TTLs start, as they do in the namespace.
+fn empty_store(backend: &Backend, is_write: bool) -> MemoryStore {
+    if !is_write {
+        return MemoryStore::new(backend.node.expiry_time());
+    }
+    let time = backend.node.majority_time();
+    let mut store = MemoryStore::new(time.reached);
+    store.uncertainty_ms = time.latest - time.reached;
+    store
 }
 
 /// Stores `items`. If only some of them succeed, the error does not claim that nothing was applied.

@@ -162,9 +162,11 @@ impl Attempt<'_> {
 
     fn setting(&self) -> Setting {
         let (node, namespace) = (self.strong.node(), self.strong.namespace());
+        let time = node.majority_time();
         Setting {
             sharding: self.strong.sharding(),
-            now: node.strong_time(),
+            now: time.reached,
+            ttl_start: time.latest,
             seed: self.seed,
             value_len_max: node.value_len_max(namespace),
             default_ttl_ms: (namespace.policy().default_ttl).map(|ttl| ttl.saturating_mul(1000)),

@@ -144,7 +144,7 @@ impl<'a> Client<'a> {
         }
         self.hesitate().await;
         if self.namespace.policy().is_strong() {
-            let (id, time) = (upload.id(), self.port.node().strong_time());
+            let (id, time) = (upload.id(), self.port.node().majority_time().latest);
             let note = move |world: &mut World| {
                 let is_ahead = time > wall(world.now) + 60_000;
                 world.large.uploads.delayed.extend(is_ahead.then_some(id));

@@ -83,7 +83,7 @@ impl Storage {
         shard: Shard,
         now: Now,
     ) -> Result<Self, Error> {
-        let history = History::open(&host.store, &record, now.wall)?;
+        let history = History::open(&host.store, &record, now.latest())?;
         Ok(Self {
             host: Arc::clone(host),
             applied: record.applied.clone(),
@@ -162,7 +162,7 @@ impl Storage {
         self.shard.apply(log::revision(entry.index), effects)?;
         self.applied.advance(&entry);
         if entry.index > record.floor.index {
-            self.history.push(Position::of(&entry), len, now.wall);
+            self.history.push(Position::of(&entry), len, now.latest());
             (self.trim_at).get_or_insert(now.monotonic.after(TRIM_INTERVAL_MIN));
         }
         if entry.index > stored {
@@ -194,7 +194,7 @@ impl Storage {
 
     pub(super) fn trim(&mut self, now: Now, retention: Retention) {
         let stored = self.log.record().applied.position.index;
-        if let Some(floor) = self.history.trim(now.wall, retention, stored) {
+        if let Some(floor) = self.history.trim(now, retention, stored) {
             self.log.set_floor(floor);
         }
         let interval = (retention.time / 16).clamp(TRIM_INTERVAL_MIN, TRIM_INTERVAL_MAX);

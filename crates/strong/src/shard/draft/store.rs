@@ -81,6 +81,10 @@ impl Store for ShardStore<'_, '_> {
         self.draft.environment.now
     }
 
+    fn ttl_start(&self) -> UnixMillis {
+        self.draft.environment.ttl_start
+    }
+
     fn seed(&self) -> u64 {
         xxh3_64(&self.draft.environment.seed.to_le_bytes())
     }
@@ -99,7 +103,7 @@ impl Store for ShardStore<'_, '_> {
     fn put(&mut self, key: &Bytes, head: Head) -> Result<(), Halt> {
         validate_key(key)?;
         self.check_value(head.kind, &head.value)?;
-        let default = (self.program.default_ttl_ms).map(|ttl| self.now().saturating_add(ttl));
+        let default = (self.program.default_ttl_ms).map(|ttl| self.ttl_start().saturating_add(ttl));
         let record = Record {
             collection: (head.kind != Kind::PLAIN).then(|| self.new_collection(head.kind)),
             expires_at: head.expires_at.or(default),

@@ -82,7 +82,7 @@ impl Writes {
         let mut deleted = Deleted::default();
         deleted.all_through = self.cleared;
         if self.cleared.is_some() {
-            clear(effects, environment.now);
+            clear(effects, environment.ttl_start);
         }
         (effects.changes).reserve_exact(self.keys.len() + self.elements.len());
         // A renamed collection leaves one key and stays in another.

@@ -56,7 +56,7 @@ impl Context {
         let (namespace, partition) = (self.namespace.id(), self.partition);
         let is_expired = found
             .deadline
-            .is_some_and(|deadline| deadline <= self.node.now());
+            .is_some_and(|deadline| deadline <= self.node.expiry_time());
         let record = Slice::from_owner(found.record.clone());
         let entry = Entry::decode((namespace, partition), record, found.deadline)
             .map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
@@ -75,7 +75,7 @@ impl Context {
     fn siblings(&self, key: &Bytes, object: &Object, answered: &ReplicaAcks) -> KeyReply {
         let (node, location) = (&self.node, (&*self.namespace, self.partition));
         let secret = &node.identity().secret;
-        let (context, mut entries) = entries(secret, location, key, object, node.now());
+        let (context, mut entries) = entries(secret, location, key, object, node.expiry_time());
         for entry in &mut entries {
             *entry = entry.clone().answered_by(answered.clone());
         }
