@@ -3,6 +3,7 @@
 pub mod connection;
 mod executor;
 mod frames;
+pub(crate) mod hangup;
 mod repoll;
 pub(crate) mod response_body;
 pub(crate) mod response_budget;

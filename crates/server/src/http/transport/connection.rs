@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::http::limits::Limits;
 use crate::http::transport::executor::EagerExecutor;
+use crate::http::transport::hangup;
 use crate::http::transport::repoll::Repoller;
 use crate::http::transport::response_body::ResponseBody;
 use crate::http::transport::response_budget::ResponseBudget;
@@ -99,7 +100,8 @@ pub async fn serve<T>(
         application,
         monitor,
     };
-    if let End::Refused = serve_requests(socket, &handle, service, limits, &mut stage).await
+    if let End::Refused =
+        hangup::scope(serve_requests(socket, &handle, service, limits, &mut stage)).await
         && let Some(stream) = handle.into_stream()
     {
         linger(stream).await;

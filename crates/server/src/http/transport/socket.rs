@@ -18,6 +18,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::hangup::ReadAhead;
 use super::timeouts::ConnectionMonitor;
 
 /// The size from which a write is not worth copying.
@@ -29,6 +30,7 @@ const COLLECTED_LEN_MAX: usize = 16 << 10;
 pub(super) struct Socket<T> {
     /// The stream, until the first write of HTTP/2 or the drop moves it to `handle`.
     own: Option<T>,
+    ahead: ReadAhead,
     handle: SocketHandle<T>,
 }
 
@@ -56,6 +58,7 @@ impl<T> Socket<T> {
         };
         let socket = Self {
             own: Some(stream),
+            ahead: ReadAhead::default(),
             handle: handle(),
         };
         (socket, handle())
@@ -171,9 +174,14 @@ impl<T: AsyncRead + Unpin> AsyncRead for Socket<T> {
             return Poll::Pending;
         }
         let before = buffer.filled().len();
-        let polled = match &mut self.own {
+        let this = &mut *self;
+        let polled = match &mut this.own {
+            _ if !this.ahead.is_empty() => {
+                this.ahead.take(buffer);
+                Poll::Ready(Ok(()))
+            }
             Some(stream) => Pin::new(stream).poll_read(context, buffer),
-            None => self.handle.lock().stream().poll_read(context, buffer),
+            None => this.handle.lock().stream().poll_read(context, buffer),
         };
         if buffer.filled().len() > before {
             self.handle.monitor.read(&buffer.filled()[before..]);
@@ -182,7 +190,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Socket<T> {
     }
 }
 
-impl<T: AsyncWrite + Unpin> AsyncWrite for Socket<T> {
+impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<T> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -214,12 +222,15 @@ impl<T: AsyncWrite + Unpin> AsyncWrite for Socket<T> {
         self.own.as_ref().is_none_or(AsyncWrite::is_write_vectored)
     }
 
-    /// On HTTP/2, [`SocketHandle::poll_send`] flushes instead.
+    /// On HTTP/2, [`SocketHandle::poll_send`] flushes instead. On HTTP/1, `hyper` calls this after
+    /// every poll of the handler, so this is where the socket looks for a hangup.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.direct() {
-            Some(stream) => Pin::new(stream).poll_flush(context),
-            None => Poll::Ready(Ok(())),
-        }
+        let Self { own, ahead, handle } = &mut *self;
+        let Some(stream) = own.as_mut().filter(|_| !handle.monitor.is_multiplexed()) else {
+            return Poll::Ready(Ok(()));
+        };
+        ahead.check(stream, context)?;
+        Pin::new(stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

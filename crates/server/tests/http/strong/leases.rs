@@ -3,6 +3,7 @@
 use ringwood_server::ServerConfig;
 
 use super::*;
+use crate::client::request;
 
 #[tokio::test]
 async fn revoking_a_lease_deletes_its_keys_and_ends_every_use_of_it() {
@@ -163,4 +164,31 @@ async fn waiters_have_their_own_limit_and_do_not_keep_out_writes() {
         strong.put("a", "2").await;
         patience.pause().await;
     }
+}
+
+#[tokio::test]
+async fn lock_request_ends_with_its_connection_and_keeps_pipelined_requests() {
+    let (server, mut strong) = standalone(json!({})).await;
+    let until_waiters = async |count| {
+        let mut patience = Patience::new();
+        while metric(server.address, "ringwood_http_waiters").await != count {
+            patience.pause().await;
+        }
+    };
+    strong.put("l", "held").await;
+    let (mut gone, mut next) = (strong.another().await, strong.another().await);
+    for (waiter, count) in [(&mut gone, 1), (&mut next, 2)] {
+        let body = json!({"lease": strong.grant("l", 900).await, "wait_ms": 20_000}).to_string();
+        let lock = request("POST", "/v1/namespaces/s/locks/l", &[], body.as_bytes());
+        waiter.client.send(&lock).await;
+        until_waiters(count).await;
+        let get = request("GET", "/v1/namespaces/s/kv/l", &[], b"");
+        waiter.client.send(&get).await;
+    }
+    gone.client.finish_sending().await;
+    assert!(gone.client.try_answer(false).await.is_none());
+    strong.delete("/raw/l").await;
+    let locked = ok(next.client.answer(false).await);
+    let entry = ok(next.client.answer(false).await);
+    assert_eq!(entry["create_revision"], locked["token"]);
 }

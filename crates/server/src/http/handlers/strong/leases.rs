@@ -18,6 +18,7 @@ use crate::http::request::query::invalid_parameter;
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, json};
 use crate::http::routes::Action;
+use crate::http::transport::hangup::ends_with_client;
 
 pub(super) async fn grant(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let write = options::write(&mut call)?;
@@ -86,7 +87,13 @@ pub(super) async fn lock(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Resul
         value: decode_value(body.value.unwrap_or_default(), encoding)?,
         wait: Duration::from_millis(body.wait_ms),
     };
-    let token = strong.lock(&call.context, request).await?.to_string();
+    // The box keeps the copies of this future out of the future of every request.
+    let attempts = Box::pin(strong.lock(&call.context, request));
+    let token = match body.wait_ms {
+        0 => attempts.await,
+        _ => ends_with_client(attempts).await,
+    };
+    let token = token?.to_string();
     Ok(json::ok(&LockReply { token }))
 }
 
