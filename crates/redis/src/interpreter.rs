@@ -60,7 +60,7 @@ impl Interpreter for Redis {
         let (mut output, mut room) = (Vec::with_capacity(code.commands.len()), OUTPUT_LEN_MAX);
         for (at, args) in code.commands.iter().enumerate() {
             let may_stop = code.batch == Batch::Pipeline && at > 0;
-            if may_stop && db.is_spent() {
+            if may_stop && (db.is_spent() || overtakes_waiters(&db, args)) {
                 break;
             }
             let reply = match attempt(&db, args, room) {
@@ -75,6 +75,21 @@ impl Interpreter for Redis {
         }
         Ok(output)
     }
+}
+
+/// Returns whether a command would pop elements that its pipeline has pushed for blocked clients.
+fn overtakes_waiters(db: &Db<'_>, args: &[Bytes]) -> bool {
+    use Id::{LMPop, LMove, LPop, RPop, RPopLPush, ZMPop, ZPopMax, ZPopMin};
+    let pops = |spec: &Spec| {
+        matches!(
+            spec.id,
+            LMPop | LMove | LPop | RPop | RPopLPush | ZMPop | ZPopMax | ZPopMin
+        )
+    };
+    // An argument that only resembles a key ends the program early, which does no harm.
+    let store = db.store();
+    (args.iter().skip(1)).any(|arg| store.has_written_for_waiters(arg))
+        && command::resolve(args).is_ok_and(pops)
 }
 
 /// Makes room for a reply of `len` bytes. The `count` remaining replies of a program are usually

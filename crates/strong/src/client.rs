@@ -62,7 +62,8 @@ enum State {
 
 impl Client {
     /// Validates `request` and adds its first calls, at least one, to `calls`. A watch or a lock
-    /// stops waiting shortly before `deadline`.
+    /// stops waiting shortly before `deadline`. `has_queues` states whether every member of the
+    /// cluster supports wait queues.
     ///
     /// # Errors
     /// The reason why the request is invalid. No call is added.
@@ -71,6 +72,7 @@ impl Client {
         layout: &Layout,
         request: Request,
         deadline: Time,
+        has_queues: bool,
         calls: &mut Vec<Call>,
     ) -> Result<Self, Error> {
         let sharding = &layout.sharding;
@@ -90,6 +92,10 @@ impl Client {
                 let revision = cut.select(layout, &[shard])?[&shard];
                 forward(shard, ShardRequest::ReadPinned { read, revision })
             }
+            Request::Queue { shard, request } => {
+                request.validate()?;
+                forward(shard, ShardRequest::Queue { request })
+            }
             Request::Transact(transaction) => {
                 transaction.validate(sharding)?;
                 if Batch::applies_to(&transaction, sharding) {
@@ -104,7 +110,7 @@ impl Client {
                 State::Watch(Box::new(Watch::start(now, layout, watch, deadline, calls)?))
             }
             Request::Lock(lock) => State::Lock(Box::new(LockWait::start(
-                now, layout, lock, deadline, calls,
+                now, layout, lock, deadline, has_queues, calls,
             )?)),
         };
         Ok(Self(state))
@@ -158,6 +164,7 @@ impl Client {
 fn forwarded(response: ShardResponse) -> Outcome {
     match response {
         ShardResponse::Verdict { verdict } => Ok(Response::Verdict(verdict)),
+        ShardResponse::Turn { has_come } => Ok(Response::Turn { has_come }),
         ShardResponse::Rows { page } => Ok(Response::Rows(page)),
         ShardResponse::Record { record, revision } => Ok(Response::Record { record, revision }),
         ShardResponse::Lease {

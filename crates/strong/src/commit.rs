@@ -135,6 +135,15 @@ impl<C> Committer<C> {
             .begin(now, host, caller, transaction, deadline);
     }
 
+    /// Sends no answer to `caller`. If its transaction is undecided and has no other caller, the next
+    /// [`wake`](Self::wake) aborts it.
+    pub fn cancel(&mut self, caller: &C)
+    where
+        C: PartialEq,
+    {
+        self.coordinator.cancel(caller);
+    }
+
     /// Returns whether this leader coordinates an undecided transaction with the key of `request`.
     #[must_use]
     pub fn is_running(&self, request: &Idempotency) -> bool {

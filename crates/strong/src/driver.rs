@@ -37,6 +37,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use ringwood_lsm::{Db, KeyspaceOptions};
 use ringwood_protocol::Time;
+use ringwood_protocol::topology::Feature;
 use ringwood_types::NodeId;
 
 use crate::group::{DirectReads, Group};
@@ -142,6 +143,7 @@ impl Driver {
     /// requests, until a later call succeeds.
     pub fn configure(&mut self, now: Now, configuration: &Configuration) -> Result<(), Error> {
         self.begin(now);
+        self.clients.has_queues = configuration.protocol >= Feature::WaitQueues.protocol();
         let groups = &configuration.view.groups;
         let before = self.routes.groups().into_iter().flat_map(|all| all.iter());
         let dropped = before.filter(|group| groups.get(group.id).is_none());

@@ -97,6 +97,10 @@ pub enum Plant {
     /// A watch drops the events that do not fit into the buffer of a slow watcher.
     SlowWatcherLosesEvents,
 
+    // Wait queues
+    /// The turn goes to the waiter that arrived last, so the first one starves.
+    NewestWaiterFirst,
+
     // Programs
     /// The elements of a collection stay when its head is deleted or replaced.
     ElementsSurviveHead,

@@ -125,6 +125,12 @@ pub trait Store {
     /// Returns whether the program has done enough work for one run. A program that consists of
     /// independent commands should then stop, and report how far it got.
     fn is_spent(&self) -> bool;
+
+    /// Returns whether the program has written `key` while other clients wait for it. They get their
+    /// turn when the program ends, so an independent command should not take from the key before that.
+    fn has_written_for_waiters(&self, _key: &[u8]) -> bool {
+        false
+    }
 }
 
 /// Receives a key and its kind, and returns whether to continue.

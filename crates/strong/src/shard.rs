@@ -13,6 +13,7 @@
 //! | `state`, `overlay`, `view` | The rows, in the engine and on their way there |
 //! | `draft`, `evaluate`, `expiry`, `idempotency` | From a request to its result and effects |
 //! | `serve`, `tasks`, `job` | Running requests, and waiting for locks and for the disk |
+//! | `queues` | The order of the clients that wait for a lock, an element or a claim |
 //! | `direct` | Read-only programs on other threads |
 //! | `turn`, `timers`, `pins`, `deletions` | The leader's log and memory; the host of [`commit`](crate::commit) |
 //!
@@ -38,6 +39,7 @@ mod interface;
 mod job;
 mod overlay;
 mod pins;
+mod queues;
 mod request;
 mod serve;
 mod state;
@@ -49,9 +51,9 @@ mod turn;
 mod view;
 
 pub(crate) use direct::DirectReader;
-pub use interface::{Barrier, Context, Output, RequestId, StateStore};
+pub use interface::{Barrier, Context, Output, StateStore};
 pub use job::{Job, JobResult};
-pub use request::{ShardRequest, ShardResponse};
+pub use request::{RequestId, ShardRequest, ShardResponse};
 
 use bytes::Bytes;
 use ringwood_lsm::{Batch, ReadTier};
@@ -174,6 +176,7 @@ impl Shard {
             self.tasks
                 .clear()
                 .chain(coordinated)
+                .chain(self.tenure.queues.requests())
                 .map(|id| Output::Respond {
                     id,
                     result: Err(Error::NotLeader),
@@ -206,11 +209,14 @@ impl Shard {
         self.serve(context, out, |server| server.request(id, request, deadline));
     }
 
-    /// Drops a request that waits for a lock or a job, and sends no response to it. Any other request
+    /// Drops a request that has not taken effect yet, and sends no response to it. Any other request
     /// runs to its end.
     pub fn cancel(&mut self, id: RequestId) {
-        if let (Some(ticket), Some(committer)) = (self.tasks.cancel(id), &mut self.committer) {
-            committer.withdraw(ticket);
+        self.tenure.queues.cancel(id);
+        match (self.tasks.cancel(id), &mut self.committer) {
+            (Some(ticket), Some(committer)) => committer.withdraw(ticket),
+            (None, Some(committer)) => committer.cancel(&id),
+            (_, None) => {}
         }
     }
 
@@ -237,6 +243,7 @@ impl Shard {
                 committer.next_deadline(),
                 timers.next_deadline(),
                 pins.next_deadline(),
+                self.tenure.queues.next_deadline(),
             ]
         });
         leader.chain([self.tasks.next_deadline()]).flatten().min()

@@ -112,8 +112,8 @@ impl Node {
                     _ => transaction.then.iter().map(cost).sum::<u64>().max(1),
                 }
             }
-            // One watch makes many polls.
-            Request::Watch(_) => 0,
+            // One watch or one wait makes many polls.
+            Request::Watch(_) | Request::Queue { .. } => 0,
             _ => 1,
         };
         if cost > 0 {
@@ -134,6 +134,7 @@ impl Node {
             }
             Request::Transact(transaction) => self.check_transaction(namespace, transaction)?,
             Request::Pinned { .. } => self.require(Feature::Programs)?,
+            Request::Queue { .. } => self.require(Feature::WaitQueues)?,
             Request::Lock(lock) => {
                 check_key(&lock.key)?;
                 self.check_value(namespace, &lock.value)?;

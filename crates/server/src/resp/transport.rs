@@ -221,6 +221,23 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
         .await
     }
 
+    /// Like [`unless_closed`](Self::unless_closed), for an `event` that has a deadline. Neither a
+    /// stopping server nor a full backlog ends it.
+    pub(super) async fn unless_disconnected<F: Future>(
+        &mut self,
+        event: F,
+    ) -> Result<F::Output, End> {
+        let mut event = pin!(event);
+        poll_fn(|context| {
+            self.read_ahead(context)?;
+            match self.has_ended {
+                true => Poll::Ready(Err(End::Disconnected)),
+                false => event.as_mut().poll(context).map(Ok),
+            }
+        })
+        .await
+    }
+
     /// Charges the `len` bytes that the connection keeps between requests to the budget.
     pub(super) async fn retain(&mut self, len: usize) -> Result<(), End> {
         let needed = len.saturating_sub(FREE_LEN);

@@ -134,6 +134,43 @@ impl Whole {
         }
     }
 
+    /// Starts three nodes with the strong namespace `s`, and waits until each shard has three voters.
+    pub(crate) async fn three_with_shards(
+        first: ServerConfig,
+        others: ServerConfig,
+        shards: u32,
+    ) -> Vec<Self> {
+        let mut nodes = vec![Self::with(config("n1", None), first).await];
+        for name in ["n2", "n3"] {
+            nodes.push(Self::with(config(name, Some(&nodes[0])), others.clone()).await);
+        }
+        nodes[0].must("rebalance", json!({})).await;
+        let is_settled = |now: &Value| now["partitions_under_replicated"] == 0 && now["moves"] == 0;
+        nodes[0].until(is_settled).await;
+        let body = json!({"name": "s", "policy": {"mode": "strong", "shards": shards}});
+        let mut client = Client::connect(nodes[0].address).await;
+        let created = client.json("POST", "/v1/namespaces", &body).await;
+        assert_eq!(created.status, 201, "{}", created.json());
+        nodes[0].until(is_settled).await;
+        nodes
+    }
+
+    /// Blocks both worker threads, like a stopped process, until the result is dropped.
+    pub(crate) async fn freeze(&self) -> Vec<std::sync::mpsc::Sender<()>> {
+        let mut thaws = Vec::new();
+        for _ in 0..2 {
+            let (thaw, thawed) = std::sync::mpsc::channel();
+            let (report, frozen) = tokio::sync::oneshot::channel();
+            self.runtime.as_ref().unwrap().spawn(async move {
+                report.send(()).unwrap();
+                thawed.recv().unwrap_err();
+            });
+            frozen.await.unwrap();
+            thaws.push(thaw);
+        }
+        thaws
+    }
+
     async fn get(&self, route: &str) -> Value {
         let mut client = Client::connect(self.address).await;
         client.get(&format!("/v1/cluster{route}")).await.json()

@@ -39,7 +39,6 @@ pub use connection::{Connection, Flow};
 #[derive(Default)]
 pub(crate) struct RedisState {
     clients: clients::Clients,
-    queues: blocking::Queues,
     cursors: scan::Cursors,
 }
 

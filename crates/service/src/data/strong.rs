@@ -6,13 +6,14 @@
 //!
 //! `reads` has gets, scans and watches, `writes` has the writes of one key, batches and
 //! transactions, `leases` has leases and locks, and `programs` runs programs. `increments` explains
-//! a failed increment, and `uploads` commits large values.
+//! a failed increment, `uploads` commits large values, and `queues` waits for a turn at keys.
 
 mod collections;
 mod increments;
 mod kinds;
 mod leases;
 mod programs;
+mod queues;
 mod reads;
 mod uploads;
 mod writes;
@@ -32,6 +33,7 @@ pub use collections::{CollectionPage, CollectionPart, ElementRange};
 pub use kinds::collection_type;
 pub use leases::{LOCK_WAIT_MAX, LeaseState, LeaseTarget};
 pub use programs::{Ran, Watched};
+pub(crate) use queues::Place;
 pub use reads::{KeyState, ReadOptions};
 pub use writes::{Committed, Requirement, StrongBatch, StrongWrite};
 

@@ -34,6 +34,8 @@ use task::Task;
 
 /// The driver gives up this long before the caller does, because it knows the true outcome.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(25);
+/// How long the driver works on a request that has no caller.
+const DETACHED_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stopping node waits for other nodes to take over its groups.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const HANDOVER_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -108,6 +110,15 @@ impl StrongRuntime {
             Some(Err(_)) | None => Err(unanswered),
         };
         outcome.map_err(|error| self.node.explain_strong(namespace, error))
+    }
+
+    /// Starts a request without waiting for it. It may fail without notice.
+    pub(crate) fn detach(&self, namespace: &Namespace, request: Request) {
+        let id = self.last_id.fetch_add(1, Relaxed);
+        let until = Time::ZERO.after(self.started.elapsed() + DETACHED_TIMEOUT);
+        if let Ok(request) = (self.node).prepare_strong(id, namespace, request, None, until) {
+            self.send(Message::Request(request, oneshot::channel().0));
+        }
     }
 
     /// Runs a function on the driver's task, with read access to its state. Returns `None` if the

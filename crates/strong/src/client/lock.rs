@@ -1,13 +1,19 @@
-//! Waiting for a lock: tries to create its key, watches the key until it changes, and tries again.
+//! Waiting for a lock: tries to create its key, waits for its turn at the leader, and tries again.
 //!
 //! Only the attempt decides, and the shard checks the lease in the same step. A waiter whose lease
-//! has ended can therefore never acquire the lock. Waiters are not served in order of arrival.
+//! has ended can therefore never acquire the lock. The place in the queue belongs to the lease, so it
+//! outlasts a request that the client repeats.
+//!
+//! While some member of the cluster has no wait queues, the waiters watch the key and race for it.
 
 use std::time::Duration;
 
 use ringwood_protocol::Time;
 
-use crate::model::{Error, KeyRange, OpResult, Operation, ShardId, Transaction, Verdict};
+use crate::model::{
+    Error, KeyRange, OpResult, Operation, QueueRequest, ShardId, Transaction, Verdict, Waiter,
+    WaiterId, Want,
+};
 use crate::shard::{ShardRequest, ShardResponse};
 
 use super::layout::Layout;
@@ -15,10 +21,10 @@ use super::request::{LockRequest, Response, end_of_wait, millis_until};
 use super::{Call, Outcome};
 
 /// The longest time between two attempts. It bounds how late a waiter learns that its own lease has
-/// ended, or that the replica which it watches is cut off.
+/// ended, or that the replica at which it waits is cut off.
 const WATCH_MAX: Duration = Duration::from_secs(1);
 
-/// The time between two attempts if the key cannot be watched, as in a namespace without history.
+/// The time between two attempts if the shard refuses the wait, as when its queues are full.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
@@ -26,6 +32,8 @@ pub(super) struct LockWait {
     shard: ShardId,
     attempt: Transaction,
     key: KeyRange,
+    /// `None` if the cluster has no wait queues.
+    waiter: Option<Waiter>,
     wait_until: Time,
     stage: Stage,
 }
@@ -33,7 +41,7 @@ pub(super) struct LockWait {
 #[derive(Debug)]
 enum Stage {
     Trying,
-    /// The watch of the key is running. The verdict is that of the latest attempt.
+    /// The wait for the turn or for a change is running. The verdict is that of the latest attempt.
     Watching(Verdict),
     Sleeping(Time),
 }
@@ -44,6 +52,7 @@ impl LockWait {
         layout: &Layout,
         request: LockRequest,
         deadline: Time,
+        has_queues: bool,
         calls: &mut Vec<Call>,
     ) -> Result<Self, Error> {
         let LockRequest {
@@ -55,6 +64,11 @@ impl LockWait {
         let mut lock = Self {
             shard: layout.sharding.of_key(&key),
             key: KeyRange::key(key.clone()),
+            waiter: has_queues.then(|| Waiter {
+                id: WaiterId::of_lock(&key, lease),
+                keys: vec![key.clone()],
+                want: Want::Absent,
+            }),
             attempt: Transaction::of(Operation::Lock { key, lease, value }),
             wait_until: end_of_wait(now, wait, deadline),
             stage: Stage::Trying,
@@ -72,6 +86,7 @@ impl LockWait {
     ) -> Option<Outcome> {
         let may_wait = now < self.wait_until;
         match (&self.stage, result) {
+            (Stage::Watching(_), Ok(ShardResponse::Turn { has_come: true })) => self.wake(calls),
             (Stage::Watching(busy), _) if !may_wait => {
                 return Some(Ok(Response::Verdict(busy.clone())));
             }
@@ -104,11 +119,17 @@ impl LockWait {
     }
 
     fn watch(&mut self, now: Time, busy: Verdict, calls: &mut Vec<Call>) {
-        let request = ShardRequest::Events {
-            range: self.key.clone(),
-            after: Some(busy.revision),
-            len_max: 1,
-            wait_ms: millis_until(now, now.after(WATCH_MAX).min(self.wait_until)),
+        let wait_ms = millis_until(now, now.after(WATCH_MAX).min(self.wait_until));
+        let request = match self.waiter.clone() {
+            Some(waiter) => ShardRequest::Queue {
+                request: QueueRequest::Wait { waiter, wait_ms },
+            },
+            None => ShardRequest::Events {
+                range: self.key.clone(),
+                after: Some(busy.revision),
+                len_max: 1,
+                wait_ms,
+            },
         };
         self.call(request, calls);
         self.stage = Stage::Watching(busy);

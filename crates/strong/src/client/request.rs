@@ -6,8 +6,8 @@ use bytes::Bytes;
 use ringwood_protocol::Time;
 
 use crate::model::{
-    Event, Item, KeyRange, Lease, LeaseId, PinnedRead, ReadMode, Record, Revision, RowPage, Scan,
-    ShardId, Transaction, Verdict,
+    Event, Item, KeyRange, Lease, LeaseId, PinnedRead, QueueRequest, ReadMode, Record, Revision,
+    RowPage, Scan, ShardId, Transaction, Verdict,
 };
 
 use super::cursor::{RangeToken, ScanCursor, WatchCursor};
@@ -46,6 +46,13 @@ pub enum Request {
     /// [`Locked`](crate::model::OpResult::Locked), or [`Busy`](crate::model::OpResult::Busy) if the
     /// wait has ended.
     Lock(LockRequest),
+    /// Uses the wait queues of one shard. The response is [`Response::Turn`].
+    Queue {
+        /// The shard.
+        shard: ShardId,
+        /// The request.
+        request: QueueRequest,
+    },
     /// Reads from one shard of a cut. The response is [`Response::Rows`] or [`Response::Verdict`].
     Pinned {
         /// The [`ScanPage::watch`] of a scan with a snapshot.
@@ -120,6 +127,11 @@ pub enum Response {
     Events(WatchPage),
     /// Some rows of a collection.
     Rows(RowPage),
+    /// The end of a request for the wait queues.
+    Turn {
+        /// Whether it is the waiter's turn.
+        has_come: bool,
+    },
     /// A lease.
     Lease {
         /// The lease.

@@ -56,7 +56,7 @@ impl Running {
     fn start(layout: &Layout, request: Request) -> Result<Self, Error> {
         let (now, mut calls) = (Time::ZERO, Vec::new());
         let deadline = now.after(Duration::from_secs(60));
-        let client = Client::start(now, layout, request, deadline, &mut calls)?;
+        let client = Client::start(now, layout, request, deadline, false, &mut calls)?;
         Ok(Self { client, now, calls })
     }
 
@@ -137,7 +137,7 @@ fn no_events() -> Result<ShardResponse, Error> {
 }
 
 #[test]
-fn lock_waiter_tries_again_after_a_watch_or_a_pause() {
+fn lock_waiter_without_queues_tries_again_after_a_watch_or_a_pause() {
     let mut running = wait_for_lock(5);
     let attempt = running.take_calls();
     for has_history in [true, false] {

@@ -98,6 +98,13 @@ impl<C> Coordinator<C> {
         self.runs.insert(attempt, run);
     }
 
+    pub(super) fn cancel(&mut self, caller: &C)
+    where
+        C: PartialEq,
+    {
+        self.runs.values_mut().for_each(|run| run.cancel(caller));
+    }
+
     fn plan(&self, transaction: Transaction) -> Result<Plan, Error> {
         let held: usize = self.runs.values().map(|run| run.plan.size()).sum();
         if self.runs.len() >= RUNS_MAX || held + transaction.size() > RUNS_LEN_MAX {
@@ -165,6 +172,9 @@ impl<C> Coordinator<C> {
         let Some(own) = part.and_then(|part| host.evaluate(attempt, part)) else {
             return;
         };
+        if own.must_yield(attempt) {
+            return self.back_off(now, host, locks, attempt);
+        }
         match locks.admit_attempt(attempt, &own.locks) {
             Admission::Granted => {}
             Admission::Wait => return,

@@ -5,6 +5,9 @@ use crate::model::{Error, Idempotency, Revision, ShardId, Transaction, Verdict};
 use super::lock_set::LockSet;
 use super::message::{AttemptId, Decision, Message};
 
+/// The number of attempts of a transaction that yield to waiters. Their pauses add up to about 0.3 s.
+const YIELDING_ATTEMPTS: u32 = 10;
+
 /// The leader of a shard, as the commit protocol sees it.
 ///
 /// Every appended entry is visible to later evaluations at once, before it is committed.
@@ -71,6 +74,18 @@ pub struct Evaluation<E> {
     /// Shared locks on everything that the result depends on, and exclusive locks on everything that
     /// the effects change.
     pub locks: LockSet,
+    /// Whether the effects would overtake a client in the shard's wait queues.
+    pub overtakes: bool,
+}
+
+impl<E> Evaluation<E> {
+    /// Returns whether `attempt` must abort in favour of a waiter.
+    ///
+    /// It cannot wait, because the waiter may need its locks in another shard. It thus has no place
+    /// in the queue, and would starve if it yielded for ever.
+    pub(super) const fn must_yield(&self, attempt: AttemptId) -> bool {
+        self.overtakes && attempt.retry < YIELDING_ATTEMPTS
+    }
 }
 
 /// The condition under which an answer or a message may leave the leader. A leader that is deposed

@@ -92,14 +92,18 @@ impl Participant {
         let Some(Stage::Queued(part)) = self.stage(attempt) else {
             return;
         };
-        let Some(Evaluation {
+        let Some(evaluation) = host.evaluate(attempt, part) else {
+            return;
+        };
+        if evaluation.must_yield(attempt) {
+            return self.refuse(host, locks, attempt, Vote::Conflict);
+        }
+        let Evaluation {
             result,
             effects,
             locks: mut needed,
-        }) = host.evaluate(attempt, part)
-        else {
-            return;
-        };
+            ..
+        } = evaluation;
         match locks.admit_attempt(attempt, &needed) {
             Admission::Granted => {}
             Admission::Wait => return,

@@ -19,6 +19,8 @@ pub(super) struct Clients {
     timers: BTreeSet<(Time, ClientId)>,
     /// The calls of the latest step. The list is kept to reuse its memory.
     new_calls: Vec<Call>,
+    /// Whether every member of the cluster supports wait queues.
+    pub(super) has_queues: bool,
     /// The outcomes for the callers.
     pub(super) outcomes: Vec<(ClientId, Outcome)>,
 }
@@ -41,7 +43,8 @@ impl Clients {
             durability,
             deadline,
         } = request;
-        let client = match Client::start(now, &layout, request, deadline, &mut self.new_calls) {
+        let (has_queues, new_calls) = (self.has_queues, &mut self.new_calls);
+        let client = match Client::start(now, &layout, request, deadline, has_queues, new_calls) {
             Ok(client) => client,
             Err(error) => return self.outcomes.push((id, Err(error))),
         };

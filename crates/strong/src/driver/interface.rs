@@ -51,6 +51,7 @@ impl ClientRequest {
             Request::Transact(transaction) => transaction.size(),
             Request::Lock(lock) => lock.key.len() + lock.value.len(),
             Request::Get { key, .. } => key.len(),
+            Request::Queue { request, .. } => request.size(),
             _ => 0,
         }
     }

@@ -8,6 +8,7 @@ use ringwood_wire::encoded_variants;
 
 use super::error::Error;
 use super::id::{LeaseId, Revision, ShardId, Sharding};
+use super::queue::WaiterId;
 use super::range::{KeyRange, RangeState};
 use super::record::Record;
 use super::validate::{validate_key, validate_range};
@@ -95,6 +96,8 @@ pub enum Check {
     /// Neither the leader's time nor the shard's [fence](super::Operation::Fence) has reached `time`.
     /// Otherwise the transaction fails with [`Error::TimedOut`]. The put of a manifest needs this check.
     CommitLimit { time: UnixMillis },
+    /// Always holds. In the key's shard, the transaction uses the turn of `waiter`.
+    OnBehalfOf { waiter: WaiterId },
 }
 
 encoded_variants!(Check {
@@ -106,6 +109,7 @@ encoded_variants!(Check {
     6 => Lease { lease },
     7 => AbsentSince { revision },
     8 => CommitLimit { time },
+    60 => OnBehalfOf { waiter },
 });
 
 impl Check {

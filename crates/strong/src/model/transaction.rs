@@ -9,6 +9,7 @@ use super::error::{Error, Limit};
 use super::id::Sharding;
 use super::limits;
 use super::operation::Operation;
+use super::queue::WaiterId;
 
 /// One atomic request: if all conditions hold, run `then`, and otherwise run `otherwise`.
 ///
@@ -116,6 +117,21 @@ impl Transaction {
         let is_new =
             |one: &Operation| one.is_manifest_put() || matches!(one, Operation::Fence { .. });
         self.operations().any(is_new) || self.conditions.iter().any(is_commit_limit)
+    }
+
+    /// Returns the waiter for which the transaction runs. If it names several, the last one counts.
+    pub(crate) fn waiter(&self) -> Option<WaiterId> {
+        if let [Operation::Lock { key, lease, .. }] = &self.then[..] {
+            return Some(WaiterId::of_lock(key, *lease));
+        }
+        let mut conditions = self.conditions.iter().rev();
+        conditions.find_map(|condition| match condition {
+            Condition::Key {
+                check: Check::OnBehalfOf { waiter },
+                ..
+            } => Some(*waiter),
+            _ => None,
+        })
     }
 
     /// Returns the only operation, if all conditions are on its key.

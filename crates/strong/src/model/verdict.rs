@@ -76,8 +76,7 @@ pub enum OpResult {
         /// The fencing token: the revision that created the lock's key.
         token: Revision,
     },
-    /// Another lease holds the lock, or the key is an ordinary key. To wait for the lock, watch the
-    /// key from [`Verdict::revision`].
+    /// Another lease holds the lock, or the key is an ordinary key.
     Busy {
         /// The fencing token of the holder.
         token: Revision,

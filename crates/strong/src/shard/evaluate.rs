@@ -91,6 +91,10 @@ pub(super) fn revoke(draft: &mut Draft<'_>, lease: LeaseId) -> Result<u64, Halt>
 
 fn holds(draft: &mut Draft<'_>, condition: &Condition) -> Result<bool, Halt> {
     match condition {
+        Condition::Key {
+            check: Check::OnBehalfOf { .. },
+            ..
+        } => Ok(true),
         Condition::Key { key, check } => {
             if let Check::Revision { is, revision } | Check::Created { is, revision } = *check
                 && is == Comparison::Equal
@@ -137,7 +141,7 @@ fn passes(record: Option<&Record>, check: &Check) -> bool {
         }
         Check::Lease { lease } => stored.lease == Some(*lease),
         Check::AbsentSince { .. } => record.is_none(),
-        Check::CommitLimit { .. } => true,
+        Check::CommitLimit { .. } | Check::OnBehalfOf { .. } => true,
     }
 }
 

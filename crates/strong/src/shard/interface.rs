@@ -3,7 +3,7 @@
 use ringwood_lsm::{Db, Keyspace};
 
 use super::job::Job;
-use super::request::ShardResponse;
+use super::request::{RequestId, ShardResponse};
 use crate::commit::Message;
 use crate::model::{Error, Now, Revision, ShardId, limits};
 use crate::program::{Interpreter, NoInterpreter};
@@ -16,9 +16,6 @@ pub struct StateStore {
     /// The keyspace.
     pub keyspace: Keyspace,
 }
-
-/// The number that the caller gave a request. It is unique among the shard's unanswered requests.
-pub type RequestId = u64;
 
 /// The circumstances of one call.
 #[derive(Clone, Copy, Debug)]

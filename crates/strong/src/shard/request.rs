@@ -4,9 +4,12 @@ use bytes::Bytes;
 use ringwood_wire::encoded_variants;
 
 use crate::model::{
-    Event, KeyRange, Lease, LeaseId, Page, PinnedRead, ReadMode, Record, Revision, RowPage, Scan,
-    Transaction, Verdict,
+    Event, KeyRange, Lease, LeaseId, Page, PinnedRead, QueueRequest, ReadMode, Record, Revision,
+    RowPage, Scan, Transaction, Verdict,
 };
+
+/// The number that the caller gave a request. It is unique among the shard's unanswered requests.
+pub type RequestId = u64;
 
 /// A request to one shard. The node that accepted it from a client has validated it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +41,8 @@ pub enum ShardRequest {
         read: PinnedRead,
         revision: Revision,
     },
+    /// Passes `request` to the leader's wait queues. The response is a turn.
+    Queue { request: QueueRequest },
 }
 
 encoded_variants!(ShardRequest {
@@ -48,6 +53,7 @@ encoded_variants!(ShardRequest {
     5 => Lease { lease, keep_alive },
     6 => Events { range, after, len_max, wait_ms },
     7 => ReadPinned { read, revision },
+    60 => Queue { request },
 });
 
 impl ShardRequest {
@@ -97,6 +103,7 @@ impl ShardRequest {
             Self::Scan { scan, .. } | Self::ScanPinned { scan, .. } => scan.range.size(),
             Self::Events { range, .. } => range.size(),
             Self::ReadPinned { read, .. } => read.size(),
+            Self::Queue { request } => request.size(),
             Self::Lease { .. } => 0,
         }
     }
@@ -124,6 +131,8 @@ pub enum ShardResponse {
     },
     /// One `page` of the rows of a collection.
     Rows { page: RowPage },
+    /// Whether a waiter's turn `has_come`.
+    Turn { has_come: bool },
 }
 
 encoded_variants!(ShardResponse {
@@ -133,4 +142,5 @@ encoded_variants!(ShardResponse {
     4 => Lease { lease, remaining_ms },
     5 => Events { events, through },
     6 => Rows { page },
+    60 => Turn { has_come },
 });

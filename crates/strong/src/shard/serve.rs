@@ -6,15 +6,16 @@
 
 mod reads;
 mod upkeep;
+mod waiters;
 
 use bytes::Bytes;
 use ringwood_lsm::ReadTier;
 use ringwood_protocol::Time;
 
 use super::draft::{Changes, Draft, Evaluated};
-use super::interface::{Barrier, Output, RequestId};
+use super::interface::{Barrier, Output};
 use super::job::{Done, Job, JobResult};
-use super::request::{ShardRequest, ShardResponse};
+use super::request::{RequestId, ShardRequest, ShardResponse};
 use super::state::Through;
 use super::tasks::{ScanWork, Task, Tasks, Wait, Work};
 use super::turn::Turn;
@@ -73,6 +74,7 @@ impl Server<'_> {
                 return self.read_pinned(id, deadline, revision, job);
             }
             ShardRequest::Lease { lease, keep_alive } => Work::Lease { lease, keep_alive },
+            ShardRequest::Queue { request } => Work::Queue(request),
             ShardRequest::Events { .. } => {
                 let error = Error::invalid("events are read from the log, not from the shard");
                 return self.turn.respond(id, Err(error), Barrier::None);
@@ -106,7 +108,7 @@ impl Server<'_> {
                 }
             } else if let Some(work) = self.turn.deferred.pop() {
                 self.start(None, work);
-            } else {
+            } else if !self.advance_queues() {
                 return;
             }
         }
@@ -130,6 +132,7 @@ impl Server<'_> {
             Work::PinnedScan => Err(Wait::Page),
             Work::Lease { lease, keep_alive } => self.lease(run, *lease, *keep_alive),
             Work::Part { attempt, part } => self.load_part(run, *attempt, part),
+            Work::Queue(request) => self.queue(run, request),
             Work::EndLease(lease) => self.end_lease(run, *lease),
             Work::Sweep => self.sweep(run),
         };
@@ -175,12 +178,14 @@ impl Server<'_> {
             self.respond(run, Err(Error::IdempotencyKeyReused), Barrier::None);
             return Ok(());
         }
+        let evaluated = self.admit(run, |draft| evaluate::transact(draft, transaction))?;
+        self.check_turn(run, transaction, &evaluated)?;
         let Evaluated {
             mut result,
             mut changes,
             observed,
             ..
-        } = self.admit(run, |draft| evaluate::transact(draft, transaction))?;
+        } = evaluated;
         let environment = self.turn.environment(false);
         if let Some(request) = &transaction.idempotency
             && !transaction.is_read_only()
@@ -254,7 +259,8 @@ impl Server<'_> {
         run: Run,
         body: impl FnOnce(&mut Draft<'_>) -> Result<T, Halt>,
     ) -> Result<Evaluated<T>, Wait> {
-        let view = self.turn.state.view(self.through(), run.tier);
+        let mut view = self.turn.state.view(self.through(), run.tier);
+        view.queues = Some(&self.turn.tenure.queues);
         let mut environment = self.turn.environment(!self.is_unlocked());
         environment.seed ^= run.ticket;
         Draft::evaluate(&view, environment, body).map_err(|_| Wait::Load)

@@ -7,10 +7,10 @@ use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
 
 use super::draft::Draft;
-use super::interface::RequestId;
+use super::request::RequestId;
 use super::{evaluate, expiry, idempotency};
 use crate::commit::AttemptId;
-use crate::model::{LeaseId, ReadMode, Scan, Transaction};
+use crate::model::{LeaseId, QueueRequest, ReadMode, Scan, Transaction};
 use crate::program::Halt;
 
 /// The maximum number of tasks that wait in one shard before it refuses requests.
@@ -44,6 +44,7 @@ pub(super) enum Work {
         attempt: AttemptId,
         part: Transaction,
     },
+    Queue(QueueRequest),
     EndLease(LeaseId),
     Sweep,
 }
@@ -76,7 +77,10 @@ impl Work {
             }
             Self::Get { key, .. } => draft.get(key).map(drop),
             Self::Scan(work) => expiry::expire(draft, &work.overdue),
-            Self::PinnedScan => Ok(()),
+            Self::Queue(QueueRequest::Wait { waiter, .. }) => {
+                (waiter.keys.iter()).try_for_each(|key| draft.get(key).map(drop))
+            }
+            Self::PinnedScan | Self::Queue(_) => Ok(()),
             Self::Lease { lease, .. } => draft.lease(*lease).map(drop),
             Self::EndLease(lease) => evaluate::revoke(draft, *lease).map(drop),
             Self::Sweep => expiry::sweep(draft, sweep_from).map(drop),
@@ -93,6 +97,8 @@ pub(super) enum Wait {
     Page,
     /// For the locks of prepared transactions.
     Locks,
+    /// For the waiters that it would overtake.
+    Turn,
 }
 
 /// The tasks that wait, by ticket.

@@ -6,6 +6,7 @@ mod manifests;
 mod model;
 mod operations;
 mod programs;
+mod queues;
 mod replication;
 
 use std::sync::Arc;

@@ -6,9 +6,10 @@ use ringwood_lsm::ReadTier;
 use ringwood_wire::Encoded;
 
 use super::draft::{Changes, Draft, Environment, Evaluated};
-use super::interface::{Barrier, Context, Output, RequestId};
+use super::interface::{Barrier, Context, Output};
 use super::pins::Pins;
-use super::request::ShardResponse;
+use super::queues::Queues;
+use super::request::{RequestId, ShardResponse};
 use super::state::{State, Through};
 use super::tasks::Work;
 use super::timers::Timers;
@@ -28,6 +29,7 @@ pub(super) struct Tenure {
     pub(super) began: Revision,
     pub(super) timers: Timers,
     pub(super) pins: Pins,
+    pub(super) queues: Queues,
     /// The effects of the prepared transactions, by the revision of their prepare entry.
     pub(super) prepared: BTreeMap<Revision, Effects>,
 }
@@ -101,6 +103,7 @@ impl Turn<'_> {
             grows,
         });
         self.tenure.timers.observe(self.context.now, &effects);
+        self.tenure.queues.observe(revision, &effects);
         self.state.propose(revision, effects);
         revision
     }
@@ -129,6 +132,10 @@ impl Host for Turn<'_> {
     type Effects = Changes;
 
     fn evaluate(&mut self, attempt: AttemptId, part: &Transaction) -> Option<Evaluation<Changes>> {
+        let waiter = part.waiter();
+        if let Some(id) = waiter {
+            self.tenure.queues.renew(self.context.now.monotonic, id);
+        }
         let is_loaded = self.loaded == Some(attempt);
         let tier = match is_loaded {
             true => ReadTier::Disk,
@@ -145,6 +152,7 @@ impl Host for Turn<'_> {
         };
         match evaluated {
             Ok(evaluated) if is_loaded || is_clean(&evaluated) => Some(Evaluation {
+                overtakes: (self.tenure.queues).would_hold_back(waiter, &evaluated.changes.effects),
                 result: evaluated.result,
                 effects: evaluated.changes,
                 locks: evaluated.locks,

@@ -14,6 +14,7 @@ use ringwood_wire::Encoded;
 
 use super::deletions::Deletions;
 use super::overlay::{Overlay, Row, Version};
+use super::queues::Queues;
 use crate::format::{Slot, Table, decode_record};
 use crate::model::{Error, KeyRange, Record, Revision, Scan, Usage};
 use crate::program::Halt;
@@ -41,6 +42,8 @@ pub(super) struct View<'a> {
     pub(super) usage: Usage,
     /// The leader's memory of deleted keys, with the same restriction.
     pub(super) deletions: Option<&'a Deletions>,
+    /// The leader's wait queues, with the same restriction.
+    pub(super) queues: Option<&'a Queues>,
 }
 
 /// The keys that a [`Frozen`] state shows correctly.
@@ -81,6 +84,7 @@ impl<'a> View<'a> {
             revision: Cell::new(committed),
             usage: Usage::default(),
             deletions: None,
+            queues: None,
         }
     }
 

@@ -1,10 +1,12 @@
 //! Blocking commands: waking, order, timeouts and disconnection.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde_json::json;
+use tokio::time::{sleep, timeout};
 
-use super::{Redis, config, encode, start, until_metric};
+use super::{PATIENCE, Redis, config, encode, start, until_metric};
 use crate::client::Client;
 use crate::members::{self, Whole};
 
@@ -60,7 +62,7 @@ async fn move_does_not_hold_up_the_waiters_for_its_destination() {
     let mut popper = block(addresses, "BLPOP to 0", 2).await;
     redis.expect(&[("RPUSH to a", "1")]).await;
     assert_eq!(popper.reply().await, "[to a]");
-    // A flush interrupts the watch of the key, but not the wait.
+    // A flush does not end the wait.
     let exchanges = [("FLUSHDB", "OK"), ("RPUSH from b", "1")];
     redis.expect(&exchanges).await;
     assert_eq!(mover.reply().await, "b");
@@ -110,4 +112,74 @@ async fn waiter_wakes_in_a_namespace_without_history() {
     let mut waiter = block((server.address, server.resp_address), "BLPOP jobs 20", 1).await;
     redis.expect(&[("RPUSH jobs a", "1")]).await;
     assert_eq!(waiter.reply().await, "[jobs a]");
+}
+
+/// Connects to `node`, and waits until it serves the namespace `s`.
+async fn select(node: &Whole) -> Redis {
+    let mut redis = Redis::connect(node.resp_address).await;
+    let until_served = async {
+        while redis.call("SELECT s").await != "OK" || redis.call("DEL none").await != "0" {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, until_served).await.unwrap();
+    redis
+}
+
+#[tokio::test]
+async fn pipelined_push_and_pop_does_not_overtake_a_waiter_on_any_node() {
+    let nodes = Whole::three_with_shards(config(), config(), 1).await;
+    let cases = [
+        ("BLPOP q 0", "RPUSH q a b", "BLPOP q 0"),
+        ("BLMPOP 0 1 q LEFT", "RPUSH q a b", "LPOP q"),
+        ("BZPOPMIN q 0", "ZADD q 1 a 2 b", "BZPOPMIN q 0"),
+    ];
+    let mut overtaken = Vec::new();
+    for (case, (wait, push, pop)) in cases.into_iter().enumerate() {
+        let mut pusher = select(&nodes[case]).await;
+        for node in &nodes {
+            let mut waiter = select(node).await;
+            waiter.write(encode(wait)).await;
+            until_metric(node.address, BLOCKED, |blocked| blocked == 1).await;
+            pusher.write(encode(push) + &encode(pop)).await;
+            assert_eq!(pusher.reply().await, "2");
+            let replies = (waiter.reply().await, pusher.reply().await);
+            if !(replies.0.contains('a') && replies.1.contains('b')) {
+                overtaken.push(replies);
+            }
+        }
+    }
+    // The shard may move to its preferred leader, which starts with empty queues.
+    assert!(overtaken.len() <= 1, "{overtaken:?}");
+}
+
+#[tokio::test]
+async fn client_that_disconnects_while_the_shard_has_no_majority_takes_nothing() {
+    let nodes = Whole::three_with_shards(config(), config(), 1).await;
+    let fill = [("RPUSH list a", "1"), ("ZADD zset 1 a", "1")];
+    select(&nodes[0]).await.expect(&fill).await;
+    // The client's node is a follower in some rounds, and a leader that is cut off in another.
+    for (at, node) in nodes.iter().enumerate() {
+        let mut clients = Vec::new();
+        for command in ["BLPOP list 0", "BRPOPLPUSH list to 0", "BZPOPMAX zset 0"] {
+            clients.push((select(node).await, command));
+        }
+        let frozen = (
+            nodes[(at + 1) % 3].freeze().await,
+            nodes[(at + 2) % 3].freeze().await,
+        );
+        for (mut redis, command) in clients {
+            redis.write(encode(command)).await;
+            sleep(Duration::from_millis(50)).await;
+        }
+        // Without the wait, the node could serve a command before it has seen the disconnection.
+        let closed = until_metric(node.address, "ringwood_resp_connections", |open| open == 0);
+        let is_closed = timeout(Duration::from_secs(3), closed).await.is_ok();
+        drop(frozen);
+        select(node)
+            .await
+            .expect(&[("EXISTS list zset", "2")])
+            .await;
+        assert!(is_closed);
+    }
 }

@@ -124,3 +124,30 @@ async fn concurrent_moves_neither_lose_nor_duplicate_an_element() {
         .expect(&[(&on_all("SUNIONSTORE all", ""), "12")])
         .await;
 }
+
+#[tokio::test]
+async fn consumers_across_shards_make_progress_beside_producers() {
+    let (server, mut redis) = sharded().await;
+    let mut producers = JoinSet::new();
+    for _ in 0..4 {
+        let mut redis = select(server.resp_address).await;
+        producers.spawn(async move {
+            for _ in 0..2000 {
+                let len = redis.call("RPUSH k0 job").await;
+                assert!(!len.starts_with('-'), "{len}");
+            }
+        });
+    }
+    for key in 1..KEYS {
+        let transfer = format!("BLMOVE k0 k{key} LEFT RIGHT 0");
+        let pop = format!("BLPOP k0 k{key} 0");
+        redis
+            .expect(&[(&transfer, "job"), (&pop, "[k0 job]")])
+            .await;
+    }
+    let ended = producers.try_join_next();
+    assert!(
+        ended.is_none(),
+        "the consumer waited for the producers: {ended:?}"
+    );
+}

@@ -1,24 +1,18 @@
-//! A strong namespace on three nodes, as its clients see the loss of one node and then of a majority.
+//! A strong namespace on three nodes, as its clients see contention and the loss of nodes.
 
+use std::cell::RefCell;
+
+use futures_util::future::join_all;
 use ringwood_server::ServerConfig;
 
 use super::*;
-use crate::members::{Whole, config};
+use crate::members::Whole;
 
-/// Starts three nodes with the strong namespace `s`, and waits until each shard has three voters.
+/// Starts three nodes with the strong namespace `s`. The last two give up on a request early.
 async fn three_nodes() -> Vec<Whole> {
     let mut hasty = ServerConfig::default();
     hasty.limits.request_timeout = Duration::from_secs(1);
-    let mut nodes = vec![Whole::start("n1", None).await];
-    for name in ["n2", "n3"] {
-        nodes.push(Whole::with(config(name, Some(&nodes[0])), hasty.clone()).await);
-    }
-    nodes[0].must("rebalance", json!({})).await;
-    let is_settled = |now: &Value| now["partitions_under_replicated"] == 0 && now["moves"] == 0;
-    nodes[0].until(is_settled).await;
-    Strong::create(nodes[0].address, "s", json!({"shards": 4})).await;
-    nodes[0].until(is_settled).await;
-    nodes
+    Whole::three_with_shards(ServerConfig::default(), hasty, 4).await
 }
 
 /// Repeats a request until it has a final result, as the manual tells clients to.
@@ -106,4 +100,39 @@ async fn any_node_serves_every_request_until_a_majority_is_lost() {
         "{fresh:?} {bounded:?}"
     );
     assert_eq!(stale.body, b"4");
+}
+
+#[tokio::test]
+async fn contenders_on_all_nodes_take_turns_at_a_lock_across_repeated_requests() {
+    const CLIENTS: usize = 6;
+    let nodes = three_nodes().await;
+    let holders = &RefCell::new(Vec::new());
+    let mut clients = Vec::new();
+    for client in 0..CLIENTS {
+        let mut strong = Strong::connect(nodes[client % 3].address, "s").await;
+        let grant = json!({"ttl": 900, "for_key": "l"});
+        let granted = settle(&mut strong, "POST", "/leases", &client.to_string(), grant).await;
+        let request = json!({"lease": granted["lease"], "wait_ms": 50});
+        clients.push((client, strong, request));
+    }
+    let contend = |(client, mut strong, request): (usize, Strong, Value)| async move {
+        let mut patience = Patience::new();
+        while holders.borrow().len() < 10 * CLIENTS {
+            patience.check();
+            let answer = strong.post("/locks/l", request.clone()).await;
+            if answer.status == 200 {
+                holders.borrow_mut().push(client);
+                sleep(Duration::from_millis(10)).await;
+                let path = format!("/locks/l?token={}", text(&answer.json()["token"]));
+                settle(&mut strong, "DELETE", &path, &path, Value::Null).await;
+            }
+        }
+    };
+    join_all(clients.into_iter().map(contend)).await;
+    let mut turns = [0; CLIENTS];
+    for client in holders.take() {
+        turns[client] += 1;
+    }
+    // An election can cost a client some of its ten turns.
+    assert!(turns.iter().all(|&count| count >= 6), "{turns:?}");
 }

@@ -49,7 +49,7 @@ pub struct Connection<'a> {
 pub enum Flow<'a> {
     /// It continues with the next request.
     Continue,
-    /// It calls [`Blocked::changed`] and [`Connection::retry`] in turn, until the command ends.
+    /// It calls [`Blocked::ready`] and [`Connection::attempt`] in turn, until the command ends.
     Blocked(Box<Blocked<'a>>),
     /// It sends the replies and closes the connection.
     Quit,
@@ -150,13 +150,12 @@ impl<'a> Connection<'a> {
         flow
     }
 
-    /// Attempts a blocking command again. Returns whether it has ended; `output` then has its reply.
-    pub async fn retry(
+    /// Attempts a blocking command. Returns its reply if it has ended.
+    pub async fn attempt(
         &mut self,
         deadline: Deadline,
         blocked: &mut Blocked<'a>,
-        output: &mut Output,
-    ) -> bool {
+    ) -> Option<Reply> {
         let result = match self.authenticate() {
             Ok(principal) => {
                 let context = RequestContext {
@@ -164,12 +163,11 @@ impl<'a> Connection<'a> {
                     deadline,
                     request_id: &self.request_id,
                 };
-                blocked.retry(&context).await.transpose()
+                blocked.attempt(&context).await.transpose()
             }
             Err(error) => Some(Err(error)),
         };
-        let reply = result.map(|result| self.conclude(blocked.pass.take(), result, true));
-        (reply.map(|reply| output.push(reply, self.protocol()))).is_some()
+        result.map(|result| self.conclude(blocked.pass.take(), result, true))
     }
 
     /// Identifies the client. The token is checked for every batch, so that a revoked one stops

@@ -6,10 +6,8 @@
 //! A connection opens its database anew for every batch. It therefore follows changes of the
 //! policy, and a numbered database that was dropped is created again.
 
-use std::collections::BTreeMap;
 use std::slice;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
@@ -18,7 +16,7 @@ use ringwood_redis::command::{Command, Scope};
 use ringwood_redis::program::{Batch, pack};
 use ringwood_redis::resp::{Protocol, Reply};
 use ringwood_redis::session;
-use ringwood_strong::model::{Revision, ShardId, Sharding, limits};
+use ringwood_strong::model::{ShardId, Sharding, limits};
 use ringwood_types::NamespaceId;
 
 use super::{Redis, access, eventual, sharded};
@@ -31,8 +29,6 @@ use crate::error::{Result, ServiceError};
 const PROGRAM_LEN: usize = 1 << 20;
 /// The estimated memory of a watched key apart from its bytes.
 const WATCH_OVERHEAD: usize = 128;
-/// The duration of one request that waits for a change.
-const CHANGE_WAIT: Duration = Duration::from_secs(30);
 
 /// The namespace in which a batch of commands runs.
 pub(super) struct Database<'a> {
@@ -67,9 +63,6 @@ impl Watches {
         self.keys.is_empty() && !self.is_broken
     }
 }
-
-/// Keys, each with a revision of its shard.
-pub(super) type Position = Vec<(Bytes, Revision)>;
 
 impl<'a> Database<'a> {
     /// Resolves a database, and creates it if it is numbered and does not exist.
@@ -136,22 +129,23 @@ impl<'a> Database<'a> {
             }
             return Ok(done);
         }
-        let reply = Box::pin(self.run(context, &commands[0], protocol)).await?;
+        let reply = Box::pin(self.run(context, &commands[0], &[], protocol)).await?;
         answer(reply);
         Ok(1)
     }
 
-    /// Runs one command. A blocking command makes one attempt.
+    /// Runs one command. A blocking command makes one attempt, with the conditions of its `turn`.
     pub(super) async fn run(
         &self,
         context: &RequestContext<'_>,
         command: &Command,
+        turn: &[Watched],
         protocol: Protocol,
     ) -> Result<Reply> {
         let Some(strong) = self.as_strong() else {
             return eventual::execute(self.redis.backend, context, &self.namespace, command).await;
         };
-        let replies = atomically(strong, context, slice::from_ref(command), &[], protocol).await?;
+        let replies = atomically(strong, context, slice::from_ref(command), turn, protocol).await?;
         (replies.and_then(|mut replies| replies.pop()))
             .ok_or_else(ServiceError::unexpected_write_reply)
     }
@@ -197,38 +191,6 @@ impl<'a> Database<'a> {
         Ok(())
     }
 
-    /// Returns the present position of `keys`, for [`Database::changed`].
-    pub(super) async fn position(
-        &self,
-        context: &RequestContext<'_>,
-        keys: Vec<Bytes>,
-    ) -> Result<Position> {
-        let strong = self.strong()?;
-        let (mut position, mut revisions) = (Position::new(), BTreeMap::new());
-        for key in keys {
-            let shard = strong.sharding().of_key(&key);
-            let revision = match revisions.get(&shard) {
-                Some(revision) => *revision,
-                None => strong.shard_revision(context, key.clone()).await?,
-            };
-            revisions.insert(shard, revision);
-            position.push((key, revision));
-        }
-        Ok(position)
-    }
-
-    /// Waits until one of the keys may have changed since `position`.
-    pub(super) async fn changed(
-        &self,
-        context: &RequestContext<'_>,
-        position: &Position,
-    ) -> Result<()> {
-        if position.is_empty() {
-            return std::future::pending().await;
-        }
-        self.strong()?.changed(context, position, CHANGE_WAIT).await
-    }
-
     /// Deletes all keys.
     pub(super) async fn flush(&self, context: &RequestContext<'_>) -> Result<()> {
         match &self.run_bare(context, "flushdb").await?[..] {
@@ -257,7 +219,7 @@ impl<'a> Database<'a> {
     /// Runs a command that has no arguments, and returns its reply in RESP2.
     async fn run_bare(&self, context: &RequestContext<'_>, name: &'static str) -> Result<Bytes> {
         let command = Command::parse(vec![name.into()]).expect("the command is in the table");
-        let reply = self.run(context, &command, Protocol::Resp2).await?;
+        let reply = self.run(context, &command, &[], Protocol::Resp2).await?;
         Ok(reply.to_bytes(Protocol::Resp2))
     }
 

@@ -2,7 +2,8 @@
 //!
 //! If no value flows between shards, each shard runs its own commands in one transaction. Otherwise
 //! this node runs the commands on data that it fetches, and commits their writes on the condition
-//! that this data is unchanged. It starts again after a conflict, until the deadline.
+//! that this data is unchanged. After a conflict it claims the keys and starts again. The leaders
+//! then hold back other writers, so that a busy key cannot starve the commands.
 //!
 //! Each fetch is a transaction that also checks all earlier fetches. The commands therefore always
 //! see the state of one moment, and commands that write nothing need no commit.
@@ -24,10 +25,12 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::context::RequestContext;
+use crate::data::strong::Place;
 use crate::data::{Requirement, Strong, StrongWrite, Watched};
 use crate::error::{Result, ServiceError};
 
-/// The limit of the random pause after the first conflict. It doubles up to `PAUSE_MAX`.
+/// The limit of the random pause after a conflict, if the keys cannot be claimed. It doubles up to
+/// `PAUSE_MAX`.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(64);
 /// An attempt that has fetched more bytes needs one of the `LARGE_ATTEMPTS` to fetch again.
@@ -55,13 +58,14 @@ pub(super) async fn execute(
             replies.ok_or_else(ServiceError::unexpected_write_reply)?,
         ));
     }
-    let mut pause = FIRST_PAUSE;
+    let (mut pause, mut claim) = (FIRST_PAUSE, None);
     loop {
         let attempt = Attempt {
             strong,
             context,
             commands,
             watched,
+            claim: claim.take(),
             seed: SystemRandom.next_u64(),
             facts: Facts::default(),
             heads_max: usize::MAX,
@@ -77,8 +81,13 @@ pub(super) async fn execute(
             }
             Err(Stop::Conflict) => {}
         }
-        sleep(pause * (SystemRandom.next_u64() % 256) as u32 / 256).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        let mut keys = Vec::from_iter(commands.iter().flat_map(Command::keys));
+        keys.retain(|key| !key.is_empty());
+        claim = strong.claim(&context.deadline, &keys).await;
+        if claim.is_none() {
+            sleep(pause * (SystemRandom.next_u64() % 256) as u32 / 256).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
     }
 }
 
@@ -114,6 +123,8 @@ struct Attempt<'a> {
     context: &'a RequestContext<'a>,
     commands: &'a [Command],
     watched: &'a [Watched],
+    /// The claim on the keys of the commands. It ends with the attempt.
+    claim: Option<Place<'a>>,
     /// All runs of an attempt make the same random choices, so that they need the same rows.
     seed: u64,
     facts: Facts,
@@ -217,7 +228,9 @@ impl Attempt<'_> {
     /// Runs `operations`, provided that the watched and the fetched keys are unchanged.
     async fn transact(&self, operations: Vec<Operation>) -> Result<Vec<OpResult>, Stop> {
         let watched = (self.watched.iter()).map(|one| (one.key.clone(), one.check.clone()));
-        let checks = watched.chain(self.facts.checks());
+        let claim = self.claim.as_ref().map_or_else(Vec::new, Place::conditions);
+        let claim = claim.into_iter().map(|one| (one.key, one.check));
+        let checks = watched.chain(self.facts.checks()).chain(claim);
         let checks = checks.map(|(key, check)| Requirement::Key(key, check));
         let (checks, branches) = (checks.collect(), (operations, Vec::new()));
         let write = StrongWrite::default();

@@ -105,22 +105,6 @@ impl Strong<'_> {
         Ok(Watched { key, check })
     }
 
-    /// Returns the present revision of the shard that has `key`, whatever the key's type is.
-    ///
-    /// # Errors
-    /// As for [`watch_key`](Self::watch_key).
-    pub async fn shard_revision(
-        self,
-        context: &RequestContext<'_>,
-        key: Bytes,
-    ) -> Result<Revision> {
-        let mode = ReadMode::Leader;
-        match (self.call(Request::Get { key, mode }, &context.deadline)).await? {
-            Response::Record { revision, .. } => Ok(revision),
-            _ => Err(ServiceError::unexpected_reply()),
-        }
-    }
-
     /// Waits up to `wait` until one of `keys` has changed after the given revision of its shard. It
     /// may also return early without a change, so the caller must check the keys again.
     ///

@@ -86,6 +86,17 @@ impl<C> Run<C> {
         self.deadline = self.deadline.max(deadline);
     }
 
+    /// Forgets `caller`. A transaction without callers expires at once.
+    pub(super) fn cancel(&mut self, caller: &C)
+    where
+        C: PartialEq,
+    {
+        self.callers.retain(|other| other != caller);
+        if self.callers.is_empty() {
+            self.deadline = Time::ZERO;
+        }
+    }
+
     /// Sends the prepares of `attempt`.
     pub(super) fn start(&mut self, now: Now, host: &mut impl Host, attempt: AttemptId) {
         self.is_paused = false;

@@ -63,6 +63,7 @@ pub(super) fn evaluate(list: &[u8], part: &Transaction) -> Evaluation<Vec<u8>> {
         result: Ok(verdict),
         effects,
         locks,
+        overtakes: false,
     }
 }
 

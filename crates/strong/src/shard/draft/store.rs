@@ -265,6 +265,11 @@ impl Store for ShardStore<'_, '_> {
         self.draft.undo();
     }
 
+    fn has_written_for_waiters(&self, key: &[u8]) -> bool {
+        (self.draft.view.queues).is_some_and(|queues| queues.contains(key))
+            && self.draft.writes.keys.contains_key(key)
+    }
+
     fn is_spent(&self) -> bool {
         let len = self.draft.tally.len;
         self.read_len.max(len) >= SPENT_LEN || len >= self.draft.environment.entry_len_max / 4

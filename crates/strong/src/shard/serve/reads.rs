@@ -19,9 +19,9 @@ use crate::model::{Error, KeyRange, LeaseId, Page, ReadMode, Revision, Scan};
 use crate::program::Halt;
 use crate::shard::draft::{Draft, Evaluated};
 use crate::shard::evaluate;
-use crate::shard::interface::{Barrier, Output, RequestId};
+use crate::shard::interface::{Barrier, Output};
 use crate::shard::job::Job;
-use crate::shard::request::ShardResponse;
+use crate::shard::request::{RequestId, ShardResponse};
 use crate::shard::tasks::{ScanWork, Task, Wait, Work};
 use crate::shard::view::{Extent, Frozen};
 

@@ -20,7 +20,7 @@ impl Server<'_> {
                 committer.withdraw(task.ticket);
             }
             let error = match wait {
-                Wait::Locks => Error::Contended,
+                Wait::Locks | Wait::Turn => Error::Contended,
                 Wait::Load | Wait::Page => Error::TimedOut,
             };
             if let Some((id, _)) = task.caller {
@@ -31,6 +31,7 @@ impl Server<'_> {
             return;
         };
         committer.wake(now, &mut self.turn);
+        self.turn.tenure.queues.wake(now.monotonic);
         self.turn.tenure.pins.release_idle(now.monotonic);
         for _ in 0..LEASES_PER_CALL_MAX {
             let Some(lease) = self.turn.tenure.timers.pop_due_lease(now) else {

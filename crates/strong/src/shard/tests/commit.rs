@@ -213,3 +213,34 @@ fn shard_3_clear_waits_for_a_prepared_transaction() {
     assert!(pair.other.response(clear).is_some());
     assert_eq!(pair.other.get(&pair.other_key), None);
 }
+
+#[test]
+fn cancelled_transaction_is_aborted_unless_it_is_decided() {
+    let mut pair = Pair::new();
+    let transfer = pair.prepare();
+    pair.home.leader.cancel(transfer);
+    pair.home.wait(0);
+    pair.exchange();
+    assert_eq!(pair.other.get(&pair.other_key), None);
+}
+
+#[test]
+fn transaction_yields_to_a_claim_in_either_shard_but_does_not_starve() {
+    for is_at_home in [true, false] {
+        let mut pair = Pair::new();
+        let (shard, key) = match is_at_home {
+            true => (&mut pair.home, &pair.home_key),
+            false => (&mut pair.other, &pair.other_key),
+        };
+        shard.queue(WaiterId::Random { number: 1 }, Want::Claim, &[key.as_str()]);
+        let transfer = pair.home.submit(true, pair.transfer());
+        let millis = (1..1000).find(|_| {
+            pair.home.pass(1);
+            pair.home.wait(0);
+            pair.exchange();
+            pair.home.response(transfer).is_some()
+        });
+        assert!(matches!(millis, Some(150..500)), "{millis:?}");
+        assert_eq!(pair.other.get(&pair.other_key).unwrap().value, "5");
+    }
+}

@@ -228,7 +228,7 @@ impl<'a> Connection<'a> {
             }
             _ => {
                 let database = database.await?;
-                return Blocked::attempt(database, context, command, self.protocol()).await;
+                return Blocked::start(database, context, command, self.protocol()).await;
             }
         }))
     }
