@@ -128,15 +128,16 @@ async fn concurrent_moves_neither_lose_nor_duplicate_an_element() {
 #[tokio::test]
 async fn consumers_across_shards_make_progress_beside_producers() {
     let (server, mut redis) = sharded().await;
-    let mut producers = JoinSet::new();
+    // A long list takes several fetches, between which the producers can change it.
+    let backlog = format!("RPUSH k0{}", " job".repeat(3000));
+    redis.expect(&[(&backlog, "3000")]).await;
+    let mut producers = Vec::new();
     for _ in 0..4 {
         let mut redis = select(server.resp_address).await;
-        producers.spawn(async move {
-            for _ in 0..2000 {
-                let len = redis.call("RPUSH k0 job").await;
-                assert!(!len.starts_with('-'), "{len}");
-            }
-        });
+        // With a `PING` after it, each push is a write of its own.
+        let pushes = (encode("RPUSH k0 job") + &encode("PING")).repeat(1000);
+        redis.write(pushes).await;
+        producers.push(redis);
     }
     for key in 1..KEYS {
         let transfer = format!("BLMOVE k0 k{key} LEFT RIGHT 0");
@@ -145,9 +146,7 @@ async fn consumers_across_shards_make_progress_beside_producers() {
             .expect(&[(&transfer, "job"), (&pop, "[k0 job]")])
             .await;
     }
-    let ended = producers.try_join_next();
-    assert!(
-        ended.is_none(),
-        "the consumer waited for the producers: {ended:?}"
-    );
+    // The producers add 4,000 jobs in all.
+    let len: usize = redis.call("LLEN k0").await.parse().unwrap();
+    assert!(len < 6000, "the consumer waited for the producers: {len}");
 }
