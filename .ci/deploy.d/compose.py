@@ -29,6 +29,7 @@ def main(binary: Path, folder: Path) -> None:
         assert not nodes[0].passes_health_check(), "a node without its peers must not be healthy"
         with runtime.running(*nodes[1:]):
             use(nodes)
+            import_large_value(nodes[0])
             nodes[0].stop()
     print("Compose without TLS: ok")
 
@@ -98,6 +99,17 @@ def use(nodes: list[Container]) -> None:
     # Another container on the network addresses a node by its service name.
     scheme = "https" if "RINGWOOD_TLS_CERT" in nodes[0].spec.environment else "http"
     assert nodes[1].ringwood("get", "greeting", f"--url={scheme}://n3:7400").strip() == "hello"
+
+
+def import_large_value(node: Container) -> None:
+    """Imports a value that passes through a temporary file, although the root is read-only."""
+    volume, size = "/var/lib/ringwood", 20 << 20
+    (node.spec.volumes[volume] / "value").write_bytes(b"x" * size)
+    node.ringwood("put", "large", f"--file={volume}/value")
+    node.ringwood("export", "ndjson", f"{volume}/export")
+    node.ringwood("delete", "large")
+    node.ringwood("import", "ndjson", f"{volume}/export")
+    assert len(node.ringwood("get", "large").strip()) == size
 
 
 if __name__ == "__main__":

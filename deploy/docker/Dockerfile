@@ -15,7 +15,8 @@ FROM scratch
 COPY --from=build /image /
 # A new named volume takes the owner of this directory.
 COPY --from=build --chown=65532:65532 /volume /var/lib/ringwood
-ENV PATH=/usr/bin RINGWOOD_DATA_DIR=/var/lib/ringwood/data
+# Temporary files go to the volume, because they can be large and the root may be read-only.
+ENV PATH=/usr/bin RINGWOOD_DATA_DIR=/var/lib/ringwood/data TMPDIR=/var/lib/ringwood
 USER 65532:65532
 VOLUME /var/lib/ringwood
 EXPOSE 7400 7410
