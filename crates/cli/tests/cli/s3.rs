@@ -233,3 +233,35 @@ fn node_keeps_serving_while_the_store_hangs_and_the_job_then_finishes() {
         &json!({ "url": URL, "id": first["backup"] }),
     );
 }
+
+#[test]
+#[ignore = "needs SeaweedFS: `.ci/s3`"]
+fn upload_has_the_region_of_the_default_profile_and_the_checksum_for_object_lock() {
+    let store = Store::start();
+    let file = store.path("config");
+    fs::write(&file, "[profile default]\nregion=eu-west-1\n").unwrap();
+    let config = ("AWS_CONFIG_FILE", file.to_str().unwrap());
+    let node = Node::start(&store, "node", &[KEYS[0], KEYS[1], config]);
+    node.run("/v1/backups", &target());
+    let head = store.proxy.last_upload();
+    let found = ["/eu-west-1/s3/", "x-amz-checksum-sha256: "].map(|text| head.contains(text));
+    assert_eq!(found, [true, true], "{head}");
+}
+
+#[test]
+#[ignore = "needs SeaweedFS: `.ci/s3`"]
+fn backup_continues_after_throttling_and_after_a_conflicting_operation() {
+    let store = Store::start();
+    let node = Node::start(&store, "node", KEYS);
+    store
+        .proxy
+        .inject("PUT /backups/site/parts/", Fault::Status(429));
+    let job = node.begin("/v1/backups", &target());
+    wait_for_problem(&node, &job, "429 Too Many Requests");
+    store
+        .proxy
+        .inject("PUT /backups/site/parts/", Fault::Status(409));
+    wait_for_problem(&node, &job, "OperationAborted");
+    store.proxy.heal();
+    assert_eq!(node.finish(&job)["state"], "succeeded");
+}

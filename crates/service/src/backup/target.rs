@@ -7,6 +7,7 @@ mod aws;
 mod client;
 mod failure;
 mod location;
+mod variables;
 
 use std::future::Future;
 use std::path::Path;
@@ -30,6 +31,13 @@ use client::Client;
 /// The size of each part of a multipart upload, which is the minimum that S3 accepts. An object
 /// that fills two parts is uploaded in parts, so that a failed request repeats little work.
 const PART_LEN: usize = 5 << 20;
+/// The pauses before a write that met a conflicting operation is repeated. The library repeats a
+/// request after all other temporary errors.
+const CONFLICT_PAUSES: [Duration; 3] = [
+    Duration::from_millis(100),
+    Duration::from_millis(300),
+    Duration::from_secs(1),
+];
 /// How long a client's request waits for the store.
 pub(super) const PROMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -116,11 +124,25 @@ impl Store for Target {
 
     async fn put(&self, name: &str, content: Bytes) -> Result<(), StoreError> {
         let path = self.path(name);
-        let written = match content.len() >= 2 * PART_LEN && self.url.directory().is_none() {
-            true => self.put_in_parts(&path, content).await,
-            false => self.client.store.put(&path, content.into()).await.map(drop),
-        };
-        written.map_err(|error| self.failure(&error))
+        let mut pauses = CONFLICT_PAUSES.into_iter();
+        loop {
+            let written = match content.len() >= 2 * PART_LEN && self.url.directory().is_none() {
+                true => self.put_in_parts(&path, content.clone()).await,
+                false => self
+                    .client
+                    .store
+                    .put(&path, content.clone().into())
+                    .await
+                    .map(drop),
+            };
+            let is_conflict = written
+                .as_ref()
+                .is_err_and(|error| failure::is_conflict(&error.to_string()));
+            match pauses.next().filter(|_| is_conflict) {
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => return written.map_err(|error| self.failure(&error)),
+            }
+        }
     }
 
     async fn get(&self, name: &str, len: Option<u64>) -> Result<Fetched, StoreError> {

@@ -34,6 +34,8 @@ struct Shared {
 struct State {
     /// The first line of each request.
     requests: BTreeSet<String>,
+    /// The head of the latest `PUT`.
+    last_upload: String,
     /// The fault for the requests whose first line contains the text.
     fault: Option<(&'static str, Fault)>,
     is_stopped: bool,
@@ -70,6 +72,10 @@ impl Proxy {
         self.shared.healed.notify_all();
     }
 
+    pub(super) fn last_upload(&self) -> String {
+        self.shared.state.lock().unwrap().last_upload.clone()
+    }
+
     /// Counts the requests whose first line contains `text`. Repeated requests count once.
     pub(super) fn distinct(&self, text: &str) -> usize {
         let state = self.shared.state.lock().unwrap();
@@ -94,6 +100,9 @@ fn serve(mut client: &TcpStream, port: u16, shared: &Shared) -> io::Result<()> {
     let (head, body) = read_request(client)?;
     let mut state = shared.state.lock().unwrap();
     state.requests.insert(head[0].clone());
+    if head[0].starts_with("PUT") {
+        state.last_upload = head.join("\n");
+    }
     let fault = state.fault.filter(|(text, _)| head[0].contains(text));
     if let Some((_, Fault::Hang)) = fault {
         drop(
@@ -134,7 +143,12 @@ fn error_response(status: u16, head: &[String]) -> String {
     let header = |name: &str| head.iter().find(|line| line.starts_with(name)).cloned();
     let headers = ["x-amz-security-token", "authorization"].map(header);
     let message = Vec::from_iter(headers.into_iter().flatten()).join(" ");
-    let body = format!("<Error><Code>Injected</Code><Message>{message}</Message></Error>");
+    let code = if status == 409 {
+        "OperationAborted"
+    } else {
+        "Injected"
+    };
+    let body = format!("<Error><Code>{code}</Code><Message>{message}</Message></Error>");
     let len = body.len();
     format!("HTTP/1.1 {status} Fault\r\ncontent-length: {len}\r\nconnection: close\r\n\r\n{body}")
 }

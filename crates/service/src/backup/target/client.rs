@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::time::Duration;
-use std::{env, fs, io};
+use std::{fs, io};
 
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
@@ -14,6 +14,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use super::aws;
 use super::failure::redact;
 use super::location::{Cloud, Location, TargetUrl};
+use super::variables::Variables;
 use crate::error::{Result, ServiceError};
 
 /// A client, with the secrets that its errors must not reveal.
@@ -24,10 +25,13 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(url: &TargetUrl, data_dirs: &[&Path], create: bool) -> Result<Self> {
-        let mut secrets = secrets_in_environment();
+        let variables = Variables::of_process();
+        let mut secrets = variables.secrets();
         let store = blocking(|| match &url.location {
             Location::Directory(path) => directory(path, data_dirs, create),
-            Location::Bucket { cloud, bucket, .. } => cloud_store(*cloud, bucket, &mut secrets),
+            Location::Bucket { cloud, bucket, .. } => {
+                cloud_store(*cloud, bucket, &variables, &mut secrets)
+            }
         });
         match store {
             Ok(store) => Ok(Self { store, secrets }),
@@ -84,6 +88,7 @@ fn directory(
 fn cloud_store(
     cloud: Cloud,
     bucket: &str,
+    variables: &Variables,
     secrets: &mut Vec<String>,
 ) -> Result<Box<dyn ObjectStore>, String> {
     // This fails only if a provider is installed already.
@@ -99,16 +104,15 @@ fn cloud_store(
         retry_timeout: Duration::from_secs(15),
     };
     let store = match cloud {
-        Cloud::S3 => {
-            let builder = aws::builder(secrets)?.with_bucket_name(bucket);
-            builder.with_retry(retry).build().map(boxed)
-        }
+        Cloud::S3 => aws::builder(variables, bucket, retry, secrets)?
+            .build()
+            .map(boxed),
         Cloud::Google => {
-            let builder = GoogleCloudStorageBuilder::from_env().with_bucket_name(bucket);
+            let builder = google(variables).with_bucket_name(bucket);
             builder.with_retry(retry).build().map(boxed)
         }
         Cloud::Azure => {
-            let builder = MicrosoftAzureBuilder::from_env().with_container_name(bucket);
+            let builder = azure(variables).with_container_name(bucket);
             builder.with_retry(retry).build().map(boxed)
         }
     };
@@ -119,11 +123,53 @@ fn boxed(store: impl ObjectStore) -> Box<dyn ObjectStore> {
     Box::new(store)
 }
 
-fn secrets_in_environment() -> Vec<String> {
-    let is_secret = |name: &str| {
-        let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
-        has(&["AWS_", "AZURE_", "GOOGLE_"]) && has(&["KEY", "SECRET", "TOKEN"]) && !has(&["_FILE"])
-    };
-    let variables = env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_secret));
-    Vec::from_iter(variables.filter_map(|(_, value)| Some(value.to_str()?.trim().to_owned())))
+fn google(variables: &Variables) -> GoogleCloudStorageBuilder {
+    let mut builder = GoogleCloudStorageBuilder::new();
+    if let Some(path) = variables.get("SERVICE_ACCOUNT") {
+        builder = builder.with_service_account_path(path);
+    }
+    let options = variables.options("GOOGLE_").into_iter();
+    options.fold(builder, |builder, (key, value)| {
+        builder.with_config(key, value)
+    })
+}
+
+fn azure(variables: &Variables) -> MicrosoftAzureBuilder {
+    let options = variables.options("AZURE_").into_iter();
+    let builder = options.fold(MicrosoftAzureBuilder::new(), |builder, (key, value)| {
+        builder.with_config(key, value)
+    });
+    match variables.get("IDENTITY_ENDPOINT") {
+        Some(endpoint) => builder.with_msi_endpoint(endpoint),
+        None => builder,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use object_store::azure::AzureConfigKey;
+    use object_store::gcp::GoogleConfigKey;
+
+    use super::*;
+
+    #[test]
+    fn azure_and_google_variables_are_trimmed_and_empty_ones_are_unset() {
+        let variables = Variables::new([
+            ("AZURE_STORAGE_ACCOUNT_KEY", "a2V5\r\n"),
+            ("AZURE_STORAGE_SAS_KEY", ""),
+            ("GOOGLE_SERVICE_ACCOUNT", " /key.json\n"),
+        ]);
+        let (azure, google) = (azure(&variables), google(&variables));
+        assert_eq!(
+            azure.get_config_value(&AzureConfigKey::AccessKey).unwrap(),
+            "a2V5"
+        );
+        assert_eq!(azure.get_config_value(&AzureConfigKey::SasKey), None);
+        assert_eq!(
+            google
+                .get_config_value(&GoogleConfigKey::ServiceAccount)
+                .unwrap(),
+            "/key.json"
+        );
+    }
 }

@@ -15,7 +15,13 @@ const STATUS_MARKER: &str = "status code: ";
 /// The text that precedes an error that S3 sends in the body of a response with status 200.
 const LATE_ERROR_MARKER: &str = "returned error response: ";
 /// The addresses from which the library fetches credentials if none are configured.
-const METADATA_HOSTS: [&str; 2] = ["169.254.169.254", "metadata.google.internal"];
+const METADATA_HOSTS: [&str; 3] = [
+    "169.254.169.254",
+    "[fd00:ec2::254]",
+    "metadata.google.internal",
+];
+/// The codes with which S3 and STS report a temporary condition under status 400.
+const TEMPORARY_CODES: [&str; 3] = ["RequestTimeout", "Throttling", "IDPCommunicationError"];
 /// The maximum number of characters in a cause.
 const CAUSE_LEN_MAX: usize = 300;
 /// Shorter values are not secret, and replacing them would garble messages.
@@ -48,6 +54,15 @@ pub(super) fn is_bad_range(error: &object_store::Error) -> bool {
     status(&text).map_or_else(|| text.contains("range"), |(code, _)| code == 416)
 }
 
+/// Returns whether a message reports a concurrent operation on the same object. Other causes of
+/// status 409, such as an immutable blob, are permanent.
+pub(super) fn is_conflict(text: &str) -> bool {
+    matches!(
+        xml_element(text, "Code"),
+        Some("OperationAborted" | "ConditionalRequestConflict")
+    )
+}
+
 /// Returns the cause, and whether it is transient.
 fn describe(text: &str, root: &str, root_kind: Option<io::ErrorKind>) -> (String, bool) {
     // The library omits a URL that contains a credential.
@@ -58,7 +73,7 @@ fn describe(text: &str, root: &str, root_kind: Option<io::ErrorKind>) -> (String
     if host.is_some_and(|host| METADATA_HOSTS.contains(&host)) {
         let cause = "no credentials are configured in the environment of this node, and the \
                      instance metadata service supplied none";
-        let is_transient = status(text).is_some_and(|(code, _)| code >= 500);
+        let is_transient = status(text).is_some_and(|(code, _)| matches!(code, 408 | 429 | 500..));
         return (cause.to_owned(), is_transient);
     }
     let origin = url.as_ref().map(|url| url.origin().ascii_serialization());
@@ -68,8 +83,11 @@ fn describe(text: &str, root: &str, root_kind: Option<io::ErrorKind>) -> (String
         return (cause, false);
     }
     let (reason, is_transient) = match status(text) {
-        // S3 reports a stalled upload with status 400.
-        Some((400, reason)) => (reason, xml_element(text, "Code") == Some("RequestTimeout")),
+        Some((400, reason)) => (
+            reason,
+            xml_element(text, "Code").is_some_and(|code| TEMPORARY_CODES.contains(&code)),
+        ),
+        Some((409, reason)) => (reason, is_conflict(text)),
         Some((code, reason)) => (reason, matches!(code, 408 | 429 | 500 | 502..=504)),
         None if text.contains(LATE_ERROR_MARKER) => ("with an error", true),
         None if origin.is_some() => return (format!("no response from {server}: {root}"), true),
@@ -174,6 +192,19 @@ mod tests {
         let is_transient = |error| matches!(error, StoreError::Unavailable(_));
         assert!(is_transient(response("503 Service Unavailable", "")));
         assert!(is_transient(response("429 Too Many Requests", "")));
+        let throttled = "non-2xx status code: 429 Too Many Requests: ";
+        assert!(is_transient(failed(
+            &format!("http://{}/", METADATA_HOSTS[0]),
+            throttled
+        )));
+        assert!(is_transient(response(
+            "409 Conflict",
+            "<Code>OperationAborted</Code>"
+        )));
+        assert!(!is_transient(response(
+            "409 Conflict",
+            "<Code>BlobArchived</Code>"
+        )));
         let stalled = "<Code>RequestTimeout</Code>";
         assert!(is_transient(response("400 Bad Request", stalled)));
         assert!(!is_transient(response("400 Bad Request", "")));
