@@ -3,6 +3,8 @@
 //! The target itself is the only record of its backups, so any cluster can list and restore them.
 //! Several clusters may share a target without a lock. `prune` explains why that is safe.
 
+mod entry;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -15,67 +17,25 @@ use crate::document::{self, Document, Envelope};
 use crate::error::{Error, Result};
 use crate::id::BackupId;
 use crate::layout;
-use crate::manifest::{ClusterSettings, Manifest, NamespaceEntry, PartIndex, Plan};
+use crate::manifest::{ClusterSettings, Manifest, NamespaceEntry, Origin, PartIndex, Plan};
 use crate::store::{self, Store};
+
+pub use entry::{Entry, Marks, State};
 
 /// The number of backups among which the latest one, and the base of a new one, are sought.
 const RECENT: usize = 64;
-
-/// One backup in a target.
-#[derive(Clone, Debug)]
-pub struct Entry {
-    /// The id.
-    pub id: BackupId,
-    /// The state, with the documents that could be read.
-    pub state: State,
-}
-
-/// The state of a backup.
-#[derive(Clone, Debug)]
-#[expect(clippy::large_enum_variant, reason = "nearly all backups are complete")]
-pub enum State {
-    /// The backup can be restored.
-    Complete(Plan, Manifest),
-    /// The backup is running or was interrupted.
-    Incomplete(Plan),
-    /// The plan or the manifest is corrupt, has a newer format, or needs a key that this node lacks.
-    Unreadable(Error),
-}
-
-impl Entry {
-    /// Returns the plan, unless the backup is unreadable.
-    #[must_use]
-    pub fn plan(&self) -> Option<&Plan> {
-        match &self.state {
-            State::Complete(plan, _) | State::Incomplete(plan) => Some(plan),
-            State::Unreadable(_) => None,
-        }
-    }
-
-    /// Returns the id of the key that encrypts the backup, if it is known to have one.
-    #[must_use]
-    pub fn key(&self) -> Option<&str> {
-        match &self.state {
-            State::Unreadable(Error::MissingKey { key, .. }) => Some(key),
-            _ => self.plan()?.key.as_deref(),
-        }
-    }
-
-    fn into_complete(self) -> Result<(Plan, Manifest)> {
-        match self.state {
-            State::Complete(plan, manifest) => Ok((plan, manifest)),
-            State::Incomplete(_) => Err(Error::Incomplete(self.id)),
-            State::Unreadable(error) => Err(error),
-        }
-    }
-}
 
 /// Returns all backups, oldest first.
 ///
 /// # Errors
 /// Fails if the store fails. A damaged backup is listed as [`State::Unreadable`].
 pub async fn list(store: &impl Store) -> Result<Vec<Entry>> {
-    read_entries(store, &ids(store).await?).await
+    read_entries(
+        store,
+        &store::list(store, layout::CATALOG).await?,
+        usize::MAX,
+    )
+    .await
 }
 
 /// Returns the ids of all backups, oldest first, without reading any object.
@@ -88,30 +48,33 @@ pub async fn ids(store: &impl Store) -> Result<Vec<BackupId>> {
 
 /// Returns the latest backups, oldest first. The time does not grow with the number of backups.
 async fn recent(store: &impl Store) -> Result<Vec<Entry>> {
-    let ids = ids(store).await?;
-    read_entries(store, &ids[ids.len().saturating_sub(RECENT)..]).await
+    read_entries(store, &store::list(store, layout::CATALOG).await?, RECENT).await
 }
 
 /// Returns the ids of the plans among the names of the catalog.
-pub(crate) fn plan_ids(names: &[String]) -> Vec<BackupId> {
+fn plan_ids(names: &[String]) -> Vec<BackupId> {
     let id_of_plan = |name: &String| layout::owner(name).filter(|id| layout::plan(id) == *name);
     names.iter().filter_map(id_of_plan).collect()
 }
 
-/// Reads backups. One that has been removed since the listing is left out.
-pub(crate) async fn read_entries(store: &impl Store, ids: &[BackupId]) -> Result<Vec<Entry>> {
+/// Reads the last `count` backups among the names of the catalog. One that has been removed since
+/// the listing is left out.
+pub(crate) async fn read_entries(
+    store: &impl Store,
+    names: &[String],
+    count: usize,
+) -> Result<Vec<Entry>> {
+    let ids = plan_ids(names);
+    let ids = &ids[ids.len().saturating_sub(count)..];
     let reads: Vec<_> = ids.iter().map(|id| read_entry(store, id.clone())).collect();
     let mut entries = Vec::from_iter(store::run_all(reads).await?.into_iter().flatten());
-    // Ids order backups by the second. The plan has the exact time.
-    entries.sort_by_key(|entry| {
-        (
-            entry.id.second().to_owned(),
-            entry.plan().map(|plan| plan.started_at),
-        )
-    });
-    Ok(entries)
+    for entry in &mut entries {
+        entry.marks = Marks::of(&entry.id, names);
+    }
+    Ok(entry::sort(entries))
 }
 
+/// Reads a backup without its marks.
 async fn read_entry(store: &impl Store, id: BackupId) -> Result<Option<Entry>> {
     let state = match read_plan(store, &id).await {
         Ok(plan) => match read_manifest(store, &plan).await {
@@ -127,7 +90,11 @@ async fn read_entry(store: &impl Store, id: BackupId) -> Result<Option<Entry>> {
         Err(error @ Error::MissingKey { .. }) => State::Unreadable(error),
         state => state?,
     };
-    Ok(Some(Entry { id, state }))
+    Ok(Some(Entry {
+        id,
+        state,
+        marks: Marks::default(),
+    }))
 }
 
 /// Reads the plan of a backup.
@@ -154,7 +121,7 @@ async fn read_manifest(store: &impl Store, plan: &Plan) -> Result<Manifest> {
 }
 
 /// Writes the plan or the manifest of the backup that `plan` describes.
-async fn write(
+pub(crate) async fn write(
     store: &impl Store,
     plan: &Plan,
     name: &str,
@@ -168,7 +135,7 @@ async fn write(
 ///
 /// # Errors
 /// Fails if there is no such backup. It also fails if the latest backup is unreadable or lacks
-/// partitions, if it is plain although the store has a key, or if the recent ones come from several
+/// data, if it is plain although the store has a key, or if the recent ones come from several
 /// clusters. The choice is then the operator's.
 pub async fn find(store: &impl Store, id: Option<&BackupId>) -> Result<(Plan, Manifest)> {
     let entry = match id {
@@ -187,27 +154,30 @@ pub async fn find(store: &impl Store, id: Option<&BackupId>) -> Result<(Plan, Ma
 
 fn latest(mut entries: Vec<Entry>) -> Result<Entry> {
     entries.retain(|entry| !matches!(entry.state, State::Incomplete(_)));
-    let plans = entries.iter().filter_map(Entry::plan);
-    let by_cluster: BTreeMap<_, _> = plans.map(|plan| (&plan.cluster, plan.id.clone())).collect();
-    if by_cluster.len() > 1 {
-        let mut latest: Vec<BackupId> = by_cluster.into_values().collect();
+    let series = entries
+        .iter()
+        .filter_map(|one| Some((one.series()?, one.id.clone())));
+    let by_series: BTreeMap<_, _> = series.collect();
+    if by_series.len() > 1 {
+        let mut latest: Vec<BackupId> = by_series.into_values().collect();
         latest.sort_unstable();
         return Err(Error::SeveralClusters(latest));
     }
     let latest = entries.pop().ok_or(Error::NoBackups)?;
-    match latest
-        .plan()
-        .is_some_and(|plan| plan.missing_partitions > 0)
-    {
-        true => Err(Error::Partial(latest.id)),
-        false => Ok(latest),
+    match &latest.state {
+        State::Complete(plan, _) if plan.missing_partitions > 0 => Err(Error::Partial(latest.id)),
+        State::Complete(_, manifest) if !manifest.origin.half_restored.is_empty() => {
+            Err(Error::HalfRestored(latest.id))
+        }
+        _ => Ok(latest),
     }
 }
 
 /// Begins a backup of the cluster that has this ring, by writing its plan.
 ///
 /// The backup is encrypted with the store's first key, if there is one. Unless `full` is set, it
-/// builds on the latest complete backup that has the same cluster and the same key.
+/// builds on the latest complete backup that has the same cluster and the same key. If that backup
+/// is marked as damaged, all data is uploaded again.
 ///
 /// # Errors
 /// Fails if the store fails. The plan may exist; prune removes it later.
@@ -219,11 +189,15 @@ pub async fn begin(
     full: bool,
 ) -> Result<Plan> {
     let mut plan = Plan::new(store, id, ring, now);
-    let earlier = recent(store).await?.into_iter();
-    let mut earlier = earlier.filter_map(|entry| entry.into_complete().ok());
+    let mut earlier = recent(store).await?;
+    earlier.retain(|entry| matches!(entry.state, State::Complete(..)));
     // INVARIANT backup-5: the base has the same key, or both backups are plain.
     let can_share = |base: &Plan| base.cluster == plan.cluster && base.key == plan.key;
-    if let Some((_, base)) = earlier.rfind(|(base, _)| !full && can_share(base)) {
+    let base = earlier
+        .into_iter()
+        .rfind(|one| one.plan().is_some_and(can_share));
+    if let Some(base) = base.filter(|base| !full && !base.marks.is_damaged) {
+        let (_, base) = base.into_complete()?;
         (plan.base, plan.base_parts) = (Some(base.id), base.parts);
     }
     let name = layout::plan(&plan.id);
@@ -259,14 +233,29 @@ pub async fn begin_offline(
     Ok(plan)
 }
 
+/// Completes a backup that no ledger records, such as a rescue.
+///
+/// # Errors
+/// The same as for [`commit_with_origin`].
+pub async fn commit(
+    store: &impl Store,
+    id: &BackupId,
+    namespaces: &[Arc<Namespace>],
+    settings: Option<ClusterSettings>,
+    now: UnixMillis,
+) -> Result<Manifest> {
+    commit_with_origin(store, id, Origin::default(), namespaces, settings, now).await
+}
+
 /// Completes a backup whose partitions have all been uploaded, by writing its manifest.
 ///
 /// # Errors
 /// [`Error::Missing`] if a partition has no part index, [`Error::Withdrawn`] if the backup has been
 /// removed, or the errors of the store. The call can be repeated, on any node.
-pub async fn commit(
+pub async fn commit_with_origin(
     store: &impl Store,
     id: &BackupId,
+    origin: Origin,
     namespaces: &[Arc<Namespace>],
     settings: Option<ClusterSettings>,
     now: UnixMillis,
@@ -293,6 +282,7 @@ pub async fn commit(
         stored_bytes: 0,
         collections: BTreeSet::new(),
         largest_values: BTreeMap::new(),
+        origin,
     };
     for names in manifest.parts.clone().chunks(PARTS_IN_MEMORY) {
         let reads: Vec<_> = names

@@ -94,6 +94,13 @@ pub enum Error {
     #[error("the latest backup, {0}, was rescued without some partitions; name a backup by its id")]
     Partial(BackupId),
 
+    /// The latest backup holds a namespace that was only partly restored.
+    #[error(
+        "the latest backup, {0}, was taken while a restore was unfinished, so it may lack keys; name \
+         a backup by its id"
+    )]
+    HalfRestored(BackupId),
+
     /// The backup has a value that the restoring cluster would refuse.
     #[error(
         "the backup has a value of {len} bytes, and this node accepts at most {limit}; raise \

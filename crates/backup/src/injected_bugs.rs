@@ -1,4 +1,4 @@
-//! Bugs that tests inject on purpose, to check that the simulator detects them.
+//! Bugs that tests inject on purpose, to check that the other tests detect them.
 //!
 //! Without the cargo feature `plant`, `is_injected` is a constant `false` and the compiler removes
 //! the buggy branches.
@@ -13,6 +13,14 @@ pub enum InjectedBug {
     ManifestBeforeData,
     /// Prune deletes the objects of a removed backup that a later backup still refers to.
     SharedObjectPruned,
+    /// A schedule prunes without verifying its new backup.
+    PrunedUnverified,
+    /// The ledger does not track a restore after it has failed or was cancelled.
+    UnfinishedRestoreIgnored,
+    /// Prune ignores the holds of other clusters.
+    HoldIgnored,
+    /// The backups of a series are ordered by their times.
+    OrderedByClock,
 }
 
 #[cfg(feature = "plant")]

@@ -4,6 +4,8 @@
 //! ```text
 //! catalog/ID.plan               written first; pins the base of an incremental backup
 //! catalog/ID.manifest           written last; lists one part index per partition
+//! catalog/ID.damaged            empty; marks a backup in which a job has found damage
+//! catalog/ID.hold-TOKEN         empty; marks a backup that a restore needs
 //! parts/ID/PARTITION-CHECKSUM   a part index: the layers of one partition
 //! data/ID/PARTITION-CHECKSUM    a segment of keys and values, or a part of a large value
 //! ```
@@ -36,6 +38,14 @@ pub(crate) fn plan(id: &BackupId) -> String {
 
 pub(crate) fn manifest(id: &BackupId) -> String {
     format!("{CATALOG}/{id}.manifest")
+}
+
+pub(crate) fn damage_mark(id: &BackupId) -> String {
+    format!("{CATALOG}/{id}.damaged")
+}
+
+pub(crate) fn hold_prefix(id: &BackupId) -> String {
+    format!("{CATALOG}/{id}.hold-")
 }
 
 /// Returns the [`stem`] of a new part index or segment.
@@ -79,7 +89,11 @@ pub(crate) fn has_content(name: &str, content: &[u8]) -> bool {
 /// Returns the backup that wrote an object, or `None` if the name is not in this layout.
 pub(crate) fn owner(name: &str) -> Option<BackupId> {
     let id = match name.split_once('/')? {
-        (CATALOG, file) => (file.strip_suffix(".plan")).or(file.strip_suffix(".manifest"))?,
+        (CATALOG, file) => match file.split_once('.')? {
+            (id, "plan" | "manifest" | "damaged") => id,
+            (id, kind) if kind.starts_with("hold-") => id,
+            _ => return None,
+        },
         (PARTS | DATA, rest) => rest.split_once('/')?.0,
         _ => return None,
     };

@@ -5,18 +5,23 @@
 //! each period of the schedule starts one backup.
 
 mod job;
+mod restores;
 mod schedule;
+
+use std::collections::BTreeSet;
 
 use ringwood_env::UnixMillis;
 use serde::{Deserialize, Serialize};
 
-use crate::id::BackupId;
-use crate::progress::Progress;
+use crate::catalog::Entry;
+use crate::id::{BackupId, ClusterTag};
+use crate::manifest::Origin;
+use crate::prune::Retention;
 
 pub use job::{Ending, Job, Outcome, Phase, Restore, RestoreTarget, Work};
 pub use schedule::Schedule;
 
-/// The number of finished jobs that the ledger keeps.
+/// The number of finished jobs that the ledger keeps, apart from older unfinished restores.
 const HISTORY_LEN: usize = 10;
 
 /// The backup jobs and the schedule of one cluster.
@@ -30,6 +35,10 @@ pub struct Ledger {
     finished: Vec<Job>,
     last_backup: Option<LastBackup>,
     last_job: u64,
+    /// The number of the latest finished job that may have committed a backup.
+    last_commit: Option<u64>,
+    /// The [series](Origin::series) of this cluster's backups.
+    series: Option<BackupId>,
 }
 
 /// The latest backup that the cluster has completed.
@@ -44,6 +53,17 @@ pub struct LastBackup {
 }
 
 impl Ledger {
+    /// Decodes a stored ledger.
+    ///
+    /// # Errors
+    /// Fails if the value is not a ledger that this version can read.
+    pub fn decode(value: &[u8]) -> serde_json::Result<Self> {
+        let mut ledger: Self = serde_json::from_slice(value)?;
+        // Releases before 0.10.0 do not store which restores are settled.
+        ledger.settle_restores();
+        Ok(ledger)
+    }
+
     /// Returns the running job.
     #[must_use]
     pub fn running(&self) -> Option<&Job> {
@@ -97,13 +117,14 @@ impl Ledger {
             return;
         };
         if let (Phase::Commit, Some(id)) = (job.phase, job.work.backup()) {
+            self.series.clone_from(&job.series);
             self.last_backup = Some(LastBackup {
                 id: id.clone(),
                 url: job.url.clone(),
                 started_at: job.started_at,
             });
             if let Some(schedule) = self.schedule.as_mut().filter(|one| one.url == job.url) {
-                schedule.satisfied_at = schedule.satisfied_at.max(job.started_at);
+                schedule.satisfied_at = job.started_at;
             }
         }
         if let Work::Prune(retention) = &job.work {
@@ -122,30 +143,67 @@ impl Ledger {
         if let Some(schedule) = &mut self.schedule
             && has_failed
             && job.is_scheduled()
-            && job.unfinished_backup().is_some()
+            && job.phase < Phase::Prune
         {
             schedule.retry_after_failure(now);
         }
+        if matches!(job.work, Work::Backup { .. }) && job.phase >= Phase::Commit {
+            self.last_commit = Some(job.number);
+        }
         job.ending = Some(Ending { at: now, outcome });
         self.finished.insert(0, job);
-        self.finished.truncate(HISTORY_LEN);
+        self.settle_restores();
+        let mut older = self
+            .finished
+            .split_off(self.finished.len().min(HISTORY_LEN));
+        older.retain(|job| job.unfinished_restore().is_some());
+        self.finished.append(&mut older);
         self.finished.first()
     }
 
-    /// Returns the latest restore with its progress and its end, if it stopped after it had begun to
-    /// write the backup's keys.
+    /// Returns the origin of the backup that `job` is about to commit. `entries` are the backups in
+    /// its target, and `own` is this cluster.
     #[must_use]
-    pub fn interrupted_restore(&self) -> Option<(&Restore, &Progress, UnixMillis)> {
-        let (job, restore) = self.finished.iter().find_map(|job| match &job.work {
-            Work::Restore(restore) => Some((job, restore)),
-            _ => None,
-        })?;
-        let ending = job.ending.as_ref()?;
-        let progress = match job.phase >= Phase::Load {
-            true => &job.progress,
-            false => restore.resumes.as_ref()?,
+    pub fn origin(&self, job: &Job, entries: &[Entry], own: &ClusterTag) -> Origin {
+        let first_unknown = self
+            .last_commit
+            .map_or(job.number, |last| last.saturating_add(1));
+        let has_diverged = entries.iter().any(|entry| {
+            entry.series() == Some((own, self.series.as_ref()))
+                && entry.origin().and_then(|origin| origin.job) >= Some(first_unknown)
+        });
+        let targets = self.unfinished_restores().flat_map(|one| &one.targets);
+        let names = targets
+            .filter(|one| !one.is_settled)
+            .map(|one| one.name.clone());
+        Origin {
+            series: match has_diverged {
+                true => job.work.backup().cloned(),
+                false => self.series.clone(),
+            },
+            job: Some(job.number),
+            half_restored: BTreeSet::from_iter(names).into_iter().collect(),
+        }
+    }
+
+    /// Returns the retention for the prune phase of `job`.
+    #[must_use]
+    pub fn retention(&self, job: &Job) -> Retention {
+        let mut retention = match &job.work {
+            Work::Prune(retention) => retention.clone(),
+            // An operator may have changed or removed the schedule to save an old backup.
+            work => Retention {
+                keep: (self.schedule.as_ref().filter(|one| one.url == job.url))
+                    .and_then(|one| one.keep),
+                verified: work.backup().cloned(),
+                ..Retention::default()
+            },
         };
-        (ending.outcome != Outcome::Succeeded).then_some((restore, progress, ending.at))
+        retention.needed = self
+            .unfinished_restores()
+            .map(|one| one.id.clone())
+            .collect();
+        retention
     }
 
     /// Returns when the latest job that was stopped while it wrote keys ended. Its tasks may write
@@ -159,11 +217,7 @@ impl Ledger {
     /// Returns whether a scheduled backup should start now.
     #[must_use]
     pub fn is_backup_due(&self, now: UnixMillis) -> bool {
-        self.running.is_none()
-            && self
-                .schedule
-                .as_ref()
-                .is_some_and(|one| one.next_at() <= now)
+        self.running.is_none() && self.schedule.as_ref().is_some_and(|one| one.is_due(now))
     }
 
     /// Returns whether the schedule has gone for two periods without a complete backup in its target.
@@ -229,6 +283,27 @@ mod tests {
         tick(&mut ledger, 13 * HOUR);
         complete(&mut ledger, 13 * HOUR);
         assert!(!ledger.is_overdue(14 * HOUR) && !ledger.is_backup_due(14 * HOUR));
+    }
+
+    #[test]
+    fn schedule_continues_after_a_clock_that_was_ahead_is_corrected() {
+        let mut ledger = scheduled();
+        tick(&mut ledger, 9000 * HOUR);
+        complete(&mut ledger, 9000 * HOUR);
+        assert!(tick(&mut ledger, HOUR));
+        complete(&mut ledger, HOUR);
+        assert!(!ledger.is_backup_due(6 * HOUR) && ledger.is_backup_due(7 * HOUR));
+        assert!(ledger.is_overdue(14 * HOUR));
+    }
+
+    #[test]
+    fn running_backup_prunes_nothing_after_its_schedule_is_removed() {
+        let mut ledger = scheduled();
+        tick(&mut ledger, 0);
+        let job = ledger.running().unwrap().clone();
+        assert_eq!(ledger.retention(&job).keep, Some(2));
+        ledger.schedule = None;
+        assert_eq!(ledger.retention(&job).keep, None);
     }
 
     #[test]

@@ -17,7 +17,8 @@
 //! | `source` | Reads the data that is backed up |
 //! | `upload`, `restore`, `verify` | The work on one partition |
 //! | `strong` | Reads and writes strong namespaces |
-//! | `prune` | Retention, and removal of unreferenced objects |
+//! | [`marks`] | Records in the target that a backup is damaged or is being restored |
+//! | `prune` | Selects old backups, and removes them with their unreferenced objects |
 //! | [`ledger`] | The replicated record of the running job and the schedule |
 //! | `dispatcher`, `message`, `progress` | Assigns partitions to nodes, and tracks them |
 //!
@@ -32,6 +33,8 @@
 //! - `backup-5`: every object of an encrypted backup is encrypted with the key that its plan names.
 //!   Backups share objects only if both are plain or both have the same key.
 //! - `backup-6`: a part index is written only after all bytes of each large value in its partition.
+//! - `backup-7`: a schedule removes a complete backup only after it has verified a later one that
+//!   replaces it. No retention limit removes a backup that a running or unfinished restore needs.
 
 pub mod catalog;
 mod cipher;
@@ -45,6 +48,7 @@ mod layers;
 mod layout;
 pub mod ledger;
 mod manifest;
+pub mod marks;
 mod message;
 mod progress;
 mod prune;
@@ -67,7 +71,7 @@ pub use dispatcher::{Dispatcher, LEASE, STALL_LIMIT};
 pub use document::FORMAT;
 pub use error::{Error, Result};
 pub use id::{BackupId, ClusterTag, InvalidId};
-pub use manifest::{ClusterSettings, Manifest, NamespaceEntry, Plan};
+pub use manifest::{ClusterSettings, Manifest, NamespaceEntry, Origin, Plan};
 pub use message::{Report, Request, Task};
 pub use progress::{Progress, Tally};
 pub use prune::{Pruned, Retention, prune};

@@ -103,6 +103,25 @@ pub struct Manifest {
     /// The size in bytes of the largest value of each namespace that has large values, by its id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub largest_values: BTreeMap<u32, u64>,
+    /// The place of the backup in the history of its cluster.
+    #[serde(default)]
+    pub origin: Origin,
+}
+
+/// The facts from a cluster's ledger that decide which earlier backups a backup can replace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Origin {
+    /// The first backup of the series, or `None` for the cluster's original series.
+    ///
+    /// A cluster that is started from a copy of its directories has the tag and the schedule of the
+    /// original, but other data. It begins a new series when it finds a backup that it did not take.
+    pub series: Option<BackupId>,
+    /// The number of the job, which orders a series without a clock. A rescue has none, and neither
+    /// has a backup of a release before 0.10.0.
+    pub job: Option<u64>,
+    /// The namespaces that an unfinished restore had begun to replace or to fill.
+    pub half_restored: Vec<String>,
 }
 
 impl Document for Manifest {

@@ -4,7 +4,8 @@
 //! cluster may back up to the same target or prune it at the same time. The order of the steps
 //! makes that safe (`backup-3`):
 //!
-//! 1. Delete the plans of the removed backups. Each backup disappears from the list at once.
+//! 1. Delete the plans of the removed backups. Each backup disappears from the list at once. If a
+//!    restore has placed a hold on one of them in the meantime, write its plan again.
 //! 2. List the candidates for deletion. Objects that are written later are not candidates.
 //! 3. List the catalog. The owner of each candidate wrote its plan before the candidate, so a
 //!    running backup is in this list.
@@ -18,12 +19,14 @@
 //! Prune cannot read a backup whose key it lacks. That backup refers only to objects with the same
 //! key (`backup-5`), so prune keeps all of those.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod retention;
+
+use std::collections::BTreeSet;
 
 use ringwood_env::UnixMillis;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{self, Entry, PARTS_IN_MEMORY, State};
+use crate::catalog::{self, Entry, Marks, PARTS_IN_MEMORY, State};
 use crate::error::{Error, Result};
 use crate::id::{BackupId, ClusterTag};
 use crate::injected_bugs::{InjectedBug, is_injected};
@@ -31,29 +34,10 @@ use crate::layout;
 use crate::manifest::PartIndex;
 use crate::store::{self, Store};
 
-/// The age in milliseconds at which an incomplete backup of the pruning cluster is abandoned. A
-/// cluster runs one job at a time, so only a backup that is about to start can be younger.
-const ABANDONED_AFTER: u64 = 3_600_000;
+pub use retention::Retention;
 
 /// How often the catalog is read before prune gives up waiting for it to stay the same.
 const MARK_ATTEMPTS: usize = 10;
-
-/// Selects the backups that prune removes.
-///
-/// A complete backup is kept if either limit keeps it. The limits apply to the backups of each
-/// cluster separately, and always keep its latest one. Without a limit, all are kept.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Retention {
-    /// Keep this many of the latest backups.
-    pub keep: Option<u32>,
-    /// Keep the backups that began within this many milliseconds.
-    pub keep_within: Option<u64>,
-    /// Remove these backups, whatever their state.
-    pub remove: Vec<BackupId>,
-    /// Apply the limits only to the backups of the cluster that prunes.
-    #[serde(default)]
-    pub own_only: bool,
-}
 
 /// The result of a prune.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,43 +46,6 @@ pub struct Pruned {
     pub backups: u64,
     /// The number of objects that were deleted, apart from plans.
     pub objects: u64,
-}
-
-impl Retention {
-    /// Returns the backups to remove. `entries` are ordered oldest first, and `own` is the cluster
-    /// that prunes.
-    #[must_use]
-    pub fn select(&self, entries: &[Entry], own: &ClusterTag, now: UnixMillis) -> Vec<BackupId> {
-        let mut newer = BTreeMap::<(&ClusterTag, bool), u32>::new();
-        let mut removed = Vec::new();
-        for entry in entries.iter().rev() {
-            let is_removed = match &entry.state {
-                _ if self.remove.contains(&entry.id) => true,
-                State::Complete(plan, _) if self.own_only && plan.cluster != *own => false,
-                State::Complete(plan, _) => {
-                    // A rescue that lacks partitions must not displace a whole backup.
-                    let is_whole = plan.missing_partitions == 0;
-                    let newer = newer.entry((&plan.cluster, is_whole)).or_default();
-                    *newer += 1;
-                    !self.keeps(*newer, now.saturating_sub(plan.started_at))
-                }
-                State::Incomplete(plan) => {
-                    plan.cluster == *own && now.saturating_sub(plan.started_at) > ABANDONED_AFTER
-                }
-                State::Unreadable(_) => false,
-            };
-            removed.extend(is_removed.then(|| entry.id.clone()));
-        }
-        removed
-    }
-
-    /// Returns whether the `rank`-th latest backup of a cluster is kept.
-    fn keeps(&self, rank: u32, age: u64) -> bool {
-        rank == 1
-            || (self.keep.is_none() && self.keep_within.is_none())
-            || self.keep.is_some_and(|keep| rank <= keep)
-            || self.keep_within.is_some_and(|within| age <= within)
-    }
 }
 
 /// Removes the backups that `retention` selects, and deletes all objects that are not needed.
@@ -112,9 +59,13 @@ pub async fn prune(
     own: &ClusterTag,
     now: UnixMillis,
 ) -> Result<Pruned> {
-    let removed = retention.select(&catalog::list(store).await?, own, now);
-    for id in &removed {
-        catalog::withdraw(store, id).await?;
+    let mut backups = 0;
+    let entries = catalog::list(store).await?;
+    for entry in retention.select(&entries, own, now) {
+        catalog::withdraw(store, &entry.id).await?;
+        let stays =
+            !retention.remove.contains(&entry.id) && reinstate_if_held(store, entry).await?;
+        backups += u64::from(!stays);
     }
     let mut candidates = Vec::new();
     for folder in [layout::CATALOG, layout::PARTS, layout::DATA] {
@@ -124,9 +75,22 @@ pub async fn prune(
     let garbage = candidates.iter().filter(|name| !needed.contains(name));
     let deletes: Vec<_> = garbage.map(|name| store::delete(store, name)).collect();
     Ok(Pruned {
-        backups: removed.len() as u64,
+        backups,
         objects: store::run_all(deletes).await?.len() as u64,
     })
+}
+
+/// Lists a withdrawn backup again if a restore has begun to use it, and returns whether it did.
+async fn reinstate_if_held(store: &impl Store, entry: &Entry) -> Result<bool> {
+    let State::Complete(plan, _) = &entry.state else {
+        return Ok(false);
+    };
+    let names = store::list(store, layout::CATALOG).await?;
+    let is_held = Marks::of(&entry.id, &names).is_held;
+    if is_held {
+        catalog::write(store, plan, &layout::plan(&entry.id), plan).await?;
+    }
+    Ok(is_held)
 }
 
 /// The objects that must be kept.
@@ -168,7 +132,7 @@ async fn mark(store: &impl Store) -> Result<Needed> {
 
 async fn needed_by(store: &impl Store, catalog_names: &[String]) -> Result<Needed> {
     let mut needed = Needed::default();
-    for entry in catalog::read_entries(store, &catalog::plan_ids(catalog_names)).await? {
+    for entry in catalog::read_entries(store, catalog_names, usize::MAX).await? {
         let (parts, is_complete) = match entry.state {
             State::Complete(_, manifest) => (manifest.parts, true),
             State::Incomplete(plan) => (plan.base_parts, false),

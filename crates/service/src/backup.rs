@@ -36,7 +36,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_backup::BackupId;
-use ringwood_backup::ledger::{Job, Work};
+use ringwood_backup::ledger::{Job, Ledger};
+use ringwood_backup::marks::Hold;
 use ringwood_env::{Random, SystemRandom, UnixMillis};
 use tokio::sync::Notify;
 
@@ -50,8 +51,8 @@ pub use operations::{Backups, DEFAULT_RATE};
 pub use rescue::{Rescued, rescue};
 
 use register::LedgerRegister;
-use target::Target;
 pub(crate) use target::TargetUrl;
+use target::{Target, promptly};
 use worker::Worker;
 
 /// The time limit of each read, write and metadata change that a job makes.
@@ -77,9 +78,9 @@ impl BackupRuntime {
         }
     }
 
-    /// Returns whether the ledger shows a running backup, or cannot be read.
+    /// Returns whether the ledger shows a backup that is not committed yet, or cannot be read.
     pub(crate) async fn may_be_backing_up(&self) -> bool {
-        let is_backup = |job: &Job| matches!(job.work, Work::Backup { .. });
+        let is_backup = |job: &Job| job.unfinished_backup().is_some();
         match self.ledger.read().await {
             Ok(known) => known.ledger.running().is_some_and(is_backup),
             Err(_) => true,
@@ -89,6 +90,30 @@ impl BackupRuntime {
     /// Leads jobs and serves the requests of other leaders until the future is dropped.
     pub(crate) async fn run(&self) {
         tokio::join!(leader::run(self), self.worker.serve_peers());
+    }
+
+    /// Changes the ledger, and then releases the backups that no restore needs any more.
+    async fn update_and_release<T>(&self, change: impl Fn(&mut Ledger) -> Result<T>) -> Result<T> {
+        let change = move |ledger: &mut Ledger| {
+            let earlier = ledger.clone();
+            Ok((change(ledger)?, ledger.holds_ended_since(&earlier)))
+        };
+        let (result, ended) = self.ledger.update(change).await?;
+        for hold in &ended {
+            self.release(hold).await;
+        }
+        Ok(result)
+    }
+
+    async fn release(&self, hold: &Hold) {
+        let release = async {
+            let target = open_target(&self.backend, &TargetUrl::parse(&hold.url)?)?;
+            hold.release(&target).await;
+            Result::<()>::Ok(())
+        };
+        if let Err(error) = promptly(release).await {
+            tracing::warn!(id = %hold.id, %error, "cannot release the backup of a restore; prune it by its id when it is obsolete");
+        }
     }
 }
 

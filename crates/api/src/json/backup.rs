@@ -73,6 +73,10 @@ pub struct RestoreBody {
     /// It overwrites keys that clients have written since.
     #[serde(default)]
     pub resume: bool,
+    /// Start no job, and give up the unfinished restores from this target. Their namespaces stay as
+    /// they are, and their backups can be pruned. The reply is the latest of these restores.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub abandon: bool,
     /// The number of generations that a strong namespace skips, so that its revisions exceed those
     /// issued after the backup. The default is 16.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -90,7 +94,7 @@ pub struct ScheduleBody {
     pub url: String,
     /// The seconds between two backups. The first backup starts at once.
     pub every: u64,
-    /// Prune to this many backups after each one. The default keeps all.
+    /// Verify each backup, and then prune to this many. The default keeps all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<u32>,
     /// The bytes of keys and values that each node may read per second.
@@ -112,7 +116,8 @@ pub struct BackupRow {
     pub id: String,
     /// `complete`, `incomplete` (running or interrupted) or `unreadable`.
     pub state: String,
-    /// The reason why the backup is unreadable, or why a complete one lacks data.
+    /// The reason why the backup is unreadable, or why a complete one is damaged, lacks data or
+    /// cannot be pruned.
     pub problem: Option<String>,
     /// A tag that identifies the cluster that was backed up.
     pub cluster: Option<String>,
@@ -146,7 +151,8 @@ pub struct BackupNamespace {
 /// The backup jobs and the schedule of this cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct BackupStatus {
-    /// The running job, if there is one, and the ten latest finished jobs. The latest comes first.
+    /// The running job, if there is one, the ten latest finished jobs, and older unfinished restores.
+    /// The latest comes first.
     pub jobs: Vec<JobReply>,
     /// The schedule.
     pub schedule: Option<ScheduleReply>,
@@ -217,6 +223,10 @@ pub struct JobReply {
     pub scheduled: bool,
     /// Whether a restore continues an interrupted one.
     pub resumed: bool,
+    /// Whether a restore stopped after it had begun to change namespaces, and has been neither
+    /// completed nor abandoned since. Its backup is not pruned.
+    #[serde(default)]
+    pub unfinished: bool,
     /// When the job began.
     pub started_at: u64,
     /// When the job ended.

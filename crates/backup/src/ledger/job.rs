@@ -6,6 +6,7 @@ use ringwood_env::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 use crate::id::BackupId;
+use crate::injected_bugs::{InjectedBug, is_injected};
 use crate::progress::Progress;
 use crate::prune::{Pruned, Retention};
 
@@ -23,6 +24,9 @@ pub struct Job {
     /// The id of the key of the backup that the job writes or reads, if that backup is encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
+    /// The [series](crate::Origin::series) of the backup that the job has committed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub series: Option<BackupId>,
     /// When the job began.
     pub started_at: UnixMillis,
     /// The current phase, or the last one of a finished job.
@@ -47,7 +51,7 @@ pub enum Work {
         partitions: u32,
         /// Whether the schedule started the job.
         is_scheduled: bool,
-        /// If set, the target is pruned to this many backups afterwards.
+        /// If set, the backup is verified, and the target is then pruned to this many backups.
         keep: Option<u32>,
     },
     /// Verifies a backup.
@@ -97,6 +101,10 @@ pub struct RestoreTarget {
     /// The lowest generation with which a strong namespace is created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub generation: Option<u16>,
+    /// Whether the namespace no longer depends on this restore: a restore of it has succeeded, a
+    /// later job has taken over, or an operator has abandoned it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_settled: bool,
 }
 
 /// A step of a job. The phases of each job run in the order of this list.
@@ -107,10 +115,11 @@ pub enum Phase {
     Upload,
     /// The leader writes the manifest.
     Commit,
+    /// The nodes download and check the partitions. A restore does this before it deletes data, and
+    /// a scheduled backup before it prunes.
+    Verify,
     /// The leader removes old backups.
     Prune,
-    /// The nodes download and check the partitions. A restore does this before it deletes data.
-    Verify,
     /// The leader creates the namespaces, without their quotas.
     Prepare,
     /// The nodes empty the default namespace.
@@ -153,6 +162,7 @@ impl Job {
             rate,
             work,
             key: None,
+            series: None,
             started_at: now,
             phase,
             progress: Progress::new(partitions.unwrap_or(0)),
@@ -193,7 +203,8 @@ impl Job {
             Work::Restore(restore) if phase == Phase::Load => restore.resumes.clone(),
             _ => None,
         };
-        if let Some(progress) = resumed.or(partitions.map(Progress::new)) {
+        if let Some(mut progress) = resumed.or(partitions.map(Progress::new)) {
+            progress.tally.uploaded_bytes = self.progress.tally.uploaded_bytes;
             self.progress = progress;
         }
         true
@@ -219,6 +230,8 @@ impl Work {
             } => vec![
                 Some((Phase::Upload, Some(partitions))),
                 Some((Phase::Commit, None)),
+                keep.filter(|_| !is_injected(InjectedBug::PrunedUnverified))
+                    .map(|_| (Phase::Verify, Some(partitions))),
                 keep.map(|_| (Phase::Prune, None)),
             ],
             &Self::Verify { partitions, .. } => vec![Some((Phase::Verify, Some(partitions)))],

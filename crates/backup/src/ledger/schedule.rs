@@ -52,9 +52,22 @@ impl Schedule {
         self.retry_at.map_or(self.due_at, |at| at.min(self.due_at))
     }
 
+    pub(super) fn is_due(&self, now: UnixMillis) -> bool {
+        self.next_at() <= now || self.is_ahead_of(now)
+    }
+
+    /// Returns whether a clock that was ahead has set the next period. Waiting for that period would
+    /// leave the cluster without backups.
+    fn is_ahead_of(&self, now: UnixMillis) -> bool {
+        self.due_at.saturating_sub(now) > self.every.saturating_mul(2)
+    }
+
     /// Records that the backup of the current period begins, and returns its job. Periods that have
     /// passed without a backup are skipped.
     pub fn begin(&mut self, id: BackupId, partitions: u32, now: UnixMillis) -> Job {
+        if self.is_ahead_of(now) {
+            (self.due_at, self.satisfied_at) = (now, self.satisfied_at.min(now));
+        }
         if let Some(late) = now.checked_sub(self.due_at) {
             let into_period = late.checked_rem(self.every).unwrap_or(0);
             self.due_at = (now - into_period).saturating_add(self.every);

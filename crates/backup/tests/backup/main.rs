@@ -9,6 +9,7 @@ mod encryption;
 mod format;
 mod large;
 mod pruning;
+mod retention;
 mod round_trip;
 mod strong;
 mod support;

@@ -1,9 +1,10 @@
 //! Prune removes the selected backups, and nothing that another backup needs (`backup-3`).
 
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 
 use ringwood_backup::catalog::{self, State};
+use ringwood_backup::marks::Hold;
 use ringwood_backup::{BackupId, Error, Retention, prune, upload_partition};
 use ringwood_env::SeededRandom;
 use ringwood_types::PartitionId;
@@ -79,7 +80,7 @@ fn shared_target_needs_an_id_and_a_schedule_prunes_only_its_own_backups() {
     let (old, new, store) = (Single::new(1), Single::new(1), Memory::default());
     let backups = [&old, &old, &new, &new].map(|node| run(node.back_up(&store)).unwrap().id);
     let scheduled = Retention {
-        own_only: true,
+        verified: Some(backups[3].clone()),
         ..keep(1)
     };
     run(prune(&store, &scheduled, &new.tag(), 0)).unwrap();
@@ -151,5 +152,29 @@ fn backup_3_backups_survive_any_interleaving_with_prunes_that_remove_their_bases
         );
         let verified = source.verify(&store, &entries[0].id);
         assert_eq!(verified, Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn backup_7_hold_that_is_placed_during_a_prune_either_fails_or_keeps_the_backup() {
+    let (source, before) = (Single::new(1), Memory::default());
+    source.fill();
+    let [id, _] = [(); 2].map(|()| run(source.back_up(&before)).unwrap().id);
+    let hold = Hold {
+        url: String::new(),
+        id,
+        token: 1,
+    };
+    let (tag, retention) = (source.tag(), keep(1));
+    for steps in 0.. {
+        let store = Memory::with(before.objects());
+        let mut pruning = pin!(prune(&store, &retention, &tag, 0));
+        assert!((0..steps).all(|_| step(pruning.as_mut()).is_none()));
+        if run(hold.place(&store)).is_err() {
+            assert!(steps > 1);
+            break;
+        }
+        assert_eq!(run(pruning).unwrap().backups, 0);
+        assert_eq!(source.verify(&store, &hold.id), Ok(()), "{steps}");
     }
 }

@@ -94,7 +94,8 @@ pub(crate) struct Verify {
 /// Remove old backups, and delete the objects that no other backup needs.
 ///
 /// A backup stays if --keep or --keep-within keeps it. Both apply to the backups of each cluster
-/// separately, and always keep its latest one.
+/// separately, and always keep its latest one. A backup that is known to be damaged does not count,
+/// and one that a restore needs stays.
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("retention").required(true).multiple(true))]
 pub(crate) struct Prune {

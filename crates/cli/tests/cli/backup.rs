@@ -1,6 +1,6 @@
 //! Backup and restore with real processes and `file://` targets.
 //!
-//! `restore`, `jobs` and `collections` use one node, `bad_targets` adds damaged and unusable targets, `large` uses three
+//! `restore`, `retention`, `jobs` and `collections` use one node, `bad_targets` adds damaged and unusable targets, `large` uses three
 //! nodes and `cluster` five. This file has their helpers.
 
 mod bad_targets;
@@ -9,6 +9,7 @@ mod collections;
 mod jobs;
 mod large;
 mod restore;
+mod retention;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -10,7 +10,7 @@ use futures_util::stream::FuturesUnordered;
 use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Job, Ledger, Outcome, Phase, Work};
 use ringwood_backup::{
-    ClusterTag, Dispatcher, LEASE, Report, Request, Retention, STALL_LIMIT, Task, catalog, prune,
+    ClusterTag, Dispatcher, LEASE, Report, Request, STALL_LIMIT, Task, catalog, marks, prune,
 };
 use ringwood_node::Cluster;
 use ringwood_types::{NodeId, PartitionId};
@@ -20,7 +20,7 @@ use super::members::Members;
 use super::namespaces::RestoredNamespaces;
 use super::operations::Backups;
 use super::report::cluster_settings;
-use super::target::TargetUrl;
+use super::target::{Target, TargetUrl};
 use super::{BackupRuntime, open_target};
 use crate::error::{Result, ServiceError};
 
@@ -60,7 +60,11 @@ async fn lead(runtime: &BackupRuntime) -> Result<()> {
             let is_taken_over = known.epoch.is_some() && continued != Some(job.number);
             let now = runtime.backend.node.now();
             let pause = pause_for_old_tasks(&known.ledger, job, is_taken_over, now);
-            let phase = PhaseRunner { runtime, job };
+            let phase = PhaseRunner {
+                runtime,
+                ledger: &known.ledger,
+                job,
+            };
             continued = tokio::select! {
                 result = async {
                     runtime.backend.wait_for_epoch(known.epoch).await;
@@ -92,6 +96,8 @@ fn pause_for_old_tasks(ledger: &Ledger, job: &Job, is_taken_over: bool, now: u64
 /// The current phase of the running job.
 struct PhaseRunner<'a> {
     runtime: &'a BackupRuntime,
+    /// The ledger at the start of the phase.
+    ledger: &'a Ledger,
     job: &'a Job,
 }
 
@@ -99,7 +105,8 @@ impl PhaseRunner<'_> {
     /// Runs the phase. Returns the job with the results of the phase, or the cause of its failure.
     async fn run(&self) -> Result<Job, String> {
         match self.job.phase {
-            Phase::Upload | Phase::Verify | Phase::Clear | Phase::Load => self.dispatch().await,
+            Phase::Upload | Phase::Clear | Phase::Load => self.dispatch().await,
+            Phase::Verify => self.verify().await,
             Phase::Commit | Phase::Prune | Phase::Prepare | Phase::Finish => {
                 let began = Instant::now();
                 loop {
@@ -115,6 +122,19 @@ impl PhaseRunner<'_> {
                 }
             }
         }
+    }
+
+    /// Has the workers verify the backup, and removes its damage mark if it is intact.
+    async fn verify(&self) -> Result<Job, String> {
+        let job = self.dispatch().await?;
+        if let (Ok(target), Some(id)) = (self.target(), job.work.backup()) {
+            marks::record_intact(&target, id).await;
+        }
+        Ok(job)
+    }
+
+    fn target(&self) -> Result<Target> {
+        open_target(&self.runtime.backend, &TargetUrl::parse(&self.job.url)?)
     }
 
     /// Waits until this node is not the leader, or the job has left this phase.
@@ -150,7 +170,7 @@ impl PhaseRunner<'_> {
             }
             Ok(ledger.running().is_none())
         };
-        let has_ended = self.runtime.ledger.update(change).await?;
+        let has_ended = self.runtime.update_and_release(change).await?;
         match result {
             Err(cause) => {
                 tracing::error!(
@@ -181,7 +201,7 @@ impl PhaseRunner<'_> {
     /// Runs a phase that needs no other node.
     async fn run_alone(&self) -> Result<Job> {
         let (backend, mut job) = (&*self.runtime.backend, self.job.clone());
-        let target = open_target(backend, &TargetUrl::parse(&job.url)?)?;
+        let target = self.target()?;
         let (own, now) = (
             ClusterTag::of(backend.node.identity().ring),
             backend.node.now(),
@@ -194,21 +214,21 @@ impl PhaseRunner<'_> {
                     None => None,
                 };
                 let namespaces = backend.node.namespace_admin().all();
-                let manifest = catalog::commit(&target, id, &namespaces, settings, now).await?;
+                let origin = self
+                    .ledger
+                    .origin(self.job, &catalog::list(&target).await?, &own);
+                let manifest =
+                    catalog::commit_with_origin(&target, id, origin, &namespaces, settings, now)
+                        .await?;
+                job.series = manifest.origin.series;
                 // The workers also counted the namespaces that were dropped in the meantime.
                 job.progress.tally.keys = manifest.namespaces.iter().map(|one| one.keys).sum();
                 job.progress.tally.bytes = manifest.namespaces.iter().map(|one| one.bytes).sum();
             }
-            (_, Work::Backup { keep, .. }) => {
-                let retention = Retention {
-                    keep: *keep,
-                    own_only: true,
-                    ..Retention::default()
-                };
+            (_, Work::Backup { .. } | Work::Prune(_)) => {
+                // A backup is old only if the clock of the node that accepted the job agrees.
+                let (retention, now) = (self.ledger.retention(self.job), now.min(job.started_at));
                 job.pruned = Some(prune(&target, &retention, &own, now).await?);
-            }
-            (_, Work::Prune(retention)) => {
-                job.pruned = Some(prune(&target, retention, &own, now).await?);
             }
             (phase, Work::Restore(restore)) => {
                 let (_, manifest) = catalog::find(&target, Some(&restore.id)).await?;
@@ -216,6 +236,10 @@ impl PhaseRunner<'_> {
                 match phase {
                     Phase::Prepare => namespaces.prepare(restore).await?,
                     _ => namespaces.finish(restore).await?,
+                }
+                // A client that sees the restore succeed must be able to prune its backup.
+                if let Some(hold) = self.job.hold().filter(|_| phase == Phase::Finish) {
+                    hold.release(&target).await;
                 }
             }
             (_, Work::Verify { .. }) => {}

@@ -59,8 +59,8 @@ impl<'a> RestoredNamespaces<'a> {
             return Ok(restore);
         }
         if request.resume {
-            let detail = "there is nothing to resume: the latest restore was not interrupted, had \
-                          another backup or other namespaces, or `overwrite` is set";
+            let detail = "there is nothing to resume: no unfinished restore has begun to write this \
+                          backup into these namespaces, or `overwrite` is set";
             return Err(ServiceError::new(Code::BackupJobNotFound, detail));
         }
         for target in &mut restore.targets {
@@ -115,6 +115,7 @@ impl<'a> RestoredNamespaces<'a> {
             replaces: None,
             id: None,
             generation: None,
+            is_settled: false,
         });
         let targets: Vec<_> = targets.collect();
         if let Some(name) = request.namespace.as_ref().filter(|_| targets.is_empty()) {
@@ -153,29 +154,29 @@ impl<'a> RestoredNamespaces<'a> {
         Ok(generation.ok_or(Refused::GenerationsExhausted)?)
     }
 
-    /// Makes `restore` continue the latest restore, if that one was interrupted while it wrote the
+    /// Makes `restore` continue an unfinished restore, if one was interrupted while it wrote the
     /// same backup into the same namespaces. Unless `at_any_age` is set, it must be recent.
     fn resume(&self, restore: &mut Restore, ledger: &Ledger, at_any_age: bool) -> bool {
-        let Some((earlier, progress, ended_at)) = ledger.interrupted_restore() else {
-            return false;
-        };
         let is_same = |(old, new): (&RestoreTarget, &RestoreTarget)| {
             let existing = self.existing(&new.name).ok().flatten();
             (old.source, &old.name) == (new.source, &new.name)
                 && existing.is_some_and(|one| Some(one.id().get()) == old.id)
         };
-        let is_recent = self.backend.node.now().saturating_sub(ended_at) <= RESUME_WITHIN;
-        let continues = (is_recent || at_any_age)
-            && earlier.id == restore.id
-            && earlier.targets.len() == restore.targets.len()
-            && earlier.targets.iter().zip(&restore.targets).all(is_same);
-        if continues {
-            (restore.token, restore.resumes) = (earlier.token, Some(progress.clone()));
-            for (new, old) in restore.targets.iter_mut().zip(&earlier.targets) {
-                (new.id, new.generation) = (old.id, old.generation);
-            }
+        let found = ledger
+            .resumable_restores(&self.manifest.id)
+            .find(|(earlier, _, ended_at)| {
+                (at_any_age || self.backend.node.now().saturating_sub(*ended_at) <= RESUME_WITHIN)
+                    && earlier.targets.len() == restore.targets.len()
+                    && earlier.targets.iter().zip(&restore.targets).all(is_same)
+            });
+        let Some((earlier, progress, _)) = found else {
+            return false;
+        };
+        (restore.token, restore.resumes) = (earlier.token, Some(progress.clone()));
+        for (new, old) in restore.targets.iter_mut().zip(&earlier.targets) {
+            (new.id, new.generation) = (old.id, old.generation);
         }
-        continues
+        true
     }
 
     /// Drops the namespaces that are replaced, creates the missing ones, and records their ids.

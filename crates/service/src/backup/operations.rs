@@ -3,16 +3,16 @@
 //! An operation that starts a job first does every check that is quick: the URL, the credentials of
 //! each node, the backup, and the namespaces. It returns as soon as the job is recorded.
 
+mod restore;
+
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{
-    BackupBody, BackupList, BackupStatus, JobReply, PruneBody, RestoreBody, ScheduleBody,
-    VerifyBackupBody,
+    BackupBody, BackupList, BackupStatus, JobReply, PruneBody, ScheduleBody, VerifyBackupBody,
 };
 use ringwood_backup::ledger::{self, Job, Ledger, Schedule, Work};
 use ringwood_backup::{BackupId, Error, Manifest, Plan, Retention, catalog};
 
 use super::members::Members;
-use super::namespaces::RestoredNamespaces;
 use super::target::{Target, TargetUrl, promptly};
 use super::{BackupRuntime, keys, new_backup_id, open_target, report};
 use crate::context::RequestContext;
@@ -121,7 +121,7 @@ impl<'a> Backups<'a> {
                 .iter()
                 .map(|id| parse_id(id))
                 .collect::<Result<_>>()?,
-            own_only: false,
+            ..Retention::default()
         };
         if retention == Retention::default() {
             return Err(invalid(
@@ -138,29 +138,6 @@ impl<'a> Backups<'a> {
             .await
     }
 
-    /// Starts a restore, or resumes the interrupted restore of the same backup and namespaces.
-    ///
-    /// # Errors
-    /// `NAMESPACE_NOT_EMPTY`, `NAMESPACE_NOT_FOUND`, or the errors of [`Backups::verify`].
-    pub async fn restore(
-        self,
-        _context: &RequestContext<'_>,
-        body: &RestoreBody,
-    ) -> Result<JobReply> {
-        let (url, rate) = (TargetUrl::parse(&body.url)?, rate(body.rate)?);
-        if body.new_name.is_some() && body.namespace.is_none() {
-            return Err(invalid(
-                "a new name needs the namespace that gets it".to_owned(),
-            ));
-        }
-        let (plan, manifest) = self.find(&url, body.id.as_deref()).await?;
-        let ledger = self.runtime.ledger.read().await?.ledger;
-        let namespaces = RestoredNamespaces::new(&self.runtime.backend, &manifest);
-        let restore = namespaces.plan(body, plan.partitions, &ledger).await?;
-        self.start(&url, rate, Work::Restore(restore), plan.key)
-            .await
-    }
-
     /// Cancels the running job. A cancelled backup is removed from its target.
     ///
     /// # Errors
@@ -172,7 +149,7 @@ impl<'a> Backups<'a> {
                 ServiceError::new(Code::BackupJobNotFound, "no backup job is running")
             })
         };
-        let job = self.runtime.ledger.update(cancel).await?;
+        let job = self.runtime.update_and_release(cancel).await?;
         self.discard(&job).await;
         Ok(report::job(&job))
     }

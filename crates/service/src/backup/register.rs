@@ -166,7 +166,7 @@ impl LedgerRegister {
 }
 
 fn decode(value: &[u8]) -> Result<Ledger> {
-    serde_json::from_slice(value).map_err(|cause| {
+    Ledger::decode(value).map_err(|cause| {
         let detail =
             format!("a newer version wrote the record of backup jobs ({cause}); upgrade this node");
         ServiceError::new(Code::UpgradeRequired, detail)

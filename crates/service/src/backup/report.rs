@@ -4,9 +4,9 @@ use ringwood_api::error::Code;
 use ringwood_api::json::{
     BackupNamespace, BackupRow, BackupStatus, JobReply, LastBackup, ScheduleReply,
 };
-use ringwood_backup::catalog::{Entry, State};
+use ringwood_backup::catalog::{Entry, Marks, State};
 use ringwood_backup::ledger::{Job, Ledger, Outcome, Work};
-use ringwood_backup::{ClusterSettings, Error};
+use ringwood_backup::{ClusterSettings, Error, Manifest, Plan};
 use ringwood_env::UnixMillis;
 use ringwood_protocol::topology::{Feature, Topology};
 
@@ -31,9 +31,7 @@ pub(super) fn backup(entry: &Entry) -> BackupRow {
             "unreadable"
         }
         State::Complete(plan, manifest) => {
-            let (missing, all) = (plan.missing_partitions, plan.partitions);
-            row.problem = (missing > 0)
-                .then(|| format!("it was rescued without {missing} of {all} partitions"));
+            row.problem = problem(plan, manifest, entry.marks);
             let namespaces = manifest.namespaces.iter().map(|one| BackupNamespace {
                 name: one.name.clone(),
                 keys: one.keys,
@@ -48,6 +46,25 @@ pub(super) fn backup(entry: &Entry) -> BackupRow {
     };
     row.state = state.to_owned();
     row
+}
+
+/// Describes everything that an operator should know about a complete backup.
+fn problem(plan: &Plan, manifest: &Manifest, marks: Marks) -> Option<String> {
+    let (missing, all) = (plan.missing_partitions, plan.partitions);
+    let names = manifest.origin.half_restored.join(", ");
+    let problems = [
+        marks
+            .is_damaged
+            .then(|| "it has a damaged object".to_owned()),
+        (missing > 0).then(|| format!("it was rescued without {missing} of {all} partitions")),
+        (!names.is_empty())
+            .then(|| format!("it was taken while the restore of {names} was unfinished")),
+        marks
+            .is_held
+            .then(|| "a restore needs it, so only a prune by its id removes it".to_owned()),
+    ];
+    let text = Vec::from_iter(problems.into_iter().flatten()).join("; ");
+    (!text.is_empty()).then_some(text)
 }
 
 pub(super) fn status(ledger: &Ledger, now: UnixMillis) -> BackupStatus {
@@ -96,6 +113,7 @@ pub(super) fn job(job: &Job) -> JobReply {
         namespaces: targets.map(|target| target.name.clone()).collect(),
         scheduled: job.is_scheduled(),
         resumed: restore.is_some_and(|restore| restore.resumes.is_some()),
+        unfinished: job.unfinished_restore().is_some(),
         started_at: job.started_at,
         finished_at: job.ending.as_ref().map(|ending| ending.at),
         partitions: progress.partitions,
@@ -178,7 +196,9 @@ impl From<Error> for ServiceError {
             | Error::UnknownBackup(_)
             | Error::Incomplete(_)
             | Error::Withdrawn(_) => Code::BackupNotFound,
-            Error::SeveralClusters(_) | Error::Partial(_) => Code::ParameterInvalid,
+            Error::SeveralClusters(_) | Error::Partial(_) | Error::HalfRestored(_) => {
+                Code::ParameterInvalid
+            }
             Error::MissingKey { .. } | Error::PlainUpload | Error::PlainLatest(_) => {
                 Code::BackupKeyMismatch
             }

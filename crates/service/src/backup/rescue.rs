@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_api::json::BackupRow;
-use ringwood_backup::catalog::{self, Entry, State};
+use ringwood_backup::catalog::{self, Entry, Marks, State};
 use ringwood_backup::{CutPage, Error, Source, upload_partition};
 use ringwood_env::{Clock, SystemClock, UnixMillis};
 use ringwood_lsm::Options;
@@ -118,6 +118,7 @@ pub async fn rescue(
     let entry = Entry {
         id: plan.id.clone(),
         state: State::Complete(plan, manifest),
+        marks: Marks::default(),
     };
     Ok(Rescued {
         backup: report::backup(&entry),

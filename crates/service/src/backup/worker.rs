@@ -10,7 +10,7 @@ use std::time::Duration;
 use ringwood_api::error::Code;
 use ringwood_backup::ledger::{Job, Phase, Restore, Work};
 use ringwood_backup::{
-    Error, Manifest, Plan, Report, Request, Tally, Task, catalog, clear_partition,
+    Error, Manifest, Plan, Report, Request, Tally, Task, catalog, clear_partition, marks,
     restore_partition, upload_partition, verify_partition, verify_restorable,
 };
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
@@ -36,9 +36,10 @@ pub(super) struct Worker {
     session: tokio::sync::Mutex<Option<Arc<Session>>>,
 }
 
-/// The state that the tasks of one job share.
+/// The state that the tasks of one phase share.
 struct Session {
     job: u64,
+    phase: Phase,
     target: Target,
     plan: Plan,
     /// `None` while the backup is being taken.
@@ -150,30 +151,34 @@ impl Worker {
             throttle: &session.throttle,
         };
         let (target, partition) = (&session.target, task.partition);
-        Ok(match (task.phase, &session.manifest, &job.work) {
+        let result = match (task.phase, &session.manifest, &job.work) {
             (Phase::Upload, ..) => {
-                upload_partition(target, &replicas, &session.plan, partition).await?
+                upload_partition(target, &replicas, &session.plan, partition).await
             }
             (Phase::Verify, Some(manifest), Work::Restore(restore)) => {
                 let limit = |id| match restore.targets.iter().any(|one| one.source == id) {
                     true => self.backend.admission.limits.value_len,
                     false => usize::MAX,
                 };
-                verify_restorable(target, &replicas, manifest, partition, limit).await?
+                verify_restorable(target, &replicas, manifest, partition, limit).await
             }
             (Phase::Verify, Some(manifest), _) => {
-                verify_partition(target, &replicas, manifest, partition).await?
+                verify_partition(target, &replicas, manifest, partition).await
             }
             (Phase::Clear, ..) => {
                 let namespace = self.backend.node.namespace(DEFAULT_NAMESPACE)?;
-                clear_partition(&replicas, &namespace, partition).await?
+                clear_partition(&replicas, &namespace, partition).await
             }
             (Phase::Load, Some(manifest), Work::Restore(restore)) => {
                 let (into, token) = (self.destinations(restore)?, restore.token);
-                restore_partition(target, &replicas, manifest, partition, &into, token).await?
+                restore_partition(target, &replicas, manifest, partition, &into, token).await
             }
-            _ => return Err(Error::Revoked.into()),
-        })
+            _ => Err(Error::Revoked),
+        };
+        if let (Err(error), Some(manifest)) = (&result, &session.manifest) {
+            marks::record_damage(target, manifest, partition, error).await;
+        }
+        Ok(result?)
     }
 
     /// Waits until this node has applied the topology in which the job is in the task's phase.
@@ -191,22 +196,26 @@ impl Worker {
         Ok(job)
     }
 
-    /// Returns the session of a job, and opens it for the first task.
+    /// Returns the session of a job's phase, and opens it for the first task.
     async fn session(&self, job: &Job) -> Result<Arc<Session>> {
         let mut current = self.session.lock().await;
-        if let Some(session) = current.as_ref().filter(|one| one.job == job.number) {
+        if let Some(session) = current
+            .as_ref()
+            .filter(|one| (one.job, one.phase) == (job.number, job.phase))
+        {
             return Ok(Arc::clone(session));
         }
         let url = TargetUrl::parse(&job.url)?;
         let target = open_target(&self.backend, &url)?;
         let id = job.work.backup().ok_or(Error::Revoked)?;
         let plan = target.shared_plan(id).await?;
-        let manifest = match job.work {
-            Work::Backup { .. } => None,
+        let manifest = match job.phase {
+            Phase::Upload => None,
             _ => Some(catalog::find(&target, Some(id)).await?.1),
         };
         let session = Session {
             job: job.number,
+            phase: job.phase,
             target,
             plan,
             manifest,

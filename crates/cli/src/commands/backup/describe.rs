@@ -110,6 +110,10 @@ pub(crate) fn consequence(job: &JobReply) -> String {
         ("backup", "prune") => {
             format!("Backup {id} is complete, but older backups may remain in the target.")
         }
+        ("backup", "verify") => format!(
+            "Backup {id} is not verified, so no backup was pruned. If it is damaged, the next backup \
+             uploads all data again."
+        ),
         ("backup", _) if job.scheduled && has_failed => {
             "No backup was made, and earlier backups are intact. The schedule tries again."
                 .to_owned()
@@ -117,8 +121,8 @@ pub(crate) fn consequence(job: &JobReply) -> String {
         ("backup", _) => "No backup was made, and earlier backups are intact.".to_owned(),
         ("prune", _) => "The kept backups are intact. Run the prune again to finish it.".to_owned(),
         ("verify", _) if has_failed => format!(
-            "Backup {id} is not verified. If it is damaged, take the next backup with `ringwood \
-             backup create URL --full`, because an incremental one can inherit the damage."
+            "Backup {id} is not verified. If it is damaged, take a new backup, which uploads the \
+             damaged data again."
         ),
         ("verify", _) => format!("Backup {id} is not verified."),
         ("restore", "verify") => "Nothing was changed.".to_owned(),
@@ -180,6 +184,7 @@ mod tests {
         for (kind, phase, expected) in [
             ("backup", "upload", "No backup was made"),
             ("backup", "commit", "No backup was made"),
+            ("backup", "verify", "no backup was pruned"),
             ("backup", "prune", "Backup ID is complete"),
             ("restore", "verify", "Nothing was changed"),
             ("restore", "clear", "Run the same command again"),

@@ -3,13 +3,16 @@
 use anyhow::Result;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use ringwood_api::json::RestoreBody;
+use ringwood_api::json::{JobReply, RestoreBody};
 
+use super::describe;
 use super::job::{self, Detach, Throttle};
-use crate::client::Client;
+use crate::client::{Client, Reply};
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::confirm;
 use crate::ui::output::{self, Format};
+
+const PATH: &str = "/v1/backups/restore";
 
 /// Restore a backup into the running cluster.
 ///
@@ -38,6 +41,10 @@ pub(crate) struct Restore {
     /// --overwrite does the same. Keys that clients have written since may be overwritten.
     #[arg(long, conflicts_with = "overwrite")]
     resume: bool,
+    /// Give up the failed or cancelled restores from this target, and restore nothing. Their
+    /// namespaces stay as they are, and the schedule may prune their backups.
+    #[arg(long, conflicts_with_all = ["id", "new_name", "overwrite", "resume"])]
+    abandon: bool,
     /// Number of generations that strong namespaces skip, so that no fencing token is issued twice.
     /// The default is 16. Raise it if the backup was already restored into another cluster.
     #[arg(long, value_name = "N")]
@@ -73,11 +80,21 @@ impl Restore {
             new_name: self.new_name,
             overwrite: self.overwrite,
             resume: self.resume,
+            abandon: self.abandon,
             generation_margin: self.generation_margin,
             rate: self.throttle.bytes_per_second(),
         };
         let client = job::with_patience(client);
-        job::run(&client, "/v1/backups/restore", &body, self.detach, format)?;
+        if self.abandon {
+            let ended: Reply<JobReply> = client.post(PATH, &body).map_err(job::explain)?;
+            job::print(
+                format,
+                &ended,
+                &format!("{} was abandoned", describe::name(&ended)),
+            )?;
+        } else {
+            job::run(&client, PATH, &body, self.detach, format)?;
+        }
         Ok(Outcome::Done)
     }
 

@@ -28,7 +28,7 @@ pub(crate) struct Schedule {
     /// Time between two backups, such as 6h or 1d.
     #[arg(long, value_name = "TIME", requires = "target")]
     every: Option<Seconds>,
-    /// After each backup, prune the target to this many backups. The default keeps all.
+    /// Verify each backup, and then prune the target to this many backups. The default keeps all.
     #[arg(long, value_name = "COUNT", requires = "target")]
     keep: Option<u32>,
     #[command(flatten)]

@@ -8,7 +8,7 @@ use crate::cluster::wait_until;
 use crate::support::{Ran, Server};
 
 /// Starts a node with enough data to keep a job at the lowest rate busy for half a minute.
-fn node_with_data(site: &Site) -> Server {
+pub(super) fn node_with_data(site: &Site) -> Server {
     let node = site.node("old");
     put_keys(&node, "default", 0..200, 10_000);
     node

@@ -1,4 +1,4 @@
-//! Detects backups that are overdue, and backup jobs that have failed or are retrying an error.
+//! Detects backups that are overdue, unfinished restores, and jobs that have failed or are retrying.
 
 use ringwood_api::json::{BackupStatus, JobReply};
 
@@ -9,7 +9,12 @@ use super::Warning;
 /// Returns the warnings about the schedule and the recent jobs.
 pub(super) fn detect(status: &BackupStatus) -> impl Iterator<Item = Warning> {
     let failures = status.unresolved_failures().map(failed);
-    let warnings = overdue(status).into_iter().chain(failures);
+    let restores = status
+        .jobs
+        .iter()
+        .filter(|job| job.unfinished)
+        .map(unfinished);
+    let warnings = overdue(status).into_iter().chain(failures).chain(restores);
     warnings.chain(status.jobs.first().and_then(retrying))
 }
 
@@ -28,6 +33,21 @@ fn failed(job: &JobReply) -> Warning {
         severe: false,
         message: format!("Backup {}.", describe::job(job)),
         action: describe::consequence(job),
+    }
+}
+
+fn unfinished(job: &JobReply) -> Warning {
+    Warning {
+        severe: false,
+        message: format!(
+            "The restore of backup {} is unfinished, so {} may lack keys, and new backups replace no whole one.",
+            job.backup.as_deref().unwrap_or_default(),
+            job.namespaces.join(", ")
+        ),
+        action: format!(
+            "Resume or repeat the restore. To keep the namespaces as they are, run `ringwood restore {} --abandon`.",
+            job.url
+        ),
     }
 }
 

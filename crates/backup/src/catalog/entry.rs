@@ -1,0 +1,131 @@
+//! One backup as the catalog lists it, and the order of the list.
+
+use std::collections::BTreeMap;
+
+use crate::error::{Error, Result};
+use crate::id::{BackupId, ClusterTag};
+use crate::injected_bugs::{InjectedBug, is_injected};
+use crate::layout;
+use crate::manifest::{Manifest, Origin, Plan};
+
+/// One backup in a target.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    /// The id.
+    pub id: BackupId,
+    /// The state, with the documents that could be read.
+    pub state: State,
+    /// The marks that jobs have left on it.
+    pub marks: Marks,
+}
+
+/// The state of a backup.
+#[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly all backups are complete")]
+pub enum State {
+    /// The backup has been committed.
+    Complete(Plan, Manifest),
+    /// The backup is running or was interrupted.
+    Incomplete(Plan),
+    /// The plan or the manifest is corrupt, has a newer format, or needs a key that this node lacks.
+    Unreadable(Error),
+}
+
+impl Entry {
+    /// Returns the plan, unless the backup is unreadable.
+    #[must_use]
+    pub fn plan(&self) -> Option<&Plan> {
+        match &self.state {
+            State::Complete(plan, _) | State::Incomplete(plan) => Some(plan),
+            State::Unreadable(_) => None,
+        }
+    }
+
+    /// Returns the id of the key that encrypts the backup, if it is known to have one.
+    #[must_use]
+    pub fn key(&self) -> Option<&str> {
+        match &self.state {
+            State::Unreadable(Error::MissingKey { key, .. }) => Some(key),
+            _ => self.plan()?.key.as_deref(),
+        }
+    }
+
+    /// Returns the origin of a complete backup.
+    pub(crate) fn origin(&self) -> Option<&Origin> {
+        match &self.state {
+            State::Complete(_, manifest) => Some(&manifest.origin),
+            _ => None,
+        }
+    }
+
+    /// Returns the cluster and the series of a complete backup.
+    pub(crate) fn series(&self) -> Option<(&ClusterTag, Option<&BackupId>)> {
+        Some((&self.plan()?.cluster, self.origin()?.series.as_ref()))
+    }
+
+    pub(super) fn into_complete(self) -> Result<(Plan, Manifest)> {
+        match self.state {
+            State::Complete(plan, manifest) => Ok((plan, manifest)),
+            State::Incomplete(_) => Err(Error::Incomplete(self.id)),
+            State::Unreadable(error) => Err(error),
+        }
+    }
+}
+
+/// The marks of one backup.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Marks {
+    /// A job has found one of its objects missing or corrupt.
+    pub is_damaged: bool,
+    /// A running or unfinished restore of some cluster needs it.
+    pub is_held: bool,
+}
+
+impl Marks {
+    /// Finds the marks of a backup in the sorted names of the catalog.
+    pub(crate) fn of(id: &BackupId, names: &[String]) -> Self {
+        let has = |prefix: String| {
+            let first = names.get(names.partition_point(|name| *name < prefix));
+            first.is_some_and(|name| name.starts_with(&prefix))
+        };
+        Self {
+            is_damaged: has(layout::damage_mark(id)),
+            is_held: has(layout::hold_prefix(id)) && !is_injected(InjectedBug::HoldIgnored),
+        }
+    }
+}
+
+/// Sorts backups, oldest first.
+///
+/// Only their times relate the backups of different series. A clock can be wrong, however, so the
+/// backups of each series then exchange places until they are in the order of their jobs.
+pub(super) fn sort(mut entries: Vec<Entry>) -> Vec<Entry> {
+    // Ids order backups by the second. The plan has the exact time.
+    entries.sort_by_key(|one| {
+        (
+            one.id.second().to_owned(),
+            one.plan().map(|plan| plan.started_at),
+        )
+    });
+    let job = |at: &usize| {
+        entries[*at]
+            .origin()?
+            .job
+            .filter(|_| !is_injected(InjectedBug::OrderedByClock))
+    };
+    let mut by_series = BTreeMap::<_, Vec<usize>>::new();
+    for at in (0..entries.len()).filter(|at| job(at).is_some()) {
+        by_series.entry(entries[at].series()).or_default().push(at);
+    }
+    let mut places = Vec::from_iter(0..entries.len());
+    for by_time in by_series.into_values() {
+        let mut by_job = by_time.clone();
+        by_job.sort_by_key(job);
+        for (from, to) in by_job.into_iter().zip(by_time) {
+            places[from] = to;
+        }
+    }
+    BTreeMap::from_iter(places.into_iter().zip(entries))
+        .into_values()
+        .collect()
+}

@@ -1,0 +1,112 @@
+//! Decides which backups a prune removes (`backup-7`).
+//!
+//! A backup leaves only when enough later backups can take its place. A later backup counts if it
+//! belongs to the same [series](crate::Origin::series) of the same cluster, is not known to be
+//! damaged, and lacks no data that the earlier one could restore.
+
+use std::collections::BTreeMap;
+
+use ringwood_env::UnixMillis;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::{Entry, State};
+use crate::id::{BackupId, ClusterTag};
+use crate::manifest::{Manifest, Plan};
+
+/// The age in milliseconds at which an incomplete backup of the pruning cluster is abandoned. A
+/// cluster runs one job at a time, so only a backup that is about to start can be younger.
+const ABANDONED_AFTER: u64 = 3_600_000;
+
+/// Selects the backups that prune removes.
+///
+/// A complete backup is kept if either limit keeps it, or if a restore needs it. The limits apply
+/// to each series separately, and always keep its latest backup. Without a limit, all are kept.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retention {
+    /// Keep this many of the latest backups.
+    pub keep: Option<u32>,
+    /// Keep the backups that began within this many milliseconds.
+    pub keep_within: Option<u64>,
+    /// Remove these backups, whatever their state.
+    pub remove: Vec<BackupId>,
+    /// The backups that the unfinished restores of the pruning cluster need.
+    #[serde(skip)]
+    pub needed: Vec<BackupId>,
+    /// The backup that a schedule has just verified. If it is set, the limits remove only backups
+    /// that this one replaces.
+    #[serde(skip)]
+    pub verified: Option<BackupId>,
+}
+
+/// How much of its cluster's data a complete backup holds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Coverage {
+    Whole,
+    /// An unfinished restore had left some namespaces with a part of their keys.
+    HalfRestored,
+    /// A rescue could not find some partitions.
+    PartlyRescued,
+}
+
+impl Coverage {
+    fn of(plan: &Plan, manifest: &Manifest) -> Self {
+        match (plan.missing_partitions, &manifest.origin.half_restored[..]) {
+            (0, []) => Self::Whole,
+            (0, _) => Self::HalfRestored,
+            _ => Self::PartlyRescued,
+        }
+    }
+
+    fn replaces(self, earlier: Self) -> bool {
+        self == earlier || (self, earlier) == (Self::Whole, Self::HalfRestored)
+    }
+}
+
+impl Retention {
+    /// Returns the backups to remove. `entries` are ordered oldest first, and `own` is the cluster
+    /// that prunes.
+    pub(crate) fn select<'a>(
+        &self,
+        entries: &'a [Entry],
+        own: &ClusterTag,
+        now: UnixMillis,
+    ) -> Vec<&'a Entry> {
+        let mut later_by_series = BTreeMap::<_, Vec<(&BackupId, Coverage)>>::new();
+        let mut removed = Vec::new();
+        for entry in entries.iter().rev() {
+            let is_removed = match &entry.state {
+                _ if self.remove.contains(&entry.id) => true,
+                State::Complete(plan, manifest) => {
+                    let coverage = Coverage::of(plan, manifest);
+                    let later = later_by_series.entry(entry.series()).or_default();
+                    let successors = later.iter().filter(|(_, one)| one.replaces(coverage));
+                    let successors: Vec<&BackupId> = successors.map(|&(id, _)| id).collect();
+                    later.extend((!entry.marks.is_damaged).then_some((&entry.id, coverage)));
+                    !self.keeps(entry, &successors, now.saturating_sub(plan.started_at))
+                }
+                State::Incomplete(plan) => {
+                    plan.cluster == *own && now.saturating_sub(plan.started_at) > ABANDONED_AFTER
+                }
+                State::Unreadable(_) => false,
+            };
+            removed.extend(is_removed.then_some(entry));
+        }
+        removed
+    }
+
+    /// Returns whether a complete backup stays. `successors` are the later ones that can replace it.
+    fn keeps(&self, entry: &Entry, successors: &[&BackupId], age: u64) -> bool {
+        let is_replaced = match &self.verified {
+            Some(verified) => successors.contains(&verified),
+            None => !successors.is_empty(),
+        };
+        !is_replaced
+            || entry.marks.is_held
+            || self.needed.contains(&entry.id)
+            || (self.keep.is_none() && self.keep_within.is_none())
+            || self
+                .keep
+                .is_some_and(|keep| successors.len() < keep as usize)
+            || self.keep_within.is_some_and(|within| age <= within)
+    }
+}

@@ -1,0 +1,84 @@
+//! A schedule never prunes the last good copy.
+
+use std::fs;
+
+use super::jobs::node_with_data;
+use super::{Site, contents, files, latest_job, put_keys, status_page};
+use crate::cluster::wait_until;
+use crate::support::{Server, flip};
+
+/// Setting a schedule runs its first backup and prune at once.
+const SCHEDULE: &str = "backup schedule URL --every 1d --keep 1";
+
+/// Starts a slow restore, and cancels it while it writes keys.
+fn interrupt_restore(site: &Site, node: &Server, options: &str) {
+    site.run(node, &format!("restore URL --detach {options}"));
+    wait_until("the restore writes keys", || {
+        latest_job(node)["phase"] == "load"
+    });
+    site.run(node, "backup cancel");
+}
+
+/// Takes two backups, and damages a value of the second. Returns the id of the first.
+fn intact_and_damaged_backup(site: &Site, node: &Server) -> String {
+    put_keys(node, "default", 0..1, 100);
+    let intact = site.back_up(node);
+    put_keys(node, "default", 1..2, 100);
+    let segment = &files(&site.path("target/data").join(site.back_up(node)))[0];
+    flip(segment, fs::read(segment).unwrap().len() - 1);
+    intact
+}
+
+#[test]
+fn cancelled_restore_can_be_resumed_after_the_schedule_has_run() {
+    let site = Site::new();
+    let node = node_with_data(&site);
+    let (before, source) = (contents(&node), site.back_up(&node));
+    interrupt_restore(&site, &node, "--overwrite --yes --rate 256KiB");
+    site.run(&node, SCHEDULE);
+    assert_eq!(site.backups(&node)[0], source);
+    site.fails(&node, "restore URL --overwrite --yes", 2, "may lack keys");
+
+    site.run(&node, "restore URL --resume");
+    assert_eq!(contents(&node), before);
+    site.run(&node, SCHEDULE);
+    assert_eq!(site.backups(&node).len(), 1);
+}
+
+#[test]
+fn restore_in_another_cluster_keeps_its_backup_until_it_is_abandoned() {
+    let site = Site::new();
+    let (node, other) = (node_with_data(&site), site.node("other"));
+    let source = site.back_up(&node);
+    interrupt_restore(&site, &other, "--rate 64KiB");
+    site.run(&node, SCHEDULE);
+    assert_eq!(site.backups(&node)[0], source);
+    assert!(status_page(&site, &other).contains("is unfinished"));
+
+    site.run(&other, "restore URL --abandon");
+    site.fails(&other, "restore URL --abandon", 3, "no restore from");
+    site.run(&node, "backup prune URL --keep 1");
+    assert!(!site.backups(&node).contains(&source));
+}
+
+#[test]
+fn backup_after_a_failed_verification_uploads_the_damaged_data_again() {
+    let site = Site::new();
+    let node = site.node("node");
+    intact_and_damaged_backup(&site, &node);
+    site.fails(&node, "backup verify URL", 1, "is corrupt");
+    let list = site.run(&node, "backup list URL");
+    site.run(&node, SCHEDULE);
+    site.run(&node, "backup verify URL");
+    assert_eq!(site.backups(&node).len(), 1);
+    assert!(list.err.contains("has a damaged object"), "{list:?}");
+}
+
+#[test]
+fn schedule_that_inherits_unknown_damage_prunes_nothing() {
+    let site = Site::new();
+    let node = site.node("node");
+    let intact = intact_and_damaged_backup(&site, &node);
+    site.fails(&node, SCHEDULE, 1, "no backup was pruned");
+    site.run(&node, &format!("backup verify URL {intact}"));
+}
