@@ -135,7 +135,7 @@ pub(crate) async fn write(
 ///
 /// # Errors
 /// Fails if there is no such backup. It also fails if the latest backup is unreadable or lacks
-/// data, if it is plain although the store has a key, or if the recent ones come from several
+/// partitions, if it is plain although the store has a key, or if the recent ones come from several
 /// clusters. The choice is then the operator's.
 pub async fn find(store: &impl Store, id: Option<&BackupId>) -> Result<(Plan, Manifest)> {
     let entry = match id {
@@ -166,9 +166,6 @@ fn latest(mut entries: Vec<Entry>) -> Result<Entry> {
     let latest = entries.pop().ok_or(Error::NoBackups)?;
     match &latest.state {
         State::Complete(plan, _) if plan.missing_partitions > 0 => Err(Error::Partial(latest.id)),
-        State::Complete(_, manifest) if !manifest.origin.half_restored.is_empty() => {
-            Err(Error::HalfRestored(latest.id))
-        }
         _ => Ok(latest),
     }
 }

@@ -8,9 +8,10 @@ mod job;
 mod restores;
 mod schedule;
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use ringwood_env::UnixMillis;
+use ringwood_node::Namespace;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Entry;
@@ -162,9 +163,15 @@ impl Ledger {
     }
 
     /// Returns the origin of the backup that `job` is about to commit. `entries` are the backups in
-    /// its target, and `own` is this cluster.
+    /// its target, `own` is this cluster, and `namespaces` are those of the backup.
     #[must_use]
-    pub fn origin(&self, job: &Job, entries: &[Entry], own: &ClusterTag) -> Origin {
+    pub fn origin(
+        &self,
+        job: &Job,
+        entries: &[Entry],
+        own: &ClusterTag,
+        namespaces: &[Arc<Namespace>],
+    ) -> Origin {
         let first_unknown = self
             .last_commit
             .map_or(job.number, |last| last.saturating_add(1));
@@ -172,17 +179,14 @@ impl Ledger {
             entry.series() == Some((own, self.series.as_ref()))
                 && entry.origin().and_then(|origin| origin.job) >= Some(first_unknown)
         });
-        let targets = self.unfinished_restores().flat_map(|one| &one.targets);
-        let names = targets
-            .filter(|one| !one.is_settled)
-            .map(|one| one.name.clone());
         Origin {
             series: match has_diverged {
                 true => job.work.backup().cloned(),
                 false => self.series.clone(),
             },
             job: Some(job.number),
-            half_restored: BTreeSet::from_iter(names).into_iter().collect(),
+            half_restored: self
+                .half_restored(|name| namespaces.iter().any(|one| one.name() == name)),
         }
     }
 

@@ -102,6 +102,23 @@ impl Ledger {
         holds.filter(|hold| !tokens.contains(&hold.token)).collect()
     }
 
+    /// Returns the namespaces that lack keys because of an unfinished restore. One that the restore
+    /// added to the cluster counts only while it `exists`.
+    pub(super) fn half_restored(&self, exists: impl Fn(&str) -> bool) -> Vec<String> {
+        let mut names = BTreeSet::new();
+        for restore in self.unfinished_restores() {
+            for target in restore.targets.iter().filter(|one| !one.is_settled) {
+                // A resumed restore does not record whether its first job replaced a namespace.
+                let is_added =
+                    target.id.is_some() && target.replaces.is_none() && restore.resumes.is_none();
+                if !is_added || exists(&target.name) {
+                    names.insert(target.name.clone());
+                }
+            }
+        }
+        names.into_iter().collect()
+    }
+
     /// Settles each namespace that this or a later job has restored, or that a later job has begun to
     /// restore from the same backup.
     pub(super) fn settle_restores(&mut self) {

@@ -39,26 +39,27 @@ pub struct Retention {
 }
 
 /// How much of its cluster's data a complete backup holds.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Coverage {
-    Whole,
-    /// An unfinished restore had left some namespaces with a part of their keys.
-    HalfRestored,
-    /// A rescue could not find some partitions.
-    PartlyRescued,
+#[derive(Clone, Copy)]
+struct Coverage<'a> {
+    /// Whether a rescue could not find some partitions.
+    lacks_partitions: bool,
+    half_restored: &'a [String],
 }
 
-impl Coverage {
-    fn of(plan: &Plan, manifest: &Manifest) -> Self {
-        match (plan.missing_partitions, &manifest.origin.half_restored[..]) {
-            (0, []) => Self::Whole,
-            (0, _) => Self::HalfRestored,
-            _ => Self::PartlyRescued,
+impl<'a> Coverage<'a> {
+    fn of(plan: &Plan, manifest: &'a Manifest) -> Self {
+        Self {
+            lacks_partitions: plan.missing_partitions > 0,
+            half_restored: &manifest.origin.half_restored,
         }
     }
 
     fn replaces(self, earlier: Self) -> bool {
-        self == earlier || (self, earlier) == (Self::Whole, Self::HalfRestored)
+        self.lacks_partitions == earlier.lacks_partitions
+            && self
+                .half_restored
+                .iter()
+                .all(|name| earlier.half_restored.contains(name))
     }
 }
 
@@ -71,7 +72,7 @@ impl Retention {
         own: &ClusterTag,
         now: UnixMillis,
     ) -> Vec<&'a Entry> {
-        let mut later_by_series = BTreeMap::<_, Vec<(&BackupId, Coverage)>>::new();
+        let mut later_by_series = BTreeMap::<_, Vec<(&BackupId, Coverage<'_>)>>::new();
         let mut removed = Vec::new();
         for entry in entries.iter().rev() {
             let is_removed = match &entry.state {

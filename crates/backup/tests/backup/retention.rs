@@ -3,8 +3,8 @@
 mod cluster;
 mod random;
 
+use ringwood_backup::catalog;
 use ringwood_backup::ledger::{Ledger, Outcome, Work};
-use ringwood_backup::{Error, catalog};
 use ringwood_env::SeededRandom;
 
 use self::cluster::{Cluster, PARTITIONS, PERIOD};
@@ -41,11 +41,7 @@ fn unfinished_restore_stays_resumable_after_many_later_jobs_without_a_hold() {
             .retain(|name, _| !name.contains(".hold-"));
         let [.., last] = [(); 12].map(|()| cluster.run_period());
         assert_eq!(cluster.ledger.resumable_restores(&source).count(), 1);
-        assert_eq!(run(catalog::ids(store)).unwrap(), [source, last.clone()]);
-        assert_eq!(
-            run(catalog::find(store, None)),
-            Err(Error::HalfRestored(last))
-        );
+        assert_eq!(run(catalog::ids(store)).unwrap(), [source, last]);
     });
 }
 

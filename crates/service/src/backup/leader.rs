@@ -32,6 +32,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause before a phase of the leader's own is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
+/// The first peer protocol whose workers verify a backup within the job that took it.
+const VERIFYING_PROTOCOL: u16 = 9;
 
 /// Runs until the future is dropped.
 pub(super) async fn run(runtime: &BackupRuntime) {
@@ -214,9 +216,9 @@ impl PhaseRunner<'_> {
                     None => None,
                 };
                 let namespaces = backend.node.namespace_admin().all();
-                let origin = self
-                    .ledger
-                    .origin(self.job, &catalog::list(&target).await?, &own);
+                let origin =
+                    self.ledger
+                        .origin(self.job, &catalog::list(&target).await?, &own, &namespaces);
                 let manifest =
                     catalog::commit_with_origin(&target, id, origin, &namespaces, settings, now)
                         .await?;
@@ -226,8 +228,8 @@ impl PhaseRunner<'_> {
                 job.progress.tally.bytes = manifest.namespaces.iter().map(|one| one.bytes).sum();
             }
             (_, Work::Backup { .. } | Work::Prune(_)) => {
-                // A backup is old only if the clock of the node that accepted the job agrees.
-                let (retention, now) = (self.ledger.retention(self.job), now.min(job.started_at));
+                let retention = self.ledger.retention(self.job);
+                let now = backend.node.majority_time().reached;
                 job.pruned = Some(prune(&target, &retention, &own, now).await?);
             }
             (phase, Work::Restore(restore)) => {
@@ -269,10 +271,10 @@ impl PhaseRunner<'_> {
         &self,
         latest: tokio::sync::watch::Sender<ringwood_backup::Progress>,
     ) -> Result<(), String> {
-        let (backend, members) = (&*self.runtime.backend, Members(self.runtime));
+        let backend = &*self.runtime.backend;
         let time = || backend.replication.time(Instant::now());
         let mut dispatcher = Dispatcher::new(self.job.progress.clone(), time());
-        let mut nodes = members.healthy().await;
+        let mut nodes = self.workers().await;
         let mut requests = FuturesUnordered::new();
         let mut ticks = interval_at(Instant::now() + TICK, PROGRESS_INTERVAL);
         loop {
@@ -296,10 +298,22 @@ impl PhaseRunner<'_> {
                     Err(cause) => dispatcher.on_silence(time(), partition, cause),
                 },
                 _ = ticks.tick() => {
-                    nodes = members.healthy().await;
+                    nodes = self.workers().await;
                     latest.send_replace(dispatcher.progress(time()));
                 }
             }
+        }
+    }
+
+    /// Returns the nodes that can run the tasks of this phase.
+    async fn workers(&self) -> Vec<NodeId> {
+        let node = &self.runtime.backend.node;
+        let has_old_members = node
+            .view()
+            .is_some_and(|view| view.protocol() < VERIFYING_PROTOCOL);
+        match has_old_members && self.job.is_scheduled() && self.job.phase == Phase::Verify {
+            true => vec![node.identity().node],
+            false => Members(self.runtime).healthy().await,
         }
     }
 

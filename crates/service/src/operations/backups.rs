@@ -61,6 +61,9 @@ impl Guarded<'_, Backups<'_>> {
         };
         let (backups, mut pass) = self.enter(context, Operation::BackupRestore, target)?;
         pass.note("url", url);
+        if body.abandon {
+            pass.note("abandon", "true");
+        }
         finish_job(pass, id, backups.restore(context, body).await)
     }
 

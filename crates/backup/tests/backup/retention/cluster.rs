@@ -158,8 +158,10 @@ impl<'a> Cluster<'a> {
                 }
             }
             (Phase::Commit, Some(id)) => {
-                let origin = self.ledger.origin(job, &catalog::list(store).await?, &own);
                 let all = self.node.node.namespace_admin().all();
+                let origin = self
+                    .ledger
+                    .origin(job, &catalog::list(store).await?, &own, &all);
                 let manifest =
                     catalog::commit_with_origin(store, id, origin, &all, None, self.now).await?;
                 job.series = manifest.origin.series;

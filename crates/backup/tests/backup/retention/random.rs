@@ -71,7 +71,7 @@ struct World<'a> {
 struct Committed {
     id: BackupId,
     cluster: usize,
-    is_whole: bool,
+    half_restored: BTreeSet<String>,
 }
 
 impl World<'_> {
@@ -142,7 +142,7 @@ impl World<'_> {
             (true, Phase::Commit, Work::Backup { id, .. }) => self.committed.push(Committed {
                 id: id.clone(),
                 cluster: at,
-                is_whole: half_restored.is_empty(),
+                half_restored: half_restored.iter().map(|(name, _)| name.clone()).collect(),
             }),
             (true, Phase::Verify, Work::Restore(restore)) => {
                 half_restored.insert((restore.targets[0].name.clone(), restore.id.clone()));
@@ -173,7 +173,7 @@ impl World<'_> {
             }
             let replaces = |later: &Committed| {
                 later.cluster == lost.cluster
-                    && (later.is_whole || !lost.is_whole)
+                    && later.half_restored.is_subset(&lost.half_restored)
                     && kept.contains(&later.id)
             };
             if !self.committed[at + 1..].iter().any(replaces) {

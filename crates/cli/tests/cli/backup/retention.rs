@@ -62,6 +62,26 @@ fn restore_in_another_cluster_keeps_its_backup_until_it_is_abandoned() {
 }
 
 #[test]
+fn dropped_copy_of_a_cancelled_restore_does_not_affect_later_backups() {
+    let site = Site::new();
+    let node = node_with_data(&site);
+    site.back_up(&node);
+    interrupt_restore(&site, &node, "-n default --as copy --rate 64KiB");
+    let half_restored = site.back_up(&node);
+    assert_eq!(
+        site.json(&node, "backup verify URL")["backup"],
+        half_restored
+    );
+    site.run(&node, "namespace drop copy --yes");
+    site.back_up(&node);
+    let list = &site.json(&node, "backup list URL")["backups"];
+    assert!(
+        list[1]["problem"].is_string() && list[2]["problem"].is_null(),
+        "{list}"
+    );
+}
+
+#[test]
 fn backup_after_a_failed_verification_uploads_the_damaged_data_again() {
     let site = Site::new();
     let node = site.node("node");

@@ -2,7 +2,8 @@
 
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{JobReply, RestoreBody};
-use ringwood_backup::ledger::{Ledger, Restore, Work};
+use ringwood_backup::Error;
+use ringwood_backup::ledger::{Job, Ledger, Restore, Work};
 use ringwood_backup::marks::Hold;
 
 use super::{Backups, invalid, rate};
@@ -38,9 +39,12 @@ impl Backups<'_> {
         }
         // The schedule may have taken later backups since the interruption.
         let ledger = self.runtime.ledger.read().await?.ledger;
-        let resumed = ledger.unfinished_restores().next().filter(|_| body.resume);
+        let resumed = restore_to_resume(&ledger, &url, body).filter(|_| body.resume);
         let id = body.id.clone().or(resumed.map(|one| one.id.to_string()));
         let (plan, manifest) = self.find(&url, id.as_deref()).await?;
+        if id.is_none() && !manifest.origin.half_restored.is_empty() {
+            return Err(Error::HalfRestored(plan.id).into());
+        }
         let ledger = self.runtime.ledger.read().await?.ledger;
         let namespaces = RestoredNamespaces::new(&self.runtime.backend, &manifest);
         let restore = namespaces.plan(body, plan.partitions, &ledger).await?;
@@ -96,4 +100,22 @@ impl Backups<'_> {
         };
         self.runtime.update_and_release(abandon).await
     }
+}
+
+/// Returns the latest unfinished restore that has the target and the namespaces of a request.
+fn restore_to_resume<'a>(
+    ledger: &'a Ledger,
+    url: &TargetUrl,
+    body: &RestoreBody,
+) -> Option<&'a Restore> {
+    let (url, name) = (
+        url.to_string(),
+        body.new_name.as_ref().or(body.namespace.as_ref()),
+    );
+    let jobs = ledger.jobs().filter(|job| job.url == url);
+    jobs.filter_map(Job::unfinished_restore)
+        .find(|restore| match name {
+            Some(name) => restore.targets.iter().all(|one| one.name == *name),
+            None => restore.with_settings,
+        })
 }
