@@ -8,6 +8,7 @@
 //! - `strong-1`: a cluster member hosts no group and sends no frame before it has a view. The view
 //!   arrives once the node's boot is registered, so a stale disk never votes under its old identity.
 //! - `strong-2`: a node records the watermark of a frame before it uses the frame (`disk-mark-1`).
+//!   A frame that passes through a third node keeps the watermark of its origin.
 //!
 //! # Formats
 //! ```text
@@ -18,7 +19,7 @@
 mod report;
 mod request;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,6 +29,7 @@ use ringwood_protocol::region::RegionId;
 use ringwood_protocol::topology::View;
 use ringwood_strong::driver::{Configuration, Driver, Effect, Input, NamespaceOptions, Settings};
 use ringwood_strong::group::DirectReads;
+use ringwood_strong::message::{Envelope, Frame};
 use ringwood_strong::model::Now;
 use ringwood_types::NodeId;
 use ringwood_wire::Reader;
@@ -57,6 +59,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 pub struct Strong {
     node: Node,
     driver: Driver,
+    /// The messages that this node passes on between two peers whose link is cut.
+    in_transit: VecDeque<Frame>,
     /// The view and the catalog version that the driver has.
     source: Option<(Option<Arc<View>>, u64)>,
     /// The namespaces with a storage quota, and whether the driver takes it as reached.
@@ -96,6 +100,7 @@ impl Strong {
                 settings,
             ),
             node: node.clone(),
+            in_transit: VecDeque::new(),
             source: None,
             quotas: Vec::new(),
             next_quota_check: Time::ZERO,
@@ -179,6 +184,7 @@ impl Strong {
         let configuration = Configuration {
             view,
             namespaces,
+            nodes: self.active_nodes(),
             regions: self.regions(),
             is_rolled_back: directory == Some(Directory::Copied),
             protocol: (self.node.view()).map_or(Versions::OURS.newest(), |view| view.protocol()),
@@ -197,9 +203,26 @@ impl Strong {
 
     /// Handles one input. Its effects appear after [`turn`](Self::turn).
     pub fn handle(&mut self, now: Now, mut input: Input) {
-        if let Input::Frame { from, payload, .. } = &mut input {
+        if let Input::Frame {
+            from,
+            kind,
+            payload,
+        } = &mut input
+        {
+            let me = self.node.shared.identity.node;
+            let (origin, to) =
+                Envelope::open(payload).map_or((*from, me), |(one, _)| (one.from, one.to));
             // INVARIANT sole-voter-1
-            if !self.node.admits_peer(*from) {
+            let is_admitted = |node| node == *from || node == me || self.node.admits_peer(node);
+            if !(self.node.admits_peer(*from) && is_admitted(origin) && is_admitted(to)) {
+                return;
+            }
+            if to != me {
+                // INVARIANT strong-1
+                if origin == *from && self.node.view().is_some() {
+                    let (kind, payload) = (*kind, std::mem::take(payload));
+                    self.in_transit.push_back(Frame { to, kind, payload });
+                }
                 return;
             }
             let Some(watermark) = take_watermark(payload) else {
@@ -221,8 +244,15 @@ impl Strong {
 
     /// Returns the next effect to perform.
     pub fn poll_effect(&mut self) -> Option<Effect> {
+        if let Some(frame) = self.in_transit.pop_front() {
+            return Some(Effect::Send(frame));
+        }
         let is_admitted = |effect: &Effect| match effect {
-            Effect::Send(frame) => self.node.admits_peer(frame.to),
+            Effect::Send(frame) => {
+                self.node.admits_peer(frame.to)
+                    && Envelope::open(&frame.payload)
+                        .is_none_or(|(one, _)| self.node.admits_peer(one.to))
+            }
             _ => true,
         };
         let mut effect = std::iter::from_fn(|| self.driver.poll_effect()).find(is_admitted)?;
@@ -239,6 +269,13 @@ impl Strong {
     pub fn next_deadline(&self) -> Option<Time> {
         let deadlines = self.driver.next_deadline().into_iter();
         deadlines.chain(self.retry_at).min()
+    }
+
+    fn active_nodes(&self) -> Vec<NodeId> {
+        let view = self.node.view();
+        let nodes = view.iter().flat_map(|view| view.nodes());
+        let active = nodes.filter(|node| node.state.is_active());
+        active.map(|node| node.id).collect()
     }
 
     /// Returns the region of each node, or nothing if the cluster has only one region.

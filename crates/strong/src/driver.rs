@@ -16,15 +16,20 @@
 //! | `hosted` | The groups that have a copy on this node |
 //! | `writer` | The shared engine batch |
 //! | `peers`, `window` | Outgoing frames, heartbeats and the detection of repeated frames |
+//! | `detours` | The path through a third node when a link is cut |
+//! | `disk`, `latency` | The reactions to a slow or hung disk, and its comparison with the peers' disks |
 //! | `relay` | The single path of entries to the learners in another region |
 //! | `balance` | The spreading of leaders over the nodes |
 
 mod balance;
 mod calls;
 mod clients;
+mod detours;
+mod disk;
 mod dispatch;
 mod hosted;
 mod interface;
+mod latency;
 mod peers;
 mod receive;
 mod relay;
@@ -48,7 +53,9 @@ use crate::shard::RequestId;
 use balance::Balancer;
 use calls::{CallKey, Calls};
 use clients::Clients;
+use detours::Detours;
 use hosted::Hosted;
+use latency::Latencies;
 use peers::Peers;
 use relay::Relays;
 use routes::Routes;
@@ -75,7 +82,11 @@ pub struct Driver {
     served: Served,
     hosted: Hosted,
     writer: BatchWriter,
+    latencies: Latencies,
     peers: Peers,
+    detours: Detours,
+    /// Whether every node understands envelopes and reports its write latency.
+    handles_partial_failures: bool,
     balancer: Balancer,
     relays: Relays,
     /// The id of the latest attempt or forwarded request.
@@ -113,6 +124,9 @@ impl Driver {
             served: Served::default(),
             writer: BatchWriter::new(),
             peers: Peers::new(boot, settings.ticks(settings.silence)),
+            latencies: Latencies::default(),
+            detours: Detours::new(me, settings.ticks(settings.silence)),
+            handles_partial_failures: false,
             balancer: Balancer::default(),
             relays: Relays::default(),
             last_request: 0,
@@ -157,6 +171,11 @@ impl Driver {
         let mut sharing: BTreeSet<_> = shared.flat_map(|one| &one.hosts).copied().collect();
         sharing.remove(&self.me);
         self.peers.set_sharing(&sharing);
+        self.handles_partial_failures =
+            configuration.protocol >= Feature::PartialFailures.protocol();
+        if self.handles_partial_failures && !is_planted(Plant::CutLinkNotBypassed) {
+            (self.detours).configure(&configuration.nodes, &configuration.regions);
+        }
 
         self.calls.retry_parked();
         (self.hosted).configure(configuration, |node| self.peers.is_lost(node))
@@ -175,6 +194,9 @@ impl Driver {
             } => self.receive(from, kind, &payload),
             Input::Disconnected(node) => self.peers.suspect(node),
             Input::Written(result) => {
+                if self.writer.is_syncing() && result.is_ok() {
+                    (self.latencies).record(self.now, self.writer.pending_for(self.now));
+                }
                 let progress = self.writer.finish(self.now, &self.db, result);
                 self.on_write_progress(progress);
             }
@@ -197,8 +219,8 @@ impl Driver {
             }
         }
         // Other nodes start on their part before this node's callers are woken.
-        let frames = self.peers.take_frames().map(Effect::Send);
-        self.effects.extend(frames);
+        let frames = self.peers.take_frames().map(|one| self.detours.route(one));
+        self.effects.extend(frames.map(Effect::Send));
         self.effects
             .extend(self.hosted.take_jobs().map(Effect::Run));
         let replies = self.clients.outcomes.drain(..);
@@ -214,9 +236,12 @@ impl Driver {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let deadlines = [
-            self.peers.is_active().then_some(self.next_tick),
+            self.needs_ticks().then_some(self.next_tick),
             self.hosted.next_deadline(),
             self.writer.next_deadline(),
+            self.writer
+                .overdue_at()
+                .filter(|_| self.hosted.has_writes()),
             self.calls.next_deadline(),
             self.clients.next_deadline(),
         ];
@@ -242,17 +267,27 @@ impl Driver {
         led.any(|group| self.successors(group.id(), 1).next().is_some())
     }
 
+    /// Returns the peers whose frames reach this node only through a third node.
+    pub fn cut_links(&self) -> impl Iterator<Item = NodeId> {
+        self.detours.bypassed()
+    }
+
+    fn needs_ticks(&self) -> bool {
+        self.peers.is_active() || self.detours.is_active()
+    }
+
     fn begin(&mut self, now: Now) {
         self.now = now.monotonic;
         self.hosted.set_time(now);
     }
 
     fn run_timers(&mut self) {
-        if self.peers.is_active() && self.next_tick <= self.now {
+        if self.needs_ticks() && self.next_tick <= self.now {
             self.next_tick = self.now.after(self.settings.tick);
             self.tick();
         }
         self.hosted.wake();
+        self.replicate_ahead();
         self.clients.wake(self.now, &mut self.calls);
         for key in self.calls.wake(self.now) {
             self.resend(key);
@@ -262,16 +297,14 @@ impl Driver {
     /// Checks the health of this node and of its peers.
     fn tick(&mut self) {
         self.relays.expire(self.now);
-        let waiting = self.writer.pending_since();
         // A write to another keyspace may have met the failure first, while all groups rest.
-        if waiting.is_none()
+        if self.writer.is_idle()
             && self.hosted.iter().next().is_some()
             && let Some(error) = self.db.failure()
         {
             self.on_write_progress(Progress::Failed(error));
         }
-        let is_stalled = waiting.is_some_and(|since| self.now.since(since) >= self.settings.stall)
-            && !is_planted(Plant::StalledLeaderStays);
+        let is_stalled = self.check_disk();
         let is_unfit =
             self.db.is_disk_full() || self.hosted.problem().is_some() || self.is_clock_suspect;
         self.peers.can_lead = !(is_stalled || is_unfit || self.is_draining);
@@ -279,13 +312,10 @@ impl Driver {
             self.interrupt(node);
             self.hosted.with_each_on(node, Group::peer_lost);
         }
-        if !is_stalled {
-            return self.balance();
-        }
-        // A stalled leader would keep its followers quiet and never apply anything.
-        for group in self.hosted.led().map(Group::id).collect::<Vec<_>>() {
-            self.hosted.with(group, Group::step_down);
-        }
+        let frames = self.detours.tick(&self.peers.watched());
+        self.effects.extend(frames.into_iter().map(Effect::Send));
+        self.report_latency();
+        self.balance();
     }
 
     /// Passes calls, results and messages between the clients and the groups until none is left.

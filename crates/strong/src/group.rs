@@ -29,6 +29,7 @@ mod direct;
 mod founding;
 mod interface;
 mod job;
+mod lag;
 mod lifecycle;
 mod message;
 mod reads;
@@ -216,6 +217,17 @@ impl Group {
     /// Gives up the leadership, for example because the disk has stalled. A sole voter keeps it.
     pub fn step_down(&mut self, now: Now, out: &mut Output) {
         self.with_replica(now, out, Replica::step_down);
+    }
+
+    /// Makes a follower that knows its leader refuse the requests that wait here.
+    pub fn redirect_requests(&mut self, now: Now, out: &mut Output) {
+        self.with_replica(now, out, Replica::redirect_requests);
+    }
+
+    /// Sends the new entries to the followers before the next [`write`](Self::write). They can then
+    /// be committed while this node's disk is still busy with an earlier batch.
+    pub fn replicate(&mut self, now: Now, out: &mut Output) {
+        self.with_replica(now, out, Replica::replicate);
     }
 
     /// Ends a turn: runs the timers that are due, and starts one read-index round for all new reads.

@@ -39,6 +39,24 @@ pub enum Plant {
     /// A leader whose disk stalls does not step down.
     StalledLeaderStays,
 
+    // Sick nodes
+    /// A follower that does not apply committed entries keeps serving watches.
+    LaggingFollowerKeepsWatches,
+    /// A node whose reads hang keeps its leaderships and its requests.
+    HungReadsIgnored,
+    /// A new leader reads its leases from the disk on the driver's own thread.
+    LeaderBlocksDriver,
+    /// No frame goes through a third node when a link is cut.
+    CutLinkNotBypassed,
+    /// A leader responds only after its own sync, although a majority has the entry.
+    LeaderAwaitsOwnSync,
+    /// A leader whose disk is much slower than those of its followers does not hand over.
+    SlowLeaderStays,
+    /// The election timeout does not grow, so it can always end before the votes are synced.
+    ElectionOutrunsDisks,
+    /// A read fails because one replica lacks the data, although another one has it.
+    ReadNotRetriedElsewhere,
+
     // Home regions
     /// A leader promotes the learners outside the home region, so writes wait for the WAN.
     RemoteLearnerVotes,

@@ -228,6 +228,12 @@ impl Store {
         }
     }
 
+    /// Adds a change without any effect, so that the batch measures a sync.
+    pub(crate) fn write_probe(&self, batch: &mut Batch) {
+        let deleted = batch.delete(self.log.id(), &record_key(RECORDS));
+        deleted.expect("the key is short");
+    }
+
     /// Deletes the state, the log and the record of a slot.
     pub(crate) fn delete_slot(&self, batch: &mut Batch, slot: Slot) {
         let (start, end) = (slot.prefix(), slot.next().prefix());

@@ -7,6 +7,7 @@
 //! ```text
 //! Strong      Header | Item … to the end
 //! StrongBulk  one Item, which is a group message
+//! either      Envelope | the frame, if the envelope has one
 //! ```
 //! `docs/internals/peer-protocol.md` lists the fields.
 
@@ -30,6 +31,58 @@ pub struct Frame {
     pub kind: Kind,
     /// The body of the peer message.
     pub payload: Vec<u8>,
+}
+
+/// The addresses of a message that bypasses or tests a cut link.
+///
+/// Its encoding starts with a zero byte. No boot token and no tag of an item is zero.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Envelope {
+    /// The node that has created the message.
+    pub from: NodeId,
+    /// The final receiver. Any other node passes the whole message on to it, unchanged.
+    pub to: NodeId,
+    pub(crate) content: Content,
+}
+
+/// The purpose of an [`Envelope`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Content {
+    /// A frame follows.
+    Frame,
+    /// The sender gets no direct messages from the receiver. With `sends_heartbeats`, the receiver
+    /// should get one from the sender in every tick.
+    Complaint { sends_heartbeats: bool },
+    /// A test of the direct link.
+    Probe,
+}
+
+encoded_variants!(Content {
+    1 => Frame {},
+    2 => Complaint { sends_heartbeats },
+    3 => Probe {},
+});
+
+impl Envelope {
+    /// Splits a message into its envelope and the rest, or returns `None` if it has no envelope.
+    #[must_use]
+    pub fn open(payload: &[u8]) -> Option<(Self, &[u8])> {
+        let mut reader = Reader(payload);
+        Some((Self::read(&mut reader)?, reader.0))
+    }
+}
+
+impl Encoded for Envelope {
+    fn write(&self, writer: &mut Writer) {
+        writer.u8(0);
+        ((self.from, self.to), self.content).write(writer);
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Option<Self> {
+        reader.u8().filter(|&marker| marker == 0)?;
+        let ((from, to), content) = Encoded::read(reader)?;
+        Some(Self { from, to, content })
+    }
 }
 
 /// The state of the link from the sender to the receiver.
@@ -102,6 +155,8 @@ pub(crate) enum Item {
         group: GroupId,
         message: GroupMessage,
     },
+    /// The duration of the longest of the sender's recent batches. A fast node sends none.
+    WriteLatency { millis: u64 },
 }
 
 encoded_variants!(Item {
@@ -113,6 +168,7 @@ encoded_variants!(Item {
     6 => Commit { group, may_relay, message },
     7 => Relay { group, message, entries },
     8 => Relayed { group, message },
+    50 => WriteLatency { millis },
 });
 
 /// One entry of a relayed append.
@@ -173,7 +229,12 @@ pub(crate) fn decode(kind: Kind, payload: &[u8]) -> Option<(Option<Header>, Vec<
 /// Returns whether `payload` is a well-formed frame of this kind. The fuzz target calls this.
 #[must_use]
 pub fn is_well_formed(kind: Kind, payload: &[u8]) -> bool {
-    decode(kind, payload).is_some()
+    match Envelope::open(payload) {
+        Some((envelope, rest)) => {
+            envelope.content != Content::Frame || decode(kind, rest).is_some()
+        }
+        None => decode(kind, payload).is_some(),
+    }
 }
 
 #[cfg(test)]

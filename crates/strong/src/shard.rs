@@ -70,7 +70,7 @@ use serve::Server;
 use state::{State, Through};
 use tasks::Tasks;
 use turn::{Tenure, Turn};
-use view::malformed;
+use view::{Extent, View, malformed};
 
 /// One replica's copy of a shard.
 #[derive(Debug)]
@@ -143,6 +143,23 @@ impl Shard {
     /// Reports that the engine has stored the batch of the latest [`write`](Self::write).
     pub fn written(&mut self) {
         self.state.mark_written();
+    }
+
+    /// Returns a job that loads the rows which [`lead`](Self::lead) reads into the cache, or `None` if
+    /// they are in memory.
+    pub(crate) fn preload(&self) -> Option<impl FnOnce() + Send + use<>> {
+        fn read(view: &View<'_>) -> Result<(), Halt> {
+            view.rows::<PreparedRow>(Table::Prepared)?;
+            view.rows::<DecisionRow>(Table::Decisions)?;
+            view.rows::<LeaseRow>(Table::Leases).map(drop)
+        }
+        let in_memory = self.state.view(Through::Applied, ReadTier::Memory);
+        if read(&in_memory).is_ok() || is_planted(Plant::LeaderBlocksDriver) {
+            return None;
+        }
+        let state = (self.state).freeze(Through::Applied, Extent::Engine, Revision::NONE);
+        // `lead` meets any error again, and reports it.
+        Some(move || drop(read(&state.view())))
     }
 
     /// Starts to evaluate requests as the leader. The group calls this once it has applied an entry

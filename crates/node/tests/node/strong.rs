@@ -1,6 +1,7 @@
 //! Tests of the driver of strong namespaces: batching, routing, resting, failover and leader balance.
 //! All times are simulated.
 
+mod sick;
 mod world;
 mod wrong_clock;
 

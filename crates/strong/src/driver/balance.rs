@@ -3,8 +3,11 @@
 //! The target of a group lists its voters in the order of the home partition's replicas, which
 //! placement has already balanced. A leader hands over to the first of them that has been healthy
 //! for a while. A node starts one such transfer per tick, because a transfer pauses the group's
-//! writes. A node that cannot lead, because its disk is full or it is stopping, hands over all its
-//! groups at once.
+//! writes. A node that cannot lead, because its disk is full or stalled or it is stopping, hands over
+//! all its groups at once.
+//!
+//! A leader also hands over if a majority of the voters has much faster disks. It gets the group back
+//! only when its disk has recovered.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,6 +18,7 @@ use ringwood_types::NodeId;
 
 use super::Driver;
 use crate::group::Group;
+use crate::injected_bugs::{Plant, is_planted};
 
 /// The pause after a transfer, in case it fails, before the group tries another one.
 const COOLDOWN: Duration = Duration::from_secs(5);
@@ -72,10 +76,21 @@ impl Driver {
         healthy_ticks: u32,
     ) -> impl Iterator<Item = NodeId> {
         let described = self.routes.groups().and_then(|groups| groups.get(group));
-        let target = described.into_iter().flat_map(|group| &group.target);
+        let target = described.map_or(&[][..], |group| &group.target[..]);
+        let voters = target.iter().map(|member| member.node);
+        let is_healthy = move |node| self.peers.healthy_ticks(node) >= healthy_ticks;
+        let is_faster = move |node| is_healthy(node) && self.latencies.is_faster(self.now, node);
+        // Without a faster majority, every commit and the election would wait for a slow disk.
+        let is_slow = self.handles_partial_failures
+            && 2 * voters.clone().filter(|&node| is_faster(node)).count() > target.len()
+            && !is_planted(Plant::SlowLeaderStays);
         let can_lead = self.peers.can_lead && !self.is_draining;
-        (target.map(|member| member.node))
-            .take_while(move |&node| node != self.me || !can_lead)
-            .filter(move |&node| self.peers.healthy_ticks(node) >= healthy_ticks)
+        voters
+            .take_while(move |&node| node != self.me || !can_lead || is_slow)
+            .filter(move |&node| match (can_lead, is_slow) {
+                (_, true) => is_faster(node),
+                (true, false) => is_healthy(node) && !self.latencies.is_slower(node),
+                (false, false) => is_healthy(node),
+            })
     }
 }

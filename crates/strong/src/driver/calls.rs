@@ -31,6 +31,7 @@ use ringwood_wire::Writer;
 
 use super::interface::ClientId;
 use crate::group;
+use crate::injected_bugs::{Plant, is_planted};
 use crate::message::{Item, RequestHead};
 use crate::model::{Error, Idempotency};
 use crate::shard::{RequestId, ShardRequest, ShardResponse};
@@ -264,6 +265,14 @@ impl Calls {
             Err(Error::NotLeader) => self.retry(now, key, from),
             Err(Error::OutcomeUnknown) if call.request.is_repeatable() => {
                 call.is_uncertain = true;
+                self.retry(now, key, from);
+            }
+            // Another replica may have an intact copy or a longer history.
+            Err(Error::Storage { .. } | Error::HistoryCompacted { .. })
+                if call.failures == 0
+                    && !call.request.needs_leader()
+                    && !is_planted(Plant::ReadNotRetriedElsewhere) =>
+            {
                 self.retry(now, key, from);
             }
             result => {

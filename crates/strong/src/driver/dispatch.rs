@@ -49,7 +49,8 @@ impl Driver {
                 Output::Send(group, message) if message.is_bulk() => {
                     let (to, kind) = (message.to(), Kind::StrongBulk);
                     let payload = Item::Group { group, message }.to_vec();
-                    (self.effects).push_back(Effect::Send(Frame { to, kind, payload }));
+                    let frame = self.detours.route(Frame { to, kind, payload });
+                    self.effects.push_back(Effect::Send(frame));
                 }
                 Output::Send(group, message) => self.send_to_member(group, message),
                 Output::Respond(id, result) => self.respond(id, result),
@@ -62,7 +63,16 @@ impl Driver {
     /// Passes a request to the local copy of `group`. Exactly one response follows.
     pub(super) fn serve(&mut self, group: GroupId, request: group::Request) {
         let id = request.id;
-        if self.hosted.is_backlogged() {
+        let is_backlogged = self.hosted.is_backlogged();
+        if (is_backlogged || self.hosted.has_stalled_job())
+            && self
+                .hosted
+                .leader(group)
+                .is_some_and(|node| node != self.me)
+        {
+            return self.respond(id, Err(Error::NotLeader));
+        }
+        if is_backlogged {
             return self.respond(id, Err(Error::Overloaded));
         }
         let served = (self.hosted).with(group, |group, now, out| group.request(now, request, out));

@@ -17,6 +17,8 @@ use ringwood_types::NodeId;
 use super::interface::{Configuration, Job, JobResult, Settings};
 use crate::commit;
 use crate::group::{self, DirectReads, Group, GroupMessage, Host};
+use crate::injected_bugs::{Plant, is_planted};
+use crate::log::Store;
 use crate::model::{Error, Now};
 use crate::shard::{RequestId, ShardResponse};
 
@@ -51,9 +53,10 @@ pub(super) struct Hosted {
     /// The output of the current call. Its lists are kept to reuse their memory.
     scratch: group::Output,
     output: VecDeque<Output>,
-    /// The jobs that wait for a thread, with the time at which each was created.
-    jobs: VecDeque<(Time, Job)>,
-    jobs_running: usize,
+    /// The jobs that wait for a thread.
+    jobs: VecDeque<Job>,
+    /// The start times of the running jobs, the oldest first.
+    jobs_running: VecDeque<Time>,
 }
 
 #[derive(Debug)]
@@ -105,7 +108,7 @@ impl Hosted {
             scratch: group::Output::default(),
             output: VecDeque::new(),
             jobs: VecDeque::new(),
-            jobs_running: 0,
+            jobs_running: VecDeque::new(),
         }
     }
 
@@ -141,6 +144,12 @@ impl Hosted {
         self.problem.as_ref()
     }
 
+    /// Returns the storage of the groups, if this node has any groups.
+    pub(super) fn store(&self) -> Option<&Store> {
+        let host = self.host.as_ref().filter(|_| !self.groups.is_empty());
+        host.map(|host| &host.store)
+    }
+
     /// Gives a group an input. Returns `None` if the group has no part on this node.
     pub(super) fn with<T>(
         &mut self,
@@ -165,6 +174,13 @@ impl Hosted {
         let shared = (self.groups.iter()).filter(|(_, entry)| entry.hosts.contains(&node));
         for id in shared.map(|(&id, _)| id).collect::<Vec<_>>() {
             self.with(id, |group, now, out| call(group, now, node, out));
+        }
+    }
+
+    /// Gives an input to each group that waits for a batch.
+    pub(super) fn with_each_waiting(&mut self, call: impl Fn(&mut Group, Now, &mut group::Output)) {
+        for id in self.waiting.clone() {
+            self.with(id, &call);
         }
     }
 
@@ -252,21 +268,38 @@ impl Hosted {
 
     /// Returns the jobs that may start.
     pub(super) fn take_jobs(&mut self) -> impl Iterator<Item = Job> {
-        let free = self.settings.jobs_max.saturating_sub(self.jobs_running);
+        let free = self
+            .settings
+            .jobs_max
+            .saturating_sub(self.jobs_running.len());
         let count = free.min(self.jobs.len());
-        self.jobs_running += count;
-        self.jobs.drain(..count).map(|(_, job)| job)
+        let since = self.now.monotonic;
+        self.jobs_running.extend(std::iter::repeat_n(since, count));
+        self.jobs
+            .drain(..count)
+            .map(move |job| Job { since, ..job })
+    }
+
+    /// Returns whether a read seems to hang. A job may read a lot, so it has more time than a batch.
+    pub(super) fn has_stalled_job(&self) -> bool {
+        let oldest = self.jobs_running.front();
+        oldest.is_some_and(|&since| self.now.monotonic.since(since) >= 2 * self.settings.stall)
+            && !is_planted(Plant::HungReadsIgnored)
     }
 
     /// Returns whether the disk is so slow that new requests would only lengthen the queue of jobs.
     pub(super) fn is_backlogged(&self) -> bool {
         let oldest = self.jobs.front();
-        oldest.is_some_and(|&(since, _)| self.now.monotonic.since(since) >= self.settings.stall)
+        oldest.is_some_and(|job| self.now.monotonic.since(job.since) >= self.settings.stall)
     }
 
-    pub(super) fn job_done(&mut self, JobResult { group, result }: JobResult) {
-        self.jobs_running = self.jobs_running.saturating_sub(1);
-        self.with(group, |group, now, out| group.job_done(now, result, out));
+    pub(super) fn job_done(&mut self, done: JobResult) {
+        if let Ok(at) = self.jobs_running.binary_search(&done.started) {
+            self.jobs_running.remove(at);
+        }
+        self.with(done.group, |one, now, out| {
+            one.job_done(now, done.result, out)
+        });
     }
 
     /// Puts a group that found no space in `batch` back at the front. Returns whether it did.
@@ -316,7 +349,7 @@ impl Hosted {
             Output::Commit(GroupId { shard, ..id }, message)
         }));
         to.extend(from.reports.drain(..).map(Output::Report));
-        let now = self.now.monotonic;
-        (self.jobs).extend(from.jobs.drain(..).map(|job| (now, Job { group: id, job })));
+        let (group, since) = (id, self.now.monotonic);
+        (self.jobs).extend(from.jobs.drain(..).map(|job| Job { group, job, since }));
     }
 }

@@ -64,7 +64,8 @@ pub enum Input {
     Request(ClientRequest),
     /// The caller has stopped waiting for a request. A write may still be applied.
     Cancel(ClientId),
-    /// A frame has arrived. It may be late or repeated.
+    /// A frame has arrived. It may be late or repeated. The caller itself passes on an
+    /// [`Envelope`](crate::message::Envelope) for another node.
     Frame {
         /// The sender, which the caller must have authenticated.
         from: NodeId,
@@ -110,6 +111,8 @@ pub enum Effect {
 pub struct Job {
     pub(super) group: GroupId,
     pub(super) job: group::Job,
+    /// When the job was queued, or when it started once it runs.
+    pub(super) since: Time,
 }
 
 /// The result of a [`Job`].
@@ -117,6 +120,7 @@ pub struct Job {
 pub struct JobResult {
     pub(super) group: GroupId,
     pub(super) result: group::JobResult,
+    pub(super) started: Time,
 }
 
 impl Job {
@@ -126,6 +130,7 @@ impl Job {
         JobResult {
             group: self.group,
             result: self.job.run(),
+            started: self.since,
         }
     }
 }
@@ -137,6 +142,8 @@ pub struct Configuration {
     pub view: GroupView,
     /// The options of their namespaces. A group whose namespace is missing here is left as it is.
     pub namespaces: BTreeMap<NamespaceId, NamespaceOptions>,
+    /// The active members of the cluster. Any of them can pass on frames around a cut link.
+    pub nodes: Vec<NodeId>,
     /// The region of each node. The map is empty if the cluster has only one region.
     pub regions: BTreeMap<NodeId, RegionId>,
     /// Whether this node has no peers and its data directory may be an older copy. Its groups then
@@ -165,8 +172,8 @@ pub struct Settings {
     /// A peer that is silent for this long is lost, and its groups elect other leaders. Default:
     /// 1 s.
     pub silence: Duration,
-    /// A node whose engine batch takes this long stops leading. A node whose jobs wait this long to
-    /// start refuses requests. Default: 2 s.
+    /// A node stops leading if its engine batch takes this long, or a job twice as long. A node whose
+    /// jobs wait this long to start refuses requests. Default: 2 s.
     pub stall: Duration,
     /// How long a preferred leader must be healthy before it gets its groups back. Default: 3 s.
     pub balance_delay: Duration,

@@ -123,6 +123,18 @@ impl Peers {
         link.map_or(0, |link| link.healthy_ticks)
     }
 
+    /// Returns the nodes with which this node shares groups.
+    pub(super) fn sharing(&self) -> impl Iterator<Item = NodeId> {
+        let sharing = self.links.iter().filter(|(_, link)| link.shares_groups);
+        sharing.map(|(&node, _)| node)
+    }
+
+    /// Returns the nodes that this node has asked for heartbeats, in id order.
+    pub(super) fn watched(&self) -> Vec<NodeId> {
+        let watched = self.links.iter().filter(|(_, link)| link.is_watched());
+        watched.map(|(&node, _)| node).collect()
+    }
+
     /// Replaces the set of nodes with which this node shares groups.
     pub(super) fn set_sharing(&mut self, nodes: &BTreeSet<NodeId>) {
         for (node, link) in &mut self.links {

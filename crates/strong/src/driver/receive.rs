@@ -11,18 +11,37 @@ use super::Driver;
 use crate::commit;
 use crate::group::{self, Group};
 use crate::injected_bugs::{Plant, is_planted};
-use crate::message::{self, Header, Item, RequestHead};
+use crate::message::{self, Content, Envelope, Header, Item, RequestHead};
 use crate::model::Error;
 use crate::shard::ShardRequest;
 
 impl Driver {
-    pub(super) fn receive(&mut self, from: NodeId, kind: Kind, payload: &[u8]) {
-        if self.routes.groups().is_none() || from == self.me {
+    pub(super) fn receive(&mut self, sender: NodeId, kind: Kind, payload: &[u8]) {
+        if self.routes.groups().is_none() || sender == self.me {
             return;
         }
+        // Bulk frames have their own connection, which may work while the other one does not.
+        if kind == Kind::Strong {
+            self.detours.on_direct(sender);
+        }
+        let Some((envelope, frame)) = Envelope::open(payload) else {
+            return self.receive_frame(sender, kind, payload, false);
+        };
+        if envelope.to == self.me && envelope.from != self.me {
+            self.detours.on_envelope(sender, envelope);
+            if envelope.content == Content::Frame {
+                self.receive_frame(envelope.from, kind, frame, true);
+            }
+        }
+    }
+
+    fn receive_frame(&mut self, from: NodeId, kind: Kind, payload: &[u8], is_relayed: bool) {
         let Some((header, items)) = message::decode(kind, payload) else {
             return tracing::warn!(%from, %kind, "dropping a malformed frame of strong namespaces");
         };
+        if is_relayed && header.is_some_and(|header| header.wants_heartbeats) {
+            self.detours.expect(from);
+        }
         let is_in_session = header.is_some_and(|header| self.receive_header(from, &header));
         for item in items {
             match item {
@@ -42,6 +61,9 @@ impl Driver {
                 Item::Relay { .. } => {}
                 Item::Relayed { group, message } => self.receive_relayed(group, message),
                 Item::Leader { group, leader } => self.routes.set_hint(group, leader),
+                Item::WriteLatency { millis } => {
+                    (self.latencies).on_report(self.now, from, Duration::from_millis(millis));
+                }
                 // INVARIANT link-1
                 _ if !is_in_session => {}
                 Item::Request { head, request } => self.receive_request(from, head, request),

@@ -19,6 +19,8 @@ use crate::injected_bugs::{Plant, is_planted};
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// The longest pause for backpressure. It is far below the election timeout, since votes wait too.
 const DELAY_MAX: Duration = Duration::from_millis(100);
+/// A pending batch becomes overdue at this interval. New entries wait no longer to be replicated.
+const OVERDUE_INTERVAL: Duration = Duration::from_millis(20);
 /// A larger batch gives its memory back once it is stored.
 const KEPT_LEN_MAX: usize = 2 << 20;
 
@@ -34,6 +36,7 @@ enum State {
     Idle,
     Pending {
         since: Time,
+        overdue_at: Time,
         durability: Durability,
         /// When to submit the batch. `None` while the engine has it.
         submit_at: Option<Time>,
@@ -63,7 +66,7 @@ impl BatchWriter {
 
     /// Returns the empty batch to fill, unless the previous one is pending (INVARIANT writer-1).
     pub(super) fn open_batch(&mut self) -> Option<&mut Batch> {
-        matches!(self.state, State::Idle).then_some(&mut self.batch)
+        self.is_idle().then_some(&mut self.batch)
     }
 
     /// Marks the batch as complete, so that [`Self::poll`] submits it. The batch first waits
@@ -73,6 +76,7 @@ impl BatchWriter {
         let delay = db.write_delay().unwrap_or_default().min(DELAY_MAX);
         self.state = State::Pending {
             since: now,
+            overdue_at: now.after(OVERDUE_INTERVAL),
             durability,
             submit_at: Some(now.after(delay)),
         };
@@ -116,11 +120,38 @@ impl BatchWriter {
         }
     }
 
-    /// Returns since when the pending batch has been waiting for the disk.
-    pub(super) const fn pending_since(&self) -> Option<Time> {
+    pub(super) const fn is_idle(&self) -> bool {
+        matches!(self.state, State::Idle)
+    }
+
+    /// Returns whether a batch that needs a sync is pending.
+    pub(super) fn is_syncing(&self) -> bool {
+        matches!(self.state, State::Pending { durability, .. } if durability == Durability::Synced)
+    }
+
+    /// Returns how long the pending batch has been waiting for the disk, or zero without one.
+    pub(super) const fn pending_for(&self, now: Time) -> Duration {
+        match self.state {
+            State::Idle => Duration::ZERO,
+            State::Pending { since, .. } => now.since(since),
+        }
+    }
+
+    pub(super) const fn overdue_at(&self) -> Option<Time> {
         match self.state {
             State::Idle => None,
-            State::Pending { since, .. } => Some(since),
+            State::Pending { overdue_at, .. } => Some(overdue_at),
+        }
+    }
+
+    /// Returns whether the pending batch is overdue, and if so starts the next interval.
+    pub(super) fn take_overdue(&mut self, now: Time) -> bool {
+        match &mut self.state {
+            State::Pending { overdue_at, .. } if *overdue_at <= now => {
+                *overdue_at = now.after(OVERDUE_INTERVAL);
+                true
+            }
+            _ => false,
         }
     }
 

@@ -93,16 +93,24 @@ impl Barriers {
         }
     }
 
-    /// Handles the next committed entry.
-    pub(super) fn on_committed(&mut self, entry: Position, out: &mut Output) {
-        self.commit = entry.index;
-        while let Some(waiting) = (self.uncommitted).pop_front_if(|one| one.index <= entry.index) {
+    /// Handles the commit index. `term_at` returns the term of a newly committed entry.
+    pub(super) fn on_committed(
+        &mut self,
+        commit: Index,
+        term_at: impl Fn(Index) -> Option<Term>,
+        out: &mut Output,
+    ) {
+        if commit <= self.commit {
+            return;
+        }
+        self.commit = commit;
+        while let Some(waiting) = (self.uncommitted).pop_front_if(|one| one.index <= commit) {
             waiting.held.release(out);
         }
         // No entry of an earlier term can follow a committed entry of a later one.
-        let is_decided = |own: Position| own.index <= entry.index || own.term < entry.term;
+        let is_decided = |own: Position| own.index <= commit || Some(own.term) < term_at(commit);
         for (own, _, held) in self.orphans.extract_if(.., |orphan| is_decided(orphan.0)) {
-            match own == entry {
+            match own.index <= commit && term_at(own.index) == Some(own.term) {
                 true => held.release(out),
                 false => held.fail(Error::NotLeader, out),
             }

@@ -24,7 +24,7 @@ use crate::snapshot::Permits;
 /// The resources that all groups of a node share.
 #[derive(Debug)]
 pub struct Host {
-    pub(super) store: Store,
+    pub(crate) store: Store,
     pub(super) settings: Settings,
     pub(super) sending: Permits,
     pub(super) receiving: Permits,

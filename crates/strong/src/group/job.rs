@@ -27,6 +27,8 @@ pub struct JobResult {
 #[derive(Debug)]
 pub(super) enum Done {
     Shard(shard::JobResult),
+    /// The rows that a new leader reads are in the cache.
+    Preloaded,
     /// The entries for a follower and the term of the entry before them, or `None` if the history
     /// has dropped them.
     Entries {

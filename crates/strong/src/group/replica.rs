@@ -26,20 +26,24 @@ use super::direct::Offer;
 use super::founding::open_shard;
 use super::interface::{Config, Host, Output};
 use super::job::{Done, Job, JobResult};
+use super::lag::Lag;
 use super::reads::Reads;
 use super::rest::RaftClock;
 use super::watchers::Watchers;
 use super::{earliest, mix};
+use crate::injected_bugs::{Plant, is_planted};
 use crate::log::{self, CopyRecord, Durable, Member, Position, Retention};
 use crate::model::{Error, Now};
 use crate::shard;
 
-use leadership::Leadership;
+use leadership::{Leadership, Preload};
 use storage::{Logging, Storage};
 
 /// The preferred leader of a new group campaigns after this time, which lets the other founders
 /// store their copies.
 const FIRST_ELECTION_DELAY: Duration = Duration::from_millis(30);
+/// Failed elections lengthen the election timeout by at most this many times its minimum.
+const BACKOFF_MAX: u32 = 6;
 /// A sole member without history keeps logging for this long after a watch has polled it.
 const WATCH_LINGER: Duration = Duration::from_secs(10);
 
@@ -76,6 +80,7 @@ pub(super) struct Replica {
     leader_heard: Option<Time>,
     /// The bytes of new data that this follower has accepted although its disk is full.
     accepted_when_full: usize,
+    lag: Lag,
 
     barriers: Barriers,
     reads: Reads,
@@ -136,6 +141,7 @@ impl Replica {
             leadership: None,
             leader_heard: None,
             accepted_when_full: 0,
+            lag: Lag::default(),
             barriers: Barriers::default(),
             reads: Reads::new(mix(seed, 2)),
             watchers: Watchers::default(),
@@ -213,6 +219,7 @@ impl Replica {
             self.barriers.next_deadline(),
             self.reads.next_deadline(),
             self.watchers.next_deadline(),
+            (self.lag.next_deadline()).filter(|_| self.watchers.len() + self.reads.len() > 0),
         ])
     }
 
@@ -220,10 +227,14 @@ impl Replica {
         self.storage.has_writes() || self.leadership.as_ref().is_some_and(|one| one.has_staged)
     }
 
-    pub(super) fn write(&mut self, batch: &mut Batch, turn: &mut Turn<'_>) -> Durability {
+    pub(super) fn replicate(&mut self, turn: &mut Turn<'_>) {
         if (self.leadership.as_mut()).is_some_and(|one| std::mem::take(&mut one.has_staged)) {
             self.handle(Input::Flush, turn);
         }
+    }
+
+    pub(super) fn write(&mut self, batch: &mut Batch, turn: &mut Turn<'_>) -> Durability {
+        self.replicate(turn);
         let is_watched = self.watchers.len() > 0
             || (self.watched_at).is_some_and(|at| turn.time().since(at) < WATCH_LINGER);
         let logging = match self.is_alone() && self.is_serving() {
@@ -253,6 +264,11 @@ impl Replica {
             Done::Shard(result) => self.call_shard(turn, false, |shard, context, out| {
                 shard.job_done(context, result, out);
             }),
+            Done::Preloaded => {
+                if let Some(leadership) = &mut self.leadership {
+                    leadership.preload = Preload::Done;
+                }
+            }
             Done::Entries { to, result } => match self.check(result) {
                 Some(Some((prev_term, entries))) => {
                     let fetched = Input::Fetched {
@@ -289,7 +305,27 @@ impl Replica {
 
     fn raft_deadline(&self) -> Option<Time> {
         let needs_timer = self.leadership.is_none() || !self.is_alone();
-        (self.clock).when(self.raft.next_deadline().filter(|_| needs_timer)?)
+        let deadline = self.raft.next_deadline().filter(|_| needs_timer)?;
+        self.clock.when(deadline.after(self.election_backoff()))
+    }
+
+    /// Returns the extra time for the present election. An election needs two syncs in a row, so on
+    /// slow disks it would never end within a fixed timeout.
+    fn election_backoff(&self) -> Duration {
+        if self.raft.leader().is_some()
+            || self.is_alone()
+            || is_planted(Plant::ElectionOutrunsDisks)
+        {
+            return Duration::ZERO;
+        }
+        // Every leader appends an entry, so the terms between that entry's and this one had none.
+        let led = self.raft.term_at(self.raft.last()).unwrap_or_default();
+        let failed = self
+            .hard_state()
+            .term
+            .get()
+            .saturating_sub(led.next().get());
+        self.host.settings.election * u32::try_from(failed).unwrap_or(u32::MAX).min(BACKOFF_MAX)
     }
 
     fn handle(&mut self, input: Input<Member>, turn: &mut Turn<'_>) {
@@ -302,7 +338,8 @@ impl Replica {
             // ORDER: a deposed leader forgets its proposals before it applies its successor's entries.
             self.follow_role(turn);
             let Some(effect) = self.raft.poll_effect() else {
-                return self.apply(turn);
+                self.apply(turn);
+                return self.release_committed(turn.out);
             };
             match effect {
                 Effect::Send { to, message } => self.send_raft(to, message, turn),
@@ -313,7 +350,6 @@ impl Replica {
                 }
                 Effect::Apply(entries) => {
                     for entry in entries {
-                        self.barriers.on_committed(Position::of(&entry), turn.out);
                         self.storage.push_committed(entry);
                     }
                 }
@@ -336,6 +372,16 @@ impl Replica {
                 Effect::Fetch { to, from } => self.fetch(to, from, turn),
             }
         }
+    }
+
+    /// Releases the responses whose entries any majority has synced. This replica may store and apply
+    /// them later: a leader reads its unapplied entries from memory.
+    fn release_committed(&mut self, out: &mut Output) {
+        let commit = match is_planted(Plant::LeaderAwaitsOwnSync) {
+            true => self.storage.applied().position.index,
+            false => self.hard_state().commit,
+        };
+        (self.barriers).on_committed(commit, |index| self.raft.term_at(index), out);
     }
 
     /// Releases the messages that waited for the disk. The caller performs the resulting effects.

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ringwood_env::{Random, SeededRandom};
 use ringwood_lsm::{Batch, Durability, Ticket};
 use ringwood_node::{ClusterInput, Mode, Node, Policy, Strong};
+use ringwood_protocol::Time;
 use ringwood_protocol::raft::Role;
 use ringwood_protocol::topology::AutoRebalance;
 use ringwood_strong::client::{Outcome, Request, Response};
@@ -22,6 +24,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Host {
     pub(super) strong: Strong,
     ticket: Option<Ticket>,
+    /// The earliest time at which the driver gets the result of `ticket`.
+    synced_at: Time,
+    /// The least time that a batch takes.
+    pub(super) sync_time: Duration,
     inputs: Vec<Input>,
     /// Whether the engine's results are withheld from the driver.
     pub(super) is_stalled: bool,
@@ -39,6 +45,8 @@ pub(super) struct StrongWorld {
     pub(super) hosts: Vec<Host>,
     /// The machines whose frames are lost, in both directions.
     pub(super) isolated: BTreeSet<usize>,
+    /// The senders and receivers between which frames are lost.
+    pub(super) cut: BTreeSet<(usize, usize)>,
     /// How many times each frame is delivered.
     pub(super) copies: usize,
     pub(super) outcomes: BTreeMap<ClientId, Outcome>,
@@ -91,6 +99,8 @@ impl Host {
         Self {
             strong: Strong::new(node, Settings::default()),
             ticket: None,
+            synced_at: Time::ZERO,
+            sync_time: Duration::ZERO,
             inputs: Vec::new(),
             is_stalled: false,
             is_congested: false,
@@ -129,6 +139,7 @@ impl StrongWorld {
             hosts: (machines.map(|one| Host::new(&one.up.as_ref().unwrap().0))).collect(),
             cluster,
             isolated: BTreeSet::new(),
+            cut: BTreeSet::new(),
             copies: 1,
             outcomes: BTreeMap::new(),
             last_id: 0,
@@ -152,6 +163,21 @@ impl StrongWorld {
         self.hosts.remove(at);
         self.cluster.restart(at);
         self.hosts.insert(at, Host::new(self.node(at)));
+    }
+
+    /// Writes to a small disk until the engine reports that it is full.
+    pub(super) fn fill_disk(&mut self, at: usize) {
+        self.cluster.machines[at].disk.set_capacity(Some(8 << 20));
+        let system = self.node(at).engine().keyspace("system").unwrap();
+        let random = SeededRandom::new(1);
+        self.run_until(|world| {
+            let value: Vec<_> = (0..4096)
+                .flat_map(|_| random.next_u64().to_le_bytes())
+                .collect();
+            let key = [&b"filler"[..], &value[..8]].concat();
+            drop(system.put(&key, &value, Durability::Synced));
+            world.node(at).engine().is_disk_full()
+        });
     }
 
     pub(super) fn input(&mut self, at: usize, input: Input) {
@@ -203,7 +229,9 @@ impl StrongWorld {
         frames.retain(|(_, frame)| self.cluster.node_of(frame.to).is_some());
         for (sender, Frame { to, kind, payload }) in frames {
             let (from, to) = (self.cluster.id(sender), self.cluster.machine(to));
-            let is_lost = self.isolated.contains(&sender) || self.isolated.contains(&to);
+            let is_lost = self.isolated.contains(&sender)
+                || self.isolated.contains(&to)
+                || self.cut.contains(&(sender, to));
             for _ in 0..if is_lost { 0 } else { self.copies } {
                 let payload = payload.clone();
                 let frame = Input::Frame {
@@ -219,7 +247,8 @@ impl StrongWorld {
     /// Runs one turn of a driver, if it has a reason for one.
     fn turn(&mut self, at: usize, frames: &mut Vec<(usize, Frame)>) {
         let (host, time) = (&mut self.hosts[at], self.cluster.now);
-        if let Some(ticket) = host.ticket.take_if(|one| one.is_done() && !host.is_stalled) {
+        let is_synced = !host.is_stalled && host.synced_at <= time;
+        if let Some(ticket) = host.ticket.take_if(|one| one.is_done() && is_synced) {
             host.inputs.push(Input::Written(ticket.wait().map(drop)));
         }
         let is_due = host.strong.next_deadline().is_some_and(|due| due <= time);
@@ -248,6 +277,7 @@ impl StrongWorld {
                 }
                 Effect::Write(ticket) => {
                     host.batches += 1;
+                    host.synced_at = time.after(host.sync_time);
                     assert!(host.ticket.replace(ticket).is_none(), "writer-1");
                 }
                 Effect::Run(job) => match &mut host.held_jobs {

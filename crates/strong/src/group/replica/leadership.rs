@@ -10,6 +10,7 @@ use ringwood_types::NodeId;
 
 use super::super::earliest;
 use super::super::interface::{Output, Request, Settings};
+use super::super::job::{Done, Job};
 use super::super::steering::{Situation, Step};
 use super::{Replica, Turn};
 use crate::log::{self, Command, Entry, Member};
@@ -39,6 +40,7 @@ pub(super) struct Leadership {
     pub(super) term: Term,
     /// The last entry of the earlier terms.
     pub(super) inherited: Index,
+    pub(super) preload: Preload,
     /// Whether the shard evaluates requests.
     pub(super) is_serving: bool,
     /// The requests that wait until the leader accepts writes.
@@ -67,6 +69,16 @@ pub(super) struct Leadership {
     /// Writes are delayed until this time.
     drains_until: Time,
     transferred_at: Option<Time>,
+}
+
+/// The progress of the job that reads a new leader's rows. If the driver read them itself, a hung disk
+/// would stop all groups and requests of the node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Preload {
+    #[default]
+    Due,
+    Running,
+    Done,
 }
 
 /// The time during which a follower gets no entries.
@@ -144,8 +156,19 @@ impl Replica {
             leadership.is_on_target = false;
         }
         // INVARIANT group-1
-        let starts =
+        let may_start =
             !leadership.is_serving && self.storage.applied().position.term == leadership.term;
+        if may_start
+            && leadership.preload == Preload::Due
+            && let Some(load) = self.storage.shard.preload()
+        {
+            leadership.preload = Preload::Running;
+            turn.out.jobs.push(Job::new(self.token, move || {
+                load();
+                Done::Preloaded
+            }));
+        }
+        let starts = may_start && leadership.preload != Preload::Running;
         leadership.is_serving |= starts;
         let steers = leadership.is_serving && !leadership.is_on_target;
         for (to, step) in steps {

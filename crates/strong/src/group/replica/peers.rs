@@ -74,6 +74,12 @@ impl Replica {
             _ if is_of_leader => drop(self.clock.wake(turn.time())),
             _ => self.stay_awake(turn),
         }
+        if let raft::Body::Append { commit, .. } = message.body
+            && message.term >= self.hard_state().term
+        {
+            self.lag
+                .on_append(commit, self.storage.applied().position.index);
+        }
         if is_of_leader && !self.admits(from, &message, is_needed, turn) {
             return self.send(from, Body::Busy, turn);
         }

@@ -86,11 +86,40 @@ impl Replica {
             self.stay_awake(turn);
             self.handle(Input::Read { id }, turn);
         }
+        (self.lag).update(turn.time(), self.storage.applied().position.index);
+        if self.is_lagging(turn.time()) {
+            self.redirect_waiting(turn.out);
+        }
         self.redirect_reads(turn.time(), turn.out);
         self.watchers.answer(turn.time(), &mut turn.out.responses);
         if self.leader().is_none() {
             self.watchers.redirect(false, &mut turn.out.responses);
         }
+    }
+
+    pub(in super::super) fn redirect_requests(&mut self, turn: &mut Turn<'_>) {
+        if self.follows_leader() {
+            self.redirect_waiting(turn.out);
+            self.resign(turn.time(), turn.out);
+        }
+    }
+
+    /// Sends the watches and the reads that wait for entries to other replicas.
+    fn redirect_waiting(&mut self, out: &mut Output) {
+        self.redirect_reads(Time::from_micros(u64::MAX), out);
+        self.watchers.redirect(true, &mut out.responses);
+    }
+
+    /// Returns whether the leader should serve the requests that need recent entries. The leader
+    /// itself never counts as lagging, so one replica always accepts them.
+    fn is_lagging(&self, now: Time) -> bool {
+        self.lag.is_excessive(now)
+            && self.follows_leader()
+            && !is_planted(Plant::LaggingFollowerKeepsWatches)
+    }
+
+    fn follows_leader(&self) -> bool {
+        self.leadership.is_none() && self.leader().is_some()
     }
 
     /// Offers or withdraws direct reads (INVARIANT group-7).
@@ -166,6 +195,9 @@ impl Replica {
             return turn.out.responses.push((id, Err(error)));
         }
         match request.body {
+            ShardRequest::Events { .. } if self.is_lagging(turn.time()) => {
+                turn.out.responses.push((id, Err(Error::NotLeader)));
+            }
             ShardRequest::Events { after: None, .. } => self.start_watch(id, turn),
             ShardRequest::Events { .. } if self.watchers.len() >= WAITING_MAX => {
                 turn.out.responses.push((id, Err(Error::Overloaded)));

@@ -1,0 +1,78 @@
+//! The driver's reactions to a disk that is slow or hangs.
+//!
+//! | Condition | Reaction |
+//! |---|---|
+//! | A batch is overdue | Leaders replicate without waiting for it, and commit on the followers |
+//! | Batches are slow | The node reports its latency, and `balance` moves the leaders |
+//! | A batch stalls | Leaders hand over, and step down if that fails |
+//! | A read stalls | Leaders hand over, and followers redirect all requests |
+
+use std::time::Duration;
+
+use ringwood_lsm::Durability;
+
+use super::Driver;
+use crate::group::Group;
+use crate::injected_bugs::{Plant, is_planted};
+use crate::message::Item;
+
+/// The time that a stalled leader has for a handover, which is quicker than an election.
+const HANDOVER_WAIT: Duration = Duration::from_millis(300);
+
+impl Driver {
+    /// Returns whether a batch or a read has [stalled](super::Settings::stall).
+    #[must_use]
+    pub fn has_stalled_disk(&self) -> bool {
+        self.writer.pending_for(self.now) >= self.settings.stall || self.hosted.has_stalled_job()
+    }
+
+    /// Runs the checks of one tick. Returns whether the disk makes this node unfit to lead.
+    pub(super) fn check_disk(&mut self) -> bool {
+        self.latencies.expire_reports(self.now);
+        let pending = self.writer.pending_for(self.now);
+        // If all disks stall, an election only lengthens the outage.
+        let is_stalled = pending >= self.settings.stall
+            && (self.peers.sharing()).any(|peer| self.latencies.of(peer) <= pending / 2)
+            && !is_planted(Plant::StalledLeaderStays);
+        // A stalled leader would keep its followers quiet and never apply anything.
+        if is_stalled && pending >= self.settings.stall + HANDOVER_WAIT {
+            for group in self.hosted.led().map(Group::id).collect::<Vec<_>>() {
+                self.hosted.with(group, Group::step_down);
+            }
+        }
+        let has_stalled_job = self.hosted.has_stalled_job();
+        if has_stalled_job {
+            for group in self.hosted.iter().map(Group::id).collect::<Vec<_>>() {
+                self.hosted.with(group, Group::redirect_requests);
+            }
+        }
+        is_stalled || has_stalled_job
+    }
+
+    /// Reports a high write latency to the peers, and keeps the measurement current.
+    pub(super) fn report_latency(&mut self) {
+        let latency = self.latencies.report(self.writer.pending_for(self.now));
+        let Some(latency) = latency.filter(|_| self.handles_partial_failures) else {
+            return;
+        };
+        let millis = latency.as_millis().try_into().unwrap_or(u64::MAX);
+        for peer in self.peers.sharing().collect::<Vec<_>>() {
+            self.send(peer, &Item::WriteLatency { millis });
+        }
+        if self.latencies.needs_probe(self.now)
+            && !self.hosted.has_writes()
+            && let Some(store) = self.hosted.store()
+            && let Some(batch) = self.writer.open_batch()
+        {
+            store.write_probe(batch);
+            (self.writer).close_batch(self.now, &self.db, Durability::Synced);
+        }
+    }
+
+    /// Sends the entries that wait for an overdue batch to the followers.
+    pub(super) fn replicate_ahead(&mut self) {
+        if self.hosted.has_writes() && self.writer.take_overdue(self.now) {
+            self.hosted.with_each_waiting(Group::replicate);
+        }
+    }
+}
