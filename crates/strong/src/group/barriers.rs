@@ -93,16 +93,17 @@ impl Barriers {
         }
     }
 
-    /// Handles the commit index. `term_at` returns the term of a newly committed entry.
+    pub(super) const fn commit(&self) -> Index {
+        self.commit
+    }
+
+    /// Handles a higher commit index. `term_at` returns the term of a newly committed entry.
     pub(super) fn on_committed(
         &mut self,
         commit: Index,
         term_at: impl Fn(Index) -> Option<Term>,
         out: &mut Output,
     ) {
-        if commit <= self.commit {
-            return;
-        }
         self.commit = commit;
         while let Some(waiting) = (self.uncommitted).pop_front_if(|one| one.index <= commit) {
             waiting.held.release(out);

@@ -339,7 +339,7 @@ impl Replica {
             self.follow_role(turn);
             let Some(effect) = self.raft.poll_effect() else {
                 self.apply(turn);
-                return self.release_committed(turn.out);
+                return self.release_committed(turn);
             };
             match effect {
                 Effect::Send { to, message } => self.send_raft(to, message, turn),
@@ -376,12 +376,20 @@ impl Replica {
 
     /// Releases the responses whose entries any majority has synced. This replica may store and apply
     /// them later: a leader reads its unapplied entries from memory.
-    fn release_committed(&mut self, out: &mut Output) {
+    fn release_committed(&mut self, turn: &mut Turn<'_>) {
         let commit = match is_planted(Plant::LeaderAwaitsOwnSync) {
             true => self.storage.applied().position.index,
             false => self.hard_state().commit,
         };
-        (self.barriers).on_committed(commit, |index| self.raft.term_at(index), out);
+        if commit <= self.barriers.commit() {
+            return;
+        }
+        (self.barriers).on_committed(commit, |index| self.raft.term_at(index), turn.out);
+        // A commit on slow disks can outlast the idle time. If the leader rested before it has sent
+        // the commit index, its followers would stay awake and elect another leader.
+        if self.leadership.is_some() {
+            self.clock.wake(turn.time());
+        }
     }
 
     /// Releases the messages that waited for the disk. The caller performs the resulting effects.

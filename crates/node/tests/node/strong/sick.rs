@@ -140,10 +140,12 @@ fn new_leader_reads_its_leases_in_a_job() {
     for id in Vec::from_iter((0..3000).map(|_| world.start(0, request.clone()))) {
         world.finish(id).unwrap();
     }
+    // Wait until the rows are stored, so that the restart does not replay them into memory.
+    world.run_for(1000);
     world.node(0).engine().flush().unwrap();
     world.restart(0);
     world.hosts[0].held_jobs = Some(Vec::new());
-    world.run_for(100);
+    world.run_until(|world| world.hosts[0].held_jobs.iter().flatten().count() > 0);
     let before = world.cluster.machines[0].disk.operations();
     for job in world.hosts[0].held_jobs.take().unwrap() {
         world.input(0, Input::JobDone(job.run()));
@@ -226,6 +228,7 @@ fn slow_leader_commits_on_its_followers() {
     }
     // The leader has not written the last entries.
     world.restart(leader);
+    world.run_until(|world| world.hosts[leader].leads() == 1);
     assert_eq!(value(world.call(leader, get("a"))).unwrap(), "5");
 }
 
