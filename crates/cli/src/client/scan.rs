@@ -1,6 +1,8 @@
-//! Reads single pages of keys and lists of namespaces, in the form that the commands print.
+//! Reads single pages of keys, elements and namespaces, in the form that the commands print.
 
-use ringwood_api::json::{NamespaceReply, PageReply};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ringwood_api::json::{CollectionReply, NamespaceReply, PageReply};
 use ringwood_client::Method;
 use ringwood_client::blocking::Wait;
 use serde::Deserialize;
@@ -51,6 +53,26 @@ impl Client {
         let mut page: PageReply = request.wait()?.json()?;
         page.items.iter_mut().for_each(keep_stored_fields);
         Ok(page)
+    }
+
+    /// Reads up to `limit` elements of a collection, from the present state or from `snapshot`.
+    pub(crate) fn elements(
+        &self,
+        key: &[u8],
+        offset: u64,
+        limit: usize,
+        snapshot: Option<&str>,
+    ) -> Result<CollectionReply> {
+        let mut request = self
+            .data_without_options()
+            .request(Method::Get, "collections/")
+            .query("key64", URL_SAFE_NO_PAD.encode(key))
+            .query("offset", offset.to_string())
+            .query("limit", limit.min(self.limits()?.page_items).to_string());
+        if let Some(cursor) = snapshot {
+            request = request.query("as_of", cursor);
+        }
+        request.wait()?.json()
     }
 
     /// Lists namespaces with their policies, sorted by name. Stops after the page that reaches

@@ -1,6 +1,7 @@
 //! Round trips through import and export, including restarts of the server and of the transfer.
 
 mod extremes;
+mod interrupted;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

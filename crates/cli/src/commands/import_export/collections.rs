@@ -10,7 +10,6 @@ use std::ops::Range;
 use anyhow::{Result, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ringwood_api::error::Code;
 use ringwood_api::json::{CollectionBody, CollectionReply, CollectionType, KeyText, WriteReply};
 use ringwood_client::Method;
@@ -177,14 +176,8 @@ impl<'a> Parts<'a> {
             return Ok(None);
         };
         let (client, retry) = (self.pages.client, self.pages.retry);
-        let limit = PART_ELEMENTS.min(retry.run(|| client.limits())?.page_items);
-        let mut path = path(client, self.key) + &format!("&offset={offset}&limit={limit}");
-        path.extend(
-            self.pages
-                .snapshot()
-                .map(|cursor| format!("&as_of={cursor}")),
-        );
-        let reply: CollectionReply = match retry.run(|| client.get_json(&path)) {
+        let read = || client.elements(self.key, offset, PART_ELEMENTS, self.pages.snapshot());
+        let reply: CollectionReply = match retry.run(read) {
             Err(error) if error.is(Code::KeyNotFound) && offset == 0 => return Ok(None),
             Err(error) if error.is(Code::KeyNotFound) || error.is(Code::WrongType) => {
                 return self.changed();
@@ -213,10 +206,4 @@ impl<'a> Parts<'a> {
             printable(self.key)
         )
     }
-}
-
-fn path(client: &Client, key: &[u8]) -> String {
-    let key = URL_SAFE_NO_PAD.encode(key);
-    let namespace = utf8_percent_encode(client.namespace(), NON_ALPHANUMERIC);
-    format!("/v1/namespaces/{namespace}/collections/?key64={key}")
 }

@@ -18,7 +18,9 @@ use crate::commands::retry::Retry;
 use crate::outcome::UsageError;
 
 /// How often an export reads its snapshot, which ends after a minute without a read.
-const RENEW_EVERY: Duration = Duration::from_secs(15);
+const RENEW_EVERY: Duration = Duration::from_secs(10);
+/// The most bytes of a key from which a scan resumes. More would not fit in a request beside a cursor.
+const START_LEN_MAX: usize = 4 << 10;
 
 /// The option that exports a strong namespace without a snapshot.
 #[derive(Args, Debug, Default)]
@@ -59,6 +61,8 @@ pub(crate) struct Pages<'a> {
     range: Range,
     cursor: Option<String>,
     last_key: Option<Vec<u8>>,
+    /// Whether the scan has resumed before `last_key`, and has not passed that key yet.
+    is_behind: bool,
     done: bool,
     snapshot: Option<String>,
     /// Dropping this ends the thread that keeps the snapshot.
@@ -79,6 +83,7 @@ impl<'a> Pages<'a> {
             range,
             cursor: None,
             last_key,
+            is_behind: false,
             done: false,
             snapshot: None,
             renewal: None,
@@ -97,13 +102,16 @@ impl<'a> Pages<'a> {
     pub(crate) fn next(&mut self) -> Result<Option<Vec<EntryReply>>> {
         while !self.done {
             let mut page = self.fetch()?;
+            if self.is_behind {
+                page.items.retain(|item| item.key_bytes() > self.last_key);
+                self.is_behind = page.items.is_empty();
+            }
             if let Some(last) = page.items.last().and_then(EntryReply::key_bytes) {
                 self.last_key = Some(last);
             }
             self.done = page.cursor.is_none();
-            if let Some(cursor) = page.cursor.clone().filter(|_| self.range.snapshot) {
-                self.renewal
-                    .get_or_insert_with(|| keep_snapshot(self.client, &self.range, cursor));
+            if self.range.snapshot && self.renewal.is_none() {
+                self.renewal = Some(keep_snapshot(self.client, &self.range, &page));
             }
             self.cursor = page.cursor;
             self.snapshot = page.watch_cursor.filter(|_| self.range.snapshot);
@@ -126,6 +134,10 @@ impl<'a> Pages<'a> {
                 page => Ok(page?),
             };
         }
+        // Another seek would return to the pages that were just skipped.
+        if self.is_behind {
+            return Ok(self.retry.run(page)?);
+        }
         // A restarted server may reject the cursor.
         match cursor.as_ref().and_then(|_| page().ok()) {
             Some(page) => Ok(page),
@@ -133,26 +145,38 @@ impl<'a> Pages<'a> {
         }
     }
 
-    /// Fetches the page after the last returned key, with retries.
+    /// Fetches the page after the last returned key, or after the start of a long one, with retries.
     fn seek(&mut self) -> Result<PageReply, ClientError> {
         if let Some(last) = &self.last_key {
+            self.is_behind = last.len() > START_LEN_MAX;
+            let last = &last[..last.len().min(START_LEN_MAX)];
             // Appending a zero byte gives the immediate successor.
-            self.range.start = Some([last.as_slice(), &[0]].concat());
+            self.range.start = Some([last, &[0]].concat());
         }
         self.retry.run(|| self.client.page(&self.range, None))
     }
 }
 
-/// Keeps the snapshot of `cursor` from expiring until the result is dropped. This needs a thread,
+/// Keeps the snapshot of `page` from expiring until the result is dropped. This needs a thread,
 /// because the export may be busy with a large value or blocked on a pipe.
-fn keep_snapshot(client: &Client, range: &Range, cursor: String) -> Sender<()> {
+fn keep_snapshot(client: &Client, range: &Range, page: &PageReply) -> Sender<()> {
     let (client, mut range) = (client.clone(), range.clone());
     range.page = 1;
+    let (cursor, snapshot) = (page.cursor.clone(), page.watch_cursor.clone());
+    // A scan with one page has no cursor. Only its collections still need the snapshot.
+    let collections = page.items.iter().filter(|item| item.collection.is_some());
+    let keys = Vec::from_iter(collections.filter_map(EntryReply::key_bytes));
     let (stop, stopped) = mpsc::channel();
     thread::spawn(move || {
         while stopped.recv_timeout(RENEW_EVERY) == Err(RecvTimeoutError::Timeout) {
-            // If the snapshot is lost, the next page reports that.
-            let _ = client.page(&range, Some(&cursor));
+            // If the snapshot is lost, the export's next read reports that.
+            if cursor.is_some() {
+                let _ = client.page(&range, cursor.as_deref());
+            } else {
+                for key in &keys {
+                    let _ = client.elements(key, 0, 1, snapshot.as_deref());
+                }
+            }
         }
     });
     stop

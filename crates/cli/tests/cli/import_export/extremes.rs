@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::support::Server;
 
-fn succeed(server: &Server, line: &str, input: &str) -> String {
+pub(super) fn succeed(server: &Server, line: &str, input: &str) -> String {
     let ran = server.run_with(&Vec::from_iter(line.split(' ')), input.as_bytes());
     assert_eq!(ran.code, 0, "{line}: {:.2000}", ran.err);
     ran.out
@@ -47,7 +47,10 @@ fn list_of_1000_elements_of_10_kb_is_copied() {
 #[test]
 fn parts_and_elements_above_the_size_of_a_batch_are_copied() {
     let text = |at: usize| (at % 5).to_string().repeat(100_000);
-    let of_type = |kind: &str, element: &dyn Fn(usize) -> Value| json!({"key": kind, "type": kind, "elements": Value::from_iter((0..8).map(element))});
+    let of_type = |kind: &str, element: &dyn Fn(usize) -> Value| {
+        let elements = Value::from_iter((0..8).map(element));
+        json!({"key": kind, "type": kind, "elements": elements})
+    };
     let items = json!([
         of_type("hash", &|at| json!({"field": text(at), "value": text(at)})),
         of_type("set", &|at| json!({"value": text(at)})),
