@@ -157,6 +157,11 @@ impl Client {
         Self::build(options, timeout).expect("the options were accepted before")
     }
 
+    /// Returns the user's limit on the wait for a response, or [`Duration::MAX`].
+    pub(crate) fn timeout_max(&self) -> Duration {
+        self.options.timeout.unwrap_or(Duration::MAX)
+    }
+
     /// Returns one client for each server.
     pub(crate) fn each(&self) -> impl Iterator<Item = Self> {
         self.bases().iter().map(|url| {

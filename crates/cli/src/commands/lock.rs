@@ -170,7 +170,9 @@ impl Lock {
                 thread::sleep(RETRY_PAUSE);
             }
             fail_if_interrupted()?;
-            body.wait_ms = left.min(ATTEMPT_WAIT).as_millis().try_into()?;
+            // The response must arrive within `--timeout`.
+            let wait = left.min(ATTEMPT_WAIT).min(client.timeout_max() / 2);
+            body.wait_ms = wait.as_millis().try_into()?;
         }
     }
 

@@ -58,6 +58,7 @@ impl Status {
         if self.watch {
             return self.watch(client, format);
         }
+        let began = Instant::now();
         let mut reading = Reading::take(client)?;
         match format {
             Format::Json => output::json(&mut io::stdout().lock(), &reading)?,
@@ -65,8 +66,10 @@ impl Status {
                 // Rates need a second reading. Skip the wait if there have been no requests.
                 let mut before = None;
                 if reading.has_requests() {
-                    std::thread::sleep(SAMPLE);
-                    before = Some(std::mem::replace(&mut reading, Reading::take(client)?));
+                    // A failover has already made the user wait, so it shortens the sample.
+                    std::thread::sleep(SAMPLE.saturating_sub(began.elapsed()).max(SAMPLE / 4));
+                    before = Some(reading.clone());
+                    reading.refresh_metrics(client)?;
                 }
                 let figures = Figures::of(&reading, before.as_ref()).over_uptime(&reading);
                 let lines = self.lines(&reading, before.as_ref(), &figures, terminal::width());

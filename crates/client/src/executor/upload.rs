@@ -103,15 +103,12 @@ impl Executor {
 impl Attempt<'_, '_> {
     /// Makes the attempt, which must have a connection by `until`.
     async fn run(&mut self, liveness: Liveness<'_>, until: Instant) -> Result<Response, Failure> {
-        let (
-            Liveness {
-                executor, endpoint, ..
-            },
-            call,
-        ) = (liveness, self.call);
+        let (executor, endpoint, call) = (liveness.executor, liveness.endpoint, self.call);
         let _load = endpoint.begin_request();
-        // An idempotency key does not help if the value cannot be read again.
-        let may_abandon = self.source.is_in_memory() || call.effect == Effect::Idempotent;
+        // A reader cannot be rewound, so leaving a node that has only paused would fail the upload. That
+        // helps only a caller that makes its own retries.
+        let is_repeated_by_caller = call.effect == Effect::Idempotent && !executor.config.retries;
+        let may_abandon = self.source.is_in_memory() || is_repeated_by_caller;
         let connected =
             timeout_at(until, liveness.connect(call, &mut self.progress.has_slot)).await;
         let result = match connected.ok() {

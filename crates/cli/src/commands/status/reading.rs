@@ -172,6 +172,18 @@ impl Reading {
         Ok(reading)
     }
 
+    /// Updates the metrics. A whole new reading would wait for a frozen member again.
+    pub(super) fn refresh_metrics(&mut self, client: &Client) -> Result<(), ClientError> {
+        self.at = Instant::now();
+        self.read_metrics(&client.get_text("/metrics").wait()?);
+        let node: NodeReply = client.get_json("/v1/cluster/nodes/self")?;
+        // After a restart or a failover, the metrics do not belong to this reading.
+        if node.started_at != self.node.started_at {
+            *self = Self::take(client)?;
+        }
+        Ok(())
+    }
+
     /// Parses the Prometheus text format.
     pub(super) fn read_metrics(&mut self, text: &str) {
         for line in text.lines().filter(|line| !line.starts_with('#')) {

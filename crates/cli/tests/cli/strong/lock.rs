@@ -11,6 +11,7 @@ use ringwood_client::blocking::Wait;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::Strong;
+use crate::client::proxy::Proxy;
 use crate::support::{Terminal, wait_for};
 
 /// A step that records its id. After SIGTERM it takes a moment, and then records the lock's value.
@@ -205,6 +206,24 @@ fn command_of_a_killed_prompt_ends_and_releases_its_lock() {
     prompt.wait().unwrap();
     wait_for_end(step);
     wait_for(|| (strong.run(&["get", "l"]).code == 3).then_some(()));
+}
+
+#[test]
+fn wait_for_a_held_lock_fits_in_the_timeout() {
+    let strong = Strong::start("1");
+    let _holder = strong.hold("l", "15m", TWO_STEPS);
+    let url = strong.server.url.clone();
+    let proxy = Proxy::start(move |request| request.forward(&url));
+    let line = format!("--url {} --timeout 1s lock l --wait 2s -- true", proxy.url);
+    // On a loaded machine, the command can time out before it waits.
+    let wait_ms = wait_for(|| {
+        strong.run(&Vec::from_iter(line.split(' ')));
+        let waits = proxy.take_requests().into_iter().filter_map(|request| {
+            serde_json::from_slice::<serde_json::Value>(&request.body).ok()?["wait_ms"].as_u64()
+        });
+        waits.max().filter(|&ms| ms > 0)
+    });
+    assert!(wait_ms <= 500, "{wait_ms}");
 }
 
 #[test]
