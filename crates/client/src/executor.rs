@@ -18,6 +18,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -59,12 +61,15 @@ impl Executor {
         })
     }
 
-    /// Returns an idempotency key that no other request has. Servers recognize an automatic key by its
-    /// 32 hexadecimal digits in a request without `User-Agent`, and ignore it in eventual namespaces.
+    /// Returns an idempotency key that no other request has. Its prefix marks it as automatic, so that
+    /// servers use it only in strong namespaces.
     pub(crate) fn new_idempotency_key(&self) -> String {
         let number = self.keys_issued.fetch_add(1, Relaxed);
-        let half = |part: u8| self.key_source.hash_one((number, part));
-        format!("{:016x}{:016x}", half(0), half(1))
+        let half = |part: u8| self.key_source.hash_one((number, part)).to_le_bytes();
+        let random = [half(0), half(1)];
+        let mut key = String::with_capacity(32) + "rw-auto:";
+        URL_SAFE_NO_PAD.encode_string(random.as_flattened(), &mut key);
+        key
     }
 
     /// Runs a call whose response is not a stream.

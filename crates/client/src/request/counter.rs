@@ -106,7 +106,7 @@ impl Increment {
         if self.body.actor.is_some() {
             call.effect = Effect::Idempotent;
         }
-        // The field works in both modes, and no server takes it for an automatic key.
+        // Unlike the header, the field also works in the eventual namespaces of servers before 0.10.0.
         if self.body.id.is_none() && self.options.idempotency_key.is_some() {
             self.body.id = self.options.idempotency_key.take();
             call.headers.remove("idempotency-key");

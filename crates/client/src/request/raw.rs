@@ -97,6 +97,10 @@ impl RawRequest {
         if self.call.effect == Effect::Write {
             self.call.effect = Effect::KeyedIfStrong;
         }
+        // Without this header, a server could mistake the key for an automatic one of an older client.
+        if !self.call.headers.contains_key("user-agent") {
+            self.call.header("user-agent", "ringwood-client");
+        }
         self.header("idempotency-key", &key.into())
     }
 

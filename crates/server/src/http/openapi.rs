@@ -193,6 +193,16 @@ mod tests {
         }
     }
 
+    #[test]
+    fn eventual_increment_describes_its_headers() {
+        let post = &parsed()["paths"]["/v1/counters/{key}"]["post"];
+        let parameters = post["parameters"].as_array().unwrap();
+        for name in ["Idempotency-Key", "Ringwood-Query", "query_in_header"] {
+            assert!(parameters.iter().any(|one| one["name"] == name), "{name}");
+        }
+        assert!(post["responses"]["200"]["headers"]["Ringwood-Ignored"].is_object());
+    }
+
     /// A generated client would send a default as a value, or fail on one that is an object.
     #[test]
     fn fallbacks_for_older_servers_are_not_described_as_defaults() {

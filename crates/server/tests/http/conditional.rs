@@ -225,17 +225,25 @@ async fn idempotency_key_is_the_id_of_an_eventual_increment() {
 async fn only_an_explicit_key_of_the_rust_client_is_the_id_of_an_increment() {
     let server = Running::start().await;
     let builder = ringwood_client::Client::builder([format!("http://{}", server.address)]);
-    let counter = builder.build().unwrap().namespace("counters").counter("a");
+    let counters = builder.build().unwrap().namespace("counters");
     let mut client = Client::connect(server.address).await;
     let hex = "0123456789abcdef0123456789abcdef";
-    let automatic = [("Idempotency-Key", hex), ("Ringwood-Timeout-Ms", "9000")];
-    for value in [1, 2] {
-        let answer = client.call("POST", "/v1/counters/a", &automatic, b"").await;
-        assert_eq!(answer.json()["value"], value);
+    for (key, ignored) in [(hex, Some("Idempotency-Key")), ("rw-auto:1", None)].repeat(2) {
+        let headers = [("Idempotency-Key", key), ("Ringwood-Timeout-Ms", "9000")];
+        for (method, path) in [("POST", "/v1/counters/a"), ("PUT", "/kv/a")] {
+            let answer = client.call(method, path, &headers, b"").await;
+            assert_eq!(answer.header("ringwood-ignored"), ignored, "{key} {path}");
+        }
     }
     for _ in 0..2 {
-        let counted = counter.increment(1).idempotency_key(hex).await;
-        assert_eq!(counted.unwrap().value, 3);
+        let raw = counters.request(ringwood_client::Method::Post, "counters");
+        raw.key("a").idempotency_key(hex).await.unwrap();
+        let counted = counters
+            .counter("a")
+            .increment(1)
+            .idempotency_key(hex)
+            .await;
+        assert_eq!(counted.unwrap().value, 5);
     }
 }
 

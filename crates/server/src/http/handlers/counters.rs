@@ -8,7 +8,7 @@ use ringwood_service::data::{Counter, Increment};
 use ringwood_types::Incarnation;
 
 use super::call::Call;
-use super::ignored::{Ignored, chosen_key};
+use super::ignored::{Ignored, chosen_key, is_legacy_key};
 use crate::http::request::json::parse_optional;
 use crate::http::response::headers::replica_headers;
 use crate::http::response::problem::{Problem, Result};
@@ -39,11 +39,11 @@ pub(super) async fn increment(mut call: Call<'_>) -> Result<FullResponse> {
         let detail = "the field `actor` must be the value of a Ringwood-Actor response header";
         Problem::new(Code::ParameterInvalid, detail)
     })?;
-    let id = (body.id.map(Bytes::from))
-        .or_else(|| chosen_key(&call.headers).map(Bytes::copy_from_slice));
-    let header = call.headers.idempotency_key;
+    let header = chosen_key(&call.headers);
+    let default_id = header.filter(|key| !is_legacy_key(key, &call.headers));
+    let id = (body.id.map(Bytes::from)).or_else(|| default_id.map(Bytes::copy_from_slice));
     let ignored = Ignored {
-        idempotency_key: header.is_some_and(|header| id.as_deref() != Some(header.as_bytes())),
+        idempotency_key: header.is_some_and(|header| id.as_deref() != Some(header)),
         ..Ignored::default()
     };
     let increment = Increment {

@@ -10,6 +10,8 @@ use crate::http::response::FullResponse;
 use crate::http::routes::Action;
 
 const IGNORED: HeaderName = HeaderName::from_static("ringwood-ignored");
+/// Marks an idempotency key that is meant only for a strong namespace.
+const AUTOMATIC_PREFIX: &[u8] = b"rw-auto:";
 
 /// The request headers that have no effect.
 #[derive(Clone, Copy, Default)]
@@ -48,17 +50,22 @@ impl Ignored {
     }
 }
 
-/// Returns the `Idempotency-Key`, unless it is empty or an automatic key of the Rust client.
+/// Returns the `Idempotency-Key`, unless it is empty or marked as automatic.
 ///
-/// That client adds a key to every write in case the namespace is strong, and never repeats it in an
-/// eventual one. As the id of an increment, the key would only make the request fail while its actor
-/// is down. Released clients do not mark these keys, so the form of the request identifies them.
+/// The Rust client adds a key to every write in case the namespace is strong, and never repeats it in
+/// an eventual one. As the id of an increment, the key would only make the request fail while its actor
+/// is down.
 #[inline]
 pub(super) fn chosen_key<'a>(headers: &KnownHeaders<'a>) -> Option<&'a [u8]> {
     let key = headers.idempotency_key?.as_bytes();
-    let is_automatic = headers.user_agent.is_none()
+    (!key.is_empty() && !key.starts_with(AUTOMATIC_PREFIX)).then_some(key)
+}
+
+/// Returns whether `key` looks like an automatic key of a Rust client before 0.10.0, which has no mark.
+/// The guess can be wrong, so the response must report the key as ignored.
+pub(super) fn is_legacy_key(key: &[u8], headers: &KnownHeaders<'_>) -> bool {
+    headers.user_agent.is_none()
         && headers.timeout.is_some()
         && key.len() == 32
-        && key.iter().all(u8::is_ascii_hexdigit);
-    (!key.is_empty() && !is_automatic).then_some(key)
+        && key.iter().all(u8::is_ascii_hexdigit)
 }

@@ -63,7 +63,7 @@ pub(super) fn responses(operation: &Operation, method: &Method) -> Vec<(&'static
 fn response(method: &Method, about: &str, body: Shape, headers: &[&str]) -> Response {
     let common: &[&str] = match *method {
         Method::GET | Method::HEAD => &["X-Request-Id", "Cache-Control"],
-        _ => &["X-Request-Id"],
+        _ => &["X-Request-Id", "Ringwood-Ignored"],
     };
     let mut response = ResponseBuilder::new().description(about);
     for name in headers.iter().chain(common) {

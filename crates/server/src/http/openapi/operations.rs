@@ -27,6 +27,8 @@ pub(super) struct Operation {
     pub(super) summary: &'static str,
     /// Whether the path can name a strong namespace.
     may_be_strong: bool,
+    /// The query parameters and request headers that need such a path.
+    strong_only: &'static [&'static str],
     query: &'static [&'static str],
     headers: &'static [&'static str],
     pub(super) body: Shape,
@@ -100,7 +102,10 @@ pub(super) fn describe(action: Action, path: &str) -> Operation {
         ..native(action)
     };
     match (Dialect::of(path), action) {
-        (_, Action::CounterIncrement) if !may_be_strong => native.query(WRITE),
+        (_, Action::CounterIncrement) => Operation {
+            strong_only: &["ttl"],
+            ..native
+        },
         (Dialect::Compat, Action::Batch) => native.body(Shape::Json("CompatBatchBody")),
         (Dialect::Compat, Action::Scan) => native.reply(Shape::Json("CompatPageReply")),
         (Dialect::Compat, Action::JsonDelete) => native.reply(Shape::Json("CompatDeleteReply")),
@@ -310,6 +315,7 @@ const fn op(summary: &'static str, reply: Shape) -> Operation {
     Operation {
         summary,
         may_be_strong: false,
+        strong_only: STRONG_ONLY,
         query: &[],
         headers: &[],
         body: Shape::Nothing,
@@ -322,7 +328,9 @@ const fn op(summary: &'static str, reply: Shape) -> Operation {
 impl Operation {
     /// Returns the query parameters that the operation accepts.
     pub(super) fn query_parameters(&self) -> Vec<&'static str> {
-        self.accepted(self.query)
+        let mut names = self.accepted(self.query);
+        names.extend(self.may_have_long_query().then_some("query_in_header"));
+        names
     }
 
     /// Returns the request headers that the operation accepts with `method`.
@@ -337,6 +345,7 @@ impl Operation {
         if self.query.contains(&"r") {
             names.insert(0, "Ringwood-Consistency");
         }
+        names.extend(self.may_have_long_query().then_some("Ringwood-Query"));
         names.extend(["Ringwood-Timeout-Ms", "Ringwood-Epoch", "X-Request-Id"]);
         names
     }
@@ -354,8 +363,12 @@ impl Operation {
         *method == Method::GET && self.headers.contains(&"Range")
     }
 
+    fn may_have_long_query(&self) -> bool {
+        self.query.contains(&"key64") || self.query.contains(&"start")
+    }
+
     fn accepted(&self, names: &[&'static str]) -> Vec<&'static str> {
-        let is_accepted = |name: &&str| self.may_be_strong || !STRONG_ONLY.contains(name);
+        let is_accepted = |name: &&str| self.may_be_strong || !self.strong_only.contains(name);
         names.iter().copied().filter(is_accepted).collect()
     }
 

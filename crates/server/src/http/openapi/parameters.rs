@@ -82,6 +82,10 @@ fn query_parameter(name: &str) -> (Type, &'static str) {
             Boolean,
             "In a strong namespace: read all pages from one snapshot",
         ),
+        "query_in_header" => (
+            Boolean,
+            "Read the query from `Ringwood-Query`. It must be true, and the only parameter.",
+        ),
         "lease" => (String, "The lease whose end deletes the key"),
         "token" => (String, "The fencing token of the lock"),
         _ => unreachable!("the query parameter {name} has no description"),
@@ -107,6 +111,7 @@ fn request_header(name: &str) -> &'static str {
              first result and has no further effect. In an eventual namespace, it is the default \
              `id` of an increment, and other writes ignore it"
         }
+        "Ringwood-Query" => "With `query_in_header`: a query that is too long for the URL",
         "Prefer" => "`return=minimal` omits the response body, and the read that it needs",
         "Range" => "One byte range of the value, such as `bytes=0-99`",
         "If-Range" => "Return the whole value unless this quoted version is current",
@@ -149,6 +154,7 @@ pub(super) fn response_header(name: &str) -> Header {
         "Content-Range" => (String, "The returned byte range and the value's length"),
         "Cache-Control" => (String, "`no-cache` for a value, or `no-store` for a secret"),
         "Preference-Applied" => (String, "The preference of `Prefer` that was followed"),
+        "Ringwood-Ignored" => (String, "The request headers that had no effect"),
         "Location" => (String, "The path of the new resource"),
         "Retry-After" => (Integer, "The seconds to wait before a retry"),
         "WWW-Authenticate" => (String, "`Bearer`, if the request needs a token"),

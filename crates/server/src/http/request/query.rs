@@ -24,7 +24,8 @@ impl<'a> Query<'a> {
     #[inline]
     pub(crate) fn of(uri: &'a Uri, headers: &'a HeaderMap) -> Self {
         let query = uri.query();
-        let moved = query.filter(|&query| query == "query_in_header");
+        let moved =
+            query.filter(|&query| matches!(query, "query_in_header" | "query_in_header=true"));
         Self::new(
             moved
                 .and_then(|_| headers.get("ringwood-query")?.to_str().ok())
@@ -104,6 +105,10 @@ impl<'a> Query<'a> {
     pub(crate) fn finish(&self) -> Result<()> {
         match self.pairs.first() {
             None => Ok(()),
+            Some(&(name @ "query_in_header", _)) => Err(invalid_parameter(
+                name,
+                "must be true and the only parameter, and needs the header Ringwood-Query",
+            )),
             Some((name, _)) => Err(unsupported(name)),
         }
     }
