@@ -207,6 +207,15 @@ impl Service {
         self.backend.admission.admit()
     }
 
+    /// Like [`Service::admit`], for the keep-alive of a lease. Keep-alives are counted separately, so
+    /// that other requests cannot end a lease.
+    ///
+    /// # Errors
+    /// `OVERLOADED` if [`Limits::requests`] keep-alives are already in flight.
+    pub fn admit_keep_alive(&self) -> Result<RequestPermit<'_>> {
+        self.backend.admission.admit_keep_alive()
+    }
+
     /// Counts a watch or a request for a lock until the permit is dropped. These requests need no
     /// [`RequestPermit`].
     ///

@@ -84,6 +84,7 @@ impl App {
     pub(crate) fn admit(&self, action: Action) -> Result<Option<RequestPermit<'_>>> {
         match action.needs_permit() {
             false => Ok(None),
+            true if action == Action::LeaseKeepAlive => Ok(Some(self.service.admit_keep_alive()?)),
             true if self.responses.is_full() => Err(response_memory_exhausted()),
             true => Ok(Some(self.service.admit()?)),
         }

@@ -3,11 +3,14 @@
 //! A request beyond the limit is rejected immediately instead of being queued. A write is delayed
 //! while flushes and compactions are behind, so that the engine does not reach a write stall.
 
+use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_node::Node;
 use tokio::sync::Semaphore;
+use tokio::time::timeout;
 
 use super::deadline::Deadline;
 use super::gauge_guard::GaugeGuard;
@@ -17,13 +20,17 @@ use crate::error::{Result, ServiceError};
 /// The engine refuses all writes while 32 groups wait for its log. A chunk fills one group, and the
 /// small writes behind it start another, so this limit keeps uploads from filling that queue.
 const CHUNK_WRITES_MAX: usize = 12;
+/// How long a chunk counts against that limit. A slower one probably waits for another node, and must
+/// not block the uploads that do not need that node.
+const CHUNK_SLOT_TIME: Duration = Duration::from_secs(2);
 
 /// Decides whether and when a request may proceed.
 pub(crate) struct Admission {
     pub(crate) limits: Limits,
     in_flight: AtomicUsize,
+    keep_alives: AtomicUsize,
     /// Limits the chunks that all uploads are writing.
-    pub(crate) chunk_writes: Semaphore,
+    chunk_writes: Semaphore,
 }
 
 /// Counts one request as in flight until it is dropped.
@@ -37,18 +44,28 @@ impl Admission {
         Self {
             limits,
             in_flight: AtomicUsize::new(0),
+            keep_alives: AtomicUsize::new(0),
             chunk_writes: Semaphore::new(CHUNK_WRITES_MAX),
         }
     }
 
     /// Takes a permit, or returns `OVERLOADED` if the in-flight limit is reached.
     pub(crate) fn admit(&self) -> Result<RequestPermit<'_>> {
+        self.count(&self.in_flight, "requests")
+    }
+
+    /// Like [`Self::admit`], with a separate count.
+    pub(crate) fn admit_keep_alive(&self) -> Result<RequestPermit<'_>> {
+        self.count(&self.keep_alives, "keep-alives")
+    }
+
+    fn count<'a>(&self, gauge: &'a AtomicUsize, kind: &str) -> Result<RequestPermit<'a>> {
         let limit = self.limits.requests;
-        match GaugeGuard::below(&self.in_flight, limit) {
+        match GaugeGuard::below(gauge, limit) {
             Some(guard) => Ok(RequestPermit { _guard: guard }),
             None => {
                 let detail =
-                    format!("the server has reached its limit of {limit} requests in flight");
+                    format!("the server has reached its limit of {limit} {kind} in flight");
                 Err(ServiceError::new(Code::Overloaded, detail))
             }
         }
@@ -58,6 +75,17 @@ impl Admission {
         self.in_flight.load(Relaxed)
     }
 
+    /// Runs the write of a chunk when a slot is free.
+    pub(crate) async fn write_chunk<T>(&self, write: impl Future<Output = T>) -> T {
+        let slot = self.chunk_writes.acquire().await;
+        let mut write = pin!(write);
+        if let Ok(result) = timeout(CHUNK_SLOT_TIME, &mut write).await {
+            return result;
+        }
+        drop(slot);
+        write.await
+    }
+
     /// Delays a write for as long as the engine asks, but for no longer than the request timeout.
     ///
     /// The deadline restarts after a delay, so that backpressure slows writes without failing them.
@@ -65,6 +93,28 @@ impl Admission {
         if let Some(delay) = node.write_delay() {
             tokio::time::sleep(delay.min(deadline.timeout())).await;
             *deadline = deadline.restarted();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::pending;
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn stuck_chunks_delay_other_uploads_only_briefly() {
+        let admission = Arc::new(Admission::new(Limits::default()));
+        for _ in 0..CHUNK_WRITES_MAX {
+            let admission = Arc::clone(&admission);
+            tokio::spawn(async move { admission.write_chunk(pending::<()>()).await });
+        }
+        tokio::time::sleep(CHUNK_SLOT_TIME / 4).await;
+        for is_written in [false, true] {
+            let write = timeout(CHUNK_SLOT_TIME / 2, admission.write_chunk(async {}));
+            assert_eq!(write.await.is_ok(), is_written);
         }
     }
 }

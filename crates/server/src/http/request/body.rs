@@ -265,6 +265,10 @@ async fn cover(
     if received <= SMALL.max(held) {
         return Ok(());
     }
+    // A waiting body keeps its unread bytes outside the budget, and not every request has a permit.
+    if budget.waiting() >= limits.requests {
+        return Err(memory_exhausted());
+    }
     let by = (received - held).max(PIECE.min(max_len.saturating_sub(held)));
     let until = Instant::now() + limits.request_timeout.min(WAIT);
     match budget.grow(reservation, by, until).await {
@@ -364,6 +368,22 @@ mod tests {
 
     async fn wait(ms: u64) {
         tokio::time::advance(Duration::from_millis(ms)).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn request_limit_bounds_the_bodies_that_wait_for_memory() {
+        let limits = Limits {
+            requests: 1,
+            ..limits()
+        };
+        let (budget, began) = (Budget::new(PIECE), Instant::now());
+        let _all = budget.try_take(PIECE);
+        let has_waited = async || {
+            let covered = cover(&mut None, PIECE, PIECE, &limits, &budget).await;
+            assert!(covered.is_err());
+            began.elapsed() >= WAIT
+        };
+        assert_eq!(tokio::join!(has_waited(), has_waited()), (true, false));
     }
 
     #[tokio::test(start_paused = true)]

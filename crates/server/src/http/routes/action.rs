@@ -15,8 +15,6 @@ enum Class {
     WaitingWrite,
     /// A write that must work under overload, because it can end the overload.
     UrgentWrite,
-    /// A keep-alive. It must work under overload, or the load of other clients would end a lease.
-    Renewal,
     /// A read that must work under overload.
     Monitor,
     /// A health check. It must work under overload and for any client.
@@ -71,7 +69,7 @@ actions! {
     Watch "watch" WaitingRead Watch;
     LeaseGrant "lease_grant" Write LeaseGrant;
     LeaseGet "lease_get" Read LeaseGet;
-    LeaseKeepAlive "lease_keep_alive" Renewal LeaseKeepAlive;
+    LeaseKeepAlive "lease_keep_alive" Read LeaseKeepAlive;
     LeaseRevoke "lease_revoke" Write LeaseRevoke;
     LockAcquire "lock_acquire" WaitingWrite LockAcquire;
     LockRelease "lock_release" Write LockRelease;
@@ -146,8 +144,8 @@ impl Action {
         matches!(self.class(), Class::Probe)
     }
 
-    /// Returns whether the action counts against the limit on requests in flight. Monitoring and
-    /// keep-alives are exempt, so that they work under overload.
+    /// Returns whether the action counts against the limit on requests in flight. Monitoring is
+    /// exempt, so that it works under overload.
     pub(crate) const fn needs_permit(self) -> bool {
         matches!(self.class(), Class::Read | Class::Write)
     }
@@ -155,8 +153,7 @@ impl Action {
     /// Returns whether the action reads or writes data without waiting for other clients. The table
     /// lists the actions on data first.
     pub(crate) const fn is_data(self) -> bool {
-        (self as usize) < (Self::NamespaceList as usize)
-            && !matches!(self.class(), Class::WaitingRead | Class::WaitingWrite)
+        (self as usize) < (Self::NamespaceList as usize) && self.needs_permit()
     }
 
     /// Returns whether the path names a key.

@@ -78,6 +78,7 @@ const STREAMS: u32 = 128;
 const STREAM_WINDOW: u32 = 128 << 10;
 /// The window of the connection covers those of all streams. Otherwise the unread bytes of uploads
 /// that wait for memory would block all other requests, including those that hold the memory.
+/// [`Limits::requests`] bounds the waiting bodies of all connections, and [`Socket`] the suspended ones.
 const CONNECTION_WINDOW: u32 = STREAMS * STREAM_WINDOW;
 /// The limit on cancelled requests that `hyper` has read and not yet dropped. It exceeds the number
 /// that fit in one read, and [`Socket`] lets `hyper` drop them before the next read.

@@ -25,6 +25,9 @@ use super::timeouts::ConnectionMonitor;
 const DIRECT_WRITE_LEN: usize = 4 << 10;
 /// The most bytes that a connection collects.
 const COLLECTED_LEN_MAX: usize = 16 << 10;
+/// The most bytes that an HTTP/2 connection reads while it cannot write. Its requests are suspended
+/// then, before authentication and admission, so no limit of the node would cover their bodies.
+const BACKLOG_LEN_MAX: usize = 256 << 10;
 
 /// The side of a stream that `hyper` owns.
 pub(super) struct Socket<T> {
@@ -32,6 +35,8 @@ pub(super) struct Socket<T> {
     own: Option<T>,
     ahead: ReadAhead,
     handle: SocketHandle<T>,
+    /// The bytes that were read since the requests were suspended.
+    backlog_len: usize,
 }
 
 /// The side of a stream that the connection keeps.
@@ -60,6 +65,7 @@ impl<T> Socket<T> {
             own: Some(stream),
             ahead: ReadAhead::default(),
             handle: handle(),
+            backlog_len: 0,
         };
         (socket, handle())
     }
@@ -173,6 +179,12 @@ impl<T: AsyncRead + Unpin> AsyncRead for Socket<T> {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
+        let monitor = &self.handle.monitor;
+        if !(monitor.is_multiplexed() && monitor.must_wait(context.waker())) {
+            self.backlog_len = 0;
+        } else if self.backlog_len >= BACKLOG_LEN_MAX {
+            return Poll::Pending;
+        }
         let before = buffer.filled().len();
         let this = &mut *self;
         let polled = match &mut this.own {
@@ -184,6 +196,7 @@ impl<T: AsyncRead + Unpin> AsyncRead for Socket<T> {
             None => this.handle.lock().stream().poll_read(context, buffer),
         };
         if buffer.filled().len() > before {
+            self.backlog_len += buffer.filled().len() - before;
             self.handle.monitor.read(&buffer.filled()[before..]);
         }
         polled
@@ -269,6 +282,22 @@ mod tests {
         let (server, client) = duplex(capacity);
         let (socket, handle) = Socket::new(server, &monitor);
         (socket, handle, client)
+    }
+
+    #[tokio::test]
+    async fn input_is_limited_while_the_client_does_not_read() {
+        let mut bytes = vec![0; BACKLOG_LEN_MAX];
+        let (mut socket, _handle, mut client) = connect(bytes.len());
+        socket.write_all(&bytes).await.unwrap();
+        assert!(socket.write_all(&bytes).now_or_never().is_none());
+        for is_read in [true, false] {
+            client.write_all(&bytes).await.unwrap();
+            let read = socket.read_exact(&mut bytes).now_or_never();
+            assert_eq!(read.is_some(), is_read);
+        }
+        client.read_exact(&mut bytes).await.unwrap();
+        socket.write_all(&bytes).await.unwrap();
+        assert!(socket.read_exact(&mut bytes).now_or_never().is_some());
     }
 
     #[tokio::test]

@@ -29,16 +29,27 @@ async fn exhausted_request_quota_spares_keep_alives_releases_and_watches() {
 }
 
 #[tokio::test]
-async fn limit_on_requests_in_flight_spares_keep_alives() {
+async fn keep_alives_have_their_own_limit_on_requests_in_flight() {
     let mut config = ServerConfig::default();
     config.limits.requests = 1;
     let server = Running::with(config).await;
     let mut strong = Strong::create(server.address, "s", json!({})).await;
     let path = format!("/leases/{}", strong.grant("k", 900).await);
-    let mut slow = Client::connect(server.address).await;
-    let head = "PUT /kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\nExpect: 100-continue";
-    slow.send(format!("{head}\r\n\r\n").as_bytes()).await;
-    assert_eq!(slow.answer(true).await.status, 100);
+    let keep_alive = format!("{path}/keep-alive");
+    let begin = async |line: &str| {
+        let mut slow = Client::connect(server.address).await;
+        let headers = "Host: localhost\r\nContent-Length: 5\r\nExpect: 100-continue";
+        slow.send(format!("{line} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes())
+            .await;
+        assert_eq!(slow.answer(true).await.status, 100);
+        slow
+    };
+    let _put = begin("PUT /kv/a").await;
     assert_eq!(strong.get(&path).await.code(), "OVERLOADED");
-    ok(strong.post(&format!("{path}/keep-alive"), json!({})).await);
+    ok(strong.post(&keep_alive, json!({})).await);
+    let _other = begin(&format!("POST /v1/namespaces/s{keep_alive}")).await;
+    assert_eq!(
+        strong.post(&keep_alive, json!({})).await.code(),
+        "OVERLOADED"
+    );
 }

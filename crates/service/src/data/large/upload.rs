@@ -259,13 +259,8 @@ impl<S: ValueSource> Cutter<'_, S> {
             writes.push_back(tokio::spawn(async move {
                 let _reserved = reserved;
                 steps_of_chunk.write_deadline().await;
-                let _slot = steps_of_chunk
-                    .backend
-                    .admission
-                    .chunk_writes
-                    .acquire()
-                    .await;
-                chunks.write_chunk(&steps_of_chunk, index, chunk).await
+                let write = chunks.write_chunk(&steps_of_chunk, index, chunk);
+                steps_of_chunk.backend.admission.write_chunk(write).await
             }));
             (index, patience) = (index + 1, steps.timeout);
         }
