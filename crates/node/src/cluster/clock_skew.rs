@@ -140,6 +140,7 @@ impl ClockSkew {
         store.peer_time().set(self.samples.values());
         if cx.metadata.topology().is_some() {
             let samples = active_peers(cx).filter_map(|peer| self.samples.get(&peer).copied());
+            store.majority.confirm(store.db().now());
             store.majority.set(active_peers(cx).count(), samples);
         }
         // INVARIANT clocks-3. ORDER: read the wall clock first. A store that follows that clock is

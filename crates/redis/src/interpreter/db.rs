@@ -101,6 +101,11 @@ impl<'a> Db<'a> {
         self.store().now().try_into().unwrap_or(i64::MAX)
     }
 
+    /// Returns the Unix time in milliseconds at which a new TTL starts.
+    pub(super) fn ttl_start(&self) -> i64 {
+        self.store().ttl_start().try_into().unwrap_or(i64::MAX)
+    }
+
     /// Returns a random number below `bound`, which is not 0.
     pub(super) fn random_below(&self, bound: u64) -> u64 {
         let draw = self.draws.replace(self.draws.get() + 1);

@@ -33,7 +33,7 @@ impl Unit {
         let number = Some(args::integer(arg)?).filter(|&number| number >= min);
         // A TTL of zero or less deletes the key, so it must give a time that has passed.
         let start = match number {
-            Some(1..) => db.store().ttl_start().try_into().unwrap_or(i64::MAX),
+            Some(1..) => db.ttl_start(),
             _ => db.now(),
         };
         let (factor, base) = match self {
@@ -90,12 +90,17 @@ pub(super) fn persist(db: &Db<'_>, key: &Bytes) -> Outcome {
 /// Runs `TTL`, `PTTL`, `EXPIRETIME` or `PEXPIRETIME`.
 pub(super) fn report(db: &Db<'_>, id: Id, key: &Bytes) -> Outcome {
     let seconds = |millis: i64| millis / 1000 + i64::from(millis % 1000 >= 500);
+    // The time is 0 while no peer has confirmed any. The node's own time is then the best estimate.
+    let now = match db.now() {
+        0 => db.ttl_start(),
+        now => now,
+    };
     let expires_at = db.head(key)?.map(|head| head.expires_at);
     Ok(Reply::Integer(match (expires_at, id) {
         (None, _) => -2,
         (Some(None), _) => -1,
-        (Some(Some(time)), Id::Ttl) => seconds((time - db.now()).max(0)),
-        (Some(Some(time)), Id::PTtl) => (time - db.now()).max(0),
+        (Some(Some(time)), Id::Ttl) => seconds((time - now).max(0)),
+        (Some(Some(time)), Id::PTtl) => (time - now).max(0),
         (Some(Some(time)), Id::ExpireTime) => seconds(time),
         (Some(Some(time)), _) => time,
     }))

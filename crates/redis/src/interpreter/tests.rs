@@ -241,3 +241,11 @@ fn ttl_starts_at_the_latest_possible_time_and_a_ttl_of_zero_still_deletes() {
     let replies = run(&mut store, Batch::Transaction, &lines);
     assert_eq!(replies, ["+OK", ":65", ":1", ":0"]);
 }
+
+#[test]
+fn ttl_is_reported_by_the_local_clock_while_no_time_is_confirmed() {
+    let mut store = MemoryStore::new(0);
+    store.uncertainty_ms = 1_000_000;
+    let replies = run(&mut store, Batch::Transaction, &["SET k 1 EX 5", "TTL k"]);
+    assert_eq!(replies, ["+OK", ":5"]);
+}

@@ -190,7 +190,12 @@ impl StrongRuntime {
         else {
             return None;
         };
-        let (namespace, now) = (request.layout.namespace, || self.node.strong_time());
+        let namespace = request.layout.namespace;
+        // A direct read leaves overdue keys to the driver, so an unconfirmed time is safe here.
+        let now = || match self.node.strong_time() {
+            0 => self.node.now(),
+            reached => reached,
+        };
         let output = self.direct_reads.run(namespace, program, now, request.id)?;
         Some(Response::Verdict(Verdict {
             results: vec![OpResult::Ran { output }],

@@ -18,7 +18,7 @@
 //! - `majority-2` (19): a TTL starts at a time that a majority has not passed.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
@@ -46,6 +46,8 @@ pub(crate) struct MajorityClock {
     is_alone: AtomicBool,
     /// `None` until a peer has been sampled.
     limits: ArcSwapOption<Limits>,
+    /// The latest time that a majority was seen to have reached.
+    confirmed: AtomicU64,
 }
 
 /// The ranges to which the peers confine each field of [`MajorityTime`]. Within a range, the local
@@ -64,6 +66,7 @@ impl MajorityClock {
             max_skew,
             is_alone: AtomicBool::new(false),
             limits: ArcSwapOption::empty(),
+            confirmed: AtomicU64::new(0),
         }
     }
 
@@ -97,6 +100,14 @@ impl MajorityClock {
         self.is_alone.store(false, Ordering::Release);
     }
 
+    /// Records the time that a majority has reached. Call this before the samples change.
+    pub(crate) fn confirm(&self, own: UnixMillis) {
+        // A node that is about to join is alone too, and no peer has checked its clock.
+        if !self.is_alone.load(Ordering::Acquire) {
+            (self.confirmed).fetch_max(self.for_deletion(own), Ordering::Relaxed);
+        }
+    }
+
     /// Returns the bounds at the local time `own`.
     #[inline]
     pub(crate) fn time(&self, own: UnixMillis) -> MajorityTime {
@@ -110,10 +121,14 @@ impl MajorityClock {
     }
 
     /// Like [`for_deletion`](Self::for_deletion), but returns `own` while no peer has been sampled.
-    /// Hiding a value destroys nothing, and a restart must not reveal all expired values.
+    /// Hiding a value destroys nothing, and a restart must not reveal all expired values. Neither
+    /// must a peer whose clock falls back, so a confirmed time holds unless a majority contradicts it.
     #[inline]
     pub(crate) fn for_reads(&self, own: UnixMillis) -> UnixMillis {
-        self.known(own).map_or(own, |time| time.reached.min(own))
+        self.known(own).map_or(own, |time| {
+            let confirmed = self.confirmed.load(Ordering::Relaxed).min(time.latest);
+            time.reached.max(confirmed).min(own)
+        })
     }
 
     #[inline]
@@ -165,6 +180,18 @@ mod tests {
         let founder = clock(0, 0, &[]);
         founder.set(1, []);
         assert_eq!(founder.for_deletion(7), 7);
+    }
+
+    #[test]
+    fn expired_values_stay_hidden_unless_a_majority_falls_back() {
+        let clock = clock(0, 2, &[9000]);
+        clock.confirm(9000);
+        let (earliest, latest) = (1000, 1000);
+        let slow = PeerClockOffset { earliest, latest };
+        clock.set(2, [slow]);
+        assert_eq!(clock.for_reads(9100), 9000);
+        clock.set(2, [slow, slow]);
+        assert_eq!(clock.for_reads(9100), 1000);
     }
 
     #[test]
