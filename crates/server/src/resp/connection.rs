@@ -9,7 +9,6 @@
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -23,7 +22,7 @@ use ringwood_service::data::redis::{Blocked, Connection, Flow};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::yield_now;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::transport::{End, Transport};
 use crate::http::app::App;
@@ -37,9 +36,6 @@ const BATCH_REQUESTS_MAX: usize = 1024;
 const FLUSH_LEN: usize = 64 << 10;
 /// The room that a request has for its key and options, beside a value of the maximum size.
 const REQUEST_OVERHEAD: usize = 128 << 10;
-/// How long the attempt of a blocking command continues after the end of the client's input. The
-/// client may have closed only its sending side, and can then still read the element.
-const ATTEMPT_LINGER: Duration = Duration::from_millis(250);
 /// The longest time between two polls of a connection.
 const TICK_MAX: Duration = Duration::from_secs(5);
 
@@ -177,24 +173,21 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
     async fn wait(&mut self, mut blocked: Box<Blocked<'a>>) -> Result<(), End> {
         self.transport.flush().await?;
         self.transport.unless_disconnected(blocked.ready()).await?;
-        while !self.attempt(&mut blocked).await? {
+        loop {
+            // Dropping the attempt cancels a pop that still waits on its way to the log.
+            let deadline = self.deadline();
+            let attempt = self.connection.attempt(deadline, &mut blocked);
+            let reply = self.transport.unless_disconnected(attempt).await?;
+            if let Some(reply) = reply {
+                self.transport
+                    .output
+                    .push(reply, self.connection.protocol());
+                return Ok(());
+            }
             let len = self.connection.retained_len() + blocked.retained_len();
             self.transport.retain(len).await?;
             self.transport.unless_closed(blocked.ready()).await?;
         }
-        Ok(())
-    }
-
-    /// Makes one attempt of a blocking command, and returns whether the command has its reply.
-    async fn attempt(&mut self, blocked: &mut Blocked<'a>) -> Result<bool, End> {
-        let (deadline, protocol) = (self.deadline(), self.connection.protocol());
-        let mut attempt = pin!(self.connection.attempt(deadline, blocked));
-        let ended = self.transport.unless_disconnected(attempt.as_mut()).await;
-        let reply = match ended {
-            Ok(reply) => reply,
-            Err(end) => timeout(ATTEMPT_LINGER, attempt).await.map_err(|_| end)?,
-        };
-        Ok((reply.map(|reply| self.transport.output.push(reply, protocol))).is_some())
     }
 
     fn deadline(&self) -> Deadline {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::json;
+use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 
 use super::{PATIENCE, Redis, config, encode, start, until_metric};
@@ -36,6 +37,23 @@ async fn waiters_are_served_in_order_and_a_disconnected_one_takes_nothing() {
     assert_eq!(first.reply().await, "PONG");
     assert_eq!(second.reply().await, "[jobs b]");
     redis.expect(&[("LRANGE jobs 0 -1", "[c]")]).await;
+}
+
+#[tokio::test]
+async fn half_closed_connection_ends_at_its_first_blocking_command() {
+    let (server, mut redis) = start(config()).await;
+    let mut closing = Redis::connect(server.resp_address).await;
+    closing
+        .write(
+            ["RPUSH jobs a", "BLPOP jobs 0", "DEL jobs"]
+                .map(encode)
+                .concat(),
+        )
+        .await;
+    closing.0.shutdown().await.unwrap();
+    assert_eq!(closing.reply().await, "1");
+    assert_eq!(closing.reply().await, "closed");
+    redis.expect(&[("LLEN jobs", "1")]).await;
 }
 
 #[tokio::test]
