@@ -4,7 +4,7 @@
 //!   the trusted CAs for mutual TLS between nodes. Both can be [replaced](Reloadable) at any time.
 //! - `port` has what they share: it tells TLS from plain text by the first byte of a connection,
 //!   and counts the results. Either kind of connection becomes a [`Stream`].
-//! - `certificate` parses and checks PEM files, and [`Authority`] creates them.
+//! - `certificate` and `private_key` parse and check PEM files, and [`Authority`] creates them.
 //!
 //! This module reads no files. The caller passes their text, and passes it again when it changes.
 //!
@@ -14,20 +14,24 @@
 //!   has issued, and that lists exactly the [`NodeName`].
 //! - `tls-3`: a replacement takes effect whole or not at all, and closes no connection.
 
+mod algorithms;
 mod authority;
 mod certificate;
 mod clients;
+mod der;
 mod error;
 mod metrics;
 mod peers;
 mod port;
+mod private_key;
 mod stream;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use authority::{Authority, Issued, Validity};
+pub use authority::{Authority, IssueError, Issued, Validity};
 pub use certificate::{CertificateInfo, PemFiles};
 pub use clients::{ClientProtocol, ClientTls};
+pub(crate) use error::date;
 pub use error::{HandshakeError, InvalidPem, PemFile};
 pub(crate) use metrics::render as render_metrics;
 pub use peers::{NodeName, PeerTls};

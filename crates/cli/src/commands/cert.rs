@@ -195,7 +195,12 @@ impl Create {
         let all = given.chain(LOOPBACK).chain([self.peer_tls_name.as_str()]);
         let hosts = Vec::from_iter(all.filter(|host| seen.insert(*host)).map(str::to_owned));
         let issued = ca.issue(&node.name, &hosts, Validity::from_now(self.expires.into()));
-        let issued = issued.context("cannot create a certificate")?;
+        let issued = issued.map_err(|why| {
+            UsageError::new(format!(
+                "cannot create a certificate for {}: {why}",
+                hosts.join(", ")
+            ))
+        })?;
         files.add(dir.join(NODE_KEY), &issued.key, Access::Owner);
         files.add(dir.join(NODE_CERT), &issued.cert, Access::Everybody);
         files.add(dir.join(CA_CERT), &ca.own().cert, Access::Everybody);

@@ -1,5 +1,7 @@
 //! `ringwood cert`, the TLS settings of a server, and commands that connect with TLS.
 
+mod other_tools;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -125,6 +125,16 @@ fn describe(why: &CertificateError) -> String {
             let names = if names.is_empty() { "no host" } else { &names };
             format!("is not valid for {}; it names {names}", expected.to_str())
         }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. } => {
+            "has an unsupported signature, such as ECDSA with SHA-512 or any with SHA-1; have it \
+             signed with SHA-256 or SHA-384"
+                .to_owned()
+        }
+        CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "was issued by a CA with an unsupported key, such as ECDSA P-521; use a CA with ECDSA \
+             P-256 or P-384, Ed25519 or RSA"
+                .to_owned()
+        }
         // rustls has no variant for this error of its verifier.
         CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
             "is that of a CA, which cannot identify a server; give the server a certificate that \

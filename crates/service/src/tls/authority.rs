@@ -1,25 +1,34 @@
 //! A small certificate authority, which creates the files of `ringwood cert`.
 //!
-//! All keys are ECDSA P-256, which every TLS library and browser accepts. The certificates carry
+//! New keys are ECDSA P-256, which every TLS library and browser accepts. The certificates carry
 //! the key identifiers and key usages that strict verifiers, such as Python's, require.
+//!
+//! A certificate must repeat the name of its CA byte for byte. `rcgen` cannot express every name,
+//! such as one with two `DC` attributes. It therefore builds only a draft, and this module inserts
+//! the CA's name and signs the result.
 
 use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
+    Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256,
 };
 use ringwood_env::{Random, SystemRandom};
 use rustls::pki_types::UnixTime;
+use x509_parser::extensions::ParsedExtension;
 use zeroize::Zeroizing;
 
+use super::algorithms::SIGNATURES;
 use super::certificate::{Identity, PemFiles};
-use super::error::{InvalidPem, PemFile};
+use super::der;
+use super::error::{InvalidPem, PemFile, TIME_MAX, defect};
+use super::peers::Verifiers;
 
 /// How long before its creation a certificate becomes valid, for machines whose clock is behind.
 const BACKDATING: Duration = Duration::from_secs(24 * 3600);
-/// The last time that X.509 can express, the end of the year 9999, in Unix seconds.
-const TIME_MAX: u64 = 253_402_300_799;
+/// The positions of two fields in the signed part of a certificate (RFC 5280, section 4.1).
+const ALGORITHM_FIELD: usize = 2;
+const ISSUER_FIELD: usize = 3;
 /// The maximum length of a common name, in characters.
 const COMMON_NAME_LEN_MAX: usize = 64;
 
@@ -54,10 +63,27 @@ pub struct Issued {
     pub not_after: u64,
 }
 
+/// The reason why a certificate was not created.
+#[derive(Debug, thiserror::Error)]
+pub enum IssueError {
+    /// A host is not ASCII, or the operating system provides no random numbers.
+    #[error(transparent)]
+    Build(#[from] rcgen::Error),
+    /// The CA cannot be used.
+    #[error(transparent)]
+    Ca(#[from] InvalidPem),
+    /// The CA's key could not sign.
+    #[error("the key of the CA cannot sign")]
+    Signing,
+    /// The certificate does not verify against its own CA.
+    #[error("nodes and clients would reject the certificate: {}", defect(.0))]
+    Unverifiable(rustls::Error),
+}
+
 /// A CA with its private key.
 pub struct Authority {
     own: Issued,
-    issuer: Issuer<'static, KeyPair>,
+    identity: Identity,
 }
 
 impl Authority {
@@ -65,20 +91,15 @@ impl Authority {
     ///
     /// # Errors
     /// Fails if the operating system provides no random numbers.
-    pub fn create(validity: Validity) -> Result<Self, rcgen::Error> {
+    pub fn create(validity: Validity) -> Result<Self, IssueError> {
         // Verifiers find an issuer by its name, so the two CAs of a rotation must differ in it.
         let name = format!("Ringwood CA {:08x}", SystemRandom.next_u64() >> 32);
         let mut params = params(&name, &[], validity)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-        let own = Issued {
-            cert: params.self_signed(&key)?.pem(),
-            key: Zeroizing::new(key.serialize_pem()),
-            not_after: validity.not_after,
-        };
-        let issuer = Issuer::new(params, key);
-        Ok(Self { own, issuer })
+        let files = PemFiles::new(params.self_signed(&key)?.pem(), key.serialize_pem());
+        Ok(Self::new(&files, Identity::parse_at_any_time(&files)?))
     }
 
     /// Opens an existing CA.
@@ -90,19 +111,29 @@ impl Authority {
         if !identity.info().is_ca {
             return Err(PemFile::Cert.invalid("the certificate is not that of a CA"));
         }
-        let key = KeyPair::from_pem(&files.key).map_err(|_| {
-            PemFile::Key.invalid("the key is not in PKCS #8 format; convert it with `openssl pkey`")
-        })?;
-        let issuer = Issuer::from_ca_cert_der(&identity.chain.ders[0], key);
-        let unusable = |error| PemFile::Cert.invalid(format!("the CA cannot be used: {error}"));
-        Ok(Self {
-            issuer: issuer.map_err(unusable)?,
-            own: Issued {
-                cert: files.cert.clone(),
-                key: files.key.clone(),
-                not_after: identity.info().not_after,
-            },
-        })
+        let usage = identity
+            .chain
+            .first()
+            .key_usage()
+            .ok()
+            .flatten()
+            .map(|usage| *usage.value);
+        if usage.is_some_and(|usage| !usage.key_cert_sign()) {
+            return Err(PemFile::Cert.invalid(
+                "the CA may not sign certificates, because its key usage lacks keyCertSign",
+            ));
+        }
+        Ok(Self::new(files, identity))
+    }
+
+    fn new(files: &PemFiles, identity: Identity) -> Self {
+        let own = Issued {
+            // The file may also contain the key, which must not be copied to the nodes.
+            cert: identity.chain.ders.iter().map(|der| to_pem(der)).collect(),
+            key: files.key.clone(),
+            not_after: identity.info().not_after,
+        };
+        Self { own, identity }
     }
 
     /// Returns the certificate and the key of the CA itself.
@@ -115,13 +146,13 @@ impl Authority {
     /// ends of a connection, and expires no later than the CA. `name` only describes its owner.
     ///
     /// # Errors
-    /// Fails if a host is not ASCII, or if the operating system provides no random numbers.
+    /// [`IssueError`].
     pub fn issue(
         &self,
         name: &str,
         hosts: &[String],
         mut validity: Validity,
-    ) -> Result<Issued, rcgen::Error> {
+    ) -> Result<Issued, IssueError> {
         validity.not_after = validity.not_after.min(self.own.not_after);
         let mut params = params(name, hosts, validity)?;
         params.is_ca = IsCa::ExplicitNoCa;
@@ -130,13 +161,49 @@ impl Authority {
             ExtendedKeyUsagePurpose::ServerAuth,
             ExtendedKeyUsagePurpose::ClientAuth,
         ];
-        params.use_authority_key_identifier_extension = true;
+        let mut stand_in = CertificateParams::default();
+        if let Some(id) = self.key_identifier() {
+            params.use_authority_key_identifier_extension = true;
+            stand_in.key_identifier_method = KeyIdMethod::PreSpecified(id);
+        }
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+        let draft = params.signed_by(&key, &Issuer::new(stand_in, &key))?;
+        let cert = self.sign(draft.der()).ok_or(IssueError::Signing)?.into();
+        let start = UnixTime::since_unix_epoch(Duration::from_secs(validity.not_before));
+        let verified = Verifiers::new(&self.identity.chain)?.check_issued(&cert, start);
+        verified.map_err(IssueError::Unverifiable)?;
         Ok(Issued {
-            cert: params.signed_by(&key, &self.issuer)?.pem(),
+            cert: to_pem(&cert),
             key: Zeroizing::new(key.serialize_pem()),
             not_after: validity.not_after,
         })
+    }
+
+    fn key_identifier(&self) -> Option<Vec<u8>> {
+        let cert = self.identity.chain.first();
+        cert.extensions()
+            .iter()
+            .find_map(|one| match one.parsed_extension() {
+                ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
+                _ => None,
+            })
+    }
+
+    /// Returns the certificate `draft` with this CA's name and signature.
+    fn sign(&self, draft: &[u8]) -> Option<Vec<u8>> {
+        let (signer, algorithm) = SIGNATURES.into_iter().find_map(|(scheme, id)| {
+            Some((
+                self.identity.key.choose_scheme(&[scheme])?,
+                der::sequence(&[id]),
+            ))
+        })?;
+        let mut fields = der::fields(der::fields(draft)?.first()?)?;
+        fields[ALGORITHM_FIELD].clone_from(&algorithm);
+        fields[ISSUER_FIELD] = self.identity.chain.first().subject().as_raw().to_vec();
+        let signed = der::sequence(&fields);
+        let bits = signer.sign(&signed).ok()?;
+        let signature = yasna::construct_der(|to| to.write_bitvec_bytes(&bits, 8 * bits.len()));
+        Some(der::sequence(&[signed, algorithm, signature]))
     }
 }
 
@@ -160,4 +227,9 @@ fn params(
     params.not_before = time(validity.not_before);
     params.not_after = time(validity.not_after);
     Ok(params)
+}
+
+fn to_pem(cert: &[u8]) -> String {
+    let config = pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF);
+    pem::encode_config(&pem::Pem::new("CERTIFICATE", cert), config)
 }

@@ -5,16 +5,17 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
 
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
+use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use zeroize::Zeroizing;
 
-use super::error::{InvalidPem, PemFile};
+use super::error::{InvalidPem, PemFile, date};
+use super::{der, private_key};
 
 /// The text of the files of a TLS configuration.
 #[derive(Clone, PartialEq, Eq)]
@@ -139,40 +140,51 @@ impl Bundle {
             .collect::<Result<_, _>>()?;
         Ok(Self { ders, infos })
     }
+
+    /// Returns all fields of the first certificate.
+    pub(super) fn first(&self) -> X509Certificate<'_> {
+        let parsed = x509_parser::parse_x509_certificate(&self.ders[0]);
+        parsed.expect("the certificate has been parsed before").1
+    }
+
+    /// Returns whether Ringwood can verify the kind of signature that the first certificate has.
+    pub(super) fn has_supported_signature(&self) -> bool {
+        let algorithm = der::fields(&self.ders[0]).and_then(|fields| fields.into_iter().nth(1));
+        let mut supported = provider().signature_verification_algorithms.all.iter();
+        supported.any(|one| Some(der::sequence(&[one.signature_alg_id()])) == algorithm)
+    }
 }
 
-/// A certificate that is valid at present, with its intermediate CAs and its private key.
+/// A certificate with its intermediate CAs and its private key.
 pub(super) struct Identity {
     pub(super) chain: Bundle,
+    pub(super) key: Arc<dyn SigningKey>,
     pub(super) resolver: Arc<SingleCertAndKey>,
 }
 
 impl Identity {
+    /// Parses the files, and checks that the certificate is valid at present.
     pub(super) fn parse(files: &PemFiles) -> Result<Self, InvalidPem> {
+        let identity = Self::parse_at_any_time(files)?;
+        identity.info().check_validity()?;
+        Ok(identity)
+    }
+
+    pub(super) fn parse_at_any_time(files: &PemFiles) -> Result<Self, InvalidPem> {
         let chain = Bundle::parse(&files.cert, PemFile::Cert)?;
-        let key = provider()
-            .key_provider
-            .load_private_key(parse_key(&files.key)?);
-        let key = key.map_err(|_| {
-            PemFile::Key.invalid(
-                "the key is damaged or of an unsupported type; use ECDSA P-256 or P-384, Ed25519, \
-                 or RSA with 2048 to 4096 bits",
-            )
-        })?;
-        let certified = CertifiedKey::new(chain.ders.clone(), key);
+        let key = parse_key(&files.key)?;
+        let key = private_key::load(provider().key_provider, key, chain.first().public_key())?;
+        let certified = CertifiedKey::new(chain.ders.clone(), Arc::clone(&key));
         certified.keys_match().map_err(|error| match error {
-            rustls::Error::InconsistentKeys(_) => PemFile::Key.invalid(
-                "the key does not belong to the first certificate in the certificate file; use a \
-                 matching pair, and put intermediate CAs after the certificate",
-            ),
+            rustls::Error::InconsistentKeys(_) => PemFile::Key.invalid(private_key::MISMATCH),
             _ => PemFile::Cert.invalid(
-                "the certificate cannot be used for TLS; it must have X.509 version 3, and list \
-                 its hosts as subject alternative names",
+                "the certificate cannot be used for TLS; it must have X.509 version 3, no unknown \
+                 critical extension, and its hosts as subject alternative names",
             ),
         })?;
-        chain.infos[0].check_validity()?;
         Ok(Self {
             chain,
+            key,
             resolver: Arc::new(certified.into()),
         })
     }
@@ -236,8 +248,4 @@ fn host_of(name: &GeneralName<'_>) -> Option<String> {
         }
         _ => None,
     }
-}
-
-fn date(unix_seconds: u64) -> humantime::Rfc3339Timestamp {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(unix_seconds))
 }

@@ -45,6 +45,7 @@ struct Current {
     resp: Arc<ServerConfig>,
     info: CertificateInfo,
     expires_at: u64,
+    has_supported_signature: bool,
 }
 
 impl ClientTls {
@@ -81,6 +82,12 @@ impl ClientTls {
             return Some(
                 "a certificate in the file has expired, so clients may reject the server; renew \
                  it, or remove an intermediate CA that is not needed",
+            );
+        }
+        if !current.has_supported_signature {
+            return Some(
+                "the certificate has a signature that `ringwood` and some other clients cannot \
+                 verify, such as ECDSA with SHA-512; have it signed with SHA-256 or SHA-384",
             );
         }
         current.info.names.is_empty().then_some(
@@ -160,6 +167,7 @@ impl Current {
             resp: Arc::new(resp),
             info: identity.info().clone(),
             expires_at: identity.expires_at(),
+            has_supported_signature: identity.chain.has_supported_signature(),
         })
     }
 }

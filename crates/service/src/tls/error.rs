@@ -5,6 +5,11 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rustls::{AlertDescription, CertificateError};
 
+use super::algorithms::{SUPPORTED_KEYS, name_of_unsupported};
+
+/// The last time that X.509 can express, the end of the year 9999, in Unix seconds.
+pub(super) const TIME_MAX: u64 = 253_402_300_799;
+
 /// One of the files of a TLS configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PemFile {
@@ -77,14 +82,15 @@ fn explain(error: &rustls::Error) -> String {
             "the other side's certificate was not issued by a CA that this node trusts".to_owned()
         }
         InvalidCertificate(CertificateError::ExpiredContext { not_after, .. }) => {
-            let end = UNIX_EPOCH + Duration::from_secs(not_after.as_secs());
-            let end = humantime::format_rfc3339_seconds(end);
+            let end = date(not_after.as_secs());
             format!("the other side's certificate expired at {end}; renew it")
         }
         InvalidCertificate(CertificateError::NotValidYetContext { .. }) => {
             "the other side's certificate is not valid yet; check the clocks".to_owned()
         }
-        InvalidCertificate(why) => format!("the other side's certificate is invalid: {why}"),
+        InvalidCertificate(_) => {
+            format!("the other side's certificate is invalid: {}", defect(error))
+        }
         AlertReceived(Alert::UnknownCA) => {
             "the other side does not trust the CA that issued this node's certificate".to_owned()
         }
@@ -98,4 +104,53 @@ fn explain(error: &rustls::Error) -> String {
         AlertReceived(alert) => format!("the other side rejected the TLS handshake ({alert:?})"),
         other => format!("TLS error: {other}"),
     }
+}
+
+/// Describes why a certificate does not verify. The texts of rustls contain Rust syntax.
+pub(super) fn defect(error: &rustls::Error) -> String {
+    let rustls::Error::InvalidCertificate(why) = error else {
+        return error.to_string();
+    };
+    // rustls has no variants for some errors of its verifier.
+    let is = |name| format!("{why:?}").contains(name);
+    match why {
+        CertificateError::UnsupportedSignatureAlgorithmContext {
+            signature_algorithm_id: id,
+            ..
+        } => format!(
+            "its chain is signed by {}, which is not supported; sign with SHA-256 or SHA-384, and \
+             with a CA whose key is {SUPPORTED_KEYS}",
+            name_of_unsupported(id)
+        ),
+        CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext {
+            public_key_algorithm_id: id,
+            ..
+        } => format!(
+            "the key of its CA is {}, which is not supported; use {SUPPORTED_KEYS}",
+            name_of_unsupported(id)
+        ),
+        CertificateError::ExpiredContext { not_after, .. } => {
+            format!(
+                "its chain expired at {}; renew it",
+                date(not_after.as_secs())
+            )
+        }
+        _ if is("CaUsedAsEndEntity") => {
+            "it is marked as a CA's; issue it with basicConstraints=CA:FALSE".to_owned()
+        }
+        _ if is("EndEntityUsedAsCa") => "its issuer is not marked as a CA".to_owned(),
+        _ if is("PathLenConstraint") => {
+            "its chain has more intermediate CAs than one of them permits".to_owned()
+        }
+        _ if is("NameConstraint") => {
+            "the name constraints of its CA exclude one of its hosts".to_owned()
+        }
+        _ if is("CriticalExtension") => "its chain has an unknown critical extension".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+/// Formats a time of a certificate.
+pub(crate) fn date(unix_seconds: u64) -> humantime::Rfc3339Timestamp {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(unix_seconds.min(TIME_MAX)))
 }

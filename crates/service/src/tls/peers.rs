@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use arc_swap::ArcSwap;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
-use rustls::pki_types::{DnsName, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, DnsName, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::version::TLS13;
@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 use super::certificate::{Bundle, CertificateInfo, Identity, PemFiles, provider};
-use super::error::{HandshakeError, InvalidPem, PemFile};
+use super::error::{HandshakeError, InvalidPem, PemFile, defect};
 use super::port::{Accepted, Mode, Port, Reloadable};
 use super::stream::{Stream, buffered};
 
@@ -145,6 +145,11 @@ impl PeerTls {
         }
     }
 
+    /// Returns the expiry of this node's certificate if it is before `now`. Both are in Unix seconds.
+    pub(crate) fn expired_at(&self, now: u64) -> Option<u64> {
+        Some(self.0.current.load().expires_at).filter(|&at| at < now)
+    }
+
     pub(super) fn port(&self) -> &Port {
         &self.0.port
     }
@@ -213,6 +218,17 @@ impl Verifiers {
         })
     }
 
+    /// Checks that one of the CAs has directly issued `cert`, and that it is valid at `time`.
+    pub(super) fn check_issued(
+        &self,
+        cert: &CertificateDer<'_>,
+        time: UnixTime,
+    ) -> Result<(), rustls::Error> {
+        self.of_clients
+            .verify_client_cert(cert, &[], time)
+            .map(drop)
+    }
+
     /// Checks this node's certificate as its peers will.
     fn check_own(&self, identity: &Identity, name: &NodeName) -> Result<(), InvalidPem> {
         if !identity.info().lists(name.as_str()) {
@@ -262,7 +278,7 @@ fn explain_own(error: &rustls::Error) -> InvalidPem {
             "a node both accepts and opens connections, so its certificate must allow server and \
              client authentication; issue it with the extended key usages serverAuth and clientAuth",
         ),
-        other => PemFile::Cert.invalid(format!("other nodes would reject the certificate: {other}")),
+        other => PemFile::Cert.invalid(format!("other nodes would reject the certificate: {}", defect(other))),
     }
 }
 
