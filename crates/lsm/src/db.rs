@@ -29,7 +29,7 @@ use crate::options::{Durability, KeyspaceOptions, Options};
 use crate::read::{ReadOptions, ValueEntry};
 use crate::recovery::{self, OpenReport, TimeSource};
 use crate::snapshot::Snapshot;
-use crate::statistics::{CheckpointProgress, Statistics};
+use crate::statistics::{CheckpointProgress, KeyspaceStatistics, Statistics};
 use crate::store::Store;
 use crate::store::jobs::Job;
 use crate::store::keyspaces::OpenKeyspace;
@@ -403,6 +403,8 @@ impl Db {
     }
 
     /// Returns the store's current sizes and counters.
+    ///
+    /// The call waits for a write to the log or the manifest that is in progress.
     #[must_use]
     pub fn statistics(&self) -> Statistics {
         self.inner.store.statistics()
@@ -514,6 +516,12 @@ impl Keyspace {
     #[must_use]
     pub fn name(&self) -> &str {
         &self.keyspace.name
+    }
+
+    /// Returns the keyspace's current sizes. Unlike [`Db::statistics`], it never waits for the disk.
+    #[must_use]
+    pub fn statistics(&self) -> KeyspaceStatistics {
+        self.keyspace.statistics()
     }
 
     /// Returns the latest value of `key`, or `None` if the key is absent or has expired.

@@ -289,13 +289,10 @@ impl Node {
     /// until they are compacted.
     #[must_use]
     pub fn data_len(&self) -> u64 {
-        let keyspaces = self.engine().statistics().keyspaces;
-        let data = keyspaces.iter().filter(|keyspace| keyspace.name == DATA);
-        data.map(|data| {
-            let tables = data.levels.iter().map(|level| level.bytes);
-            tables.sum::<u64>() + data.value_log_bytes + data.memtable_bytes as u64
-        })
-        .sum()
+        // The cluster task calls this, so it must not wait for the disk.
+        let data = self.shared.store.data_statistics();
+        let tables = data.levels.iter().map(|level| level.bytes);
+        tables.sum::<u64>() + data.value_log_bytes + data.memtable_bytes as u64
     }
 
     /// Returns the storage engine, for statistics, checkpoints and verification.

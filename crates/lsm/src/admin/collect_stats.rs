@@ -43,7 +43,7 @@ impl Store {
                 .keyspaces
                 .all()
                 .values()
-                .map(|one| keyspace(one))
+                .map(|one| one.statistics())
                 .collect(),
             memory,
             memory_budget: self.options.memory_budget,
@@ -131,27 +131,29 @@ impl Store {
     }
 }
 
-fn keyspace(keyspace: &OpenKeyspace) -> KeyspaceStatistics {
-    let view = keyspace.view();
-    let version = &view.version;
-    let mut levels = vec![LevelStatistics::default(); LEVELS];
-    let mut table_entries = 0;
-    for (level, table) in version.tables() {
-        levels[level].tables += 1;
-        levels[level].bytes += table.weight();
-        table_entries += table.entries;
-    }
-    KeyspaceStatistics {
-        name: keyspace.name.clone(),
-        memtable_bytes: view.active.table.memory_used(),
-        memtable_entries: view.memtables().map(|one| one.table.len() as u64).sum(),
-        sealed_memtables: view.sealed.len(),
-        levels,
-        l0_sublevels: version.sublevels().len(),
-        compaction_debt: compaction::debt(version, &keyspace.options),
-        table_entries,
-        value_logs: version.value_logs().iter().len(),
-        value_log_bytes: version.value_logs().len(),
-        value_log_garbage_bytes: version.value_logs().garbage_len(),
+impl OpenKeyspace {
+    pub(crate) fn statistics(&self) -> KeyspaceStatistics {
+        let view = self.view();
+        let version = &view.version;
+        let mut levels = vec![LevelStatistics::default(); LEVELS];
+        let mut table_entries = 0;
+        for (level, table) in version.tables() {
+            levels[level].tables += 1;
+            levels[level].bytes += table.weight();
+            table_entries += table.entries;
+        }
+        KeyspaceStatistics {
+            name: self.name.clone(),
+            memtable_bytes: view.active.table.memory_used(),
+            memtable_entries: view.memtables().map(|one| one.table.len() as u64).sum(),
+            sealed_memtables: view.sealed.len(),
+            levels,
+            l0_sublevels: version.sublevels().len(),
+            compaction_debt: compaction::debt(version, &self.options),
+            table_entries,
+            value_logs: version.value_logs().iter().len(),
+            value_log_bytes: version.value_logs().len(),
+            value_log_garbage_bytes: version.value_logs().garbage_len(),
+        }
     }
 }

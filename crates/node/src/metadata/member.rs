@@ -18,8 +18,8 @@ use std::time::Duration;
 use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, Ticket};
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::{
-    self, Change, Entry, Index, Message, Outcome, Payload, Persist, ProposalId, RaftNode, Status,
-    Stored, Term, Tuning,
+    self, Change, Entry, Index, Message, Outcome, Payload, Persist, ProposalId, RaftNode, Role,
+    Status, Stored, Term, Tuning,
 };
 use ringwood_protocol::topology::{self, CommandId, Request, Topology};
 use ringwood_types::NodeId;
@@ -34,6 +34,8 @@ const SNAPSHOT_INTERVAL: u64 = 256;
 const STALL_RETRY: Duration = Duration::from_millis(10);
 /// The delay before a batch is submitted again when the disk is full.
 const DISK_FULL_RETRY: Duration = Duration::from_millis(250);
+/// A leader steps down once a batch has waited this long for the disk.
+const LEADER_WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Queued batches are merged up to this size in bytes.
 const MERGED_LEN_MAX: usize = 64 << 10;
 
@@ -68,6 +70,7 @@ pub struct Metadata {
 /// A batch to write, and the messages to send once it is written.
 struct PendingBatch {
     number: u64,
+    queued_at: Time,
     batch: Batch,
     durability: Durability,
     then_send: Vec<(NodeId, Message)>,
@@ -239,7 +242,10 @@ impl Metadata {
         match input {
             Input::Written { number, result } => self.on_written(now, number, result),
             _ if self.is_paused => {}
-            Input::Wake => self.raft.handle(now, raft::Input::Wake),
+            Input::Wake => {
+                self.step_down_if_stalled(now);
+                self.raft.handle(now, raft::Input::Wake);
+            }
             Input::Received { from, message } => {
                 let input = raft::Input::Received { from, message };
                 self.raft.handle(now, input);
@@ -298,6 +304,19 @@ impl Metadata {
         !self.stopped && !self.is_paused
     }
 
+    /// A leader whose disk hangs applies nothing, but its heartbeats would prevent an election. It
+    /// cannot win the next one, because its vote requests wait for the disk too.
+    fn step_down_if_stalled(&mut self, now: Time) {
+        let oldest = self.writing.as_ref().or(self.queued.front());
+        if oldest.is_some_and(|batch| now.since(batch.queued_at) >= LEADER_WRITE_TIMEOUT)
+            && self.status().role == Role::Leader
+            && !self.is_sole_voter()
+        {
+            tracing::warn!("this node stops leading the metadata group, because its disk stalls");
+            self.raft.handle(now, raft::Input::StepDown);
+        }
+    }
+
     fn next_proposal_id(&mut self) -> ProposalId {
         self.next_proposal += 1;
         ProposalId(self.next_proposal)
@@ -338,7 +357,7 @@ impl Metadata {
                 raft::Effect::Send { to, message } => {
                     self.effects.push_back(Effect::Send { to, message });
                 }
-                raft::Effect::Persist(persist) => self.persist(persist),
+                raft::Effect::Persist(persist) => self.persist(now, persist),
                 raft::Effect::Apply(entries) => self.apply(now, &entries),
                 raft::Effect::Resolved { id, outcome } => self.resolve(id, outcome),
                 // No linearizable reads are requested: a node that needs the latest topology
@@ -352,7 +371,7 @@ impl Metadata {
         }
     }
 
-    fn persist(&mut self, persist: Persist) {
+    fn persist(&mut self, now: Time, persist: Persist) {
         if let Some(snapshot) = &persist.snapshot
             && snapshot.index > self.applied
         {
@@ -369,6 +388,7 @@ impl Metadata {
             .pop_back_if(has_room)
             .unwrap_or_else(|| PendingBatch {
                 number: persist.number,
+                queued_at: now,
                 // Allowed on a full disk, because freeing space may require a committed command.
                 batch: Batch::new().allow_on_full_disk(),
                 durability: Durability::Buffered,

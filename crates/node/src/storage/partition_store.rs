@@ -132,6 +132,11 @@ impl PartitionStore {
         &self.db
     }
 
+    /// Returns the sizes of the users' data. Never waits for the disk.
+    pub(crate) fn data_statistics(&self) -> ringwood_lsm::KeyspaceStatistics {
+        self.data.statistics()
+    }
+
     pub(crate) fn system(&self) -> &Keyspace {
         &self.system
     }
