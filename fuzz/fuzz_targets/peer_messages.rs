@@ -5,6 +5,8 @@
 use ringwood_node::{HotKeysReport, ReplyBatch, RequestBatch, TimedBatch, TimedRequest};
 use ringwood_protocol::membership::{Detector, Input, Message, Standing, Tuning};
 use ringwood_protocol::{Time, bootstrap, consensus};
+use ringwood_service::peer::Envelope;
+use ringwood_service::runtime::Fault;
 use ringwood_types::NodeId;
 use ringwood_wire::Encoded;
 
@@ -38,6 +40,12 @@ libfuzzer_sys::fuzz_target!(|messages: Vec<(u8, u16, Vec<u8>)>| {
         }
         if let Ok(report) = HotKeysReport::decode(&bytes) {
             assert!(HotKeysReport::decode(&report.to_vec()).is_ok());
+        }
+        if let Ok(envelope) = Envelope::decode(&bytes) {
+            assert_eq!(Envelope::decode(&envelope.to_vec()), Ok(envelope));
+        }
+        if let Ok(fault) = Fault::decode(&bytes) {
+            assert_eq!(Fault::decode(&fault.to_vec()), Ok(fault));
         }
         ringwood_node::fuzz::strong_frame(&bytes);
         ringwood_node::fuzz::large_value(&bytes);

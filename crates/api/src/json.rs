@@ -18,6 +18,7 @@ mod compat;
 mod crdt;
 mod encoding;
 mod encryption;
+mod fault;
 mod history;
 mod hot_keys;
 mod kv;
@@ -51,6 +52,7 @@ pub use compat::{BatchEntry, CompatBatchBody, CompatDeleteReply, CompatNotFound,
 pub use crdt::{CountBody, CounterReply, SetBody, SetReply};
 pub use encoding::{Encoding, KeyText, base64_decode};
 pub use encryption::{EncryptionState, RewriteState};
+pub use fault::{FaultKind, FaultRow};
 pub use history::{HistoryReply, NodeLoad};
 pub use hot_keys::{HotKeyRow, HotKeysReply};
 pub use kv::{EntryEncoding, EntryReply, PageReply, PutBody, WriteReply, WriteStatus};

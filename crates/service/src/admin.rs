@@ -17,6 +17,7 @@ mod cluster_metrics;
 mod commit;
 mod control;
 mod encryption;
+mod faults;
 mod history;
 mod homes;
 mod hot_keys;

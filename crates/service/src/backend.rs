@@ -5,6 +5,7 @@
 //! a disk thread, waits for a write to become durable, or drives a quorum coordinator.
 
 use std::future::{Future, poll_fn};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use crate::admission::{Admission, Deadline, Limits, Stage};
 use crate::encryption::{KeyFile, KeyFiles, MasterKeyFile};
 use crate::error::{Result, ServiceError};
 use crate::runtime::{DiskJobError, Member, ReplicationDriver};
-use crate::telemetry::Health;
+use crate::telemetry::{DiskCondition, Health};
 use crate::tls::ClientTls;
 
 /// How often to check whether this node has applied a topology.
@@ -41,6 +42,8 @@ pub(crate) struct Backend {
     master_key_file: OnceLock<Arc<MasterKeyFile>>,
     backup_key_file: OnceLock<Arc<dyn KeyFile>>,
     health: Health,
+    /// Whether the driver of strong namespaces has left its latest probe unanswered.
+    pub(crate) is_driver_blocked: AtomicBool,
     stage: watch::Receiver<Stage>,
 }
 
@@ -59,6 +62,7 @@ impl Backend {
             master_key_file: OnceLock::new(),
             backup_key_file: OnceLock::new(),
             health: Health::new(started_at),
+            is_driver_blocked: AtomicBool::new(false),
             node,
             stage,
         }
@@ -101,6 +105,8 @@ impl Backend {
             NodeState::Stopping
         } else if engine.failure().is_some() {
             NodeState::Failed
+        } else if let DiskCondition::Hung(_) = self.replication.disk_monitor.condition() {
+            NodeState::DiskHung
         } else if !self.node.placement().is_known() {
             NodeState::Waiting
         } else if engine.is_disk_full() {

@@ -8,6 +8,7 @@
 pub(crate) mod history;
 pub(crate) mod reclaim;
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringwood_node::TimeInUse;
@@ -29,6 +30,17 @@ pub(crate) async fn run(backend: &Backend) {
     tokio::select! {
         () = sweep(backend) => {}
         () = share_quotas => {}
+        () = backend.replication.disk_monitor.run() => {}
+        () = probe_driver(backend) => {}
+    }
+}
+
+/// A read that hangs can block the driver of strong namespaces, although the log still works.
+async fn probe_driver(backend: &Backend) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let answer = backend.replication.strong.inspect(|_| ()).await;
+        backend.is_driver_blocked.store(answer.is_none(), Relaxed);
     }
 }
 

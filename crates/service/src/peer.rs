@@ -6,6 +6,7 @@
 //!   [`RpcHandler`]. `generations` detects two processes that run with the same node id.
 //! - Both directions use `connection` for framing and the handshake, and `socket` for TCP and TLS
 //!   below it. `version_floor` refuses releases that the cluster has left behind.
+//! - `reachability` tracks the outages of links, and `relay` routes the control plane around them.
 //! - [`join_call`] and `poll_seed` send the requests that a node may make before it is a member.
 //! - [`FaultProxy`] simulates network partitions for demonstrations and tests.
 //!
@@ -27,23 +28,29 @@
 mod calls;
 mod client;
 mod connection;
+mod envelope;
 mod error;
 mod fault_proxy;
 mod generations;
 mod join;
 mod link;
 mod listener;
+mod reachability;
+mod relay;
 mod socket;
 #[cfg(test)]
 mod tests;
 mod version_floor;
 
 pub use client::Peers;
+pub use envelope::Envelope;
 pub use error::ConnectionError;
 pub use fault_proxy::{BlockedRoutes, FaultProxy, Route, Wan};
 pub use join::{join_call, node_at};
 pub(crate) use join::{poll_seed, version_at};
 pub use listener::{PeerListener, RpcHandler};
+pub(crate) use reachability::Outage;
+pub(crate) use relay::{Relay, find_detours};
 pub use version_floor::VersionFloor;
 
 use std::sync::Arc;

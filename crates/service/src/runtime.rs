@@ -8,14 +8,17 @@
 //! - `member` joins a cluster and runs the cluster task: Raft, gossip, anti-entropy and hinted
 //!   handoff.
 //! - `strong` runs the driver of strong namespaces: their Raft groups and their requests.
+//! - `faults` finds the faults of the node and its links, for operators.
 //! - `disk_threads` runs blocking disk reads with bounded concurrency.
 
 mod disk_threads;
+mod faults;
 mod member;
 mod replication;
 mod strong;
 
 pub use disk_threads::{DiskJobError, DiskThreads};
+pub use faults::Fault;
 pub use member::{JoinError, Joining, Member, MemberConfig};
 pub use replication::ReplicationDriver;
 pub use strong::StrongRuntime;

@@ -4,6 +4,7 @@
 
 pub(crate) mod capacity_metrics;
 mod clock_metrics;
+mod disk_monitor;
 pub mod engine_metrics;
 mod health;
 mod histogram;
@@ -13,6 +14,7 @@ mod log_limiter;
 mod page;
 pub mod process_metrics;
 
+pub(crate) use disk_monitor::{DiskCondition, DiskMonitor};
 pub use health::Health;
 pub use histogram::{Histogram, LatencyCounts};
 pub use log_limiter::LogLimiter;

@@ -102,6 +102,11 @@ kinds! {
     81 ShippingResponse, Bulk, since 8: "The writes that are stored, or the partitions that have caught up.";
     82 LagRequest => LagReport, Background, since 8: "A request for the state of a node's queues for other regions.";
     83 LagReport, Background, since 8: "The lag, the size and the counters of those queues.";
+    90 FaultsRequest => FaultsReport, Requests, since 9: "A request for the faults that a node has found.";
+    91 FaultsReport, Requests, since 9: "The faults of its disk, its clock, its certificate and its links.";
+    92 RelayRequest => RelayResponse, Background, since 9: "A request that travels through a third node, because the direct link is cut.";
+    93 RelayResponse, Background, since 9: "The response to that request, if there was one.";
+    94 RelayMessage, Background, since 9: "A one-way message that travels through a third node.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -370,6 +375,11 @@ mod tests {
         81 ShippingResponse Bulk 8
         82 LagRequest Background 8
         83 LagReport Background 8
+        90 FaultsRequest Requests 9
+        91 FaultsReport Requests 9
+        92 RelayRequest Background 9
+        93 RelayResponse Background 9
+        94 RelayMessage Background 9
     ";
 
     #[test]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::cluster_shards::ShardsSummary;
+use super::fault::FaultRow;
 use super::region::RegionRow;
 
 /// A summary of the cluster. The figures for pending work are 0 in an idle, healthy cluster.
@@ -30,6 +31,8 @@ pub struct ClusterReply {
     /// Partitions without a quorum of in-sync replicas on nodes that responded within 0.5 s. With
     /// regions, only the replicas that serve the responding node's region count.
     pub partitions_unavailable: usize,
+    /// The faults of running nodes and of their links, the most serious first.
+    pub faults: Vec<FaultRow>,
     /// The shards of strong namespaces.
     pub shards: ShardsSummary,
     /// The regions, as in `/v1/cluster/regions`. The field is absent if no node has a region.

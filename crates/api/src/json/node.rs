@@ -45,6 +45,8 @@ pub enum NodeState {
     Ready,
     /// The disk is full. The node serves reads and deletes, and rejects puts.
     DiskFull,
+    /// The disk has stopped completing writes. The node is ready again once it responds.
+    DiskHung,
     /// The disk failed. The node serves only reads.
     Failed,
     /// The node serves no data, because it has not received the cluster topology since it started.

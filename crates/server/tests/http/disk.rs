@@ -201,3 +201,24 @@ async fn a_write_that_takes_too_long_may_have_happened() {
     tokio::time::sleep(Duration::from_millis(600)).await;
     assert_eq!(client.get("/kv/a").await.body, b"x", "as it did here");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_whose_strong_driver_is_blocked_is_not_ready() {
+    let server = Running::start().await;
+    let mut client = Client::connect(server.address).await;
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let strong = &server.ring.strong;
+    let block = strong.inspect(move |_| tokio::task::block_in_place(|| released.recv()));
+    let mut readiness_becomes = async |status| {
+        for _ in 0..300 {
+            if client.get("/readyz").await.status == status {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        panic!("/readyz never returned {status}");
+    };
+    tokio::join!(block, readiness_becomes(503));
+    drop(release);
+    readiness_becomes(200).await;
+}

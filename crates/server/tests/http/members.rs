@@ -1,5 +1,6 @@
 //! Full cluster members in one process: joining, stopping, and the responses to cluster changes.
 
+mod faults;
 mod features;
 mod regions;
 mod shards;
@@ -11,7 +12,7 @@ use std::time::Duration;
 
 use ringwood_env::SystemRandom;
 use ringwood_lsm::{Encryption, EncryptionKey};
-use ringwood_node::{Node, ReportRequest, StopReason};
+use ringwood_node::{Node, NodeConfig, ReportRequest, StopReason};
 use ringwood_protocol::topology::{Command, Settings};
 use ringwood_server::peers::{PeerConfig, Peers, VersionFloor};
 use ringwood_server::{
@@ -95,15 +96,27 @@ impl Whole {
     /// Like [`Self::with`]. A `key` encrypts the store.
     pub(crate) async fn with_key(
         config: MemberConfig,
-        mut server: ServerConfig,
+        server: ServerConfig,
         key: Option<EncryptionKey>,
+    ) -> Self {
+        let encrypt = |settings: &mut NodeConfig| {
+            if let Some(key) = key {
+                settings.engine = settings.engine.clone().encrypted(Encryption::new(key));
+            }
+        };
+        Self::with_store(config, server, encrypt).await
+    }
+
+    /// Like [`Self::with`]. `adjust` changes the settings of the store.
+    pub(crate) async fn with_store(
+        config: MemberConfig,
+        mut server: ServerConfig,
+        adjust: impl FnOnce(&mut NodeConfig),
     ) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let mut settings = settings(&directory);
         settings.partitions = PartitionCount::new(8);
-        if let Some(key) = key {
-            settings.engine = settings.engine.encrypted(Encryption::new(key));
-        }
+        adjust(&mut settings);
         server.listen.set_port(0);
         let mut builder = Builder::new_multi_thread();
         let runtime = builder.worker_threads(2).enable_all().build().unwrap();

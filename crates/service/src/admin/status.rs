@@ -1,6 +1,8 @@
 //! Reports on this node: its state and limits, its readiness, and its metrics. The reports on
 //! hot keys, history and quotas also ask the other nodes.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use ringwood_api::error::Code;
 use ringwood_api::json::{
     CheckpointState, HistoryReply, HotKeysReply, LimitsReply, NodeReply, NodeState, QuotasReply,
@@ -65,9 +67,16 @@ impl<'a> Status<'a> {
     /// free its disk.
     ///
     /// # Errors
-    /// `STORE_FAILED` after a disk failure. `UNAVAILABLE` while the node is starting or stopping.
+    /// `STORE_FAILED` after a disk failure. `UNAVAILABLE` while the node is starting or stopping,
+    /// and while its disk hangs.
     pub async fn readiness(self, _context: &RequestContext<'_>) -> Result<NodeState> {
         match self.backend.state().0 {
+            NodeState::Ready | NodeState::DiskFull
+                if self.backend.is_driver_blocked.load(Relaxed) =>
+            {
+                let detail = "the strong namespaces of this node do not respond; check its disk";
+                Err(ServiceError::new(Code::Unavailable, detail))
+            }
             state @ (NodeState::Ready | NodeState::DiskFull) => Ok(state),
             NodeState::Failed => {
                 let failure = self.backend.node.engine().failure();
@@ -77,6 +86,10 @@ impl<'a> Status<'a> {
                     detail.unwrap_or_default(),
                 ))
             }
+            NodeState::DiskHung => Err(ServiceError::new(
+                Code::Unavailable,
+                "the disk of this node hangs; use another node until the disk responds",
+            )),
             NodeState::Waiting => {
                 let snapshot = ClusterSnapshot::take(self.backend).await.ok();
                 Err(match snapshot.as_ref().and_then(waiting_reason) {
@@ -144,7 +157,8 @@ impl<'a> Status<'a> {
         );
         let peer_tls = backend.member().and_then(|member| member.peers().tls());
         crate::tls::render_metrics(backend.client_tls.get(), peer_tls, page);
-        engine_metrics::render(&backend.node, page);
+        let engine = backend.replication.disk_monitor.statistics().await;
+        engine_metrics::render(&backend.node, &engine, page);
         if let Some(member) = backend.member() {
             member.allow_from.render(Port::Peers, page);
         }

@@ -16,7 +16,7 @@ use ringwood_wire::Versions;
 
 use super::shards::ShardReports;
 use super::snapshot::{ClusterSnapshot, is_departing};
-use super::{locate, progress, regions, ring, settings};
+use super::{faults, locate, progress, regions, ring, settings};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::Result;
@@ -42,10 +42,11 @@ impl<'a> ClusterView<'a> {
     /// Summarizes the cluster, with the hint and repair figures of all healthy nodes.
     pub async fn summary(self, _context: &RequestContext<'_>) -> Result<ClusterReply> {
         let snapshot = ClusterSnapshot::take(self.backend).await?;
-        let (reports, shipping, shards, upgrade_blocked_by) = tokio::join!(
+        let (reports, shipping, shards, faults, upgrade_blocked_by) = tokio::join!(
             snapshot.reports(self.backend),
             regions::shipping(self.backend, &snapshot),
             ShardReports::collect(self.backend, &snapshot),
+            faults::collect(self.backend, &snapshot),
             upgrade_blockers(self.backend, &snapshot)
         );
         let backlogs = reports.values().map(|report| report.backlog);
@@ -56,6 +57,7 @@ impl<'a> ClusterView<'a> {
             partitions_unavailable: count_unavailable(self.backend, &snapshot, &reports),
             regions: regions::rows(self.backend, &snapshot, &reports, &shipping),
             shards: shards.summary(),
+            faults,
             upgrade_blocked_by,
             ..summarize(&snapshot, backlog, reports.len().max(1))
         })
@@ -142,8 +144,8 @@ impl<'a> ClusterView<'a> {
 }
 
 /// Builds the summary from a `backlog` that covers `nodes_reporting` nodes. The unavailable
-/// partitions, the shards, the regions and the members that block an upgrade need the nodes' reports,
-/// and are left empty.
+/// partitions, the shards, the faults, the regions and the members that block an upgrade need the
+/// nodes' reports, and are left empty.
 pub(super) fn summarize(
     snapshot: &ClusterSnapshot,
     backlog: RepairBacklog,
@@ -169,6 +171,7 @@ pub(super) fn summarize(
             .count(),
         partitions_unavailable: 0,
         shards: ShardsSummary::default(),
+        faults: Vec::new(),
         regions: Vec::new(),
         moves: snapshot.moving_partitions().count(),
         rebalance_pending: topology.auto_rebalance() == AutoRebalance::Due,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
 
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::View;
@@ -11,7 +12,9 @@ use ringwood_wire::{Encoded, Kind, RpcRequest};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::envelope::{Envelope, RelayResponse};
 use super::link::Link;
+use super::reachability::{Outage, Reachability};
 use super::{PeerConfig, VersionFloor};
 use crate::telemetry::{Histogram, Page, label};
 use crate::tls::PeerTls;
@@ -38,6 +41,17 @@ struct PeerLinks {
 impl PeerLinks {
     fn link(&self, kind: Kind) -> &Link {
         &self.links[kind.class() as usize]
+    }
+
+    /// Returns the state of the link that the failure detector keeps in use.
+    fn reachability(&self) -> &Reachability {
+        &self.link(Kind::Membership).reachability
+    }
+
+    /// Returns the node through which a message of this kind must travel, if any.
+    #[inline]
+    fn detour(&self, kind: Kind) -> Option<NodeId> {
+        Envelope::may_carry(kind).then(|| self.reachability().detour())?
     }
 }
 
@@ -137,9 +151,12 @@ impl Peers {
             )
         }
         let node = self.node(to).ok_or(Failure::Unreachable)?;
-        let link = node.link(Q::KIND);
-        let began = Instant::now();
-        let answer = link.call(Q::KIND, question.to_vec(), deadline).await;
+        let (began, payload) = (Instant::now(), question.to_vec());
+        let answer = match node.detour(Q::KIND) {
+            None => node.link(Q::KIND).call(Q::KIND, payload, deadline).await,
+            // The box keeps the futures of direct requests small.
+            Some(via) => Box::pin(self.call_via(via, to, Q::KIND, payload, deadline)).await,
+        };
         let is_timed = matches!(Q::ANSWER, Kind::ReplicaReply | Kind::ReplicaBatchReply);
         if is_timed && matches!(answer, Ok(_) | Err(Failure::NoResponse)) {
             node.latency.add(began.elapsed());
@@ -161,9 +178,83 @@ impl Peers {
     /// Sends a one-way message without waiting. The message is silently dropped if there is no
     /// connection or the queue is full.
     pub fn send(&self, to: NodeId, kind: Kind, payload: Vec<u8>) {
-        if let Some(node) = self.node(to) {
-            node.link(kind).send_one_way(kind, payload);
+        let Some(node) = self.node(to) else { return };
+        match node.detour(kind).zip(self.config.local.identity.node) {
+            None => node.link(kind).send_one_way(kind, payload),
+            Some((via, me)) => {
+                let envelope = Envelope::new((me, to), kind, payload, Duration::ZERO);
+                self.send(via, Kind::RelayMessage, envelope.to_vec());
+            }
         }
+    }
+
+    /// Returns the running peers to which this node has no working link, with the reasons.
+    pub(crate) fn broken_links(&self) -> Vec<(NodeId, Outage)> {
+        let nodes = self.nodes.read().unwrap_or_else(PoisonError::into_inner);
+        let faults = nodes
+            .iter()
+            .map(|(&id, node)| Some((id, node.reachability().fault()?)));
+        faults.flatten().collect()
+    }
+
+    /// Pairs each peer whose link is down with a node that may reach it: its current detour, or else
+    /// a random peer whose link is up.
+    pub(super) fn detour_candidates(&self) -> Vec<(NodeId, NodeId)> {
+        if !self.config.floor.guarantees(Kind::RelayRequest) {
+            return Vec::new();
+        }
+        let nodes = self.nodes.read().unwrap_or_else(PoisonError::into_inner);
+        let links = || nodes.iter().map(|(&id, node)| (id, node.reachability()));
+        let random = || {
+            let up = links().filter_map(|(id, link)| link.is_up().then_some(id));
+            up.max_by_key(|_| self.config.random.next_u64())
+        };
+        let down = links().filter(|(_, link)| link.is_down());
+        down.filter_map(|(id, link)| Some((id, link.detour().or_else(random)?)))
+            .collect()
+    }
+
+    pub(super) fn set_detour(&self, to: NodeId, via: Option<NodeId>) {
+        if let Some(node) = self.node(to) {
+            node.reachability().set_detour(via);
+        }
+    }
+
+    /// Sends a request to `to` through the node `via`, and returns the payload of the response.
+    pub(super) async fn call_via(
+        &self,
+        via: NodeId,
+        to: NodeId,
+        kind: Kind,
+        payload: Vec<u8>,
+        deadline: Instant,
+    ) -> Result<Vec<u8>, Failure> {
+        let me = self
+            .config
+            .local
+            .identity
+            .node
+            .ok_or(Failure::Unreachable)?;
+        let envelope = Envelope::new((me, to), kind, payload, deadline - Instant::now());
+        let response = self.call_relay(via, envelope.to_vec(), deadline).await;
+        // INVARIANT peers-1: the request may have reached its target.
+        response.map(Vec::from).ok_or(Failure::NoResponse)
+    }
+
+    /// Sends the envelope of a request to the next node on its way.
+    pub(super) async fn call_relay(
+        &self,
+        next: NodeId,
+        envelope: Vec<u8>,
+        deadline: Instant,
+    ) -> RelayResponse {
+        let node = self
+            .node(next)
+            .filter(|node| !node.reachability().is_down())?;
+        let response = node
+            .link(Kind::RelayRequest)
+            .call(Kind::RelayRequest, envelope, deadline);
+        RelayResponse::decode(&response.await.ok()?).ok()?
     }
 
     /// Writes the latency histogram of each active member of `view`.

@@ -20,6 +20,7 @@ use tokio::time::{Instant, interval, sleep, timeout_at};
 use super::calls::Calls;
 use super::connection::{self, Connection, Incoming, Writer};
 use super::error::ConnectionError;
+use super::reachability::{Outage, Reachability};
 use super::{BYTES_MAX, IDLE_TIMEOUT, PeerConfig, STALL_TIMEOUT, WRITE_LEN, cost};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -37,6 +38,7 @@ pub(super) struct Link {
     budget: Arc<Semaphore>,
     /// The protocol version of the latest connection, or 0 before the first.
     version: Arc<AtomicU16>,
+    pub(super) reachability: Arc<Reachability>,
     task: AbortHandle,
 }
 
@@ -59,7 +61,9 @@ impl Link {
         let calls = Arc::new(Calls::default());
         let (queue, outgoing) = mpsc::unbounded_channel();
         let version = Arc::<AtomicU16>::default();
+        let reachability = Arc::<Reachability>::default();
         let task = LinkTask {
+            reachability: Arc::clone(&reachability),
             version: Arc::clone(&version),
             config,
             node,
@@ -73,6 +77,7 @@ impl Link {
             calls,
             queue,
             version,
+            reachability,
             numbering: Mutex::default(),
             budget: Arc::new(Semaphore::new(BYTES_MAX)),
             task: tokio::spawn(task.run()).abort_handle(),
@@ -164,6 +169,7 @@ struct LinkTask {
     address: Arc<str>,
     calls: Arc<Calls>,
     version: Arc<AtomicU16>,
+    reachability: Arc<Reachability>,
     outgoing: mpsc::UnboundedReceiver<Outgoing>,
     /// The last time at which the link was connected or a message was queued.
     wanted_at: Instant,
@@ -198,6 +204,7 @@ impl LinkTask {
                 if let ConnectionError::Replaced(generation) = why {
                     self.replaced.send_replace(Some(generation));
                 }
+                self.reachability.set_down(Outage::from(&why));
                 let (is_rejected, why) = (why.is_tls_rejection(), why.to_string());
                 // Log each reason only once, because a node may be down for days.
                 if last_logged.as_ref() != Some(&why) {
@@ -219,6 +226,7 @@ impl LinkTask {
                 dialled = self.reconnect(pause).await;
                 pause = (pause * 2).min(BACKOFF_MAX);
             }
+            self.reachability.set_unknown();
         }
     }
 
@@ -261,7 +269,11 @@ impl LinkTask {
             peer,
         } = connection;
         self.version.store(peer.version, Relaxed);
-        let keepalive = Keepalive::new(Arc::clone(&incoming.received));
+        self.reachability.set_up();
+        let keepalive = Keepalive::new(
+            Arc::clone(&incoming.received),
+            Arc::clone(&self.reachability),
+        );
         tokio::select! {
             why = receive_responses(&mut incoming, peer.version, &self.calls) => why,
             why = send(&mut write, first, &mut self.outgoing, &self.calls, keepalive) => why,
@@ -368,6 +380,7 @@ struct Keepalive {
     /// Total bytes received.
     received: Arc<AtomicU64>,
     received_before: u64,
+    reachability: Arc<Reachability>,
     /// The time of the first echo request since bytes last arrived.
     silent_since: Option<Instant>,
     /// Whether a message was sent since the last tick.
@@ -377,9 +390,12 @@ struct Keepalive {
 
 impl Keepalive {
     const INTERVAL: Duration = Duration::from_secs(1);
+    /// A link counts as down after this much silence, long before its connection is closed.
+    const DOWN_AFTER: Duration = Duration::from_millis(1500);
 
-    fn new(received: Arc<AtomicU64>) -> Self {
+    fn new(received: Arc<AtomicU64>, reachability: Arc<Reachability>) -> Self {
         Self {
+            reachability,
             received,
             received_before: 0,
             silent_since: None,
@@ -393,11 +409,15 @@ impl Keepalive {
         let (now, received) = (Instant::now(), self.received.load(Relaxed));
         if received != self.received_before {
             (self.received_before, self.silent_since) = (received, None);
+            self.reachability.set_up();
         }
-        if self
+        let silence = self
             .silent_since
-            .is_some_and(|since| now - since > STALL_TIMEOUT)
-        {
+            .map_or(Duration::ZERO, |since| now - since);
+        if silence > Self::DOWN_AFTER {
+            self.reachability.set_down(Outage::Unreachable);
+        }
+        if silence > STALL_TIMEOUT {
             return Err(ConnectionError::Silent);
         }
         if std::mem::take(&mut self.is_used) || is_awaited {

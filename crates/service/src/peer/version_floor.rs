@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering::Relaxed};
 
-use ringwood_wire::Versions;
+use ringwood_wire::{Kind, Versions};
 
 /// A lower limit on the protocol version of new connections. Clones share the limit.
 #[derive(Clone, Debug, Default)]
@@ -17,6 +17,11 @@ impl VersionFloor {
     /// Raises the limit to `version`, unless it is already higher.
     pub fn raise(&self, version: u16) {
         self.0.fetch_max(version, Relaxed);
+    }
+
+    /// Returns whether the cluster has recorded that all members support this kind of message.
+    pub(super) fn guarantees(&self, kind: Kind) -> bool {
+        kind.is_known_in(self.0.load(Relaxed))
     }
 
     /// Removes the versions below the limit from `supported`, but keeps its newest one.

@@ -37,8 +37,8 @@ use crate::admission::Limits;
 use crate::peer::Peers;
 use crate::runtime::disk_threads::{DiskJobError, DiskThreads};
 use crate::runtime::strong::StrongRuntime;
-use crate::telemetry::Page;
 use crate::telemetry::history::History;
+use crate::telemetry::{DiskMonitor, Page};
 use replica::QueuedRequests;
 use streams::Streams;
 
@@ -69,6 +69,8 @@ pub struct ReplicationDriver {
     pub disk: DiskThreads,
     /// The recent load of the node, which other nodes ask for too.
     pub(crate) history: History,
+    /// The condition of the disk, which other nodes ask for too.
+    pub(crate) disk_monitor: DiskMonitor,
     /// The memory budget of coordinators that continue after their response.
     background: Budget,
     /// The origin of the [`Time`] values that coordinators use.
@@ -80,6 +82,7 @@ impl ReplicationDriver {
     pub fn new(node: Node, limits: &Limits) -> Self {
         Self {
             strong: StrongRuntime::new(node.clone()),
+            disk_monitor: DiskMonitor::new(node.engine().clone()),
             node,
             peers: OnceLock::new(),
             streams: Streams::default(),

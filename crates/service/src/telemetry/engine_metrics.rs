@@ -7,7 +7,7 @@ use super::page::{Page, ratio, seconds};
 use super::{capacity_metrics, clock_metrics, large_metrics};
 
 /// Writes the metrics of the node, its engine and its clock.
-pub fn render(node: &Node, page: &mut Page) {
+pub fn render(node: &Node, engine: &Statistics, page: &mut Page) {
     render_node(&node.statistics(), page);
     page.family(
         "ringwood_quorum_failures_total",
@@ -19,12 +19,11 @@ pub fn render(node: &Node, page: &mut Page) {
         page.sample("", &labels, count);
     }
     render_intents(node, page);
-    let engine = node.engine().statistics();
-    render_resources(&engine, page);
-    capacity_metrics::render(&engine, page);
-    render_log(&engine, page);
-    render_tables(&engine, page);
-    render_background(&engine, page);
+    render_resources(engine, page);
+    capacity_metrics::render(engine, page);
+    render_log(engine, page);
+    render_tables(engine, page);
+    render_background(engine, page);
     let failed = u8::from(node.engine().failure().is_some());
     page.single(
         "ringwood_store_failed",
@@ -32,7 +31,7 @@ pub fn render(node: &Node, page: &mut Page) {
         "1 if the node rejects all writes after a disk error, otherwise 0.",
         failed,
     );
-    clock_metrics::render(node, &engine, page);
+    clock_metrics::render(node, engine, page);
     large_metrics::render(node, page);
 }
 

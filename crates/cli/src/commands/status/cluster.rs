@@ -190,6 +190,7 @@ fn columns(now: &Reading, members: &[&NodeRow]) -> [usize; 3] {
 fn state(now: &Reading, member: &NodeRow) -> String {
     match &*member.state {
         _ if member.trouble.is_some() => "degraded".to_owned(),
+        HEALTHY if now.has_fault(member) => "degraded".to_owned(),
         HEALTHY if now.is_unresponsive(member) => "no response".to_owned(),
         HEALTHY if member.leaving => "leaving".to_owned(),
         "permanently_failed" if member.leaving => "being removed".to_owned(),

@@ -109,6 +109,11 @@ fn head(now: &Reading, healthy: bool, width: usize) -> Vec<Line> {
             "THE DISK IS FULL",
             format!(" for {elapsed}: puts are rejected; reads and deletes still work"),
         ),
+        NodeState::DiskHung => (
+            Style::Bad,
+            "THE DISK HANGS",
+            format!(" for {elapsed}: this node stores no writes"),
+        ),
         NodeState::Failed => (
             Style::Bad,
             "THE STORE FAILED",

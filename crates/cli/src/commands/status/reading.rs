@@ -156,7 +156,7 @@ impl Reading {
             url: client.base().to_owned(),
             ready: !matches!(
                 node.state,
-                NodeState::Failed | NodeState::Waiting | NodeState::Stopping
+                NodeState::DiskHung | NodeState::Failed | NodeState::Waiting | NodeState::Stopping
             ),
             node,
             namespaces,
@@ -213,6 +213,12 @@ impl Reading {
     pub(super) fn is_unresponsive(&self, member: &NodeRow) -> bool {
         let has_reported = |member: &NodeRow| member.hints_waiting.is_some();
         member.state == "healthy" && !has_reported(member) && self.members.iter().any(has_reported)
+    }
+
+    /// Returns whether a reported fault concerns a member or one of its links.
+    pub(super) fn has_fault(&self, member: &NodeRow) -> bool {
+        let mut faults = self.cluster.summary.faults.iter();
+        faults.any(|fault| fault.node == member.name || fault.peer.as_ref() == Some(&member.name))
     }
 
     /// Returns whether the server has handled any data request.

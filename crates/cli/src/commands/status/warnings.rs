@@ -7,6 +7,7 @@ mod audit;
 mod backups;
 mod cluster;
 mod encryption;
+mod faults;
 mod intents;
 mod placement;
 mod regions;
@@ -38,18 +39,17 @@ pub(super) struct Warning {
 /// Returns all warnings, the most severe first. A warning based on a counter appears only while the
 /// counter increases.
 pub(super) fn detect(now: &Reading, before: Option<&Reading>) -> Vec<Warning> {
-    let states = [
-        failed(now),
-        full(now),
-        damaged(now),
+    let clocks = [
         clock_ahead(now),
-        long_gap(now),
         clock_jumped(now),
         clock_set_back(now),
         clock_behind(now),
-        nearly_full(now),
     ];
-    let mut warnings: Vec<_> = states.into_iter().flatten().collect();
+    let has_clock_warning = clocks.iter().any(Option::is_some);
+    let states = [failed(now), full(now), damaged(now), long_gap(now)];
+    let mut warnings: Vec<_> = states.into_iter().chain(clocks).flatten().collect();
+    warnings.extend(nearly_full(now));
+    warnings.extend(faults::detect(now, has_clock_warning));
     warnings.extend(tls::detect(now));
     warnings.extend(audit::detect(now, before));
     warnings.extend(regions::detect(&now.cluster.summary.regions));

@@ -39,6 +39,14 @@ export interface Token extends Rights {
   expired: boolean;
 }
 
+export interface Fault {
+  kind: string;
+  node: string;
+  peer?: string;
+  message: string;
+  action: string;
+}
+
 export interface Cluster {
   cluster: string | null;
   epoch: number;
@@ -48,6 +56,7 @@ export interface Cluster {
   partitions_under_replicated: number;
   partitions_stuck: number;
   partitions_unavailable: number;
+  faults?: Fault[];
   shards: { count: number; leaderless: number; stuck: number; leaders: Record<string, number> };
   moves: number;
   rebuilding: number;

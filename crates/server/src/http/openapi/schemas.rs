@@ -93,6 +93,7 @@ pub(super) fn components() -> Components {
     schemas.require_fields::<json::LimitsReply>();
     schemas.require_fields::<json::CheckpointState>();
     schemas.require_fields::<json::ClusterReply>();
+    schemas.require_fields::<json::FaultRow>();
     schemas.require_fields::<json::NodeRow>();
     schemas.require_fields::<json::RegionRow>();
     schemas.require_fields::<json::Progress>();

@@ -40,7 +40,9 @@ use super::command::ClusterCommand;
 use super::rpc_handler::MemberRpcHandler;
 use super::shipping::ShippingDriver;
 use super::topology_applier::TopologyApplier;
-use crate::peer::{PeerConfig, PeerListener, Peers, VersionFloor, node_at, version_at};
+use crate::peer::{
+    PeerConfig, PeerListener, Peers, Relay, VersionFloor, find_detours, node_at, version_at,
+};
 use crate::runtime::replication::ReplicationDriver;
 use crate::runtime::strong::ClusterLink;
 use crate::tls::PeerTls;
@@ -68,6 +70,8 @@ pub struct Joining {
     params: Option<ClusterParams>,
     /// This node and its voters, if it has won the bootstrap election.
     founders: Option<(NewNode, Vec<NewNode>)>,
+    /// The control plane and the origin of its time, once the start is recorded.
+    opened: Option<(Cluster, Instant)>,
 }
 
 impl Joining {
@@ -123,6 +127,7 @@ impl Joining {
             is_new,
             params: None,
             founders: None,
+            opened: None,
         };
         if discovers && !progress.is_complete() {
             let peers = joining.peer_config(None, None, 1);
@@ -179,19 +184,17 @@ impl Joining {
         }
     }
 
-    /// Starts the cluster tasks of an open node. They run until the program ends. The node serves
-    /// data once it [has a topology](Member::wait_for_topology).
+    /// Durably records this start in the node's store. [`Self::member`] does that too; a caller that
+    /// does it first can wait for disk space before it creates a server.
     ///
     /// # Errors
     /// [`JoinError`].
-    ///
-    /// # Panics
-    /// Outside of a tokio runtime.
-    pub async fn member(
-        mut self,
-        node: &Node,
-        driver: &Arc<ReplicationDriver>,
-    ) -> Result<Member, JoinError> {
+    pub async fn record_start(&mut self, node: &Node) -> Result<(), JoinError> {
+        self.opened = Some(self.open_cluster(node).await?);
+        Ok(())
+    }
+
+    async fn open_cluster(&mut self, node: &Node) -> Result<(Cluster, Instant), JoinError> {
         if !self.seeds.is_empty() && !Cluster::is_member(node)? {
             return Err(JoinError::StandaloneData);
         }
@@ -212,6 +215,26 @@ impl Joining {
         let cluster = spawn_blocking(open)
             .await
             .expect("opening the cluster does not panic")?;
+        Ok((cluster, started))
+    }
+
+    /// Starts the cluster tasks of an open node. They run until the program ends. The node serves
+    /// data once it [has a topology](Member::wait_for_topology).
+    ///
+    /// # Errors
+    /// [`JoinError`].
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub async fn member(
+        mut self,
+        node: &Node,
+        driver: &Arc<ReplicationDriver>,
+    ) -> Result<Member, JoinError> {
+        let (cluster, started) = match self.opened.take() {
+            Some(opened) => opened,
+            None => self.open_cluster(node).await?,
+        };
         // INVARIANT cluster-3
         if let Some(address) = cluster.original_address() {
             let config = self.peer_config(None, None, 1);
@@ -240,13 +263,20 @@ impl Joining {
         let (backup_sender, backup_requests) = mpsc::unbounded_channel();
         let shipping = ShippingDriver::new(node.clone(), Arc::clone(&peers));
         tokio::spawn(shipping.clone().run(stopped.clone()));
-        let handler = MemberRpcHandler {
+        let inner = MemberRpcHandler {
+            peers: Arc::clone(&peers),
             shipping,
             backup_requests: backup_sender,
             node: node.clone(),
             driver: Arc::clone(driver),
             commands: sender.clone(),
         };
+        let handler = Relay {
+            me: cluster.id(),
+            peers: Arc::clone(&peers),
+            inner,
+        };
+        tokio::spawn(find_detours(Arc::clone(&peers)));
         let task = ClusterTask {
             cluster,
             peers: Arc::clone(&peers),

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::Member;
+use crate::runtime::faults::{Fault, FaultsRequest};
 use crate::telemetry::history::{HistoryReport, HistoryRequest};
 
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -72,6 +73,14 @@ impl Member {
         request: HistoryRequest,
     ) -> Vec<(NodeId, Result<HistoryReport, Failure>)> {
         self.ask_each(nodes, request, REPORT_TIMEOUT).await
+    }
+
+    /// Asks other nodes for their faults, and waits up to 500 ms for the answers.
+    pub(crate) async fn faults(
+        &self,
+        nodes: &[NodeId],
+    ) -> Vec<(NodeId, Result<Vec<Fault>, Failure>)> {
+        self.ask_each(nodes, FaultsRequest, REPORT_TIMEOUT).await
     }
 
     /// Asks another node about an upload. Returns `None` if it does not answer `within` this time.

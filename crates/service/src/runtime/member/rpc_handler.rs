@@ -17,12 +17,14 @@ use tokio::task::spawn_blocking;
 use super::anti_entropy::apply_hints;
 use super::command::{BackupCall, ClusterCommand};
 use super::shipping::ShippingDriver;
-use crate::peer::RpcHandler;
+use crate::peer::{Peers, RpcHandler};
+use crate::runtime::faults::{Fault, FaultsRequest};
 use crate::runtime::replication::ReplicationDriver;
 
 /// The [`RpcHandler`] of a cluster member.
 pub(super) struct MemberRpcHandler {
     pub(super) node: Node,
+    pub(super) peers: Arc<Peers>,
     pub(super) driver: Arc<ReplicationDriver>,
     pub(super) shipping: ShippingDriver,
     pub(super) commands: mpsc::UnboundedSender<ClusterCommand>,
@@ -132,6 +134,11 @@ impl RpcHandler for MemberRpcHandler {
             Kind::ShardsRequest => {
                 ShardsRequest::decode(&payload).ok()?;
                 Some(self.driver.strong.report().await?.to_vec())
+            }
+            Kind::FaultsRequest => {
+                FaultsRequest::decode(&payload).ok()?;
+                let faults = Fault::find(&self.node, &self.driver.disk_monitor, Some(&self.peers));
+                Some(Encoded::to_vec(&faults))
             }
             Kind::AskReport => {
                 ReportRequest::decode(&payload).ok()?;

@@ -1,6 +1,6 @@
 //! Tests of the warnings and the layout for a cluster member.
 
-use ringwood_api::json::{ClusterReply, NodeRow, NodeState};
+use ringwood_api::json::{ClusterReply, FaultKind, FaultRow, NodeRow, NodeState};
 
 use super::super::reading::Reading;
 use super::{BUSY, page, reading, text};
@@ -77,6 +77,28 @@ fn every_unhealthy_condition_needs_attention() {
         assert!(page.contains(expected), "{expected}: {page}");
         assert!(!page.contains(ALL_IS_WELL), "{page}");
     }
+}
+
+#[test]
+fn cut_link_is_named_instead_of_an_unresponsive_node() {
+    let mut now = healthy(BUSY);
+    now.members[2].hints_waiting = None;
+    now.cluster.summary.faults = vec![FaultRow {
+        kind: FaultKind::LinkCut,
+        node: "n1".to_owned(),
+        peer: Some("n3".to_owned()),
+        message: "The link is cut".to_owned(),
+        action: "Check the routes.".to_owned(),
+    }];
+    let page = text(&now, None, 120);
+    assert!(
+        page.contains("The link is cut.") && page.contains("Check the routes."),
+        "{page}"
+    );
+    assert!(
+        !page.contains(ALL_IS_WELL) && !page.contains("Not responding"),
+        "{page}"
+    );
 }
 
 #[test]

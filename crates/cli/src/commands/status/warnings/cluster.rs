@@ -167,7 +167,7 @@ fn departing(now: &Reading) -> Option<Warning> {
 /// Reports the members that do not respond and are not down yet.
 fn unresponsive(now: &Reading) -> Option<Warning> {
     let names = names(now, |one| {
-        one.state == "suspicious" || now.is_unresponsive(one)
+        one.state == "suspicious" || now.is_unresponsive(one) && !now.has_fault(one)
     });
     (!names.is_empty()).then(|| Warning {
         severe: false,

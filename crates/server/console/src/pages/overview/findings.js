@@ -27,6 +27,7 @@ export function findings({ cluster, members, backups, history }, ofServingNode) 
   const all = [
     ...regionProblems(cluster),
     ...outages(cluster),
+    ...faultFindings(cluster),
     ...memberProblems(members, cluster),
     ...risks(cluster, history),
     ...backupProblems(backups),
@@ -88,6 +89,20 @@ function* outages({
       "Members, partitions and namespaces cannot change until a majority of the voting nodes can reach each other.";
     yield { tone, title: "The cluster has no metadata leader", advice };
   }
+}
+
+/**
+ * Returns the most serious faults of disks, clocks, certificates and links.
+ *
+ * @param {Pick<Cluster, "faults">} cluster
+ * @returns {Finding[]}
+ */
+export function faultFindings({ faults = [] }) {
+  return faults.slice(0, 5).map(({ kind, message, action }) => ({
+    tone: kind === "disk_hung" || kind === "certificate_expired" ? "bad" : "warning",
+    title: message,
+    advice: action,
+  }));
 }
 
 /**

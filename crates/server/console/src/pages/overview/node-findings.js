@@ -39,20 +39,6 @@ const GAUGES = [
     "@ has corrupt data on disk",
     "`ringwood verify` lists the files.",
   ],
-  [
-    "ringwood_cluster_clock_ahead_seconds",
-    0.5,
-    "warning",
-    "The clock of @ is ahead of the others",
-    "Run `ringwood status` on that node for the steps to correct it.",
-  ],
-  [
-    "ringwood_cluster_clock_behind_seconds",
-    60,
-    "warning",
-    "The clock of @ is behind the others",
-    "Keys expire late there. Synchronize the clock with NTP.",
-  ],
   ["ringwood_audit_log_failing", 0, "warning", "@ cannot write its audit log", SEE_LOG],
   [
     'ringwood_tls_reload_failing{port="client"}',
@@ -89,7 +75,8 @@ export function* nodeFindings(page, node) {
   for (const [label, name] of Object.entries(CERTIFICATES)) {
     const expiry = samples.get(`${EXPIRY}{certificate="${label}"}`);
     const left = Number(expiry) - Date.now() / 1000;
-    if (left < NOTICE_SECONDS) {
+    // The cluster lists an expired peer certificate among its faults.
+    if (left < NOTICE_SECONDS && (left > 0 || label !== "peer")) {
       const title = `The ${name} of ${node} ${left > 0 ? `expires in ${duration(left)}` : "has expired"}`;
       yield {
         tone: left > 0 ? "warning" : "bad",

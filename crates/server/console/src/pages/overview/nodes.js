@@ -81,11 +81,13 @@ export function nodesCard(cluster, members, history, showCharts) {
  * @param {Cluster} cluster
  */
 function badges({ name, state, why, trouble, leaving, role }, cluster) {
+  const fault = cluster.faults?.find(({ node, peer }) => node === name || peer === name);
+  const problem = trouble ?? (state === "healthy" ? fault?.message : undefined);
   return [
     h(
       "span",
-      { title: trouble ?? why },
-      trouble === null ? stateBadge(state) : badge("Impaired", "warning"),
+      { title: problem ?? why },
+      problem === undefined ? stateBadge(state) : badge("Impaired", "warning"),
     ),
     leaving && badge("Leaving", "info"),
     role === "coordinator" && badge("Coordinator"),

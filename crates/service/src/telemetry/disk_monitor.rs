@@ -1,0 +1,193 @@
+//! Detects a slow or hung disk, and provides the engine's statistics even while the disk hangs.
+//!
+//! Reading the statistics waits for the log write or manifest write that is in progress. The monitor
+//! reads them once a second on a blocking thread. A reading that does not return shows a hung disk,
+//! and the difference between two readings shows how long syncs take. Writes pay nothing for this,
+//! and an idle node does not touch its disk.
+//!
+//! The monitor counts its own checks instead of measuring time. A process that was paused or
+//! starved of CPU time therefore does not blame its disk.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use ringwood_lsm::{Db, Statistics};
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+/// The time between two checks, and the time for which one waits for its reading.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How long a request waits for a new reading.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// A disk hangs after this many consecutive checks without progress.
+const HUNG_CHECKS: u32 = 4;
+/// A sample is slow if its syncs took at least this long on average.
+const SLOW_SYNC: Duration = Duration::from_millis(250);
+/// A disk is slow if `SLOW_SAMPLES` of its last `SAMPLES` samples are.
+const SLOW_SAMPLES: usize = 3;
+const SAMPLES: usize = 5;
+/// The number of checks after which a sample is dropped.
+const SAMPLE_LIFETIME: u64 = 60;
+
+/// The condition of a node's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DiskCondition {
+    Healthy,
+    /// A sync typically takes this long.
+    Slow(Duration),
+    /// A write has been in progress for this long.
+    Hung(Duration),
+}
+
+/// Watches the disk below one engine.
+pub(crate) struct DiskMonitor {
+    engine: Db,
+    /// Has one permit, so that a hung disk blocks only one thread.
+    reader: Arc<Semaphore>,
+    latest: Arc<ArcSwap<Statistics>>,
+    checks: Mutex<Checks>,
+}
+
+impl DiskMonitor {
+    pub(crate) fn new(engine: Db) -> Self {
+        Self {
+            latest: Arc::new(ArcSwap::from_pointee(engine.statistics())),
+            engine,
+            reader: Arc::new(Semaphore::new(1)),
+            checks: Mutex::default(),
+        }
+    }
+
+    /// Checks the disk until the future is dropped.
+    pub(crate) async fn run(&self) {
+        let mut before = self.latest();
+        loop {
+            let synced = self.engine.synced();
+            let (read, ()) = tokio::join!(timeout(INTERVAL, self.read()), sleep(INTERVAL));
+            // A busy log can delay a reading too, but its synced position advances.
+            let is_stalled = read.is_err() && self.engine.synced() == synced;
+            let (now, was) = (self.latest(), self.condition());
+            self.checks().record(is_stalled, mean_sync(&before, &now));
+            log_change(was, self.condition());
+            before = now;
+        }
+    }
+
+    pub(crate) fn condition(&self) -> DiskCondition {
+        self.checks().condition()
+    }
+
+    /// Returns the current statistics, or the latest ones if the disk holds them up.
+    pub(crate) async fn statistics(&self) -> Arc<Statistics> {
+        if !matches!(self.condition(), DiskCondition::Hung(_)) {
+            let _ = timeout(REQUEST_TIMEOUT, self.read()).await;
+        }
+        self.latest()
+    }
+
+    /// Returns the latest statistics without waiting.
+    pub(crate) fn latest(&self) -> Arc<Statistics> {
+        self.latest.load_full()
+    }
+
+    async fn read(&self) {
+        let permit = Arc::clone(&self.reader).acquire_owned().await;
+        let (engine, latest) = (self.engine.clone(), Arc::clone(&self.latest));
+        let read = move || {
+            latest.store(Arc::new(engine.statistics()));
+            drop(permit);
+        };
+        // The only possible error is a panic, which the panic hook has already reported.
+        let _ = spawn_blocking(read).await;
+    }
+
+    fn checks(&self) -> MutexGuard<'_, Checks> {
+        self.checks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The results of the recent checks.
+#[derive(Default)]
+struct Checks {
+    count: u64,
+    /// The number of consecutive checks without progress.
+    stalled: u32,
+    /// The number and the mean sync time of the latest checks that saw a sync.
+    samples: VecDeque<(u64, Duration)>,
+}
+
+impl Checks {
+    fn record(&mut self, is_stalled: bool, mean_sync: Option<Duration>) {
+        self.count += 1;
+        self.stalled = if is_stalled { self.stalled + 1 } else { 0 };
+        if let Some(mean) = mean_sync {
+            self.samples.push_front((self.count, mean));
+            self.samples.truncate(SAMPLES);
+        }
+        self.samples
+            .retain(|(check, _)| self.count - check < SAMPLE_LIFETIME);
+    }
+
+    fn condition(&self) -> DiskCondition {
+        if self.stalled >= HUNG_CHECKS {
+            return DiskCondition::Hung(INTERVAL * self.stalled);
+        }
+        let mut means: Vec<Duration> = self.samples.iter().map(|&(_, mean)| mean).collect();
+        means.sort_unstable();
+        let typical = means.into_iter().nth_back(SLOW_SAMPLES - 1);
+        let slow = typical.filter(|&mean| mean >= SLOW_SYNC);
+        slow.map_or(DiskCondition::Healthy, DiskCondition::Slow)
+    }
+}
+
+/// Returns the mean duration of the log syncs between two readings, if there were any.
+fn mean_sync(before: &Statistics, now: &Statistics) -> Option<Duration> {
+    let micros = now
+        .log_sync_latency
+        .sum_us
+        .saturating_sub(before.log_sync_latency.sum_us);
+    let syncs = now.log_syncs.saturating_sub(before.log_syncs);
+    micros.checked_div(syncs).map(Duration::from_micros)
+}
+
+fn log_change(before: DiskCondition, now: DiskCondition) {
+    match now {
+        _ if std::mem::discriminant(&before) == std::mem::discriminant(&now) => {}
+        DiskCondition::Healthy => tracing::info!("the disk is no longer slow or hung"),
+        DiskCondition::Slow(sync) => tracing::warn!(?sync, "the disk is slow"),
+        DiskCondition::Hung(_) => {
+            tracing::error!("the disk hangs; this node is not ready until the disk responds");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_stalls_and_single_slow_syncs_raise_no_alarm() {
+        let mut checks = Checks::default();
+        for _ in 0..10 {
+            let stall = [(true, None); 3];
+            let syncs = [3000, 1, 1].map(|ms| (false, Some(Duration::from_millis(ms))));
+            for (is_stalled, mean) in stall.into_iter().chain(syncs) {
+                checks.record(is_stalled, mean);
+                assert_eq!(checks.condition(), DiskCondition::Healthy);
+            }
+        }
+    }
+
+    #[test]
+    fn idle_disk_counts_as_slow_for_a_minute_after_its_slow_syncs() {
+        let (mut checks, sync) = (Checks::default(), Duration::from_millis(600));
+        (0..3).for_each(|_| checks.record(false, Some(sync)));
+        (0..50).for_each(|_| checks.record(false, None));
+        assert_eq!(checks.condition(), DiskCondition::Slow(sync));
+        (0..10).for_each(|_| checks.record(false, None));
+        assert_eq!(checks.condition(), DiskCondition::Healthy);
+    }
+}
