@@ -4,6 +4,7 @@
 //! configured, and opens the store. `dev` differs from `serve` in its defaults and accepts only
 //! loopback addresses. SIGINT and SIGTERM stop the node, and SIGHUP reloads its files.
 
+mod full_disk;
 mod log;
 mod reload;
 mod systemd;
@@ -178,21 +179,14 @@ fn serve(
         let bind_error = |error| explain_bind_error(&error, resp_listen);
         // Bind first: a node that cannot serve clients must not join a cluster.
         let door = BoundListener::open(config.server).map_err(bind_error)?;
-        let has_seeds = (config.member.as_ref()).is_some_and(|member| !member.join.is_empty());
-        let opening = open(
-            config.node,
-            config.member,
-            door.address(),
+        let opening = open_behind(
+            &door,
+            &config.node,
+            config.member.as_ref(),
             is_new,
             &mut stop,
         );
-        let opened = match has_seeds {
-            true => door
-                .answer_probes_during(opening)
-                .await
-                .map_err(bind_error)?,
-            false => opening.await,
-        };
+        let opened = opening.await.map_err(bind_error)?;
         let Some((node, joining)) = opened? else {
             return anyhow::Ok(None);
         };
@@ -276,6 +270,39 @@ fn explain_bind_error(error: &BindError, resp_listen: Option<SocketAddr>) -> any
     anyhow!("{error}; choose another address with {flag}")
 }
 
+/// Runs [`open`], and answers health probes while a member waits for its seeds or for disk space.
+async fn open_behind(
+    listener: &BoundListener,
+    config: &NodeConfig,
+    member: Option<&MemberConfig>,
+    is_new: bool,
+    mut stop: impl Future<Output = ()> + Unpin,
+) -> Result<Result<Option<(Node, Option<Joining>)>>, BindError> {
+    let clients = listener.address();
+    let opening = open(config.clone(), member.cloned(), clients, is_new, &mut stop);
+    let opened = match member.is_some_and(|member| !member.join.is_empty()) {
+        true => listener.answer_probes_during(opening).await?,
+        false => opening.await,
+    };
+    if is_new || member.is_none() || !opened.as_ref().is_err_and(full_disk::is_cause) {
+        return Ok(opened);
+    }
+    // A node that has a store does not wait for its seeds, so an attempt needs no stop signal.
+    let again = async || {
+        open(
+            config.clone(),
+            member.cloned(),
+            clients,
+            false,
+            std::future::pending(),
+        )
+        .await
+    };
+    listener
+        .answer_probes_with(full_disk::REASON, full_disk::retry(again, stop))
+        .await
+}
+
 /// Finds the node's cluster if it is to have one, and opens the store. Returns `None` if `stop`
 /// completes while the node waits for its cluster.
 async fn open(
@@ -285,7 +312,7 @@ async fn open(
     is_new: bool,
     stop: impl Future<Output = ()>,
 ) -> Result<Option<(Node, Option<Joining>)>> {
-    let joining = match member {
+    let mut joining = match member {
         Some(member) => tokio::select! {
             joining = Joining::begin(member, clients, &config, is_new) => Some(joining?),
             () = stop => return Ok(None),
@@ -298,6 +325,9 @@ async fn open(
     let node = spawn_blocking(move || Node::open(config)).await?;
     let node =
         node.with_context(|| format!("cannot open the data directory {}", data_dir.display()))?;
+    if let Some(joining) = &mut joining {
+        joining.record_start(&node).await?;
+    }
     Ok(Some((node, joining)))
 }
 

@@ -1,6 +1,8 @@
 //! Data directories that are fresh volumes, are copies, or disappear under a running server, and
 //! shutdown during background work.
 
+mod full_disk;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;

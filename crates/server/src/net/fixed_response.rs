@@ -23,11 +23,12 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the body of a request is read and discarded.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Builds the response to a request with the given id.
-pub(super) type Respond = fn(&Request<Incoming>, &str) -> FullResponse;
-
 /// Answers the requests of a connection with `respond`, and closes it after a short time.
-pub(super) async fn serve(stream: Stream, respond: Respond) {
+/// `respond` builds the response to a request with the given id.
+pub(super) async fn serve(
+    stream: Stream,
+    respond: impl Fn(&Request<Incoming>, &str) -> FullResponse + Copy + Send + Sync + 'static,
+) {
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().keep_alive(false);
     let service = service_fn(move |request| answer(request, respond));
@@ -36,7 +37,10 @@ pub(super) async fn serve(stream: Stream, respond: Respond) {
     let _ = timeout(CONNECTION_TIMEOUT, connection).await;
 }
 
-async fn answer(request: Request<Incoming>, respond: Respond) -> Result<FullResponse, Infallible> {
+async fn answer(
+    request: Request<Incoming>,
+    respond: impl Fn(&Request<Incoming>, &str) -> FullResponse,
+) -> Result<FullResponse, Infallible> {
     let request_id = format!("{:016x}", SystemRandom.next_u64());
     let mut response = respond(&request, &request_id);
     let headers = response.headers_mut();

@@ -1,8 +1,8 @@
-//! Answers health probes while a node waits for its cluster and has no store to serve.
+//! Answers health probes while a node waits for its cluster or for disk space, and cannot serve.
 //!
 //! An orchestrator restarts a container whose liveness probe fails, although a node may rightly wait
 //! for its peers for a long time. `/livez` therefore succeeds, and every other request gets 503.
-//! The responses reveal nothing about the node, so they need no token.
+//! The responses reveal only what the node waits for, so they need no token.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -42,12 +42,24 @@ impl BoundListener {
         &self,
         startup: impl Future<Output = T>,
     ) -> Result<T, BindError> {
+        self.answer_probes_with(DETAIL, startup).await
+    }
+
+    /// Like [`Self::answer_probes_during`]. `reason` tells clients why the node is unavailable.
+    ///
+    /// # Errors
+    /// Fails if the port cannot start listening. `startup` has then not run.
+    pub async fn answer_probes_with<T>(
+        &self,
+        reason: &'static str,
+        startup: impl Future<Output = T>,
+    ) -> Result<T, BindError> {
         let address = self.address();
         let listener = self.listen_on_duplicate();
         let listener = listener.map_err(|source| BindError::Io { address, source })?;
         tokio::select! {
             result = startup => Ok(result),
-            never = accept(listener, &self.config) => match never {},
+            never = accept(listener, &self.config, reason) => match never {},
         }
     }
 
@@ -60,7 +72,7 @@ impl BoundListener {
     }
 }
 
-async fn accept(listener: TcpListener, config: &ServerConfig) -> Infallible {
+async fn accept(listener: TcpListener, config: &ServerConfig, reason: &'static str) -> Infallible {
     let mut connections = Connections::default();
     loop {
         while connections.0.try_join_next().is_some() {}
@@ -77,7 +89,8 @@ async fn accept(listener: TcpListener, config: &ServerConfig) -> Infallible {
         let acceptor = Acceptor::new(config);
         connections.0.spawn(async move {
             if let Some(stream) = acceptor.open(socket, client, ClientProtocol::Http).await {
-                fixed_response::serve(stream, respond).await;
+                fixed_response::serve(stream, move |request, id| respond(request, id, reason))
+                    .await;
             }
         });
     }
@@ -93,10 +106,14 @@ impl Drop for Connections {
     }
 }
 
-fn respond(request: &Request<Incoming>, request_id: &str) -> Response<ResponseBody> {
+fn respond(
+    request: &Request<Incoming>,
+    request_id: &str,
+    reason: &'static str,
+) -> Response<ResponseBody> {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     if !is_read || request.uri().path() != "/livez" {
-        return Problem::new(Code::Unavailable, DETAIL).into_response(request_id, !is_read);
+        return Problem::new(Code::Unavailable, reason).into_response(request_id, !is_read);
     }
     let mut response = Response::new(ResponseBody::from(Bytes::from_static(b"ok\n")));
     let text = HeaderValue::from_static("text/plain; charset=utf-8");
