@@ -189,6 +189,14 @@ impl Node {
         store.peer_time().lead(store.own_time())
     }
 
+    /// Like [`Node::clock_lead`], for the machine's clock. After a crash, the node's time can be
+    /// ahead of a correct clock for a while.
+    #[must_use]
+    pub fn system_clock_lead(&self) -> Duration {
+        let wall = Hlc::at(self.shared.clock.wall());
+        self.shared.store.peer_time().lead(wall)
+    }
+
     /// Returns how far this node's clock is behind most peers, according to their last reports.
     /// Values that have expired on the peers stay visible here for that long.
     #[must_use]

@@ -306,11 +306,14 @@ impl Metadata {
 
     /// A leader whose disk hangs applies nothing, but its heartbeats would prevent an election. It
     /// cannot win the next one, because its vote requests wait for the disk too.
+    ///
+    /// An entry that is committed but not applied here shows that the other voters are faster, and
+    /// form a majority. Without one, an election would not help.
     fn step_down_if_stalled(&mut self, now: Time) {
         let oldest = self.writing.as_ref().or(self.queued.front());
         if oldest.is_some_and(|batch| now.since(batch.queued_at) >= LEADER_WRITE_TIMEOUT)
             && self.status().role == Role::Leader
-            && !self.is_sole_voter()
+            && self.status().commit > self.applied
         {
             tracing::warn!("this node stops leading the metadata group, because its disk stalls");
             self.raft.handle(now, raft::Input::StepDown);

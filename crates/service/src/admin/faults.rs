@@ -23,9 +23,13 @@ pub(super) async fn collect(backend: &Backend, snapshot: &ClusterSnapshot) -> Ve
         let others = Vec::from_iter(snapshot.healthy_nodes().filter(|&node| node != me));
         reports.extend(member.faults(&others).await);
     }
+    // A node whose clock is far ahead takes valid certificates for expired ones.
+    let now = backend.node.now() / 1000;
+    let is_true =
+        |fault: &Fault| !matches!(fault, Fault::CertificateExpired { at, .. } if *at > now);
     let mut rows = Vec::new();
     for (reporter, faults) in reports {
-        let faults = faults.into_iter().flatten();
+        let faults = faults.into_iter().flatten().filter(is_true);
         rows.extend(faults.map(|fault| describe(snapshot, reporter, fault)));
     }
     without_repeats(rows)
@@ -113,7 +117,7 @@ const fn action(kind: FaultKind) -> &'static str {
         }
         FaultKind::CertificateExpired => {
             "New connections to other nodes fail. Renew the certificate; the node loads the new \
-             files without a restart."
+             files without a restart. If that time has not come yet, correct the clocks."
         }
         FaultKind::TlsRejected => {
             "Compare the certificates and CAs of both nodes with `ringwood cert show`."

@@ -28,7 +28,7 @@ const AHEAD_MAX_MS: u64 = 500;
 /// The measured lag can include a round trip, so this limit exceeds the timeout of a sample.
 const BEHIND_MAX_MS: u64 = 5_000;
 /// Frequent restarts can advance a store's time this far beyond a correct clock.
-const SET_BACK_MAX_MS: u64 = 60_000;
+const RESTART_LEAD_MAX_MS: u64 = 60_000;
 
 /// A fault that a node reports. It concerns that node, unless it names another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,13 +92,17 @@ impl Fault {
     /// machine's clock. The difference between those two counts as well.
     fn of_clock(node: &Node, disk: &DiskMonitor) -> Option<Self> {
         let engine = disk.latest();
-        let ahead = millis(node.clock_lead()).max(engine.clock_held_back_ms);
+        let ahead = match millis(node.clock_lead()) {
+            lead if lead > RESTART_LEAD_MAX_MS => lead,
+            _ => millis(node.system_clock_lead()).max(engine.clock_held_back_ms),
+        };
         let (lag, set_back) = (millis(node.clock_lag()), engine.clock_behind_ms);
         if ahead > AHEAD_MAX_MS {
             return Some(Self::ClockAhead { millis: ahead });
         }
         let millis = lag.saturating_add(set_back);
-        (lag > BEHIND_MAX_MS || set_back > SET_BACK_MAX_MS).then_some(Self::ClockBehind { millis })
+        (lag > BEHIND_MAX_MS || set_back > RESTART_LEAD_MAX_MS)
+            .then_some(Self::ClockBehind { millis })
     }
 
     fn of_link((peer, outage): (NodeId, Outage)) -> Self {
