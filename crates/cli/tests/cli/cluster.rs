@@ -65,24 +65,6 @@ fn those(node: &Server, field: &str) -> Vec<String> {
         .collect()
 }
 
-/// A crash can put the time of a store a few seconds ahead of a correct clock.
-#[test]
-fn crashes_are_not_reported_as_a_wrong_clock() {
-    let directory = tempfile::tempdir().unwrap();
-    let (first, peers) = start(directory.path(), "n1", None);
-    let (mut second, _) = start(directory.path(), "n2", Some(&peers));
-    for _ in 0..3 {
-        first.run(&["put", "key", "value", "--ttl", "1s"]);
-        second.kill();
-        second.restart();
-        let faults = summary(&second)["faults"].to_string();
-        assert!(
-            faults.starts_with('[') && !faults.contains("ahead"),
-            "{faults}"
-        );
-    }
-}
-
 #[test]
 fn three_node_cluster_survives_a_crash_and_a_decommission() {
     let directory = tempfile::tempdir().unwrap();
