@@ -238,7 +238,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<T> {
     /// On HTTP/2, [`SocketHandle::poll_send`] flushes instead. On HTTP/1, `hyper` calls this after
     /// every poll of the handler, so this is where the socket looks for a hangup.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { own, ahead, handle } = &mut *self;
+        let Self {
+            own, ahead, handle, ..
+        } = &mut *self;
         let Some(stream) = own.as_mut().filter(|_| !handle.monitor.is_multiplexed()) else {
             return Poll::Ready(Ok(()));
         };
