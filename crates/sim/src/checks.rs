@@ -204,3 +204,38 @@ impl OfKey<'_> {
         self.history.versions(read.key).range(from..).any(explains)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ringwood_protocol::quorum::Level;
+    use ringwood_types::{Dot, Hlc, Incarnation};
+
+    use super::*;
+    use crate::history::Terms;
+
+    /// Dots are unique only within a partition, and future timestamps can coincide.
+    #[test]
+    fn keys_of_two_partitions_may_have_the_same_version() {
+        let dot = Dot {
+            incarnation: Incarnation::new(1),
+            counter: 1,
+        };
+        let version = Version {
+            time: Hlc::at(1),
+            dot,
+        };
+        let (mut history, all) = (History::default(), Terms::of(Level::All));
+        for (key, is_written) in [(0, true), (1, true), (2, false)] {
+            let now = 10 * key;
+            if is_written {
+                let put = history.begin(key, Kind::Put, all, now);
+                history.minted.entry(key).or_default().insert(version, put);
+                history.end(put, Told::Applied(version), now + 1);
+            }
+            let get = history.begin(key, Kind::Get, all, now + 2);
+            history.end(get, Told::Read(Some(version)), now + 3);
+            let checked = check(&history, &Lifetimes::default(), &Promises::default());
+            assert_eq!(checked.is_ok(), is_written, "{checked:?}");
+        }
+    }
+}

@@ -165,6 +165,9 @@ pub enum Aim {
     /// One node is cut off for a while. Much later its disk is rolled back to that time, which
     /// brings back the intents that it has delivered.
     HolderRolledBack,
+    /// A node holds a record of a partition that it does not replicate, as a rolled-back disk may, and
+    /// cleans it up during the final scrubs.
+    LeftoverCleanedUp,
 }
 
 impl Mix {

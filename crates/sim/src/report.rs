@@ -71,6 +71,8 @@ pub struct Report {
     pub audited: u64,
     /// Records that the simulator silently deleted or corrupted on a replica.
     pub spoiled: u64,
+    /// Leftovers of other partitions that were cleaned up during the final scrubs.
+    pub leftovers: u64,
     /// Backups that were completed.
     pub backups: u64,
     /// Tasks of backups and prunes that a crash interrupted.
@@ -97,6 +99,8 @@ pub struct Report {
     pub local_during_cut: u64,
     /// Writes that were acknowledged in more than one region.
     pub in_every_region: u64,
+    /// Whether the first of two regions ended with only two data nodes.
+    pub has_small_first_region: bool,
     /// Proposals to move the home of the strong namespace without a loss.
     pub switchovers: u64,
     /// Emergency failovers of the strong namespace that have finished.

@@ -656,6 +656,7 @@ impl World {
     fn sum_up(&self) -> Report {
         let mut report = self.report;
         report.lived = self.now;
+        report.has_small_first_region = self.topology().is_some_and(health::needs_three_voters);
         report.coalesced = self.woken.shared_results();
         report.requests = self.history.ops.len() as u64;
         let mut minted = BTreeMap::<OpId, u64>::new();

@@ -178,13 +178,6 @@ fn bugs_in_strong_namespaces_are_detected() {
     assert_detected(Plant::Strong, cases);
 }
 
-#[test]
-fn a_start_with_a_clock_ahead_forgets_no_counts() {
-    World::new(Plant::ActorIgnored.aimed_at(73).plain())
-        .live()
-        .unwrap();
-}
-
 fn assert_detected<Bug: Copy>(to_plant: fn(Bug) -> Plant, cases: &[Case<Bug>]) {
     let wanted = std::env::var("RINGWOOD_SIM_FINDS").map_or(1, |finds| finds.parse().unwrap());
     let selected = std::env::var("RINGWOOD_SIM_BUG").unwrap_or_default();

@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 use ringwood_node::CoverageProbe;
-use ringwood_sim::{Mix, RegionLoss, RegionMix, Report, World};
+use ringwood_sim::{Mix, RegionLoss, RegionMix, Report, SECOND, World};
 
 fn run(mix: Mix) -> Report {
     let result = World::new(mix).live();
@@ -54,10 +54,20 @@ fn a_lost_region_is_removed_or_recovered() {
     }));
 }
 
-/// One node of the first region dies while another leaves, so two remain.
+/// The metadata group then shrinks to three voters, although five nodes remain.
 #[test]
 fn a_first_region_with_two_nodes_heals() {
-    run(Mix::draw(953).with_regions());
+    let shrinks = |seed| {
+        let mut mix = Mix::draw(seed).without_faults().with_regions();
+        (mix.members, mix.spares, mix.reshapes) = (6, 0, true);
+        (mix.death_every, mix.faults_for) = (SECOND, 3 * SECOND);
+        let regions = mix.regions.as_mut().unwrap();
+        (regions.cut_every, regions.loss) = (0, None);
+        (regions.grows, regions.only_wan_faults) = (false, false);
+        let report = run(mix);
+        report.has_small_first_region && report.removed == 1
+    };
+    println!("seed {}", (0..100).position(shrinks).unwrap());
 }
 
 #[test]

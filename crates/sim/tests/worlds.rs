@@ -1,10 +1,14 @@
-//! Simulation runs that must find no violation: a range of seeds, and regression seeds.
+//! Simulation runs that must find no violation: a range of seeds, and runs that aim at rare states.
 //!
 //! `RINGWOOD_SIM_SEEDS` sets the size of the range. For long runs, use `cargo xtask sim`.
 #![allow(clippy::unwrap_used)]
 
-use ringwood_node::CoverageProbe;
-use ringwood_sim::{Aim, Mix, SECOND, World, run};
+use ringwood_node::{ConflictPolicy, CoverageProbe};
+use ringwood_sim::{Aim, Mix, Report, SECOND, World, run};
+
+/// The number of seeds within which a targeted run must reach its state. A code change alters the run
+/// of every seed, so this is many times the number that it usually takes.
+const SEEDS_MAX: u64 = 100;
 
 fn seeds() -> u64 {
     let seeds = std::env::var("RINGWOOD_SIM_SEEDS");
@@ -13,44 +17,15 @@ fn seeds() -> u64 {
 
 #[test]
 fn clients_of_any_world_are_told_the_truth() {
-    let (mut applied, mut read, mut again, mut crashes) = (0, 0, 0, 0);
-    let (mut spoiled, mut disk_failed) = (0, 0);
-    let (mut weak, mut batches, mut returned) = (0, 0, 0);
-    let (mut batched, mut empty_pages, mut rebalances) = (0, 0, 0);
-    for seed in 0..seeds() {
-        let report = run(seed).unwrap_or_else(|violation| panic!("{violation}"));
-        applied += report.applied;
-        read += report.read;
-        again += report.minted_again;
-        crashes += report.crashes;
-        spoiled += report.spoiled;
-        disk_failed += report.disk_failed;
-        weak += report.weak;
-        batches += report.batches;
-        returned += report.returned;
-        batched += report.batched;
-        empty_pages += report.empty_pages;
-        rebalances += report.rebalances;
-    }
+    let run = |seed| run(seed).unwrap_or_else(|violation| panic!("{violation}"));
+    let reports: Vec<_> = (0..seeds()).map(run).collect();
     // The runs must reach the situations that they are meant to test.
-    assert!(applied > 0 && read > 0 && again > 0 && crashes > 0 && spoiled > 0);
-    assert!(weak > 0 && batches > 0 && batched > 0 && empty_pages > 0);
-    assert!(seeds() < 200 || disk_failed > 0 && returned > 0 && rebalances > 0);
-    // The remaining probes take thousands of runs to reach.
-    let usual = [
-        CoverageProbe::Fenced,
-        CoverageProbe::AskedEarly,
-        CoverageProbe::Overtaken,
-        CoverageProbe::MintedAhead,
-        CoverageProbe::CountedBefore,
-        CoverageProbe::PurgeOutdated,
-        CoverageProbe::OlderDisk,
-        CoverageProbe::IntentStored,
-        CoverageProbe::IntentDelivered,
-    ];
-    for rare in usual {
-        assert!(seeds() < 200 || rare.take_count() > 0, "{rare:?}");
-    }
+    let reached = |count: fn(&Report) -> u64| reports.iter().any(|one| count(one) > 0);
+    assert!(reached(|one| one.applied) && reached(|one| one.read));
+    assert!(reached(|one| one.minted_again) && reached(|one| one.weak));
+    assert!(reached(|one| one.crashes) && reached(|one| one.spoiled));
+    assert!(reached(|one| one.batches) && reached(|one| one.batched));
+    assert!(reached(|one| one.empty_pages));
 }
 
 #[test]
@@ -88,67 +63,88 @@ fn a_seed_is_a_world() {
     }
 }
 
-/// The tombstone has a future timestamp or a settled origin incarnation. If the other replicas
-/// reject it, read repair cannot complete.
 #[test]
-fn a_key_is_read_whose_tombstone_only_one_replica_still_has() {
-    for (seed, seconds) in [(1453, 60), (1827, 60), (100_151, 300)] {
-        let mut mix = Mix::draw(seed).plain();
-        mix.faults_for = seconds * SECOND;
-        (mix.ttl, mix.compact_every, mix.fail_every) = (0.0, 0, 0); // keeps the original failure
-        World::new(mix).live().unwrap();
-    }
-}
-
-/// A write replaces the tombstone between the read and its read repair. The replica must not treat
-/// the tombstone as one that it never received.
-#[test]
-fn a_key_is_read_while_the_tombstone_of_a_settled_minter_is_replaced() {
-    World::new(Mix::draw(6121).plain()).live().unwrap();
+fn reaches_failed_disk() {
+    let aim = |mix: &mut Mix| mix.fail_every = 2 * SECOND;
+    assert_reached(aim, |report| report.disk_failed);
 }
 
 #[test]
-fn the_group_goes_on_when_one_voter_is_dead_and_another_leaves() {
-    World::new(Mix::draw(8214).plain()).live().unwrap();
+fn reaches_return_of_a_permanently_failed_node() {
+    let aim = |mix: &mut Mix| {
+        (mix.given_up_after, mix.long) = (6 * SECOND, 1.0);
+        (mix.crash_every, mix.faults_for) = (8 * SECOND, 20 * SECOND);
+    };
+    assert_reached(aim, |report| report.returned);
 }
 
-/// The two remaining replicas have different seen-clocks, and no periodic repair is due for ten
-/// minutes.
 #[test]
-fn a_dead_node_is_removed_whose_place_nobody_takes() {
-    let mut mix = Mix::draw(100_010);
-    mix.faults_for = 300 * SECOND;
-    World::new(mix).live().unwrap();
+fn reaches_automatic_rebalance() {
+    let aim =
+        |mix: &mut Mix| (mix.auto_rebalance, mix.spares, mix.change_every) = (true, 2, 4 * SECOND);
+    assert_reached(aim, |report| report.rebalances);
 }
 
-/// The new node misses its join response. Its retries must not be deferred for ever.
 #[test]
-fn a_newcomer_joins_that_was_given_up_before_its_welcome_came() {
-    run(17).unwrap();
+fn reaches_request_from_an_earlier_epoch() {
+    assert_probe(with_moves, CoverageProbe::Fenced);
 }
 
-/// The node is only paused, and holds one of two in-sync replicas. Removing it would leave the
-/// partition stuck.
 #[test]
-fn who_is_given_up_while_it_leaves_beside_a_rebuilding_comes_back() {
-    run(1620).unwrap();
+fn reaches_request_from_a_later_epoch() {
+    assert_probe(with_moves, CoverageProbe::AskedEarly);
 }
 
-/// A rolled-back disk holds a partition that has since moved. The data is cleaned up half a minute
-/// later, during the final scrubs.
 #[test]
-fn a_leftover_that_goes_is_no_loss() {
-    let mut mix = Mix::draw(100_611).plain();
-    mix.faults_for = 300 * SECOND;
-    World::new(mix).live().unwrap();
+fn reaches_write_that_a_newer_one_overtakes() {
+    let aim = |mix: &mut Mix| (mix.keys, mix.clients, mix.faults_for) = (1, 12, SECOND);
+    assert_probe(aim, CoverageProbe::Overtaken);
 }
 
-/// Both keys have future timestamps, and their dots have the same counter in different partitions.
 #[test]
-fn keys_of_two_partitions_may_have_the_same_version() {
-    let mut mix = Mix::draw(9030).plain();
-    mix.fail_every = 0; // keeps the original failure
-    World::new(mix).live().unwrap();
+fn reaches_write_above_a_future_timestamp() {
+    let aim = |mix: &mut Mix| (mix.leap_every, mix.brief_max) = (SECOND / 2, 2 * SECOND);
+    assert_probe(aim, CoverageProbe::MintedAhead);
+}
+
+#[test]
+fn reaches_retried_increment() {
+    let aim = |mix: &mut Mix| {
+        (mix.kept, mix.aim) = (ConflictPolicy::PnCounter, Some(Aim::CountsRepeated))
+    };
+    assert_probe(aim, CoverageProbe::CountedBefore);
+}
+
+#[test]
+fn reaches_purge_after_a_change_of_replicas() {
+    let aim = |mix: &mut Mix| {
+        with_moves(mix);
+        mix.audit_every = SECOND / 2;
+    };
+    assert_probe(aim, CoverageProbe::PurgeOutdated);
+}
+
+#[test]
+fn reaches_stale_disk() {
+    let aim = |mix: &mut Mix| mix.restore_every = SECOND / 2;
+    assert_probe(aim, CoverageProbe::OlderDisk);
+}
+
+#[test]
+fn reaches_stored_intent() {
+    assert_probe(with_outages, CoverageProbe::IntentStored);
+}
+
+#[test]
+fn reaches_delivered_intent() {
+    assert_probe(with_outages, CoverageProbe::IntentDelivered);
+}
+
+/// The cleanup must not count as a record that the scrub has lost.
+#[test]
+fn reaches_cleanup_of_a_leftover_during_the_final_scrubs() {
+    let aim = |mix: &mut Mix| (mix.aim, mix.faults_for) = (Some(Aim::LeftoverCleanedUp), SECOND);
+    assert_reached(aim, |report| report.leftovers);
 }
 
 #[test]
@@ -161,4 +157,43 @@ fn a_repair_that_comes_too_early_meets_the_purge_fence() {
         CoverageProbe::PurgeFence.take_count() > 0
     };
     println!("seed {}", (0..200).position(meets).unwrap());
+}
+
+fn with_moves(mix: &mut Mix) {
+    (mix.spares, mix.change_every, mix.pause_every) = (2, SECOND, 4 * SECOND);
+}
+
+fn with_outages(mix: &mut Mix) {
+    (mix.members, mix.auto_rebalance, mix.ownerless) = (6, true, true);
+    (mix.outage_every, mix.levels, mix.faults_for) = (5 * SECOND, 0.8, 20 * SECOND);
+}
+
+#[track_caller]
+fn assert_probe(aim: fn(&mut Mix), probe: CoverageProbe) {
+    let _earlier = probe.take_count();
+    assert_reached(aim, |_| probe.take_count());
+}
+
+/// Runs short simulations whose only periodic faults are those that `aim` sets, until `count` is
+/// positive for one of them. None of them may find a violation.
+#[track_caller]
+fn assert_reached(aim: fn(&mut Mix), count: impl Fn(&Report) -> u64) {
+    let reaches = |&seed: &u64| {
+        let mut mix = Mix {
+            members: 4,
+            clients: 4,
+            faults_for: 10 * SECOND,
+            healing_for: 40 * SECOND,
+            ..Mix::draw(seed).without_faults()
+        };
+        aim(&mut mix);
+        let lived = World::new(mix).live();
+        count(&lived.unwrap_or_else(|violation| panic!("{violation}"))) > 0
+    };
+    println!(
+        "{:?}",
+        Vec::from_iter((0..SEEDS_MAX).filter(reaches).take(4))
+    ); // TEMP
+    let seed = (0..SEEDS_MAX).find(reaches);
+    println!("seed {}", seed.expect("no run reaches the state"));
 }

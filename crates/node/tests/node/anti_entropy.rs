@@ -12,12 +12,15 @@ use ringwood_node::{
 };
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::{Failure, Page};
-use ringwood_protocol::topology::{Command, Partition, RetirementStage, Stage, TargetPlacement};
+use ringwood_protocol::topology::{
+    Command, NodeState, Partition, RetirementStage, Stage, TargetPlacement,
+};
 use ringwood_types::{Dot, DotSet, Hlc, Incarnation, PartitionId, RecordHead, Routing};
 use ringwood_wire::Encoded;
 
 use crate::cluster_world::{Packet, World};
 use crate::control_plane::put;
+use crate::replacement::state;
 use crate::replicated::FIRST;
 
 /// Measured in simulation steps.
@@ -256,6 +259,51 @@ fn replica_leaving_without_a_successor_waits_until_others_have_its_writes() {
     world.on_page = Box::new(|_, _, _| None);
     world.steps(60 * SECOND, |world| world.machines[2].stopped.is_some());
     assert!((0..2).all(|at| world.found(at, "key").is_some()));
+}
+
+/// The removal waits until the remaining replicas agree, and their periodic repair is minutes away.
+#[test]
+fn removal_of_a_dead_node_without_a_successor_triggers_a_repair() {
+    let (mut world, _) = quiet(3);
+    let (node, by_operator) = (world.id(2), true);
+    world.machines[2].up = None;
+    must(
+        &mut world,
+        0,
+        Command::MarkPermanentlyFailed { node, by_operator },
+    );
+    pass(&mut world, 10 * SECOND);
+    write(&world, 0);
+    must(&mut world, 0, Command::Remove { node, fewer: true });
+    world.steps(30 * SECOND, |world| {
+        state(world, node) == NodeState::Removed
+    });
+    assert!(world.found(1, "key").is_some());
+}
+
+/// The leaving node holds one of two in-sync replicas, and the rebuild of the third needs both.
+#[test]
+fn leaving_node_that_fails_beside_a_rebuild_may_return() {
+    let (mut world, partition) = quiet(3);
+    world.on_page = Box::new(|_, _, _| Some(Err(Failure::Unreachable)));
+    let (node, by_operator) = (world.id(2), true);
+    rebuild(&mut world, 1, vec![partition]);
+    world.machines[2].up = None;
+    must(&mut world, 0, Command::Leave { node, fewer: true });
+    assert_eq!(state(&world, node), NodeState::Leaving);
+    must(
+        &mut world,
+        0,
+        Command::MarkPermanentlyFailed { node, by_operator },
+    );
+    assert_eq!(state(&world, node), NodeState::PermanentlyFailed);
+    world.on_page = Box::new(|_, _, _| None);
+    world.start(2, None);
+    world.steps(60 * SECOND, |world| {
+        decided(world, partition)
+            .members()
+            .all(|one| !one.rebuilding)
+    });
 }
 
 /// Rule 11b: the new replica may hold a version that the purged tombstone had replaced.

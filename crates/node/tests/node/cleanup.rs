@@ -9,6 +9,7 @@ use ringwood_env::faulty::{Class, CrashMode, Delay, FaultPlan};
 use ringwood_node::{
     ConflictPolicy, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply,
     PeerReply, PeerRequest, Policy, PullResponse, ReplicaExecution, ReplicaRequest, Reply, Request,
+    reset_clock,
 };
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::quorum::Failure;
@@ -19,7 +20,7 @@ use ringwood_types::PartitionId;
 use crate::hints::{delete, run, set};
 use crate::ranges::everything;
 use crate::replicated::Cluster;
-use crate::world::put;
+use crate::world::{START, put};
 
 /// Creates three replicas of a key. The first has flushed it to a table.
 fn with_a_key() -> (Cluster, PartitionId) {
@@ -235,6 +236,30 @@ fn increment_id_is_kept_for_an_hour() {
         cluster.nodes.iter().for_each(|node| node.pass(seconds));
         assert_eq!(count(&cluster).unwrap(), sum, "after {seconds} s more");
     }
+}
+
+#[test]
+fn increment_id_survives_a_start_with_a_clock_ahead() {
+    let mut cluster = with_namespace("counts", ConflictPolicy::PnCounter);
+    count(&cluster);
+    for world in &mut cluster.nodes {
+        world.stop();
+        world.clock.set_wall(START + 3 * 3_600_000);
+        world.start();
+        world
+            .node()
+            .engine()
+            .keyspace("system")
+            .unwrap()
+            .compact()
+            .unwrap();
+        world.stop();
+        world.clock.set_wall(START + 1000);
+        reset_clock(&world.config.engine).unwrap();
+        world.start();
+    }
+    cluster.tell_all();
+    assert_eq!(count(&cluster).unwrap(), "1");
 }
 
 #[test]

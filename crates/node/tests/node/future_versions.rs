@@ -5,6 +5,7 @@ use ringwood_node::{BatchItem, Payload, PeerReply, ReplicaRequest, reset_clock};
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::{Dot, Hlc, RecordHead, Version};
 
+use crate::hints::delete;
 use crate::replicated::{Cluster, store};
 use crate::replicated_batches::run;
 use crate::world::{START, put};
@@ -83,6 +84,26 @@ fn ahead_2_future_timestamp_does_not_spread_to_other_keys() {
         let answer = cluster.serve(1, key.as_bytes(), stray);
         assert_eq!(answer, PeerReply::Failed(Failure::Refused));
     }
+}
+
+/// Read repair sends such a tombstone from a replica that purges later, and fails if it is refused.
+#[test]
+fn ahead_2_purged_tombstone_with_a_future_timestamp_is_not_refused() {
+    let mut cluster = Cluster::replicas(3, 0);
+    cluster.nodes.iter().for_each(|node| node.pass(600));
+    delete(&cluster, &[], "key");
+    cluster.nodes.iter().for_each(|node| node.pass(1));
+    assert_eq!(cluster.purge(1, cluster.partition_of(b"key")), 1);
+    for node in &mut cluster.nodes {
+        node.stop();
+        node.clock.set_wall(START);
+        reset_clock(&node.config.engine).unwrap();
+        node.start();
+    }
+    cluster.tell_all();
+    let tombstone = store(&Payload::Delete, cluster.version(0, "key"));
+    let repaired = cluster.serve(1, b"key", tombstone);
+    assert!(matches!(repaired, PeerReply::Stored(_)), "{repaired:?}");
 }
 
 /// Other replicas may lack the expired version and would keep returning the value that it replaced.

@@ -172,9 +172,10 @@ fn moves(cluster: &mut Cluster, partition: PartitionId, to: &[usize], joins: usi
     cluster.tell_all();
 }
 
-/// Seed 6121: a version is overwritten before its read repair arrives, which counts as stored.
+/// One replica purges a version and another overwrites it before its read repair arrives.
+/// Both count as stored.
 #[test]
-fn overwritten_tombstone_of_a_settled_incarnation_is_not_refused() {
+fn purged_or_overwritten_tombstone_of_a_settled_incarnation_is_not_refused() {
     let mut cluster = with_namespace("all", ConflictPolicy::Siblings);
     let namespace = cluster.nodes[0].namespace("all");
     let delete = Request::Delete {
@@ -189,19 +190,25 @@ fn overwritten_tombstone_of_a_settled_incarnation_is_not_refused() {
     let partition = cluster.partition_of(b"key");
     moves(&mut cluster, partition, &[1, 2, 3], 3);
     settle(&mut cluster, partition);
-    let ask = |request| {
+    let ask = |at, request| {
         let request = KeyRequest {
             epoch: cluster.topology.partition(partition).unwrap().epoch,
             namespace: namespace.id(),
             key: "key".into(),
             request,
         };
-        cluster.answer(1, PeerRequest::Key(request))
+        cluster.answer(at, PeerRequest::Key(request))
     };
-    let PeerReply::Found(Some(ReplicaRecord { record, deadline })) = ask(ReplicaRequest::Read)
+    let PeerReply::Found(Some(ReplicaRecord { record, deadline })) = ask(1, ReplicaRequest::Read)
     else {
         panic!("nothing was purged");
     };
+    let repair = ReplicaRequest::Store { record, deadline };
+    cluster.nodes.iter().for_each(|node| node.pass(1));
+    assert_eq!(cluster.purge(2, partition), 1);
+    let repaired = ask(2, repair.clone());
+    assert!(matches!(repaired, PeerReply::Stored(_)), "{repaired:?}");
+
     let mut put = put("key", "value");
     put.context = Some(context.as_str().to_owned());
     let replaces = Request::Put {
@@ -210,7 +217,7 @@ fn overwritten_tombstone_of_a_settled_incarnation_is_not_refused() {
         durability: None,
     };
     run(&cluster, &[], replaces).unwrap();
-    let repaired = ask(ReplicaRequest::Store { record, deadline });
+    let repaired = ask(1, repair);
     assert!(matches!(repaired, PeerReply::Stored(_)), "{repaired:?}");
 }
 

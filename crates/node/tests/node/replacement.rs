@@ -18,7 +18,7 @@ fn with_a_spare() -> World {
     world
 }
 
-fn state(world: &World, node: NodeId) -> NodeState {
+pub(crate) fn state(world: &World, node: NodeId) -> NodeState {
     world.topology(0).unwrap().node(node).unwrap().state
 }
 

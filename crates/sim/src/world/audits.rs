@@ -9,9 +9,12 @@ use std::ops::Bound::Unbounded;
 
 use ringwood_lsm::{Batch, Durability, ReadOptions};
 use ringwood_node::{ClusterInput as Input, Node, ScrubOutcome};
+use ringwood_types::PartitionId;
 
 use super::held::partition_of;
 use super::{World, says};
+use crate::member::Member;
+use crate::mix::Aim;
 use crate::queue::{Moment, SECOND};
 
 /// The time allowed for all nodes to repair and scrub all partitions.
@@ -45,6 +48,10 @@ impl World {
     /// Invariant 22: for each key with three equal copies, deletes or corrupts one copy and checks
     /// that scrubbing restores it.
     pub(super) fn check_audits(&mut self) -> Result<(), (u8, String)> {
+        let leftover = match self.mix.aim {
+            Some(Aim::LeftoverCleanedUp) => add_leftover(&self.members, &self.contents()),
+            _ => None,
+        };
         let right = self.contents();
         for (key, record) in right.iter().flatten().collect::<BTreeMap<_, _>>() {
             let holds = |at: &usize| right[*at].get(key) == Some(record);
@@ -54,6 +61,13 @@ impl World {
             }
         }
         (0..right.len()).for_each(|at| self.ask_for_audit(at));
+        if let Some((node, partition)) = leftover {
+            let is_removed = node
+                .streaming()
+                .clean_up(partition)
+                .expect("faults are over");
+            self.report.leftovers += u64::from(is_removed);
+        }
         self.live_until(self.now + AUDITED_WITHIN + self.wan_allowance());
         for (at, (right, held)) in right.iter().zip(self.contents()).enumerate() {
             for key in right.keys().chain(held.keys()) {
@@ -106,4 +120,21 @@ impl World {
             .map(|one| one.serving().map(read).unwrap_or_default())
             .collect()
     }
+}
+
+/// Copies a live record to a node that does not replicate it. Returns that node and the partition.
+fn add_leftover(members: &[Member], contents: &[Content]) -> Option<(Node, PartitionId)> {
+    let mut records = contents.iter().flatten();
+    let (key, record) = records.find(|(_, one)| says(&one.to_vec().into(), None, 0).is_some())?;
+    let partition = partition_of(key);
+    let node = members.iter().filter_map(Member::serving).find(|node| {
+        let view = node.view().expect("it serves");
+        view.incarnation(partition, node.identity().node).is_none()
+    })?;
+    let (engine, mut batch) = (node.engine(), Batch::new());
+    batch
+        .put(engine.keyspace("data").ok()?.id(), key, record)
+        .ok()?;
+    engine.write(&batch, Durability::Synced).ok()?;
+    Some((node.clone(), partition))
 }

@@ -136,7 +136,7 @@ impl World {
 
 /// Returns whether the first of two regions has two data nodes. It then keeps the majority only in a
 /// metadata group of three (`voters-3`).
-fn needs_three_voters(topology: &Topology) -> bool {
+pub(super) fn needs_three_voters(topology: &Topology) -> bool {
     let size = |region: &Region| {
         let nodes = topology.nodes_in(region.id);
         nodes.filter(|node| node.accepts_replicas()).count()

@@ -4,11 +4,12 @@ use ringwood_env::faulty::FaultyDisk;
 use ringwood_node::{
     Cluster, ClusterInput, ClusterParams, JoinRequest, JoinResponse, Node, NodeInfo,
 };
-use ringwood_protocol::topology::{NewNode, Refused};
+use ringwood_protocol::topology::{Command, NewNode, NodeState, Refused};
 use ringwood_types::{Epoch, Incarnation, NodeId};
 use ringwood_wire::Versions;
 
 use crate::cluster_world::{Packet, World, site};
+use crate::replacement::state;
 
 /// Sends one join request from machine `at` to machine 0, and returns the response.
 fn request_join(world: &mut World, at: usize, node: &NewNode) -> JoinResponse {
@@ -63,6 +64,27 @@ fn founding_members_stay_in_sync_when_they_crash_before_serving() {
         let mut replicas = partitions.flat_map(|partition| &partition.replicas);
         assert!(replicas.all(|one| one.since == Epoch::new(1)), "{steps}");
     }
+}
+
+#[test]
+fn new_node_that_missed_its_join_response_joins_after_it_was_marked_failed() {
+    let mut world = World::of(5, 3);
+    let at = world.add_machine();
+    let (node, by_operator) = (NodeId::new(77), true);
+    let new = site(at).to_new_node(node, 78);
+    let missed = request_join(&mut world, at, &new);
+    assert!(matches!(missed, JoinResponse::Accepted(_)), "{missed:?}");
+    let failed = Command::MarkPermanentlyFailed { node, by_operator };
+    world.propose(0, failed).unwrap().unwrap();
+    assert_eq!(state(&world, node), NodeState::PermanentlyFailed);
+
+    let JoinResponse::Accepted(welcome) = request_join(&mut world, at, &new) else {
+        panic!("the retry is not accepted");
+    };
+    world.start(at, Some(ClusterParams::of(*welcome, new.start)));
+    world.steps(8000, |world| {
+        world.serves(at) && state(world, node) == NodeState::Joined
+    });
 }
 
 #[test]
