@@ -82,6 +82,7 @@ impl Workload {
             random: SeededRandom::new(seed),
             now: Cell::new(0),
             clock_doubt: Cell::new(0),
+            may_expire_late: Cell::new(false),
             phase: Cell::new(Phase::Working),
             history: RefCell::new(History::default()),
             steady: RefCell::default(),
@@ -129,6 +130,11 @@ impl Workload {
     /// Announces a steady period, in which the limits of `progress` apply.
     pub(crate) fn expect_progress(&self, period: Range<Moment>) {
         self.shared.steady.borrow_mut().add(period);
+    }
+
+    /// From now on, checks only that no key expires early.
+    pub(crate) fn allow_late_expiry(&self) {
+        self.shared.may_expire_late.set(true);
     }
 
     pub(crate) fn enter(&self, phase: Phase) {

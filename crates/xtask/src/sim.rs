@@ -25,6 +25,9 @@ pub(crate) struct Arguments {
     /// Run the clients of a strong namespace instead.
     #[arg(long, conflicts_with = "backups")]
     strong: bool,
+    /// Check the progress of a strong namespace under partial faults, of all kinds or of this one.
+    #[arg(long, value_name = "FAULT", conflicts_with_all = ["backups", "strong", "large", "regions", "tokens"])]
+    progress: Option<Option<String>>,
     /// Run clients of large values instead.
     #[arg(long, conflicts_with_all = ["backups", "strong", "tokens"])]
     large: bool,
@@ -66,6 +69,9 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     }
     if arguments.strong {
         command.arg("--strong");
+    }
+    if let Some(fault) = &arguments.progress {
+        command.arg("--progress").args(fault);
     }
     if arguments.large {
         command.arg("--large");

@@ -3,7 +3,7 @@
 //! A key must exist before its deadline and be gone afterwards, within the difference between the
 //! clocks. Whatever the clocks show, it must never reappear.
 //!
-//! A run that checks progress has at most one wrong clock. That clock does not widen the tolerance,
+//! A run that checks progress has at most one wrong clock. Its error does not widen the tolerance,
 //! because a key may expire only when a majority of the clocks have reached its deadline.
 
 use bytes::Bytes;
@@ -122,7 +122,7 @@ async fn read(session: &Session, written: &Written) -> Result<bool, Broken> {
     let (ended, doubt) = (session.now(), session.clock_doubt());
     let is_wrong = match is_gone {
         true => ended.saturating_add(doubt) < span.0 + ttl,
-        false => (span.1 + ttl).saturating_add(doubt) < began,
+        false => (span.1 + ttl).saturating_add(session.expiry_delay_max()) < began,
     };
     if is_wrong {
         let what = format!(

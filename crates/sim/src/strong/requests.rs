@@ -376,7 +376,7 @@ pub(super) async fn read_final_state(session: Session) -> Result<(), Broken> {
         let version = find(&page, key).map_or(0, |record| record.version);
         session.history().set_latest(key, version);
     }
-    let are_clocks_right = session.clock_doubt() < Moment::MAX;
+    let are_clocks_right = session.expiry_delay_max() < Moment::MAX;
     for item in &page.items {
         match Key::named(&item.key) {
             Key::Lock(_) | Key::Leased(_) => {

@@ -38,6 +38,7 @@ pub(super) struct Shared {
     pub(super) random: SeededRandom,
     pub(super) now: Cell<Moment>,
     pub(super) clock_doubt: Cell<Moment>,
+    pub(super) may_expire_late: Cell<bool>,
     pub(super) phase: Cell<Phase>,
     pub(super) history: RefCell<History>,
     pub(super) steady: RefCell<SteadyPeriods>,
@@ -100,6 +101,14 @@ impl Session {
     /// Returns the largest error so far of the time by which keys expire.
     pub(super) fn clock_doubt(&self) -> Moment {
         self.shared.clock_doubt.get()
+    }
+
+    /// Returns how long a key may outlive its TTL.
+    pub(super) fn expiry_delay_max(&self) -> Moment {
+        match self.shared.may_expire_late.get() {
+            true => Moment::MAX,
+            false => self.clock_doubt(),
+        }
     }
 
     pub(super) fn phase(&self) -> Phase {

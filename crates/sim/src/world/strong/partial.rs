@@ -19,6 +19,9 @@ const HEALTHY_FOR: Moment = 3 * SECOND;
 const SICK_FOR: Moment = 5 * SECOND;
 /// How long a restart may take. A node waits three seconds for the clock of a peer that is down.
 const RESTART_MAX: Moment = 4 * SECOND;
+/// A node uses its own clock while that is within 500 ms of the majority's time, both when a TTL
+/// starts and when it ends.
+const TOLERATED_SKEW: Moment = SECOND;
 /// A running store follows a jump of this size.
 const HALF_HOUR_MS: i64 = 30 * 60 * 1000;
 const DAY_MS: i64 = 48 * HALF_HOUR_MS;
@@ -46,10 +49,15 @@ pub(super) fn run_episodes(world: &mut World, faults: &[PartialFault]) -> Result
     let end = world.now + world.mix.faults_for;
     while world.now < end && !faults.is_empty() {
         let fault = *world.random.pick(faults);
-        let adapting = match fault {
-            PartialFault::RestartAhead => RESTART_MAX + ADAPTS_WITHIN,
-            _ => ADAPTS_WITHIN,
-        };
+        let mut adapting = ADAPTS_WITHIN;
+        if fault.changes_clock() {
+            world.lifetimes.skew = world.mix.skew_ms_max * MILLI + TOLERATED_SKEW;
+        }
+        if fault == PartialFault::RestartAhead {
+            adapting += RESTART_MAX;
+            // Two clocks that disagree form no majority, so a new TTL starts at the later time.
+            world.workload().allow_late_expiry();
+        }
         if let Some(episode) = Episode::draw(world, fault, adapting + SICK_FOR) {
             episode.start(world);
         }
