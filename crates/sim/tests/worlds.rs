@@ -190,10 +190,6 @@ fn assert_reached(aim: fn(&mut Mix), count: impl Fn(&Report) -> u64) {
         let lived = World::new(mix).live();
         count(&lived.unwrap_or_else(|violation| panic!("{violation}"))) > 0
     };
-    println!(
-        "{:?}",
-        Vec::from_iter((0..SEEDS_MAX).filter(reaches).take(4))
-    ); // TEMP
     let seed = (0..SEEDS_MAX).find(reaches);
     println!("seed {}", seed.expect("no run reaches the state"));
 }

@@ -18,6 +18,8 @@ pub struct ProgressMix {
     pub contenders: usize,
     /// Number of clients that measure the delay of events.
     pub watchers: usize,
+    /// Whether scans pin snapshots, which keeps a group from returning to its preferred leader.
+    pub pins_snapshots: bool,
 }
 
 /// A fault that leaves a node running but sick.
@@ -72,6 +74,7 @@ impl Mix {
             // Without contenders, groups may rest.
             contenders: *random.pick(&[0, 6]),
             watchers: members,
+            pins_snapshots: random.chance(0.5),
         };
         let base = self.without_faults().with_strong();
         let strong = base.strong.map(|strong| StrongMix {
@@ -80,7 +83,7 @@ impl Mix {
             starts_alone: false,
             transactors: members,
             expirers: 1,
-            pause_max: *random.pick(&[200, 500, 3000]) * MILLI,
+            pause_max: *random.pick(&[200, 500, 1500]) * MILLI,
             leader_fault_every: 0,
             has_stubborn_node: false,
             tiny_limits: false,

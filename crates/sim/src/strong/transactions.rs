@@ -99,7 +99,8 @@ async fn read_several(session: &Session) -> Result<(), Broken> {
 }
 
 async fn scan(session: &Session) -> Result<(), Broken> {
-    let (mode, snapshot) = match session.random().chance(0.5) {
+    let may_pin = session.mix().progress.is_none_or(|mix| mix.pins_snapshots);
+    let (mode, snapshot) = match may_pin && session.random().chance(0.5) {
         true => (ReadMode::Leader, true),
         false => (draw_mode(session), false),
     };
