@@ -3,7 +3,6 @@
 //! Each fault is enabled independently from the seed (swarm testing), so some runs have a single
 //! kind of fault and others have many. Durations are in microseconds unless stated otherwise.
 
-mod progress;
 mod regions;
 mod strong;
 
@@ -12,10 +11,9 @@ use ringwood_node::ConflictPolicy;
 
 use crate::queue::{MILLI, Moment, SECOND};
 
-pub use progress::{PartialFault, ProgressMix};
 pub(crate) use regions::{REPLICAS_PER_REGION, SITES};
 pub use regions::{RegionLoss, RegionMix};
-pub use strong::{LeaderFault, StrongMix};
+pub use strong::{LeaderFault, PartialFault, ProgressMix, StrongMix};
 
 /// The maximum number of data nodes in a run, including spares.
 const NODES_MAX: usize = 9;

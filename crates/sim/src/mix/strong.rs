@@ -3,14 +3,18 @@
 //! Such a run is shorter than the others, and its faults are shorter and more frequent, because
 //! elections and leases take a second or two.
 
+mod progress;
+
 use std::time::Duration;
 
 use ringwood_env::SeededRandom;
 use ringwood_strong::driver::Settings;
 
-use super::{Mix, ProgressMix};
+use super::Mix;
 use crate::interpreter::ListInterpreter;
 use crate::queue::{MILLI, Moment, SECOND};
+
+pub use progress::{PartialFault, ProgressMix};
 
 /// The strong namespace of a run, its clients, and the faults that concern only its shards.
 #[derive(Clone, Copy, Debug)]
@@ -68,7 +72,7 @@ pub enum LeaderFault {
     Pause,
     /// The leader's disk completes no write.
     StallDisk,
-    /// A leader or one of its peers has a [`PartialFault`](super::PartialFault).
+    /// A leader or one of its peers has a [`PartialFault`].
     Partial,
 }
 

@@ -14,8 +14,9 @@ use super::Broken;
 use super::invariant::PROGRESS;
 use crate::queue::{MILLI, Moment, SECOND};
 
-/// The time in which the cluster must adapt to the start or the end of a partial fault.
-pub(crate) const ADAPTS_WITHIN: Moment = 5 * SECOND;
+/// The time in which the cluster must adapt to the start or the end of a partial fault. A slow
+/// leader takes longest, because it measures three writes before it hands over.
+pub(crate) const ADAPTS_WITHIN: Moment = 7 * SECOND;
 /// The time in which a request must succeed, in addition to the wait that it asks for.
 const REQUEST_WITHIN: Moment = 500 * MILLI;
 /// The time from sending a write until every watcher has its event.
