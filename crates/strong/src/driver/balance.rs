@@ -47,8 +47,10 @@ impl Driver {
         };
         let mut transfers = Vec::new();
         // A transfer releases the pinned snapshots, so a running backup would have to start again.
-        let movable = self.hosted.led().filter(|one| is_urgent || !one.has_pins());
-        for group in movable.map(Group::id) {
+        // A slow leader accepts that: regular scans would otherwise keep it in place for ever.
+        let is_movable =
+            |one: &&Group| is_urgent || !one.has_pins() || self.is_slow(one.id(), healthy_ticks);
+        for group in self.hosted.led().filter(is_movable).map(Group::id) {
             if !self.balancer.cooling.contains_key(&group) {
                 let successors = self.successors(group, healthy_ticks);
                 transfers.extend(successors.map(|to| (group, to)));
@@ -75,22 +77,35 @@ impl Driver {
         group: GroupId,
         healthy_ticks: u32,
     ) -> impl Iterator<Item = NodeId> {
-        let described = self.routes.groups().and_then(|groups| groups.get(group));
-        let target = described.map_or(&[][..], |group| &group.target[..]);
-        let voters = target.iter().map(|member| member.node);
         let is_healthy = move |node| self.peers.healthy_ticks(node) >= healthy_ticks;
         let is_faster = move |node| is_healthy(node) && self.latencies.is_faster(self.now, node);
-        // Without a faster majority, every commit and the election would wait for a slow disk.
-        let is_slow = self.handles_partial_failures
-            && 2 * voters.clone().filter(|&node| is_faster(node)).count() > target.len()
-            && !is_planted(Plant::SlowLeaderStays);
+        let is_slow = self.is_slow(group, healthy_ticks);
         let can_lead = self.peers.can_lead && !self.is_draining;
-        voters
+        self.voters(group)
             .take_while(move |&node| node != self.me || !can_lead || is_slow)
             .filter(move |&node| match (can_lead, is_slow) {
                 (_, true) => is_faster(node),
                 (true, false) => is_healthy(node) && !self.latencies.is_slower(node),
                 (false, false) => is_healthy(node),
             })
+    }
+
+    /// Returns whether a majority of the voters is healthy and has much faster disks. Without one,
+    /// every commit and the election would wait for a slow disk after a handover too.
+    fn is_slow(&self, group: GroupId, healthy_ticks: u32) -> bool {
+        let faster = self.voters(group).filter(|&node| {
+            self.peers.healthy_ticks(node) >= healthy_ticks
+                && self.latencies.is_faster(self.now, node)
+        });
+        self.handles_partial_failures
+            && 2 * faster.count() > self.voters(group).count()
+            && !is_planted(Plant::SlowLeaderStays)
+    }
+
+    /// Returns the voters of the group's target, the preferred leader first.
+    fn voters(&self, group: GroupId) -> impl Iterator<Item = NodeId> {
+        let described = self.routes.groups().and_then(|groups| groups.get(group));
+        let target = described.into_iter().flat_map(|group| &group.target);
+        target.map(|member| member.node)
     }
 }
