@@ -178,6 +178,18 @@ fn bugs_in_strong_namespaces_are_detected() {
     assert_detected(Plant::Strong, cases);
 }
 
+#[test]
+fn bugs_under_partial_faults_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Strong::LaggingFollowerKeepsWatches, &[37], 30, 0),
+        (Strong::SlowLeaderStays, &[37], 30, 0),
+        (Strong::CutLinkNotBypassed, &[37], 30, 0),
+        (Strong::NewestWaiterFirst, &[37], 30, 0),
+        (Strong::ExpiryByOwnClock, &[19], 30, 0),
+    ];
+    assert_detected(Plant::Strong, cases);
+}
+
 fn assert_detected<Bug: Copy>(to_plant: fn(Bug) -> Plant, cases: &[Case<Bug>]) {
     let wanted = std::env::var("RINGWOOD_SIM_FINDS").map_or(1, |finds| finds.parse().unwrap());
     let selected = std::env::var("RINGWOOD_SIM_BUG").unwrap_or_default();

@@ -4,7 +4,7 @@
 
 use ringwood_strong::injected_bugs::Plant as Bug;
 
-use crate::mix::{LeaderFault, Mix, RegionMix, StrongMix};
+use crate::mix::{LeaderFault, Mix, PartialFault, RegionMix, StrongMix};
 use crate::queue::{MILLI, SECOND};
 
 /// Returns the configuration for `seed`, biased towards the conditions that expose `bug`.
@@ -78,9 +78,24 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
             mix.strong = Some(strong);
             return with_learners(mix);
         }
+        Bug::LaggingFollowerKeepsWatches => {
+            return checking_progress(seed, &[PartialFault::HungDisk], 0);
+        }
+        Bug::SlowLeaderStays => return checking_progress(seed, &[PartialFault::SlowDisk], 0),
+        Bug::CutLinkNotBypassed => return checking_progress(seed, &[PartialFault::CutLink], 0),
+        Bug::ExpiryByOwnClock => return checking_progress(seed, &[PartialFault::RestartAhead], 0),
+        Bug::NewestWaiterFirst => return checking_progress(seed, &[], 6),
         _ => return Mix::draw(seed).with_strong(),
     }
     mix.strong = Some(strong);
+    mix
+}
+
+fn checking_progress(seed: u64, faults: &'static [PartialFault], contenders: usize) -> Mix {
+    let mut mix = Mix::draw(seed).with_partial_faults(faults);
+    if let Some(progress) = mix.strong.as_mut().and_then(|one| one.progress.as_mut()) {
+        progress.contenders = contenders;
+    }
     mix
 }
 
