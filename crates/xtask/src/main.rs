@@ -20,6 +20,7 @@ mod probe;
 mod process;
 mod redis_test;
 mod release;
+mod resp;
 mod scale;
 mod screens;
 mod server;
@@ -51,11 +52,11 @@ enum Chore {
     Test,
     /// Run rustfmt and clippy on the new files of bench/, fuzz/ and models/.
     LintNew,
-    /// Check that no command, flag, configuration key, route, error code or metric was removed.
+    /// Check that no command, flag, configuration key, route, field, error code or metric was removed.
     Surface(surface::Arguments),
-    /// Check the API of the public libraries against the latest release.
+    /// Check the API of the public libraries against the previous release.
     Semver {
-        /// Only list the libraries that have changed since that release.
+        /// Only list the libraries that are checked.
         #[arg(long)]
         list: bool,
     },
@@ -93,7 +94,7 @@ enum Chore {
     RedisTest(redis_test::Arguments),
     /// Move a shard ten times the memory budget, time failovers, and measure 1,024 idle shards.
     ShardTest(system::shard_test::Arguments),
-    /// Upgrade a cluster of the latest release to this build, one node at a time, under load.
+    /// Upgrade a cluster of the previous release to this build, one node at a time, under load.
     UpgradeTest(system::ring_test::upgrade::Arguments),
     /// Import a real directory tree into a cluster while nodes fail, join and are replaced.
     TreeTest(system::tree_test::Arguments),

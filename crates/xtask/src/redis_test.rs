@@ -6,7 +6,6 @@
 //! latest commands that named the same keys. Redis 7.2 can take the place of Valkey.
 
 mod compare;
-mod connection;
 mod generate;
 mod unspecified;
 
@@ -20,8 +19,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 
-use self::connection::{Connection, Value};
 use self::generate::Generator;
+use crate::resp::{Connection, Value};
 use crate::server::Server;
 use crate::system::ring_test::Nodes;
 use crate::{binary, http, process};

@@ -4,16 +4,55 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail, ensure};
+use cargo_metadata::semver::Version;
 
 use crate::{binary, cargo, process};
 
-/// The latest release, 0.9.0.
-pub(crate) const LATEST: &str = "a03c472";
+/// The crates whose API is a promise to users.
+const PUBLIC_LIBRARIES: [&str; 3] = ["ringwood-env", "ringwood-lsm", "ringwood-client"];
 
-/// The crates whose API is a promise to users. Each has the folders below `crates` that define its
-/// API, its own folder first.
-const PUBLIC_LIBRARIES: [&[&str]; 3] = [&["env"], &["lsm", "env"], &["client", "api"]];
+/// Returns the commit of the previous release: the last one whose version is below the workspace's.
+pub(crate) fn previous(root: &Path) -> Result<String> {
+    let git =
+        |arguments: &[&str]| process::stdout(Command::new("git").args(arguments).current_dir(root));
+    let current = workspace_version(&fs::read_to_string(root.join("Cargo.toml"))?)?;
+    // The version changes only with the manifest, so the candidates are the parents of its commits.
+    let parents = git(&["log", "--first-parent", "--format=%P", "--", "Cargo.toml"])?;
+    let parents = parents
+        .lines()
+        .filter_map(|line| line.split_whitespace().next());
+    // `HEAD` is the previous release while the new version is not committed yet.
+    for commit in ["HEAD"].into_iter().chain(parents) {
+        if workspace_version(&git(&["show", &format!("{commit}:Cargo.toml")])?)? < current {
+            return Ok(git(&["rev-parse", commit])?.trim().to_owned());
+        }
+    }
+    bail!("the git history has no release below {current}; is this a shallow clone?")
+}
+
+fn workspace_version(manifest: &str) -> Result<Version> {
+    let mut package = manifest
+        .lines()
+        .skip_while(|line| *line != "[workspace.package]");
+    let version = package.find_map(|line| line.strip_prefix("version = "));
+    let version = version.context("Cargo.toml has no workspace version")?;
+    Ok(version.trim_matches('"').parse()?)
+}
+
+/// Fails unless the binary `old` has a lower version than the binary `new`.
+pub(crate) fn ensure_older(old: &Path, new: &Path) -> Result<()> {
+    let version = |binary: &Path| {
+        let line = process::stdout(Command::new(binary).arg("--version"))?;
+        let version = line
+            .split_whitespace()
+            .find_map(|word| Version::parse(word).ok());
+        version.with_context(|| format!("{} prints no version", binary.display()))
+    };
+    let (old, new) = (version(old)?, version(new)?);
+    ensure!(old < new, "{old} to {new} is not an upgrade");
+    Ok(())
+}
 
 /// Unpacks the sources of a commit below the target directory, unless they are there already.
 fn sources(root: &Path, commit: &str) -> Result<PathBuf> {
@@ -52,42 +91,64 @@ pub(crate) fn build(root: &Path, commit: &str) -> Result<PathBuf> {
     Ok(copy)
 }
 
-/// Fails if the public libraries would break a program written for the latest release.
-///
-/// Only the libraries that have changed since that release are checked. With `only_list`, their names
-/// are printed instead, so that a script can decide whether to install the checker.
+/// Fails if the public libraries would break a program written for the previous release.
 pub(crate) fn check_semver(root: &Path, only_list: bool) -> Result<()> {
-    let changed = changed_libraries(root)?;
     if only_list {
-        changed.iter().for_each(|library| println!("{library}"));
+        println!("{}", PUBLIC_LIBRARIES.join("\n"));
         return Ok(());
     }
-    if changed.is_empty() {
-        println!("semver: no library of release {LATEST} has changed");
-        return Ok(());
-    }
+    let baseline = sources(root, &previous(root)?)?;
     let mut command = cargo::command(root);
     command.args(["semver-checks", "--release-type", "minor"]);
-    command.arg("--baseline-root").arg(sources(root, LATEST)?);
-    for library in &changed {
+    command.arg("--baseline-root").arg(baseline);
+    for library in PUBLIC_LIBRARIES {
         command.args(["--package", library]);
     }
     process::run(&mut command)
         .context("a public API has changed incompatibly, or cargo-semver-checks is not installed")
 }
 
-/// Returns the public libraries that the latest release has, and whose sources differ from it.
-fn changed_libraries(root: &Path) -> Result<Vec<String>> {
-    let released = sources(root, LATEST)?.join("crates");
-    let mut changed = Vec::new();
-    for folders in PUBLIC_LIBRARIES {
-        let mut git = Command::new("git");
-        git.args(["diff", "--name-only", LATEST, "--"]);
-        git.args(folders.iter().map(|folder| format!("crates/{folder}")));
-        let differences = process::stdout(git.current_dir(root))?;
-        if released.join(folders[0]).exists() && !differences.is_empty() {
-            changed.push(format!("ringwood-{}", folders[0]));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn previous_release_is_the_last_commit_with_a_lower_version() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = directory.path();
+        let git = |arguments: &[&str]| {
+            let mut git = Command::new("git");
+            git.args(["-c", "user.name=test", "-c", "user.email=test@example.com"]);
+            git.args(["-c", "commit.gpgsign=false"]);
+            process::stdout(git.args(arguments).current_dir(root)).unwrap()
+        };
+        let write = |version: &str, rest: &str| {
+            let manifest = format!("[workspace.package]\nversion = \"{version}\"\n{rest}");
+            fs::write(root.join("Cargo.toml"), manifest).unwrap();
+        };
+        let commit = || {
+            git(&["add", "."]);
+            git(&["commit", "--allow-empty", "--message", "change"]);
+            git(&["rev-parse", "HEAD"]).trim().to_owned()
+        };
+        git(&["init", "--quiet"]);
+        write("0.9.0", "");
+        commit();
+        let released = commit();
+        assert!(previous(root).is_err(), "a release is not its own baseline");
+
+        for rest in ["", "# edited"] {
+            write("0.10.0", rest);
+            assert_eq!(previous(root).unwrap(), released);
+            commit();
+            assert_eq!(previous(root).unwrap(), released);
         }
     }
-    Ok(changed)
+
+    #[test]
+    fn equal_versions_are_not_an_upgrade() {
+        let binary = Path::new(env!("CARGO"));
+        let error = ensure_older(binary, binary).unwrap_err();
+        assert!(error.to_string().ends_with("is not an upgrade"), "{error}");
+    }
 }

@@ -1,11 +1,15 @@
 //! Checks that the product still offers everything that an earlier release offered.
 //!
 //! The *surface* is the set of names that users' programs depend on: commands, flags,
-//! configuration keys, routes with their parameters and JSON fields, error codes and metrics.
-//! `observe` reads it from a running binary. `surface/snapshot.txt` holds the union of the surfaces
-//! of all releases. The check fails if a name of the snapshot is gone, and also if a new name is
-//! not recorded yet. `--record` only ever adds to the snapshot.
+//! configuration keys, routes with their parameters and JSON fields, gRPC methods and fields, Redis
+//! commands, error codes and metrics. `grpc` reads its part from the `.proto` files, and `observe`
+//! reads the rest from a running binary.
+//!
+//! `surface/snapshot.txt` holds the union of the surfaces of all releases. The check fails if a
+//! name of the snapshot is gone, and also if a new name is not recorded yet. `--record` only ever
+//! adds to the snapshot.
 
+mod grpc;
 mod observe;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +43,8 @@ pub(crate) struct Arguments {
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
     let read = |path| fs::read_to_string(root.join(path)).context(path);
-    let offered = observe::surface(&binary, &read(ERROR_REFERENCE)?)?;
+    let mut offered = observe::surface(&binary, &read(ERROR_REFERENCE)?)?;
+    grpc::add(&mut offered, &root.join("crates/proto/proto"))?;
     let recorded = Surface::parse(&read(SNAPSHOT)?)?;
 
     let lost = recorded.without(&offered);

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, ensure};
 
-use super::connection::{Connection, Value};
 use super::generate::Generator;
+use crate::resp::{Connection, Value};
 
 /// For each random command: its template, and the template that lists all possible choices.
 const CHOICES: [(&str, &str); 7] = [

@@ -1,5 +1,5 @@
 //! Reads the surface of a build from the outside, as a user would: from its shell completions, its
-//! `config show`, and the `/openapi.json` and `/metrics` of a cluster of one node.
+//! `config show`, and the `/openapi.json`, `/metrics` and `COMMAND` of a cluster of one node.
 
 use std::path::Path;
 use std::process::Command;
@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::Surface;
+use crate::resp::Connection;
 use crate::server::Server;
 use crate::{http, process};
 
@@ -24,13 +25,21 @@ pub(super) fn surface(binary: &Path, error_reference: &str) -> Result<Surface> {
     }
 
     let directory = tempfile::tempdir()?;
-    let member = [format!("cluster.peer_listen={}", process::free_address()?)];
+    let redis = process::free_address()?;
+    let member = [
+        format!("cluster.peer_listen={}", process::free_address()?),
+        format!("resp_listen={redis}"),
+    ];
     let mut server = Server::start_with(binary, directory.path(), &member)?;
     add_routes(&mut surface, &http::ask(server.url(), "/openapi.json")?);
     let mut metrics = http::agent()
         .get(format!("{}/metrics", server.url()))
         .call()?;
     add_metrics(&mut surface, &metrics.body_mut().read_to_string()?);
+    for command in Connection::open(redis)?.call(&["COMMAND"])?.items() {
+        let name = command.items().first().context("a command has no name")?;
+        surface.add(&format!("redis {}", name.text()), "command");
+    }
     server.stop()?;
     Ok(surface)
 }

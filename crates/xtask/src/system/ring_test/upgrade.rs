@@ -26,9 +26,9 @@ const CLIENTS: u64 = 4;
 /// `cargo xtask upgrade-test`.
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// The commit to upgrade from.
-    #[arg(long, default_value = release::LATEST)]
-    from: String,
+    /// The commit to upgrade from. The default is the previous release.
+    #[arg(long)]
+    from: Option<String>,
     /// Use this binary as the old release instead of building the commit.
     #[arg(long, conflicts_with = "from")]
     from_binary: Option<PathBuf>,
@@ -48,11 +48,13 @@ pub(crate) struct Arguments {
 
 /// Runs the test, and prints its figures as JSON.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let old = match &arguments.from_binary {
-        Some(binary) => binary.clone(),
-        None => release::build(root, &arguments.from)?,
+    let old = match (&arguments.from_binary, &arguments.from) {
+        (Some(binary), _) => binary.clone(),
+        (None, Some(commit)) => release::build(root, commit)?,
+        (None, None) => release::build(root, &release::previous(root)?)?,
     };
     let new = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
+    release::ensure_older(&old, &new)?;
     // A failed run keeps its directories and logs.
     let directory = tempfile::Builder::new().disable_cleanup(true).tempdir()?;
     let seed = u64::from(std::process::id());

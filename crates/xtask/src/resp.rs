@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 
 /// A reply, with the marker byte of its type.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Value {
+pub(crate) enum Value {
     /// A status, an error, a number or a null.
     Line(u8, String),
     Bulk(Vec<u8>),
@@ -17,11 +17,11 @@ pub(super) enum Value {
     List(u8, Vec<Value>),
 }
 
-pub(super) struct Connection(BufReader<TcpStream>);
+pub(crate) struct Connection(BufReader<TcpStream>);
 
 impl Value {
     /// Returns the text of a line or a string.
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         match self {
             Self::Line(_, text) => text.clone(),
             Self::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
@@ -29,11 +29,11 @@ impl Value {
         }
     }
 
-    pub(super) fn is_error(&self) -> bool {
+    pub(crate) fn is_error(&self) -> bool {
         matches!(self, Self::Line(b'-', _))
     }
 
-    pub(super) fn items(&self) -> &[Self] {
+    pub(crate) fn items(&self) -> &[Self] {
         match self {
             Self::List(_, items) => items,
             _ => &[],
@@ -41,7 +41,7 @@ impl Value {
     }
 
     /// Returns the values in all nested lists, in order.
-    pub(super) fn leaves(&self) -> Vec<Self> {
+    pub(crate) fn leaves(&self) -> Vec<Self> {
         match self {
             Self::List(_, items) => items.iter().flat_map(Self::leaves).collect(),
             leaf => vec![leaf.clone()],
@@ -60,21 +60,21 @@ impl fmt::Debug for Value {
 }
 
 impl Connection {
-    pub(super) fn open(address: SocketAddr) -> Result<Self> {
+    pub(crate) fn open(address: SocketAddr) -> Result<Self> {
         let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(Duration::from_secs(120)))?;
         Ok(Self(BufReader::new(stream)))
     }
 
-    pub(super) fn call(&mut self, command: &[impl AsRef<str>]) -> Result<Value> {
+    pub(crate) fn call(&mut self, command: &[impl AsRef<str>]) -> Result<Value> {
         let command = command.iter().map(|arg| arg.as_ref().to_owned()).collect();
         Ok(self.pipeline(&[command])?.remove(0))
     }
 
     /// Sends all `commands` and returns their replies. Another thread writes, because a server
     /// stops reading while its replies are not read.
-    pub(super) fn pipeline(&mut self, commands: &[Vec<String>]) -> Result<Vec<Value>> {
+    pub(crate) fn pipeline(&mut self, commands: &[Vec<String>]) -> Result<Vec<Value>> {
         let mut request = Vec::new();
         for command in commands {
             write!(request, "*{}\r\n", command.len())?;
