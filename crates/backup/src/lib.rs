@@ -41,6 +41,8 @@ mod cipher;
 mod dispatcher;
 mod document;
 mod error;
+#[cfg(fuzzing)]
+pub mod fuzz;
 mod id;
 mod injected_bugs;
 mod large;

@@ -330,7 +330,7 @@ fn read_entry(from: &mut impl Read) -> io::Result<Bytes> {
     Ok(entry.into())
 }
 
-fn decode_key(entry: &Bytes) -> Option<Record> {
+pub(crate) fn decode_key(entry: &Bytes) -> Option<Record> {
     let mut from = Reader(entry);
     let mut key = Key::new(from.u32()?, entry.slice_ref(from.bytes()?));
     let fingerprint = Encoded::read(&mut from)?;
@@ -345,7 +345,7 @@ fn decode_key(entry: &Bytes) -> Option<Record> {
     })
 }
 
-fn decode_values(entry: &Bytes) -> Option<(Vec<Value>, Option<Kind>)> {
+pub(crate) fn decode_values(entry: &Bytes) -> Option<(Vec<Value>, Option<Kind>)> {
     let mut from = Reader(entry);
     let values = (0..from.count(1)?).map(|_| {
         Some(Value {

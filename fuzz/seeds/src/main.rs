@@ -75,6 +75,7 @@ fn main() -> Result<()> {
     small_values(&corpus)?;
     peers(&corpus)?;
     topology(&corpus)?;
+    backups(&corpus)?;
     let disk = FaultyDisk::new(1);
     fill_store(&disk)?;
     for name in disk.paths() {
@@ -206,6 +207,28 @@ fn topology(corpus: &Path) -> Result<()> {
         number += 1;
     }
     Ok(())
+}
+
+/// Writes the documents of the backup fixtures without their checksums, which the target adds.
+fn backups(corpus: &Path) -> Result<()> {
+    const CHECKSUM_LEN: usize = 32;
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates/backup/tests/fixtures");
+    let mut paths = vec![fixtures];
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            for entry in fs::read_dir(&path)? {
+                paths.push(entry?.path());
+            }
+        } else if let Some(document) = fs::read(&path)?.get(CHECKSUM_LEN..)
+            && document.starts_with(b" ringwood-backup ")
+        {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            seed(corpus, "backup", &name, document)?;
+        }
+    }
+    seed(corpus, "backup", "key", b"\x01\0\0\0\x01\0\0\0k\0")?;
+    let values = b"\x01\0\0\0\x01\x05\x01\0\0\0t\x02\0\0\0ab";
+    seed(corpus, "backup", "values", values)
 }
 
 fn small_values(corpus: &Path) -> Result<()> {
