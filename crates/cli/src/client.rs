@@ -238,7 +238,12 @@ impl Client {
 
     /// Sends a `GET` request and decodes the JSON response.
     pub(crate) fn get_json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        self.sdk.request(Method::Get, path).wait()?.json()
+        self.fetch_json(path).wait()
+    }
+
+    /// The asynchronous form of [`Self::get_json`].
+    pub(crate) async fn fetch_json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        self.sdk.request(Method::Get, path).await?.json()
     }
 
     /// Sends a `GET` request and returns the response as text.

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use futures_util::future::join;
 use ringwood_api::json::{
     BackupStatus, ClusterReply, MovesReply, NodeReply, NodeRow, NodeState, NodesReply, Progress,
 };
@@ -364,7 +365,13 @@ impl Reading {
 /// Fetches the cluster summary and members. Both are empty for an older server without the cluster
 /// API. A standalone node has only the summary of its shards.
 fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<NodeRow>), ClientError> {
-    let summary = match client.get_json::<ClusterReply>("/v1/cluster") {
+    // The server waits for a frozen member in each of these requests, so they run concurrently.
+    let (summary, nodes) = join(
+        client.fetch_json::<ClusterReply>("/v1/cluster"),
+        client.fetch_json::<NodesReply>("/v1/cluster/nodes"),
+    )
+    .wait();
+    let summary = match summary {
         Ok(summary) if summary.cluster.is_some() => summary,
         Ok(standalone) => {
             let mut cluster = Cluster::default();
@@ -384,13 +391,12 @@ fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<NodeRow>), ClientError
         0 => None,
         _ => client.get_json::<MovesReply>("/v1/cluster/moves")?.progress,
     };
-    let NodesReply { nodes } = client.get_json("/v1/cluster/nodes")?;
     let cluster = Cluster {
         summary,
         progress,
         error: None,
     };
-    Ok((cluster, nodes))
+    Ok((cluster, nodes?.nodes))
 }
 
 /// Returns the label string and value of each sample of a metric.
