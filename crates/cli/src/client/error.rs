@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn help_covers_failed_uploads_of_large_values() {
         let help = |code| Error::new(code, "").help().unwrap();
-        assert!(help(Code::BodyTimeout).contains("--file"));
+        assert!(help(Code::BodyTimeout).contains("TMPDIR"));
         assert!(help(Code::InsufficientReplicas).contains("large value always needs a quorum"));
     }
 

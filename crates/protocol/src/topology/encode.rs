@@ -503,8 +503,7 @@ encoded_variants!(Feature {
     9 => Regions {},
     10 => LargeValues {},
     11 => WaitQueues {},
-    12 => MajorityTime {},
-    13 => PartialFailures {},
+    12 => PartialFailures {},
 });
 
 encoded_variants!(AutoRebalance {
@@ -629,7 +628,7 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[8, 0]), Err(Unreadable::Format(8)));
+        assert_eq!(Request::from_bytes(&[9, 0]), Err(Unreadable::Format(9)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
             Topology::from_snapshot(&[9]).err(),

@@ -41,8 +41,6 @@ pub enum Feature {
     LargeValues,
     /// The leader of a shard queues the clients that wait for a lock or for an element.
     WaitQueues,
-    /// Replicas report their clocks, and a shard's time is one that a majority has reached.
-    MajorityTime,
     /// Nodes report slow disks and cut links, and route requests around them.
     PartialFailures,
 }
@@ -60,7 +58,7 @@ impl Feature {
             Self::Programs => 6,
             Self::Tokens | Self::EncryptedBackups => 7,
             Self::LargeValues | Self::Regions => 8,
-            Self::WaitQueues | Self::MajorityTime | Self::PartialFailures => 9,
+            Self::WaitQueues | Self::PartialFailures => 9,
         }
     }
 
@@ -76,7 +74,7 @@ impl Feature {
             Self::Programs => "0.7.0",
             Self::Tokens | Self::EncryptedBackups => "0.8.0",
             Self::LargeValues | Self::Regions => "0.9.0",
-            Self::WaitQueues | Self::MajorityTime | Self::PartialFailures => "0.10.0",
+            Self::WaitQueues | Self::PartialFailures => "0.10.0",
         }
     }
 }
@@ -95,7 +93,6 @@ impl fmt::Display for Feature {
             Self::Regions => "a region",
             Self::LargeValues => "a large value",
             Self::WaitQueues => "waiting in order of arrival",
-            Self::MajorityTime => "expiry by the clocks of a majority",
             Self::PartialFailures => "routing around a slow disk or a cut link",
         })
     }

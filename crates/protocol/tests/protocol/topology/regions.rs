@@ -442,7 +442,7 @@ fn regions_wait_for_protocol_8_and_use_format_7() {
 
     let mut cluster = Cluster::stretched();
     cluster.must(Command::SetMaxLag { seconds: 9 });
-    let snapshot = cluster.topology.to_snapshot();
+    let snapshot = cluster.topology.clone().limited_to(8).to_snapshot();
     let stored = Topology::from_snapshot(&snapshot).unwrap();
     assert_eq!(snapshot[0], 7);
     assert_eq!(stored.regions(), cluster.topology.regions());
