@@ -4,17 +4,23 @@
 //! test. The server's `count` example serves a fixed number of requests from clients in the same
 //! process. Each workload runs twice, the second time with twice as many requests. The difference
 //! excludes the cost of start-up and shutdown.
+//!
+//! `budgets` counts the requests of real nodes, including replicated ones.
 
-use std::collections::HashMap;
+mod budgets;
+mod callgrind;
+mod clients;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use ringwood_bench_report::counts::{Counts, Row, Run};
 
 use crate::binary;
+use callgrind::Totals;
 
 /// The workloads: the argument, the name in the report, whether the bare handler supports the
 /// workload, and the number of requests.
@@ -27,8 +33,6 @@ const LOADS: [(&str, &str, bool, u32); 5] = [
 ];
 /// The factor by which a count may exceed the baseline, to allow for compiler and library changes.
 const SLACK: f64 = 1.05;
-const ALLOCATORS: [&str; 4] = ["malloc", "calloc", "realloc", "posix_memalign"];
-const CLOCKS: [&str; 1] = ["clock_gettime"];
 /// The name of the clock read count in the report.
 const CLOCK_READS: &str = "clock reads";
 
@@ -37,9 +41,30 @@ pub(crate) struct Arguments {
     /// Save the counts as the new baseline in docs/benchmarks instead of comparing with it.
     #[arg(long)]
     keep: bool,
+    /// Run only one of the two parts.
+    #[arg(long)]
+    only: Option<Part>,
+    #[command(flatten)]
+    budgets: budgets::BudgetArguments,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Part {
+    /// Compare a standalone server with the recorded counts.
+    Record,
+    /// Compare real nodes with the instruction budgets.
+    Budgets,
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
+    match arguments.only {
+        Some(Part::Record) => check_record(root, arguments),
+        Some(Part::Budgets) => budgets::run(root, &arguments.budgets),
+        None => check_record(root, arguments).and(budgets::run(root, &arguments.budgets)),
+    }
+}
+
+fn check_record(root: &Path, arguments: &Arguments) -> Result<()> {
     let docs = root.join("docs");
     let kept = docs.join("benchmarks/counts.json");
     let kept: Option<Run> = match arguments.keep {
@@ -108,14 +133,6 @@ fn count(server: &Path, who: &str, load: &str, requests: u32) -> Result<Counts> 
     })
 }
 
-/// The counts of a whole run.
-#[derive(Debug, PartialEq, Eq)]
-struct Totals {
-    instructions: u64,
-    allocations: u64,
-    clock_reads: u64,
-}
-
 fn profile(server: &Path, who: &str, load: &str, requests: u32) -> Result<Totals> {
     let directory = tempfile::tempdir()?;
     let path: PathBuf = directory.path().join("profile");
@@ -129,85 +146,12 @@ fn profile(server: &Path, who: &str, load: &str, requests: u32) -> Result<Totals
         .status()
         .context("valgrind does not start")?;
     ensure!(status.success(), "{who} {load} failed");
-    // Function names may be invalid UTF-8.
-    read(&String::from_utf8_lossy(&fs::read(path)?))
-}
-
-/// Parses a Callgrind profile. A function's name appears only at its first mention, after the
-/// number that identifies it from then on.
-fn read(profile: &str) -> Result<Totals> {
-    let mut names = HashMap::new();
-    let mut callee = "";
-    let mut totals = Totals {
-        instructions: 0,
-        allocations: 0,
-        clock_reads: 0,
-    };
-    for line in profile.lines() {
-        let Some((key, value)) = line.split_once(['=', ':']) else {
-            continue;
-        };
-        match key {
-            "fn" | "cfn" => {
-                let (number, name) = value.split_once(' ').unwrap_or((value, ""));
-                if !name.is_empty() {
-                    // Strip the recursion depth (`'2`) and the symbol version (from `@`).
-                    let name = name.split(['\'', '@']).next().unwrap_or(name);
-                    names.insert(number, name);
-                }
-                if key == "cfn" {
-                    callee = names.get(number).copied().unwrap_or_default();
-                }
-            }
-            "calls" => {
-                let calls: u64 = value.split(' ').next().unwrap_or_default().parse()?;
-                if ALLOCATORS.contains(&callee) {
-                    totals.allocations += calls;
-                } else if CLOCKS.contains(&callee) {
-                    totals.clock_reads += calls;
-                }
-            }
-            "totals" => totals.instructions = value.trim().parse()?,
-            _ => {}
-        }
-    }
-    ensure!(totals.instructions > 0, "the profile has no total");
-    Ok(totals)
+    callgrind::read(&path)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn calls_are_added_up_by_the_name_of_whom_they_call() {
-        let profile = "\
-events: Ir
-fn=(1) main
-16 3
-cfn=(2) malloc
-calls=5 0
-16 50
-cfn=(3) clock_gettime@@GLIBC_2.17
-calls=2 0
-16 9
-fn=(4) other
-cfn=(2)
-calls=7 0
-16 70
-cfn=(5) free
-calls=9 0
-16 1
-totals: 133
-";
-        let totals = Totals {
-            instructions: 133,
-            allocations: 12,
-            clock_reads: 2,
-        };
-        assert_eq!(read(profile).expect("a profile"), totals);
-        assert!(read("events: Ir\n").is_err());
-    }
 
     #[test]
     fn clock_reads_of_threads_that_wait_are_not_held() {

@@ -1,0 +1,106 @@
+//! Reads the totals of a Callgrind profile.
+
+use std::collections::HashMap;
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+
+const ALLOCATORS: [&str; 4] = ["malloc", "calloc", "realloc", "posix_memalign"];
+const CLOCKS: [&str; 1] = ["clock_gettime"];
+/// Tokio calls this function through a pointer whenever it runs a task, so it is never inlined.
+const TASK_POLL: &str = "tokio::runtime::task::raw::poll";
+
+/// The counts of one profile.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Totals {
+    pub(super) instructions: u64,
+    pub(super) allocations: u64,
+    pub(super) clock_reads: u64,
+    pub(super) wake_ups: u64,
+}
+
+pub(super) fn read(path: &Path) -> Result<Totals> {
+    let profile = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    // Function names may be invalid UTF-8.
+    parse(&String::from_utf8_lossy(&profile))
+}
+
+/// Parses a Callgrind profile. A function's name appears only at its first mention, after the
+/// number that identifies it from then on.
+fn parse(profile: &str) -> Result<Totals> {
+    let mut names = HashMap::new();
+    let mut callee = "";
+    let mut totals = Totals::default();
+    for line in profile.lines() {
+        let Some((key, value)) = line.split_once(['=', ':']) else {
+            continue;
+        };
+        match key {
+            "fn" | "cfn" => {
+                let (number, name) = value.split_once(' ').unwrap_or((value, ""));
+                if !name.is_empty() {
+                    // Strip the recursion depth (`'2`) and the symbol version (from `@`).
+                    let name = name.split(['\'', '@']).next().unwrap_or(name);
+                    names.insert(number, name);
+                }
+                if key == "cfn" {
+                    callee = names.get(number).copied().unwrap_or_default();
+                }
+            }
+            "calls" => {
+                let calls: u64 = value.split(' ').next().unwrap_or_default().parse()?;
+                if ALLOCATORS.contains(&callee) {
+                    totals.allocations += calls;
+                } else if CLOCKS.contains(&callee) {
+                    totals.clock_reads += calls;
+                } else if callee == TASK_POLL {
+                    totals.wake_ups += calls;
+                }
+            }
+            "totals" => totals.instructions = value.trim().parse()?,
+            _ => {}
+        }
+    }
+    ensure!(totals.instructions > 0, "the profile has no total");
+    Ok(totals)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn calls_are_summed_by_callee() {
+        let profile = "\
+events: Ir
+fn=(1) main
+16 3
+cfn=(2) malloc
+calls=5 0
+16 50
+cfn=(3) clock_gettime@@GLIBC_2.17
+calls=2 0
+16 9
+fn=(4) other
+cfn=(2)
+calls=7 0
+16 70
+cfn=(5) free
+calls=9 0
+16 1
+cfn=(6) tokio::runtime::task::raw::poll
+calls=4 0
+16 1
+totals: 133
+";
+        let totals = Totals {
+            instructions: 133,
+            allocations: 12,
+            clock_reads: 2,
+            wake_ups: 4,
+        };
+        assert_eq!(parse(profile).expect("a profile"), totals);
+        assert!(parse("events: Ir\n").is_err());
+    }
+}
