@@ -41,8 +41,6 @@ mod cipher;
 mod dispatcher;
 mod document;
 mod error;
-#[cfg(fuzzing)]
-pub mod fuzz;
 mod id;
 mod injected_bugs;
 mod large;
@@ -83,4 +81,6 @@ pub use source::Source;
 pub use store::{Fetched, Store, StoreError};
 pub use strong::CutPage;
 pub use upload::upload_partition;
+#[cfg(fuzzing)]
+pub use verify::fuzz;
 pub use verify::{verify_partition, verify_restorable};

@@ -1,5 +1,8 @@
 //! Verifies one partition of a backup: downloads every object, checks it and decodes every key.
 
+#[cfg(fuzzing)]
+pub mod fuzz;
+
 use std::collections::BTreeMap;
 
 use ringwood_node::large::is_manifest;

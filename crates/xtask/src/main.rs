@@ -20,7 +20,6 @@ mod probe;
 mod process;
 mod redis_test;
 mod release;
-mod resp;
 mod scale;
 mod screens;
 mod server;

@@ -20,8 +20,8 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::json;
 
 use self::generate::Generator;
-use crate::resp::{Connection, Value};
 use crate::server::Server;
+use crate::server::resp::{Connection, Value};
 use crate::system::ring_test::Nodes;
 use crate::{binary, http, process};
 

@@ -1,5 +1,7 @@
 //! A `ringwood serve` process under test, which can be killed and restarted on the same address.
 
+pub(crate) mod resp;
+
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::{Result, ensure};
 
 use super::generate::Generator;
-use crate::resp::{Connection, Value};
+use crate::server::resp::{Connection, Value};
 
 /// For each random command: its template, and the template that lists all possible choices.
 const CHOICES: [(&str, &str); 7] = [

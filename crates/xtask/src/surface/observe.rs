@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 use serde_json::Value;
 
 use super::Surface;
-use crate::resp::Connection;
 use crate::server::Server;
+use crate::server::resp::Connection;
 use crate::{http, process};
 
 pub(super) fn surface(binary: &Path, error_reference: &str) -> Result<Surface> {
