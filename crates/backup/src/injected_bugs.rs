@@ -19,6 +19,8 @@ pub enum InjectedBug {
     UnfinishedRestoreIgnored,
     /// Prune ignores the holds of other clusters.
     HoldIgnored,
+    /// A cancellation removes a backup whose manifest may have been written.
+    CommittingBackupDiscarded,
     /// The backups of a series are ordered by their times.
     OrderedByClock,
 }

@@ -192,6 +192,17 @@ impl Job {
         backup.filter(|_| self.phase <= Phase::Commit && !is_committed)
     }
 
+    /// Returns the backup to remove from the target if the job fails or is cancelled.
+    ///
+    /// A backup whose commit has begun stays. Its manifest may exist, and a prune may then have
+    /// removed its predecessor.
+    #[must_use]
+    pub fn discardable_backup(&self) -> Option<&BackupId> {
+        let has_no_manifest =
+            self.phase < Phase::Commit || is_injected(InjectedBug::CommittingBackupDiscarded);
+        self.unfinished_backup().filter(|_| has_no_manifest)
+    }
+
     /// Enters the next phase. Returns `false` if there is none.
     pub(super) fn advance(&mut self) -> bool {
         let mut phases = self.work.phases().into_iter();

@@ -3,8 +3,8 @@
 mod cluster;
 mod random;
 
-use ringwood_backup::catalog;
 use ringwood_backup::ledger::{Ledger, Outcome, Work};
+use ringwood_backup::{Retention, catalog, prune};
 use ringwood_env::SeededRandom;
 
 use self::cluster::{Cluster, PARTITIONS, PERIOD};
@@ -23,6 +23,38 @@ fn with_cluster(test: impl FnOnce(Cluster<'_>, &Memory)) {
     let (node, store) = (Single::new(PARTITIONS), Memory::default());
     node.fill();
     test(Cluster::new(&node, &store, &SeededRandom::new(0)), &store);
+}
+
+/// Cancels a backup after its manifest is written and a prune has run, but before the ledger records
+/// its commit. Then checks the number of backups that remain.
+fn cancel_during_commit(expected: usize) {
+    with_cluster(|mut cluster, store| {
+        cluster.run_period();
+        cluster.start_backup();
+        assert!(cluster.step());
+        let committing = cluster.ledger.clone();
+        assert!(cluster.step());
+        let retention = Retention {
+            keep: Some(1),
+            ..Retention::default()
+        };
+        run(prune(store, &retention, &cluster.node.tag(), cluster.now)).unwrap();
+        cluster.ledger = committing;
+        cluster.end(Outcome::Cancelled);
+        assert_eq!(run(catalog::ids(store)).unwrap().len(), expected);
+    });
+}
+
+#[test]
+fn cancellation_keeps_a_backup_that_a_prune_has_relied_on() {
+    cancel_during_commit(1);
+    #[cfg(feature = "plant")]
+    {
+        use ringwood_backup::plant::{InjectedBug, inject};
+        inject(Some(InjectedBug::CommittingBackupDiscarded));
+        cancel_during_commit(0);
+        inject(None);
+    }
 }
 
 #[test]

@@ -138,7 +138,7 @@ impl<'a> Backups<'a> {
             .await
     }
 
-    /// Cancels the running job. A cancelled backup is removed from its target.
+    /// Cancels the running job. A cancelled backup is removed unless its commit has begun.
     ///
     /// # Errors
     /// `BACKUP_JOB_NOT_FOUND` if no job is running.
@@ -235,7 +235,7 @@ impl<'a> Backups<'a> {
 
     /// Removes the backup of a job that ended before its commit.
     pub(super) async fn discard(self, job: &Job) {
-        if let (Some(id), Ok(url)) = (job.unfinished_backup(), TargetUrl::parse(&job.url)) {
+        if let (Some(id), Ok(url)) = (job.discardable_backup(), TargetUrl::parse(&job.url)) {
             self.withdraw(&url, id).await;
         }
     }

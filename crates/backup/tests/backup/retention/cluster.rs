@@ -131,7 +131,7 @@ impl<'a> Cluster<'a> {
     }
 
     pub(super) fn end(&mut self, outcome: Outcome) {
-        if let Some(id) = self.ledger.running().and_then(Job::unfinished_backup) {
+        if let Some(id) = self.ledger.running().and_then(Job::discardable_backup) {
             run(catalog::withdraw(self.store, id)).unwrap();
         }
         let now = self.now;
