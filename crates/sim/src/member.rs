@@ -459,11 +459,12 @@ impl Member {
             .set_wall(wall.saturating_add_signed(self.leap_ms));
     }
 
-    /// Runs all pending background jobs of the engine.
+    /// Folds the dot journal if that is due, and runs all pending background jobs of the engine.
     pub(crate) fn work(&self) {
         let Some(Up { node, .. }) = &self.up else {
             return;
         };
+        node.maintenance().fold_journal();
         while let Some(job) = node.engine().next_job() {
             if self.unless_faulty(node.engine().run(job)).is_none() {
                 return; // a failed job is offered again immediately

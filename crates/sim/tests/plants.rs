@@ -46,6 +46,8 @@ fn bugs_in_nodes_are_detected() {
         (Node::ExpiredDropped, ANY, 200, 0),
         (Node::AnyActorCounts, ANY, 1000, 48),
         (Node::SaidUnwritten, ANY, 200, 0),
+        (Node::ReplacedDotsReplayed, ANY, 200, 0),
+        (Node::DotNotJournaled, ANY, 200, 0),
         (Node::AheadIgnored, ANY, 200, 2),
         (Node::BatchAnsweredEarly, ANY, 200, 0),
         (Node::BatchRepliesReversed, ANY, 200, 0),

@@ -101,6 +101,8 @@ pub(crate) struct PartitionStore {
     pub(super) reconciling: Mutex<()>,
     /// Monotonic time of the last flush that was started to reclaim space.
     pub(super) last_space_flush: Mutex<Option<Duration>>,
+    /// An empty batch whose buffer the next replicated write reuses.
+    pub(super) spare_batch: Mutex<Batch>,
 }
 
 impl PartitionStore {
@@ -125,6 +127,7 @@ impl PartitionStore {
             discarded: Counter::default(),
             reconciling: Mutex::new(()),
             last_space_flush: Mutex::new(None),
+            spare_batch: Mutex::default(),
         }
     }
 
@@ -144,6 +147,19 @@ impl PartitionStore {
     /// See [`VersionAllocator::last_logged_dot`].
     pub(crate) fn last_logged_dot(&self, partition: PartitionId) -> Dot {
         self.allocator.last_logged_dot(partition)
+    }
+
+    /// Starts to use the dot journal. The store must have a node format that includes it.
+    pub(crate) fn enable_journal(&self) {
+        self.allocator.enable_journal();
+    }
+
+    /// Folds the dot journal into the clock records if it is long enough. Waits for the log.
+    ///
+    /// A fold fails on a full disk, because it does not use the space that is reserved for deletes.
+    pub(crate) fn fold_journal(&self) -> ringwood_lsm::Result<()> {
+        self.allocator
+            .fold_journal(&self.db, self.ring.partitions())
     }
 
     /// See [`VersionAllocator::set_replica_state`].
