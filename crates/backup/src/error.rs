@@ -127,7 +127,7 @@ pub enum Error {
 
     /// Prune cannot tell which objects a damaged backup needs, so it deletes none.
     #[error(
-        "no data was deleted, because the objects of backup {id} cannot be identified: {cause}. \
+        "no space was freed, because the objects of backup {id} cannot be identified: {cause}. \
          To give up that backup, prune with `--id {id}`"
     )]
     Unprunable {

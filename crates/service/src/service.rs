@@ -375,10 +375,11 @@ impl Service {
         Some(format!("{cluster}/{}", self.backend.node.identity().node))
     }
 
-    /// Returns the node's current time, against which TTLs are measured.
+    /// Returns the time against which remaining TTLs are measured. It is the time by which reads
+    /// hide expired values, so a wrong clock does not give a live value a TTL of 0.
     #[must_use]
     pub fn now(&self) -> UnixMillis {
-        self.backend.node.now()
+        self.backend.node.expiry_time()
     }
 
     /// Returns the driver that runs quorum requests and serves this node as a replica.

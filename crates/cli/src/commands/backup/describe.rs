@@ -114,6 +114,10 @@ pub(crate) fn consequence(job: &JobReply) -> String {
             "Backup {id} is not verified, so no backup was pruned. If it is damaged, the next backup \
              uploads all data again."
         ),
+        ("backup", "commit") => format!(
+            "Backup {id} may be complete, and earlier backups are intact. `ringwood backup list` \
+             shows its state."
+        ),
         ("backup", _) if job.scheduled && has_failed => {
             "No backup was made, and earlier backups are intact. The schedule tries again."
                 .to_owned()
@@ -126,11 +130,10 @@ pub(crate) fn consequence(job: &JobReply) -> String {
         ),
         ("verify", _) => format!("Backup {id} is not verified."),
         ("restore", "verify") => "Nothing was changed.".to_owned(),
-        ("restore", "prepare" | "clear") if !job.resumed => {
+        ("restore", "prepare" | "clear") if !job.resumed => format!(
             "No key was restored, and replaced namespaces may have lost their data. Run the same \
-             command again."
-                .to_owned()
-        }
+             command again with `--id {id}`."
+        ),
         ("restore", _) => format!(
             "The restore is incomplete. To resume it, run the same command with `--id {id} \
              --resume` and without --overwrite. If the backup is damaged, restore an older one with \
@@ -183,11 +186,11 @@ mod tests {
     fn consequence_depends_on_the_phase_that_failed() {
         for (kind, phase, expected) in [
             ("backup", "upload", "No backup was made"),
-            ("backup", "commit", "No backup was made"),
+            ("backup", "commit", "may be complete"),
             ("backup", "verify", "no backup was pruned"),
             ("backup", "prune", "Backup ID is complete"),
             ("restore", "verify", "Nothing was changed"),
-            ("restore", "clear", "Run the same command again"),
+            ("restore", "clear", "same command again with `--id ID`"),
             ("restore", "load", "`--id ID --resume` and without"),
             ("restore", "finish", "To resume it"),
         ] {

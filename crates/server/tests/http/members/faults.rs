@@ -229,6 +229,22 @@ impl Clock for Shifted {
 }
 
 #[tokio::test]
+async fn fast_clock_with_one_peer_reports_the_true_ttl() {
+    let first = Whole::start("n1", None).await;
+    let mut client = Client::connect(first.address).await;
+    assert!(client.put("/kv/k?ttl=600", b"v").await.status < 300);
+    let adjust = |store: &mut NodeConfig| store.engine.clock = Arc::new(Shifted(1_800_000.into()));
+    let fast = Whole::with_store(config("n2", Some(&first)), ServerConfig::default(), adjust).await;
+    let mut client = Client::connect(fast.address).await;
+    let has_ttl = async {
+        while client.get("/v1/kv/k").await.json()["ttl"].as_u64() < Some(500) {
+            sleep(Duration::from_millis(50)).await;
+        }
+    };
+    timeout(PATIENCE, has_ttl).await.expect("the TTL remains");
+}
+
+#[tokio::test]
 async fn wrong_clock_is_named_by_every_node() {
     let clocks: [Arc<Shifted>; 3] = Default::default();
     let nodes = cluster(async |index, config| {

@@ -45,7 +45,8 @@ fn unfinished(job: &JobReply) -> Warning {
             job.namespaces.join(", ")
         ),
         action: format!(
-            "Resume or repeat the restore. To keep the namespaces as they are, run `ringwood restore {} --abandon`.",
+            "{} To keep the namespaces as they are, run `ringwood restore {} --abandon`.",
+            describe::consequence(job),
             job.url
         ),
     }
