@@ -18,6 +18,14 @@ pub enum Plant {
     BatchRepliesReversed,
     /// The requests of a batch are sent again although their outcome is unknown.
     UnansweredBatchResent,
+    /// A lane releases the response to a local write before that write is durable.
+    LaneAnswersBeforeSync,
+    /// A lane passes a late response to the next coordinator in the same slot.
+    LaneConfusesRequests,
+    /// The versions that were minted in one engine batch go to the wrong requests.
+    MintedVersionsSwapped,
+    /// A replica confirms the coordinator's version although it has a later one.
+    NewerRecordWithheld,
     /// Row 17: compaction drops expired values.
     ExpiredDropped,
     /// Row 54: a replica applies an increment that was addressed to another incarnation.

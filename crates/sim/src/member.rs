@@ -158,6 +158,8 @@ pub(crate) enum Waiting {
     Behind(CallId, usize, Deferred),
     /// Try again to finish the batch with this number.
     Batch(u64),
+    /// Run a turn of the lane with this number.
+    Lane(usize),
     /// Report the write with this number to the cluster state machine.
     Cluster(u64),
     /// Report the write to the driver of strong namespaces.

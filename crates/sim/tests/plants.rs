@@ -61,6 +61,17 @@ fn bugs_in_nodes_are_detected() {
     assert_detected(Plant::Node, cases);
 }
 
+#[test]
+fn bugs_in_turns_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Node::LaneAnswersBeforeSync, ANY, 200, 0),
+        (Node::LaneConfusesRequests, ANY, 200, 0),
+        (Node::MintedVersionsSwapped, ANY, 200, 0),
+        (Node::NewerRecordWithheld, ANY, 200, 0),
+    ];
+    assert_detected(Plant::Node, cases);
+}
+
 /// Three other bugs need a thousand seeds or more. The smaller simulations in `ringwood_protocol`
 /// cover them.
 #[test]

@@ -504,6 +504,7 @@ encoded_variants!(Feature {
     10 => LargeValues {},
     11 => WaitQueues {},
     12 => PartialFailures {},
+    13 => ConditionalReads {},
 });
 
 encoded_variants!(AutoRebalance {

@@ -43,6 +43,8 @@ pub enum Feature {
     WaitQueues,
     /// Nodes report slow disks and cut links, and route requests around them.
     PartialFailures,
+    /// A replica omits a record that is not newer than the coordinator's.
+    ConditionalReads,
 }
 
 impl Feature {
@@ -58,7 +60,7 @@ impl Feature {
             Self::Programs => 6,
             Self::Tokens | Self::EncryptedBackups => 7,
             Self::LargeValues | Self::Regions => 8,
-            Self::WaitQueues | Self::PartialFailures => 9,
+            Self::WaitQueues | Self::PartialFailures | Self::ConditionalReads => 9,
         }
     }
 
@@ -74,7 +76,7 @@ impl Feature {
             Self::Programs => "0.7.0",
             Self::Tokens | Self::EncryptedBackups => "0.8.0",
             Self::LargeValues | Self::Regions => "0.9.0",
-            Self::WaitQueues | Self::PartialFailures => "0.10.0",
+            Self::WaitQueues | Self::PartialFailures | Self::ConditionalReads => "0.10.0",
         }
     }
 }
@@ -94,6 +96,7 @@ impl fmt::Display for Feature {
             Self::LargeValues => "a large value",
             Self::WaitQueues => "waiting in order of arrival",
             Self::PartialFailures => "routing around a slow disk or a cut link",
+            Self::ConditionalReads => "a conditional read of a replica",
         })
     }
 }

@@ -17,6 +17,7 @@ use ringwood_protocol::quorum::write::Conflict;
 use ringwood_protocol::quorum::{
     Level, Nodes, REPLICAS_MAX, ReplicaSet, ReplicaTargets, Write, read, write,
 };
+use ringwood_protocol::topology::Feature;
 use ringwood_types::{Hlc, NodeId, Object, PartitionId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -235,7 +236,7 @@ impl Context {
             // Monotonic reads cost nothing when the replicas agree. A client that reads from one
             // replica has not asked for them.
             monotonic: level.of(REPLICAS_MAX) != Ok(1),
-            digests: false,
+            digests: self.node.supports(Feature::ConditionalReads),
             deadline: self.deadline,
         };
         let location = KeyLocation {

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ringwood_node::{
-    CancelReads, PeerReply, PeerRequest, ReplicaExecution, ReplyBatch, RequestBatch, RequestTerms,
-    TimedBatch, TimedRequest,
+    CancelReads, PeerReply, PeerRequest, ReplicaCall, ReplicaExecution, ReplyBatch, RequestBatch,
+    RequestTerms, TimedBatch, TimedRequest,
 };
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
@@ -32,10 +32,10 @@ use crate::telemetry::{Page, label};
 /// How long a request may stay queued if its coordinator's deadline is unknown or does not apply.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A coordinator on another node.
+/// A coordinator, with its node.
 type CoordinatorId = (NodeId, u64);
 
-/// The queued reads of other nodes, and the counts of dropped requests.
+/// The queued reads, and the counts of the dropped requests of other nodes.
 #[derive(Debug, Default)]
 pub(super) struct QueuedRequests {
     /// Each queued read holds a receiver. Dropping the sender cancels the coordinator's reads.
@@ -74,6 +74,24 @@ impl ReplicationDriver {
     /// Drops the queued reads of a coordinator on the node `from`.
     pub fn cancel_reads(&self, from: NodeId, CancelReads { coordinator }: CancelReads) {
         self.queued.lock().remove(&(from, coordinator));
+    }
+
+    /// Completes a deferred request of a coordinator on this node, unless it is a cancelled read.
+    pub(super) async fn complete_local(
+        &self,
+        call: ReplicaCall,
+        serving: ReplicaExecution,
+    ) -> PeerReply {
+        let is_read = serving.queued_request().is_some_and(PeerRequest::is_read);
+        let coordinator = (self.node.identity().node, call.coordinator());
+        let mut read = is_read.then(|| self.queued.register(coordinator));
+        tokio::select! {
+            biased;
+            Some(_) = async { Some(read.as_mut()?.cancel.changed().await) } => {
+                PeerReply::Failed(Failure::Overloaded)
+            }
+            reply = self.await_reply(serving, self.instant(call.until), Overdue::Drop) => reply,
+        }
     }
 
     async fn serve_one(
