@@ -15,9 +15,7 @@ use ringwood_protocol::causality::{Answer, Delivery};
 use ringwood_types::{Epoch, Hlc, NamespaceId, PartitionId, RecordHead, Version};
 
 use super::partition_store::{PartitionStore, Write};
-use super::replica_write::{
-    EncodeStore, Rejection, ReplicatedVersion, StoreOutcome, check_epoch, is_near,
-};
+use super::replica_write::{Rejection, ReplicatedVersion, StoreOutcome, check_epoch, is_near};
 use super::stored_key::StoredKey;
 use super::versioning::{PartitionGuard, group_versions};
 use crate::coverage::sometimes;
@@ -58,10 +56,11 @@ impl From<Rejection> for NotStaged {
 
 impl PartitionStore {
     /// Calls [`Self::mint_all`] for one item.
-    pub(crate) fn mint(
+    #[cfg(test)]
+    fn mint(
         &self,
         namespace: &Namespace,
-        (writes, encode): (&[Write<'_>], EncodeStore<'_, Version>),
+        (writes, encode): (&[Write<'_>], super::EncodeStore<'_, Version>),
         epoch: Epoch,
         times: (Hlc, Hlc),
         now: UnixMillis,
