@@ -55,12 +55,13 @@ impl ReplicationDriver {
     /// Executes a replica request or a batch from another node, and returns the encoded response.
     /// Returns `None` if the message has another kind or is malformed.
     pub async fn serve_peer(&self, from: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
-        // `decode` frees the payload before the request waits.
+        // `decode` frees the payload before the request waits. The boxes keep the future of a
+        // batch small.
         Some(match kind {
-            Kind::Replica => self.serve_one(from, decode(payload)?, None).await,
+            Kind::Replica => Box::pin(self.serve_one(from, decode(payload)?, None)).await,
             Kind::TimedReplica => {
                 let TimedRequest { terms, request } = decode(payload)?;
-                (self.serve_one(from, request.into_owned(), Some(terms))).await
+                Box::pin(self.serve_one(from, request.into_owned(), Some(terms))).await
             }
             Kind::ReplicaBatch => self.serve_batch(from, decode(payload)?, &[]).await.to_vec(),
             Kind::TimedReplicaBatch => {
