@@ -210,12 +210,9 @@ struct NextWrite {
     change: MultiValueWrite,
 }
 
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would cost every quorum read an allocation"
-)]
+/// The boxes keep a coordinator cheap to move.
 enum Phase {
-    Read(QuorumRead),
+    Read(Box<QuorumRead>),
     Write(Box<QuorumWrite>),
     Ownerless(Box<OwnerlessWrite>),
 }
@@ -225,7 +222,7 @@ impl Context {
         (self.consistency.sloppy).unwrap_or(self.namespace.policy().sloppy)
     }
 
-    fn read(&self, targets: ReplicaTargets, key: Bytes, now: Time) -> QuorumRead {
+    fn read(&self, targets: ReplicaTargets, key: Bytes, now: Time) -> Box<QuorumRead> {
         let level = self.consistency.read;
         let targets = (targets.for_read(level))
             .deprioritize_slow(|node| self.node.placement().is_slow(node, OpClass::Read));
@@ -248,7 +245,7 @@ impl Context {
         if targets.replicas().spans_regions() {
             tuning.hedge = WAN_HEDGE;
         }
-        QuorumRead::new(request, tuning, now, location)
+        Box::new(QuorumRead::new(request, tuning, now, location))
     }
 
     fn write(

@@ -29,6 +29,7 @@ pub struct QuorumRead {
 impl QuorumRead {
     /// Starts a read. Its first effects can be polled immediately.
     #[must_use]
+    #[inline]
     pub fn new(request: read::Request, tuning: Tuning, now: Time, location: KeyLocation) -> Self {
         Self::of(Read::new(request, tuning, now), location)
     }
@@ -159,6 +160,7 @@ impl Coordinator for QuorumRead {
         self.machine.handle(now, Input::Abandoned);
     }
 
+    #[inline]
     fn poll_effect(&mut self) -> Option<Effect<Outcome<KeyState>>> {
         Some(match self.machine.poll_effect()? {
             read::Effect::Read {
