@@ -43,6 +43,8 @@ pub(super) struct SeenClock {
     in_flight: Vec<InFlightWrite>,
     /// Counts the queued writes from other replicas whose dots do not enter the seen-clock yet.
     unrecorded: u64,
+    /// A local counter up to which `known` certainly covers all local dots.
+    minted: u64,
 }
 
 /// The persistent clocks of a partition. Methods that change them return a modified copy, which the
@@ -92,6 +94,7 @@ impl SeenClock {
             },
             in_flight: Vec::new(),
             unrecorded: 0,
+            minted: 0,
         })
     }
 
@@ -108,6 +111,7 @@ impl SeenClock {
     /// Replaces the clocks.
     pub(super) fn set_known(&mut self, known: KnownClocks) {
         self.known = known;
+        self.minted = 0;
     }
 
     /// Returns the number of the last journal record that lists this partition, or 0.
@@ -130,9 +134,15 @@ impl SeenClock {
     /// seen-clock. Failed writes are discarded.
     pub(super) fn refresh(&mut self, last: u64) {
         let Self {
-            known, in_flight, ..
+            known,
+            in_flight,
+            minted,
+            ..
         } = self;
-        known.clocks.minted_up_to(last);
+        if last > *minted {
+            known.clocks.minted_up_to(last);
+            *minted = last;
+        }
         in_flight.retain(|one| {
             let is_done = one.ticket.is_done();
             // INVARIANT seen-1

@@ -16,7 +16,7 @@ use crate::namespace::Namespace;
 use crate::storage::garbage_forecast::Lifetime;
 use crate::storage::partition_store::{Change, DeleteMode, PartitionStore, Write};
 use crate::storage::replica_write::{Rejection, ReplicatedVersion};
-use crate::storage::stored_key::StoredKey;
+use crate::storage::stored_key::{PREFIX_LEN, StoredKey};
 use crate::storage::versioning::PartitionGuard;
 
 /// The maximum number of items in a batch. Other writers to its partitions wait while it is built.
@@ -68,7 +68,7 @@ impl PartitionStore {
         (may_share, tier): (bool, ReadTier),
         write: impl Fn(Range<usize>, &mut Vec<Result<T, Rejection>>) -> Result<(), NodeError>,
     ) -> Vec<Result<T, Rejection>> {
-        // Do not hold the locks of other partitions during a disk read.
+        // An item that may read the disk locks only its own partition.
         let mut items_max = match may_share && tier == ReadTier::Memory {
             true => ITEMS_MAX,
             false => 1,
@@ -161,11 +161,10 @@ impl<'a> VersionBatch<'a> {
         self.guard.record_dots(dots, &mut batch)?;
         let ticket = submit(&mut self.guard, &mut batch)?;
         for one in &self.staged {
-            match one.effect {
-                Effect::Sync => continue,
-                Effect::Discard => store.discarded.add(1),
-                _ => {}
+            if matches!(one.effect, Effect::Sync) {
+                continue;
             }
+            one.count(store);
             let is_received = !matches!(one.effect, Effect::Mint(_));
             let seen = self.guard.seen_unrefreshed(one.partition);
             seen.track(one.stored_key().as_ref(), one.version, is_received, &ticket);
@@ -183,22 +182,35 @@ impl Staged<'_> {
         StoredKey::new(self.namespace.id(), self.partition, self.key)
     }
 
+    /// Updates the statistics once the batch is queued. A refused batch may be built a second time.
+    fn count(&self, store: &PartitionStore) {
+        match self.effect {
+            Effect::Mint(write) => {
+                store.count_write(self.namespace, write, DeleteMode::LeaveTombstone);
+            }
+            Effect::Store(one) => {
+                let len = PREFIX_LEN + self.key.len() + one.record.len();
+                self.namespace.count_bytes(len);
+                let is_tombstone = RecordHead::is_tombstone_stored(one.record);
+                let lifetime = Lifetime::of_record(is_tombstone, one.deadline);
+                store.forecast(self.partition, len, lifetime);
+            }
+            Effect::Discard => store.discarded.add(1),
+            Effect::Skip | Effect::Sync => {}
+        }
+    }
+
     fn write(&self, store: &PartitionStore, batch: &mut Batch) -> Result<(), NodeError> {
         match self.effect {
             Effect::Mint(write) => {
                 let deletes = DeleteMode::LeaveTombstone;
-                store.put_write(self.namespace, write, self.version, deletes, batch)?;
+                store.encode_write(self.namespace, write, self.version, deletes, batch)?;
             }
             Effect::Store(&ReplicatedVersion {
                 record, deadline, ..
             }) => {
                 let key = self.stored_key();
                 batch.put_parts(store.data.id(), key.as_ref(), &[record], deadline)?;
-                let len = key.as_ref().len() + record.len();
-                self.namespace.count_bytes(len);
-                let is_tombstone = RecordHead::is_tombstone_stored(record);
-                let lifetime = Lifetime::of_record(is_tombstone, deadline);
-                store.forecast(self.partition, len, lifetime);
             }
             Effect::Discard | Effect::Skip | Effect::Sync => {}
         }
