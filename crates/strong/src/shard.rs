@@ -55,6 +55,8 @@ pub use interface::{Barrier, Context, Output, StateStore};
 pub use job::{Job, JobResult};
 pub use request::{RequestId, ShardRequest, ShardResponse};
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ringwood_lsm::{Batch, ReadTier};
 use ringwood_protocol::Time;
@@ -219,7 +221,7 @@ impl Shard {
         &mut self,
         context: Context,
         id: RequestId,
-        request: ShardRequest,
+        request: Arc<ShardRequest>,
         deadline: Time,
         out: &mut Vec<Output>,
     ) {

@@ -125,7 +125,7 @@ impl Replicas {
         self.next_id += 1;
         let (id, deadline) = (self.next_id, self.context.now.monotonic.after(TIMEOUT));
         self.call(on_leader, |shard, context, out| {
-            shard.request(context, id, request, deadline, out)
+            shard.request(context, id, request.into(), deadline, out)
         });
         id
     }

@@ -184,7 +184,7 @@ impl Replica {
         let Request { id, deadline, .. } = request;
         // A sole member can have acknowledged entries that it has not applied.
         let current = log::revision(self.hard_state().commit);
-        let named = match (&request.body, request.body.read_mode()) {
+        let named = match (&*request.body, request.body.read_mode()) {
             (ShardRequest::Events { after, .. }, _) => after.unwrap_or_default(),
             (_, Some(ReadMode::Stale { min_revision, .. })) => min_revision,
             _ => Revision::NONE,
@@ -194,7 +194,7 @@ impl Replica {
             let error = Error::FutureRevision { revision, current };
             return turn.out.responses.push((id, Err(error)));
         }
-        match request.body {
+        match *request.body {
             ShardRequest::Events { .. } if self.is_lagging(turn.time()) => {
                 turn.out.responses.push((id, Err(Error::NotLeader)));
             }
@@ -203,19 +203,19 @@ impl Replica {
                 turn.out.responses.push((id, Err(Error::Overloaded)));
             }
             ShardRequest::Events {
-                range,
+                ref range,
                 after: Some(after),
                 len_max,
                 wait_ms,
             } => {
                 let until = turn.time().after(Duration::from_millis(wait_ms.into()));
-                let events = Collector::new(range, after, len_max as usize);
+                let events = Collector::new(range.clone(), after, len_max as usize);
                 self.watch(id, events, until.min(deadline), turn);
             }
-            body => {
+            _ => {
                 let is_buffered = request.durability == Durability::Buffered && self.is_alone();
                 self.call_shard(turn, is_buffered, |shard, context, out| {
-                    shard.request(context, id, body, deadline, out);
+                    shard.request(context, id, request.body, deadline, out);
                 });
             }
         }

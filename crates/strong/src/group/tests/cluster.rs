@@ -333,7 +333,7 @@ impl Cluster {
         self.last_id += 1;
         let request = Request {
             id: self.last_id,
-            body,
+            body: body.into(),
             deadline: self.now.after(10 * SECOND),
             durability: self.durability,
         };
