@@ -37,7 +37,8 @@ use crate::format::Slot;
 use crate::model::{Error, Revision};
 use crate::shard::StateStore;
 
-pub(crate) use command::{Command, ENTRY_OVERHEAD, entry_len};
+pub(crate) use crate::format::Command;
+pub(crate) use command::{ENTRY_OVERHEAD, data_of, entry_len};
 pub(crate) use history::{History, Retention};
 pub use record::{Applied, CopyRecord, Member, Position};
 pub(crate) use writer::{Durable, LogWriter};

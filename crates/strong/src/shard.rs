@@ -114,7 +114,7 @@ impl Shard {
     ///
     /// # Errors
     /// [`Error::Storage`] if the entry is malformed. The shard is unchanged.
-    pub fn apply(&mut self, revision: Revision, entry: Option<&[u8]>) -> Result<(), Error> {
+    pub fn apply(&mut self, revision: Revision, entry: Option<&Arc<[u8]>>) -> Result<(), Error> {
         self.state.apply(revision, entry)
     }
 

@@ -36,7 +36,7 @@ struct Replicas {
     follower: Shard,
     context: Context,
     /// The entry at revision `n` is `log[n - 1]`.
-    log: Vec<Option<Vec<u8>>>,
+    log: Vec<Option<Arc<[u8]>>>,
     next_id: RequestId,
     responses: Vec<(RequestId, Response, Barrier)>,
     messages: Vec<(ShardId, Message)>,
@@ -178,7 +178,7 @@ impl Replicas {
                 .zip(&self.log)
                 .filter(|(index, _)| *index > applied.get())
             {
-                shard.apply(Revision::new(index), entry.as_deref()).unwrap();
+                shard.apply(Revision::new(index), entry.as_ref()).unwrap();
             }
         }
     }
@@ -249,7 +249,7 @@ impl Replicas {
         let entries = (1..).map(Revision::new).zip(&self.log);
         let entries = entries.filter(|(revision, _)| *revision > after);
         let events = entries.filter_map(|(revision, entry)| {
-            let effects = Effects::decode(entry.as_ref()?).unwrap();
+            let effects = Effects::decode(&entry.as_ref()?[1..]).unwrap();
             Some(Vec::from_iter(
                 effects.into_events(revision, &KeyRange::ALL),
             ))

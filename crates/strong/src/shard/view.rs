@@ -166,12 +166,12 @@ impl<'a> View<'a> {
         loop {
             let stored_key = stored.valid().then(|| &stored.key()[Table::PREFIX_LEN..]);
             let next_changed = changed.next_if(|&(key, _)| {
-                stored_key.is_none_or(|stored| key[..] == *stored || (key[..] < *stored) != reverse)
+                stored_key.is_none_or(|stored| key == stored || (key < stored) != reverse)
             });
             let (key, found) = match (next_changed, stored_key) {
                 (Some((key, version)), _) => {
                     self.observe(version.revision);
-                    (&key[..], Found::Changed(&version.row))
+                    (key, Found::Changed(&version.row))
                 }
                 (None, Some(key)) => (key, Found::Stored(&stored)),
                 (None, None) => return Ok(()),
@@ -210,7 +210,7 @@ impl<'a> View<'a> {
         }
         if matches!(extent, Extent::All) {
             for (key, version) in self.changed_in(Table::Elements, &all, false) {
-                overlay.insert(Table::Elements, key.clone(), version.clone());
+                overlay.insert(Table::Elements, key, version.clone());
             }
         }
         let mut changed = self.changed_in(Table::Keys, range, reverse);
@@ -219,7 +219,7 @@ impl<'a> View<'a> {
         {
             records_left -= u64::from(!matches!(version.row, Row::Deleted));
             self.observe(version.revision);
-            overlay.insert(Table::Keys, key.clone(), version.clone());
+            overlay.insert(Table::Keys, key, version.clone());
         }
         Frozen {
             keyspace: self.keyspace.clone(),
@@ -265,7 +265,7 @@ impl<'a> View<'a> {
         table: Table,
         range: &KeyRange,
         reverse: bool,
-    ) -> impl Iterator<Item = (&'a Bytes, &'a Version)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a [u8], &'a Version)> + use<'a> {
         let [mut newer, mut older] = [0, 1].map(|layer| {
             let range = self.below(layer, table, range);
             let mut rows = self.overlays[layer].map(|overlay| overlay.range(table, &range));

@@ -2,6 +2,7 @@
 //! target, reporting it, and handing over.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
@@ -224,12 +225,11 @@ impl Replica {
         lacks_space(members.voters()) || lacks_space(members.outgoing())
     }
 
-    /// Appends a command to the log.
-    pub(super) fn stage(&mut self, command: Command<'_>, is_buffered: bool, turn: &mut Turn<'_>) {
+    /// Appends an encoded command to the log.
+    pub(super) fn stage(&mut self, data: Arc<[u8]>, is_buffered: bool, turn: &mut Turn<'_>) {
         let Some(leadership) = &mut self.leadership else {
             return;
         };
-        let data = command.encode();
         leadership.unapplied_len += log::ENTRY_OVERHEAD + data.len();
         leadership.has_staged = true;
         if let Some(index) = self.raft.stage(data) {
@@ -256,7 +256,7 @@ impl Replica {
         }
         if epoch > applied.epoch {
             leadership.retargeted = last.next();
-            return self.stage(Command::Retarget { epoch }, false, turn);
+            return self.stage(Command::encode_retarget(epoch), false, turn);
         }
         leadership.damaged.retain(|&one| members.contains(one));
         let situation = Situation {

@@ -15,7 +15,7 @@ use super::super::watchers::Collector;
 use super::{Replica, Turn};
 use crate::commit;
 use crate::injected_bugs::{Plant, is_planted};
-use crate::log::{self, Command};
+use crate::log;
 use crate::model::{Error, ReadMode, Revision};
 use crate::shard::{self, Barrier, Context, RequestId, Shard, ShardRequest, ShardResponse};
 
@@ -266,10 +266,7 @@ impl Replica {
         let result = call(&mut self.storage.shard, context, &mut outputs);
         for output in outputs.drain(..) {
             match output {
-                shard::Output::Append { entry, grows, .. } => {
-                    let effects = &entry;
-                    self.stage(Command::Effects { effects, grows }, is_buffered, turn);
-                }
+                shard::Output::Append { entry, .. } => self.stage(entry, is_buffered, turn),
                 shard::Output::Respond {
                     id,
                     result,

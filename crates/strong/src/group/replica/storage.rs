@@ -17,9 +17,7 @@ use ringwood_protocol::raft::Index;
 use super::super::earliest;
 use super::super::interface::Host;
 use crate::injected_bugs::{Plant, is_planted};
-use crate::log::{
-    self, Applied, Command, CopyRecord, Entry, History, LogWriter, Position, Retention,
-};
+use crate::log::{self, Applied, CopyRecord, Entry, History, LogWriter, Position, Retention};
 use crate::model::{Error, Now};
 use crate::shard::Shard;
 
@@ -158,8 +156,8 @@ impl Storage {
         };
         let len = log::entry_len(&entry);
         self.committed_len -= len;
-        let effects = Command::effects_of(&entry)?;
-        self.shard.apply(log::revision(entry.index), effects)?;
+        self.shard
+            .apply(log::revision(entry.index), log::data_of(&entry))?;
         self.applied.advance(&entry);
         if entry.index > record.floor.index {
             self.history.push(Position::of(&entry), len, now.latest());
