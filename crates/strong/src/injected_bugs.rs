@@ -16,6 +16,8 @@ pub enum Plant {
     StalenessFromReply,
     /// A read ignores the exclusive lock of a prepared transaction.
     ReadIgnoresLock,
+    /// A plain get or put takes the short path although a transaction is prepared.
+    ShortPathIgnoresLocks,
 
     // Storage
     /// The applied index is written in a later batch than the state that it describes.

@@ -13,8 +13,9 @@
 //! | `state`, `overlay`, `view` | The rows, in the engine and on their way there |
 //! | `draft`, `evaluate`, `expiry`, `idempotency` | From a request to its result and effects |
 //! | `serve`, `tasks`, `job` | Running requests, and waiting for locks and for the disk |
+//! | `plain` | The short path for a get or a put of one key |
 //! | `queues` | The order of the clients that wait for a lock, an element or a claim |
-//! | `direct` | Read-only programs on other threads |
+//! | `direct` | Reads on other threads |
 //! | `turn`, `timers`, `pins`, `deletions` | The leader's log and memory; the host of [`commit`](crate::commit) |
 //!
 //! # Invariants
@@ -39,6 +40,7 @@ mod interface;
 mod job;
 mod overlay;
 mod pins;
+mod plain;
 mod queues;
 mod request;
 mod serve;

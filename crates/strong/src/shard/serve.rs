@@ -22,7 +22,7 @@ use super::state::Through;
 use super::tasks::{ScanWork, Task, Tasks, Wait, Work};
 use super::turn::Turn;
 use super::view::Extent;
-use super::{evaluate, expiry, idempotency};
+use super::{evaluate, expiry, idempotency, plain};
 use crate::commit::{self, Committer, LockSet};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Error, Revision, Transaction};
@@ -55,6 +55,13 @@ impl Server<'_> {
         }
         if self.tasks.is_full() {
             return self.turn.respond(id, Err(Error::Overloaded), Barrier::None);
+        }
+        // INVARIANT shard-3
+        if self.committer.is_some()
+            && (self.is_unlocked() || is_planted(Plant::ShortPathIgnoresLocks))
+            && plain::serve(&mut self.turn, id, &request).is_some()
+        {
+            return;
         }
         let work = match Arc::unwrap_or_clone(request) {
             ShardRequest::Transact { transaction } => Work::Transact(transaction),

@@ -5,6 +5,7 @@ mod expiry;
 mod manifests;
 mod model;
 mod operations;
+mod plain;
 mod programs;
 mod queues;
 mod replication;

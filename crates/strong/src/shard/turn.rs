@@ -96,7 +96,8 @@ impl Turn<'_> {
         });
     }
 
-    fn append(&mut self, effects: Effects, grows: bool) -> Revision {
+    /// Appends an entry, and returns its revision. `grows` states whether it stores new data.
+    pub(super) fn append(&mut self, effects: Effects, grows: bool) -> Revision {
         let revision = self.context.last_index.next();
         self.context.last_index = revision;
         self.out.push(Output::Append {

@@ -9,7 +9,7 @@ use std::iter;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
-use ringwood_lsm::{Iter, Keyspace, ReadOptions, ReadTier, Snapshot};
+use ringwood_lsm::{Iter, Keyspace, ReadOptions, ReadTier, Slice, Snapshot};
 use ringwood_wire::Encoded;
 
 use super::deletions::Deletions;
@@ -113,8 +113,32 @@ impl<'a> View<'a> {
         let Some(row) = self.stored(Table::Keys, key)? else {
             return Ok(None);
         };
+        let row = Bytes::from_owner(row);
         let record = decode_record(&row, |value| row.slice_ref(value));
         Ok(Some(record.ok_or_else(|| malformed(Table::Keys))?))
+    }
+
+    /// Passes the metadata and the value of `key` to `look`, if the key exists. This is cheaper than
+    /// [`record`](Self::record). The field `value` of the metadata may be empty.
+    pub(super) fn inspect<T>(
+        &self,
+        key: &[u8],
+        look: impl FnOnce(&Record, &[u8]) -> T,
+    ) -> Result<Option<T>, Halt> {
+        let row = match self.changed(Table::Keys, key) {
+            Some(Row::Record(record)) => return Ok(Some(look(record, &record.value))),
+            Some(Row::Encoded(_)) => return Err(malformed(Table::Keys).into()),
+            Some(Row::Deleted) => None,
+            None => self.stored(Table::Keys, key)?,
+        };
+        let Some(row) = row else { return Ok(None) };
+        let mut start = 0;
+        let record = decode_record(&row, |value| {
+            start = row.len() - value.len();
+            Bytes::new()
+        });
+        let record = record.as_ref().ok_or_else(|| malformed(Table::Keys))?;
+        Ok(Some(look(record, &row[start..])))
     }
 
     /// Reads a row of a table other than [`Table::Keys`].
@@ -133,7 +157,7 @@ impl<'a> View<'a> {
         match self.changed(table, key) {
             Some(Row::Encoded(row)) => Ok(Some(row.clone())),
             Some(_) => Ok(None),
-            None => self.stored(table, key),
+            None => Ok(self.stored(table, key)?.map(Bytes::from_owner)),
         }
     }
 
@@ -290,10 +314,10 @@ impl<'a> View<'a> {
         })
     }
 
-    fn stored(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Halt> {
+    fn stored(&self, table: Table, key: &[u8]) -> Result<Option<Slice>, Halt> {
         let get = |key: &[u8]| self.keyspace.get_with(key, &self.options);
         let entry = self.slot.with_key(table, key, get)?;
-        Ok(entry.map(|entry| Bytes::from_owner(entry.value)))
+        Ok(entry.map(|entry| entry.value))
     }
 
     fn seek(&self, table: Table, range: &KeyRange, reverse: bool) -> Result<Iter, Halt> {
