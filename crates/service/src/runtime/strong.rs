@@ -3,7 +3,7 @@
 //! The task owns the [`Strong`] state machine, so groups and requests need no locks. Other tasks
 //! send it commands through one queue, and it handles all queued commands in one turn. A request
 //! thus costs one queue entry and one reply channel. Its engine batch, its frames and its timer are
-//! shared with the other requests of the turn. A read-only program on a sole voter usually does
+//! shared with the other requests of the turn. A read on a sole voter usually does
 //! not reach the task at all.
 
 mod queue;
@@ -15,13 +15,14 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use ringwood_env::UnixMillis;
 use ringwood_node::{Durability, Namespace, Node, NodeError, ShardsReport, Strong};
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::Command;
+use ringwood_protocol::topology::{Command, Feature, GroupId};
 use ringwood_strong::client::{Request, Response};
 use ringwood_strong::driver::{ClientId, ClientRequest, Input};
 use ringwood_strong::group::DirectReads;
-use ringwood_strong::model::{Error, OpResult, Operation, Verdict};
+use ringwood_strong::model::{Error, OpResult, Operation, Verdict, limits};
 use ringwood_types::NodeId;
 use ringwood_wire::Kind;
 use tokio::sync::oneshot;
@@ -112,6 +113,41 @@ impl StrongRuntime {
         outcome.map_err(|error| self.node.explain_strong(namespace, error))
     }
 
+    /// Reads plain values on this thread, and passes them to `take` while it returns `true`. It stops at
+    /// the first key that needs a program, and returns the number of keys that it has read.
+    pub(crate) fn read_values<'k>(
+        &self,
+        namespace: &Namespace,
+        keys: impl Iterator<Item = &'k [u8]>,
+        mut take: impl FnMut(Option<&[u8]>) -> bool,
+    ) -> usize {
+        // A rate limit admits or refuses a program as a whole.
+        let policy = namespace.policy();
+        if !policy.is_strong()
+            || policy.requests_per_second.is_some()
+            || !self.node.supports(Feature::Programs)
+        {
+            return 0;
+        }
+        let (sharding, mut count) = (self.node.strong_layout(namespace).sharding, 0);
+        for key in keys.take_while(|key| key.len() <= limits::KEY_LEN_MAX) {
+            let group = GroupId {
+                namespace: namespace.id(),
+                shard: sharding.of_key(key).get(),
+            };
+            let now = || self.direct_time();
+            let Some(wants_more) = self.direct_reads.value(group, key, now, &mut take) else {
+                break;
+            };
+            self.node.count_strong_key(namespace, key, false);
+            count += 1;
+            if !wants_more {
+                break;
+            }
+        }
+        count
+    }
+
     /// Starts a request without waiting for it. It may fail without notice.
     pub(crate) fn detach(&self, namespace: &Namespace, request: Request) {
         let id = self.last_id.fetch_add(1, Relaxed);
@@ -181,26 +217,37 @@ impl StrongRuntime {
         self.send(Message::Input(Input::Disconnected(from)));
     }
 
-    /// Runs a request that is one read-only program on this thread, if its shard allows that.
+    /// Runs a get or one read-only program on this thread, if its shard allows that.
     fn read_directly(&self, request: &ClientRequest) -> Option<Response> {
-        let Request::Transact(transaction) = &request.request else {
-            return None;
+        let (namespace, now) = (request.layout.namespace, || self.direct_time());
+        let transaction = match &request.request {
+            Request::Get { key, mode } => {
+                let shard = request.layout.sharding.of_key(key).get();
+                let group = GroupId { namespace, shard };
+                let (record, revision) = self.direct_reads.get(group, key, *mode, now)?;
+                let record = Some(record);
+                return Some(Response::Record { record, revision });
+            }
+            Request::Transact(transaction) => transaction,
+            _ => return None,
         };
         let ([], [Operation::Run { program }]) = (&*transaction.conditions, &*transaction.then)
         else {
             return None;
-        };
-        let namespace = request.layout.namespace;
-        // A direct read leaves overdue keys to the driver, so an unconfirmed time is safe here.
-        let now = || match self.node.strong_time() {
-            0 => self.node.now(),
-            reached => reached,
         };
         let output = self.direct_reads.run(namespace, program, now, request.id)?;
         Some(Response::Verdict(Verdict {
             results: vec![OpResult::Ran { output }],
             ..Verdict::default()
         }))
+    }
+
+    /// A direct read leaves overdue keys to the driver, so an unconfirmed time is safe for it.
+    fn direct_time(&self) -> UnixMillis {
+        match self.node.strong_time() {
+            0 => self.node.now(),
+            reached => reached,
+        }
     }
 
     /// Queues a message. Returns `false` if the queue is full.

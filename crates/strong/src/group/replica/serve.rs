@@ -132,9 +132,12 @@ impl Replica {
             && shard.prepared() == 0;
         if !is_current {
             self.offer = None;
-        } else if self.offer.is_none() {
+        } else if let Some(offer) = &self.offer {
+            offer.advance(log::revision(commit));
+        } else {
             let reader = shard.direct_reader(self.host.settings.interpreter);
-            self.offer = Some(self.host.direct_reads.offer(self.record().group, reader));
+            let (reads, group) = (&self.host.direct_reads, self.record().group);
+            self.offer = Some(reads.offer(group, reader, log::revision(commit)));
         }
     }
 

@@ -500,14 +500,14 @@ impl Cluster {
         self.process_mut(node).is_touched = false;
     }
 
-    fn process_mut(&mut self, node: usize) -> &mut Process {
+    pub(super) fn process_mut(&mut self, node: usize) -> &mut Process {
         self.nodes[node].process.as_mut().unwrap()
     }
 }
 
 impl Process {
     /// Stores the batch in flight, if there is one.
-    fn store_batch(&mut self) -> bool {
+    pub(super) fn store_batch(&mut self) -> bool {
         let Some((batch, durability)) = self.in_flight.take() else {
             return false;
         };
