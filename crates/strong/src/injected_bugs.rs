@@ -28,6 +28,10 @@ pub enum Plant {
     RefusedBatchSkipped,
     /// A slot is activated before the whole snapshot is stored in it.
     SlotActivatedEarly,
+    /// The receiver of a snapshot stores a chunk although the previous one is missing.
+    MissingChunkSkipped,
+    /// The truncation of a log in the middle of a row also deletes the row's earlier entries.
+    TruncationDropsWholeRow,
 
     // Members
     /// A node that lost its disk votes as the member that it was before.

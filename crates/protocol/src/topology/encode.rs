@@ -505,6 +505,7 @@ encoded_variants!(Feature {
     11 => WaitQueues {},
     12 => PartialFailures {},
     13 => ConditionalReads {},
+    14 => BatchedLog {},
 });
 
 encoded_variants!(AutoRebalance {

@@ -148,11 +148,13 @@ impl Replica {
             return;
         };
         let members = self.raft.members();
-        leadership.paused.retain(|_, pause| now < pause.until);
-        leadership.full.retain(|_, until| raft_now < *until);
-        (leadership.snapshots).retain(|&to, one| members.contains(to) && !one.is_over(now));
-        let snapshots = leadership.snapshots.iter_mut();
-        let steps: Vec<_> = snapshots.map(|(&to, one)| (to, one.on_time(now))).collect();
+        let mut receivers = Vec::new();
+        if leadership.paused.len() + leadership.full.len() + leadership.snapshots.len() > 0 {
+            leadership.paused.retain(|_, pause| now < pause.until);
+            leadership.full.retain(|_, until| raft_now < *until);
+            (leadership.snapshots).retain(|&to, one| members.contains(to) && !one.is_over(now));
+            receivers.extend(leadership.snapshots.keys().copied());
+        }
         if leadership.report.take_if(|(_, at)| *at <= now).is_some() {
             leadership.is_on_target = false;
         }
@@ -172,8 +174,8 @@ impl Replica {
         let starts = may_start && leadership.preload != Preload::Running;
         leadership.is_serving |= starts;
         let steers = leadership.is_serving && !leadership.is_on_target;
-        for (to, step) in steps {
-            self.continue_snapshot(to, step, turn);
+        for to in receivers {
+            self.continue_snapshot(to, turn);
         }
         if starts {
             let led = self.call_shard(turn, false, |shard, context, out| shard.lead(context, out));

@@ -64,6 +64,7 @@ pub(super) struct Node {
 pub(super) struct Process {
     pub(super) group: Group,
     pub(super) store: Store,
+    pub(super) host: Arc<Host>,
     pub(super) direct_reads: DirectReads,
     pub(super) batches: usize,
     in_flight: Option<(Batch, Durability)>,
@@ -220,6 +221,7 @@ impl Cluster {
         self.nodes[node].process = Some(Process {
             group: stored.unwrap_or_else(|| Group::new(&host, GROUP, seed)),
             store,
+            host,
             direct_reads,
             batches: 0,
             in_flight: None,
