@@ -5,6 +5,7 @@
 //! elections, log replication, snapshots, entries on disk, reads, configuration changes and the
 //! rejection of illegitimate messages.
 
+mod catch_up;
 mod change;
 mod election;
 mod fetch;
