@@ -9,4 +9,4 @@ pub(crate) mod response_body;
 pub(crate) mod response_budget;
 mod socket;
 mod timeouts;
-mod when_woken;
+pub(crate) mod when_woken;

@@ -19,7 +19,7 @@ use ringwood_env::UnixMillis;
 use ringwood_node::{Durability, Namespace, Node, NodeError, ShardsReport, Strong};
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Command, Feature, GroupId};
-use ringwood_strong::client::{Request, Response};
+use ringwood_strong::client::{Outcome, Request, Response};
 use ringwood_strong::driver::{ClientId, ClientRequest, Input};
 use ringwood_strong::group::DirectReads;
 use ringwood_strong::model::{Error, OpResult, Operation, Verdict, limits};
@@ -75,42 +75,67 @@ impl StrongRuntime {
         }
     }
 
-    /// Runs a request on a strong namespace. Dropping the future cancels a wait, but a write may
-    /// still be applied.
+    /// Runs a request on a strong namespace. The request starts with this call, so that the future
+    /// stays small. Dropping the future cancels a wait, but a write may still be applied.
     ///
     /// # Errors
     /// The errors of [`Node::prepare_strong`], or [`NodeError::Strong`].
-    pub(crate) async fn execute(
+    pub(crate) fn execute(
         &self,
         namespace: &Namespace,
         request: Request,
         durability: Option<Durability>,
         deadline: &Deadline,
-    ) -> Result<Response, NodeError> {
+    ) -> impl Future<Output = Result<Response, NodeError>> {
+        let started = self.start(namespace, request, durability, deadline);
+        let started = started.unwrap_or_else(|error| Started::Ended(Box::new(Err(error))));
+        async move {
+            let (replied, mut guard, is_write) = match started {
+                Started::Ended(result) => return *result,
+                Started::Queued {
+                    replied,
+                    guard,
+                    is_write,
+                } => (replied, guard, is_write),
+            };
+            let outcome = match deadline.wait_for(replied).await {
+                Some(Ok(outcome)) => {
+                    guard.1 = None;
+                    outcome
+                }
+                _ if is_write => Err(Error::OutcomeUnknown),
+                _ => Err(Error::TimedOut),
+            };
+            outcome.map_err(|error| self.node.explain_strong(namespace, error))
+        }
+    }
+
+    /// Validates a request, and answers it directly or queues it for the driver.
+    fn start(
+        &self,
+        namespace: &Namespace,
+        request: Request,
+        durability: Option<Durability>,
+        deadline: &Deadline,
+    ) -> Result<Started<'_>, NodeError> {
         let id = self.last_id.fetch_add(1, Relaxed);
         let until = deadline.expires_at() - DEADLINE_MARGIN.min(deadline.timeout() / 8);
         let until = Time::ZERO.after(until.saturating_duration_since(self.started));
         let request = (self.node).prepare_strong(id, namespace, request, durability, until)?;
         if let Some(response) = self.read_directly(&request) {
-            return Ok(response);
+            return Ok(Started::Ended(Box::new(Ok(response))));
         }
-        let unanswered = match request.is_write() {
-            true => Error::OutcomeUnknown,
-            false => Error::TimedOut,
-        };
+        let is_write = request.is_write();
         let (reply, replied) = oneshot::channel();
         if !self.send(Message::Request(request, reply)) {
             return Err(Error::Overloaded.into());
         }
-        let mut guard = CancelOnDrop(self, Some(id));
-        let outcome = match deadline.wait_for(replied).await {
-            Some(Ok(outcome)) => {
-                guard.1 = None;
-                outcome
-            }
-            Some(Err(_)) | None => Err(unanswered),
-        };
-        outcome.map_err(|error| self.node.explain_strong(namespace, error))
+        let guard = CancelOnDrop(self, Some(id));
+        Ok(Started::Queued {
+            replied,
+            guard,
+            is_write,
+        })
     }
 
     /// Reads plain values on this thread, and passes them to `take` while it returns `true`. It stops at
@@ -261,6 +286,16 @@ impl StrongRuntime {
         });
         messages.send(message)
     }
+}
+
+/// The state of a request when [`StrongRuntime::execute`] returns.
+enum Started<'a> {
+    Ended(Box<Result<Response, NodeError>>),
+    Queued {
+        replied: oneshot::Receiver<Outcome>,
+        guard: CancelOnDrop<'a>,
+        is_write: bool,
+    },
 }
 
 /// Cancels a request whose caller has stopped waiting.

@@ -25,7 +25,7 @@ use crate::message::{Frame, Header};
 
 /// A frame takes no more items once it has this many bytes.
 const FRAME_LEN: usize = 256 << 10;
-/// Space that a new frame reserves beyond the size of the previous one, in bytes.
+/// Space that a new frame reserves beyond the size of the recent ones, in bytes.
 const FRAME_SLACK: usize = 64;
 /// No request is forwarded to a peer that has been silent for more ticks than this.
 const FRESH_TICKS: u32 = 3;
@@ -75,7 +75,7 @@ struct Link {
     last_sequence: u64,
     has_sent_since_tick: bool,
     frame: Writer,
-    last_frame_len: usize,
+    recent_frame_len: usize,
 }
 
 /// The consequences of a frame's header.
@@ -307,12 +307,13 @@ impl Link {
             can_lead,
             wants_heartbeats: self.is_watched(),
         };
-        self.frame.reserve(self.last_frame_len + FRAME_SLACK);
+        self.frame.reserve(self.recent_frame_len + FRAME_SLACK);
         header.write(&mut self.frame);
     }
 
     fn seal(&mut self, to: NodeId) -> Frame {
-        self.last_frame_len = self.frame.len().min(FRAME_LEN);
+        // Large and small frames alternate, and a frame that outgrows its memory is copied.
+        self.recent_frame_len = (self.frame.len()).clamp(self.recent_frame_len / 8 * 7, FRAME_LEN);
         Frame {
             to,
             kind: Kind::Strong,

@@ -17,7 +17,7 @@ struct Flag {
 }
 
 /// Waits for `future`, and skips the polls that other futures of the task have caused.
-pub(super) async fn when_woken<F: Future>(future: F) -> F::Output {
+pub(crate) async fn when_woken<F: Future>(future: F) -> F::Output {
     let (mut future, mut flag) = (pin!(future), None::<Arc<Flag>>);
     poll_fn(|context| {
         flag.take_if(|flag| !flag.task.will_wake(context.waker()));
