@@ -27,6 +27,8 @@ use crate::message::{Frame, Header};
 const FRAME_LEN: usize = 256 << 10;
 /// Space that a new frame reserves beyond the size of the recent ones, in bytes.
 const FRAME_SLACK: usize = 64;
+/// The memory that a finished frame may have beyond twice its size, in bytes.
+const SPARE_LEN_MAX: usize = 16 << 10;
 /// No request is forwarded to a peer that has been silent for more ticks than this.
 const FRESH_TICKS: u32 = 3;
 /// For how many ticks this node asks a peer for heartbeats after it last had a request for the peer.
@@ -314,10 +316,15 @@ impl Link {
     fn seal(&mut self, to: NodeId) -> Frame {
         // Large and small frames alternate, and a frame that outgrows its memory is copied.
         self.recent_frame_len = (self.frame.len()).clamp(self.recent_frame_len / 8 * 7, FRAME_LEN);
+        let mut payload = mem::take(&mut self.frame).into_vec();
+        // The queue of a link counts only the length of a frame.
+        if payload.capacity() > SPARE_LEN_MAX + 2 * payload.len() {
+            payload.shrink_to(payload.len() + FRAME_SLACK);
+        }
         Frame {
             to,
             kind: Kind::Strong,
-            payload: mem::take(&mut self.frame).into_vec(),
+            payload,
         }
     }
 }

@@ -36,6 +36,8 @@ pub(crate) struct Outgoing {
     has_unsent: bool,
     /// The number of receipts since the start or the latest timeout.
     receipts: usize,
+    /// The number of unconfirmed chunks that were sent before the latest timeout.
+    overdue: usize,
     window_max: usize,
     /// Since when the oldest chunk has been waiting for its receipt.
     waits_since: Time,
@@ -81,6 +83,7 @@ impl Outgoing {
             unconfirmed: VecDeque::new(),
             has_unsent: false,
             receipts: 0,
+            overdue: 0,
             window_max: if is_pipelined { WINDOW } else { 1 },
             waits_since: Time::ZERO,
             resend_at: Time::ZERO,
@@ -121,6 +124,11 @@ impl Outgoing {
         while let Some((chunk, _)) = self.unconfirmed.pop_front_if(|one| one.0.number <= stored) {
             self.receipts += 1;
             self.restart_timer(now);
+            // A broken connection loses all chunks in flight, so the next one does not wait again.
+            self.overdue = self.overdue.saturating_sub(1);
+            if self.overdue > 0 {
+                self.resend_at = now;
+            }
             if chunk.is_last() {
                 self.end(now);
             }
@@ -139,6 +147,7 @@ impl Outgoing {
         }
         if let Some((oldest, _)) = self.unconfirmed.front().filter(|_| self.resend_at <= now) {
             (self.resend_at, self.receipts) = (now.after(RESEND), 0);
+            self.overdue = self.unconfirmed.len();
             return Some(Step::Send(oldest.clone()));
         }
         // A chunk with one large row can fill the window alone.

@@ -133,11 +133,14 @@ impl<'a> Connection<'a> {
         let is_data = !self.batch.is_empty();
         let mut flow = Flow::Continue;
         if is_data {
-            let done = match self.get_directly(output) {
+            let direct = self.get_directly(output);
+            let done = match direct {
                 0 => self.pipeline(context, output).await,
                 done => done,
             };
             self.window = match done < self.batch.len() {
+                // A key needs a program, which should take the rest of the batch too.
+                true if direct > 0 && output.remaining() < DIRECT_OUTPUT_LEN => self.window,
                 true => 2 * done + 1,
                 false => self.window.saturating_mul(2),
             };

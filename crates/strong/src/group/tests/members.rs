@@ -236,3 +236,12 @@ fn snapshot_has_one_chunk_in_flight_until_every_member_accepts_more() {
         cluster.status(3).state == CopyState::Running
     });
 }
+
+#[test]
+fn snapshot_needs_one_timeout_after_the_loss_of_all_chunks_in_flight() {
+    let mut cluster = sending_snapshot(9);
+    cluster.run_until(|cluster| chunks_in_flight(cluster).len() == 4);
+    cluster.network.clear();
+    cluster.run_for(7 * SECOND / 2);
+    assert_eq!(cluster.status(3).state, CopyState::Running);
+}
