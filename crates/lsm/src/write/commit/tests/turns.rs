@@ -223,3 +223,15 @@ fn second_spare_buffer_is_kept_only_if_it_is_small() {
         assert_eq!(queue.lock().spares.len(), spares);
     }
 }
+
+#[test]
+fn pending_group_advances_with_each_commit_and_ends_with_a_failure() {
+    let queue = queue(true);
+    assert_eq!(queue.pending(), None);
+    (0..2).for_each(|_| submit_value(&queue, 1));
+    assert_eq!(queue.pending(), Some(0));
+    queue.run(token_of_work(&queue), &Target::default(), 1);
+    assert_eq!(queue.pending(), Some(1));
+    queue.fail(Error::Closed);
+    assert_eq!(queue.pending(), None);
+}
