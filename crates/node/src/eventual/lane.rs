@@ -13,10 +13,10 @@
 //! - `lane-1` (1, 7): a coordinator gets the response to a local write only after that write has
 //!   completed. No version therefore leaves its origin before it is synced.
 //! - `lane-2`: a response reaches only the coordinator that sent the request, at most once.
-//! - `lane-3`: a coordinator gets each response with a time that was read after the response
-//!   arrived. A paused process therefore cannot complete a read after its deadline (decision 26).
+//! - `lane-3`: a turn delivers each response with a time that was read after the response arrived.
+//!   A paused process therefore cannot merge responses after a read's deadline (decision 26).
 //! - `lane-4`: a coordinator outlives its client's wait only with a reservation of memory. Without
-//!   one it times out at once, and stores its hints.
+//!   one it times out at once and issues its hints, which only their own queues then limit.
 
 mod interface;
 mod request;
@@ -68,7 +68,7 @@ impl<O, R> Lane<O, R> {
         }
     }
 
-    /// Runs one turn, and leaves `inputs` empty. Never waits for the disk.
+    /// Runs one turn, and leaves `inputs` empty. It does no disk I/O, but takes partition locks.
     pub fn turn(
         &mut self,
         node: &Node,

@@ -275,6 +275,15 @@ fn one_timer_hedges_each_read_at_its_own_time() {
 }
 
 #[test]
+fn a_read_that_waited_for_its_first_turn_marks_no_replica_as_slow() {
+    let mut fixture = Fixture::new();
+    fixture.get("a");
+    fixture.io.now = Time::from_micros(30_000);
+    fixture.turn();
+    assert!(fixture.io.slow.is_empty());
+}
+
+#[test]
 fn lane_2_the_response_to_an_abandoned_read_reaches_no_other_read() {
     let mut fixture = Fixture::new();
     fixture.get("a");

@@ -48,10 +48,10 @@ impl<O> LaneRequest<O> {
         }
     }
 
-    /// Runs the coordinator for as long as it only reads keys from this node's memory. Returns the
-    /// outcome if that was enough.
+    /// Serves the coordinator's first request, if that reads a key from this node's memory. Returns
+    /// the outcome if that was enough. `now` is the time at which the coordinator began.
     pub fn read_locally(&mut self, node: &Node, now: Time) -> Option<O> {
-        let mut outcome = None;
+        let (mut outcome, mut is_first) = (None, true);
         while self.first.is_none()
             && let Some(effect) = self.coordinator.poll_effect()
         {
@@ -60,7 +60,8 @@ impl<O> LaneRequest<O> {
                     to,
                     tag,
                     request: request @ PeerRequest::Key(_),
-                } if to == node.identity().node && request.is_read() => {
+                } if is_first && to == node.identity().node && request.is_read() => {
+                    is_first = false;
                     // The read of a key does not use the wall-clock time.
                     match node.replica().serve(0, request) {
                         ReplicaExecution::Reply(reply) => {

@@ -56,6 +56,7 @@ pub(super) struct Outstanding {
     pub(super) is_timed: bool,
     /// Whether a deadline of the coordinator has passed without the response.
     pub(super) is_overdue: bool,
+    pub(super) queued_at: Time,
 }
 
 /// A running coordinator.
@@ -79,6 +80,7 @@ impl<O, R> Slot<O, R> {
         tag: Tag,
         is_read: bool,
         is_timed: bool,
+        queued_at: Time,
     ) -> ReplicaCall {
         let number = self.calls.len();
         self.calls.push(Some(Outstanding {
@@ -87,6 +89,7 @@ impl<O, R> Slot<O, R> {
             is_read,
             is_timed,
             is_overdue: false,
+            queued_at,
         }));
         ReplicaCall {
             slot: self.key,

@@ -38,7 +38,7 @@ pub(super) fn run<O, Io: LaneIo<O>>(
         node,
         io,
     };
-    let mut abandoned = Vec::new();
+    let (began, mut abandoned) = (turn.now, Vec::new());
     for input in inputs.drain(..) {
         match input {
             LaneInput::Start(request) => turn.start(request),
@@ -54,14 +54,10 @@ pub(super) fn run<O, Io: LaneIo<O>>(
     turn.abandon(abandoned);
     turn.release_committed();
     turn.renew();
+    turn.settle();
     // Deadlines come last, so that a response that is ready never counts as overdue.
-    turn.update_slots();
-    turn.wake_due();
-    turn.update_slots();
-    while !turn.lane.local.is_empty() {
-        turn.serve_local();
-        turn.update_slots();
-    }
+    turn.wake_due(began);
+    turn.settle();
     turn.send_batches();
 }
 
@@ -83,7 +79,8 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
         let first = match request.first {
             Some(FirstStep::Effect(effect)) => Some(effect),
             Some(FirstStep::Deferred(tag, read)) => {
-                self.io.defer(slot.call(self.me, tag, true, true), read);
+                self.io
+                    .defer(slot.call(self.me, tag, true, true, self.now), read);
                 None
             }
             None => None,
@@ -169,21 +166,32 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
         }
     }
 
-    /// Wakes the coordinators whose deadlines have passed, and reports their replicas as slow.
-    fn wake_due(&mut self) {
-        for key in self.lane.slots.take_due(self.now) {
+    /// Wakes the coordinators whose deadlines had passed when the turn `began`. Reports the replicas
+    /// that have not answered a request of an earlier turn as slow.
+    fn wake_due(&mut self, began: Time) {
+        for key in self.lane.slots.take_due(began) {
             let slot = self.lane.slots.change(key).expect("it was just listed");
             if slot.coordinator.next_deadline().is_none() {
                 continue;
             }
             if slot.coordinator.are_requests_overdue(self.now) {
-                for call in slot.calls.iter_mut().flatten().filter(|call| call.is_timed) {
+                let calls = slot.calls.iter_mut().flatten();
+                for call in calls.filter(|call| call.is_timed && call.queued_at < began) {
                     call.is_overdue = true;
                     self.io.set_slow(call.to, call.tag.op_class(), true);
                 }
             }
             slot.coordinator.wake(self.now);
             self.take_effects(key, None);
+        }
+    }
+
+    /// Serves local requests until none is left, and brings all slots up to date.
+    fn settle(&mut self) {
+        self.update_slots();
+        while !self.lane.local.is_empty() {
+            self.serve_local();
+            self.update_slots();
         }
     }
 
@@ -276,7 +284,7 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
                     mut request,
                 } => {
                     let is_timed = !matches!(request, PeerRequest::Range(_));
-                    let call = slot.call(to, tag, request.is_read(), is_timed);
+                    let call = slot.call(to, tag, request.is_read(), is_timed, self.now);
                     self.io.inspect_request(to, call, &mut request);
                     if to == self.me {
                         lane.local.push((call, request));

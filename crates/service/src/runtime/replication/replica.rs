@@ -24,7 +24,7 @@ use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
 use ringwood_wire::{Encoded, Kind};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::{Overdue, ReplicationDriver};
 use crate::telemetry::{Page, label};
@@ -85,13 +85,16 @@ impl ReplicationDriver {
     ) -> PeerReply {
         let is_read = serving.queued_request().is_some_and(PeerRequest::is_read);
         let coordinator = (self.node.identity().node, call.coordinator());
+        let until = self.instant(call.until);
         let mut read = is_read.then(|| self.queued.register(coordinator));
         tokio::select! {
             biased;
             Some(_) = async { Some(read.as_mut()?.cancel.changed().await) } => {
                 PeerReply::Failed(Failure::Overloaded)
             }
-            reply = self.await_reply(serving, self.instant(call.until), Overdue::Drop) => reply,
+            reply = self.await_reply(serving, until, Overdue::Drop) => reply,
+            // A hung log must not keep the request in memory. It may have taken effect.
+            () = sleep_until(until) => PeerReply::Failed(Failure::NoResponse),
         }
     }
 
