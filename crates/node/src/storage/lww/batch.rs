@@ -116,7 +116,11 @@ impl<'a> VersionBatch<'a> {
 
     /// Returns whether this version, or a later one of its key, may be staged.
     pub(super) fn supersedes(&mut self, arrival: &ReplicatedVersion<'_>) -> bool {
-        let wins = |one: &Staged<'_>| one.version >= arrival.version && one.key == arrival.key;
+        let wins = |one: &Staged<'_>| {
+            one.partition == arrival.partition
+                && one.key == arrival.key
+                && one.version >= arrival.version
+        };
         self.guard.may_change(arrival.partition, arrival.key) && self.staged.iter().any(wins)
     }
 
