@@ -48,8 +48,7 @@ mod tokens;
 
 pub use eventual::implied_namespace;
 pub use keys::{
-    ChangeOptions, GetOptions, GuardedRead, IncrementOptions, Keys, NamespaceHandle, Read,
-    StrongOnly, Writer,
+    ChangeOptions, GetOptions, GuardedRead, Keys, NamespaceHandle, Read, StrongOnly, Writer,
 };
 pub use strong::GuardedStrong;
 pub(crate) use tokens::loggable;

@@ -29,7 +29,7 @@ use super::routes::Action;
 /// Runs the handler for the route of `call`.
 pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
     let action = call.route.action;
-    if !call.is_read() && !action.writes_one_key() {
+    if !call.is_read() && !action.writes_one_key() && action != Action::Batch {
         preconditions::reject_on_write(call.headers)?;
     }
     let ignored = Ignored::of(&call);

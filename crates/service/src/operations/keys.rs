@@ -28,7 +28,7 @@ use crate::data::{
 use crate::error::{Result, ServiceError};
 use crate::gate::{Gate, Guarded, Pass};
 
-pub use options::{ChangeOptions, GetOptions, IncrementOptions, StrongOnly};
+pub use options::{ChangeOptions, GetOptions, StrongOnly};
 pub use writer::Writer;
 
 /// The keys of all namespaces. The methods have the errors that [`Guarded`] describes.

@@ -15,7 +15,7 @@ use crate::admission::Deadline;
 use crate::context::{Caller, Protocol};
 use crate::data::PerMode::Eventual;
 use crate::data::{Counter, Increment, Lookup, SetKey, WriteOptions};
-use crate::operations::{ChangeOptions, IncrementOptions, Read};
+use crate::operations::{ChangeOptions, Read};
 
 fn service_on(disk: &FaultyDisk, tokens: Option<TokenStore>) -> Service {
     let mut config = NodeConfig::new("store");
@@ -130,9 +130,8 @@ async fn increment_with_an_id_counts_once_and_is_unknown_without_a_quorum() {
         let mut options = ChangeOptions::default();
         options.write.consistency.write = Some(Level::Exactly(replicas));
         let writer = service.keys().of(None).writer(options).unwrap();
-        let options = IncrementOptions::default();
         writer
-            .increment(&context, "hits".into(), increment, options)
+            .increment(&context, "hits".into(), increment, None)
             .await
     };
     for _ in 0..2 {

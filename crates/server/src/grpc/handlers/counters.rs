@@ -6,7 +6,6 @@ use ringwood_node::Namespace;
 use ringwood_proto::v1 as pb;
 use ringwood_service::Result;
 use ringwood_service::data::Increment;
-use ringwood_service::operations::IncrementOptions;
 use ringwood_types::Incarnation;
 
 use super::options::{self, non_empty};
@@ -35,12 +34,10 @@ pub(in crate::grpc) async fn increment(
         id: write.idempotency_key.take(),
         actor: request.actor.map(Incarnation::new),
     };
-    let writer = keys.writer(options::change(&write, request.checks))?;
-    let options = IncrementOptions {
-        default_id: None,
-        ttl: options::strong_only("ttl", request.ttl.is_some(), || options::ttl(request.ttl)),
-    };
-    let incremented = writer.increment(&context, request.key, increment, options);
+    let (mut options, ttl) = (options::change(&write, request.checks), request.ttl);
+    options.counter_ttl = options::strong_only("ttl", ttl.is_some(), || options::ttl(ttl));
+    let writer = keys.writer(options)?;
+    let incremented = writer.increment(&context, request.key, increment, None);
     Ok(values::increment(incremented.await?))
 }
 

@@ -12,7 +12,7 @@ use ringwood_node::{BatchItem, Put};
 use super::call::Call;
 use super::replies::{self, NextItem};
 use crate::http::request::json::{decode_key, decode_value, invalid, parse};
-use crate::http::request::params;
+use crate::http::request::{params, preconditions};
 use crate::http::reservations::reserve_response;
 use crate::http::response::FullResponse;
 use crate::http::response::json::{self, LazyText};
@@ -20,7 +20,9 @@ use crate::http::response::problem::{Problem, Result};
 use crate::http::routes::Dialect;
 
 pub(super) async fn run(call: &mut Call<'_>) -> Result<FullResponse> {
-    let (namespace, encoding) = (call.namespace()?, params::encoding(&mut call.query)?);
+    let namespace = call.namespace()?;
+    preconditions::reject_on_write(call.headers)?;
+    let encoding = params::encoding(&mut call.query)?;
     let writer = call.writer(call.keys(&namespace))?;
     let received = (call.read_json().await).map_err(Problem::with_streaming_hint)?;
     let mut body = match call.route.dialect {

@@ -117,6 +117,10 @@ impl<'a> Call<'a> {
             }),
             _ => StrongOnly::default(),
         };
+        let counter_ttl = match action {
+            Action::CounterIncrement => self.query.take_strong_only(&["ttl"], params::ttl),
+            _ => StrongOnly::default(),
+        };
         let precondition = preconditions::of_write(headers);
         let checks = || Ok(strong::preconditions(headers)?);
         let writer = keys.writer(ChangeOptions {
@@ -125,6 +129,7 @@ impl<'a> Call<'a> {
             idempotency_key: StrongOnly::ignorable(strong::idempotency_key(headers)),
             checks: StrongOnly::new(precondition, preconditions::unsupported, checks),
             lease,
+            counter_ttl,
         })?;
         self.query.finish()?;
         Ok(writer)

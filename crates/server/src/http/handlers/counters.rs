@@ -4,14 +4,12 @@ use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_api::json::CountBody;
 use ringwood_service::data::Increment;
-use ringwood_service::operations::IncrementOptions;
 use ringwood_types::Incarnation;
 
 use super::call::Call;
 use super::ignored::{Ignored, chosen_key, is_legacy_key};
 use super::replies;
 use crate::http::request::json::parse_optional;
-use crate::http::request::params;
 use crate::http::response::FullResponse;
 use crate::http::response::problem::{Problem, Result};
 
@@ -24,7 +22,6 @@ pub(super) async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
 pub(super) async fn increment(call: &mut Call<'_>) -> Result<FullResponse> {
     let namespace = call.named_namespace()?;
     let key = Bytes::copy_from_slice(&call.key()?);
-    let ttl = call.query.take_strong_only(&["ttl"], params::ttl);
     let writer = call.writer(call.keys(&namespace))?;
     let received = call.read_json().await?;
     let body: CountBody = parse_optional(&received.bytes)?;
@@ -41,8 +38,7 @@ pub(super) async fn increment(call: &mut Call<'_>) -> Result<FullResponse> {
         ..Ignored::of(call)
     };
     let default_id = default_id.map(Bytes::copy_from_slice);
-    let options = IncrementOptions { default_id, ttl };
-    let incremented = writer.increment(&call.context, key, Increment { by, id, actor }, options);
+    let incremented = writer.increment(&call.context, key, Increment { by, id, actor }, default_id);
     replies::increment(incremented.await?, ignored)
 }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
+use ringwood_api::error::Code;
 use ringwood_node::Put;
 use ringwood_service::RequestContext;
 use ringwood_service::data::{Download, Fetched};
@@ -23,7 +24,7 @@ use crate::http::app::App;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::request::params;
 use crate::http::request::query::Query;
-use crate::http::response::problem::Result;
+use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, empty};
 use crate::http::routes::{self, Action, Route};
 
@@ -92,6 +93,10 @@ async fn download(
         params::namespace(route.namespace)?,
     );
     let namespace = namespaces.resolve(context, Action::RawGet.operation(), name.as_deref())?;
+    if chunks.namespace.is_some_and(|id| id != namespace.id()) {
+        let detail = "the namespace was dropped during the read";
+        return Err(Problem::new(Code::NamespaceNotFound, detail));
+    }
     let mut download = Download::new(namespace, Bytes::copy_from_slice(key), chunks.value)?;
     if let Some(part) = chunks.part {
         download.select(part);

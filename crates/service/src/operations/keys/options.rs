@@ -1,6 +1,5 @@
 //! The options of the operations on keys, as a client states them for a namespace of either mode.
 
-use bytes::Bytes;
 use ringwood_node::Ttl;
 use ringwood_strong::model::{Check, LeaseId, ReadMode};
 
@@ -74,13 +73,6 @@ pub struct ChangeOptions<'a> {
     pub checks: StrongOnly<Vec<Check>>,
     /// The lease of a put.
     pub lease: StrongOnly<LeaseId>,
-}
-
-/// The further options of an increment.
-#[derive(Default)]
-pub struct IncrementOptions {
-    /// The id that an eventual namespace uses if the increment has none.
-    pub default_id: Option<Bytes>,
-    /// The time to live of the counter.
-    pub ttl: StrongOnly<Ttl>,
+    /// The time to live of an incremented counter.
+    pub counter_ttl: StrongOnly<Ttl>,
 }

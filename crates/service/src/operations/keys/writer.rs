@@ -4,11 +4,11 @@ use std::iter;
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
-use ringwood_node::{BatchItem, DEFAULT_NAMESPACE, Put};
+use ringwood_node::{BatchItem, DEFAULT_NAMESPACE, Put, Ttl};
 use ringwood_strong::model::{self, Check, LeaseId, OpResult, limits};
 
 use super::NamespaceHandle;
-use super::options::{ChangeOptions, IncrementOptions};
+use super::options::ChangeOptions;
 use crate::admission::ChunkMemory;
 use crate::auth::{Extent, Operation, Target};
 use crate::context::RequestContext;
@@ -29,6 +29,7 @@ pub struct Writer<'a> {
     causal_context: Option<String>,
     checks: Vec<Check>,
     lease: Option<LeaseId>,
+    counter_ttl: Ttl,
 }
 
 #[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
@@ -51,6 +52,7 @@ impl<'a> Writer<'a> {
             causal_context: options.causal_context,
             checks,
             lease,
+            counter_ttl: options.counter_ttl.accept(is_strong)?.unwrap_or_default(),
         })
     }
 
@@ -127,23 +129,23 @@ impl<'a> Writer<'a> {
     }
 
     /// Adds to a counter. A strong namespace uses the id as the idempotency key, and has no actors.
+    /// An eventual namespace uses `default_id` if the increment has no id.
     pub async fn increment(
         mut self,
         context: &RequestContext<'_>,
         key: Bytes,
         mut increment: Increment,
-        options: IncrementOptions,
+        default_id: Option<Bytes>,
     ) -> Result<Incremented> {
-        let ttl = options.ttl.accept(self.handle.strong().is_some())?;
         let Some(strong) = self.handle.strong() else {
-            increment.id = increment.id.or(options.default_id);
+            increment.id = increment.id.or(default_id);
             let (counters, name) = (self.handle.counters(), self.handle.name());
             let counter = counters.increment(context, name, key, increment, self.write.options);
             return counter.await.map(PerMode::Eventual);
         };
         check_strong_increment(&increment, &self.write)?;
         self.write.idempotency_key = self.write.idempotency_key.or(increment.id);
-        let expiry = Strong::expiry(strong.namespace(), ttl.unwrap_or_default())?;
+        let expiry = Strong::expiry(strong.namespace(), self.counter_ttl)?;
         let pass = self.enter(context, Operation::CounterIncrement, &key)?;
         let (by, write) = (increment.by, own_write(context, self.write));
         let operation = model::Operation::Increment { key, by, expiry };

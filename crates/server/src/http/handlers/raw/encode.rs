@@ -14,7 +14,7 @@ use ringwood_node::{Entry, ReplicaAcks};
 use ringwood_service::data::PerMode::{Eventual, Strong};
 use ringwood_service::data::{Applied, Fetched, KeyState, LargeValue, Lookup};
 use ringwood_strong::model::OpResult;
-use ringwood_types::ContextToken;
+use ringwood_types::{ContextToken, NamespaceId};
 
 use crate::http::handlers::call::Call;
 use crate::http::handlers::ignored::Ignored;
@@ -44,6 +44,8 @@ pub(crate) struct Chunks {
     pub(super) value: LargeValue,
     /// The bytes to send, or `None` if the response has no body.
     pub(super) part: Option<Range<u64>>,
+    /// The namespace that was read, if the result names it.
+    pub(super) namespace: Option<NamespaceId>,
 }
 
 /// The request and the response of a raw read.
@@ -96,7 +98,10 @@ impl ReadEncoder<'_> {
         }
         add_expiry(headers, record.expires_at);
         let stored_type = record.content_type.as_deref();
-        let wanted = self.select(etag.as_bytes(), stored_type, &record.value)?;
+        let mut wanted = self.select(etag.as_bytes(), stored_type, &record.value)?;
+        if let Wanted::Large(chunks) = &mut wanted {
+            chunks.namespace = Some(state.namespace);
+        }
         self.response.headers_mut().append(header::ETAG, etag);
         Ok(self.set_body(record.value, wanted))
     }
@@ -116,7 +121,11 @@ impl ReadEncoder<'_> {
             (self.response.headers_mut()).append(header::CONTENT_LENGTH, decimal(end - start));
         }
         let part = part.filter(|_| *self.method != Method::HEAD);
-        Ok(Wanted::Large(Box::new(Chunks { value, part })))
+        Ok(Wanted::Large(Box::new(Chunks {
+            value,
+            part,
+            namespace: None,
+        })))
     }
 
     /// Applies the preconditions and then the range to a value of `len` bytes, and sets the status
