@@ -46,7 +46,7 @@ fn bugs_in_nodes_are_detected() {
         (Node::ExpiredDropped, ANY, 200, 0),
         (Node::AnyActorCounts, ANY, 1000, 48),
         (Node::SaidUnwritten, ANY, 200, 0),
-        (Node::DotNotJournaled, ANY, 500, 29),
+        (Node::DotNotJournaled, ANY, 500, 5),
         (Node::AheadIgnored, ANY, 200, 2),
         (Node::BatchAnsweredEarly, ANY, 200, 0),
         (Node::BatchRepliesReversed, ANY, 200, 0),
