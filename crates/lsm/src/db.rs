@@ -219,7 +219,6 @@ impl Db {
 
     /// Runs `work`, and starts to commit the batches that it [submits](Db::submit) on this thread
     /// only when it returns. They then usually share one log sync.
-    /// If calls are nested, the outermost one starts the commit.
     ///
     /// This is an optimisation and gives no atomicity: a write of another thread can start the
     /// commit earlier. `work` must not wait for a ticket, except with [`Db::wait_for`].
@@ -283,15 +282,6 @@ impl Db {
     #[must_use]
     pub fn synced(&self) -> SeqNo {
         self.inner.store.commit.synced()
-    }
-
-    /// Returns the serial number of the oldest unfinished group commit, without waiting for the disk.
-    ///
-    /// If two calls return the same number, writes were queued throughout and none completed.
-    /// Rejected writes and writes in a write stall are not queued.
-    #[must_use]
-    pub fn pending_commit(&self) -> Option<u64> {
-        self.inner.store.commit.pending()
     }
 
     /// Takes a consistent snapshot of all keyspaces. Pass it to reads in [`ReadOptions::snapshot`].

@@ -30,7 +30,7 @@ pub(crate) const DIRECTORY_KEY: &[u8] = b"strong-directory";
 const KEY: &[u8] = b"identity";
 
 /// The format version of a node's store. A store has the lowest one that describes its contents.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeFormat {
     /// Every release reads the store.
     Baseline = 1,
@@ -47,8 +47,7 @@ pub(crate) enum NodeFormat {
     /// The store has a large value, the default level `each-quorum`, or metadata that can describe
     /// regions. It needs release 0.9.0.
     LargeValues = 6,
-    /// The store belongs to a cluster that has recorded peer protocol 9, and may have a dot journal.
-    /// It needs release 0.10.0.
+    /// The store belongs to a cluster that has recorded peer protocol 9. It needs release 0.10.0.
     WaitQueues = 7,
 }
 

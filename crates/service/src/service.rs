@@ -23,12 +23,13 @@ use crate::backend::Backend;
 use crate::backup::{BackupRuntime, Backups};
 use crate::context::{Caller, RequestContext};
 use crate::data::redis::{Redis, RedisState};
-use crate::data::{Large, Sets, Strong};
+use crate::data::{Counters, Kv, Large, Sets, Strong};
 use crate::encryption::KeyFiles;
 use crate::error::{Result, ServiceError};
 use crate::gate::{Gate, Guarded};
 use crate::housekeeping;
-use crate::operations::{GuardedStrong, Keys, loggable};
+use crate::operations::GuardedStrong;
+use crate::operations::loggable;
 use crate::runtime::{Member, ReplicationDriver};
 use crate::telemetry::history::RequestCounts;
 use crate::tls::ClientTls;
@@ -238,7 +239,7 @@ impl Service {
         self.waiters.count()
     }
 
-    /// Returns the operations that only a strong namespace has.
+    /// Returns the operations on a strong namespace.
     ///
     /// # Errors
     /// `OTHER_KIND` if the namespace is eventual.
@@ -247,29 +248,30 @@ impl Service {
         Ok(GuardedStrong::new(self.gate.guard(strong), namespace))
     }
 
-    /// Returns the operations on keys and counters, in namespaces of either mode.
-    #[inline]
+    /// Returns the operations on the keys of eventual namespaces.
     #[must_use]
-    pub fn keys(&self) -> Keys<'_> {
-        Keys {
-            gate: &self.gate,
-            backend: &self.backend,
-            waiters: &self.waiters,
-        }
+    pub fn kv(&self) -> Guarded<'_, Kv<'_>> {
+        self.gate.guard(Kv::new(&self.backend))
     }
 
-    /// Returns the operation that downloads large values.
+    /// Returns the operations on large values.
     #[must_use]
     pub fn large(&self) -> Guarded<'_, Large<'_>> {
         self.gate.guard(Large::new(&self.backend, &self.waiters))
     }
 
     /// Returns the size of the largest value that `namespace` stores in one piece, in bytes. A larger
-    /// one needs [`Writer::upload`](crate::operations::Writer::upload).
+    /// one needs [`Service::large`].
     #[inline]
     #[must_use]
     pub fn value_len_max(&self, namespace: &Namespace) -> usize {
         Large::new(&self.backend, &self.waiters).value_len_max(namespace)
+    }
+
+    /// Returns the operations on counters.
+    #[must_use]
+    pub fn counters(&self) -> Guarded<'_, Counters<'_>> {
+        self.gate.guard(Counters::new(&self.backend))
     }
 
     /// Returns the operations on sets.

@@ -13,9 +13,8 @@
 //! | `state`, `overlay`, `view` | The rows, in the engine and on their way there |
 //! | `draft`, `evaluate`, `expiry`, `idempotency` | From a request to its result and effects |
 //! | `serve`, `tasks`, `job` | Running requests, and waiting for locks and for the disk |
-//! | `plain` | The short path for a get or a put of one key |
 //! | `queues` | The order of the clients that wait for a lock, an element or a claim |
-//! | `direct` | Reads on other threads |
+//! | `direct` | Read-only programs on other threads |
 //! | `turn`, `timers`, `pins`, `deletions` | The leader's log and memory; the host of [`commit`](crate::commit) |
 //!
 //! # Invariants
@@ -40,7 +39,6 @@ mod interface;
 mod job;
 mod overlay;
 mod pins;
-mod plain;
 mod queues;
 mod request;
 mod serve;
@@ -56,8 +54,6 @@ pub(crate) use direct::DirectReader;
 pub use interface::{Barrier, Context, Output, StateStore};
 pub use job::{Job, JobResult};
 pub use request::{RequestId, ShardRequest, ShardResponse};
-
-use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_lsm::{Batch, ReadTier};
@@ -116,7 +112,7 @@ impl Shard {
     ///
     /// # Errors
     /// [`Error::Storage`] if the entry is malformed. The shard is unchanged.
-    pub fn apply(&mut self, revision: Revision, entry: Option<&Arc<[u8]>>) -> Result<(), Error> {
+    pub fn apply(&mut self, revision: Revision, entry: Option<&[u8]>) -> Result<(), Error> {
         self.state.apply(revision, entry)
     }
 
@@ -223,7 +219,7 @@ impl Shard {
         &mut self,
         context: Context,
         id: RequestId,
-        request: Arc<ShardRequest>,
+        request: ShardRequest,
         deadline: Time,
         out: &mut Vec<Output>,
     ) {

@@ -27,7 +27,6 @@ mod hold;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::ops::Range;
 use std::sync::{Arc, PoisonError};
 
 use crate::batch::Batch;
@@ -131,8 +130,6 @@ impl Drop for DeferGuard<'_> {
 #[derive(Debug)]
 struct Queue {
     groups: VecDeque<Group>,
-    /// The serial numbers of the groups that are queued or being committed.
-    unfinished: Range<u64>,
     has_leader: bool,
     /// Number of threads blocked in [`CommitQueue::become_leader`].
     leader_waiters: u32,
@@ -142,8 +139,7 @@ struct Queue {
     last_members: u32,
     failure: Option<Error>,
     closed: bool,
-    /// Up to two empty buffers, because one group fills while another is written.
-    spares: Vec<Frame>,
+    spare: Option<Frame>,
     group_len_max: usize,
 }
 
@@ -183,14 +179,13 @@ impl CommitQueue {
     ) -> Self {
         let queue = Queue {
             groups: VecDeque::new(),
-            unfinished: 0..0,
             has_leader: false,
             leader_waiters: 0,
             has_sleepers: false,
             last_members: 0,
             failure: None,
             closed: false,
-            spares: Vec::new(),
+            spare: None,
             group_len_max: GROUP_LEN_MAX.min(payload_len_max),
         };
         Self {
@@ -215,14 +210,6 @@ impl CommitQueue {
     /// The sequence number up to which all changes are known to be durable.
     pub(crate) fn synced(&self) -> SeqNo {
         SeqNo::new(self.synced.load(Ordering::Acquire))
-    }
-
-    /// The serial number of the oldest group that has no outcome yet.
-    pub(crate) fn pending(&self) -> Option<u64> {
-        let queue = self.lock();
-        // Closing or failing the queue discards its groups.
-        let is_open = !queue.closed && queue.failure.is_none();
-        (is_open && !queue.unfinished.is_empty()).then_some(queue.unfinished.start)
     }
 
     /// Records that all published changes are durable. Leadership rules out concurrent writes.
@@ -551,11 +538,8 @@ impl CommitQueue {
             }
             Err(_) => {}
         }
-        queue.unfinished.start += 1;
         frame.clear();
-        queue.spares.retain(Frame::is_small);
-        queue.spares.truncate(1);
-        queue.spares.push(frame);
+        queue.spare = Some(frame);
         drop(queue);
         let committed = result.is_ok();
         completion.complete(result);
@@ -646,9 +630,8 @@ impl Queue {
             group.frame.payload_len() + batch.encoded_len() > self.group_len_max
         });
         if full {
-            self.unfinished.end += 1;
             self.groups.push_back(Group {
-                frame: (self.spares.pop()).unwrap_or_else(|| Frame::within(budget)),
+                frame: (self.spare.take()).unwrap_or_else(|| Frame::within(budget)),
                 durability: Durability::Buffered,
                 members: 0,
                 outcome: Arc::default(),

@@ -132,7 +132,7 @@ impl<S: Joinable> Read<S> {
             fenced: None,
             repaired: Members::default(),
             repairing: Members::default(),
-            effects: VecDeque::with_capacity(2),
+            effects: VecDeque::new(),
             planted,
         };
         read.begin(now);

@@ -124,8 +124,12 @@ impl<M: MemberId> Members<M> {
     /// Returns all members in ascending order.
     #[must_use]
     pub fn all(&self) -> Vec<M> {
-        let mut all = [&self.voters[..], &self.learners, &self.outgoing].concat();
-        all.sort_unstable();
+        let mut all = sorted(
+            [&self.voters, &self.learners, &self.outgoing]
+                .into_iter()
+                .flatten()
+                .copied(),
+        );
         all.dedup();
         all
     }

@@ -504,8 +504,6 @@ encoded_variants!(Feature {
     10 => LargeValues {},
     11 => WaitQueues {},
     12 => PartialFailures {},
-    13 => ConditionalReads {},
-    14 => BatchedLog {},
 });
 
 encoded_variants!(AutoRebalance {

@@ -43,10 +43,6 @@ pub enum Feature {
     WaitQueues,
     /// Nodes report slow disks and cut links, and route requests around them.
     PartialFailures,
-    /// A replica omits a record that is not newer than the coordinator's.
-    ConditionalReads,
-    /// A row of a shard's log holds several entries, and a snapshot has several chunks in flight.
-    BatchedLog,
 }
 
 impl Feature {
@@ -62,10 +58,7 @@ impl Feature {
             Self::Programs => 6,
             Self::Tokens | Self::EncryptedBackups => 7,
             Self::LargeValues | Self::Regions => 8,
-            Self::WaitQueues
-            | Self::PartialFailures
-            | Self::ConditionalReads
-            | Self::BatchedLog => 9,
+            Self::WaitQueues | Self::PartialFailures => 9,
         }
     }
 
@@ -81,10 +74,7 @@ impl Feature {
             Self::Programs => "0.7.0",
             Self::Tokens | Self::EncryptedBackups => "0.8.0",
             Self::LargeValues | Self::Regions => "0.9.0",
-            Self::WaitQueues
-            | Self::PartialFailures
-            | Self::ConditionalReads
-            | Self::BatchedLog => "0.10.0",
+            Self::WaitQueues | Self::PartialFailures => "0.10.0",
         }
     }
 }
@@ -102,10 +92,8 @@ impl fmt::Display for Feature {
             Self::EncryptedBackups => "an encrypted backup",
             Self::Regions => "a region",
             Self::LargeValues => "a large value",
-            Self::BatchedLog => "a log row with several entries",
             Self::WaitQueues => "waiting in order of arrival",
             Self::PartialFailures => "routing around a slow disk or a cut link",
-            Self::ConditionalReads => "a conditional read of a replica",
         })
     }
 }

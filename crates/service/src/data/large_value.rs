@@ -39,11 +39,9 @@ impl LargeValue {
         self.manifest.as_ref()?.content_type.as_deref()
     }
 
-    /// Like [`LargeValue::of_entry`], for a stored content type and value.
+    /// INVARIANT stream-1: the content type alone decides, so a damaged manifest is hidden too.
     #[inline]
-    #[must_use]
-    pub fn of(content_type: Option<&str>, value: &[u8]) -> Option<Self> {
-        // INVARIANT stream-1: the content type alone decides, so a damaged manifest is hidden too.
+    fn of(content_type: Option<&str>, value: &[u8]) -> Option<Self> {
         is_manifest(content_type).then(|| Self {
             manifest: Manifest::of(content_type, value).ok().flatten(),
         })

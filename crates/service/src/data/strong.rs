@@ -52,24 +52,15 @@ impl<'a> Strong<'a> {
         waiters: &'a Waiters,
         namespace: &'a Arc<Namespace>,
     ) -> Result<Self> {
-        Self::of(backend, waiters, namespace).ok_or_else(|| {
+        if !namespace.policy().is_strong() {
             let detail = format!(
                 "namespace {:?} is eventual, so it has no transactions, watches, leases or locks; \
                  create a namespace with the mode strong",
                 namespace.name()
             );
-            ServiceError::new(Code::OtherKind, detail)
-        })
-    }
-
-    /// Returns `None` if `namespace` is eventual.
-    #[inline]
-    pub(crate) fn of(
-        backend: &'a Backend,
-        waiters: &'a Waiters,
-        namespace: &'a Arc<Namespace>,
-    ) -> Option<Self> {
-        namespace.policy().is_strong().then_some(Self {
+            return Err(ServiceError::new(Code::OtherKind, detail));
+        }
+        Ok(Self {
             backend,
             waiters,
             namespace,

@@ -1,18 +1,22 @@
 //! The replication driver: runs quorum coordinators and serves replica requests.
 //!
 //! For a request whose replicas are on other nodes, [`Node::execute`](ringwood_node::Node::execute)
-//! returns a coordinator, which is a sans-I/O state machine. `lanes` hands it to one of the node's
-//! [lanes](ringwood_node::Lane), and `lane_task` connects each lane to the network, the log and a
-//! timer. `replica` serves the requests of coordinators on other nodes.
+//! returns a coordinator, which is a sans-I/O state machine. [`ReplicationDriver::drive`] sends its
+//! RPCs, sets its timers and passes the replies back. `replica` serves the requests of
+//! coordinators on other nodes.
+//!
+//! Each coordinator is owned by the task of its request and needs no lock. Its requests to other
+//! nodes travel in the batches of `streams`, and the responses arrive in its `mailbox`.
 //!
 //! # Invariants
 //! - `ring-3`: a coordinator's replication and read repair continue after the client has its
 //!   response or has disconnected, within the budget
 //!   [`Limits::behind_bytes`](crate::admission::Limits::behind_bytes).
 
-mod lane_task;
-mod lanes;
+mod drive;
+mod mailbox;
 mod replica;
+mod streams;
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -35,8 +39,8 @@ use crate::runtime::disk_threads::{DiskJobError, DiskThreads};
 use crate::runtime::strong::StrongRuntime;
 use crate::telemetry::history::History;
 use crate::telemetry::{DiskMonitor, Page};
-use lanes::LaneHandle;
 use replica::QueuedRequests;
+use streams::Streams;
 
 /// How long a replica that delayed a request is tried last.
 const SLOW_FOR: Duration = Duration::from_secs(5);
@@ -55,12 +59,7 @@ pub struct ReplicationDriver {
     node: Node,
     /// Unset until the node has joined a cluster.
     peers: OnceLock<Arc<Peers>>,
-    /// Unset until the first coordinator needs a lane.
-    lanes: OnceLock<Box<[LaneHandle]>>,
-    /// The number of batches sent to other nodes.
-    batches: AtomicU64,
-    /// The number of requests in those batches.
-    batched: AtomicU64,
+    streams: Streams,
     queued: QueuedRequests,
     /// The number of coordinators that have been started.
     coordinators: AtomicU64,
@@ -86,9 +85,7 @@ impl ReplicationDriver {
             disk_monitor: DiskMonitor::new(node.engine().clone()),
             node,
             peers: OnceLock::new(),
-            lanes: OnceLock::new(),
-            batches: AtomicU64::new(0),
-            batched: AtomicU64::new(0),
+            streams: Streams::default(),
             queued: QueuedRequests::default(),
             coordinators: AtomicU64::new(0),
             disk: DiskThreads::new(limits.blocking_reads, limits.blocking_queue),
@@ -210,18 +207,7 @@ impl ReplicationDriver {
         if let (Some(peers), Some(view)) = (self.peers.get(), self.node.view()) {
             peers.render(&view, page);
         }
-        page.single(
-            "ringwood_peer_batches_total",
-            "counter",
-            "Batches of replica requests sent to other nodes.",
-            self.batches.load(Relaxed),
-        );
-        page.single(
-            "ringwood_peer_batched_requests_total",
-            "counter",
-            "Replica requests in those batches.",
-            self.batched.load(Relaxed),
-        );
+        self.streams.render(page);
         self.queued.render(page);
         page.single(
             "ringwood_http_blocking_queue",

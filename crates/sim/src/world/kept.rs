@@ -142,9 +142,15 @@ impl World {
             write: level,
             sloppy: terms.sloppy.then_some(true),
         };
+        let (now, deadline) = (self.time(), self.time().after(Duration::from_millis(2500)));
         match node.execute(node.now(), consistency, request) {
-            Execution::ReplicatedKey(step) => Ok(Drive::Key(step)),
-            Execution::ReplicatedBatch(step) => Ok(Drive::Batch(step)),
+            Execution::ReplicatedKey(step) => {
+                let step = self.woken.coalesce(id, step, now, deadline);
+                Ok(Drive::Step(Box::new(step)))
+            }
+            Execution::ReplicatedBatch(step) => {
+                Ok(Drive::Step(Box::new(step.begin(now, deadline))))
+            }
             Execution::Reply(Err(error)) => Err(told(&error)),
             step => unreachable!("there is one way for these keys, and not {step:?}"),
         }

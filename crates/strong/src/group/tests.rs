@@ -10,7 +10,6 @@ mod limits;
 mod members;
 mod programs;
 mod replication;
-mod rows;
 mod sole;
 
 use std::time::Duration;

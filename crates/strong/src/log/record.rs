@@ -6,7 +6,8 @@ use ringwood_types::{Epoch, Incarnation, NodeId};
 use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 
 use super::Entry;
-use crate::format::{Command, Slot};
+use super::command::Command;
+use crate::format::Slot;
 
 /// The format of a [`CopyRecord`].
 const FORMAT: u8 = 1;

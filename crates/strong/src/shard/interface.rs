@@ -1,7 +1,5 @@
 //! The inputs and outputs of a [`Shard`](super::Shard).
 
-use std::sync::Arc;
-
 use ringwood_lsm::{Db, Keyspace};
 
 use super::job::Job;
@@ -59,8 +57,10 @@ pub enum Output {
     Append {
         /// The index that the entry must get.
         revision: Revision,
-        /// The data of the entry: a tag and the encoded [`Effects`](crate::format::Effects).
-        entry: Arc<[u8]>,
+        /// The encoded [`Effects`](crate::format::Effects).
+        entry: Vec<u8>,
+        /// Whether the entry stores new data, so that a follower with a full disk may reject it.
+        grows: bool,
     },
     /// Respond to a request.
     Respond {

@@ -13,12 +13,10 @@ use super::Encoded;
 macro_rules! primitives {
     ($($name:ty: $method:ident;)*) => {$(
         impl Encoded for $name {
-            #[inline]
             fn write(&self, to: &mut Writer) {
                 to.$method(*self);
             }
 
-            #[inline]
             fn read(from: &mut Reader<'_>) -> Option<Self> {
                 from.$method()
             }
@@ -36,12 +34,10 @@ primitives! {
 }
 
 impl Encoded for String {
-    #[inline]
     fn write(&self, to: &mut Writer) {
         to.str(self);
     }
 
-    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         from.str().map(Self::from)
     }
@@ -49,12 +45,10 @@ impl Encoded for String {
 
 /// Opaque bytes.
 impl Encoded for Box<[u8]> {
-    #[inline]
     fn write(&self, to: &mut Writer) {
         to.bytes(self);
     }
 
-    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         from.bytes().map(Self::from)
     }
@@ -62,12 +56,10 @@ impl Encoded for Box<[u8]> {
 
 /// Opaque bytes, encoded like `Box<[u8]>`.
 impl Encoded for Bytes {
-    #[inline]
     fn write(&self, to: &mut Writer) {
         to.bytes(self);
     }
 
-    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         from.bytes().map(Self::copy_from_slice)
     }
@@ -75,12 +67,10 @@ impl Encoded for Bytes {
 
 /// A zigzag varint, so that numbers near zero are short.
 impl Encoded for i64 {
-    #[inline]
     fn write(&self, to: &mut Writer) {
         to.varint(((self << 1) ^ (self >> 63)).cast_unsigned());
     }
 
-    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         let zigzag = from.varint()?;
         Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
@@ -89,7 +79,6 @@ impl Encoded for i64 {
 
 /// A byte that is 1 for `Ok` and 0 for `Err`, followed by the value.
 impl<T: Encoded, E: Encoded> Encoded for Result<T, E> {
-    #[inline]
     fn write(&self, to: &mut Writer) {
         to.bool(self.is_ok());
         match self {
@@ -98,7 +87,6 @@ impl<T: Encoded, E: Encoded> Encoded for Result<T, E> {
         }
     }
 
-    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         match from.bool()? {
             true => T::read(from).map(Ok),
@@ -108,7 +96,6 @@ impl<T: Encoded, E: Encoded> Encoded for Result<T, E> {
 }
 
 impl<T: Encoded> Encoded for Option<T> {
-    #[inline]
     fn write(&self, to: &mut Writer) {
         to.bool(self.is_some());
         if let Some(value) = self {
@@ -116,7 +103,6 @@ impl<T: Encoded> Encoded for Option<T> {
         }
     }
 
-    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         match from.bool()? {
             true => T::read(from).map(Some),

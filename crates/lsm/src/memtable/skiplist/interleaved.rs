@@ -5,16 +5,14 @@
 
 use std::ptr::NonNull;
 
-use super::{Node, SkipList};
+use super::{INDEXED_FROM, Node, Probe, SkipList};
+use crate::key::{InternalKey, SeqNo};
 use crate::util::prefetch::prefetch;
 use crate::util::sync::atomic::Ordering;
 
-/// A list of fewer bytes is likely to be in the CPU's caches already.
-const PREFETCHED_FROM: usize = 3840 << 10;
-
 /// A search in progress. `next` follows `before` on `level`, and has been prefetched.
 struct Search<'a> {
-    user: &'a [u8],
+    probe: Probe<'a>,
     level: usize,
     before: NonNull<Node>,
     next: *mut Node,
@@ -23,11 +21,11 @@ struct Search<'a> {
 impl SkipList {
     /// Prefetches the nodes that seeks to these user keys visit. Does nothing in a small list.
     pub(in crate::memtable) fn prefetch_seeks(&self, keys: &[&[u8]]) {
-        if self.filled() < PREFETCHED_FROM {
+        if self.filled() < INDEXED_FROM {
             return;
         }
         self.search_all(keys, |node| {
-            if let Some(entry) = self.newest(node) {
+            if let Some(entry) = self.entry(node) {
                 prefetch(entry.value().as_ptr());
                 Node::prefetch(self.next(entry.node, 0));
             }
@@ -38,7 +36,7 @@ impl SkipList {
     fn search_all(&self, keys: &[&[u8]], mut found: impl FnMut(*mut Node)) {
         let level = self.height.load(Ordering::Relaxed) - 1;
         let searches = keys.iter().map(|key| Search {
-            user: key,
+            probe: Probe::new(InternalKey::seek_to(key, SeqNo::MAX)),
             level,
             before: self.head,
             next: self.next(self.head, level),
@@ -58,7 +56,7 @@ impl SkipList {
     /// Compares one node and prefetches the next. Returns `false` once the search has ended.
     fn step(&self, search: &mut Search<'_>) -> bool {
         match NonNull::new(search.next) {
-            Some(node) if self.is_before(node, search.user) => search.before = node,
+            Some(node) if self.is_before(node, &search.probe) => search.before = node,
             _ if search.level == 0 => return false,
             _ => search.level -= 1,
         }
@@ -71,7 +69,7 @@ impl SkipList {
 #[cfg(all(test, not(shuttle)))]
 mod tests {
     use super::*;
-    use crate::key::{InternalKey, Kind, SeqNo};
+    use crate::key::Kind;
 
     #[test]
     fn interleaved_searches_end_at_the_nodes_that_seeks_find() {
@@ -82,7 +80,7 @@ mod tests {
         }
         let mut found = Vec::new();
         list.search_all(&[&[255], &[], &[100], &[101], &[100]], |node| {
-            found.push(list.newest(node).map(|entry| entry.key().user[0]));
+            found.push(list.entry(node).map(|entry| entry.key().user[0]));
         });
         found.sort_unstable();
         assert_eq!(found, [None, Some(10), Some(100), Some(100), Some(103)]);

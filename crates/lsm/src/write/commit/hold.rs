@@ -45,8 +45,6 @@ impl CommitQueue {
 impl Drop for Hold<'_> {
     fn drop(&mut self) {
         HELD.with(|held| held.set(self.outer));
-        if !self.queue.is_held() {
-            self.queue.start_commit();
-        }
+        self.queue.start_commit();
     }
 }

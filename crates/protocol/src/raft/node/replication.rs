@@ -8,7 +8,6 @@ use super::super::entry::{Entry, Payload};
 use super::super::index::{Index, Term};
 use super::super::injected_bugs::Plant;
 use super::super::message::{Body, Round};
-use super::catch_up::CatchUp;
 use super::{RaftNode, RoleState};
 use crate::time::Time;
 
@@ -26,8 +25,8 @@ pub(super) struct Progress {
     pub(super) heard: Time,
     /// The timeout of the snapshot in flight, if any.
     pub(super) snapshot_until: Option<Time>,
-    /// The chunks that are on their way from the disk.
-    pub(super) catch_up: CatchUp,
+    /// The first index and the timeout of the last chunk that was requested from the disk.
+    pub(super) fetching: Option<(Index, Time)>,
     /// The latest round that the follower has confirmed.
     pub(super) round: Round,
     /// The round in which this record was created. Responses to earlier rounds are ignored, because
@@ -93,7 +92,7 @@ impl<M: MemberId> RaftNode<M> {
                 waiting: false,
                 heard: self.now,
                 snapshot_until: None,
-                catch_up: CatchUp::default(),
+                fetching: None,
                 round: Round::default(),
                 since: self.round,
             }
@@ -298,7 +297,6 @@ impl<M: MemberId> RaftNode<M> {
                 (peer.matched, peer.next, peer.probing) = (index, index.next(), true);
             }
             peer.waiting = true;
-            peer.catch_up.on_rejection(prev);
         }
         // The commit may have made this node step down.
         if self.role == RoleState::Leader {

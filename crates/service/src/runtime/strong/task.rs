@@ -3,6 +3,7 @@
 //! A panic in the driver or in one of its jobs does not affect eventual namespaces. The task drops
 //! the driver and starts a new one from the disk, which to the groups is a crash of this node.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -16,7 +17,7 @@ use ringwood_node::{Node, Strong};
 use ringwood_protocol::Time;
 use ringwood_redis::interpreter::Redis;
 use ringwood_strong::client::Outcome;
-use ringwood_strong::driver::{ClientId, Effect, IdMap, Input, JobResult, Settings};
+use ringwood_strong::driver::{ClientId, Effect, Input, JobResult, Settings};
 use ringwood_strong::group::DirectReads;
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinSet, spawn_blocking, yield_now};
@@ -51,7 +52,7 @@ pub(super) struct Task {
     messages: Receiver,
     /// The messages of this turn.
     received: Vec<Message>,
-    replies: IdMap<ClientId, oneshot::Sender<Outcome>>,
+    replies: BTreeMap<ClientId, oneshot::Sender<Outcome>>,
     /// The engine batch in flight.
     ticket: Option<Ticket>,
     jobs: JoinSet<JobResult>,
@@ -68,7 +69,7 @@ impl Task {
         Self {
             messages,
             received: Vec::new(),
-            replies: IdMap::default(),
+            replies: BTreeMap::new(),
             ticket: None,
             jobs: JoinSet::new(),
             cluster,

@@ -2,7 +2,6 @@
 //! target, reporting it, and handing over.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
@@ -148,13 +147,11 @@ impl Replica {
             return;
         };
         let members = self.raft.members();
-        let mut receivers = Vec::new();
-        if leadership.paused.len() + leadership.full.len() + leadership.snapshots.len() > 0 {
-            leadership.paused.retain(|_, pause| now < pause.until);
-            leadership.full.retain(|_, until| raft_now < *until);
-            (leadership.snapshots).retain(|&to, one| members.contains(to) && !one.is_over(now));
-            receivers.extend(leadership.snapshots.keys().copied());
-        }
+        leadership.paused.retain(|_, pause| now < pause.until);
+        leadership.full.retain(|_, until| raft_now < *until);
+        (leadership.snapshots).retain(|&to, one| members.contains(to) && !one.is_over(now));
+        let snapshots = leadership.snapshots.iter_mut();
+        let steps: Vec<_> = snapshots.map(|(&to, one)| (to, one.on_time(now))).collect();
         if leadership.report.take_if(|(_, at)| *at <= now).is_some() {
             leadership.is_on_target = false;
         }
@@ -174,8 +171,8 @@ impl Replica {
         let starts = may_start && leadership.preload != Preload::Running;
         leadership.is_serving |= starts;
         let steers = leadership.is_serving && !leadership.is_on_target;
-        for to in receivers {
-            self.continue_snapshot(to, turn);
+        for (to, step) in steps {
+            self.continue_snapshot(to, step, turn);
         }
         if starts {
             let led = self.call_shard(turn, false, |shard, context, out| shard.lead(context, out));
@@ -227,11 +224,12 @@ impl Replica {
         lacks_space(members.voters()) || lacks_space(members.outgoing())
     }
 
-    /// Appends an encoded command to the log.
-    pub(super) fn stage(&mut self, data: Arc<[u8]>, is_buffered: bool, turn: &mut Turn<'_>) {
+    /// Appends a command to the log.
+    pub(super) fn stage(&mut self, command: Command<'_>, is_buffered: bool, turn: &mut Turn<'_>) {
         let Some(leadership) = &mut self.leadership else {
             return;
         };
+        let data = command.encode();
         leadership.unapplied_len += log::ENTRY_OVERHEAD + data.len();
         leadership.has_staged = true;
         if let Some(index) = self.raft.stage(data) {
@@ -258,7 +256,7 @@ impl Replica {
         }
         if epoch > applied.epoch {
             leadership.retargeted = last.next();
-            return self.stage(Command::encode_retarget(epoch), false, turn);
+            return self.stage(Command::Retarget { epoch }, false, turn);
         }
         leadership.damaged.retain(|&one| members.contains(one));
         let situation = Situation {

@@ -9,13 +9,12 @@ use ringwood_service::ServiceError;
 use ringwood_service::data::{CollectionPart, ElementRange};
 use ringwood_service::operations::GuardedStrong;
 
+use super::{options, records};
 use crate::http::handlers::call::Call;
-use crate::http::handlers::replies::check_encoding;
+use crate::http::handlers::kv;
 use crate::http::request::json::{decode_value, parse};
 use crate::http::request::params;
-use crate::http::reservations::reserve_page;
 use crate::http::response::problem::{Problem, Result};
-use crate::http::response::records;
 use crate::http::response::{FullResponse, json};
 
 pub(super) async fn get(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
@@ -29,7 +28,7 @@ pub(super) async fn get(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result
     let snapshot = call.query.take("as_of")?.as_deref().map(str::parse);
     let snapshot = snapshot.transpose().map_err(ServiceError::from)?;
     call.query.finish()?;
-    let reservation = reserve_page(call.app, &mut size);
+    let reservation = kv::reserve_page(call.app, &mut size);
     let range = ElementRange {
         offset,
         limit: size.limit,
@@ -56,7 +55,7 @@ pub(super) async fn get(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result
 
 pub(super) async fn put(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let key = Bytes::copy_from_slice(&call.key()?);
-    let write = call.strong_write()?;
+    let write = options::write(&mut call)?;
     call.query.finish()?;
     // `received` keeps its memory reservation until the write is done.
     let received = call.read_elements().await?;
@@ -76,7 +75,7 @@ pub(super) async fn put(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result
 
 fn encode(kind: CollectionType, element: &Element, encoding: Encoding) -> Result<api::Element> {
     let text = |bytes: &Bytes| -> Result<String> {
-        check_encoding(bytes, encoding)?;
+        kv::check_encoding(bytes, encoding)?;
         Ok(match encoding {
             Encoding::Base64 => base64_simd::STANDARD.encode_to_string(bytes),
             Encoding::Utf8 => String::from_utf8_lossy(bytes).into_owned(),

@@ -7,9 +7,8 @@ use ringwood_lsm::Slice;
 use ringwood_service::data::{Committed, KeyState, LargeValue, collection_type};
 use ringwood_strong::model::{OpResult, Record, Revision};
 
-use crate::http::response::headers::{REPLICAS, decimal, digits};
+use crate::http::response::headers::REPLICAS;
 use crate::http::response::json::LazyText;
-use crate::http::response::problem::Problem;
 use crate::http::response::{FullResponse, entries};
 
 const REVISION: HeaderName = HeaderName::from_static("ringwood-revision");
@@ -20,7 +19,7 @@ const ONE: &str = "one";
 
 /// Describes a key with its record. Instead of a value, a collection has its type and a large value
 /// its size.
-pub(crate) fn entry(
+pub(super) fn entry(
     key: &[u8],
     record: Record,
     encoding: Encoding,
@@ -38,7 +37,7 @@ pub(crate) fn entry(
 }
 
 /// Describes a key with its type, its revisions and its lease.
-pub(crate) fn metadata(key: &[u8], record: &Record) -> EntryReply<LazyText> {
+pub(super) fn metadata(key: &[u8], record: &Record) -> EntryReply<LazyText> {
     EntryReply {
         collection: collection_type(record),
         revision: text(record.revision),
@@ -49,13 +48,13 @@ pub(crate) fn metadata(key: &[u8], record: &Record) -> EntryReply<LazyText> {
 }
 
 /// Repeats the revision as the version, for the routes that eventual namespaces have too.
-pub(crate) fn versioned(mut entry: EntryReply<LazyText>) -> EntryReply<LazyText> {
+pub(super) fn versioned(mut entry: EntryReply<LazyText>) -> EntryReply<LazyText> {
     entry.version = entry.revision.clone().map(LazyText::Utf8);
     entry
 }
 
 /// Describes a put or a delete of `key`, which left its shard at `shard_revision`.
-pub(crate) fn written(
+pub(super) fn written(
     key: &[u8],
     result: &OpResult,
     shard_revision: Revision,
@@ -83,48 +82,40 @@ pub(crate) fn written(
 }
 
 /// Formats a revision. Returns `None` if the revision is not known, as across shards.
-pub(crate) fn text(revision: Revision) -> Option<String> {
+pub(super) fn text(revision: Revision) -> Option<String> {
     (revision != Revision::NONE).then(|| revision.to_string())
 }
 
 /// Returns a revision in the form of a strong entity tag.
-pub(crate) fn etag(revision: Revision) -> HeaderValue {
-    digits(revision.get(), true)
+pub(super) fn etag(revision: Revision) -> HeaderValue {
+    HeaderValue::try_from(format!("\"{revision}\"")).expect("digits are valid in a header")
 }
 
-/// Adds the headers that describe a read of one key.
-pub(crate) fn add_read_headers(headers: &mut HeaderMap, state: &KeyState) {
-    let level = match state.is_stale {
-        true => const { HeaderValue::from_static(ONE) },
-        false => const { HeaderValue::from_static(QUORUM) },
-    };
-    headers.append(REPLICAS, level);
-    headers.append(REVISION, decimal(state.revision.get()));
-}
-
-/// Returns the 404 for a key without a record.
-pub(crate) fn not_found(state: &KeyState) -> Box<Problem> {
-    let mut problem = Problem::no_value();
-    add_read_headers(&mut problem.headers, state);
-    problem
+/// Returns the headers that describe a read of one key.
+pub(super) fn read_headers(state: &KeyState) -> [(HeaderName, HeaderValue); 2] {
+    let level = if state.is_stale { ONE } else { QUORUM };
+    [
+        (REPLICAS, HeaderValue::from_static(level)),
+        (REVISION, state.revision.get().into()),
+    ]
 }
 
 /// Adds the headers that describe a write.
-pub(crate) fn with_write_headers<T>(
+pub(super) fn with_write_headers<T>(
     mut response: FullResponse,
     done: &Committed<T>,
 ) -> FullResponse {
     let headers = response.headers_mut();
-    headers.append(REPLICAS, const { HeaderValue::from_static(QUORUM) });
+    headers.insert(REPLICAS, HeaderValue::from_static(QUORUM));
     if done.revision != Revision::NONE {
-        headers.append(REVISION, decimal(done.revision.get()));
+        headers.insert(REVISION, done.revision.get().into());
     }
     mark_replay(headers, done.replayed);
     response
 }
 
 /// Marks a response that repeats the result of an earlier request.
-pub(crate) fn mark_replay(headers: &mut HeaderMap, replayed: bool) {
+pub(super) fn mark_replay(headers: &mut HeaderMap, replayed: bool) {
     if replayed {
         headers.insert(REPLAYED, HeaderValue::from_static("true"));
     }
