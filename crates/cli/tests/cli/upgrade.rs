@@ -74,8 +74,18 @@ fn a_cluster_of_release_0_5_0_keeps_its_default_levels_and_delivers_its_intents(
 
 #[test]
 fn a_cluster_of_release_0_6_0_keeps_the_keys_leases_and_history_of_its_shards() {
+    check_strong_fixture("strong-0.6.0.tar.gz");
+}
+
+/// The same script wrote this fixture, which has node format 7 and metadata format 8.
+#[test]
+fn a_cluster_of_release_0_10_0_keeps_the_keys_leases_and_history_of_its_shards() {
+    check_strong_fixture("strong-0.10.0.tar.gz");
+}
+
+fn check_strong_fixture(name: &str) {
     let directory = tempfile::tempdir().unwrap();
-    let nodes = start_fixture("strong-0.6.0.tar.gz", directory.path());
+    let nodes = start_fixture(name, directory.path());
     wait_until("all shards have a leader, and a key has expired", || {
         let shards = get_json(&nodes[2], "/v1/cluster")["shards"].take();
         (shards["count"] == 3 && shards["leaderless"] == 0)
