@@ -173,7 +173,9 @@ const fn native(action: Action) -> Operation {
             .headers(IDEMPOTENT)
             .reply_headers(REPLAYED)
             .body(Json("TxnBody")),
-        Action::Watch => op("Stream the changes of keys", Lines("WatchLine")).query(WATCH),
+        Action::Watch => op("Stream the changes of keys", Lines("WatchLine"))
+            .query(WATCH)
+            .reply_headers(&["X-Accel-Buffering"]),
         Action::LeaseGrant => op("Grant a lease", Json("LeaseReply"))
             .headers(IDEMPOTENT)
             .reply_headers(STRONG_WRITE_REPLY)

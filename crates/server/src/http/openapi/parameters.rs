@@ -158,6 +158,7 @@ pub(super) fn response_header(name: &str) -> Header {
         "Location" => (String, "The path of the new resource"),
         "Retry-After" => (Integer, "The seconds to wait before a retry"),
         "WWW-Authenticate" => (String, "`Bearer`, if the request needs a token"),
+        "X-Accel-Buffering" => (String, "`no`, so that nginx does not delay the lines"),
         "X-Request-Id" => (String, "The id of the request"),
         _ => unreachable!("the response header {name} has no description"),
     };
