@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from containers import Container, Runtime, Spec, wait_for_cluster
-from monitoring import check_monitoring
+from monitoring import REDIS_PORT, check_monitoring
 from nodes import PATIENCE
 from programs import DEPLOY, expect_failure, run
 
@@ -82,7 +82,7 @@ def spec(project: Path, config: dict[str, Any], name: str) -> Spec:
 
 
 def add_optional_features(nodes: list[Container], binary: Path, project: Path) -> None:
-    """Adds encryption, an audit log and a backup directory, so that all metrics exist."""
+    """Adds encryption, an audit log, Redis and a backup directory, so that all metrics exist."""
     key, backups = project / "encryption.key", project / "backups"
     run(binary, "encryption", "create-key", key)
     backups.mkdir()
@@ -91,6 +91,7 @@ def add_optional_features(nodes: list[Container], binary: Path, project: Path) -
         node.spec.read_only["/run/secrets/key"] = key
         node.spec.environment["RINGWOOD_ENCRYPTION_KEY_FILE"] = "/run/secrets/key"
         node.spec.environment["RINGWOOD_AUDIT_LOG"] = "/var/lib/ringwood/audit.log"
+        node.spec.environment["RINGWOOD_RESP_LISTEN"] = f"{node.address}:{REDIS_PORT}"
 
 
 def use(nodes: list[Container]) -> None:

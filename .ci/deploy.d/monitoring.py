@@ -4,6 +4,8 @@ import json
 import math
 import re
 import shutil
+import socket
+import ssl
 import time
 from collections.abc import Iterable
 from pathlib import Path
@@ -18,6 +20,7 @@ from rules import alerts
 
 FILES = DEPLOY / "monitoring"
 ADDRESS = "127.0.0.1:9090"
+REDIS_PORT = 6379
 CLIENT = httpx.Client(base_url=f"http://{ADDRESS}/api/v1", timeout=PATIENCE, trust_env=False)
 # The values that Grafana gives to the dashboard's variables.
 VARIABLES = {"$job": "ringwood", "$instance": ".*", "$__rate_interval": "1m"}
@@ -35,6 +38,7 @@ def check_monitoring(nodes: list[Container], ca: Path, folder: Path) -> None:
     flags = [f"--config.file={config}", f"--web.listen-address={ADDRESS}"]
     with server(folder / "prometheus.log", "prometheus", *flags, cwd=folder):
         prepare(nodes[0])
+        cause_redis_error(nodes[0], ca)
         count = expect_data(nodes[0], dashboard_queries() | alert_selectors())
         wait_until("no alert is active on a healthy cluster", lambda: not active_alerts())
         nodes[2].stop()
@@ -48,6 +52,21 @@ def prepare(node: Container) -> None:
     node.ringwood("backup", "create", "file:///backups")
     thresholds = ["--suspicion-threshold=3s", "--down-threshold=4s"]
     node.ringwood("cluster", "settings", *thresholds)
+
+
+def cause_redis_error(node: Container, ca: Path) -> None:
+    """Selects a namespace that does not exist, so that the counter of errors has a series."""
+    token = node.ringwood("token", "create", "redis", "--role=reader").strip()
+    context = ssl.create_default_context(cafile=ca)
+    with (
+        socket.create_connection((node.address, REDIS_PORT), PATIENCE) as plain,
+        context.wrap_socket(plain, server_hostname=node.spec.dns_name) as connection,
+        connection.makefile("rb") as replies,
+    ):
+        for command, expected in (f"AUTH {token}", b"+OK"), ("SELECT missing", b"-ERR"):
+            connection.sendall(f"{command}\r\n".encode())
+            reply = replies.readline()
+            assert reply.startswith(expected), reply
 
 
 def send_requests(node: Container) -> None:
@@ -76,6 +95,7 @@ def alert_selectors() -> set[str]:
     """Returns the series that the alerts read. A healthy cluster has no server errors."""
     pattern = r"\b(?:up|(?:ringwood|process)_\w+)\b(?:\{[^}]*\})?"
     found = {one for alert in alerts() for one in re.findall(pattern, alert["expr"])}
+    found = {selector.replace("|INTERNAL|", "|NAMESPACE_NOT_FOUND|") for selector in found}
     return {selector.replace('"5xx"', '"4xx"') for selector in found}
 
 
