@@ -55,6 +55,7 @@ pub(crate) struct Counters {
     pub(crate) log_waits: Counter,
     /// Submissions rejected by a write stall.
     pub(crate) stalls: Counter,
+    pub(crate) records_written: Counter,
     /// Each lookup increments either this counter or the next one.
     pub(crate) gets_from_memtable: Counter,
     pub(crate) gets_from_tables: Counter,
@@ -121,6 +122,9 @@ pub struct Statistics {
     pub log_waits: u64,
     /// Writes that were delayed or rejected because background work was behind.
     pub stalls: u64,
+    /// Puts, deletes and range deletes committed in all keyspaces. Excludes those replayed from the
+    /// log when the store was opened.
+    pub records_written: u64,
     /// Number of key lookups. A memory-only lookup that is retried on disk counts twice.
     pub gets: u64,
     /// Lookups that a memtable answered.

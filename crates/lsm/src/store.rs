@@ -373,6 +373,7 @@ impl CommitTarget for Store {
             &|| Readers::At(read_points.get_or_init(|| self.read_points())),
         )
         .expect("the frame was encoded by this process");
+        self.counters.records_written.add(frame.count().into());
     }
 
     fn after_publish(&self, leader: &LeaderGuard<'_>) {

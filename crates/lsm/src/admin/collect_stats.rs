@@ -59,6 +59,7 @@ impl Store {
             log_sync_latency: counters.log_sync.read(),
             log_waits: counters.log_waits.get(),
             stalls: counters.stalls.get() + self.limits.throttle.waits(),
+            records_written: counters.records_written.get(),
             gets: counters.gets_from_memtable.get() + counters.gets_from_tables.get(),
             gets_from_memtable: counters.gets_from_memtable.get(),
             flushes: counters.flushes.get(),

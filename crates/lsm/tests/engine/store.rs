@@ -407,7 +407,7 @@ fn what_is_synced_is_there_at_the_next_open() {
     assert_eq!(db.synced(), later);
 }
 
-/// A memtable gains a filter as it grows large.
+/// The memtable's hash index grows several times.
 #[test]
 fn a_large_memtable_has_every_key() {
     let directory = tempfile::tempdir().unwrap();
@@ -426,6 +426,7 @@ fn a_large_memtable_has_every_key() {
         );
     }
     assert_eq!(db.statistics().gets_from_memtable, 5000);
+    assert_eq!(db.statistics().records_written, 5000);
 }
 
 #[test]

@@ -424,6 +424,11 @@ fn render_background(engine: &Statistics, page: &mut Page) {
             engine.gets_from_memtable,
         ),
         (
+            "ringwood_engine_records_written_total",
+            "Puts, deletes and range deletes applied to memtables, in all keyspaces.",
+            engine.records_written,
+        ),
+        (
             "ringwood_flushes_total",
             "Memtable flushes.",
             engine.flushes,
