@@ -284,6 +284,15 @@ impl Db {
         self.inner.store.commit.synced()
     }
 
+    /// Returns the serial number of the oldest unfinished group commit, without waiting for the disk.
+    ///
+    /// If two calls return the same number, writes were queued throughout and none completed.
+    /// Rejected writes and writes in a write stall are not queued.
+    #[must_use]
+    pub fn pending_commit(&self) -> Option<u64> {
+        self.inner.store.commit.pending()
+    }
+
     /// Takes a consistent snapshot of all keyspaces. Pass it to reads in [`ReadOptions::snapshot`].
     #[must_use]
     pub fn snapshot(&self) -> Snapshot {

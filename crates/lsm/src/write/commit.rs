@@ -27,6 +27,7 @@ mod hold;
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::{Arc, PoisonError};
 
 use crate::batch::Batch;
@@ -130,6 +131,8 @@ impl Drop for DeferGuard<'_> {
 #[derive(Debug)]
 struct Queue {
     groups: VecDeque<Group>,
+    /// The serial numbers of the groups that are queued or being committed.
+    unfinished: Range<u64>,
     has_leader: bool,
     /// Number of threads blocked in [`CommitQueue::become_leader`].
     leader_waiters: u32,
@@ -179,6 +182,7 @@ impl CommitQueue {
     ) -> Self {
         let queue = Queue {
             groups: VecDeque::new(),
+            unfinished: 0..0,
             has_leader: false,
             leader_waiters: 0,
             has_sleepers: false,
@@ -210,6 +214,14 @@ impl CommitQueue {
     /// The sequence number up to which all changes are known to be durable.
     pub(crate) fn synced(&self) -> SeqNo {
         SeqNo::new(self.synced.load(Ordering::Acquire))
+    }
+
+    /// The serial number of the oldest group that has no outcome yet.
+    pub(crate) fn pending(&self) -> Option<u64> {
+        let queue = self.lock();
+        // Closing or failing the queue discards its groups.
+        let is_open = !queue.closed && queue.failure.is_none();
+        (is_open && !queue.unfinished.is_empty()).then_some(queue.unfinished.start)
     }
 
     /// Records that all published changes are durable. Leadership rules out concurrent writes.
@@ -538,6 +550,7 @@ impl CommitQueue {
             }
             Err(_) => {}
         }
+        queue.unfinished.start += 1;
         frame.clear();
         queue.spare = Some(frame);
         drop(queue);
@@ -630,6 +643,7 @@ impl Queue {
             group.frame.payload_len() + batch.encoded_len() > self.group_len_max
         });
         if full {
+            self.unfinished.end += 1;
             self.groups.push_back(Group {
                 frame: (self.spare.take()).unwrap_or_else(|| Frame::within(budget)),
                 durability: Durability::Buffered,

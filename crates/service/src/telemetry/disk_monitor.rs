@@ -5,6 +5,9 @@
 //! and the difference between two readings shows how long syncs take. Writes pay nothing for this,
 //! and an idle node does not touch its disk.
 //!
+//! A commit can also wait for the disk without blocking a reading, for example for the sync of a new
+//! log segment. The monitor therefore also checks whether the same commit stays pending.
+//!
 //! The monitor counts its own checks instead of measuring time. A process that was paused or
 //! starved of CPU time therefore does not blame its disk.
 
@@ -65,10 +68,12 @@ impl DiskMonitor {
     pub(crate) async fn run(&self) {
         let mut before = self.latest();
         loop {
-            let synced = self.engine.synced();
+            let (synced, pending) = (self.engine.synced(), self.engine.pending_commit());
             let (read, ()) = tokio::join!(timeout(INTERVAL, self.read()), sleep(INTERVAL));
             // A busy log can delay a reading too, but its synced position advances.
-            let is_stalled = read.is_err() && self.engine.synced() == synced;
+            let is_blocked = read.is_err() && self.engine.synced() == synced;
+            let is_stalled =
+                is_blocked || pending.is_some() && self.engine.pending_commit() == pending;
             let (now, was) = (self.latest(), self.condition());
             self.checks().record(is_stalled, mean_sync(&before, &now));
             log_change(was, self.condition());
@@ -166,7 +171,46 @@ fn log_change(before: DiskCondition, now: DiskCondition) {
 
 #[cfg(test)]
 mod tests {
+    use ringwood_lsm::{Batch, Durability, KeyspaceOptions, Options};
+
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn commit_that_stays_pending_counts_as_a_hung_disk() {
+        let directory = tempfile::tempdir().unwrap();
+        // Without threads, a submitted batch stays pending until the test waits for it.
+        let options = Options {
+            threads: 0,
+            ..Options::new(directory.path())
+        };
+        let engine = Db::open(options).unwrap();
+        let keyspace = engine.create_keyspace("data", KeyspaceOptions::default());
+        let mut batch = Batch::new();
+        batch.put(keyspace.unwrap().id(), b"key", b"value").unwrap();
+        let submit = || engine.submit(&batch, Durability::Buffered).unwrap();
+        let monitor = DiskMonitor::new(engine.clone());
+        let is_hung_after = async |time: Duration| {
+            sleep(time).await;
+            matches!(monitor.condition(), DiskCondition::Hung(_))
+        };
+        let scenario = async {
+            let long = INTERVAL * 2 * HUNG_CHECKS;
+            // Every check sees a pending commit, but a different one. Nothing is synced.
+            for _ in 0..4 * HUNG_CHECKS {
+                let ticket = submit();
+                assert!(!is_hung_after(INTERVAL / 2).await);
+                engine.wait_for(ticket).unwrap();
+            }
+            let ticket = submit();
+            assert!(is_hung_after(long).await);
+            engine.wait_for(ticket).unwrap();
+            assert!(!is_hung_after(long).await);
+        };
+        tokio::select! {
+            () = monitor.run() => unreachable!("the monitor never ends"),
+            () = scenario => {}
+        }
+    }
 
     #[test]
     fn short_stalls_and_single_slow_syncs_raise_no_alarm() {

@@ -193,3 +193,15 @@ fn commit_4_nothing_is_written_behind_an_append_that_failed() {
     assert!(matches!(queue.failure(), Some(Error::WouldBlock)));
     assert_eq!(*target.steps.lock().unwrap(), [Step::Append(1, 1)]);
 }
+
+#[test]
+fn pending_group_advances_with_each_commit_and_ends_with_a_failure() {
+    let queue = queue(true);
+    assert_eq!(queue.pending(), None);
+    (0..2).for_each(|_| submit_value(&queue, 1));
+    assert_eq!(queue.pending(), Some(0));
+    queue.run(token_of_work(&queue), &Target::default(), 1);
+    assert_eq!(queue.pending(), Some(1));
+    queue.fail(Error::Closed);
+    assert_eq!(queue.pending(), None);
+}
