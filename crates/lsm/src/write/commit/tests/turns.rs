@@ -205,3 +205,11 @@ fn pending_group_advances_with_each_commit_and_ends_with_a_failure() {
     queue.fail(Error::Closed);
     assert_eq!(queue.pending(), None);
 }
+
+fn submit_value(queue: &CommitQueue, len: usize) {
+    let mut batch = Batch::new();
+    batch
+        .put(KeyspaceId::for_tests(0), b"key", &vec![0; len])
+        .unwrap();
+    drop(queue.submit(&batch, Durability::Synced).unwrap());
+}
