@@ -14,7 +14,8 @@ use crate::id::{BackupId, ClusterTag};
 use crate::manifest::{Manifest, Plan};
 
 /// The age in milliseconds at which an incomplete backup of the pruning cluster is abandoned. A
-/// cluster runs one job at a time, so only a backup that is about to start can be younger.
+/// cluster runs one job at a time, so only a backup that is about to start can be younger. A backup
+/// that a wrong clock dated this far ahead is abandoned too.
 const ABANDONED_AFTER: u64 = 3_600_000;
 
 /// Selects the backups that prune removes.
@@ -86,7 +87,7 @@ impl Retention {
                     !self.keeps(entry, &successors, now.saturating_sub(plan.started_at))
                 }
                 State::Incomplete(plan) => {
-                    plan.cluster == *own && now.saturating_sub(plan.started_at) > ABANDONED_AFTER
+                    plan.cluster == *own && now.abs_diff(plan.started_at) > ABANDONED_AFTER
                 }
                 State::Unreadable(_) => false,
             };
