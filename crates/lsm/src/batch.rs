@@ -131,6 +131,16 @@ impl Batch {
         Self::default()
     }
 
+    /// Reserves memory for `changes` more changes, whose keys and values have `bytes` bytes in total.
+    /// This saves copying the batch as it grows.
+    ///
+    /// # Panics
+    /// If the capacity would exceed `isize::MAX` bytes.
+    pub fn reserve(&mut self, changes: usize, bytes: usize) {
+        let headers = changes.saturating_mul(HEADER_LEN + size_of::<u64>());
+        self.bytes.reserve(headers.saturating_add(bytes));
+    }
+
     /// Lets the store accept this batch on a full disk, using the space reserved for deletes.
     ///
     /// Use this only for small records that are needed in order to free space, such as an
@@ -310,7 +320,10 @@ impl Batch {
         header[9..].copy_from_slice(&len_u32(prefix.len() + value_len).to_le_bytes());
         self.bytes
             .reserve(HEADER_LEN + key.len() + prefix.len() + value_len);
-        for part in [&header[..], key, prefix].iter().chain(parts) {
+        self.bytes.extend_from_slice(&header);
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(prefix);
+        for part in parts {
             self.bytes.extend_from_slice(part);
         }
         self.count += 1;
@@ -455,6 +468,17 @@ mod tests {
                 entry(Kind::RangeDelete, A, b"a", b"c"),
             ]
         );
+    }
+
+    #[test]
+    fn reserved_batch_does_not_grow() {
+        let mut batch = Batch::new();
+        batch.reserve(10, 10 * 8);
+        let capacity = batch.bytes.capacity();
+        for _ in 0..10 {
+            batch.put_expiring(A, b"key", b"value", 7).unwrap();
+        }
+        assert_eq!(batch.bytes.capacity(), capacity);
     }
 
     #[test]

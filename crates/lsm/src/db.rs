@@ -219,6 +219,7 @@ impl Db {
 
     /// Runs `work`, and starts to commit the batches that it [submits](Db::submit) on this thread
     /// only when it returns. They then usually share one log sync.
+    /// If calls are nested, the outermost one starts the commit.
     ///
     /// This is an optimisation and gives no atomicity: a write of another thread can start the
     /// commit earlier. `work` must not wait for a ticket, except with [`Db::wait_for`].

@@ -19,6 +19,7 @@ mod insert_index;
 mod skiplist;
 #[cfg(test)]
 mod tests;
+mod versions;
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -39,6 +40,8 @@ pub(crate) struct Memtable {
     list: SkipList,
     /// Replaced atomically, so that readers never wait.
     ranges: ArcSwap<Ranges>,
+    /// The memory of `ranges`, which is cheaper to read here.
+    range_bytes: AtomicUsize,
     counts: Counts,
     /// Lives as long as the memory, which readers may pin.
     reservation: Option<Mutex<Reservation>>,
@@ -92,6 +95,7 @@ impl Memtable {
         Self {
             list: SkipList::new(),
             ranges: ArcSwap::default(),
+            range_bytes: AtomicUsize::new(0),
             counts: Counts::new(),
             reservation,
             reserved: AtomicUsize::new(0),
@@ -146,6 +150,8 @@ impl Memtable {
             set: Arc::new(ranges.set.with(key.user, end, key.seq(), readers)),
             floor: ranges.floor.max(floor),
         });
+        let bytes = self.ranges.load().set.memory_used();
+        self.range_bytes.store(bytes, Relaxed);
     }
 
     /// The sequence number, kind and stored value of the newest change to `user` at or before `at`.
@@ -202,21 +208,14 @@ impl Memtable {
 
     /// The allocated memory in bytes, including unused capacity.
     pub(crate) fn memory_used(&self) -> usize {
-        size_of::<Self>() + self.list.allocated() + self.range_bytes()
-    }
-
-    fn range_bytes(&self) -> usize {
-        match self.range_delete_count() {
-            0 => 0, // without touching the shared count
-            _ => self.ranges.load().set.memory_used(),
-        }
+        size_of::<Self>() + self.list.allocated() + self.range_bytes.load(Relaxed)
     }
 
     /// The bytes that entries occupy, which determines when the memtable is full. Memory is
     /// allocated in advance, so a small memtable would look full by `memory_used` while it is
     /// empty.
     pub(crate) fn filled(&self) -> usize {
-        size_of::<Self>() + self.list.filled() + self.range_bytes()
+        size_of::<Self>() + self.list.filled() + self.range_bytes.load(Relaxed)
     }
 
     /// The oldest sequence number, or `None` if empty.

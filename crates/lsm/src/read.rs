@@ -367,7 +367,7 @@ impl Store {
                     return Ok(None);
                 }
                 let header_len = stored.len() - value.len();
-                (Some(deadline), stored.clone().skip(header_len))
+                (Some(deadline), stored.skip(header_len))
             }
             Kind::Delete | Kind::RangeDelete => return Ok(None),
         };

@@ -29,6 +29,8 @@ states! {
     Overtaken,
     /// A write is versioned above a version with a future timestamp.
     MintedAhead,
+    /// A node folds its dot journal into its clock records.
+    JournalFolded,
     /// A retried increment is recognised and not applied again.
     CountedBefore,
     /// Anti-entropy finds that the source has purged tombstones that the destination has not seen.

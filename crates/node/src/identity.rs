@@ -30,7 +30,7 @@ pub(crate) const DIRECTORY_KEY: &[u8] = b"strong-directory";
 const KEY: &[u8] = b"identity";
 
 /// The format version of a node's store. A store has the lowest one that describes its contents.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum NodeFormat {
     /// Every release reads the store.
     Baseline = 1,
@@ -49,6 +49,8 @@ pub(crate) enum NodeFormat {
     LargeValues = 6,
     /// The store belongs to a cluster that has recorded peer protocol 9. It needs release 0.10.0.
     WaitQueues = 7,
+    /// The store may have a dot journal, or log rows with several entries. It needs release 0.11.0.
+    Batches = 8,
 }
 
 /// Raises the format of an open store.
@@ -87,7 +89,7 @@ impl FormatUpgrades {
 }
 
 const FIRST_FORMAT: u32 = NodeFormat::Baseline as u32;
-const FORMAT: u32 = NodeFormat::WaitQueues as u32;
+const FORMAT: u32 = NodeFormat::Batches as u32;
 
 /// A node's identity, and the parameters that were fixed when its cluster was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

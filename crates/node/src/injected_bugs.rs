@@ -18,6 +18,14 @@ pub enum Plant {
     BatchRepliesReversed,
     /// The requests of a batch are sent again although their outcome is unknown.
     UnansweredBatchResent,
+    /// A lane releases the response to a local write before that write is durable.
+    LaneAnswersBeforeSync,
+    /// A lane passes a late response to the next coordinator in the same slot.
+    LaneConfusesRequests,
+    /// The versions that were minted in one engine batch go to the wrong requests.
+    MintedVersionsSwapped,
+    /// A replica confirms the coordinator's version although it has a later one.
+    NewerRecordWithheld,
     /// Row 17: compaction drops expired values.
     ExpiredDropped,
     /// Row 54: a replica applies an increment that was addressed to another incarnation.
@@ -29,6 +37,16 @@ pub enum Plant {
     AheadIgnored,
     /// After a restart, the dot counter starts from zero instead of its stored high-water mark.
     CountsFromZero,
+    /// A record of the dot journal lacks the first dot of its batch.
+    DotNotJournaled,
+    /// A fold deletes the dot journal without writing the clocks of the first partition.
+    FoldSkipsPartition,
+    /// A restart replays journal entries that a later clock record has replaced.
+    ReplacedDotsReplayed,
+    /// After a restart with an empty dot journal, its numbers start from 1 again.
+    JournalNumbersReused,
+    /// A replica stores a version over a later one in the same engine batch.
+    StagedVersionOverwritten,
     /// A read shares the result of a quorum read that was already in flight when it arrived.
     ReadJoinsInFlight,
     /// Rule 24: a replica reports its hybrid time although it may still mint an earlier intent.

@@ -94,6 +94,7 @@ pub use eventual::coordinator::{
 };
 pub use eventual::handoff::{HintDelivery, HintDeliveryResponse, HintPage, HintedHandoff};
 pub use eventual::intents::{IntentBacklog, Intents};
+pub use eventual::lane::{Lane, LaneInput, LaneIo, LaneRequest, ReplicaCall};
 pub use eventual::replica::stream::{
     BatchExecution, Delivery, ReplyBatch, RequestBatch, RequestStream, SentBatch, StreamTuning,
 };

@@ -1,6 +1,15 @@
 //! The list of replicas that acknowledged a request, as reported to the client.
 
+use std::borrow::Cow;
+use std::cell::RefCell;
 use std::sync::Arc;
+
+use ringwood_types::NodeId;
+
+thread_local! {
+    /// Recent lists, by a hash of their node ids. Most requests have the same few responders.
+    static RECENT: RefCell<[Option<Arc<Acks>>; 256]> = const { RefCell::new([const { None }; 256]) };
+}
 
 /// The replicas that answered a request, and the size of the replica set.
 ///
@@ -8,7 +17,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaAcks(Option<Arc<Acks>>);
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 struct Acks {
     names: Vec<String>,
     of: usize,
@@ -23,10 +32,31 @@ impl ReplicaAcks {
         Self(Some(Arc::new(Acks { names, of, hints })))
     }
 
+    /// Like [`Self::new`], but allocates nothing if this thread has recently built an equal list.
+    pub(crate) fn of_nodes<'a>(
+        nodes: &[NodeId],
+        of: usize,
+        name: impl Fn(NodeId) -> Cow<'a, str>,
+    ) -> Self {
+        let mix =
+            |hash: u64, node: &NodeId| (hash ^ node.get()).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let index = usize::from(nodes.iter().fold(0, mix).to_be_bytes()[0]);
+        let names = || nodes.iter().map(|&node| name(node));
+        RECENT.with_borrow_mut(|recent| {
+            let is_equal = |acks: &Arc<Acks>| {
+                acks.of == of && names().eq(acks.names.iter().map(String::as_str))
+            };
+            if !recent[index].as_ref().is_some_and(is_equal) {
+                recent[index] = Self::new(names().map(Cow::into_owned).collect(), of).0;
+            }
+            Self(recent[index].clone())
+        })
+    }
+
     /// Adds the number of hints that counted towards a sloppy quorum.
     pub(crate) fn with_hints(mut self, hints: usize) -> Self {
-        if let Some(acks) = self.0.as_mut().and_then(Arc::get_mut) {
-            acks.hints = hints;
+        if let Some(acks) = self.0.as_mut().filter(|acks| acks.hints != hints) {
+            Arc::make_mut(acks).hints = hints;
         }
         self
     }
@@ -49,6 +79,21 @@ impl ReplicaAcks {
         match &self.0 {
             Some(acks) => (acks.names.len(), acks.of),
             None => (1, 1),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reused_list_has_the_current_names_and_counts() {
+        let acks =
+            |name: &'static str, of| ReplicaAcks::of_nodes(&[NodeId::new(1)], of, |_| name.into());
+        assert_eq!(acks("old", 3).with_hints(1).hints(), 1);
+        for (name, of) in [("old", 3), ("new", 3), ("new", 4)] {
+            assert_eq!(acks(name, of), ReplicaAcks::new(vec![name.to_owned()], of));
         }
     }
 }

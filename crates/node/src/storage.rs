@@ -6,8 +6,8 @@
 //!
 //! - Data: `stored_key` (key encoding), `partition_store` (reads and sole-replica writes), `entry`
 //!   (a value that was read), `maintenance` (flushes and compactions for quotas).
-//! - Versions: `versioning` (dots and timestamps), `seen_clock` (the dots that a replica has seen),
-//!   `max_timestamp`, `future_versions` and `clock_skew`.
+//! - Versions: `versioning` (dots, timestamps and the dot journal), `seen_clock` (the dots that a
+//!   replica has seen), `max_timestamp`, `future_versions` and `clock_skew`.
 //! - Replicated writes: `replica_write` (common types and checks), `lww` (last write wins),
 //!   `siblings` (multi-value keys, counters and sets), `increment_ids`, `mint_intent` (ownerless
 //!   writes).
@@ -50,6 +50,7 @@ pub use entry::Entry;
 pub(crate) use expiry::{IncrementIdRetention, MajorityExpiry, ReplicatedPartitions};
 pub(crate) use export::{PartitionStatus, partition_range};
 pub(crate) use import::{ImportedKey, PageImporter};
+pub(crate) use lww::{MintItem, StoreItem};
 pub(crate) use mint_intent::IntentOutcome;
 pub(crate) use partition_store::{Change, PartitionStore, Write, Written};
 pub use purge::{PurgeProgress, StableClocks};

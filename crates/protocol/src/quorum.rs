@@ -1,6 +1,6 @@
 //! Coordinators of quorum reads and writes.
 //!
-//! A coordinator is a state machine for one request on one partition. The request's task creates
+//! A coordinator is a state machine for one request on one partition. The caller creates
 //! it, drives it and drops it. [`write`](mod@write) replicates a write and stores hints. [`read`]
 //! merges the replicas' responses and performs read repair.
 //!

@@ -146,12 +146,14 @@ impl ReplicaSet {
 
     /// Returns all replicas in table order: the old set, then the joining replicas.
     #[must_use]
+    #[inline]
     pub fn nodes(&self) -> &[NodeId] {
         self.nodes.as_slice()
     }
 
     /// Returns whether `node` is a replica.
     #[must_use]
+    #[inline]
     pub fn contains(&self, node: NodeId) -> bool {
         self.index(node).is_some()
     }
@@ -201,10 +203,12 @@ impl ReplicaSet {
         (set.and(members).len(), set.len())
     }
 
+    #[inline]
     pub(crate) fn index(&self, node: NodeId) -> Option<usize> {
         self.nodes().iter().position(|&one| one == node)
     }
 
+    #[inline]
     pub(crate) fn node(&self, index: usize) -> NodeId {
         self.nodes()[index]
     }
@@ -217,21 +221,25 @@ impl ReplicaSet {
         nodes
     }
 
+    #[inline]
     pub(crate) fn all(&self) -> Members {
         Members::first(self.nodes.len())
     }
 
     /// The replicas before the move.
+    #[inline]
     pub(crate) fn old(&self) -> Members {
         self.all().without(self.joining)
     }
 
     /// The replicas after the move.
+    #[inline]
     pub(crate) fn new_set(&self) -> Members {
         self.all().without(self.leaving)
     }
 
     /// The read set, including rebuilding replicas. Its size determines the read quorum.
+    #[inline]
     pub(crate) fn read_set(&self) -> Members {
         match self.stage {
             Stage::Settled | Stage::WriteBoth => self.old(),
@@ -240,6 +248,7 @@ impl ReplicaSet {
     }
 
     /// The replicas that count for reads and for the order check of writes.
+    #[inline]
     pub(crate) fn readable(&self) -> Members {
         self.read_set().without(self.rebuilding)
     }
@@ -319,6 +328,7 @@ impl Nodes {
 
     /// Returns the nodes as a slice.
     #[must_use]
+    #[inline]
     pub fn as_slice(&self) -> &[NodeId] {
         &self.nodes[..self.len()]
     }
@@ -367,8 +377,9 @@ pub struct Members(u8);
 impl Members {
     /// Returns the set of the first `count` indexes.
     #[must_use]
+    #[inline]
     pub fn first(count: usize) -> Self {
-        (0..count).collect()
+        Self(((1_u16 << count) - 1).to_le_bytes()[0])
     }
 
     /// Returns whether the set contains `index`.
@@ -418,8 +429,14 @@ impl Members {
     }
 
     /// Iterates over the indexes in ascending order.
+    #[inline]
     pub fn iter(self) -> impl Iterator<Item = usize> {
-        (0..REPLICAS_MAX).filter(move |&index| self.contains(index))
+        let mut rest = self.0;
+        core::iter::from_fn(move || {
+            let index = (rest != 0).then(|| rest.trailing_zeros() as usize)?;
+            rest &= rest - 1;
+            Some(index)
+        })
     }
 }
 

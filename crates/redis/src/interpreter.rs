@@ -33,11 +33,11 @@ mod tests;
 use bytes::{Bytes, BytesMut};
 use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
 use ringwood_strong::model::{Error, Limit};
-use ringwood_strong::program::{Halt, Interpreter, Store};
+use ringwood_strong::program::{Halt, Interpreter, PlainPut, Store};
 
 use self::db::{Db, Failure, Outcome, fail};
 use crate::command::{self, Command, Group, Id, Scope, Spec};
-use crate::program::{Batch, Code};
+use crate::program::{Batch, Code, plain_set};
 use crate::remote::Request;
 use crate::resp::Reply;
 
@@ -74,6 +74,14 @@ impl Interpreter for Redis {
             output.push(buffer.split().freeze());
         }
         Ok(output)
+    }
+
+    fn as_plain_put(&self, code: &[Bytes]) -> Option<PlainPut> {
+        plain_set(code).map(|(key, value)| PlainPut {
+            key: key.clone(),
+            value: value.clone(),
+            output: Bytes::from_static(b"+OK\r\n"),
+        })
     }
 }
 

@@ -45,21 +45,43 @@ pub fn pack<'a>(
 ) -> Program {
     let commands = commands.into_iter();
     let args: usize = commands.clone().map(|command| command.args().len()).sum();
-    let (mut header, mut code) = (Writer::new(), Vec::with_capacity(1 + args));
-    header.reserve(3 + args);
-    code.push(Bytes::new());
-    let version = if protocol == Protocol::Resp2 { 2 } else { 3 };
-    header.put(&[FORMAT, version, u8::from(batch == Batch::Transaction)]);
-    let mut program = Program::new(shard, code, true);
+    let mut program = Program::new(shard, Vec::with_capacity(1 + args), true);
     program.commands = 0;
+    let counts = commands.clone().map(|command| command.args().len());
+    program.code.push(header(protocol, batch, counts));
     for command in commands {
-        header.varint(command.args().len() as u64);
         program.code.extend_from_slice(command.args());
         program.is_read_only &= !command.spec().writes();
         program.commands += 1;
     }
-    program.code[0] = header.into_vec().into();
     program
+}
+
+/// Returns the key and the value if `code` is one `SET` without options.
+pub(crate) fn plain_set(code: &[Bytes]) -> Option<(&Bytes, &Bytes)> {
+    let [header, name, key, value] = code else {
+        return None;
+    };
+    let is_set =
+        matches!(header[..], [FORMAT, 2 | 3, 0 | 1, 3]) && name.eq_ignore_ascii_case(b"set");
+    is_set.then_some((key, value))
+}
+
+/// Returns the first part of a program whose commands have these numbers of arguments.
+fn header(protocol: Protocol, batch: Batch, counts: impl Iterator<Item = usize> + Clone) -> Bytes {
+    // One command with a key and a value is the most frequent program, and needs no allocation.
+    if batch == Batch::Pipeline && counts.clone().eq([3]) {
+        return Bytes::from_static(match protocol {
+            Protocol::Resp2 => &[FORMAT, 2, 0, 3],
+            Protocol::Resp3 => &[FORMAT, 3, 0, 3],
+        });
+    }
+    let version = if protocol == Protocol::Resp2 { 2 } else { 3 };
+    let mut header = Writer::new();
+    header.reserve(3 + counts.size_hint().0);
+    header.put(&[FORMAT, version, u8::from(batch == Batch::Transaction)]);
+    counts.for_each(|count| header.varint(count as u64));
+    header.into_vec().into()
 }
 
 impl<'a> Code<'a> {

@@ -2,7 +2,7 @@
 //!
 //! The node is sans-I/O: it returns either a reply or a description of the work that remains.
 //! [`Backend::complete`] does that work within the request's deadline. It runs a blocking read on
-//! a disk thread, waits for a write to become durable, or drives a quorum coordinator.
+//! a disk thread, waits for a write to become durable, or passes a coordinator to a lane.
 
 use std::future::{Future, poll_fn};
 use std::sync::atomic::AtomicBool;
@@ -140,14 +140,19 @@ impl Backend {
                 Some(reply) => reply,
                 None => return Err(timed_out("the write did not reach the disk", deadline)),
             },
-            Execution::ReplicatedKey(op) => self.coordinate_key(op, deadline).await,
+            Execution::ReplicatedKey(op) => self
+                .coordinate_key(op, deadline)
+                .await
+                .ok_or_else(internal_error)?,
             Execution::ReplicatedScan(page) => {
-                self.coordinate(deadline, |now, until| page.begin(now, until))
-                    .await
+                let begin = |now, until| page.begin(now, until);
+                let reply = self.coordinate(deadline, self.node.page_entries_max(), begin);
+                reply.await.ok_or_else(internal_error)?
             }
             Execution::ReplicatedBatch(batch) => {
-                self.coordinate(deadline, |now, until| batch.begin(now, until))
-                    .await
+                let keys = batch.items();
+                let reply = self.coordinate(deadline, keys, |now, until| batch.begin(now, until));
+                reply.await.ok_or_else(internal_error)?
             }
             Execution::Blocking(_) => unreachable!("a request blocks on the disk at most once"),
         };
@@ -171,34 +176,39 @@ impl Backend {
         &self,
         op: Box<PreparedKeyOp>,
         deadline: &Deadline,
-    ) -> Result<Reply, NodeError> {
+    ) -> Option<Result<Reply, NodeError>> {
         let (driver, until) = (&self.replication, deadline.expires_at());
         let (mut now, deadline) = (driver.time(Instant::now()), driver.time(until));
         let mut turn = op.coalesce(now, deadline);
         let op = loop {
             match turn {
                 Turn::Run(op) => break op,
-                Turn::Shared(reply) => return Ok(reply),
+                Turn::Shared(reply) => return Some(Ok(reply)),
                 // Without the box, the future of every request would contain a timer.
                 Turn::Wait(read) => turn = Box::pin(wait_for_turn(read, now)).await,
             }
             now = driver.time(Instant::now());
         };
-        driver.drive(op.begin(now, deadline), until).await
+        let reply = driver.coordinate(op.begin(now, deadline), (now, deadline), 1);
+        reply.await
     }
 
-    /// Starts a quorum coordinator and returns the future that drives it.
+    /// Starts a quorum coordinator for about `keys` keys, and returns the future of its outcome.
     fn coordinate<C>(
         &self,
         deadline: &Deadline,
+        keys: usize,
         begin: impl FnOnce(Time, Time) -> C,
-    ) -> impl Future<Output = C::Outcome>
+    ) -> impl Future<Output = Option<C::Outcome>>
     where
         C: Coordinator<Outcome = Result<Reply, NodeError>> + Send + 'static,
     {
-        let (now, until) = (Instant::now(), deadline.expires_at());
-        let coordinator = begin(self.replication.time(now), self.replication.time(until));
-        self.replication.drive(coordinator, until)
+        let driver = &self.replication;
+        let (now, until) = (
+            driver.time(Instant::now()),
+            driver.time(deadline.expires_at()),
+        );
+        driver.coordinate(begin(now, until), (now, until), keys)
     }
 
     /// Runs blocking `work` on a disk thread.
@@ -223,10 +233,7 @@ impl Backend {
             Err(DiskJobError::TimedOut) => {
                 Err(timed_out("the disk operation did not finish", deadline))
             }
-            Err(DiskJobError::Panicked) => {
-                let detail = "the request failed with an internal error; see the server log";
-                Err(ServiceError::new(Code::Internal, detail).with_outcome(Outcome::Unknown))
-            }
+            Err(DiskJobError::Panicked) => Err(internal_error()),
         }
     }
 }
@@ -237,6 +244,12 @@ async fn wait_for_turn(mut read: WaitingRead, now: Time) -> Turn {
     // The read resumes in the same way after a timeout.
     let _ = timeout(patience, poll_fn(|cx| read.poll_ready(cx.waker()))).await;
     read.resume()
+}
+
+/// Reports work that ended without a result and may have taken effect.
+fn internal_error() -> ServiceError {
+    let detail = "the request failed with an internal error; see the server log";
+    ServiceError::new(Code::Internal, detail).with_outcome(Outcome::Unknown)
 }
 
 /// Reports work that missed its deadline and may still take effect.

@@ -3,7 +3,8 @@
 //! [`Service`](crate::Service) hands out each group of operations inside a [`Guarded`]. Every way
 //! to the handle inside takes an [`Operation`], and therefore a permission. `Guarded::enter` also
 //! returns a `Pass`, which records the outcome in the audit log. A pass that is dropped, as when
-//! the client disconnects, records an unknown outcome.
+//! the client disconnects, records an unknown outcome. [`Keys`](crate::operations::Keys) chooses among
+//! several handles, so it takes its passes from the gate itself.
 //!
 //! An allowed operation takes no lock here, and allocates only for the audit log.
 //!
@@ -88,11 +89,6 @@ impl<'a, T> Guarded<'a, T> {
     ) -> Result<T> {
         self.gate.authorize(context, operation, &target)?;
         Ok(self.handle)
-    }
-
-    /// Returns the handle for the rest of an operation that has a pass.
-    pub(crate) fn resume(self, _: &Pass) -> T {
-        self.handle
     }
 
     pub(crate) fn gate(&self) -> &'a Gate {

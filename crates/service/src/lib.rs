@@ -5,7 +5,7 @@
 //!
 //! 1. It calls [`Service::authenticate`] to turn the client's credentials into a principal.
 //! 2. It calls [`Service::admit`] and holds the permit until the request ends.
-//! 3. It builds a [`RequestContext`] and calls an operation, such as `service.kv().put(..)`. The
+//! 3. It builds a [`RequestContext`] and calls an operation, such as one of [`Service::keys`]. The
 //!    operation passes the [gate](Guarded), which authorizes it and writes its line of the audit log.
 //! 4. It encodes the result, or the [`ServiceError`]. It reports an error that came before the
 //!    operation with [`Service::log_failure`].

@@ -38,6 +38,7 @@ macro_rules! guarded {
 mod backups;
 mod cluster;
 mod eventual;
+mod keys;
 mod large;
 mod namespaces;
 mod node;
@@ -45,6 +46,9 @@ mod strong;
 mod targets;
 mod tokens;
 
-pub use eventual::{GuardedRead, implied_namespace};
+pub use eventual::implied_namespace;
+pub use keys::{
+    ChangeOptions, GetOptions, GuardedRead, Keys, NamespaceHandle, Read, StrongOnly, Writer,
+};
 pub use strong::GuardedStrong;
 pub(crate) use tokens::loggable;

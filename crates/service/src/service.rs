@@ -23,13 +23,12 @@ use crate::backend::Backend;
 use crate::backup::{BackupRuntime, Backups};
 use crate::context::{Caller, RequestContext};
 use crate::data::redis::{Redis, RedisState};
-use crate::data::{Counters, Kv, Large, Sets, Strong};
+use crate::data::{Large, Sets, Strong};
 use crate::encryption::KeyFiles;
 use crate::error::{Result, ServiceError};
 use crate::gate::{Gate, Guarded};
 use crate::housekeeping;
-use crate::operations::GuardedStrong;
-use crate::operations::loggable;
+use crate::operations::{GuardedStrong, Keys, loggable};
 use crate::runtime::{Member, ReplicationDriver};
 use crate::telemetry::history::RequestCounts;
 use crate::tls::ClientTls;
@@ -239,7 +238,7 @@ impl Service {
         self.waiters.count()
     }
 
-    /// Returns the operations on a strong namespace.
+    /// Returns the operations that only a strong namespace has.
     ///
     /// # Errors
     /// `OTHER_KIND` if the namespace is eventual.
@@ -248,30 +247,29 @@ impl Service {
         Ok(GuardedStrong::new(self.gate.guard(strong), namespace))
     }
 
-    /// Returns the operations on the keys of eventual namespaces.
+    /// Returns the operations on keys and counters, in namespaces of either mode.
+    #[inline]
     #[must_use]
-    pub fn kv(&self) -> Guarded<'_, Kv<'_>> {
-        self.gate.guard(Kv::new(&self.backend))
+    pub fn keys(&self) -> Keys<'_> {
+        Keys {
+            gate: &self.gate,
+            backend: &self.backend,
+            waiters: &self.waiters,
+        }
     }
 
-    /// Returns the operations on large values.
+    /// Returns the operation that downloads large values.
     #[must_use]
     pub fn large(&self) -> Guarded<'_, Large<'_>> {
         self.gate.guard(Large::new(&self.backend, &self.waiters))
     }
 
     /// Returns the size of the largest value that `namespace` stores in one piece, in bytes. A larger
-    /// one needs [`Service::large`].
+    /// one needs [`Writer::upload`](crate::operations::Writer::upload).
     #[inline]
     #[must_use]
     pub fn value_len_max(&self, namespace: &Namespace) -> usize {
         Large::new(&self.backend, &self.waiters).value_len_max(namespace)
-    }
-
-    /// Returns the operations on counters.
-    #[must_use]
-    pub fn counters(&self) -> Guarded<'_, Counters<'_>> {
-        self.gate.guard(Counters::new(&self.backend))
     }
 
     /// Returns the operations on sets.

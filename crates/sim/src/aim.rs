@@ -21,7 +21,7 @@ impl Plant {
             // These two bugs are in the simulator's path for single requests.
             Self::AnswerBeforeSync => mix.streams = false,
             Self::GapSeen => (mix.aim, mix.streams) = (Some(Aim::CrashBeforeSync), false),
-            Self::Node(NodePlant::BatchAnsweredEarly) => {
+            Self::Node(NodePlant::BatchAnsweredEarly | NodePlant::LaneAnswersBeforeSync) => {
                 (mix.aim, mix.streams) = (Some(Aim::CrashBeforeSync), true);
             }
             Self::Node(NodePlant::BatchRepliesReversed | NodePlant::UnansweredBatchResent) => {
@@ -101,7 +101,13 @@ impl Plant {
                 mix = with_wan_cuts(mix, None);
                 mix.wipe_every = 5 * SECOND;
             }
-            Self::GroupTorn => (mix.batches, mix.keys) = (0.3, 5),
+            Self::Node(NodePlant::LaneConfusesRequests | NodePlant::NewerRecordWithheld) => {
+                (mix.drop, mix.straggle, mix.clients) = (0.1, 0.1, 12);
+                mix.auto_rebalance = true;
+            }
+            Self::GroupTorn | Self::Node(NodePlant::MintedVersionsSwapped) => {
+                (mix.batches, mix.keys) = (0.3, 5)
+            }
             Self::AllIsOne => mix.levels = 0.8,
             // Requests with TTLs, custom levels or batches use coordinators that the node creates,
             // and those do not contain the injected bug.

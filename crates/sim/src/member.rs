@@ -158,6 +158,8 @@ pub(crate) enum Waiting {
     Behind(CallId, usize, Deferred),
     /// Try again to finish the batch with this number.
     Batch(u64),
+    /// Run a turn of the lane with this number.
+    Lane(usize),
     /// Report the write with this number to the cluster state machine.
     Cluster(u64),
     /// Report the write to the driver of strong namespaces.
@@ -459,11 +461,12 @@ impl Member {
             .set_wall(wall.saturating_add_signed(self.leap_ms));
     }
 
-    /// Runs all pending background jobs of the engine.
+    /// Folds the dot journal if that is due, and runs all pending background jobs of the engine.
     pub(crate) fn work(&self) {
         let Some(Up { node, .. }) = &self.up else {
             return;
         };
+        node.maintenance().fold_journal();
         while let Some(job) = node.engine().next_job() {
             if self.unless_faulty(node.engine().run(job)).is_none() {
                 return; // a failed job is offered again immediately

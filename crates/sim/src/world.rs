@@ -18,6 +18,7 @@ mod health;
 mod held;
 mod intents;
 mod kept;
+mod lanes;
 mod large;
 mod minting;
 mod nodes;
@@ -35,13 +36,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ringwood_env::{Random, SeededRandom, UnixMillis};
 use ringwood_node::{
-    ClusterInput, Coordinator, Deferred, IntentTask, KeyRequest, Node, NodeError, PeerReply,
-    PeerRequest, QuorumRead, QuorumScan, QuorumWrite, ReplicaExecution, ReplicaRequest, Reply,
-    ReplyEnvelope, Tag,
+    ClusterInput, Deferred, KeyRequest, Node, NodeError, PeerReply, PeerRequest, PreparedBatch,
+    PreparedKeyOp, QuorumRead, QuorumScan, QuorumWrite, ReplicaCall, ReplicaExecution,
+    ReplicaRecord, ReplicaRequest, Reply, ReplyEnvelope,
 };
+use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::Command;
 use ringwood_strong::message::Frame;
-use ringwood_types::{Epoch, NamespaceId, NodeId, Object, PartitionId, Routing, counter};
+use ringwood_types::{NamespaceId, NodeId, Object, Routing, counter};
 
 use crate::checks::{Violation, check};
 use crate::client;
@@ -55,13 +57,14 @@ use crate::report::Report;
 
 use backup::{BackupEvent, Backups};
 use cluster::{Asked, CHANGES_WITHIN, Letter};
-use coalescing::Woken;
+use coalescing::WaitingReads;
 use epochs::Epochs;
 use intents::Intents;
+use lanes::{LaneEvent, LaneId, Lanes};
 use large::{Action, LargeRun};
 use minting::Minting;
 use regions::{RegionEvent, RegionRun, ShippingMessage};
-use streams::{StreamEvent, StreamMessage, Streams};
+use streams::{StreamMessage, Streams};
 use strong::{StrongEvent, StrongRun};
 use tokens::{TokenEvent, TokenHistory};
 
@@ -108,7 +111,7 @@ enum Event {
         call: CallId,
         deferred: Deferred,
     },
-    /// A coordinator's timer fires.
+    /// A read that waits for another read may continue.
     Wake { op: OpId },
     /// A request to a replica times out.
     CallOver { call: CallId },
@@ -133,12 +136,6 @@ enum Event {
         member: usize,
         life: u64,
         address: Option<usize>,
-    },
-    /// A coordinator checks whether its node has applied an epoch.
-    Look {
-        op: OpId,
-        partition: PartitionId,
-        epoch: Epoch,
     },
     /// A node loses power for `down_for`.
     Crash { member: usize, down_for: Moment },
@@ -177,8 +174,10 @@ enum Event {
     Next(FaultKind),
     /// The nodes start the background tasks of ownerless writes that are due.
     StartIntentTasks,
-    /// A timer of a batched stream fires.
-    Stream(StreamEvent),
+    /// An event of a lane.
+    Lane(LaneEvent),
+    /// The batch with this number times out, or its connection breaks.
+    BatchUnanswered(u64),
     /// A step of a backup or a restore.
     Backup(BackupEvent),
     /// An event of the strong namespace.
@@ -251,26 +250,33 @@ enum Message {
 
 /// A request in flight from a coordinator to a replica.
 struct Call {
-    op: OpId,
-    tag: Tag,
-    /// The sender's index and its `life` counter.
-    from: (usize, u64),
+    lane: LaneId,
+    call: ReplicaCall,
     /// The writes that the replica must store atomically.
     stores: Option<Group>,
+    /// Whether the sender's own replica must reject the request because of its epoch.
+    is_fenced: bool,
 }
 
-/// A client request in progress at its coordinator.
-struct Running {
-    at: (usize, u64),
-    drive: Drive,
-}
-
+/// A client request that is ready to start.
 enum Drive {
     Write(Box<QuorumWrite>),
     Read(Box<QuorumRead>),
     Scan(Box<QuorumScan>),
-    Intent(Box<IntentTask>),
-    Step(Box<dyn Coordinator<Outcome = Result<Reply, NodeError>>>),
+    Key(Box<PreparedKeyOp>),
+    Batch(Box<PreparedBatch>),
+}
+
+/// The outcome of a coordinator.
+enum Outcome {
+    /// A background task has finished.
+    Nothing,
+    Told(Told),
+    Listed {
+        keys: Vec<(Bytes, ReplicaRecord)>,
+        up_to: Option<Bytes>,
+    },
+    Answered(Result<Reply, NodeError>),
 }
 
 /// One simulation run: a cluster and its clients.
@@ -295,11 +301,12 @@ pub struct World {
     minting: BTreeMap<CallId, Minting>,
     intents: Intents,
     streams: Streams,
-    running: BTreeMap<OpId, Running>,
-    woken: Woken,
+    lanes: Lanes,
+    /// The coordinating member of each client request that has no outcome yet.
+    running: BTreeMap<OpId, usize>,
+    waiting_reads: WaitingReads,
     history: History,
     lifetimes: Lifetimes,
-    next_call: u64,
     /// The request that each client waits for.
     waiting: Vec<Option<OpId>>,
     /// Each client's unfinished scan: the last key covered, and whether it runs in reverse.
@@ -385,9 +392,9 @@ impl World {
             intents: Intents::default(),
             streams: Streams::default(),
             running: BTreeMap::new(),
-            woken: Woken::default(),
+            lanes: Lanes::default(),
+            waiting_reads: WaitingReads::default(),
             history: History::default(),
-            next_call: 0,
             dead: None,
             leaves_fewer: None,
             backups: Backups::default(),
@@ -657,7 +664,6 @@ impl World {
         let mut report = self.report;
         report.lived = self.now;
         report.has_small_first_region = self.topology().is_some_and(health::needs_three_voters);
-        report.coalesced = self.woken.shared_results();
         report.requests = self.history.ops.len() as u64;
         let mut minted = BTreeMap::<OpId, u64>::new();
         for &op in self.history.dots.values() {
@@ -705,11 +711,6 @@ impl World {
                 life,
                 address,
             } => self.ask_to_join(member, life, address),
-            Event::Look {
-                op,
-                partition,
-                epoch,
-            } => self.renew(op, partition, epoch),
             Event::Crash { member, down_for } => self.crash(member, down_for),
             Event::Start { member } => self.start(member),
             Event::Pause { member, lasts } => {
@@ -743,7 +744,8 @@ impl World {
             Event::Remove { node } => self.remove(node),
             Event::Next(kind) => self.strike(kind),
             Event::StartIntentTasks => self.start_intent_tasks(),
-            Event::Stream(event) => self.on_stream_event(event),
+            Event::Lane(event) => self.on_lane_event(event),
+            Event::BatchUnanswered(number) => self.end_batch(number, Err(Failure::NoResponse)),
             Event::Backup(event) => self.on_backup_event(event),
             Event::Strong(event) => self.on_strong_event(event),
             Event::Large(action) => action.run(self),

@@ -46,6 +46,7 @@ fn bugs_in_nodes_are_detected() {
         (Node::ExpiredDropped, ANY, 200, 0),
         (Node::AnyActorCounts, ANY, 1000, 48),
         (Node::SaidUnwritten, ANY, 200, 0),
+        (Node::DotNotJournaled, ANY, 500, 5),
         (Node::AheadIgnored, ANY, 200, 2),
         (Node::BatchAnsweredEarly, ANY, 200, 0),
         (Node::BatchRepliesReversed, ANY, 200, 0),
@@ -55,6 +56,17 @@ fn bugs_in_nodes_are_detected() {
         (Node::IntentMintedAtDelivery, ANY, 200, 0),
         (Node::IntentBelowFloorMinted, ANY, 200, 5),
         (Node::IntentFloorNotReported, ANY, 200, 1),
+    ];
+    assert_detected(Plant::Node, cases);
+}
+
+#[test]
+fn bugs_in_turns_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Node::LaneAnswersBeforeSync, ANY, 200, 0),
+        (Node::LaneConfusesRequests, ANY, 200, 27),
+        (Node::MintedVersionsSwapped, ANY, 200, 0),
+        (Node::NewerRecordWithheld, ANY, 200, 0),
     ];
     assert_detected(Plant::Node, cases);
 }

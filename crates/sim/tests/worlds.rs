@@ -91,6 +91,11 @@ fn reaches_request_from_an_earlier_epoch() {
 }
 
 #[test]
+fn dot_journals_are_folded() {
+    assert_probe(with_moves, CoverageProbe::JournalFolded);
+}
+
+#[test]
 fn reaches_request_from_a_later_epoch() {
     assert_probe(with_moves, CoverageProbe::AskedEarly);
 }

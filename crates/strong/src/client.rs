@@ -116,6 +116,11 @@ impl Client {
         Ok(Self(state))
     }
 
+    /// Returns whether the request consists of one call, whose response is [`forwarded`].
+    pub(crate) const fn only_forwards(&self) -> bool {
+        matches!(self.0, State::Forward)
+    }
+
     /// Handles the result of the call to `shard`. Returns the outcome once the client has finished.
     pub fn on_response(
         &mut self,
@@ -161,7 +166,8 @@ impl Client {
     }
 }
 
-fn forwarded(response: ShardResponse) -> Outcome {
+/// Returns the outcome of a request that consists of one call.
+pub(crate) fn forwarded(response: ShardResponse) -> Outcome {
     match response {
         ShardResponse::Verdict { verdict } => Ok(Response::Verdict(verdict)),
         ShardResponse::Turn { has_come } => Ok(Response::Turn { has_come }),

@@ -28,6 +28,7 @@ mod detours;
 mod disk;
 mod dispatch;
 mod hosted;
+mod id_map;
 mod interface;
 mod latency;
 mod peers;
@@ -62,6 +63,7 @@ use routes::Routes;
 use served::Served;
 use writer::{BatchWriter, Progress};
 
+pub use id_map::{IdHasher, IdMap};
 pub use interface::{
     ClientId, ClientRequest, Configuration, Effect, Input, Job, JobResult, NamespaceOptions,
     Settings,

@@ -11,10 +11,12 @@
 //! understanding them. A log entry is an encoded [`Effects`]: the rows to put and to delete.
 //! `docs/internals/strong-shards.md` lists every format.
 
+mod command;
 mod effects;
 mod rows;
 mod table;
 
+pub(crate) use command::Command;
 pub use effects::{Effect, Effects};
 pub(crate) use rows::{
     Deadline, DecisionRow, Expiring, LeaseRow, PreparedRow, RequestRow, lease_key,

@@ -16,6 +16,8 @@ pub enum Plant {
     StalenessFromReply,
     /// A read ignores the exclusive lock of a prepared transaction.
     ReadIgnoresLock,
+    /// A plain get or put takes the short path although a transaction is prepared.
+    ShortPathIgnoresLocks,
 
     // Storage
     /// The applied index is written in a later batch than the state that it describes.
@@ -26,6 +28,10 @@ pub enum Plant {
     RefusedBatchSkipped,
     /// A slot is activated before the whole snapshot is stored in it.
     SlotActivatedEarly,
+    /// The receiver of a snapshot stores a chunk although the previous one is missing.
+    MissingChunkSkipped,
+    /// The truncation of a log in the middle of a row also deletes the row's earlier entries.
+    TruncationDropsWholeRow,
 
     // Members
     /// A node that lost its disk votes as the member that it was before.

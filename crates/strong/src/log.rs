@@ -9,18 +9,19 @@
 //! ```text
 //! slot 0 | slot            ->  CopyRecord: the owner of the slot, its votes and its positions
 //! slot   | 0               ->  the segments of the history
-//! slot   | 1 | index       ->  the Raft entry
+//! slot   | 1 | index       ->  consecutive Raft entries, the last of which has this index
 //! ```
 //!
 //! # Invariants
-//! - `log-1`: a slot stores exactly the entries after its floor and up to its last position, and
-//!   `floor <= applied <= last`.
+//! - `log-1`: a slot stores each entry after its floor and up to its last position once, and
+//!   `floor <= applied <= last`. Only its first row may also have earlier entries.
 //! - `log-2`: a batch that changes the entries or the state of a slot also writes its record. The
 //!   state and the applied position therefore always agree.
 
 mod command;
 mod history;
 mod record;
+mod row;
 mod writer;
 
 use std::ops::Bound;
@@ -31,15 +32,17 @@ use ringwood_lsm::{
     Batch, Compression, Db, Iter, Keyspace, KeyspaceOptions, ReadOptions, ValueLogOptions,
 };
 use ringwood_protocol::raft::{self, Index};
-use ringwood_wire::Encoded;
+use ringwood_wire::{Encoded, Writer};
 
 use crate::format::Slot;
 use crate::model::{Error, Revision};
 use crate::shard::StateStore;
 
-pub(crate) use command::{Command, ENTRY_OVERHEAD, entry_len};
+pub(crate) use crate::format::Command;
+pub(crate) use command::{ENTRY_OVERHEAD, data_of, entry_len};
 pub(crate) use history::{History, Retention};
 pub use record::{Applied, CopyRecord, Member, Position};
+pub(crate) use row::Row;
 pub(crate) use writer::{Durable, LogWriter};
 
 /// The name of the keyspace that holds the logs of all shards.
@@ -157,32 +160,85 @@ impl Store {
         len_max: usize,
         options: &ReadOptions<'_>,
     ) -> Result<Option<Vec<Entry>>, Error> {
-        let (mut entries, mut len, mut index) = (Vec::new(), 0, after);
-        if after >= last {
-            return Ok(Some(entries));
-        }
-        let (start, end) = (entry_key(slot, after.next()), entry_key(slot, last.next()));
-        let mut rows = seek(&self.log, &start, &end, options)?;
-        while rows.valid() {
-            let entry: Entry = decode("log entry", rows.value())?;
-            if entry.index != index.next() {
-                break;
+        let (mut entries, mut len) = (Vec::new(), 0);
+        let is_complete = self.visit_rows(slot, (after, last), options, |row| {
+            for entry in row
+                .into_iter()
+                .filter(|one| after < one.index && one.index <= last)
+            {
+                len += entry_len(&entry);
+                entries.push(entry);
+                if len >= len_max {
+                    return false;
+                }
             }
-            (index, len) = (entry.index, len + entry_len(&entry));
-            entries.push(entry);
-            if index == last || len >= len_max {
-                return Ok(Some(entries));
-            }
-            rows.next().map_err(unreadable)?;
-        }
-        Ok(None)
+            true
+        })?;
+        Ok(is_complete.then_some(entries))
     }
 
     /// Returns the entries of a copy that its stored state does not include.
     pub(crate) fn unapplied(&self, record: &CopyRecord) -> Result<Vec<Entry>, Error> {
-        let range = (record.applied.position.index, record.last.index);
-        let entries = self.entries(record.slot, range, usize::MAX, &ReadOptions::default())?;
-        entries.ok_or_else(|| unreadable("the log has a gap"))
+        Ok(unapplied_in(&self.unapplied_rows(record)?, record))
+    }
+
+    /// Returns the whole rows that contain the [unapplied](Self::unapplied) entries.
+    pub(crate) fn unapplied_rows(&self, record: &CopyRecord) -> Result<Vec<Row>, Error> {
+        let (range, mut rows) = (
+            (record.applied.position.index, record.last.index),
+            Vec::new(),
+        );
+        let is_complete = self.visit_rows(record.slot, range, &ReadOptions::default(), |row| {
+            rows.push(row);
+            true
+        })?;
+        (is_complete.then_some(rows)).ok_or_else(|| unreadable("the log has a gap"))
+    }
+
+    /// If a row has the entry at `index` and later ones, returns its value without the later ones.
+    pub(crate) fn row_cut_after(
+        &self,
+        slot: Slot,
+        index: Index,
+        options: &ReadOptions<'_>,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        let mut value = Writer::new();
+        self.visit_rows(slot, (index, index.next()), options, |row| {
+            let kept = row.iter().filter(|entry| entry.index <= index);
+            kept.for_each(|entry| entry.write(&mut value));
+            false
+        })?;
+        Ok((!value.is_empty()).then(|| value.into_vec()))
+    }
+
+    /// Calls `visit` for the rows with the entries after `after` and up to `last`, while it returns
+    /// `true`. Returns `false` if a row is missing.
+    fn visit_rows(
+        &self,
+        slot: Slot,
+        (mut after, last): (Index, Index),
+        options: &ReadOptions<'_>,
+        mut visit: impl FnMut(Row) -> bool,
+    ) -> Result<bool, Error> {
+        if after >= last {
+            return Ok(true);
+        }
+        let (start, end) = (entry_key(slot, after.next()), slot.next().prefix());
+        let mut rows = seek(&self.log, &start, &end, options)?;
+        let mut is_first = true;
+        while rows.valid() {
+            let row = row::decode(rows.value())?;
+            let next = row.iter().position(|entry| entry.index == after.next());
+            if next.is_none_or(|at| at > 0 && !is_first) {
+                break;
+            }
+            (after, is_first) = (row::last(&row), false);
+            if !visit(row) || after >= last {
+                return Ok(true);
+            }
+            rows.next().map_err(unreadable)?;
+        }
+        Ok(false)
     }
 
     /// Returns the term at `prev` and about `len_max` bytes of the entries after it, up to `last`.
@@ -219,7 +275,7 @@ impl Store {
         put.expect("a record is small");
     }
 
-    /// Deletes the entries that follow `after`, up to and including `last`.
+    /// Deletes the rows whose last entries follow `after`, up to and including `last`.
     pub(crate) fn delete_entries(&self, batch: &mut Batch, slot: Slot, after: Index, last: Index) {
         if after < last {
             let (start, end) = (entry_key(slot, after.next()), entry_key(slot, last.next()));
@@ -242,6 +298,17 @@ impl Store {
             .and_then(|()| batch.delete(self.log.id(), &record_key(slot)));
         deleted.expect("the keys are short and in order");
     }
+}
+
+/// Returns the entries among `rows` that the stored state of a copy does not include.
+pub(crate) fn unapplied_in(rows: &[Row], record: &CopyRecord) -> Vec<Entry> {
+    let unapplied = record.applied.position.index.next()..=record.last.index;
+    let entries = rows.iter().flatten();
+    Vec::from_iter(
+        entries
+            .filter(|one| unapplied.contains(&one.index))
+            .cloned(),
+    )
 }
 
 /// Returns the revision of the entry at `index`.

@@ -35,6 +35,23 @@ pub trait Interpreter: Debug + Send + Sync {
     /// # Errors
     /// Any error discards all writes of the program.
     fn run(&self, code: &[Bytes], store: &mut dyn Store) -> Result<Vec<Bytes>, Halt>;
+
+    /// Recognizes code that only [puts](Store::put) one plain value without an expiry time, whatever
+    /// the key holds. The leader may then store the value and return the output without a run.
+    fn as_plain_put(&self, _code: &[Bytes]) -> Option<PlainPut> {
+        None
+    }
+}
+
+/// The meaning of a program that only stores one value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PlainPut {
+    /// The key.
+    pub key: Bytes,
+    /// The value.
+    pub value: Bytes,
+    /// The only part of the program's output, if the value is stored.
+    pub output: Bytes,
 }
 
 /// The interpreter of a node that runs no programs.

@@ -247,7 +247,7 @@ mod tests {
     use ringwood_protocol::raft::{Index, Members, Payload, Term};
     use ringwood_protocol::topology::GroupId;
     use ringwood_types::{Epoch, Incarnation, NodeId};
-    use ringwood_wire::Encoded;
+    use ringwood_wire::{Encoded, Writer};
 
     use super::*;
     use crate::commit::{AttemptId, Decision, LockSet};
@@ -273,17 +273,21 @@ mod tests {
     fn store_copy(store: &Store, shard: u16, stored: &[&str], term: u64, log: &[Effects]) {
         let (slot, mut batch) = (store.allocate(), Batch::new());
         for key in stored {
-            let row = [&record_header(&Record::default())[..], b"stored"].concat();
+            let row = [
+                record_header(&Record::default(), &mut Writer::new()),
+                b"stored",
+            ]
+            .concat();
             let key = slot.key(Table::Keys, key.as_bytes());
             batch.put(store.state.id(), &key, &row).unwrap();
         }
         let mut last = Position::default();
         for effects in log {
-            let (effects, grows) = (&effects.to_vec(), true);
+            let data = Command::encode_effects(effects, true, &mut Writer::new());
             let entry = Entry {
                 index: last.index.next(),
                 term: Term::new(term),
-                payload: Payload::Data(Command::Effects { effects, grows }.encode()),
+                payload: Payload::Data(data),
             };
             last = Position::of(&entry);
             let key = entry_key(slot, entry.index);

@@ -13,8 +13,9 @@
 //! | `state`, `overlay`, `view` | The rows, in the engine and on their way there |
 //! | `draft`, `evaluate`, `expiry`, `idempotency` | From a request to its result and effects |
 //! | `serve`, `tasks`, `job` | Running requests, and waiting for locks and for the disk |
+//! | `plain` | The short path for a get or a put of one key |
 //! | `queues` | The order of the clients that wait for a lock, an element or a claim |
-//! | `direct` | Read-only programs on other threads |
+//! | `direct` | Reads on other threads |
 //! | `turn`, `timers`, `pins`, `deletions` | The leader's log and memory; the host of [`commit`](crate::commit) |
 //!
 //! # Invariants
@@ -39,6 +40,7 @@ mod interface;
 mod job;
 mod overlay;
 mod pins;
+mod plain;
 mod queues;
 mod request;
 mod serve;
@@ -54,6 +56,8 @@ pub(crate) use direct::DirectReader;
 pub use interface::{Barrier, Context, Output, StateStore};
 pub use job::{Job, JobResult};
 pub use request::{RequestId, ShardRequest, ShardResponse};
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_lsm::{Batch, ReadTier};
@@ -112,7 +116,7 @@ impl Shard {
     ///
     /// # Errors
     /// [`Error::Storage`] if the entry is malformed. The shard is unchanged.
-    pub fn apply(&mut self, revision: Revision, entry: Option<&[u8]>) -> Result<(), Error> {
+    pub fn apply(&mut self, revision: Revision, entry: Option<&Arc<[u8]>>) -> Result<(), Error> {
         self.state.apply(revision, entry)
     }
 
@@ -219,7 +223,7 @@ impl Shard {
         &mut self,
         context: Context,
         id: RequestId,
-        request: ShardRequest,
+        request: Arc<ShardRequest>,
         deadline: Time,
         out: &mut Vec<Output>,
     ) {

@@ -1,9 +1,9 @@
 //! Streams a copy of a shard to a member that has none, or whose log is too far behind.
 //!
 //! The leader pins a snapshot of the engine, and sends the rows of its slot in chunks: first the
-//! state, then the history, so that watches can resume on the new copy. One chunk is in flight at a
-//! time, and the receiver confirms it once it is stored. Each side thus holds one chunk in memory,
-//! however large the shard is.
+//! state, then the history, so that watches can resume on the new copy. Up to [`WINDOW`] chunks are in
+//! flight. The receiver stores them in order, and confirms the last stored one. Each side thus holds a
+//! few chunks in memory, however large the shard is.
 //!
 //! The receiver fills a fresh slot. Its old copy stays in use until one batch activates the new
 //! slot and deletes the old one.
@@ -28,6 +28,8 @@ pub(crate) use send::{ChunkRead, Outgoing, Step};
 
 /// Either side abandons a transfer that has made no progress for this long.
 const IDLE_MAX: Duration = Duration::from_secs(10);
+/// The maximum number of unconfirmed chunks of a transfer.
+const WINDOW: usize = 4;
 /// An upper bound on the bytes that a row occupies in a batch in addition to its key and value.
 const ROW_OVERHEAD: usize = 24;
 

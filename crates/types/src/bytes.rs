@@ -26,6 +26,7 @@ pub struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
     /// Reads `len` bytes.
+    #[inline]
     pub fn take(&mut self, len: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(len)?;
         self.0 = rest;
@@ -40,21 +41,25 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a byte.
+    #[inline]
     pub fn u8(&mut self) -> Option<u8> {
         self.array().map(u8::from_le_bytes)
     }
 
     /// Reads a little-endian `u16`.
+    #[inline]
     pub fn u16(&mut self) -> Option<u16> {
         self.array().map(u16::from_le_bytes)
     }
 
     /// Reads a little-endian `u32`.
+    #[inline]
     pub fn u32(&mut self) -> Option<u32> {
         self.array().map(u32::from_le_bytes)
     }
 
     /// Reads a little-endian `u64`.
+    #[inline]
     pub fn u64(&mut self) -> Option<u64> {
         self.array().map(u64::from_le_bytes)
     }
@@ -67,6 +72,10 @@ impl<'a> Reader<'a> {
     /// Reads an unsigned LEB128 number: seven bits per byte, lowest first, with bit 7 set on all
     /// bytes but the last. Accepts only the shortest encoding.
     pub fn varint(&mut self) -> Option<u64> {
+        if let [byte @ ..0x80, ref rest @ ..] = *self.0 {
+            self.0 = rest;
+            return Some(byte.into());
+        }
         let mut number = 0;
         for shift in (0..u64::BITS).step_by(7) {
             let byte = self.u8()?;
@@ -83,6 +92,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a byte that must be 0 or 1.
+    #[inline]
     pub fn bool(&mut self) -> Option<bool> {
         match self.u8()? {
             0 => Some(false),
@@ -93,6 +103,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a `u32` count of items that take at least `len_min` bytes each. Rejects a count that
     /// the remaining input cannot hold.
+    #[inline]
     pub fn count(&mut self, len_min: usize) -> Option<usize> {
         let count = usize::try_from(self.u32()?).ok()?;
         (count <= self.0.len() / len_min.max(1)).then_some(count)
@@ -105,6 +116,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads bytes that are prefixed with their `u32` length.
+    #[inline]
     pub fn bytes(&mut self) -> Option<&'a [u8]> {
         let len = usize::try_from(self.u32()?).ok()?;
         self.take(len)
@@ -134,31 +146,37 @@ impl Writer {
     }
 
     /// Makes room for at least `len` more bytes.
+    #[inline]
     pub fn reserve(&mut self, len: usize) {
         self.0.reserve(len);
     }
 
     /// Writes bytes without a length prefix.
+    #[inline]
     pub fn put(&mut self, bytes: &[u8]) {
         self.0.extend_from_slice(bytes);
     }
 
     /// Writes a byte.
+    #[inline]
     pub fn u8(&mut self, byte: u8) {
         self.0.push(byte);
     }
 
     /// Writes a little-endian `u16`.
+    #[inline]
     pub fn u16(&mut self, number: u16) {
         self.put(&number.to_le_bytes());
     }
 
     /// Writes a little-endian `u32`.
+    #[inline]
     pub fn u32(&mut self, number: u32) {
         self.put(&number.to_le_bytes());
     }
 
     /// Writes a little-endian `u64`.
+    #[inline]
     pub fn u64(&mut self, number: u64) {
         self.put(&number.to_le_bytes());
     }
@@ -179,6 +197,7 @@ impl Writer {
     }
 
     /// Writes a byte that is 0 or 1.
+    #[inline]
     pub fn bool(&mut self, yes: bool) {
         self.u8(u8::from(yes));
     }
@@ -187,6 +206,7 @@ impl Writer {
     ///
     /// # Panics
     /// If the count is 2^32 or more. No message or record is that large.
+    #[inline]
     pub fn count(&mut self, count: usize) {
         self.u32(u32::try_from(count).expect("a piece has fewer than 2^32 items"));
     }
@@ -195,6 +215,7 @@ impl Writer {
     ///
     /// # Panics
     /// As [`count`](Self::count).
+    #[inline]
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.count(bytes.len());
         self.put(bytes);
@@ -231,6 +252,19 @@ impl Writer {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns the bytes written so far.
+    #[must_use]
+    #[inline]
+    pub fn as_slice(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// Removes all bytes, and keeps the memory.
+    #[inline]
+    pub fn clear(&mut self) {
+        self.0.clear();
     }
 
     /// Returns the written bytes.

@@ -68,10 +68,12 @@ impl fmt::Display for Malformed {
 impl core::error::Error for Malformed {}
 
 impl Encoded for PartitionCount {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         to.u32(self.get());
     }
 
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         Self::new(from.u32()?)
     }
@@ -81,10 +83,12 @@ impl Encoded for PartitionCount {
 macro_rules! numbers {
     ($($name:ident: $width:ident by $new:ident, $get:ident;)*) => {$(
         impl Encoded for $name {
+            #[inline]
             fn write(&self, to: &mut Writer) {
                 to.$width(self.$get());
             }
 
+            #[inline]
             fn read(from: &mut Reader<'_>) -> Option<Self> {
                 from.$width().map(Self::$new)
             }
@@ -103,11 +107,13 @@ numbers! {
 }
 
 impl Encoded for Dot {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         self.incarnation.write(to);
         to.varint(self.counter);
     }
 
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         Some(Self {
             incarnation: Incarnation::read(from)?,
@@ -117,21 +123,25 @@ impl Encoded for Dot {
 }
 
 impl Encoded for DotSet {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         self.write(to);
     }
 
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         Self::read(from)
     }
 }
 
 impl Encoded for Version {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         self.time.write(to);
         self.dot.write(to);
     }
 
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         Some(Self {
             time: Hlc::read(from)?,

@@ -22,6 +22,10 @@
 //! `fixtures/make-regions.sh` wrote a sixth fixture with release 0.9.0. It has node format 6, the regions
 //! `eu` (`n1` and `n2`) and `us` (`n3`), and a large value in an eventual and in a strong namespace. `n3`
 //! missed the last nine writes, which are queued for its region.
+//!
+//! `fixtures/make-journal.sh` wrote a seventh fixture with release 0.11.0. It has node format 8 and
+//! metadata format 9. All nodes were killed, with one fold of the dot journal behind them and later
+//! records still in it. `n3` missed the last 16 writes.
 
 use std::path::Path;
 use std::process::Command;
@@ -221,6 +225,31 @@ fn a_cluster_of_release_0_9_0_keeps_its_large_values_and_ships_its_queues() {
             us.run(&["get", "-n", namespace, "large"]).out == large
         });
     }
+}
+
+#[test]
+fn a_cluster_of_release_0_10_0_keeps_the_dots_of_its_journals() {
+    let directory = tempfile::tempdir().unwrap();
+    let nodes = start_fixture("journal-0.11.0.tar.gz", directory.path());
+    // No node has a hint for `n3`, so only a comparison of the clocks finds the missed writes.
+    for number in 100..108 {
+        let path = format!("/v1/cluster/where?key=key/{number}&versions=true");
+        wait_until("all replicas of the key are equal", || {
+            let found = get_json(&nodes[0], &path);
+            let version = |at: usize| &found["replicas"][at]["version"];
+            version(0).is_string() && (1..3).all(|at| version(at) == version(0))
+        });
+    }
+    let expected = [&["new"; 8][..], &["old"; 144]].concat();
+    for node in &nodes {
+        let page = get_json(node, "/v1/kv?prefix=key/&encoding=utf8&limit=1000");
+        let items = page["items"].as_array().unwrap().iter();
+        let values: Vec<_> = items.map(|item| &item["value"]).collect();
+        assert_eq!(values, expected);
+    }
+    stdout(&nodes[2], &["put", "key/100", "newer"]);
+    assert_eq!(stdout(&nodes[0], &["get", "key/100"]), "newer");
+    stdout(&nodes[1], &["namespace", "create", "fresh"]);
 }
 
 fn unpack(name: &str, directory: &Path) {

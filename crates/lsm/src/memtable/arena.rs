@@ -45,6 +45,7 @@ impl Arena {
     }
 
     /// Allocates `len` uninitialised bytes. `len` must not be 0.
+    #[inline]
     pub(super) fn allocate(&mut self, len: usize) -> NonNull<u8> {
         let len = len.next_multiple_of(ALIGN);
         if len > self.unused {

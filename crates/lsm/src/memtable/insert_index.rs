@@ -2,7 +2,7 @@
 //! writer uses it.
 //!
 //! Searching a large skiplist incurs about a dozen dependent cache misses. A page of this tree
-//! stores four bytes of each key contiguously, so most searches read no full key. Because a single
+//! stores eight bytes of each key contiguously, so most searches read no full key. Because a single
 //! thread uses the tree, it needs no concurrency control.
 //!
 //! # Invariants
@@ -11,12 +11,13 @@
 //!   For the leftmost pages, that is the sentinel with which the index was created.
 //! - guide-2: all keys that can ever be inserted into a page share its first `shared` bytes.
 
+use std::hint::select_unpredictable;
 use std::slice;
 
 use crate::util::bytes::{common_prefix, head};
 use crate::util::prefetch::prefetch_all;
 
-/// Entries per page. Tests use few, so that their short lists still split pages.
+/// Entries per page, a power of two. Tests use few, so that their short lists still split pages.
 const ENTRIES: usize = if cfg!(test) { 4 } else { 32 };
 
 pub(super) struct InsertIndex<T> {
@@ -29,15 +30,22 @@ pub(super) struct InsertIndex<T> {
 pub(super) trait Keys<T> {
     /// The user key of an entry.
     fn user(&self, entry: T) -> &[u8];
-    /// Whether `entry`, which is not the sentinel, sorts before the entry being inserted.
-    fn is_before(&self, entry: T) -> bool;
+    /// Whether `entry`, which is not the sentinel, sorts at or before the key being sought.
+    fn is_at_or_before(&self, entry: T) -> bool;
+}
+
+/// The position in a leaf that follows all entries at or before a key. The leaf has space.
+pub(super) struct Slot<'a, T> {
+    page: &'a mut Page<T>,
+    at: usize,
 }
 
 struct Page<T> {
     len: usize,
     shared: usize,
-    /// The four bytes of each user key that follow the shared prefix.
-    heads: [u32; ENTRIES],
+    /// The eight bytes of each user key that follow the shared prefix. Unused places hold
+    /// `u64::MAX`, and the first place is never read.
+    heads: [u64; ENTRIES],
     heights: [u8; ENTRIES],
     entries: [T; ENTRIES],
     /// One child per entry. Empty in a leaf.
@@ -59,31 +67,23 @@ impl<T: Copy> InsertIndex<T> {
         self.pages * size_of::<Page<T>>()
     }
 
-    /// Inserts an entry. Returns one or more of its immediate predecessors with their heights,
-    /// nearest first.
-    pub(super) fn insert(
-        &mut self,
-        entry: T,
-        height: u8,
-        keys: &impl Keys<T>,
-    ) -> impl Iterator<Item = (T, u8)> {
+    /// Finds the position for the key `user`.
+    pub(super) fn seek(&mut self, user: &[u8], keys: &impl Keys<T>) -> Slot<'_, T> {
         if self.root.len == ENTRIES {
             let above = Page::new(self.root.entries[0], 0);
             let root = std::mem::replace(&mut self.root, above);
             self.root.below.push(root);
             self.pages += 1;
         }
-        let user = keys.user(entry);
         // `limit` is the first entry after the page.
         let (mut page, mut limit) = (&mut *self.root, None);
         loop {
             prefetch_all(&page.below);
             let at = page.place(user, keys);
-            let Some(below) = page.below.get_mut(at - 1) else {
-                page.put(at, entry, height, user);
-                let page = &*page;
-                return (0..at).rev().map(|at| (page.entries[at], page.heights[at]));
-            };
+            if page.below.is_empty() {
+                return Slot { page, at };
+            }
+            let below = &mut page.below[at - 1];
             prefetch_all(slice::from_ref(&**below));
             let behind = page.entries[..page.len].get(at).copied().or(limit);
             // Split on the way down, so that the parent always has space.
@@ -100,39 +100,62 @@ impl<T: Copy> InsertIndex<T> {
     }
 }
 
+impl<T: Copy> Slot<'_, T> {
+    /// One or more of the entries directly before the position, nearest first, with their heights.
+    pub(super) fn predecessors(&self) -> impl Iterator<Item = (T, u8)> {
+        let page = &*self.page;
+        (0..self.at)
+            .rev()
+            .map(|at| (page.entries[at], page.heights[at]))
+    }
+
+    /// Inserts an entry. `user` must be the key that was sought.
+    pub(super) fn insert(self, entry: T, height: u8, user: &[u8]) {
+        self.page.put(self.at, entry, height, user);
+    }
+}
+
 impl<T: Copy> Page<T> {
     fn new(first: T, height: u8) -> Box<Self> {
         Box::new(Self {
             len: 1,
             shared: 0,
-            heads: [0; ENTRIES],
+            heads: [u64::MAX; ENTRIES],
             heights: [height; ENTRIES],
             entries: [first; ENTRIES],
             below: Vec::new(),
         })
     }
 
-    fn head_of(&self, user: &[u8]) -> u32 {
-        (head(user, self.shared) >> 32) as u32
+    /// The number of entries at or before `user`. INVARIANT guide-1: the first entry is one of them.
+    fn place(&self, user: &[u8], keys: &impl Keys<T>) -> usize {
+        let head = head(user, self.shared);
+        let last = self.last_head(|other| other <= head).min(self.len - 1);
+        // Among equal heads, try the last entry first. The next key of a log belongs after it.
+        if last == 0 || self.heads[last] < head || keys.is_at_or_before(self.entries[last]) {
+            return last + 1;
+        }
+        let start = 1 + self.last_head(|other| other < head);
+        start + self.entries[start..last].partition_point(|&entry| keys.is_at_or_before(entry))
     }
 
-    /// The number of entries that sort before the new one. INVARIANT guide-1: the first entry does.
-    fn place(&self, user: &[u8], keys: &impl Keys<T>) -> usize {
-        let (head, others) = (self.head_of(user), &self.heads[1..self.len]);
-        let start = 1 + others.iter().filter(|&&other| other < head).count();
-        let end = 1 + others.iter().filter(|&&other| other <= head).count();
-        start + self.entries[start..end].partition_point(|&entry| keys.is_before(entry))
+    /// The last place whose head satisfies `is_before`, or 0. A binary search without branches.
+    fn last_head(&self, is_before: impl Fn(u64) -> bool) -> usize {
+        (0..ENTRIES.ilog2()).rev().fold(0, |at, bit| {
+            let next = at + (1 << bit);
+            select_unpredictable(is_before(self.heads[next]), next, at)
+        })
     }
 
     fn put(&mut self, at: usize, entry: T, height: u8, user: &[u8]) {
-        fn shift_in<V: Copy>(items: &mut [V], item: V) {
-            items.copy_within(..items.len() - 1, 1);
-            items[0] = item;
+        if at < self.len {
+            self.heads.copy_within(at..self.len, at + 1);
+            self.heights.copy_within(at..self.len, at + 1);
+            self.entries.copy_within(at..self.len, at + 1);
         }
-        let head = self.head_of(user);
-        shift_in(&mut self.heads[at..=self.len], head);
-        shift_in(&mut self.heights[at..=self.len], height);
-        shift_in(&mut self.entries[at..=self.len], entry);
+        self.heads[at] = head(user, self.shared);
+        self.heights[at] = height;
+        self.entries[at] = entry;
         self.len += 1;
     }
 
@@ -147,6 +170,8 @@ impl<T: Copy> Page<T> {
         upper.heads.copy_within(HALF.., 0);
         upper.heights.copy_within(HALF.., 0);
         upper.entries.copy_within(HALF.., 0);
+        upper.heads[HALF..].fill(u64::MAX);
+        self.heads[HALF..].fill(u64::MAX);
         self.len = HALF;
         self.end_at(upper.entries[0], keys);
         if let Some(limit) = limit {
@@ -161,7 +186,7 @@ impl<T: Copy> Page<T> {
         if shared > self.shared {
             self.shared = shared;
             for at in 1..self.len {
-                self.heads[at] = self.head_of(keys.user(self.entries[at]));
+                self.heads[at] = head(keys.user(self.entries[at]), shared);
             }
         }
     }
@@ -188,7 +213,7 @@ mod tests {
             &self.users[entry]
         }
 
-        fn is_before(&self, entry: usize) -> bool {
+        fn is_at_or_before(&self, entry: usize) -> bool {
             assert_ne!(entry, 0, "the first of all has no key to compare");
             self.compared.set(self.compared.get() + 1);
             self.users[entry] <= self.users[self.comes]
@@ -207,7 +232,9 @@ mod tests {
                 comes,
                 compared,
             };
-            let before: Vec<_> = insert_index.insert(comes, height(comes), &keys).collect();
+            let slot = insert_index.seek(&users[comes], &keys);
+            let before: Vec<_> = slot.predecessors().collect();
+            slot.insert(comes, height(comes), &users[comes]);
             let expected = model.range(..(&users[comes], comes)).rev();
             let expected = expected.map(|&(_, entry)| (entry, height(entry)));
             assert_eq!(before, Vec::from_iter(expected.take(before.len().max(1))));
@@ -229,7 +256,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn guide_1_guide_2_it_names_who_is_before(
+        fn guide_1_guide_2_it_names_who_is_at_or_before(
             ends in prop::collection::vec(prop::collection::vec(prop::sample::select(&[0_u8, 1, 255][..]), 0..7), 0..400),
             shared in 0..12_usize,
         ) {

@@ -124,7 +124,7 @@ proptest! {
     }
 }
 
-/// Changes come in no order, before and after there is an index; among so many keys some share a shortcut.
+/// Versions arrive out of order, before and after the index grows. Some keys lose their shortcut.
 #[test]
 fn list_4_gets_by_the_index_find_what_a_search_does() {
     let keys: u64 = if cfg!(miri) { 20 } else { 3000 };
@@ -134,7 +134,6 @@ fn list_4_gets_by_the_index_find_what_a_search_does() {
         if seq == 0 {
             let large = InternalKey::new(b"large", SeqNo::new(1), Kind::Put);
             memtable.insert(large, &vec![0; 4 << 20]);
-            assert!(memtable.memory_used() >= memtable.filled() + super::index::LEN);
             continue;
         }
         for user in (0..keys).filter(|n| (n + seq) % 7 < 3).map(user) {
@@ -155,6 +154,30 @@ fn list_4_gets_by_the_index_find_what_a_search_does() {
             assert_eq!(got, searched);
         }
     }
+}
+
+#[test]
+#[cfg(not(any(shuttle, miri)))]
+fn hash_index_counts_towards_the_budget() {
+    let memtable = Memtable::new();
+    for n in 0..9000_u64 {
+        let user = n.to_be_bytes();
+        memtable.insert(InternalKey::new(&user, SeqNo::new(n), Kind::Put), b"");
+    }
+    // This value makes the memtable large enough for the index's last table.
+    let before = memtable.memory_used();
+    let large = InternalKey::new(b"large", SeqNo::new(9000), Kind::Put);
+    memtable.insert(large, &vec![0; (5 << 20) - 1024]);
+    assert!(memtable.memory_used() >= before + (5 << 20) + (1280 << 10));
+}
+
+#[test]
+fn overwrites_share_their_key_but_count_it_towards_the_size() {
+    let memtable = Memtable::new();
+    for seq in (0..100).map(SeqNo::new) {
+        memtable.insert(InternalKey::new(&[7; 1000], seq, Kind::Put), b"");
+    }
+    assert!(memtable.filled() > 100_000 && memtable.memory_used() < 20_000);
 }
 
 #[test]
@@ -243,8 +266,8 @@ fn the_guide_counts_towards_length_and_budget() {
             b"",
         );
     }
-    // A node with its key has 40 bytes and, on average, 11 of links; pages of four have more than 20 for each entry.
-    let least = empty + COUNT * (51 + 20);
+    // A node with its key and version has 64 bytes and, on average, 11 of links; pages of four have more than 20 for each entry.
+    let least = empty + COUNT * (75 + 20);
     assert!(memtable.filled() > least, "{}", memtable.filled());
     assert!(memtable.memory_used() >= memtable.filled());
 }
@@ -430,6 +453,8 @@ mod threads {
 /// Every interleaving that the checker finds: `RUSTFLAGS='--cfg shuttle' cargo test shuttle`.
 #[cfg(shuttle)]
 mod shuttle_schedules {
+    use std::sync::atomic::Ordering::{Acquire, Release};
+
     use shuttle::thread;
 
     use super::*;
@@ -475,6 +500,53 @@ mod shuttle_schedules {
             cursor.next().unwrap();
         }
         keys
+    }
+
+    /// The writer overwrites a key, and adds the key that makes the hash index grow.
+    fn overwrite_and_grow() {
+        fn put(memtable: &Memtable, user: u8, seq: u8) {
+            let (user, number) = ([user], SeqNo::new(seq.into()));
+            memtable.insert(InternalKey::new(&user, number, Kind::Put), &[seq]);
+        }
+        let memtable = Memtable::new();
+        let large = InternalKey::new(b"large", SeqNo::new(1), Kind::Put);
+        memtable.insert(large, &vec![0; 512 << 10]);
+        (1..16).for_each(|user| put(&memtable, user, 1));
+        let used = memtable.memory_used();
+        let published = Arc::new(shuttle::sync::atomic::AtomicU8::new(1));
+        let writer = thread::spawn({
+            let (memtable, published) = (Arc::clone(&memtable), Arc::clone(&published));
+            move || {
+                for seq in 2..5 {
+                    put(&memtable, 7, seq);
+                    put(&memtable, 14 + seq, seq);
+                    published.store(seq, Release);
+                }
+            }
+        });
+        let mut cursor = memtable.cursor();
+        for _ in 0..4 {
+            let seq = published.load(Acquire);
+            let at = SeqNo::new(seq.into());
+            for user in [[7], [14 + seq]] {
+                assert_eq!(memtable.get(&user, at).unwrap().2, [seq]);
+            }
+            cursor.seek(InternalKey::seek_to(&[7], at)).unwrap();
+            for older in (1..=seq).rev() {
+                assert_eq!(cursor.value(), [older]);
+                cursor.next().unwrap();
+            }
+            cursor.prev().unwrap();
+            assert_eq!((cursor.key().user, cursor.value()), (&[7][..], &[1][..]));
+        }
+        writer.join().unwrap();
+        assert!(memtable.memory_used() > used);
+    }
+
+    #[test]
+    fn versions_1_key_index_1_readers_find_published_versions() {
+        shuttle::check_random(overwrite_and_grow, 200);
+        shuttle::check_pct(overwrite_and_grow, 200, 4);
     }
 
     #[test]

@@ -69,6 +69,11 @@ impl Frame {
         self.count == 0
     }
 
+    /// Whether the buffer is small enough to keep as a second spare.
+    pub(crate) fn is_small(&self) -> bool {
+        self.memory.len() <= KEPT_LEN / 4
+    }
+
     /// Removes the batches, and frees the memory that only a large group needed.
     pub(crate) fn clear(&mut self) {
         self.len = FRAME_HEADER_LEN;

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use ringwood_env::encryption::{Sealer, TAG_LEN};
@@ -184,13 +184,16 @@ fn fill(file: &dyn DiskFile, header: &SegmentHeader, durability: Durability) -> 
 }
 
 fn write_zeros(file: &dyn DiskFile, len: u64) -> io::Result<()> {
-    const CHUNK_LEN: u64 = 1 << 20;
-    let zeros = vec![0; to_usize(CHUNK_LEN.min(len))];
+    const CHUNK_LEN: usize = 1 << 20;
+    // Never written. The lock only moves the array to the zero-initialised section, where it takes
+    // no space in the executable or in memory.
+    static ZEROS: RwLock<[u8; CHUNK_LEN]> = RwLock::new([0; CHUNK_LEN]);
+    let zeros = ZEROS.read().unwrap_or_else(PoisonError::into_inner);
     (0..len).step_by(zeros.len()).try_for_each(|offset| {
         if offset > 0 && offset.is_multiple_of(SYNCED_EVERY) {
             file.sync()?;
         }
-        file.write_at(&zeros[..to_usize(CHUNK_LEN.min(len - offset))], offset)
+        file.write_at(&zeros[..CHUNK_LEN.min(to_usize(len - offset))], offset)
     })
 }
 

@@ -142,7 +142,8 @@ struct Queue {
     last_members: u32,
     failure: Option<Error>,
     closed: bool,
-    spare: Option<Frame>,
+    /// Up to two empty buffers, because one group fills while another is written.
+    spares: Vec<Frame>,
     group_len_max: usize,
 }
 
@@ -189,7 +190,7 @@ impl CommitQueue {
             last_members: 0,
             failure: None,
             closed: false,
-            spare: None,
+            spares: Vec::new(),
             group_len_max: GROUP_LEN_MAX.min(payload_len_max),
         };
         Self {
@@ -552,7 +553,9 @@ impl CommitQueue {
         }
         queue.unfinished.start += 1;
         frame.clear();
-        queue.spare = Some(frame);
+        queue.spares.retain(Frame::is_small);
+        queue.spares.truncate(1);
+        queue.spares.push(frame);
         drop(queue);
         let committed = result.is_ok();
         completion.complete(result);
@@ -645,7 +648,7 @@ impl Queue {
         if full {
             self.unfinished.end += 1;
             self.groups.push_back(Group {
-                frame: (self.spare.take()).unwrap_or_else(|| Frame::within(budget)),
+                frame: (self.spares.pop()).unwrap_or_else(|| Frame::within(budget)),
                 durability: Durability::Buffered,
                 members: 0,
                 outcome: Arc::default(),

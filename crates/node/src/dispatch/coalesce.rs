@@ -142,6 +142,7 @@ pub struct ReadyOp {
 impl ReadyOp {
     /// Starts the coordinator, which replies by `deadline`.
     #[must_use]
+    #[inline]
     pub fn begin(self, now: Time, deadline: Time) -> RoundCoordinator {
         RoundCoordinator {
             inner: self.op.begin(now, deadline),
@@ -176,15 +177,16 @@ impl Coordinator for RoundCoordinator {
         self.inner.on_abandoned(now);
     }
 
+    #[inline]
     fn poll_effect(&mut self) -> Option<Effect<Self::Outcome>> {
-        let effect = self.inner.poll_effect();
-        if let Some(Effect::Reply(outcome)) = &effect
+        let effect = self.inner.poll_effect()?;
+        if let Effect::Reply(outcome) = &effect
             && let Some(leader) = self.leader.take()
             && let Ok(Reply::Key(result)) = outcome
         {
             leader.finish(result);
         }
-        effect
+        Some(effect)
     }
 
     fn next_deadline(&self) -> Option<Time> {

@@ -1,7 +1,7 @@
 //! Quorum coordinators: they execute one client request on the replicas of its keys.
 //!
-//! A [`Coordinator`] is a sans-I/O state machine owned by the request's task. The driver performs
-//! its [`Effect`]s, passes each response back with its [`Tag`], and wakes it at its deadline.
+//! A [`Coordinator`] is a sans-I/O state machine. Its [`Lane`](crate::Lane) performs its
+//! [`Effect`]s, passes each response back with its [`Tag`], and wakes it at its deadline.
 //! Requests for this node go to [`ReplicaHandler::serve`](crate::ReplicaHandler::serve), and all
 //! others go over the network.
 //!

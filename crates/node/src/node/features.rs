@@ -59,6 +59,11 @@ impl NodeInner {
     /// Durably raises the format of the data directory to at least `format`.
     pub(crate) fn upgrade_format(&self, format: NodeFormat) -> ringwood_lsm::Result<()> {
         let (db, system) = (self.store.db(), self.store.system());
-        self.format.raise(&self.identity, db, system, format)
+        self.format.raise(&self.identity, db, system, format)?;
+        // INVARIANT journal-4: release 0.9.0 would ignore the journal, and now refuses the store.
+        if format >= NodeFormat::Batches {
+            self.store.enable_journal();
+        }
+        Ok(())
     }
 }

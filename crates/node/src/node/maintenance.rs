@@ -1,5 +1,5 @@
-//! Periodic background work of a node: expiry of parked scans and hints, quota measurement, idle
-//! flushes, and compaction of namespaces that are at their quota.
+//! Periodic background work of a node: expiry of parked scans and hints, folds of the dot journal,
+//! quota measurement, idle flushes, and compaction of namespaces that are at their quota.
 //!
 //! The node starts no threads for this work. The program that embeds it calls these methods.
 
@@ -24,8 +24,8 @@ impl Node {
 }
 
 impl Maintenance<'_> {
-    /// Drops expired parked scans and hints, measures the namespaces that have a storage quota,
-    /// and flushes the memtables if the node has become idle.
+    /// Drops expired parked scans and hints, folds the dot journal, measures the namespaces that
+    /// have a storage quota, and flushes the memtables if the node has become idle.
     ///
     /// Call this about once per second. It may wait for the disk.
     pub fn sweep(self, now: UnixMillis) {
@@ -34,6 +34,7 @@ impl Maintenance<'_> {
         if let Err(error) = self.shared.hints.expire(store.majority.for_deletion(now)) {
             tracing::warn!(%error, "failed to drop expired hints");
         }
+        self.fold_journal();
         let counts = self.shared.counters.read();
         let writes = counts.keys_put + counts.keys_deleted;
         let time = self.shared.clock.monotonic();
@@ -47,6 +48,18 @@ impl Maintenance<'_> {
         store.flush_to_reclaim_space(&limited, time);
         if !limited.is_empty() {
             store.measure(&limited);
+        }
+    }
+
+    /// Folds the dot journal into the stored clocks if it is long enough. This is a part of
+    /// [`sweep`](Self::sweep), and may wait for the disk.
+    pub fn fold_journal(self) {
+        // A node without a view has not passed the rollback check. A fold would store its reserved
+        // counters as seen, and so hide a stale disk from the check of the next start.
+        if self.shared.view.load().is_some()
+            && let Err(error) = self.shared.store.fold_journal()
+        {
+            tracing::debug!(%error, "failed to fold the dot journal; the next sweep tries again");
         }
     }
 

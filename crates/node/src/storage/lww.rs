@@ -4,83 +4,150 @@
 //! that version unless they hold a later one (`store`), and report which case applied. The
 //! coordinator needs this to preserve real-time order (`models/CAUSALITY.md`, rules 1, 4, 15 and
 //! 17). Quorums and the choice of replicas are in `eventual`.
+//!
+//! Both operations take many items at once. The child module `batch` puts them in one engine batch.
+
+mod batch;
 
 use ringwood_env::UnixMillis;
-use ringwood_lsm::{Batch, Durability, Found, ReadOptions, ReadTier, Ticket};
+use ringwood_lsm::{Durability, Found, ReadOptions, ReadTier, Ticket};
 use ringwood_protocol::causality::{Answer, Delivery};
 use ringwood_types::{Epoch, Hlc, NamespaceId, PartitionId, RecordHead, Version};
 
-use super::garbage_forecast::Lifetime;
-use super::partition_store::{Change, DeleteMode, PartitionStore, Write};
-use super::replica_write::{
-    EncodeStore, Rejection, ReplicatedVersion, StoreOutcome, check_epoch, is_near,
-};
+use super::partition_store::{PartitionStore, Write};
+use super::replica_write::{Rejection, ReplicatedVersion, StoreOutcome, check_epoch, is_near};
 use super::stored_key::StoredKey;
 use super::versioning::{PartitionGuard, group_versions};
 use crate::coverage::sometimes;
 use crate::error::NodeError;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
+use batch::{Effect, Staged, VersionBatch};
+
+/// One or more writes to one partition that receive their versions atomically.
+#[derive(Clone, Copy)]
+pub(crate) struct MintItem<'a> {
+    pub(crate) namespace: &'a Namespace,
+    pub(crate) writes: &'a [Write<'a>],
+    pub(crate) epoch: Epoch,
+    /// The timestamps must be above the first time and at most the second.
+    pub(crate) times: (Hlc, Hlc),
+}
+
+/// One or more versions that another replica assigned together.
+#[derive(Clone, Copy)]
+pub(crate) struct StoreItem<'a> {
+    pub(crate) namespace: &'a Namespace,
+    pub(crate) versions: &'a [ReplicatedVersion<'a>],
+    pub(crate) epoch: Epoch,
+}
+
+/// The reason why a [`StoreItem`] was left out of its batch.
+enum NotStaged {
+    RetryAfter(Ticket),
+    Rejected(Rejection),
+}
+
+impl From<Rejection> for NotStaged {
+    fn from(rejection: Rejection) -> Self {
+        Self::Rejected(rejection)
+    }
+}
 
 impl PartitionStore {
-    /// Assigns versions to one or more writes to one partition, and queues them in one log record.
-    ///
-    /// The timestamps are above `times.0` and at most `times.1`. Returns the last version, from
-    /// which [`group_versions`] derives the others. A delete stores a tombstone.
-    ///
-    /// The record is always synced, whatever the namespace's durability. After a restart all local
-    /// dots below the mark count as seen, so a version that was replicated and then lost here would
-    /// never be repaired (rule 1, strict form).
-    pub(crate) fn mint(
+    /// Calls [`Self::mint_all`] for one item.
+    #[cfg(test)]
+    fn mint(
         &self,
         namespace: &Namespace,
-        (writes, encode): (&[Write<'_>], EncodeStore<'_, Version>),
+        (writes, encode): (&[Write<'_>], super::EncodeStore<'_, Version>),
         epoch: Epoch,
         times: (Hlc, Hlc),
         now: UnixMillis,
         tier: ReadTier,
     ) -> Result<(Ticket, Version), Rejection> {
+        let item = MintItem {
+            namespace,
+            writes,
+            epoch,
+            times,
+        };
+        (self.mint_all(&[item], &|_, last| encode(last), now, tier)).swap_remove(0)
+    }
+
+    /// Assigns versions to the items and queues them in order, usually in one engine batch.
+    ///
+    /// Returns the ticket and the last version of each item. [`group_versions`] derives its other
+    /// versions. A delete stores a tombstone. `encode` takes the index and the last version of an
+    /// item, and returns the request that stores it in another region.
+    ///
+    /// The batch is always synced, whatever the namespace's durability. After a restart all local
+    /// dots below the mark count as seen, so a version that was replicated and then lost here would
+    /// never be repaired (rule 1, strict form).
+    pub(crate) fn mint_all(
+        &self,
+        items: &[MintItem<'_>],
+        encode: &dyn Fn(usize, &Version) -> Vec<u8>,
+        now: UnixMillis,
+        tier: ReadTier,
+    ) -> Vec<Result<(Ticket, Version), Rejection>> {
+        // INVARIANT region-hints-1: an item that may need region hints has its own engine batch.
+        let has_regions = || self.region_hints.queues().is_some();
+        self.in_batches(items.len(), (!has_regions(), tier), |range, results| {
+            let (first, items) = (range.start, &items[range]);
+            let partitions = items
+                .iter()
+                .map(|item| Some(item.writes.first()?.partition));
+            let mut batch = VersionBatch::lock(self, partitions);
+            // ORDER: check again under the locks. The queues exist before their epoch is applied.
+            let has_regions = has_regions();
+            let mut minted = Vec::with_capacity(items.len());
+            for item in items {
+                minted.push(batch.add(|batch| self.stage_mint(batch, item, now, tier)));
+                if has_regions || batch.is_full() {
+                    break;
+                }
+            }
+            let last = batch.staged.last().map(|one| (one.partition, one.version));
+            let ticket = batch.submit(|guard, batch| match last.filter(|_| has_regions) {
+                Some(last) => self.submit_minted(guard, last, batch, || encode(first, &last.1)),
+                None => guard.submit(&self.db, batch, Durability::Synced),
+            })?;
+            let ticket = || ticket.clone().expect("an accepted item stages a version");
+            results.extend((minted.into_iter()).map(|one| one.map(|last| (ticket(), last))));
+            Ok(())
+        })
+    }
+
+    fn stage_mint<'a>(
+        &self,
+        batch: &mut VersionBatch<'a>,
+        item: &MintItem<'a>,
+        now: UnixMillis,
+        tier: ReadTier,
+    ) -> Result<Version, Rejection> {
+        let (guard, namespace, writes) = (&mut batch.guard, item.namespace, item.writes);
         let partition = writes.first().ok_or(Rejection::Malformed)?.partition;
-        let mut guard = self.allocator.lock(&[partition]);
         // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
-        check_epoch(epoch, guard.replica_state(partition).epoch)?;
+        check_epoch(item.epoch, guard.replica_state(partition).epoch)?;
         namespace.check_alive()?;
         self.check_lag()?;
         for write in writes {
-            self.admit_write(&mut guard, namespace, write, tier)?;
+            self.admit_write(guard, namespace, write, tier)?;
         }
-        let last = self.assign_versions(&mut guard, namespace, writes, times, now, tier)?;
-        guard.restrict_to_keys(writes.iter().map(|write| write.key));
-        let versioned = || writes.iter().zip(group_versions(last, writes.len()));
-        let mut batch = Batch::new();
-        if writes
-            .iter()
-            .all(|write| matches!(write.change, Change::Delete))
-        {
-            batch = batch.allow_on_full_disk();
-        }
-        for (write, version) in versioned() {
-            self.put_write(
+        let last = self.assign_versions(guard, namespace, writes, item.times, now, tier)?;
+        // Remove the completed writes from the in-flight list, which would otherwise keep growing.
+        guard.seen(partition);
+        for (write, version) in writes.iter().zip(group_versions(last, writes.len())) {
+            batch.staged.push(Staged {
                 namespace,
-                write,
+                partition,
+                key: write.key,
                 version,
-                DeleteMode::LeaveTombstone,
-                &mut batch,
-            )?;
+                effect: Effect::Mint(write),
+            });
         }
-        // Store the new dots in the clock, so that a rolled-back disk can be detected by comparison
-        // with the peers' clocks.
-        let dots = versioned().map(|(_, version)| version.dot);
-        let known = guard.seen(partition).known().with(dots);
-        known.write(&self.system, partition, &mut batch)?;
-        let ticket =
-            self.submit_minted(&mut guard, (partition, last), &mut batch, || encode(&last))?;
-        let seen = guard.seen(partition);
-        for (write, version) in versioned() {
-            let key = StoredKey::new(namespace.id(), partition, write.key);
-            seen.track(key.as_ref(), version, false, &ticket);
-        }
-        Ok((ticket, last))
+        Ok(last)
     }
 
     /// Assigns versions that are later than all versions that `writes` replace, and returns the
@@ -122,107 +189,146 @@ impl PartitionStore {
         }
         let last = guard.versions(partition, writes.len(), now);
         match last.time.max(floor.later(1)) {
-            time if time > limit => Err(Rejection::AboveLimit(time)),
+            time if time > limit => {
+                guard.release_counters(partition, writes.len());
+                Err(Rejection::AboveLimit(time))
+            }
             time => Ok(Version { time, ..last }),
         }
     }
 
-    /// Stores one or more versions that another replica assigned together, in one log record.
-    ///
-    /// Skips versions that are already stored or superseded. Returns one answer for the whole
-    /// group, as rule 17 defines it.
-    ///
-    /// The record is always synced, whatever the namespace's durability, because a replica must not
-    /// lose a write that it has acknowledged (rule 22).
+    /// Calls [`Self::store_all`] for one item.
     pub(crate) fn store(
         &self,
         namespace: &Namespace,
-        arrivals: &[ReplicatedVersion<'_>],
+        versions: &[ReplicatedVersion<'_>],
         epoch: Epoch,
         now: UnixMillis,
         tier: ReadTier,
     ) -> Result<StoreOutcome, Rejection> {
-        let last = arrivals.last().ok_or(Rejection::Malformed)?;
+        let item = StoreItem {
+            namespace,
+            versions,
+            epoch,
+        };
+        self.store_all(&[item], now, tier).swap_remove(0)
+    }
+
+    /// Queues the versions of other replicas in order, usually in one engine batch.
+    ///
+    /// Skips versions that are already stored or superseded. Returns one answer for each item, as
+    /// rule 17 defines it.
+    ///
+    /// The batch is always synced, whatever the namespace's durability, because a replica must not
+    /// lose a write that it has acknowledged (rule 22).
+    pub(crate) fn store_all(
+        &self,
+        items: &[StoreItem<'_>],
+        now: UnixMillis,
+        tier: ReadTier,
+    ) -> Vec<Result<StoreOutcome, Rejection>> {
+        self.in_batches(items.len(), (true, tier), |range, results| {
+            let items = &items[range];
+            let partitions = items
+                .iter()
+                .map(|item| Some(item.versions.last()?.partition));
+            let mut batch = VersionBatch::lock(self, partitions);
+            let mut answers = Vec::with_capacity(items.len());
+            for item in items {
+                // INVARIANT seen-2: an item that may lose to a staged version starts the next batch,
+                // where it finds that version in flight or stored.
+                let may_lose = item.versions.iter().any(|one| batch.supersedes(one));
+                if batch.is_full() || may_lose && !is_planted(Plant::StagedVersionOverwritten) {
+                    break;
+                }
+                answers.push(batch.add(|batch| self.stage_store(batch, item, now, tier)));
+            }
+            let ticket =
+                batch.submit(|guard, batch| guard.submit(&self.db, batch, Durability::Synced))?;
+            let ticket = || ticket.clone().expect("an accepted item stages a version");
+            results.extend(answers.into_iter().map(|answer| match answer {
+                Ok(answer) => Ok(StoreOutcome::Stored(ticket(), answer)),
+                Err(NotStaged::RetryAfter(ticket)) => Ok(StoreOutcome::RetryAfter(ticket)),
+                Err(NotStaged::Rejected(rejection)) => Err(rejection),
+            }));
+            Ok(())
+        })
+    }
+
+    fn stage_store<'a>(
+        &self,
+        batch: &mut VersionBatch<'a>,
+        item: &StoreItem<'a>,
+        now: UnixMillis,
+        tier: ReadTier,
+    ) -> Result<Answer, NotStaged> {
+        let (guard, namespace) = (&mut batch.guard, item.namespace);
+        let last = item.versions.last().ok_or(Rejection::Malformed)?;
         let partition = last.partition;
-        let mut guard = self.lock_for_store(namespace, last, epoch, now, tier)?;
-        guard.restrict_to_keys(arrivals.iter().map(|one| one.key));
-        let is_latest = arrivals
-            .iter()
+        self.admit_version(guard, namespace, last, item.epoch, now, tier)?;
+        let is_latest = (item.versions.iter())
             .all(|one| guard.is_above_max_timestamp(partition, one.key, one.version.time));
         let hybrid = guard.time();
         let seen = guard.seen(partition);
-        let known = seen.known();
-        let mut batch = Batch::new();
-        let is_tombstone =
-            |one: &ReplicatedVersion<'_>| RecordHead::is_tombstone_stored(one.record);
-        if arrivals.iter().all(is_tombstone) {
-            batch = batch.allow_on_full_disk();
-        }
-        let (mut answer, mut is_new, mut discarded) = (Answer::Held, false, 0);
-        for arrival in arrivals {
+        let staged = |arrival: &ReplicatedVersion<'a>, effect| Staged {
+            namespace,
+            partition,
+            key: arrival.key,
+            version: arrival.version,
+            effect,
+        };
+        let (mut answer, mut is_new, before) = (Answer::Held, false, batch.staged.len());
+        for arrival in item.versions {
             let version = arrival.version;
             if let Some(ticket) = seen.in_flight(version.dot) {
-                return Ok(StoreOutcome::RetryAfter(ticket));
+                return Err(NotStaged::RetryAfter(ticket));
             }
-            let key = StoredKey::new(namespace.id(), partition, arrival.key);
-            // INVARIANT ceiling-1: a version above the bound wins regardless, so skip the read.
-            let newest = match is_latest {
-                true => None,
-                false => self.newest(&key, partition, tier)?,
+            // INVARIANT ceiling-1: a version above the bound wins regardless, so skip the lookup.
+            let (newest, later_write) = match is_latest {
+                true => (None, None),
+                false => {
+                    let key = StoredKey::new(namespace.id(), partition, arrival.key);
+                    let newest = self
+                        .newest(&key, partition, tier)
+                        .map_err(Rejection::Node)?;
+                    (newest, seen.later_write(key.as_ref(), Some(version)))
+                }
             };
-            let is_later_one = |Version { dot, .. }| {
+            let is_later_in_group = |Version { dot, .. }| {
                 dot.incarnation == version.dot.incarnation
                     && version.dot.counter < dot.counter
                     && dot.counter <= last.version.dot.counter
             };
-            if newest.is_some_and(is_later_one) {
-                continue; // a later write of the same group has replaced this one
+            if newest.is_some_and(is_later_in_group) {
+                batch.staged.push(staged(arrival, Effect::Skip));
+                continue;
             }
             // INVARIANT seen-1 and seen-2: a later in-flight write may still fail, so wait for its
             // outcome. A version that loses to the stored one, or beats all in-flight writes, need
             // not wait. One successful write therefore ends the wait, however many writes to the
             // key follow it.
-            if newest < Some(version)
-                && let Some(ticket) = seen.later_write(key.as_ref(), Some(version))
-            {
+            if let Some(ticket) = later_write.filter(|_| newest < Some(version)) {
                 sometimes!(Overtaken);
-                return Ok(StoreOutcome::RetryAfter(ticket));
+                return Err(NotStaged::RetryAfter(ticket));
             }
-            let stored = known
-                .clocks()
-                .store_lww(newest, version, hybrid, Delivery::Message);
+            let clocks = seen.known().clocks();
+            let stored = clocks.store_lww(newest, version, hybrid, Delivery::Message);
             answer = Answer::of_all([answer, stored.answer.ok_or(Rejection::Closed)?]);
             is_new |= stored.is_new;
-            discarded += usize::from(stored.is_new && !stored.is_written);
-            if stored.is_written {
-                let record = &[arrival.record];
-                batch.put_parts(self.data.id(), key.as_ref(), record, arrival.deadline)?;
-                let len = key.as_ref().len() + arrival.record.len();
-                namespace.count_bytes(len);
-                let lifetime = Lifetime::of_record(is_tombstone(arrival), arrival.deadline);
-                self.forecast(partition, len, lifetime);
-            }
+            let effect = match (stored.is_written, stored.is_new) {
+                (true, _) => Effect::Store(arrival),
+                (false, true) => Effect::Discard,
+                (false, false) => Effect::Skip,
+            };
+            batch.staged.push(staged(arrival, effect));
         }
         if !is_new {
-            let mut batch = batch.allow_on_full_disk();
             // The version may have been stored without a sync, for example by anti-entropy. This
-            // synced record follows it in the log and makes it durable.
-            known.write(&self.system, partition, &mut batch)?;
-            let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
-            return Ok(StoreOutcome::Stored(ticket, answer));
+            // batch follows it in the log and makes it durable.
+            batch.staged.truncate(before);
+            batch.staged.push(staged(last, Effect::Sync));
         }
-        let known = known.with(arrivals.iter().map(|arrival| arrival.version.dot));
-        known.write(&self.system, partition, &mut batch)?;
-        let ticket = guard.submit(&self.db, &mut batch, Durability::Synced)?;
-        if discarded > 0 {
-            self.discarded.add(discarded as u64);
-        }
-        let seen = guard.seen(partition);
-        for arrival in arrivals {
-            let key = StoredKey::new(namespace.id(), partition, arrival.key);
-            seen.track(key.as_ref(), arrival.version, true, &ticket);
-        }
-        Ok(StoreOutcome::Stored(ticket, answer))
+        Ok(answer)
     }
 
     /// Returns the stored version of a key, even if it is a tombstone or has expired.

@@ -23,12 +23,16 @@ pub(super) struct MaxTimestamps {
 }
 
 /// A bit set of hash slots.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Slots(u64);
 
 impl Slots {
-    pub(super) fn of<'k>(keys: impl Iterator<Item = &'k [u8]>) -> Self {
-        Self(keys.fold(0, |slots, key| slots | 1 << slot(key)))
+    pub(super) fn add(&mut self, key: &[u8]) {
+        self.0 |= 1 << slot(key);
+    }
+
+    pub(super) fn contains(self, key: &[u8]) -> bool {
+        self.0 != 0 && self.0 >> slot(key) & 1 == 1
     }
 }
 
@@ -46,11 +50,13 @@ impl MaxTimestamps {
 
     /// Raises the bound of `slots` to `time`. `None` raises the bound of all keys.
     pub(super) fn raise(&mut self, slots: Option<Slots>, time: UnixMillis) {
-        let Some(Slots(bits)) = slots else {
+        let Some(Slots(mut bits)) = slots else {
             self.all = self.all.max(time);
             return;
         };
-        for slot in (0..SLOTS).filter(|slot| bits >> slot & 1 == 1) {
+        while bits != 0 {
+            let slot = bits.trailing_zeros() as usize;
+            bits &= bits - 1;
             self.slots[slot] = self.slots[slot].max(time);
         }
     }

@@ -84,7 +84,9 @@ impl PartitionStore {
         if !is_planted(Plant::IntentMintedAtDelivery) {
             minted.time = last;
         }
-        guard.restrict_to_keys(writes.iter().map(|write| write.key));
+        for write in writes {
+            guard.declare_key(partition, write.key);
+        }
         let versioned = || writes.iter().zip(group_versions(minted, writes.len()));
         let key = |write: &Write<'_>| StoredKey::new(namespace.id(), partition, write.key);
         let mut winners = Vec::with_capacity(writes.len());

@@ -16,7 +16,9 @@ use ringwood_lsm::{
     Batch, Db, Durability, Found, Iter, Keyspace, ReadOptions, ReadTier, Snapshot, Ticket,
 };
 use ringwood_protocol::topology::RetiredIncarnation;
-use ringwood_types::{Dot, Epoch, Hlc, NamespaceId, PartitionId, Record, Ring, Version};
+use ringwood_types::{
+    Dot, Epoch, Hlc, NamespaceId, PartitionId, Record, RecordHead, Ring, Version,
+};
 
 use crate::error::{NodeError, Outcome};
 use crate::namespace::{Namespace, State};
@@ -26,7 +28,7 @@ use super::clock_skew::majority::MajorityClock;
 use super::entry::Entry;
 use super::garbage_forecast::{GarbageForecast, Lifetime};
 use super::hint_store::regions::RegionHints;
-use super::stored_key::{StoredKey, namespace_range};
+use super::stored_key::{PREFIX_LEN, StoredKey, namespace_range};
 use super::versioning::{ReplicaState, VersionAllocator};
 
 /// System key of the last topology epoch that this node applied (u64, little-endian).
@@ -101,6 +103,8 @@ pub(crate) struct PartitionStore {
     pub(super) reconciling: Mutex<()>,
     /// Monotonic time of the last flush that was started to reclaim space.
     pub(super) last_space_flush: Mutex<Option<Duration>>,
+    /// An empty batch whose buffer the next replicated write reuses.
+    pub(super) spare_batch: Mutex<Batch>,
 }
 
 impl PartitionStore {
@@ -125,6 +129,7 @@ impl PartitionStore {
             discarded: Counter::default(),
             reconciling: Mutex::new(()),
             last_space_flush: Mutex::new(None),
+            spare_batch: Mutex::default(),
         }
     }
 
@@ -144,6 +149,19 @@ impl PartitionStore {
     /// See [`VersionAllocator::last_logged_dot`].
     pub(crate) fn last_logged_dot(&self, partition: PartitionId) -> Dot {
         self.allocator.last_logged_dot(partition)
+    }
+
+    /// Starts to use the dot journal. The store must have a node format that includes it.
+    pub(crate) fn enable_journal(&self) {
+        self.allocator.enable_journal();
+    }
+
+    /// Folds the dot journal into the clock records if it is long enough. Waits for the log.
+    ///
+    /// A fold fails on a full disk, because it does not use the space that is reserved for deletes.
+    pub(crate) fn fold_journal(&self) -> ringwood_lsm::Result<()> {
+        self.allocator
+            .fold_journal(&self.db, self.ring.partitions())
     }
 
     /// See [`VersionAllocator::set_replica_state`].
@@ -284,7 +302,50 @@ impl PartitionStore {
         Ok((ticket, written))
     }
 
+    /// Adds a write to `batch` and counts its size.
     pub(super) fn put_write(
+        &self,
+        namespace: &Namespace,
+        write: &Write<'_>,
+        version: Version,
+        deletes: DeleteMode,
+        batch: &mut Batch,
+    ) -> Result<Written, NodeError> {
+        let written = self.encode_write(namespace, write, version, deletes, batch)?;
+        self.count_write(namespace, write, deletes);
+        Ok(written)
+    }
+
+    /// Counts the size of a write towards its namespace's quota and its partition's next purge.
+    pub(super) fn count_write(
+        &self,
+        namespace: &Namespace,
+        write: &Write<'_>,
+        deletes: DeleteMode,
+    ) {
+        let key_len = PREFIX_LEN + write.key.len();
+        let (len, lifetime) = match write.change {
+            Change::Put {
+                value,
+                content_type,
+                deadline,
+            } => {
+                let len = key_len + RecordHead::LEN + content_type.len() + value.len();
+                namespace.count_bytes(len);
+                (len, Lifetime::of_record(false, deadline))
+            }
+            Change::Delete => {
+                namespace.count_bytes(key_len);
+                (key_len + RecordHead::LEN, Lifetime::Ended)
+            }
+        };
+        if deletes == DeleteMode::LeaveTombstone {
+            self.forecast(write.partition, len, lifetime);
+        }
+    }
+
+    /// Adds a write to `batch` without counting its size.
+    pub(super) fn encode_write(
         &self,
         namespace: &Namespace,
         write: &Write<'_>,
@@ -307,12 +368,6 @@ impl PartitionStore {
                 let head = record.head();
                 let parts = [&head[..], content_type.as_bytes(), value];
                 batch.put_parts(self.data.id(), key.as_ref(), &parts, deadline)?;
-                let len: usize = parts.iter().map(|part| part.len()).sum();
-                let len = key.as_ref().len() + len;
-                namespace.count_bytes(len);
-                if deletes == DeleteMode::LeaveTombstone {
-                    self.forecast(write.partition, len, Lifetime::of_record(false, deadline));
-                }
                 Ok(Written::Put { version, deadline })
             }
             Change::Delete => {
@@ -321,11 +376,8 @@ impl PartitionStore {
                     DeleteMode::LeaveTombstone => {
                         let tombstone = Record::tombstone(version);
                         batch.put(self.data.id(), key.as_ref(), &tombstone)?;
-                        let len = key.as_ref().len() + tombstone.len();
-                        self.forecast(write.partition, len, Lifetime::Ended);
                     }
                 }
-                namespace.count_bytes(key.as_ref().len());
                 Ok(Written::Deleted { version })
             }
         }

@@ -162,17 +162,17 @@ impl PartitionStore {
         self.region_hints.submit(origin, batch, encode, submit)
     }
 
-    /// Locks the partition of a replicated version, after checking its epoch and timestamp.
-    pub(super) fn lock_for_store(
+    /// Checks the epoch and timestamp of a replicated version. Its partition must be locked.
+    pub(super) fn admit_version(
         &self,
+        guard: &mut PartitionGuard<'_>,
         namespace: &Namespace,
         arrival: &ReplicatedVersion<'_>,
         epoch: Epoch,
         now: UnixMillis,
         tier: ReadTier,
-    ) -> Result<PartitionGuard<'_>, Rejection> {
+    ) -> Result<(), Rejection> {
         let partition = arrival.partition;
-        let mut guard = self.allocator.lock(&[partition]);
         // INVARIANT serve-1: checked under the partition lock, which an epoch change also takes.
         let current = guard.replica_state(partition).epoch;
         if epoch < current && !is_planted(Plant::FenceIgnored) {
@@ -183,8 +183,7 @@ impl PartitionStore {
         let time = arrival.version.time;
         if let Err(skew) = guard.observe(time, now) {
             // INVARIANT ahead-2.
-            let held =
-                self.latest_timestamp(&mut guard, namespace, (partition, arrival.key), tier)?;
+            let held = self.latest_timestamp(guard, namespace, (partition, arrival.key), tier)?;
             // Accept a dot that was seen before: read repair may resend a version that was purged
             // here.
             let seen = guard.seen(partition).known().clocks().seen();
@@ -193,7 +192,7 @@ impl PartitionStore {
             }
             guard.observe_stored(time, now);
         }
-        Ok(guard)
+        Ok(())
     }
 
     /// Returns the latest timestamp of a key, including in-flight writes. The partition must be

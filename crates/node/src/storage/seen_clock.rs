@@ -1,9 +1,10 @@
 //! A partition's seen-clock (the set of dots that this replica has seen) and its in-flight writes.
 //!
-//! The clocks are written in the same log record as the versions that they cover. The seen-clock
-//! lists only writes known to have succeeded. Other writes that are in flight at the same time are
-//! stored in the `maybe_stored` clock. After a restart a replica may therefore hold more than its
-//! seen-clock covers, but never less.
+//! A dot is written in the same log record as its version: in the dot journal
+//! (`versioning::journal`), or in the partition's clock record. The seen-clock of a clock record lists
+//! only writes known to have succeeded. Other writes that are in flight at the same time are stored
+//! in the `maybe_stored` clock. After a restart a replica may therefore hold more than its seen-clock
+//! covers, but never less.
 //!
 //! # Invariants
 //! - `seen-1` (12): a dot is in the clock only if its version, or one that supersedes it, is in the
@@ -16,10 +17,10 @@
 //! # Format
 //! Keyspace `system`:
 //! ```text
-//! "seen/" partition u16 big-endian → seen clock, [purged clock, maybe-stored clock]
+//! "seen/" partition u16 big-endian → seen clock, [purged clock, maybe-stored clock, [position varint]]
 //! ```
-//! Each clock uses the encoding of `ringwood_types::clock`. The last two are omitted if both are
-//! empty.
+//! Each clock uses the encoding of `ringwood_types::clock`. The position is the number of the last
+//! journal record that this record replaces. A part in brackets is omitted if it is all empty or 0.
 
 use std::borrow::Cow;
 
@@ -42,6 +43,8 @@ pub(super) struct SeenClock {
     in_flight: Vec<InFlightWrite>,
     /// Counts the queued writes from other replicas whose dots do not enter the seen-clock yet.
     unrecorded: u64,
+    /// A local counter up to which `known` certainly covers all local dots.
+    minted: u64,
 }
 
 /// The persistent clocks of a partition. Methods that change them return a modified copy, which the
@@ -54,6 +57,8 @@ pub(crate) struct KnownClocks {
     maybe_stored: DotSet,
     /// The dots of in-flight writes that enter the seen-clock if they succeed.
     arriving: Vec<Dot>,
+    /// The number of the last journal record that lists this partition, or 0.
+    journal_position: u64,
 }
 
 #[derive(Debug)]
@@ -73,7 +78,7 @@ impl SeenClock {
         incarnation: Incarnation,
     ) -> Result<Self, OpenError> {
         let key = key_of(partition);
-        let [seen, purged, maybe_stored] = match system.get(&key)? {
+        let ([seen, purged, maybe_stored], journal_position) = match system.get(&key)? {
             None => Default::default(),
             Some(stored) => read(&stored).ok_or_else(|| OpenError::DamagedSystemRecord {
                 record: key.escape_ascii().to_string(),
@@ -85,9 +90,11 @@ impl SeenClock {
                 clocks,
                 maybe_stored,
                 arriving: Vec::new(),
+                journal_position,
             },
             in_flight: Vec::new(),
             unrecorded: 0,
+            minted: 0,
         })
     }
 
@@ -104,15 +111,38 @@ impl SeenClock {
     /// Replaces the clocks.
     pub(super) fn set_known(&mut self, known: KnownClocks) {
         self.known = known;
+        self.minted = 0;
+    }
+
+    /// Returns the number of the last journal record that lists this partition, or 0.
+    pub(super) fn journal_position(&self) -> u64 {
+        self.known.journal_position
+    }
+
+    /// Notes that a journal record lists this partition, whether or not its write succeeds.
+    pub(super) fn set_journal_position(&mut self, number: u64) {
+        self.known.journal_position = number;
+    }
+
+    /// Adds a dot from the stored journal record with this number.
+    pub(super) fn replay(&mut self, number: u64, dot: Dot) {
+        self.known.clocks.add(&[dot]);
+        self.set_journal_position(number);
     }
 
     /// Adds the dots of successful in-flight writes, and the local counters up to `last`, to the
     /// seen-clock. Failed writes are discarded.
     pub(super) fn refresh(&mut self, last: u64) {
         let Self {
-            known, in_flight, ..
+            known,
+            in_flight,
+            minted,
+            ..
         } = self;
-        known.clocks.minted_up_to(last);
+        if last > *minted {
+            known.clocks.minted_up_to(last);
+            *minted = last;
+        }
         in_flight.retain(|one| {
             let is_done = one.ticket.is_done();
             // INVARIANT seen-1
@@ -168,7 +198,7 @@ impl SeenClock {
         is_recorded: bool,
         ticket: &Ticket,
     ) {
-        // Local dots are already in the clock that their own log record carries.
+        // Local dots enter the seen-clock when they are assigned.
         let is_own = version.dot.incarnation == self.incarnation();
         self.unrecorded += u64::from(!is_recorded && !is_own);
         self.in_flight.push(InFlightWrite {
@@ -273,6 +303,7 @@ impl KnownClocks {
             clocks,
             maybe_stored,
             arriving: self.arriving.clone(),
+            journal_position: self.journal_position,
         }
     }
 
@@ -315,6 +346,7 @@ impl KnownClocks {
             clocks,
             maybe_stored,
             arriving: self.arriving.clone(),
+            journal_position: self.journal_position,
         }
     }
 
@@ -334,22 +366,32 @@ impl KnownClocks {
         let mut writer = Writer::new();
         writer.reserve(USUAL_LEN);
         clocks.seen().write(&mut writer);
-        if !(clocks.purged().is_empty() && maybe_stored.is_empty()) {
+        if self.journal_position > 0 || !(clocks.purged().is_empty() && maybe_stored.is_empty()) {
             clocks.purged().write(&mut writer);
             maybe_stored.write(&mut writer);
+        }
+        // INVARIANT journal-1 and journal-4: a store without a journal keeps the earlier encoding.
+        if self.journal_position > 0 {
+            writer.varint(self.journal_position);
         }
         batch.put(system.id(), &key_of(partition), &writer.into_vec())
     }
 }
 
-fn read(stored: &[u8]) -> Option<[DotSet; 3]> {
+fn read(stored: &[u8]) -> Option<([DotSet; 3], u64)> {
     let mut reader = Reader(stored);
     let seen = DotSet::read(&mut reader)?;
     let [purged, maybe_stored] = match reader.is_empty() {
         true => Default::default(),
         false => [DotSet::read(&mut reader)?, DotSet::read(&mut reader)?],
     };
-    reader.is_empty().then_some([seen, purged, maybe_stored])
+    let position = match reader.is_empty() {
+        true => 0,
+        false => reader.varint()?,
+    };
+    reader
+        .is_empty()
+        .then_some(([seen, purged, maybe_stored], position))
 }
 
 fn key_of(partition: PartitionId) -> [u8; SEEN.len() + 2] {

@@ -159,7 +159,8 @@ impl PartitionStore {
     ) -> Result<StoreOutcome, Rejection> {
         let partition = arrival.partition;
         let incoming = arrival.object(partition)?;
-        let mut guard = self.lock_for_store(namespace, &arrival, epoch, now, tier)?;
+        let mut guard = self.allocator.lock(&[partition]);
+        self.admit_version(&mut guard, namespace, &arrival, epoch, now, tier)?;
         let hybrid = guard.time();
         let key = StoredKey::new(namespace.id(), partition, arrival.key);
         let seen = guard.seen(partition);

@@ -10,7 +10,7 @@
 //! replica may count them as seen.
 //!
 //! [`VersionAllocator`] holds the per-partition state. Writers lock it through a
-//! [`PartitionGuard`].
+//! [`PartitionGuard`]. The child module `journal` stores the dots of a batch in one record.
 //!
 //! # Invariants
 //! - `mint-1`: a version becomes visible only after the marks above its counter and timestamp are
@@ -33,6 +33,7 @@
 //! If the incarnation is omitted, it is the one in the node's identity.
 
 mod guard;
+mod journal;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -52,6 +53,7 @@ use super::max_timestamp::MaxTimestamps;
 use super::seen_clock::SeenClock;
 use crate::error::OpenError;
 use crate::injected_bugs::{Plant, is_planted};
+use journal::DotJournal;
 
 pub(super) use guard::PartitionGuard;
 
@@ -75,6 +77,7 @@ pub(crate) struct VersionAllocator {
     system: Keyspace,
     hybrid: HybridClock,
     future: FutureMark,
+    journal: DotJournal,
     pub(crate) peer_time: PeerTime,
     time_reserved_ms: u64,
     /// A copy of the durable time mark that can be read without the lock.
@@ -173,27 +176,33 @@ impl VersionAllocator {
             Some(stored) => read_mark(TIME, &stored)?,
             None => 0,
         };
-        let states = partitions
-            .iter()
-            .map(|partition| {
-                let key = dots_key(partition);
-                let (mark, incarnation) = match system.get(&key)? {
-                    Some(stored) => read_dots(&key, &stored, incarnation)?,
-                    None => (0, incarnation),
-                };
+        let (mut marks, mut clocks) = (Vec::new(), Vec::new());
+        for partition in partitions.iter() {
+            let key = dots_key(partition);
+            let (mark, incarnation) = match system.get(&key)? {
+                Some(stored) => read_dots(&key, &stored, incarnation)?,
+                None => (0, incarnation),
+            };
+            marks.push(mark);
+            clocks.push(SeenClock::open(&system, partition, incarnation)?);
+            replicated.set(partition, !is_sole_replica);
+        }
+        // ORDER: the rollback check needs the local dots of the journal in `logged`.
+        let journal = DotJournal::replay(&system, &mut clocks)?;
+        let states = (marks.into_iter().zip(clocks))
+            .map(|(mark, seen)| {
+                let incarnation = seen.incarnation();
                 let replica = ReplicaState {
                     epoch: Epoch::default(),
                     incarnation: Some(incarnation),
                     is_in_sync: true,
                     is_sole_replica,
                 };
-                replicated.set(partition, !is_sole_replica);
-                let seen = SeenClock::open(&system, partition, incarnation)?;
                 let logged = Dot {
                     incarnation,
                     counter: seen.known().last(incarnation),
                 };
-                Ok(Mutex::new(PartitionState {
+                Mutex::new(PartitionState {
                     replica,
                     expected_epoch: Epoch::default(),
                     last: match is_planted(Plant::CountsFromZero) {
@@ -204,13 +213,14 @@ impl VersionAllocator {
                     mark: HighWaterMark::at(mark),
                     max_timestamps: MaxTimestamps::at(time_mark),
                     seen,
-                }))
+                })
             })
-            .collect::<Result<_, OpenError>>()?;
+            .collect();
         let skew_max_ms = u64::try_from(skew_max.as_millis()).unwrap_or(u64::MAX);
         Ok(Self {
             first_incarnation: incarnation,
             future: FutureMark::open(&system)?,
+            journal,
             system,
             hybrid: HybridClock::starting_after(Hlc::at(time_mark), skew_max_ms),
             peer_time: PeerTime::new(clock, skew_max_ms),
@@ -237,6 +247,30 @@ impl VersionAllocator {
     pub(crate) fn last_logged_dot(&self, partition: PartitionId) -> Dot {
         let state = self.states[partition.index()].lock();
         state.unwrap_or_else(PoisonError::into_inner).logged
+    }
+
+    /// Starts to use the dot journal. The store must have a node format that includes it.
+    pub(super) fn enable_journal(&self) {
+        self.journal.enable();
+    }
+
+    /// Folds the dot journal into the clock records if it is long enough. Waits for the log.
+    pub(super) fn fold_journal(
+        &self,
+        db: &Db,
+        partitions: PartitionCount,
+    ) -> ringwood_lsm::Result<()> {
+        self.journal
+            .fold_if_due(db, partitions, |partition, first| {
+                let mut guard = self.lock(&[partition]);
+                let seen = guard.seen(partition);
+                if seen.journal_position() < first {
+                    return Ok(None);
+                }
+                let mut batch = Batch::new();
+                seen.known().write(&self.system, partition, &mut batch)?;
+                db.submit(&batch, Durability::Buffered).map(Some)
+            })
     }
 
     /// Applies a new replica state. Afterwards, no write of an earlier epoch is versioned or

@@ -13,6 +13,7 @@ mod disk_space;
 mod future_versions;
 mod hints;
 mod incarnation_gc;
+mod lanes;
 mod large;
 mod namespaces;
 mod ownerless;

@@ -132,7 +132,7 @@ impl<S: Joinable> Read<S> {
             fenced: None,
             repaired: Members::default(),
             repairing: Members::default(),
-            effects: VecDeque::new(),
+            effects: VecDeque::with_capacity(2),
             planted,
         };
         read.begin(now);

@@ -177,12 +177,14 @@ impl WriteQuorum {
 
     /// Returns whether `copies` form a quorum in both the old and the new set.
     #[must_use]
+    #[inline]
     pub fn is_durable(&self, replicas: &ReplicaSet, copies: Members) -> bool {
         self.old.is_met(replicas, copies) && self.new.is_met(replicas, copies)
     }
 
     /// Returns whether enough readable replicas are in `held` to pass the order check.
     #[must_use]
+    #[inline]
     pub fn is_ordered(&self, replicas: &ReplicaSet, held: Members) -> bool {
         self.held.is_met(replicas, held.and(replicas.readable()))
     }
@@ -226,6 +228,7 @@ impl ReadQuorum {
 
     /// Returns whether the replicas in `answered` form a quorum.
     #[must_use]
+    #[inline]
     pub fn is_met(&self, replicas: &ReplicaSet, answered: Members) -> bool {
         (self.answers).is_met(replicas, answered.and(replicas.readable()))
     }

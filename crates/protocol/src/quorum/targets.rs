@@ -28,16 +28,21 @@ impl ReplicaTargets {
     /// Records the current `health` of each replica.
     #[must_use]
     pub fn new(replicas: ReplicaSet, health: impl Fn(NodeId) -> Health) -> Self {
-        let those = |wanted: &dyn Fn(Health) -> bool| {
-            let all = replicas.nodes().iter().enumerate();
-            all.filter(|&(_, &node)| wanted(health(node)))
-                .map(|(index, _)| index)
-                .collect()
-        };
+        let (mut healthy, mut reachable) = (replicas.all(), replicas.all());
+        for (index, &node) in replicas.nodes().iter().enumerate() {
+            match health(node) {
+                Health::Healthy => {}
+                Health::Suspicious => healthy.remove(index),
+                Health::Down => {
+                    healthy.remove(index);
+                    reachable.remove(index);
+                }
+            }
+        }
         Self {
             replicas,
-            healthy: those(&|health| health == Health::Healthy),
-            reachable: those(&|health| health != Health::Down),
+            healthy,
+            reachable,
         }
     }
 

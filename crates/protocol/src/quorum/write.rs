@@ -206,7 +206,7 @@ impl Write {
             failures: [None; REPLICAS_MAX],
             fenced: None,
             fallbacks_used: 0,
-            effects: VecDeque::new(),
+            effects: VecDeque::with_capacity(4),
             planted,
         };
         write.narrow_targets();
@@ -239,6 +239,7 @@ impl Write {
     }
 
     /// Returns the next effect to perform, in order.
+    #[inline]
     pub fn poll_effect(&mut self) -> Option<Effect> {
         self.effects.pop_front()
     }

@@ -124,12 +124,8 @@ impl<M: MemberId> Members<M> {
     /// Returns all members in ascending order.
     #[must_use]
     pub fn all(&self) -> Vec<M> {
-        let mut all = sorted(
-            [&self.voters, &self.learners, &self.outgoing]
-                .into_iter()
-                .flatten()
-                .copied(),
-        );
+        let mut all = [&self.voters[..], &self.learners, &self.outgoing].concat();
+        all.sort_unstable();
         all.dedup();
         all
     }

@@ -30,6 +30,8 @@ pub enum Plant {
     ConfigurationKept,
     /// A learner is promoted, however far behind.
     PromotedUnseen,
+    /// A chunk of entries from the disk is not sent again after it was lost.
+    LostChunkNotResent,
 }
 
 /// The bug injected into one instance, if any.

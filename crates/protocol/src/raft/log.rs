@@ -95,16 +95,17 @@ impl<M: MemberId> Log<M> {
             len += ENTRY_OVERHEAD + payload_len(&entry.payload);
             first || len <= len_max
         });
-        fitting.cloned().collect()
+        // With a known length, the list is allocated once.
+        self.iter_from(from)
+            .take(fitting.count())
+            .cloned()
+            .collect()
     }
 
     /// Returns the entries after `after`, up to and including `last`.
     pub(super) fn between(&self, after: Index, last: Index) -> Vec<Entry<M>> {
-        let wanted = self.iter_from(after.next());
-        wanted
-            .take_while(|entry| entry.index <= last)
-            .cloned()
-            .collect()
+        let count = usize::try_from(last.beyond(after.max(self.base()))).unwrap_or(usize::MAX);
+        self.iter_from(after.next()).take(count).cloned().collect()
     }
 
     /// Installs `snapshot` and drops the entries that it covers. Later entries are dropped too if

@@ -5,6 +5,7 @@
 //! elections, log replication, snapshots, entries on disk, reads, configuration changes and the
 //! rejection of illegitimate messages.
 
+mod catch_up;
 mod change;
 mod election;
 mod fetch;
@@ -441,7 +442,7 @@ impl<M: MemberId> RaftNode<M> {
 
     /// Turns the changes of this step into effects, in the order in which they must be performed.
     fn emit_effects(&mut self) {
-        for (to, message) in core::mem::take(&mut self.step.send_now) {
+        for (to, message) in self.step.send_now.drain(..) {
             self.effects.push_back(Effect::Send { to, message });
         }
         let entries = self.log.take_unwritten();
@@ -451,11 +452,11 @@ impl<M: MemberId> RaftNode<M> {
         if writes || (has_deferred && !self.in_flight.is_empty()) {
             self.persist(entries);
         } else {
-            for (to, message) in core::mem::take(&mut self.step.send_when_durable) {
+            for (to, message) in self.step.send_when_durable.drain(..) {
                 self.effects.push_back(Effect::Send { to, message });
             }
         }
-        self.step = Step::default();
+        (self.step.hard, self.step.snapshot, self.step.sync) = (false, false, false);
         self.emit_committed();
     }
 
@@ -497,10 +498,8 @@ impl<M: MemberId> RaftNode<M> {
         }
         let entries = self.log.between(self.applying, ready);
         self.applying = ready;
-        let terms: Vec<_> = entries
-            .iter()
-            .map(|entry| (entry.index, entry.term))
-            .collect();
+        let proposed = entries.iter().take_while(|_| !self.proposals.is_empty());
+        let terms: Vec<_> = proposed.map(|entry| (entry.index, entry.term)).collect();
         self.effects.push_back(Effect::Apply(entries));
         for (index, term) in terms {
             let Some((proposed_in, id)) = self.proposals.remove(&index) else {

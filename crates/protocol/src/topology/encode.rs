@@ -60,6 +60,7 @@ const FORMAT_WITH_PROGRAMS: u8 = 5;
 const FORMAT_WITH_TOKENS: u8 = 6;
 const FORMAT_WITH_REGIONS: u8 = 7;
 const FORMAT_WITH_WAIT_QUEUES: u8 = 8;
+const FORMAT_WITH_BATCHES: u8 = 9;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +78,7 @@ impl fmt::Display for Unreadable {
             Self::Format(found) => {
                 write!(
                     f,
-                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_WAIT_QUEUES}"
+                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_BATCHES}"
                 )
             }
             Self::Malformed => f.write_str("the cluster metadata is corrupt"),
@@ -124,6 +125,9 @@ impl Command {
             | Self::CreateHomedNamespace { .. }
             | Self::SetHome { .. } => FORMAT_WITH_REGIONS,
             Self::CreateToken { .. } | Self::RevokeToken { .. } => FORMAT_WITH_TOKENS,
+            Self::RaiseProtocol { version } if *version >= Feature::BatchedLog.protocol() => {
+                FORMAT_WITH_BATCHES
+            }
             Self::RaiseProtocol { version } if *version >= Feature::WaitQueues.protocol() => {
                 FORMAT_WITH_WAIT_QUEUES
             }
@@ -221,7 +225,9 @@ impl Topology {
     }
 
     fn format(&self) -> u8 {
-        if self.supports(Feature::WaitQueues) {
+        if self.supports(Feature::BatchedLog) {
+            FORMAT_WITH_BATCHES
+        } else if self.supports(Feature::WaitQueues) {
             FORMAT_WITH_WAIT_QUEUES
         } else if self.supports(Feature::Regions) {
             FORMAT_WITH_REGIONS
@@ -305,7 +311,7 @@ impl Topology {
 /// Checks the format byte, and returns it with the bytes after it.
 fn checked(bytes: &[u8]) -> Result<(u8, &[u8]), Unreadable> {
     match bytes.split_first() {
-        Some((&format @ (FORMAT..=FORMAT_WITH_WAIT_QUEUES), rest)) => Ok((format, rest)),
+        Some((&format @ (FORMAT..=FORMAT_WITH_BATCHES), rest)) => Ok((format, rest)),
         Some((&other, _)) => Err(Unreadable::Format(other)),
         None => Err(Unreadable::Malformed),
     }
@@ -504,6 +510,8 @@ encoded_variants!(Feature {
     10 => LargeValues {},
     11 => WaitQueues {},
     12 => PartialFailures {},
+    13 => ConditionalReads {},
+    14 => BatchedLog {},
 });
 
 encoded_variants!(AutoRebalance {
@@ -628,11 +636,11 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[9, 0]), Err(Unreadable::Format(9)));
+        assert_eq!(Request::from_bytes(&[10, 0]), Err(Unreadable::Format(10)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
-            Topology::from_snapshot(&[9]).err(),
-            Some(Unreadable::Format(9))
+            Topology::from_snapshot(&[10]).err(),
+            Some(Unreadable::Format(10))
         );
         assert_eq!(Request::from_bytes(&[1; 3]), Err(Unreadable::Malformed));
     }

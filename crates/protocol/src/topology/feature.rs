@@ -43,6 +43,10 @@ pub enum Feature {
     WaitQueues,
     /// Nodes report slow disks and cut links, and route requests around them.
     PartialFailures,
+    /// A replica omits a record that is not newer than the coordinator's.
+    ConditionalReads,
+    /// A row of a shard's log holds several entries, and a snapshot has several chunks in flight.
+    BatchedLog,
 }
 
 impl Feature {
@@ -59,6 +63,7 @@ impl Feature {
             Self::Tokens | Self::EncryptedBackups => 7,
             Self::LargeValues | Self::Regions => 8,
             Self::WaitQueues | Self::PartialFailures => 9,
+            Self::ConditionalReads | Self::BatchedLog => 10,
         }
     }
 
@@ -75,6 +80,7 @@ impl Feature {
             Self::Tokens | Self::EncryptedBackups => "0.8.0",
             Self::LargeValues | Self::Regions => "0.9.0",
             Self::WaitQueues | Self::PartialFailures => "0.10.0",
+            Self::ConditionalReads | Self::BatchedLog => "0.11.0",
         }
     }
 }
@@ -92,8 +98,10 @@ impl fmt::Display for Feature {
             Self::EncryptedBackups => "an encrypted backup",
             Self::Regions => "a region",
             Self::LargeValues => "a large value",
+            Self::BatchedLog => "a log row with several entries",
             Self::WaitQueues => "waiting in order of arrival",
             Self::PartialFailures => "routing around a slow disk or a cut link",
+            Self::ConditionalReads => "a conditional read of a replica",
         })
     }
 }

@@ -11,6 +11,10 @@ use super::reply::{Protocol, Reply};
 const SHARE_LEN_MIN: usize = 512;
 /// A tail of this size is freed once it is sent, instead of staying with the connection.
 const TAIL_LEN_MAX: usize = 4 << 10;
+/// The size up to which the values of a pipeline share an allocation.
+const SHARED_BUFFER_LEN: usize = 32 << 10;
+/// An upper bound on the size of an encoded string without its content.
+const BULK_OVERHEAD: usize = 16;
 
 /// A queue of encoded replies. It is a [`Buf`], so one vectored write can send all of them.
 #[derive(Debug, Default)]
@@ -20,6 +24,8 @@ pub struct Output {
     chunks_len: usize,
     /// The newest bytes, to which small replies are appended.
     tail: BytesMut,
+    /// Whether the memory of the tail must be freed once it is sent.
+    is_tail_large: bool,
 }
 
 impl Output {
@@ -32,10 +38,22 @@ impl Output {
             }
             reply => reply.encode(protocol, &mut self.tail),
         }
-        if self.tail.len() >= TAIL_LEN_MAX {
+        if self.tail.len() >= TAIL_LEN_MAX && !self.is_tail_large {
             let tail = std::mem::take(&mut self.tail);
             self.push_chunk(tail.freeze());
         }
+    }
+
+    /// Appends a binary string. About `count` similar ones are expected, including this one.
+    pub fn push_bulk(&mut self, value: &[u8], count: usize) {
+        let len = value.len() + BULK_OVERHEAD;
+        if self.tail.capacity() - self.tail.len() < len {
+            self.seal_tail();
+            let capacity = len.saturating_mul(count).min(SHARED_BUFFER_LEN).max(len);
+            self.tail = BytesMut::with_capacity(capacity);
+            self.is_tail_large = capacity > TAIL_LEN_MAX;
+        }
+        Reply::encode_bulk(value, &mut self.tail);
     }
 
     fn seal_tail(&mut self) {
@@ -83,6 +101,7 @@ impl Buf for Output {
             self.chunks.pop_front();
         }
         match len == self.tail.len() {
+            true if self.is_tail_large => (self.tail, self.is_tail_large) = Default::default(),
             // Unlike `advance`, this keeps the whole capacity.
             true => self.tail.clear(),
             false => self.tail.advance(len),
@@ -93,6 +112,19 @@ impl Buf for Output {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn strings_keep_their_order_and_leave_no_large_buffer() {
+        let (mut output, mut expected) = (Output::default(), Vec::new());
+        for len in [0, 1000, 1000, 5000, 40_000, 1000] {
+            output.push_bulk(&vec![b'x'; len], 8);
+            output.push(Reply::Null, Protocol::Resp2);
+            Reply::encode_bulk(&vec![b'x'; len], &mut expected);
+            Reply::Null.encode(Protocol::Resp2, &mut expected);
+        }
+        assert_eq!(output.copy_to_bytes(output.remaining()), expected);
+        assert_eq!(output.tail.capacity(), 0);
+    }
 
     #[test]
     fn partial_writes_yield_the_replies_in_order() {

@@ -11,7 +11,7 @@ use prost::Message;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
 use ringwood_service::admission::{Deadline, Reservation};
-use ringwood_service::operations::GuardedStrong;
+use ringwood_service::operations::NamespaceHandle;
 use ringwood_service::{Caller, Protocol, RequestContext, Result, ServiceError};
 use ringwood_strong::model::limits;
 use tokio::time::Instant;
@@ -184,13 +184,12 @@ impl Call {
         })
     }
 
-    /// Returns the operations on `namespace` if it is strong.
-    pub(super) fn if_strong<'a>(
+    /// Returns the operations on the keys of `namespace`.
+    pub(super) fn keys<'a>(
         &'a self,
-        namespace: &'a Arc<Namespace>,
-    ) -> Option<GuardedStrong<'a>> {
-        let strong = || self.app.service.strong(namespace).ok();
-        namespace.policy().is_strong().then(strong).flatten()
+        namespace: impl Into<Option<&'a Arc<Namespace>>>,
+    ) -> NamespaceHandle<'a> {
+        self.app.service.keys().of(namespace)
     }
 
     /// Reserves memory for the response to a write with `items`, of which `gets` return a value.
@@ -246,7 +245,7 @@ impl Call {
             tracing::warn!(operation, code, ?took, id = id(), more, "gRPC call failed");
         }
         // HPACK does not index a sensitive value, so the unique ids evict no other header.
-        let mut id = self.id.clone().into_header();
+        let mut id = self.id.to_header();
         id.set_sensitive(true);
         let mut response = Response::new(ResponseBody::default());
         let content_type = const { HeaderValue::from_static(message::CONTENT_TYPE) };

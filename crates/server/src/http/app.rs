@@ -90,18 +90,18 @@ impl App {
         }
     }
 
-    /// Reserves memory for a large response, waiting briefly if necessary.
-    ///
-    /// # Errors
-    /// The error in `result`, or [`Code::Overloaded`] if no memory becomes free.
-    pub(crate) async fn reserve(&self, result: Result<FullResponse>) -> Result<FullResponse> {
-        let mut response = result?;
-        if response.body().needs_reservation() {
+    /// Reserves memory for a large response, waiting briefly if necessary. If no memory becomes
+    /// free, `result` becomes an error with [`Code::Overloaded`].
+    pub(crate) async fn reserve(&self, result: &mut Result<FullResponse>) {
+        if let Ok(response) = result
+            && response.body().needs_reservation()
+        {
             // Without the box, the future of every request would have room for a second body.
-            let reserved = Box::pin(self.reserve_body(take(response.body_mut()))).await?;
-            *response.body_mut() = reserved;
+            match Box::pin(self.reserve_body(take(response.body_mut()))).await {
+                Ok(reserved) => *response.body_mut() = reserved,
+                Err(problem) => *result = Err(problem),
+            }
         }
-        Ok(response)
     }
 
     /// Like [`App::reserve`], for a body or a part of a streamed one.

@@ -14,6 +14,7 @@ mod meta;
 mod namespaces;
 mod node;
 pub(crate) mod raw;
+mod replies;
 mod sets;
 pub(crate) mod strong;
 mod tokens;
@@ -27,29 +28,26 @@ use super::routes::Action;
 
 /// Runs the handler for the route of `call`.
 pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
-    if let Some(namespace) = call.strong_namespace()? {
-        return Box::pin(strong::dispatch(call, namespace)).await;
+    let action = call.route.action;
+    if !call.is_read() && !action.writes_one_key() && action != Action::Batch {
+        preconditions::reject_on_write(call.headers)?;
     }
-    let mut ignored = Ignored::default();
-    if !call.is_read() {
-        preconditions::reject_on_write(&call.headers)?;
-        ignored = Ignored::of(call.route.action, &call.headers);
-    }
-    let mut result = match call.route.action {
-        Action::RawGet => raw::get(call).await,
-        Action::RawPut => raw::put(call).await,
-        Action::RawDelete => raw::delete(call).await,
-        Action::JsonGet => kv::get(call).await,
-        Action::JsonPut => kv::put(call).await,
-        Action::JsonDelete => kv::delete(call).await,
-        Action::Scan => kv::scan(call).await,
-        Action::Batch => batch::run(call).await,
-        Action::CounterGet => counters::get(call).await,
-        Action::CounterIncrement => counters::increment(call).await,
-        Action::CounterDelete => counters::delete(call).await,
+    let ignored = Ignored::of(&call);
+    let mut result = match action {
+        // The encoders of these results report the ignored headers.
+        Action::RawGet => return raw::get(&mut call).await,
+        Action::RawPut => return raw::put(&mut call).await,
+        Action::RawDelete => return raw::delete(&mut call).await,
+        Action::JsonGet => return kv::get(&mut call).await,
+        Action::JsonPut => return kv::put(&mut call).await,
+        Action::JsonDelete => return kv::delete(&mut call).await,
+        Action::Scan => return kv::scan(&mut call).await,
+        Action::Batch => return batch::run(&mut call).await,
+        Action::CounterGet => return counters::get(&mut call).await,
+        Action::CounterIncrement => return counters::increment(&mut call).await,
+        Action::CounterDelete => return counters::delete(&mut call).await,
         Action::SetGet => sets::get(call).await,
         Action::SetChange => sets::change(call).await,
-        // The namespace is missing or eventual, so these end with an error.
         Action::Txn
         | Action::CollectionGet
         | Action::CollectionPut
@@ -59,10 +57,7 @@ pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
         | Action::LeaseKeepAlive
         | Action::LeaseRevoke
         | Action::LockAcquire
-        | Action::LockRelease => {
-            let namespace = call.namespace()?;
-            Box::pin(strong::dispatch(call, namespace)).await
-        }
+        | Action::LockRelease => return Box::pin(strong::dispatch(call)).await,
         Action::NamespaceList => namespaces::list(call).await,
         Action::NamespaceCreate => namespaces::create(call).await,
         Action::NamespaceGet => namespaces::get(call).await,

@@ -3,7 +3,7 @@
 //! HTTP requests and gRPC calls share these checks.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use hyper::{Uri, Version};
@@ -25,6 +25,7 @@ pub(crate) struct Remote {
     address: Option<IpAddr>,
     /// Whether the address is that of a trusted proxy.
     is_proxy: bool,
+    known_host: OnceLock<Box<[u8]>>,
     tokens: TokenCache,
 }
 
@@ -34,6 +35,7 @@ impl Remote {
             is_proxy: address.is_some_and(|address| app.trusted_proxies.contains(address)),
             app,
             address,
+            known_host: OnceLock::new(),
             tokens: TokenCache::default(),
         }
     }
@@ -64,7 +66,7 @@ impl Remote {
         if self.is_proxy {
             self.app.allow_from.check_forwarded(caller.address)?;
         }
-        let host = self.app.hosts.check(version, uri, headers)?;
+        let host = (self.app.hosts).check_on_connection(&self.known_host, version, uri, headers)?;
         check_origin(headers, host)?;
         // INVARIANT token-1
         let credentials = tokens::credentials(headers);

@@ -11,4 +11,5 @@ pub(crate) mod prefer;
 pub(crate) mod query;
 pub(crate) mod ranges;
 pub(crate) mod request_id;
+pub(crate) mod strong;
 pub(crate) mod tokens;

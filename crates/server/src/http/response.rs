@@ -4,6 +4,7 @@ pub(crate) mod entries;
 pub(crate) mod headers;
 pub(crate) mod json;
 pub(crate) mod problem;
+pub(crate) mod records;
 
 use hyper::StatusCode;
 
@@ -13,8 +14,10 @@ use super::transport::response_body::ResponseBody;
 pub(crate) type FullResponse = hyper::Response<ResponseBody>;
 
 /// Returns a response without a body.
+#[inline]
 pub(crate) fn empty(status: StatusCode) -> FullResponse {
     let mut response = FullResponse::default();
+    headers::reuse(response.headers_mut());
     *response.status_mut() = status;
     response
 }

@@ -12,14 +12,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use hyper::body::{Body, Incoming};
-use hyper::header::{self, HeaderMap, HeaderValue};
+use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::service::Service;
 use hyper::{Method, Request, StatusCode, Version};
 use ringwood_api::error::{Code, Outcome};
 use ringwood_node::Node;
 use ringwood_service::admission::{Deadline, RequestPermit};
-use ringwood_service::operations::implied_namespace;
+use ringwood_service::operations::{GuardedRead, Read, implied_namespace};
 use ringwood_service::{Caller, Protocol, RequestContext, ServiceError, Stage};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -39,6 +39,7 @@ use super::request::preconditions::{self, Verdict};
 use super::request::query::Query;
 use super::request::request_id::{REQUEST_ID, RequestId};
 use super::request::tokens::Tokens;
+use super::response::headers::recycle;
 use super::response::problem::{Problem, Result};
 use super::response::{FullResponse, empty};
 use super::routes::{self, Action, NoRoute, Route};
@@ -86,159 +87,172 @@ impl Service<Request<Incoming>> for Router {
     type Error = Infallible;
     type Future = ResponseFuture;
 
-    fn call(&self, mut request: Request<Incoming>) -> ResponseFuture {
+    fn call(&self, request: Request<Incoming>) -> ResponseFuture {
         let (remote, app) = (&self.0, &self.0.app);
-        if !is_read(request.method()) {
-            return ResponseFuture::general(remote, request, None);
+        let (mut parts, body) = request.into_parts();
+        if !is_read(&parts.method) {
+            return respond(remote, parts, body, None);
         }
-        let headers = KnownHeaders::of(request.headers());
-        let route = routes::find(request.method(), request.uri().path());
-        let mut exchange = Exchange::start(
-            remote,
-            request.headers(),
-            &headers,
-            request.version(),
-            &route,
-        );
-        let Ok(
-            route @ Route {
-                action: Action::RawGet,
-                ..
-            },
-        ) = route
-        else {
-            return ResponseFuture::general(remote, request, Some(exchange));
+        let headers = KnownHeaders::of(&parts.headers);
+        let route = routes::find(&parts.method, parts.uri.path());
+        let mut exchange = Exchange::start(remote, &parts, &headers, &route);
+        let read = match route {
+            Ok(route)
+                if route.action == Action::RawGet
+                    && body.is_end_stream()
+                    && admit_to_fast_path(remote, &mut exchange.caller, &parts, &headers) =>
+            {
+                let query = Query::of(&parts.uri, &parts.headers);
+                raw::begin(app, &exchange.context(app), &headers, route, query)
+            }
+            _ => Ok(None),
         };
-        if !admit_to_fast_path(remote, &mut exchange.caller, &headers, &request) {
-            return ResponseFuture::general(remote, request, Some(exchange));
-        }
-        let context = exchange.context(app);
-        let query = Query::of(request.uri(), request.headers());
-        let found = match raw::begin(app, &context, request.method(), &headers, route, query) {
-            Ok(raw::Read::Ready(found)) => Ok(found),
-            Ok(raw::Read::Pending(read)) => {
-                let (app, (parts, _)) = (Arc::clone(app), request.into_parts());
-                return ResponseFuture::boxed(async move {
-                    finish_read(&app, parts, exchange, read).await
-                });
+        let mut chunks = None;
+        let mut result = match read {
+            Ok(Some(Read::Ready(fetched))) => {
+                raw::respond(&parts.method, &headers, fetched, &mut chunks)
             }
-            Ok(raw::Read::General) => {
-                return ResponseFuture::general(remote, request, Some(exchange));
-            }
+            Ok(Some(Read::Pending(read))) => return finish_read(remote, parts, exchange, read),
+            Ok(None) => return respond(remote, parts, body, Some(exchange)),
             Err(problem) => Err(problem),
         };
-        // Reuse the allocation of the request's header map for the response.
-        let mut header_map = std::mem::take(request.headers_mut());
-        header_map.clear();
-        let mut result = found.map(|found| found.into_response(header_map));
-        if !app.try_reserve(&mut result) {
-            let (app, (parts, _)) = (Arc::clone(app), request.into_parts());
-            return ResponseFuture::boxed(async move {
-                let result = app.reserve(result).await;
-                exchange.finish(&app, &parts.method, parts.uri.path(), result)
-            });
+        if chunks.is_none() && app.try_reserve(&mut result) {
+            return ResponseFuture::Ready(Some(exchange.finish(app, &mut parts, result)));
         }
-        let response = exchange.finish(app, request.method(), request.uri().path(), result);
-        ResponseFuture::Ready(Some(response))
+        let app = Arc::clone(app);
+        ResponseFuture::boxed(async move {
+            if let Some(chunks) = chunks {
+                let context = exchange.context(&app);
+                result = match app.service.admit() {
+                    Ok(_permit) => raw::stream(&app, &context, &parts, result, *chunks).await,
+                    Err(error) => Err(error.into()),
+                };
+            }
+            app.reserve(&mut result).await;
+            exchange.finish(&app, &mut parts, result)
+        })
     }
 }
 
 /// Identifies the caller of a raw read, and returns whether the read can take the fast path. Any
-/// request that might be rejected, or that has a body, takes the general path instead.
+/// request that might be rejected takes the general path instead.
 fn admit_to_fast_path(
     remote: &Remote,
     caller: &mut Caller,
+    parts: &Parts,
     headers: &KnownHeaders<'_>,
-    request: &Request<Incoming>,
 ) -> bool {
     headers.transfer_encoding.is_none()
         && client_hints::check(headers).is_ok()
         && !remote.app.responses.is_full()
-        && request.body().is_end_stream()
-        && (remote.identify(caller, request.version(), request.uri(), headers)).is_ok()
+        && (remote.identify(caller, parts.version, &parts.uri, headers)).is_ok()
 }
 
 /// Completes a raw read that left the fast path because it must wait.
-async fn finish_read(
-    app: &Arc<App>,
-    parts: Parts,
+fn finish_read(
+    remote: &Arc<Remote>,
+    mut parts: Parts,
     exchange: Exchange,
-    read: raw::PendingRead,
-) -> FullResponse {
-    let result = match app.service.admit() {
-        Ok(_permit) => raw::finish(app, &exchange.context(app), &parts, read).await,
-        Err(error) => Err(read.fail(error).into()),
-    };
-    let result = app.reserve(result).await;
-    exchange.finish(app, &parts.method, parts.uri.path(), result)
+    read: GuardedRead,
+) -> ResponseFuture {
+    let remote = Arc::clone(remote);
+    ResponseFuture::boxed(async move {
+        let (app, context) = (&remote.app, exchange.context(&remote.app));
+        let permit = match app.service.admit() {
+            Ok(permit) => permit,
+            Err(error) => return exchange.finish(app, &mut parts, Err(read.fail(error).into())),
+        };
+        let mut chunks = None;
+        let mut result = match app.service.keys().finish_get(&context, read).await {
+            Ok(fetched) => {
+                let headers = KnownHeaders::of(&parts.headers);
+                raw::respond(&parts.method, &headers, fetched, &mut chunks)
+            }
+            Err(error) => Err(error.into()),
+        };
+        if let Some(chunks) = chunks {
+            result = Box::pin(raw::stream(app, &context, &parts, result, *chunks)).await;
+        }
+        drop(permit);
+        app.reserve(&mut result).await;
+        exchange.finish(app, &mut parts, result)
+    })
 }
 
 /// The general path. `exchange` is set if the fast path has already looked at the request.
-async fn respond(
-    remote: &Remote,
-    request: Request<Incoming>,
-    exchange: Option<Exchange>,
-) -> FullResponse {
-    let (app, (parts, incoming)) = (&remote.app, request.into_parts());
-    let headers = KnownHeaders::of(&parts.headers);
-    let route = routes::find(&parts.method, parts.uri.path());
-    let mut exchange = exchange.unwrap_or_else(|| {
-        Exchange::start(remote, &parts.headers, &headers, parts.version, &route)
-    });
-    let mut body = RequestBody::new(incoming, parts.version, &headers);
-    if console::owns(&parts) {
-        body.discard();
-        let result = console::serve(&app.hosts, &parts, &headers);
-        return exchange.finish(app, &parts.method, parts.uri.path(), result);
-    }
-    let result = match admit(remote, &mut exchange.caller, &parts, &headers, route) {
-        Ok((route, _permit)) => {
-            let call = Call {
-                app,
-                context: exchange.context(app),
-                method: &parts.method,
-                headers,
-                route,
-                query: Query::of(&parts.uri, &parts.headers),
-                body: &mut body,
-                resolved: None,
-            };
-            let checks_itself = route.action.checks_preconditions();
-            match handlers::dispatch(call).await {
-                Ok(response) if !checks_itself && preconditions::are_present(&headers) => {
-                    apply_preconditions(&headers, response)
-                }
-                // A caller without the role learns nothing else about its request.
-                Err(problem) => {
-                    let role = app
-                        .service
-                        .check_role(&exchange.caller.principal, route.action.operation());
-                    Err(role.err().map_or(problem, Into::into))
-                }
-                result => result,
+fn respond(
+    remote: &Arc<Remote>,
+    mut parts: Parts,
+    incoming: Incoming,
+    mut exchange: Option<Exchange>,
+) -> ResponseFuture {
+    let remote = Arc::clone(remote);
+    // An async block uses its captures in place. An async function would copy its arguments.
+    ResponseFuture::boxed(async move {
+        let (app, headers) = (&remote.app, &KnownHeaders::of(&parts.headers));
+        let route = routes::find(&parts.method, parts.uri.path());
+        let exchange =
+            exchange.get_or_insert_with(|| Exchange::start(&remote, &parts, headers, &route));
+        let mut body = RequestBody::new(incoming, parts.version, headers);
+        if console::owns(&parts) {
+            body.discard();
+            let result = console::serve(&app.hosts, &parts, headers);
+            return exchange.finish(app, &mut parts, result);
+        }
+        let mut result = match admit(&remote, &mut exchange.caller, &parts, headers, route) {
+            Ok((route, _permit)) => {
+                let mut call = Call {
+                    app,
+                    context: exchange.context(app),
+                    method: &parts.method,
+                    headers,
+                    route,
+                    query: Query::of(&parts.uri, &parts.headers),
+                    body: &mut body,
+                };
+                // The box keeps the state of all other handlers out of the future of a raw put.
+                let mut result = match route.action {
+                    Action::RawPut => raw::put(&mut call).await,
+                    _ => Box::pin(handlers::dispatch(call)).await,
+                };
+                review(app, &exchange.caller, route.action, headers, &mut result);
+                result
             }
+            Err(problem) => Err(problem),
+        };
+        if result.is_err() {
+            body.discard();
         }
-        Err(problem) => Err(problem),
-    };
-    if result.is_err() {
-        body.discard();
-    }
-    let is_applied = result.is_ok() && exchange.action.is_some_and(Action::is_write);
-    let result = app.reserve(result).await.map_err(|mut problem| {
-        // Only the memory for the response was missing.
-        if is_applied {
-            problem.error = problem.error.with_outcome(Outcome::Applied);
+        let is_applied = result.is_ok() && exchange.action.is_some_and(Action::is_write);
+        app.reserve(&mut result).await;
+        if is_applied && let Err(problem) = &mut result {
+            // Only the memory for the response was missing.
+            problem.error = problem.error.clone().with_outcome(Outcome::Applied);
         }
-        problem
-    });
-    exchange.finish(app, &parts.method, parts.uri.path(), result)
+        exchange.finish(app, &mut parts, result)
+    })
 }
 
-/// Applies the preconditions of a read to a resource that has no entity tag.
-fn apply_preconditions(headers: &KnownHeaders<'_>, response: FullResponse) -> Result<FullResponse> {
-    match preconditions::evaluate(headers, None)? {
-        Verdict::Proceed => Ok(response),
-        Verdict::NotModified => Ok(empty(StatusCode::NOT_MODIFIED)),
+/// Applies the rules that hold for the `result` of every handler.
+fn review(
+    app: &App,
+    caller: &Caller,
+    action: Action,
+    headers: &KnownHeaders<'_>,
+    result: &mut Result<FullResponse>,
+) {
+    if let Err(problem) = result {
+        // A caller without the role learns nothing else about its request.
+        if let Err(denial) = (app.service).check_role(&caller.principal, action.operation()) {
+            *problem = denial.into();
+        }
+    } else if !action.checks_preconditions() {
+        // The resource has no entity tag.
+        match preconditions::evaluate(headers, None) {
+            Ok(Verdict::Proceed) => {}
+            Ok(Verdict::NotModified) => *result = Ok(empty(StatusCode::NOT_MODIFIED)),
+            Err(problem) => *result = Err(problem),
+        }
     }
 }
 
@@ -309,17 +323,16 @@ struct Exchange {
 impl Exchange {
     fn start(
         remote: &Remote,
-        all_headers: &HeaderMap,
+        parts: &Parts,
         headers: &KnownHeaders<'_>,
-        version: Version,
         route: &RouteMatch<'_>,
     ) -> Self {
         Self {
             started_at: Instant::now(),
             id: remote.app.request_ids.of(headers),
-            caller: remote.caller(Protocol::Http, all_headers),
+            caller: remote.caller(Protocol::Http, &parts.headers),
             action: route.as_ref().ok().map(|route| route.action),
-            version,
+            version: parts.version,
             hints: ClientHints::of(headers),
         }
     }
@@ -342,13 +355,9 @@ impl Exchange {
     }
 
     /// Turns the result into a response, and records it in the metrics and the log.
-    fn finish(
-        self,
-        app: &App,
-        method: &Method,
-        path: &str,
-        result: Result<FullResponse>,
-    ) -> FullResponse {
+    fn finish(&self, app: &App, request: &mut Parts, result: Result<FullResponse>) -> FullResponse {
+        recycle(&mut request.headers);
+        let (method, path) = (&request.method, request.uri.path());
         let code = result.as_ref().err().map(|problem| problem.code());
         let mut response = result.unwrap_or_else(|problem| {
             app.metrics.record_error(problem.code());
@@ -370,7 +379,7 @@ impl Exchange {
             tracing::warn!(%method, path, status, code, ?took, id = id(), more, "request failed");
         }
         let headers = response.headers_mut();
-        headers.insert(REQUEST_ID, self.id.into_header());
+        headers.append(REQUEST_ID, self.id.to_header());
         headers.insert(header::X_CONTENT_TYPE_OPTIONS, NOSNIFF);
         if let Some(known) = self.hints.epoch
             && let Some(epoch) = app.service.epoch()
@@ -424,15 +433,6 @@ pub(crate) enum ResponseFuture {
 }
 
 impl ResponseFuture {
-    fn general(
-        remote: &Arc<Remote>,
-        request: Request<Incoming>,
-        exchange: Option<Exchange>,
-    ) -> Self {
-        let remote = Arc::clone(remote);
-        Self::boxed(async move { respond(&remote, request, exchange).await })
-    }
-
     #[inline]
     pub(crate) fn boxed(future: impl Future<Output = FullResponse> + Send + 'static) -> Self {
         Self::Pending(Box::pin(future))

@@ -377,16 +377,14 @@ pub(crate) fn find<'a>(method: &Method, path: &'a str) -> Result<Route<'a>, NoRo
         Method::HEAD => &Method::GET,
         _ => method,
     };
-    let (resource, captured) = RESOURCES
-        .iter()
-        .find_map(|resource| {
-            let captured = resource
-                .paths
-                .iter()
-                .find_map(|pattern| capture(pattern, path));
-            captured.map(|captured| (resource, captured))
-        })
-        .ok_or(NoRoute::Path)?;
+    let matching = |resource: &'static Resource| {
+        let mut patterns = resource.paths.iter();
+        Some((resource, patterns.find_map(|one| capture(one, path))?))
+    };
+    let (resource, captured) = match capture_raw(path) {
+        Some(captured) => (&RESOURCES[0], captured),
+        None => RESOURCES.iter().find_map(matching).ok_or(NoRoute::Path)?,
+    };
     let action = resource
         .methods
         .iter()
@@ -416,6 +414,20 @@ fn allowed(resource: &Resource) -> String {
 struct Captured<'a> {
     namespace: Option<&'a str>,
     key: &'a str,
+}
+
+/// Matches the paths of the first resource, which has the cheapest requests, without interpreting
+/// their patterns.
+fn capture_raw(path: &str) -> Option<Captured<'_>> {
+    let (namespace, key) = match path.strip_prefix("/v1/namespaces/") {
+        None => (None, path.strip_prefix("/kv/")?),
+        Some(rest) => {
+            let len = rest.bytes().position(|byte| byte == b'/');
+            let (name, rest) = rest.split_at(len.filter(|&len| len > 0)?);
+            (Some(name), rest.strip_prefix("/raw/")?)
+        }
+    };
+    Some(Captured { namespace, key })
 }
 
 /// Matches `path` against a pattern of the table.

@@ -9,3 +9,4 @@ pub(crate) mod response_body;
 pub(crate) mod response_budget;
 mod socket;
 mod timeouts;
+pub(crate) mod when_woken;

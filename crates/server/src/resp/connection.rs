@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep};
 
 use super::transport::{End, Transport};
 use crate::http::app::App;
+use crate::http::transport::when_woken::when_woken;
 
 /// The reply that a connection beyond the limit gets before it sends a request.
 pub(crate) const OVERLOAD_REPLY: &[u8] = b"-ERR max number of clients reached\r\n";
@@ -62,7 +63,7 @@ pub(crate) async fn serve<T>(
     tokio::select! {
         biased;
         () = handler.run() => {}
-        () = supervise(stage, limits.request_timeout.min(TICK_MAX), &ticks) => {}
+        () = when_woken(supervise(stage, limits.request_timeout.min(TICK_MAX), &ticks)) => {}
     }
 }
 

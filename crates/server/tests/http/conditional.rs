@@ -253,6 +253,8 @@ async fn write_names_the_headers_that_had_no_effect() {
     let mut client = Client::connect(server.address).await;
     let (key, context) = ("Idempotency-Key", "Ringwood-Context");
     let strong = r#"{"name":"s","policy":{"mode":"strong"}}"#;
+    let other = r#"{"name":"t","policy":{"mode":"strong"}}"#;
+    let txn = r#"{"then":[{"op":"delete","key":"k"}]}"#;
     let batch = r#"{"items":[{"op":"delete","key":"k"}]}"#;
     for (method, path, body, header, is_ignored) in [
         ("PUT", "/kv/k", "", key, true),
@@ -262,7 +264,9 @@ async fn write_names_the_headers_that_had_no_effect() {
         ("POST", "/v1/counters/k", "", context, true),
         ("POST", "/v1/sets/k", r#"{"add":["a"]}"#, key, true),
         ("POST", "/v1/namespaces", strong, key, true),
+        ("POST", "/v1/namespaces", other, key, true),
         ("PUT", "/v1/namespaces/s/raw/k", "", key, false),
+        ("POST", "/v1/namespaces/t/txn", txn, key, false),
     ] {
         let answer = client
             .call(method, path, &[(header, "x")], body.as_bytes())
@@ -274,4 +278,26 @@ async fn write_names_the_headers_that_had_no_effect() {
             "{path}"
         );
     }
+}
+
+#[tokio::test]
+async fn eventual_namespace_refuses_a_strong_parameter_with_any_value() {
+    let server = Running::start().await;
+    let mut client = Client::connect(server.address).await;
+    for (method, path, cause) in [
+        ("GET", "/kv/k?read=leader", "strong namespace"),
+        ("GET", "/v1/kv/k?min_revision=x&read=y", "strong namespace"),
+        ("GET", "/v1/counters/k?max_stale_ms=1", "strong namespace"),
+        ("GET", "/v1/kv?snapshot=false", "strong namespace"),
+        ("PUT", "/kv/k?lease=1", "strong namespace"),
+        ("PUT", "/v1/kv/k?lease=x", "strong namespace"),
+        ("POST", "/v1/counters/k?ttl=x", "not supported"),
+    ] {
+        let answer = client.call(method, path, &[], b"").await;
+        assert_eq!(answer.code(), "PARAMETER_INVALID", "{path}");
+        assert!(answer.json().to_string().contains(cause), "{answer:?}");
+    }
+    let too_long = "x".repeat(1000);
+    let headers = [("Idempotency-Key", too_long.as_str())];
+    assert_eq!(client.call("PUT", "/kv/k", &headers, b"").await.status, 204);
 }

@@ -91,7 +91,8 @@ impl Admission {
     /// The deadline restarts after a delay, so that backpressure slows writes without failing them.
     pub(crate) async fn throttle_write(node: &Node, deadline: &mut Deadline) {
         if let Some(delay) = node.write_delay() {
-            tokio::time::sleep(delay.min(deadline.timeout())).await;
+            // Without the box, the future of every write would contain a timer.
+            Box::pin(tokio::time::sleep(delay.min(deadline.timeout()))).await;
             *deadline = deadline.restarted();
         }
     }

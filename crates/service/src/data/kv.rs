@@ -1,10 +1,7 @@
 //! Get, put, delete, scan and batch in eventual namespaces.
 //!
-//! A read has a synchronous entry point, [`Kv::begin_get`]. If the value is in a memtable or in
-//! the block cache, the read completes there without a future, a timer or an allocation.
-//!
-//! The other operations take a namespace that the adapter has resolved beforehand. An adapter can
-//! therefore reject a request for an unknown namespace before it reads the request body.
+//! A get takes the name of its namespace. The other operations take a namespace that the adapter has
+//! resolved, so that it can reject a request for an unknown namespace before it reads the body.
 
 use std::sync::Arc;
 
@@ -12,7 +9,8 @@ use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_env::UnixMillis;
 use ringwood_node::{
-    BatchItem, DEFAULT_NAMESPACE, Durability, Execution, Namespace, Put, Reply, Request, Scan,
+    BatchItem, DEFAULT_NAMESPACE, Durability, Execution, Namespace, NodeError, Put, Reply, Request,
+    Scan,
 };
 use tokio::time::Instant;
 
@@ -38,18 +36,13 @@ pub struct WriteOptions {
     pub durability: Option<Durability>,
 }
 
-/// A read that [`Kv::begin_get`] has started.
-pub enum Read<P = PendingRead> {
-    /// The read completed from memory.
-    Ready(Lookup),
-    /// The read needs the disk or other replicas. Pass it to [`Kv::finish_get`].
-    Pending(P),
-    /// The namespace is strong. Read the key with [`Strong::get`](super::Strong::get).
-    Strong,
+/// The result of [`Kv::begin_get`].
+pub(crate) enum StartedGet {
+    /// The reply, or the work that remains.
+    Eventual(Execution),
+    /// The namespace is strong, so nothing was read.
+    Strong(Arc<Namespace>),
 }
-
-/// The remaining work of a read.
-pub struct PendingRead(Execution);
 
 impl<'a> Kv<'a> {
     pub(crate) fn new(backend: &'a Backend) -> Self {
@@ -67,51 +60,29 @@ impl<'a> Kv<'a> {
         key: &[u8],
         consistency: RequestedConsistency,
     ) -> Result<Lookup> {
-        match self.begin_get(context, namespace, key, consistency)? {
-            Read::Ready(lookup) => Ok(lookup),
-            Read::Pending(read) => self.finish_get(context, read).await,
-            Read::Strong => {
-                let detail = "the namespace was created again as a strong one; retry";
-                Err(ServiceError::new(Code::Unavailable, detail))
-            }
-        }
+        let StartedGet::Eventual(step) = self.begin_get(namespace, key, consistency)? else {
+            let detail = "the namespace was created again as a strong one; retry";
+            return Err(ServiceError::new(Code::Unavailable, detail));
+        };
+        Lookup::from_reply(self.backend.complete(step, &context.deadline).await?)
     }
 
     /// Starts a read, and completes it if that needs no waiting.
-    ///
-    /// # Errors
-    /// Fails if the namespace does not exist, the key is invalid, or a rate limit is exceeded.
     #[inline]
-    pub fn begin_get(
+    pub(crate) fn begin_get(
         self,
-        _context: &RequestContext<'_>,
         namespace: Option<&str>,
         key: &[u8],
         consistency: RequestedConsistency,
-    ) -> Result<Read> {
+    ) -> Result<StartedGet, NodeError> {
         let node = &self.backend.node;
-        let name = namespace.unwrap_or(DEFAULT_NAMESPACE);
-        let get = |namespace: &Arc<Namespace>| {
+        node.in_namespace(namespace.unwrap_or(DEFAULT_NAMESPACE), |namespace| {
             let policy = namespace.policy();
-            (!policy.is_strong()).then(|| node.get(consistency.for_read(policy), namespace, key))
-        };
-        match node.in_namespace(name, get)? {
-            Some(Execution::Reply(reply)) => Ok(Read::Ready(Lookup::from_reply(reply?)?)),
-            Some(step) => Ok(Read::Pending(PendingRead(step))),
-            None => Ok(Read::Strong),
-        }
-    }
-
-    /// Waits for a read that [`Kv::begin_get`] could not complete.
-    ///
-    /// # Errors
-    /// Fails if the disk fails, the read quorum is not reached, or the deadline expires.
-    pub async fn finish_get(
-        self,
-        context: &RequestContext<'_>,
-        read: PendingRead,
-    ) -> Result<Lookup> {
-        Lookup::from_reply(self.backend.complete(read.0, &context.deadline).await?)
+            if policy.is_strong() {
+                return StartedGet::Strong(Arc::clone(namespace));
+            }
+            StartedGet::Eventual(node.get(consistency.for_read(policy), namespace, key))
+        })
     }
 
     /// Stores a value.

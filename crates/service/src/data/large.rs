@@ -26,7 +26,7 @@ use crate::backend::Backend;
 use crate::error::{Result, ServiceError};
 
 pub use download::{Download, Piece};
-pub use upload::{Upload, Uploaded, ValueSource};
+pub use upload::{Upload, ValueSource};
 
 /// The number of chunks that one transfer has in flight.
 const WINDOW: usize = 4;

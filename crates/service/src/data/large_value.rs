@@ -39,9 +39,11 @@ impl LargeValue {
         self.manifest.as_ref()?.content_type.as_deref()
     }
 
-    /// INVARIANT stream-1: the content type alone decides, so a damaged manifest is hidden too.
+    /// Like [`LargeValue::of_entry`], for a stored content type and value.
     #[inline]
-    fn of(content_type: Option<&str>, value: &[u8]) -> Option<Self> {
+    #[must_use]
+    pub fn of(content_type: Option<&str>, value: &[u8]) -> Option<Self> {
+        // INVARIANT stream-1: the content type alone decides, so a damaged manifest is hidden too.
         is_manifest(content_type).then(|| Self {
             manifest: Manifest::of(content_type, value).ok().flatten(),
         })

@@ -125,7 +125,7 @@ impl Lookup {
     }
 
     #[inline]
-    pub(super) fn from_reply(reply: Reply) -> Result<Self> {
+    pub(crate) fn from_reply(reply: Reply) -> Result<Self> {
         if let Reply::Key(reply) = reply
             && let ItemResult::Read(lookup) = reply.into()
         {

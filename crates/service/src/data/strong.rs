@@ -52,15 +52,24 @@ impl<'a> Strong<'a> {
         waiters: &'a Waiters,
         namespace: &'a Arc<Namespace>,
     ) -> Result<Self> {
-        if !namespace.policy().is_strong() {
+        Self::of(backend, waiters, namespace).ok_or_else(|| {
             let detail = format!(
                 "namespace {:?} is eventual, so it has no transactions, watches, leases or locks; \
                  create a namespace with the mode strong",
                 namespace.name()
             );
-            return Err(ServiceError::new(Code::OtherKind, detail));
-        }
-        Ok(Self {
+            ServiceError::new(Code::OtherKind, detail)
+        })
+    }
+
+    /// Returns `None` if `namespace` is eventual.
+    #[inline]
+    pub(crate) fn of(
+        backend: &'a Backend,
+        waiters: &'a Waiters,
+        namespace: &'a Arc<Namespace>,
+    ) -> Option<Self> {
+        namespace.policy().is_strong().then_some(Self {
             backend,
             waiters,
             namespace,

@@ -1,4 +1,4 @@
-//! The guarded operations on a strong namespace.
+//! The guarded operations that only a strong namespace has.
 //!
 //! A caller with a key prefix has its own idempotency keys and lease ids (see `auth::scope`).
 
@@ -8,18 +8,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_env::{Random, SystemRandom};
-use ringwood_node::{BatchItem, Namespace, Put, Scan, Ttl};
-use ringwood_strong::client::{LockRequest, ScanPage, WatchCursor, WatchPage};
+use ringwood_node::{Namespace, Put, Ttl};
+use ringwood_strong::client::{LockRequest, WatchCursor, WatchPage};
 use ringwood_strong::model::{
-    self, Check, Expiry, KeyRange, LeaseId, OpResult, Revision, Verdict, limits,
+    self, Expiry, KeyRange, LeaseId, OpResult, Revision, Verdict, limits,
 };
 
 use super::targets;
 use crate::auth::{Extent, Extents, Operation, Role, Scope, Target};
 use crate::context::RequestContext;
 use crate::data::{
-    CollectionPage, CollectionPart, Committed, ElementRange, KeyState, LeaseState, LeaseTarget,
-    ReadOptions, Requirement, Strong, StrongBatch, StrongWrite,
+    CollectionPage, CollectionPart, Committed, ElementRange, LeaseState, LeaseTarget, Requirement,
+    Strong, StrongWrite,
 };
 use crate::error::{Result, ServiceError};
 use crate::gate::{Guarded, Pass};
@@ -59,30 +59,6 @@ impl<'a> GuardedStrong<'a> {
         Strong::put_operation(self.namespace, put, lease)
     }
 
-    /// Runs [`Strong::get`].
-    pub async fn get(
-        self,
-        context: &RequestContext<'_>,
-        key: Bytes,
-        options: ReadOptions,
-    ) -> Result<KeyState> {
-        let (strong, pass) = self.enter(context, Operation::Get, [Extent::Key(&key)])?;
-        pass.finish(strong.get(context, key, options).await)
-    }
-
-    /// Runs [`Strong::scan`] on the part of the range that is in the caller's scope.
-    pub async fn scan(
-        self,
-        context: &RequestContext<'_>,
-        mut scan: Scan,
-        options: ReadOptions,
-        snapshot: bool,
-    ) -> Result<ScanPage> {
-        let target = targets::scan(context.principal(), self.namespace, &mut scan);
-        let (strong, pass) = self.guarded.enter(context, Operation::Scan, target)?;
-        pass.finish(strong.scan(context, scan, options, snapshot).await)
-    }
-
     /// Runs [`Strong::events`] on the part of the range that is in the caller's scope. The wait ends
     /// with the caller's token. The audit log gets the first step of a watch, and a step that fails.
     pub async fn events(
@@ -110,25 +86,6 @@ impl<'a> GuardedStrong<'a> {
                 gate.log(context, Some(Operation::Watch), &target, error);
             }),
         }
-    }
-
-    /// Runs [`Strong::write`].
-    pub async fn write(
-        self,
-        context: &RequestContext<'_>,
-        operation: model::Operation,
-        checks: &[Check],
-        write: StrongWrite,
-    ) -> Result<Committed<OpResult>> {
-        let kind = match operation {
-            model::Operation::Put { .. } => Operation::Put,
-            model::Operation::Delete { .. } => Operation::Delete,
-            model::Operation::Increment { .. } => Operation::CounterIncrement,
-            _ => Operation::Txn,
-        };
-        let (strong, pass) = self.enter(context, kind, targets::of_operation(&operation))?;
-        let write = own_write(context, write);
-        pass.finish(strong.write(context, operation, checks, write).await)
     }
 
     /// Runs [`Strong::transact`]. The caller needs the rights for the conditions and both branches.
@@ -161,21 +118,6 @@ impl<'a> GuardedStrong<'a> {
             }
             result => pass.finish(result),
         }
-    }
-
-    /// Runs [`Strong::batch`]. One item that the caller may not run refuses the whole batch.
-    pub async fn batch(
-        self,
-        context: &RequestContext<'_>,
-        items: Vec<BatchItem>,
-        write: StrongWrite,
-    ) -> Result<StrongBatch> {
-        let (operation, target) = targets::batch(self.namespace, &items);
-        let (strong, pass) = self.guarded.enter(context, operation, target)?;
-        let results = strong
-            .batch(context, items, own_write(context, write))
-            .await;
-        pass.finish_batch(results, |results| &results.result)
     }
 
     /// Runs [`Strong::elements`].

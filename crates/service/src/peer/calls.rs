@@ -3,7 +3,7 @@
 //! It also tracks whether each request has been sent. That decides whether a failure means "not
 //! executed" or "outcome unknown" (`peers-1`).
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ringwood_protocol::quorum::Failure;
@@ -19,7 +19,7 @@ pub(super) struct Calls(Mutex<Table>);
 
 #[derive(Debug, Default)]
 struct Table {
-    waiting: HashMap<u64, Waiting>,
+    waiting: BTreeMap<u64, Waiting>,
     last: u64,
 }
 

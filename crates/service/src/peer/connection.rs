@@ -1,8 +1,11 @@
 //! A connection between nodes: the handshake, reading frames, and writing with a stall timeout.
 
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::Poll;
 
 use ringwood_wire::frame::{Decoder, Frame, Head};
 use ringwood_wire::handshake::{
@@ -99,13 +102,13 @@ pub(super) async fn perform_handshake(
 /// Tokio runs a newly woken task next. Without the yield, the requests that one log sync completes
 /// would each be sent with a separate system call. A message that is a batch already does not wait.
 pub(super) async fn yield_for_batching(first: &Head) {
-    let batches = [
+    const BATCHES: [Kind; 4] = [
         Kind::ReplicaBatch,
         Kind::TimedReplicaBatch,
         Kind::ReplicaBatchReply,
         Kind::Strong,
     ];
-    if !batches.map(Kind::number).contains(&first.kind) {
+    if !BATCHES.iter().any(|kind| kind.number() == first.kind) {
         tokio::task::yield_now().await;
     }
 }
@@ -114,17 +117,27 @@ pub(super) async fn yield_for_batching(first: &Head) {
 pub(super) async fn write(to: &mut Writer, bytes: &mut Vec<u8>) -> Result<(), ConnectionError> {
     let mut rest = &bytes[..];
     while !rest.is_empty() {
-        let written = timeout(super::STALL_TIMEOUT, to.write(rest)).await;
-        match written.map_err(|_| ConnectionError::WriteStalled)?? {
+        match unless_stalled(to.write(rest)).await? {
             0 => return Err(ConnectionError::Closed),
             len => rest = &rest[len..],
         }
     }
-    let flushed = timeout(super::STALL_TIMEOUT, to.flush()).await;
-    flushed.map_err(|_| ConnectionError::WriteStalled)??;
+    unless_stalled(to.flush()).await?;
     bytes.clear();
     bytes.shrink_to(2 * super::WRITE_LEN);
     Ok(())
+}
+
+/// Waits for a write. Most writes complete at once, and need no timer.
+async fn unless_stalled<T>(
+    write: impl Future<Output = io::Result<T>>,
+) -> Result<T, ConnectionError> {
+    let mut write = pin!(write);
+    if let Poll::Ready(result) = poll_fn(|cx| Poll::Ready(write.as_mut().poll(cx))).await {
+        return Ok(result?);
+    }
+    let result = timeout(super::STALL_TIMEOUT, write).await;
+    Ok(result.map_err(|_| ConnectionError::WriteStalled)??)
 }
 
 async fn exchange_handshake(

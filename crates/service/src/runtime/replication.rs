@@ -1,22 +1,18 @@
 //! The replication driver: runs quorum coordinators and serves replica requests.
 //!
 //! For a request whose replicas are on other nodes, [`Node::execute`](ringwood_node::Node::execute)
-//! returns a coordinator, which is a sans-I/O state machine. [`ReplicationDriver::drive`] sends its
-//! RPCs, sets its timers and passes the replies back. `replica` serves the requests of
-//! coordinators on other nodes.
-//!
-//! Each coordinator is owned by the task of its request and needs no lock. Its requests to other
-//! nodes travel in the batches of `streams`, and the responses arrive in its `mailbox`.
+//! returns a coordinator, which is a sans-I/O state machine. `lanes` hands it to one of the node's
+//! [lanes](ringwood_node::Lane), and `lane_task` connects each lane to the network, the log and a
+//! timer. `replica` serves the requests of coordinators on other nodes.
 //!
 //! # Invariants
 //! - `ring-3`: a coordinator's replication and read repair continue after the client has its
 //!   response or has disconnected, within the budget
 //!   [`Limits::behind_bytes`](crate::admission::Limits::behind_bytes).
 
-mod drive;
-mod mailbox;
+mod lane_task;
+mod lanes;
 mod replica;
-mod streams;
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -39,8 +35,8 @@ use crate::runtime::disk_threads::{DiskJobError, DiskThreads};
 use crate::runtime::strong::StrongRuntime;
 use crate::telemetry::history::History;
 use crate::telemetry::{DiskMonitor, Page};
+use lanes::LaneHandle;
 use replica::QueuedRequests;
-use streams::Streams;
 
 /// How long a replica that delayed a request is tried last.
 const SLOW_FOR: Duration = Duration::from_secs(5);
@@ -59,7 +55,12 @@ pub struct ReplicationDriver {
     node: Node,
     /// Unset until the node has joined a cluster.
     peers: OnceLock<Arc<Peers>>,
-    streams: Streams,
+    /// Unset until the first coordinator needs a lane.
+    lanes: OnceLock<Box<[LaneHandle]>>,
+    /// The number of batches sent to other nodes.
+    batches: AtomicU64,
+    /// The number of requests in those batches.
+    batched: AtomicU64,
     queued: QueuedRequests,
     /// The number of coordinators that have been started.
     coordinators: AtomicU64,
@@ -85,7 +86,9 @@ impl ReplicationDriver {
             disk_monitor: DiskMonitor::new(node.engine().clone()),
             node,
             peers: OnceLock::new(),
-            streams: Streams::default(),
+            lanes: OnceLock::new(),
+            batches: AtomicU64::new(0),
+            batched: AtomicU64::new(0),
             queued: QueuedRequests::default(),
             coordinators: AtomicU64::new(0),
             disk: DiskThreads::new(limits.blocking_reads, limits.blocking_queue),
@@ -207,7 +210,18 @@ impl ReplicationDriver {
         if let (Some(peers), Some(view)) = (self.peers.get(), self.node.view()) {
             peers.render(&view, page);
         }
-        self.streams.render(page);
+        page.single(
+            "ringwood_peer_batches_total",
+            "counter",
+            "Batches of replica requests sent to other nodes.",
+            self.batches.load(Relaxed),
+        );
+        page.single(
+            "ringwood_peer_batched_requests_total",
+            "counter",
+            "Replica requests in those batches.",
+            self.batched.load(Relaxed),
+        );
         self.queued.render(page);
         page.single(
             "ringwood_http_blocking_queue",

@@ -3,7 +3,7 @@
 //! The task owns the [`Strong`] state machine, so groups and requests need no locks. Other tasks
 //! send it commands through one queue, and it handles all queued commands in one turn. A request
 //! thus costs one queue entry and one reply channel. Its engine batch, its frames and its timer are
-//! shared with the other requests of the turn. A read-only program on a sole voter usually does
+//! shared with the other requests of the turn. A read on a sole voter usually does
 //! not reach the task at all.
 
 mod queue;
@@ -15,13 +15,14 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use ringwood_env::UnixMillis;
 use ringwood_node::{Durability, Namespace, Node, NodeError, ShardsReport, Strong};
 use ringwood_protocol::Time;
-use ringwood_protocol::topology::Command;
-use ringwood_strong::client::{Request, Response};
+use ringwood_protocol::topology::{Command, Feature, GroupId};
+use ringwood_strong::client::{Outcome, Request, Response};
 use ringwood_strong::driver::{ClientId, ClientRequest, Input};
 use ringwood_strong::group::DirectReads;
-use ringwood_strong::model::{Error, OpResult, Operation, Verdict};
+use ringwood_strong::model::{Error, OpResult, Operation, Verdict, limits};
 use ringwood_types::NodeId;
 use ringwood_wire::Kind;
 use tokio::sync::oneshot;
@@ -74,42 +75,102 @@ impl StrongRuntime {
         }
     }
 
-    /// Runs a request on a strong namespace. Dropping the future cancels a wait, but a write may
-    /// still be applied.
+    /// Runs a request on a strong namespace. The request starts with this call, so that the future
+    /// stays small. Dropping the future cancels a wait, but a write may still be applied.
     ///
     /// # Errors
     /// The errors of [`Node::prepare_strong`], or [`NodeError::Strong`].
-    pub(crate) async fn execute(
+    pub(crate) fn execute(
         &self,
         namespace: &Namespace,
         request: Request,
         durability: Option<Durability>,
         deadline: &Deadline,
-    ) -> Result<Response, NodeError> {
+    ) -> impl Future<Output = Result<Response, NodeError>> {
+        let started = self.start(namespace, request, durability, deadline);
+        let started = started.unwrap_or_else(|error| Started::Ended(Box::new(Err(error))));
+        async move {
+            let (replied, mut guard, is_write) = match started {
+                Started::Ended(result) => return *result,
+                Started::Queued {
+                    replied,
+                    guard,
+                    is_write,
+                } => (replied, guard, is_write),
+            };
+            let outcome = match deadline.wait_for(replied).await {
+                Some(Ok(outcome)) => {
+                    guard.1 = None;
+                    outcome
+                }
+                _ if is_write => Err(Error::OutcomeUnknown),
+                _ => Err(Error::TimedOut),
+            };
+            outcome.map_err(|error| self.node.explain_strong(namespace, error))
+        }
+    }
+
+    /// Validates a request, and answers it directly or queues it for the driver.
+    fn start(
+        &self,
+        namespace: &Namespace,
+        request: Request,
+        durability: Option<Durability>,
+        deadline: &Deadline,
+    ) -> Result<Started<'_>, NodeError> {
         let id = self.last_id.fetch_add(1, Relaxed);
         let until = deadline.expires_at() - DEADLINE_MARGIN.min(deadline.timeout() / 8);
         let until = Time::ZERO.after(until.saturating_duration_since(self.started));
         let request = (self.node).prepare_strong(id, namespace, request, durability, until)?;
         if let Some(response) = self.read_directly(&request) {
-            return Ok(response);
+            return Ok(Started::Ended(Box::new(Ok(response))));
         }
-        let unanswered = match request.is_write() {
-            true => Error::OutcomeUnknown,
-            false => Error::TimedOut,
-        };
+        let is_write = request.is_write();
         let (reply, replied) = oneshot::channel();
         if !self.send(Message::Request(request, reply)) {
             return Err(Error::Overloaded.into());
         }
-        let mut guard = CancelOnDrop(self, Some(id));
-        let outcome = match deadline.wait_for(replied).await {
-            Some(Ok(outcome)) => {
-                guard.1 = None;
-                outcome
+        let guard = CancelOnDrop(self, Some(id));
+        Ok(Started::Queued {
+            replied,
+            guard,
+            is_write,
+        })
+    }
+
+    /// Reads plain values on this thread, and passes them to `take` while it returns `true`. It stops at
+    /// the first key that needs a program, and returns the number of keys that it has read.
+    pub(crate) fn read_values<'k>(
+        &self,
+        namespace: &Namespace,
+        keys: impl Iterator<Item = &'k [u8]>,
+        mut take: impl FnMut(Option<&[u8]>) -> bool,
+    ) -> usize {
+        // A rate limit admits or refuses a program as a whole.
+        let policy = namespace.policy();
+        if !policy.is_strong()
+            || policy.requests_per_second.is_some()
+            || !self.node.supports(Feature::Programs)
+        {
+            return 0;
+        }
+        let (sharding, mut count) = (self.node.strong_layout(namespace).sharding, 0);
+        for key in keys.take_while(|key| key.len() <= limits::KEY_LEN_MAX) {
+            let group = GroupId {
+                namespace: namespace.id(),
+                shard: sharding.of_key(key).get(),
+            };
+            let now = || self.direct_time();
+            let Some(wants_more) = self.direct_reads.value(group, key, now, &mut take) else {
+                break;
+            };
+            self.node.count_strong_key(namespace, key, false);
+            count += 1;
+            if !wants_more {
+                break;
             }
-            Some(Err(_)) | None => Err(unanswered),
-        };
-        outcome.map_err(|error| self.node.explain_strong(namespace, error))
+        }
+        count
     }
 
     /// Starts a request without waiting for it. It may fail without notice.
@@ -181,26 +242,37 @@ impl StrongRuntime {
         self.send(Message::Input(Input::Disconnected(from)));
     }
 
-    /// Runs a request that is one read-only program on this thread, if its shard allows that.
+    /// Runs a get or one read-only program on this thread, if its shard allows that.
     fn read_directly(&self, request: &ClientRequest) -> Option<Response> {
-        let Request::Transact(transaction) = &request.request else {
-            return None;
+        let (namespace, now) = (request.layout.namespace, || self.direct_time());
+        let transaction = match &request.request {
+            Request::Get { key, mode } => {
+                let shard = request.layout.sharding.of_key(key).get();
+                let group = GroupId { namespace, shard };
+                let (record, revision) = self.direct_reads.get(group, key, *mode, now)?;
+                let record = Some(record);
+                return Some(Response::Record { record, revision });
+            }
+            Request::Transact(transaction) => transaction,
+            _ => return None,
         };
         let ([], [Operation::Run { program }]) = (&*transaction.conditions, &*transaction.then)
         else {
             return None;
-        };
-        let namespace = request.layout.namespace;
-        // A direct read leaves overdue keys to the driver, so an unconfirmed time is safe here.
-        let now = || match self.node.strong_time() {
-            0 => self.node.now(),
-            reached => reached,
         };
         let output = self.direct_reads.run(namespace, program, now, request.id)?;
         Some(Response::Verdict(Verdict {
             results: vec![OpResult::Ran { output }],
             ..Verdict::default()
         }))
+    }
+
+    /// A direct read leaves overdue keys to the driver, so an unconfirmed time is safe for it.
+    fn direct_time(&self) -> UnixMillis {
+        match self.node.strong_time() {
+            0 => self.node.now(),
+            reached => reached,
+        }
     }
 
     /// Queues a message. Returns `false` if the queue is full.
@@ -214,6 +286,16 @@ impl StrongRuntime {
         });
         messages.send(message)
     }
+}
+
+/// The state of a request when [`StrongRuntime::execute`] returns.
+enum Started<'a> {
+    Ended(Box<Result<Response, NodeError>>),
+    Queued {
+        replied: oneshot::Receiver<Outcome>,
+        guard: CancelOnDrop<'a>,
+        is_write: bool,
+    },
 }
 
 /// Cancels a request whose caller has stopped waiting.

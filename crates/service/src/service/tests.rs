@@ -13,7 +13,9 @@ use ringwood_protocol::quorum::Level;
 use super::*;
 use crate::admission::Deadline;
 use crate::context::{Caller, Protocol};
-use crate::data::{Counter, Increment, Lookup, Read, SetKey, WriteOptions};
+use crate::data::PerMode::Eventual;
+use crate::data::{Counter, Increment, Lookup, SetKey, WriteOptions};
+use crate::operations::{ChangeOptions, Read};
 
 fn service_on(disk: &FaultyDisk, tokens: Option<TokenStore>) -> Service {
     let mut config = NodeConfig::new("store");
@@ -43,26 +45,23 @@ async fn put(service: &Service, context: &RequestContext<'_>) -> Result<()> {
         value: "value".into(),
         ..Put::default()
     };
-    let namespace = service
-        .namespaces()
-        .resolve(context, Operation::Put, None)?;
-    let written = service
-        .kv()
-        .put(context, namespace, put, WriteOptions::default());
-    written.await.map(drop)
+    let writer = service.keys().of(None).writer(ChangeOptions::default())?;
+    writer.put(context, put).await.map(drop)
 }
 
 #[tokio::test]
 async fn stored_value_is_read_back_synchronously() {
     let (service, context) = (service(), context(60_000));
     put(&service, &context).await.unwrap();
-    let read = service.kv().begin_get(
+    let read = service.keys().begin_get(
         &context,
         None,
         b"key",
         crate::data::RequestedConsistency::default(),
     );
-    assert!(matches!(read, Ok(Read::Ready(Lookup::Found(entry))) if entry.value() == b"value"));
+    assert!(
+        matches!(read, Ok(Read::Ready(Eventual(Lookup::Found(entry)))) if entry.value() == b"value")
+    );
 }
 
 #[tokio::test]
@@ -128,16 +127,19 @@ async fn increment_with_an_id_counts_once_and_is_unknown_without_a_quorum() {
             id: id.map(Bytes::from),
             actor: None,
         };
-        let mut options = WriteOptions::default();
-        options.consistency.write = Some(Level::Exactly(replicas));
-        let counters = service.counters();
-        counters
-            .increment(&context, None, "hits".into(), increment, options)
+        let mut options = ChangeOptions::default();
+        options.write.consistency.write = Some(Level::Exactly(replicas));
+        let writer = service.keys().of(None).writer(options).unwrap();
+        writer
+            .increment(&context, "hits".into(), increment, None)
             .await
     };
     for _ in 0..2 {
         let counter = increment(Some("first"), 1).await;
-        assert!(matches!(counter, Ok(Counter::Found { value: 5, .. })));
+        assert!(matches!(
+            counter,
+            Ok(Eventual(Counter::Found { value: 5, .. }))
+        ));
     }
     for (id, outcome) in [
         (Some("first"), Outcome::Unknown),

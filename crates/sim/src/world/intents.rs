@@ -11,7 +11,7 @@ use ringwood_node::{GroupRequest, Payload, PeerRequest, WriteGroup};
 use ringwood_types::{Hlc, Routing};
 
 use super::minting::Minting;
-use super::{Drive, Event, Running, World, key_name};
+use super::{Event, Outcome, World, key_name};
 use crate::history::{Op, OpId};
 use crate::member::{CallId, Member};
 use crate::mix::Aim;
@@ -48,9 +48,8 @@ impl World {
             {
                 self.intents.tasks_started += 1;
                 let op = OpId(TASK_IDS.start + self.intents.tasks_started);
-                let (at, drive) = ((at, self.members[at].life), Drive::Intent(Box::new(task)));
-                self.running.insert(op, Running { at, drive });
-                self.drive(op);
+                let until = task.deadline();
+                self.run_coordinator((at, op), task, until, |()| Outcome::Nothing);
             }
         }
         self.queue

@@ -142,15 +142,9 @@ impl World {
             write: level,
             sloppy: terms.sloppy.then_some(true),
         };
-        let (now, deadline) = (self.time(), self.time().after(Duration::from_millis(2500)));
         match node.execute(node.now(), consistency, request) {
-            Execution::ReplicatedKey(step) => {
-                let step = self.woken.coalesce(id, step, now, deadline);
-                Ok(Drive::Step(Box::new(step)))
-            }
-            Execution::ReplicatedBatch(step) => {
-                Ok(Drive::Step(Box::new(step.begin(now, deadline))))
-            }
+            Execution::ReplicatedKey(step) => Ok(Drive::Key(step)),
+            Execution::ReplicatedBatch(step) => Ok(Drive::Batch(step)),
             Execution::Reply(Err(error)) => Err(told(&error)),
             step => unreachable!("there is one way for these keys, and not {step:?}"),
         }
@@ -177,8 +171,11 @@ impl World {
         let mut shown: BTreeSet<OpId> = BTreeSet::new();
         if counts {
             let text = entries.first().map_or(&b"0"[..], |entry| entry.value());
-            let text = std::str::from_utf8(text).expect("a number");
-            let sum = text.parse().expect("a number");
+            let Ok(sum) = String::from_utf8_lossy(text).parse() else {
+                let what = format!("a counter returned {text:?}, which is not a number");
+                self.broken.get_or_insert((18, what));
+                return Told::Nothing;
+            };
             self.history.kept_mut(id).shown = Some(Shown::Sum(sum));
         } else if kind == Kind::Get {
             shown = entries.iter().map(|entry| written(entry.value())).collect();

@@ -220,6 +220,7 @@ impl World {
                     self.run_deferred(at, life, from, call, deferred);
                 }
                 Waiting::Batch(number) => self.finish_batch(at, number),
+                Waiting::Lane(lane) => self.schedule_lane((at, lane), self.now),
                 Waiting::Strong => self.on_strong_written(at, written),
                 Waiting::Cluster(number) => {
                     let result = written;

@@ -92,6 +92,13 @@ impl World {
         asked
     }
 
+    pub(super) fn planted_reply(&self, mut reply: PeerReply) -> PeerReply {
+        if let (Some(Plant::BoundIgnored), PeerReply::Range(part)) = (self.mix.plant, &mut reply) {
+            part.has_more = false;
+        }
+        reply
+    }
+
     pub(super) fn planted_level(&self, level: Level) -> Level {
         match (self.mix.plant, level) {
             (Some(Plant::AllIsOne), Level::All) if !self.finishing => Level::One,

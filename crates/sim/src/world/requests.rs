@@ -1,86 +1,37 @@
-//! Issues client requests, drives their coordinators and records the responses.
+//! Issues client requests, starts their coordinators and records the responses.
+
+use std::time::Duration;
 
 use bytes::Bytes;
-#[cfg(feature = "plant")]
-use ringwood_node::RangePart;
 use ringwood_node::{
-    Coordinator, Effect, KeyLocation, Node, NodeError, Payload, PeerReply, PeerRequest, QuorumRead,
-    QuorumScan, QuorumWrite, RangeOutcome, RangeQuery, ReplicaRecord, Reply, Tag,
+    KeyLocation, KeyState, Node, Payload, QuorumRead, QuorumScan, QuorumWrite, RangeOutcome,
+    RangeQuery, ReplicaRecord,
 };
 use ringwood_protocol::Time;
 #[cfg(feature = "plant")]
 use ringwood_protocol::quorum::Read;
 use ringwood_protocol::quorum::write::{Conflict, Outcome as WriteOutcome};
-use ringwood_protocol::quorum::{Failure, Level, Nodes, ReplicaTargets, Write, read, write};
-use ringwood_types::{
-    Epoch, Hlc, Incarnation, NodeId, Object, PartitionId, RecordHead, Routing, Version,
-};
+use ringwood_protocol::quorum::{Level, Nodes, Write, read, write};
+use ringwood_protocol::topology::Feature;
+use ringwood_types::{Hlc, Incarnation, Object, RecordHead, Routing, Version};
 
 use super::backup::is_task_request;
-use super::intents::is_intent_task;
-use super::streams::Link;
-use super::{
-    CALL_PATIENCE, Call, Drive, Event, Message, NAMESPACE, Running, World, group, key_name, key_of,
-};
+use super::{CALL_PATIENCE, Drive, Event, NAMESPACE, Outcome, World, key_name, key_of};
 use crate::client;
 use crate::history::{Kind, OpId, Page, Terms, Told};
-use crate::member::CallId;
 use crate::mix::Aim;
 #[cfg(feature = "plant")]
 use crate::plant::Plant;
-use crate::queue::{MILLI, Moment};
 
-/// How often a coordinator checks whether its node has applied a newer epoch.
-const LOOK: Moment = 5 * MILLI;
+/// The timeout of a client's request at its coordinator.
+const TIMEOUT: Duration = Duration::from_millis(2500);
 
 impl World {
-    pub(super) fn told(&mut self, call: CallId, reply: PeerReply) {
-        #[cfg(feature = "plant")]
-        let reply = match reply {
-            PeerReply::Range(part) if self.mix.plant == Some(Plant::BoundIgnored) => {
-                PeerReply::Range(RangePart {
-                    has_more: false,
-                    ..part
-                })
-            }
-            reply => reply,
-        };
-        let Some(Call { op, tag, from, .. }) = self.calls.remove(&call) else {
-            return;
-        };
-        if self.members[from.0].life != from.1 {
-            return;
-        }
-        let now = self.time();
-        if let Some(running) = self.running.get_mut(&op) {
-            running.drive.told(now, tag, reply);
-            self.drive(op);
-        }
-    }
-
-    pub(super) fn call_over(&mut self, call: CallId) {
-        if self.calls.contains_key(&call) {
-            self.told(call, PeerReply::Failed(Failure::NoResponse));
-        }
-    }
-
-    pub(super) fn wake(&mut self, op: OpId) {
-        let now = self.time();
-        let Some(running) = self.running.get_mut(&op) else {
-            return;
-        };
-        let until = self.members[running.at.0].paused_until;
-        if until > self.now {
-            self.queue.push(until, Event::Wake { op });
-            return;
-        }
-        running.drive.wake(now);
-        self.drive(op);
-    }
-
     /// Drops the coordinators and the tasks of a member that has stopped.
     pub(super) fn drop_work(&mut self, member: usize) {
-        self.running.retain(|_, running| running.at.0 != member);
+        self.running.retain(|_, at| *at != member);
+        self.lanes.drop_member(member);
+        self.waiting_reads.drop_member(member);
         self.streams.drop_member(member);
         self.drop_tasks(member);
         self.drop_large_tasks(member);
@@ -88,127 +39,25 @@ impl World {
         self.drop_strong_requests(member);
     }
 
-    /// Executes the effects of a request's coordinator.
-    pub(super) fn drive(&mut self, op: OpId) {
-        let Some(mut running) = self.running.remove(&op) else {
-            return;
-        };
-        let at = running.at;
-        loop {
-            match running.drive.poll() {
-                None => break,
-                Some(Wanted::Ask { to, tag, request }) => self.question(op, at, to, tag, request),
-                Some(Wanted::Nothing) => {}
-                Some(Wanted::Told(told)) => self.end(op, told),
-                Some(Wanted::Answered(reply)) if is_task_request(op) => {
-                    self.reply_to_task(op, reply);
-                }
-                Some(Wanted::Answered(reply)) if self.history.batches.contains_key(&op) => {
-                    self.answered_batch(at.0, op, reply);
-                }
-                Some(Wanted::Listed { keys, up_to }) => self.listed(op, &keys, up_to.as_deref()),
-                Some(Wanted::Answered(reply)) => {
-                    let told = match self.history.kept.contains_key(&op) {
-                        true => self.answered_kept(op, reply),
-                        false => self.answered_plain(op, reply),
-                    };
-                    self.end(op, told);
-                }
-                Some(Wanted::Renew(partition, epoch)) => {
-                    let look = Event::Look {
-                        op,
-                        partition,
-                        epoch,
-                    };
-                    self.queue.push(self.now + LOOK, look);
-                }
+    /// Records the outcome of a request that member `at` has coordinated.
+    pub(super) fn on_outcome(&mut self, at: usize, op: OpId, outcome: Outcome) {
+        self.running.remove(&op);
+        match outcome {
+            Outcome::Nothing => {}
+            Outcome::Told(told) => self.end(op, told),
+            Outcome::Listed { keys, up_to } => self.listed(op, &keys, up_to.as_deref()),
+            Outcome::Answered(reply) if is_task_request(op) => self.reply_to_task(op, reply),
+            Outcome::Answered(reply) if self.history.batches.contains_key(&op) => {
+                self.answered_batch(at, op, reply);
             }
-        }
-        if let Some(deadline) = running.drive.next_deadline() {
-            let deadline = deadline.micros().max(self.now + 1);
-            self.queue.push(deadline, Event::Wake { op });
-            self.running.insert(op, running);
-        }
-    }
-
-    /// Resumes a coordinator if its node has applied `epoch`, and otherwise schedules another
-    /// check.
-    pub(super) fn renew(&mut self, op: OpId, partition: PartitionId, epoch: Epoch) {
-        let Some(Running { at, .. }) = self.running.get(&op) else {
-            return;
-        };
-        let targets = self.members[at.0]
-            .serving()
-            .and_then(|node| node.placement().targets(partition));
-        let now = self.time();
-        match targets.filter(|targets| targets.replicas().epoch() >= epoch) {
-            Some(targets) => {
-                if let Some(running) = self.running.get_mut(&op) {
-                    running.drive.renewed(now, partition, targets);
-                    self.drive(op);
-                }
-            }
-            None => {
-                let look = Event::Look {
-                    op,
-                    partition,
-                    epoch,
+            Outcome::Answered(reply) => {
+                let told = match self.history.kept.contains_key(&op) {
+                    true => self.answered_kept(op, reply),
+                    false => self.answered_plain(op, reply),
                 };
-                self.queue.push(self.now + LOOK, look);
+                self.end(op, told);
             }
         }
-    }
-
-    pub(super) fn question(
-        &mut self,
-        op: OpId,
-        at: (usize, u64),
-        to: NodeId,
-        tag: Tag,
-        request: PeerRequest,
-    ) {
-        self.next_call += 1;
-        let call = CallId(self.next_call);
-        self.check_stays_local(op, to);
-        // The history, which these checks need, has only the requests of clients.
-        let mut stores = None;
-        if is_intent_task(op) {
-            self.note_delivery(call, &request);
-        } else if !is_task_request(op) {
-            self.note_minting(call, op, &request);
-            self.note_intent(op, &request);
-            stores = group::stored(&request);
-        }
-        #[cfg(feature = "plant")]
-        let request = self.planted_question(op, request);
-        self.calls.insert(
-            call,
-            Call {
-                op,
-                tag,
-                from: at,
-                stores,
-            },
-        );
-        self.queue
-            .push(self.now + CALL_PATIENCE, Event::CallOver { call });
-        match (at.0, self.address(at.0, to)) {
-            (_, None) => {}
-            (from, Some(to)) if self.mix.streams && from != to => {
-                self.push_to_stream((from, to), call, request, tag.is_spare());
-            }
-            (from, Some(to)) => self.send_alone((from, to), call, request),
-        }
-    }
-
-    /// Sends a request to a replica outside a batch.
-    pub(super) fn send_alone(&mut self, (from, to): Link, call: CallId, request: PeerRequest) {
-        let message = Message::Question {
-            call,
-            from,
-            request,
-        };
-        self.send(from, to, message);
     }
 
     pub(super) fn ask(&mut self, client: usize) {
@@ -281,9 +130,17 @@ impl World {
             Ok(drive) => drive,
             Err(told) => return self.end(op, told),
         };
-        let at = (at, self.members[at].life);
-        self.running.insert(op, Running { at, drive });
-        self.drive(op);
+        self.running.insert(op, at);
+        let (request, now, until) = ((at, op), self.time(), self.time().after(TIMEOUT));
+        match drive {
+            Drive::Write(write) => self.run_coordinator(request, *write, until, write_outcome),
+            Drive::Read(read) => self.run_coordinator(request, *read, until, read_outcome),
+            Drive::Scan(scan) => self.run_coordinator(request, *scan, until, scan_outcome),
+            Drive::Key(key) => self.continue_key_op(request, key.coalesce(now, until), until),
+            Drive::Batch(batch) => {
+                self.run_coordinator(request, batch.begin(now, until), until, Outcome::Answered);
+            }
+        }
     }
 
     /// Whether the node must interpret a request's consistency options, or may coalesce it. The
@@ -300,7 +157,7 @@ impl World {
         let view = node.view().expect("it was told");
         let (partition, replicas) = view.route(&name, Routing::WholeKey);
         let targets = node.placement().targets(partition).expect("it was told");
-        let deadline = self.time().after(std::time::Duration::from_millis(2500));
+        let deadline = self.time().after(TIMEOUT);
         let place = KeyLocation {
             namespace: NAMESPACE,
             partition,
@@ -321,7 +178,7 @@ impl World {
                     best,
                     level: self.history.op(op).terms.level,
                     monotonic,
-                    digests: false,
+                    digests: node.supports(Feature::ConditionalReads),
                     deadline,
                 };
                 let tuning = read::Tuning::default();
@@ -404,7 +261,7 @@ impl World {
             limit: 1 + self.random.index(3),
             len_max: 1 << 20,
             now: node.now(),
-            deadline: self.time().after(std::time::Duration::from_millis(2500)),
+            deadline: self.time().after(TIMEOUT),
         };
         let partitions = view.ring().partitions().iter();
         #[cfg(feature = "plant")]
@@ -462,7 +319,7 @@ impl World {
         // In runs with long faults, keep waiting for a paused coordinator. This tests responses
         // based on replies from before the pause.
         let running = self.running.get(&op).filter(|_| self.mix.long > 0.0);
-        match running.map(|running| self.members[running.at.0].paused_until) {
+        match running.map(|&at| self.members[at].paused_until) {
             Some(until) if until > self.now => {
                 self.queue
                     .push(until + CALL_PATIENCE, Event::GiveUp { client, op });
@@ -531,99 +388,28 @@ impl World {
     }
 }
 
-enum Wanted {
-    Ask {
-        to: NodeId,
-        tag: Tag,
-        request: PeerRequest,
-    },
-    /// A background task has finished.
-    Nothing,
-    Told(Told),
-    Listed {
-        keys: Vec<(Bytes, ReplicaRecord)>,
-        up_to: Option<Bytes>,
-    },
-    Answered(Result<Reply, NodeError>),
-    Renew(PartitionId, Epoch),
+fn write_outcome(outcome: WriteOutcome) -> Outcome {
+    Outcome::Told(match outcome {
+        WriteOutcome::Applied { version, .. } => Told::Applied(version),
+        WriteOutcome::NotApplied { .. } => Told::NotApplied,
+        WriteOutcome::Unknown {
+            why: write::WriteFailure::Contended,
+            ..
+        } => Told::Contended,
+        WriteOutcome::Unknown { .. } => Told::Unknown,
+    })
 }
 
-impl Drive {
-    fn told(&mut self, now: Time, tag: Tag, reply: PeerReply) {
-        match self {
-            Self::Write(write) => write.on_reply(now, tag, reply),
-            Self::Read(read) => read.on_reply(now, tag, reply),
-            Self::Scan(scan) => scan.on_reply(now, tag, reply),
-            Self::Intent(task) => task.on_reply(now, tag, reply),
-            Self::Step(step) => step.on_reply(now, tag, reply),
-        }
-    }
-
-    fn wake(&mut self, now: Time) {
-        match self {
-            Self::Write(write) => write.wake(now),
-            Self::Read(read) => read.wake(now),
-            Self::Scan(scan) => scan.wake(now),
-            Self::Intent(task) => task.wake(now),
-            Self::Step(step) => step.wake(now),
-        }
-    }
-
-    fn renewed(&mut self, now: Time, partition: PartitionId, targets: ReplicaTargets) {
-        match self {
-            Self::Write(write) => write.on_renewed(now, partition, targets),
-            Self::Read(read) => read.on_renewed(now, partition, targets),
-            Self::Scan(scan) => scan.on_renewed(now, partition, targets),
-            Self::Intent(task) => task.on_renewed(now, partition, targets),
-            Self::Step(step) => step.on_renewed(now, partition, targets),
-        }
-    }
-
-    fn next_deadline(&self) -> Option<Time> {
-        match self {
-            Self::Write(write) => write.next_deadline(),
-            Self::Read(read) => read.next_deadline(),
-            Self::Scan(scan) => scan.next_deadline(),
-            Self::Intent(task) => task.next_deadline(),
-            Self::Step(step) => step.next_deadline(),
-        }
-    }
-
-    fn poll(&mut self) -> Option<Wanted> {
-        Some(match self {
-            Self::Write(write) => wanted(write.poll_effect()?, |outcome| {
-                Wanted::Told(match outcome {
-                    WriteOutcome::Applied { version, .. } => Told::Applied(version),
-                    WriteOutcome::NotApplied { .. } => Told::NotApplied,
-                    WriteOutcome::Unknown {
-                        why: write::WriteFailure::Contended,
-                        ..
-                    } => Told::Contended,
-                    WriteOutcome::Unknown { .. } => Told::Unknown,
-                })
-            }),
-            Self::Read(read) => wanted(read.poll_effect()?, |outcome| {
-                Wanted::Told(match outcome {
-                    read::Outcome::Read { state, .. } => {
-                        Told::Read(state.latest().map(|(version, _)| version))
-                    }
-                    read::Outcome::Refused { .. } => Told::Refused,
-                })
-            }),
-            Self::Intent(task) => wanted(task.poll_effect()?, |()| Wanted::Nothing),
-            Self::Step(step) => wanted(step.poll_effect()?, Wanted::Answered),
-            Self::Scan(scan) => wanted(scan.poll_effect()?, |outcome| match outcome {
-                RangeOutcome::Page { keys, up_to } => Wanted::Listed { keys, up_to },
-                RangeOutcome::Refused(_) => Wanted::Told(Told::Refused),
-            }),
-        })
-    }
+fn read_outcome(outcome: read::Outcome<KeyState>) -> Outcome {
+    Outcome::Told(match outcome {
+        read::Outcome::Read { state, .. } => Told::Read(state.latest().map(|(version, _)| version)),
+        read::Outcome::Refused { .. } => Told::Refused,
+    })
 }
 
-fn wanted<O>(effect: Effect<O>, told: impl FnOnce(O) -> Wanted) -> Wanted {
-    match effect {
-        Effect::Send { to, tag, request } => Wanted::Ask { to, tag, request },
-        Effect::Renew { partition, epoch } => Wanted::Renew(partition, epoch),
-        Effect::Reply(outcome) => told(outcome),
+fn scan_outcome(outcome: RangeOutcome) -> Outcome {
+    match outcome {
+        RangeOutcome::Page { keys, up_to } => Outcome::Listed { keys, up_to },
+        RangeOutcome::Refused(_) => Outcome::Told(Told::Refused),
     }
 }

@@ -1,4 +1,4 @@
-//! Drives the batched streams of replica requests, on the sending and on the receiving node.
+//! Carries the batches of replica requests that lanes send, and runs them on the receiving node.
 //!
 //! A batch is lost, delayed or reordered as a whole. Its connection may also break before the
 //! response arrives, while the replica still executes the batch. The requests in a batch get the
@@ -7,25 +7,25 @@
 use std::collections::BTreeMap;
 
 use ringwood_node::{
-    BatchExecution, Delivery, PeerReply, PeerRequest, ReplyBatch, RequestBatch, RequestStream,
-    SentBatch, StreamTuning,
+    BatchExecution, LaneInput, PeerReply, ReplicaCall, ReplyBatch, RequestBatch, SentBatch,
 };
 use ringwood_protocol::quorum::Failure;
+use ringwood_types::NodeId;
 
 use super::epochs::is_fenced;
+use super::lanes::{LaneId, call_id};
 use super::{CALL_PATIENCE, Event, Message, OLD_PEER, World};
 use crate::member::{CallId, Waiting};
 use crate::mix::Aim;
 
 /// The indexes of the sending and the receiving member.
-pub(super) type Link = (usize, usize);
+type Link = (usize, usize);
 
-/// The streams of all running nodes. Batches have numbers that are unique within a run.
+/// The batches in flight. They have numbers that are unique within a run.
 #[derive(Default)]
 pub(super) struct Streams {
-    queues: BTreeMap<Link, RequestStream<CallId>>,
     /// The batches whose senders await a response.
-    sent: BTreeMap<u64, (Link, SentBatch<CallId>)>,
+    sent: BTreeMap<u64, (LaneId, NodeId, SentBatch<ReplicaCall>)>,
     /// The batches that replicas are executing.
     received: BTreeMap<u64, Received>,
     last_number: u64,
@@ -39,14 +39,6 @@ struct Received {
     deferred: BTreeMap<CallId, usize>,
 }
 
-/// A timer of a stream.
-pub(super) enum StreamEvent {
-    /// A batch may be due.
-    Due(Link),
-    /// The batch with this number times out, or its connection breaks.
-    Unanswered(u64),
-}
-
 /// A frame of a stream, with the number of its batch.
 #[derive(Clone)]
 pub(super) enum StreamMessage {
@@ -58,38 +50,12 @@ pub(super) enum StreamMessage {
 impl Streams {
     /// Drops the state of a member that has stopped.
     pub(super) fn drop_member(&mut self, member: usize) {
-        self.queues.retain(|link, _| link.0 != member);
-        self.sent.retain(|_, (link, _)| link.0 != member);
+        self.sent.retain(|_, (lane, ..)| lane.0 != member);
         self.received.retain(|_, batch| batch.link.1 != member);
     }
 }
 
 impl World {
-    /// Queues a request for the next batch, or sends it alone if it cannot be batched.
-    pub(super) fn push_to_stream(
-        &mut self,
-        link: Link,
-        call: CallId,
-        request: PeerRequest,
-        is_spare: bool,
-    ) {
-        let new = || RequestStream::new(StreamTuning::default());
-        let stream = self.streams.queues.entry(link).or_insert_with(new);
-        let due_before = stream.next_deadline();
-        match stream.push(request, is_spare, call) {
-            Ok(()) if stream.next_deadline() == due_before => {}
-            Ok(()) => self.schedule_stream(link),
-            Err(rejected) => self.send_alone(link, call, rejected.0),
-        }
-    }
-
-    pub(super) fn on_stream_event(&mut self, event: StreamEvent) {
-        match event {
-            StreamEvent::Due(link) => self.send_batches(link),
-            StreamEvent::Unanswered(number) => self.end_batch(number, Err(Failure::NoResponse)),
-        }
-    }
-
     pub(super) fn on_stream_message(&mut self, at: usize, message: StreamMessage) {
         match message {
             StreamMessage::Requests(number, from, calls, requests) => {
@@ -103,37 +69,16 @@ impl World {
         }
     }
 
-    fn schedule_stream(&mut self, link: Link) {
-        let stream = self.streams.queues.get(&link);
-        if let Some(due) = stream.and_then(RequestStream::next_deadline) {
-            let paused_until = self.members[link.0].paused_until;
-            let due = due.micros().max(self.now).max(paused_until);
-            self.queue.push(due, Event::Stream(StreamEvent::Due(link)));
-        }
-    }
-
-    fn send_batches(&mut self, link: Link) {
-        if self.members[link.0].paused_until > self.now {
-            return self.schedule_stream(link);
-        }
-        let now = self.time();
-        while let Some(stream) = self.streams.queues.get_mut(&link)
-            && let Some(batch) = stream.poll_batch(now)
-        {
-            self.send_batch(link, batch);
-            self.schedule_stream(link);
-        }
-    }
-
-    fn send_batch(&mut self, link: Link, mut batch: SentBatch<CallId>) {
-        batch.retain(|call| self.calls.contains_key(call));
-        let (calls, requests) = (batch.senders().to_vec(), batch.requests().clone());
+    pub(super) fn send_batch(&mut self, lane: LaneId, to: NodeId, batch: SentBatch<ReplicaCall>) {
+        let calls: Vec<_> = batch.senders().iter().map(call_id).collect();
+        let requests = batch.requests().clone();
         self.streams.last_number += 1;
         let number = self.streams.last_number;
-        self.streams.sent.insert(number, (link, batch));
-        if link.1 == OLD_PEER {
+        self.streams.sent.insert(number, (lane, to, batch));
+        let to = self.address(lane.0, to);
+        let Some(to) = to.filter(|&to| self.mix.streams && to != OLD_PEER) else {
             return self.end_batch(number, Err(Failure::Refused));
-        }
+        };
         if calls.len() > 1 {
             self.report.batched += calls.len() as u64;
         }
@@ -141,29 +86,34 @@ impl World {
             true => self.delay(),
             false => CALL_PATIENCE,
         };
-        let unanswered = Event::Stream(StreamEvent::Unanswered(number));
+        let unanswered = Event::BatchUnanswered(number);
         self.queue.push(self.now + patience, unanswered);
-        let message = StreamMessage::Requests(number, link.0, calls, requests);
-        self.send(link.0, link.1, Message::Stream(message));
+        let message = StreamMessage::Requests(number, lane.0, calls, requests);
+        self.send(lane.0, to, Message::Stream(message));
     }
 
-    /// Passes the result of a batch to the coordinators of its requests.
-    fn end_batch(&mut self, number: u64, result: Result<Vec<Option<PeerReply>>, Failure>) {
-        let Some((link, batch)) = self.streams.sent.remove(&number) else {
+    /// Passes the result of a batch to the lane that sent it.
+    pub(super) fn end_batch(
+        &mut self,
+        number: u64,
+        result: Result<Vec<Option<PeerReply>>, Failure>,
+    ) {
+        let Some((lane, from, batch)) = self.streams.sent.remove(&number) else {
             return;
         };
-        let stream = self.streams.queues.get_mut(&link);
-        let deliveries = stream.expect("its sender is up").finish(batch, result);
-        self.schedule_stream(link);
-        for (call, delivery) in deliveries {
-            match delivery {
-                Delivery::Reply(reply) => self.told(call, reply),
-                Delivery::SendAlone(request) if self.calls.contains_key(&call) => {
-                    self.send_alone(link, call, request);
-                }
-                Delivery::SendAlone(_) => {}
+        for (call, reply) in batch.senders().iter().zip(result.iter().flatten()) {
+            if reply.is_some() {
+                self.calls.remove(&call_id(call));
             }
         }
+        self.tell_lane(
+            lane,
+            LaneInput::Batch {
+                from,
+                batch,
+                result,
+            },
+        );
     }
 
     fn serve_batch(&mut self, number: u64, link: Link, calls: Vec<CallId>, batch: RequestBatch) {

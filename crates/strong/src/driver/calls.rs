@@ -20,6 +20,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::mem;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -29,11 +30,12 @@ use ringwood_protocol::topology::GroupId;
 use ringwood_types::{NamespaceId, NodeId};
 use ringwood_wire::Writer;
 
+use super::id_map::IdMap;
 use super::interface::ClientId;
 use crate::group;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::message::{Item, RequestHead};
-use crate::model::{Error, Idempotency};
+use crate::model::{Error, Idempotency, ShardId};
 use crate::shard::{RequestId, ShardRequest, ShardResponse};
 
 /// The pause before calls that found no leader are tried again.
@@ -53,14 +55,15 @@ const LARGE_LEN: usize = 4 << 10;
 /// No further large request goes to a peer whose unanswered ones have this many bytes.
 const FORWARDED_LEN_MAX: usize = 8 << 20;
 
-/// Identifies a call. A client has at most one call to each shard.
-pub(super) type CallKey = (ClientId, u16);
+/// Identifies a call. A client has at most one call to each shard. The only call of a request that is
+/// just forwarded has no shard in its key.
+pub(super) type CallKey = (ClientId, Option<ShardId>);
 
 /// The unfinished calls.
 #[derive(Debug, Default)]
 pub(super) struct Calls {
-    calls: BTreeMap<CallKey, Call>,
-    by_attempt: BTreeMap<RequestId, CallKey>,
+    calls: IdMap<CallKey, Call>,
+    by_attempt: IdMap<RequestId, CallKey>,
     /// The size of the large requests that each peer has not answered.
     forwarded: BTreeMap<NodeId, usize>,
     /// The calls to dispatch in this turn.
@@ -79,7 +82,8 @@ pub(super) struct Calls {
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) group: GroupId,
-    pub(super) request: ShardRequest,
+    /// An attempt on this node shares the request.
+    pub(super) request: Arc<ShardRequest>,
     durability: Durability,
     deadline: Time,
     /// The number of attempts that have ended without a result.
@@ -121,7 +125,7 @@ impl Call {
     pub(super) fn to_local(&self, id: RequestId, now: Time) -> group::Request {
         group::Request {
             id,
-            body: self.request.clone(),
+            body: Arc::clone(&self.request),
             deadline: now.after(self.timeout(now)),
             durability: self.durability,
         }
@@ -142,7 +146,7 @@ impl Call {
 impl Calls {
     pub(super) fn add(
         &mut self,
-        client: ClientId,
+        key: CallKey,
         group: GroupId,
         request: ShardRequest,
         durability: Durability,
@@ -150,7 +154,7 @@ impl Calls {
     ) {
         let call = Call {
             group,
-            request,
+            request: Arc::new(request),
             durability,
             deadline,
             failures: 0,
@@ -159,7 +163,6 @@ impl Calls {
             is_uncertain: false,
             obstacle: Error::TimedOut,
         };
-        let key = (client, group.shard);
         self.calls.insert(key, call);
         self.ready.push(key);
         schedule(&mut self.sweep_at, deadline);
@@ -195,7 +198,7 @@ impl Calls {
     ) -> Option<&Call> {
         let call = self.calls.get_mut(&key)?;
         if !call.request.is_repeatable()
-            && let ShardRequest::Transact { transaction } = &mut call.request
+            && let ShardRequest::Transact { transaction } = Arc::make_mut(&mut call.request)
             && transaction.has_programs()
         {
             // No other request has this key, so it needs no fingerprint.
@@ -286,12 +289,14 @@ impl Calls {
 
     /// Ends the attempts whose responses will not come. `is_affected` gets their group and replica.
     pub(super) fn interrupt(&mut self, now: Time, is_affected: impl Fn(GroupId, NodeId) -> bool) {
-        let affected = self.calls.values().filter_map(|call| {
-            let attempt = call.attempt?;
-            is_affected(call.group, attempt.to).then_some((attempt.id, attempt.to))
-        });
-        for attempt in affected.collect::<Vec<_>>() {
-            self.on_response(now, attempt, Err(Error::OutcomeUnknown));
+        let is_lost = |call: &Call| {
+            call.attempt
+                .is_some_and(|one| is_affected(call.group, one.to))
+        };
+        for key in self.keys_where(is_lost) {
+            if let Some(Attempt { id, to, .. }) = self.calls[&key].attempt {
+                self.on_response(now, (id, to), Err(Error::OutcomeUnknown));
+            }
         }
     }
 
@@ -302,10 +307,10 @@ impl Calls {
         }
     }
 
-    /// Forgets the calls of a client.
-    pub(super) fn cancel(&mut self, client: ClientId) {
-        while let Some((&key, _)) = self.calls.range((client, 0)..=(client, u16::MAX)).next() {
-            self.remove(key);
+    /// Forgets a call, or its result.
+    pub(super) fn cancel(&mut self, key: CallKey) {
+        if self.remove(key).is_none() {
+            self.results.retain(|(other, _)| *other != key);
         }
     }
 
@@ -340,6 +345,9 @@ impl Calls {
             schedule(&mut next, *resend_at);
         }
         self.sweep_at = next.map(|at| at.max(now.after(SWEEP_INTERVAL)));
+        // A sweep takes time for the whole table, so the table must not keep the size of a burst.
+        self.calls.shrink_to(4 * self.calls.len());
+        resent.sort_unstable();
         resent
     }
 
@@ -384,13 +392,17 @@ impl Calls {
 
     fn keys_where(&self, is_wanted: impl Fn(&Call) -> bool) -> Vec<CallKey> {
         let wanted = self.calls.iter().filter(|(_, call)| is_wanted(call));
-        wanted.map(|(&key, _)| key).collect()
+        let mut keys = Vec::from_iter(wanted.map(|(&key, _)| key));
+        keys.sort_unstable();
+        keys
     }
 }
 
 /// Removes an attempt that has ended from the sizes of the unanswered requests.
 fn release(forwarded: &mut BTreeMap<NodeId, usize>, attempt: Attempt) {
-    if let Entry::Occupied(mut len) = forwarded.entry(attempt.to) {
+    if attempt.len > 0
+        && let Entry::Occupied(mut len) = forwarded.entry(attempt.to)
+    {
         *len.get_mut() -= attempt.len;
         if *len.get() == 0 {
             len.remove();

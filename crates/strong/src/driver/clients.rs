@@ -1,4 +1,7 @@
 //! The client state machines of the requests that this node has accepted.
+//!
+//! Most requests are just forwarded to one shard. Such a request has no state here: the result of its
+//! call is its outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +12,7 @@ use ringwood_types::NamespaceId;
 
 use super::calls::Calls;
 use super::interface::{ClientId, ClientRequest};
-use crate::client::{Call, Client, Outcome};
+use crate::client::{self, Call, Client, Outcome};
 use crate::model::ShardId;
 
 /// The unfinished requests.
@@ -32,6 +35,8 @@ struct Running {
     deadline: Time,
     durability: Durability,
     timer: Option<Time>,
+    /// The shards that have not answered their calls.
+    called: BTreeSet<ShardId>,
 }
 
 impl Clients {
@@ -48,12 +53,19 @@ impl Clients {
             Ok(client) => client,
             Err(error) => return self.outcomes.push((id, Err(error))),
         };
+        if client.only_forwards()
+            && let Some(Call { shard, request }) = self.new_calls.pop()
+        {
+            let group = group_of(layout.namespace, shard);
+            return calls.add((id, None), group, request, durability, deadline);
+        }
         let running = Running {
             client,
             namespace: layout.namespace,
             deadline,
             durability,
             timer: None,
+            called: BTreeSet::new(),
         };
         self.running.insert(id, running);
         self.step(id, calls, |_, _| None);
@@ -63,8 +75,15 @@ impl Clients {
     pub(super) fn take_results(&mut self, now: Time, calls: &mut Calls) {
         let mut results = std::mem::take(&mut calls.results);
         for ((id, shard), result) in results.drain(..) {
+            let Some(shard) = shard else {
+                self.outcomes.push((id, result.and_then(client::forwarded)));
+                continue;
+            };
+            if let Some(running) = self.running.get_mut(&id) {
+                running.called.remove(&shard);
+            }
             self.step(id, calls, |client, new_calls| {
-                client.on_response(now, ShardId::new(shard), result, new_calls)
+                client.on_response(now, shard, result, new_calls)
             });
         }
         // Keep the memory of the list. A step adds no result.
@@ -74,16 +93,21 @@ impl Clients {
     /// Forgets a request and its calls.
     pub(super) fn cancel(&mut self, id: ClientId, calls: &mut Calls) {
         let Some(running) = self.running.remove(&id) else {
-            return;
+            return calls.cancel((id, None));
         };
         if let Some(at) = running.timer {
             self.timers.remove(&(at, id));
         }
-        calls.cancel(id);
+        for shard in running.called {
+            calls.cancel((id, Some(shard)));
+        }
     }
 
     /// Runs the timers that are due.
     pub(super) fn wake(&mut self, now: Time, calls: &mut Calls) {
+        if self.next_deadline().is_none_or(|at| now < at) {
+            return;
+        }
         let due = self.timers.range(..=(now, ClientId::MAX));
         for id in due.map(|&(_, id)| id).collect::<Vec<_>>() {
             self.step(id, calls, |client, new_calls| client.wake(now, new_calls));
@@ -110,11 +134,9 @@ impl Clients {
             return self.cancel(id, calls);
         }
         for Call { shard, request } in self.new_calls.drain(..) {
-            let group = GroupId {
-                namespace: running.namespace,
-                shard: shard.get(),
-            };
-            calls.add(id, group, request, running.durability, running.deadline);
+            running.called.insert(shard);
+            let (key, group) = ((id, Some(shard)), group_of(running.namespace, shard));
+            calls.add(key, group, request, running.durability, running.deadline);
         }
         let timer = running.client.next_deadline();
         if timer != running.timer {
@@ -124,4 +146,9 @@ impl Clients {
             self.timers.extend(timer.map(|at| (at, id)));
         }
     }
+}
+
+const fn group_of(namespace: NamespaceId, shard: ShardId) -> GroupId {
+    let shard = shard.get();
+    GroupId { namespace, shard }
 }

@@ -340,10 +340,18 @@ impl Hosted {
         self.collect_output(id);
     }
 
+    /// Most calls have no output, and draining an empty list is not free.
     fn collect_output(&mut self, id: GroupId) {
         let (from, to) = (&mut self.scratch, &mut self.output);
-        to.extend((from.messages.drain(..)).map(|message| Output::Send(id, message)));
-        to.extend((from.responses.drain(..)).map(|(id, result)| Output::Respond(id, result)));
+        if !from.messages.is_empty() {
+            to.extend((from.messages.drain(..)).map(|message| Output::Send(id, message)));
+        }
+        if !from.responses.is_empty() {
+            to.extend((from.responses.drain(..)).map(|(id, result)| Output::Respond(id, result)));
+        }
+        if from.commit_messages.is_empty() && from.reports.is_empty() && from.jobs.is_empty() {
+            return;
+        }
         to.extend(from.commit_messages.drain(..).map(|(shard, message)| {
             let shard = shard.get();
             Output::Commit(GroupId { shard, ..id }, message)

@@ -25,8 +25,10 @@ use crate::message::{Frame, Header};
 
 /// A frame takes no more items once it has this many bytes.
 const FRAME_LEN: usize = 256 << 10;
-/// Space that a new frame reserves beyond the size of the previous one, in bytes.
+/// Space that a new frame reserves beyond the size of the recent ones, in bytes.
 const FRAME_SLACK: usize = 64;
+/// The memory that a finished frame may have beyond twice its size, in bytes.
+const SPARE_LEN_MAX: usize = 16 << 10;
 /// No request is forwarded to a peer that has been silent for more ticks than this.
 const FRESH_TICKS: u32 = 3;
 /// For how many ticks this node asks a peer for heartbeats after it last had a request for the peer.
@@ -75,7 +77,7 @@ struct Link {
     last_sequence: u64,
     has_sent_since_tick: bool,
     frame: Writer,
-    last_frame_len: usize,
+    recent_frame_len: usize,
 }
 
 /// The consequences of a frame's header.
@@ -307,16 +309,22 @@ impl Link {
             can_lead,
             wants_heartbeats: self.is_watched(),
         };
-        self.frame.reserve(self.last_frame_len + FRAME_SLACK);
+        self.frame.reserve(self.recent_frame_len + FRAME_SLACK);
         header.write(&mut self.frame);
     }
 
     fn seal(&mut self, to: NodeId) -> Frame {
-        self.last_frame_len = self.frame.len().min(FRAME_LEN);
+        // Large and small frames alternate, and a frame that outgrows its memory is copied.
+        self.recent_frame_len = (self.frame.len()).clamp(self.recent_frame_len / 8 * 7, FRAME_LEN);
+        let mut payload = mem::take(&mut self.frame).into_vec();
+        // The queue of a link counts only the length of a frame.
+        if payload.capacity() > SPARE_LEN_MAX + 2 * payload.len() {
+            payload.shrink_to(payload.len() + FRAME_SLACK);
+        }
         Frame {
             to,
             kind: Kind::Strong,
-            payload: mem::take(&mut self.frame).into_vec(),
+            payload,
         }
     }
 }

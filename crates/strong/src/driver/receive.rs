@@ -114,7 +114,7 @@ impl Driver {
         }
         let request = group::Request {
             id,
-            body,
+            body: body.into(),
             deadline: self.now.after(Duration::from_millis(head.timeout_ms)),
             durability: match head.is_buffered {
                 true => Durability::Buffered,

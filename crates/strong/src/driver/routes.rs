@@ -50,6 +50,9 @@ impl Routes {
 
     /// Records the leader that a replica of `group` has named.
     pub(super) fn set_hint(&mut self, group: GroupId, leader: Option<NodeId>) {
+        if self.hints.get(&group).copied() == leader {
+            return;
+        }
         match leader.filter(|_| !self.hosts(group).is_empty()) {
             Some(leader) => self.hints.insert(group, leader),
             None => self.hints.remove(&group),

@@ -2,11 +2,10 @@
 //!
 //! Each node numbers its requests independently, so a forwarded request gets a local id as well.
 
-use std::collections::BTreeMap;
-
 use ringwood_protocol::topology::GroupId;
 use ringwood_types::NodeId;
 
+use super::id_map::IdMap;
 use crate::shard::RequestId;
 
 /// The maximum number of unanswered requests from other nodes.
@@ -18,8 +17,8 @@ pub(super) type Origin = (NodeId, RequestId);
 /// The unanswered requests.
 #[derive(Debug, Default)]
 pub(super) struct Served {
-    by_local_id: BTreeMap<RequestId, (Origin, GroupId)>,
-    by_origin: BTreeMap<Origin, RequestId>,
+    by_local_id: IdMap<RequestId, (Origin, GroupId)>,
+    by_origin: IdMap<Origin, RequestId>,
 }
 
 impl Served {
@@ -46,6 +45,8 @@ impl Served {
     pub(super) fn ids_where(&self, is_wanted: impl Fn(GroupId, NodeId) -> bool) -> Vec<RequestId> {
         let all = self.by_local_id.iter();
         let wanted = all.filter(|&(_, &((node, _), group))| is_wanted(group, node));
-        wanted.map(|(&id, _)| id).collect()
+        let mut ids = Vec::from_iter(wanted.map(|(&id, _)| id));
+        ids.sort_unstable();
+        ids
     }
 }

@@ -4,8 +4,10 @@
 //! reading its state and without knowing the request, so replicas of different releases cannot
 //! diverge over the meaning of an operation.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use ringwood_wire::{Encoded, Reader, Writer, encoded_variants};
+use ringwood_wire::{Encoded, Malformed, Reader, Writer, encoded_variants};
 
 use super::table::Table;
 use crate::model::{Change, CollectionId, DeleteCause, Event, KeyRange, Record, Revision, Usage};
@@ -66,6 +68,26 @@ impl Effect {
 }
 
 impl Effects {
+    /// Decodes `encoded`, which is a part of `entry`. A value that makes up most of the entry shares
+    /// its memory. Other values are copied, because each of them would keep the whole entry alive.
+    pub(crate) fn decode_within(encoded: &[u8], entry: &Arc<[u8]>) -> Result<Self, Malformed> {
+        let shared = || {
+            // The format, one change, and the tag of a put.
+            let from = &mut Reader(encoded.strip_prefix(&[FORMAT, 1, 0, 0, 0, 1])?);
+            let (key, mut record) = (from.bytes()?, Record::read_metadata(from)?);
+            let value = from
+                .bytes()
+                .filter(|value| 2 * value.len() >= entry.len())?;
+            let usage = Usage::decode(from.0).ok()?;
+            let entry = Bytes::from_owner(Arc::clone(entry));
+            record.value = entry.slice_ref(value);
+            let key = entry.slice_ref(key);
+            let changes = vec![Effect::Put { key, record }];
+            Some(Self { changes, usage })
+        };
+        shared().map_or_else(|| Self::decode(encoded), Ok)
+    }
+
     /// Returns whether the effects change nothing.
     #[must_use]
     pub const fn is_empty(&self) -> bool {

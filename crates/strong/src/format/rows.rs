@@ -46,12 +46,13 @@ pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
 }
 
 /// Encodes everything in a record but its value, which follows the header to the end of the row.
-pub(crate) fn record_header(record: &Record) -> Vec<u8> {
-    let mut to = Writer::new();
-    to.reserve(64);
-    to.u8(row_type(record));
-    record.write_metadata(&mut to);
-    to.into_vec()
+/// The header replaces the content of `buffer`.
+pub(crate) fn record_header<'a>(record: &Record, buffer: &'a mut Writer) -> &'a [u8] {
+    buffer.clear();
+    buffer.reserve(64);
+    buffer.u8(row_type(record));
+    record.write_metadata(buffer);
+    buffer.as_slice()
 }
 
 /// Decodes a row of the keys table. `value` receives the tail of the row that holds the value, so

@@ -73,12 +73,19 @@ impl Barriers {
         if index <= self.commit {
             return held.release(out);
         }
-        let at = (self.uncommitted).partition_point(|other| other.index <= index);
         let waiting = Waiting {
             index,
             has_appended,
             held,
         };
+        if self
+            .uncommitted
+            .back()
+            .is_none_or(|last| last.index <= index)
+        {
+            return self.uncommitted.push_back(waiting);
+        }
+        let at = (self.uncommitted).partition_point(|other| other.index <= index);
         self.uncommitted.insert(at, waiting);
     }
 

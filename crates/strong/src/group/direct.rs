@@ -1,4 +1,4 @@
-//! [`DirectReads`]: read-only programs that run on the caller's thread, past the driver.
+//! [`DirectReads`]: gets and read-only programs that run on the caller's thread, past the driver.
 //!
 //! A sole member usually stores an entry and its rows in one batch, and the engine shows a batch only
 //! once it is as durable as requested. The engine's rows are then the committed state, and a read of
@@ -8,6 +8,7 @@
 //! end of each turn, before any response or message of the turn leaves the driver (`group-7`).
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
@@ -15,12 +16,19 @@ use ringwood_env::UnixMillis;
 use ringwood_protocol::topology::GroupId;
 use ringwood_types::NamespaceId;
 
-use crate::model::Program;
+use crate::model::{Program, ReadMode, Record, Revision};
 use crate::shard::DirectReader;
 
 /// The shards of a node that any thread may read. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct DirectReads(Arc<RwLock<BTreeMap<GroupId, DirectReader>>>);
+pub struct DirectReads(Arc<RwLock<BTreeMap<GroupId, Offered>>>);
+
+#[derive(Debug)]
+struct Offered {
+    reader: DirectReader,
+    /// The commit index at the latest review of the offer.
+    commit: Arc<AtomicU64>,
+}
 
 impl DirectReads {
     /// Runs a read-only `program` without waiting, and returns its output. Returns `None` if the
@@ -34,27 +42,84 @@ impl DirectReads {
         seed: u64,
     ) -> Option<Vec<Bytes>> {
         let shard = program.is_read_only.then(|| program.shard.get())?;
-        // The lock is held during the run, so no read outlasts the offer.
-        let readers = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        let reader = readers.get(&GroupId { namespace, shard })?;
-        reader.run(program, now(), seed)
+        self.with(GroupId { namespace, shard }, |one| {
+            one.reader.run(program, now(), seed)
+        })
     }
 
-    pub(super) fn offer(&self, group: GroupId, reader: DirectReader) -> Offer {
+    /// Returns the record of `key` and the revision of its shard, without waiting. Returns `None` if the
+    /// driver must read the key.
+    ///
+    /// The engine can be one batch ahead of the revision that the driver knows. Only a record that is no
+    /// newer than that revision shows the key's state at it, so a missing key is left to the driver too.
+    #[must_use]
+    pub fn get(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        mode: ReadMode,
+        now: impl FnOnce() -> UnixMillis,
+    ) -> Option<(Record, Revision)> {
+        self.with(group, |one| {
+            // ORDER: the engine has the rows of this revision before the key is read.
+            let revision = Revision::new(one.commit.load(Ordering::Acquire));
+            if matches!(mode, ReadMode::Stale { min_revision, .. } if min_revision > revision) {
+                return None;
+            }
+            let record = one.reader.record(key, now)?;
+            (record.revision <= revision).then_some((record, revision))
+        })
+    }
+
+    /// Passes the plain value of `key`, or its absence, to `take`, without waiting or copying. Returns
+    /// `None` without that call if the driver must read the key, or if the key is of another kind.
+    pub fn value<T>(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        now: impl FnOnce() -> UnixMillis,
+        take: impl FnMut(Option<&[u8]>) -> T,
+    ) -> Option<T> {
+        self.with(group, |one| one.reader.value(key, now, take))
+    }
+
+    pub(super) fn offer(&self, group: GroupId, reader: DirectReader, commit: Revision) -> Offer {
+        let commit = Arc::new(AtomicU64::new(commit.get()));
+        let offer = Offer {
+            reads: self.clone(),
+            group,
+            commit: Arc::clone(&commit),
+        };
         let mut readers = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        readers.insert(group, reader);
-        Offer(self.clone(), group)
+        readers.insert(group, Offered { reader, commit });
+        offer
+    }
+
+    fn with<T>(&self, group: GroupId, read: impl FnOnce(&Offered) -> Option<T>) -> Option<T> {
+        // The lock is held during the read, so no read outlasts the offer.
+        let readers = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        read(readers.get(&group)?)
     }
 }
 
 /// Withdraws the rows of a copy from direct reads when it is dropped.
 #[derive(Debug)]
-pub(super) struct Offer(DirectReads, GroupId);
+pub(super) struct Offer {
+    reads: DirectReads,
+    group: GroupId,
+    commit: Arc<AtomicU64>,
+}
+
+impl Offer {
+    /// Records that the engine has the rows of the entries up to `commit`.
+    pub(super) fn advance(&self, commit: Revision) {
+        self.commit.store(commit.get(), Ordering::Release);
+    }
+}
 
 impl Drop for Offer {
     fn drop(&mut self) {
-        let Self(DirectReads(readers), group) = self;
-        let mut readers = readers.write().unwrap_or_else(PoisonError::into_inner);
-        readers.remove(group);
+        let mut readers = self.reads.0.write().unwrap_or_else(PoisonError::into_inner);
+        readers.remove(&self.group);
     }
 }

@@ -14,7 +14,7 @@ use ringwood_types::Epoch;
 
 use super::interface::Config;
 use crate::format::Slot;
-use crate::log::{self, Applied, Command, CopyRecord, Entry, Member, Position, Store};
+use crate::log::{self, Applied, CopyRecord, Entry, Member, Position, Store};
 use crate::model::{Error, ShardId};
 use crate::shard::Shard;
 
@@ -164,8 +164,8 @@ impl Jump {
         len_max: usize,
     ) -> Result<(), Error> {
         while let Some(entry) = self.entries.pop_front() {
-            let effects = Command::effects_of(&entry)?;
-            self.shard.apply(log::revision(entry.index), effects)?;
+            self.shard
+                .apply(log::revision(entry.index), log::data_of(&entry))?;
             self.old.applied.advance(&entry);
             let next_len = self.entries.front().map_or(0, log::entry_len);
             if self.shard.unwritten_len() + 2 * next_len > len_max {

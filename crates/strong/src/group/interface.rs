@@ -146,8 +146,8 @@ pub struct Config {
 pub struct Request {
     /// Identifies the request in [`Output::responses`]. It is unique among unanswered requests.
     pub id: RequestId,
-    /// The request.
-    pub body: ShardRequest,
+    /// The request. The caller may keep it for another attempt.
+    pub body: Arc<ShardRequest>,
     /// When the caller stops waiting.
     pub deadline: Time,
     /// The durability of a write. Only a group with a single member honours

@@ -19,6 +19,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::raft::{
     Effect, HardState, Index, Input, Outcome, RaftNode, Role, Snapshot, Stored,
 };
+use ringwood_protocol::topology::Feature;
 use ringwood_types::NodeId;
 
 use super::barriers::Barriers;
@@ -105,6 +106,7 @@ impl Replica {
         now: Now,
     ) -> Result<Self, Error> {
         let applied = record.applied.position;
+        let rows = host.store.unapplied_rows(&record)?;
         let stored = Stored {
             hard: HardState {
                 term: record.term,
@@ -118,7 +120,7 @@ impl Replica {
                 members: record.applied.members.clone(),
                 state: Arc::default(),
             },
-            entries: host.store.unapplied(&record)?,
+            entries: log::unapplied_in(&rows, &record),
         };
         let mut clock = RaftClock::new(now.monotonic);
         let (time, tuning) = (clock.read(now.monotonic), host.settings.tuning());
@@ -132,7 +134,7 @@ impl Replica {
         }
         let shard = open_shard(&host.store, config, &record)?;
         Ok(Self {
-            storage: Storage::open(host, record, shard, now)?,
+            storage: Storage::open(host, record, rows, shard, now)?,
             host: Arc::clone(host),
             token: mix(seed, 1),
             raft,
@@ -242,7 +244,9 @@ impl Replica {
             true if turn.config.history.is_zero() && !is_watched => Logging::Omitted,
             true => Logging::Local,
         };
-        let written = self.storage.write(turn.time(), batch, logging);
+        // A standalone node keeps the format of its data directory, so a sole member shares no rows.
+        let shares_rows = self.host.supports(Feature::BatchedLog) && !self.is_alone();
+        let written = self.storage.write(turn.time(), batch, logging, shares_rows);
         self.check(written).unwrap_or(Durability::Synced)
     }
 

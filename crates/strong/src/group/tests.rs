@@ -10,6 +10,7 @@ mod limits;
 mod members;
 mod programs;
 mod replication;
+mod rows;
 mod sole;
 
 use std::time::Duration;

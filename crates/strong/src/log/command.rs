@@ -1,51 +1,20 @@
-//! The content of the data entries in a group's log.
-//!
-//! # Format
-//! ```text
-//! 1 | effects        changes of the shard that store no new data
-//! 2 | effects        changes of the shard that store new data
-//! 3 | epoch varint   the epoch of the target for the configuration changes that follow
-//! ```
+//! The commands and the sizes of the entries in a group's log.
 
-use std::iter;
 use std::sync::Arc;
 
 use ringwood_protocol::raft::Payload;
-use ringwood_types::Epoch;
-use ringwood_wire::Encoded;
 
-use super::{Entry, decode, unreadable};
+use super::Entry;
+use crate::format::Command;
 use crate::model::Error;
 
 /// An upper bound on the bytes that an entry occupies in a batch in addition to its data.
 pub(crate) const ENTRY_OVERHEAD: usize = 56;
 
-/// The content of a data entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Command<'a> {
-    /// Encoded [`Effects`](crate::format::Effects). A full disk can refuse them if they grow the
-    /// shard.
-    Effects { effects: &'a [u8], grows: bool },
-    /// The leader has seen the target of `epoch`. A leader with an older view must not steer.
-    Retarget { epoch: Epoch },
-}
-
 impl<'a> Command<'a> {
     /// Returns the command of an entry, or `None` for Raft's own entries.
     pub(crate) fn of(entry: &'a Entry) -> Result<Option<Self>, Error> {
-        let Payload::Data(data) = &entry.payload else {
-            return Ok(None);
-        };
-        Ok(Some(match data.split_first() {
-            Some((&tag @ (1 | 2), effects)) => Self::Effects {
-                effects,
-                grows: tag == 2,
-            },
-            Some((3, epoch)) => Self::Retarget {
-                epoch: decode("log entry", epoch)?,
-            },
-            _ => return Err(unreadable("a log entry has an unknown kind")),
-        }))
+        data_of(entry).map(|data| Self::decode(data)).transpose()
     }
 
     /// Returns the effects of an entry that has any.
@@ -55,18 +24,13 @@ impl<'a> Command<'a> {
             _ => None,
         })
     }
+}
 
-    pub(crate) fn encode(self) -> Arc<[u8]> {
-        // Converting a vector would allocate and copy the effects a second time.
-        let join = |tag: u8, rest: &[u8]| {
-            let mut data: Arc<[u8]> = iter::repeat_n(tag, 1 + rest.len()).collect();
-            Arc::make_mut(&mut data)[1..].copy_from_slice(rest);
-            data
-        };
-        match self {
-            Self::Effects { effects, grows } => join(1 + u8::from(grows), effects),
-            Self::Retarget { epoch } => join(3, &epoch.to_vec()),
-        }
+/// Returns the encoded command of an entry, or `None` for Raft's own entries.
+pub(crate) const fn data_of(entry: &Entry) -> Option<&Arc<[u8]>> {
+    match &entry.payload {
+        Payload::Data(data) => Some(data),
+        Payload::Empty | Payload::Change(_) => None,
     }
 }
 

@@ -6,8 +6,7 @@ use ringwood_types::{Epoch, Incarnation, NodeId};
 use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 
 use super::Entry;
-use super::command::Command;
-use crate::format::Slot;
+use crate::format::{Command, Slot};
 
 /// The format of a [`CopyRecord`].
 const FORMAT: u8 = 1;

@@ -2,18 +2,26 @@
 //!
 //! Several [`Persist`] requests share one batch, and a large one is spread over several. A crash
 //! between those batches leaves a prefix of its entries, none of which has been acknowledged.
+//!
+//! A new leader can replace the log from the middle of a row. The writer then stores the start of that row
+//! again. It keeps the rows with unapplied entries in memory, so that it never reads the disk.
 
 use std::collections::VecDeque;
-use std::mem;
+use std::{iter, mem};
 
 use ringwood_lsm::Batch;
-use ringwood_protocol::raft::{Message, Persist};
+use ringwood_protocol::raft::{Index, Message, Persist};
 use ringwood_wire::Writer;
 
-use super::command::{ENTRY_OVERHEAD, entry_len};
+use super::command::entry_len;
 use super::record::{Applied, CopyRecord, Member, Position};
-use super::{Entry, Store, entry_key, fits, unreadable};
+use super::row::{self, Row};
+use super::{Entry, Store};
+use crate::injected_bugs::{Plant, is_planted};
 use crate::model::Error;
+
+/// The maximum number of entries for which a row reserves memory at once.
+const ROW_ENTRIES_RESERVED: usize = 32;
 
 /// The pending writes of one copy, and its record.
 #[derive(Debug)]
@@ -24,9 +32,11 @@ pub(crate) struct LogWriter {
     /// The floor up to which entries have been deleted.
     deleted: Position,
     queue: VecDeque<Persist<Member>>,
-    /// The number of entries at the front of the queue that are already in a batch.
-    taken: usize,
+    /// The rows of several entries whose last entry is not applied, in order.
+    unapplied: VecDeque<Row>,
     queued_len: usize,
+    /// The memory in which the heads of entries are encoded.
+    heads: Writer,
     /// The requests that the batch in flight completes.
     in_flight: Option<Durable>,
 }
@@ -48,14 +58,17 @@ impl Durable {
 }
 
 impl LogWriter {
-    pub(crate) const fn new(record: CopyRecord) -> Self {
+    /// `unapplied` is the result of [`Store::unapplied_rows`].
+    pub(crate) fn new(record: CopyRecord, mut unapplied: Vec<Row>) -> Self {
+        unapplied.retain(|row| row.len() > 1);
         Self {
             deleted: record.floor,
             record,
             is_changed: false,
             queue: VecDeque::new(),
-            taken: 0,
+            unapplied: unapplied.into(),
             queued_len: 0,
+            heads: Writer::new(),
             in_flight: None,
         }
     }
@@ -71,8 +84,7 @@ impl LogWriter {
 
     /// Returns the entries that wait for a batch.
     pub(crate) fn queued(&self) -> impl Iterator<Item = &Entry> {
-        let entries = self.queue.iter().flat_map(|persist| &persist.entries);
-        entries.skip(self.taken)
+        self.queue.iter().flat_map(|persist| &persist.entries)
     }
 
     pub(crate) fn has_writes(&self) -> bool {
@@ -98,36 +110,77 @@ impl LogWriter {
         Some(durable)
     }
 
-    /// Adds queued requests to `batch` while they fit into `len_max` bytes.
+    /// Adds queued requests to `batch` while they fit into `len_max` bytes. Entries share a row of up to
+    /// `row_len_max` bytes.
     pub(crate) fn write_entries(
         &mut self,
         store: &Store,
         batch: &mut Batch,
         len_max: usize,
+        row_len_max: usize,
     ) -> Result<(), Error> {
-        while let Some(persist) = self.queue.front() {
-            let record = &mut self.record;
+        let (mut row, mut row_len) = (Row::new(), 0);
+        while let Some(persist) = self.queue.front_mut() {
             // ORDER: the term is stored no later than its entries.
             if let Some(hard) = persist.hard {
-                (record.term, record.vote) = (hard.term, hard.vote);
+                (self.record.term, self.record.vote) = (hard.term, hard.vote);
             }
-            for entry in &persist.entries[self.taken..] {
-                if !fits(batch, entry_len(entry), len_max) {
-                    return Ok(());
+            let mut entries = mem::take(&mut persist.entries).into_iter();
+            row.reserve(entries.len().min(ROW_ENTRIES_RESERVED));
+            while let Some(entry) = entries.next() {
+                let (len, is_first) = (entry_len(&entry), batch.is_empty() && row.is_empty());
+                if !is_first && batch.encoded_len() + row_len + len > len_max {
+                    self.queue[0].entries = iter::once(entry).chain(entries).collect();
+                    return self.put_row(store, batch, &mut row);
                 }
-                let slot = record.slot;
-                store.delete_entries(batch, slot, entry.index.previous(), record.last.index);
-                let (key, mut head) = (entry_key(slot, entry.index), Writer::new());
-                head.reserve(ENTRY_OVERHEAD);
-                let command = entry.write_head(&mut head);
-                let parts = [&head.into_vec()[..], command];
-                (batch.put_parts(store.log.id(), &key, &parts, None)).map_err(unreadable)?;
-                record.last = Position::of(entry);
-                self.is_changed = true;
-                self.taken += 1;
-                self.queued_len -= entry_len(entry);
+                let replaces = entry.index <= self.record.last.index;
+                if replaces || row_len + len > row_len_max {
+                    self.put_row(store, batch, &mut row)?;
+                    row_len = 0;
+                }
+                if replaces {
+                    self.truncate(store, batch, entry.index)?;
+                }
+                (self.record.last, self.is_changed) = (Position::of(&entry), true);
+                self.queued_len -= len;
+                row_len += len;
+                row.push(entry);
             }
             self.complete_front();
+        }
+        self.put_row(store, batch, &mut row)
+    }
+
+    /// Frees the rows that end at or before `applied`, because no leader can replace their entries.
+    pub(crate) fn release(&mut self, applied: Index) {
+        let is_applied = |row: &mut Row| row::last(row) <= applied;
+        while self.unapplied.pop_front_if(is_applied).is_some() {}
+    }
+
+    /// Moves the entries of `row`, if it has any, into `batch`.
+    fn put_row(&mut self, store: &Store, batch: &mut Batch, row: &mut Row) -> Result<(), Error> {
+        if !row.is_empty() {
+            row::put(store, batch, self.record.slot, row, &mut self.heads)?;
+        }
+        if row.len() > 1 {
+            self.unapplied.push_back(mem::take(row));
+        }
+        row.clear();
+        Ok(())
+    }
+
+    /// Deletes the entries from `from` on.
+    fn truncate(&mut self, store: &Store, batch: &mut Batch, from: Index) -> Result<(), Error> {
+        let CopyRecord {
+            slot, floor, last, ..
+        } = self.record;
+        store.delete_entries(batch, slot, from.previous(), last.index);
+        while let Some(mut row) = self.unapplied.pop_back_if(|row| row::last(row) >= from) {
+            // INVARIANT log-1
+            row.retain(|entry| floor.index < entry.index && entry.index < from);
+            if !is_planted(Plant::TruncationDropsWholeRow) {
+                self.put_row(store, batch, &mut row)?;
+            }
         }
         Ok(())
     }
@@ -148,7 +201,7 @@ impl LogWriter {
     fn complete_front(&mut self) {
         if let Some(persist) = self.queue.pop_front() {
             self.in_flight.get_or_insert_default().add(persist);
-            (self.taken, self.is_changed) = (0, true);
+            self.is_changed = true;
         }
     }
 

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::{Halt, Head, Interpreter, Store};
+use super::{Halt, Head, Interpreter, PlainPut, Store};
 use crate::model::{Error, KeyRange, Kind, Program, ShardId};
 
 /// The row keys that `dump` reads.
@@ -42,6 +42,18 @@ impl Interpreter for Script {
             }));
         }
         Ok(replies)
+    }
+
+    fn as_plain_put(&self, code: &[Bytes]) -> Option<PlainPut> {
+        let [line] = code else { return None };
+        match Vec::from_iter(str::from_utf8(line).unwrap().split([' ', ',']))[..] {
+            ["put", key, "0", value] => Some(PlainPut {
+                key: bytes(key),
+                value: bytes(value),
+                output: bytes("ok"),
+            }),
+            _ => None,
+        }
     }
 }
 

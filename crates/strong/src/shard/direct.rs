@@ -1,4 +1,4 @@
-//! [`DirectReader`]: runs read-only programs on the engine's rows, on any thread.
+//! [`DirectReader`]: reads keys and runs read-only programs on the engine's rows, on any thread.
 //!
 //! The group decides when those rows are current. A run that needs anything else, such as the disk or
 //! the deletion of an overdue key, is given up and left to the leader.
@@ -11,7 +11,7 @@ use super::draft::{Draft, Environment};
 use super::interface::StateStore;
 use super::view::View;
 use crate::format::Slot;
-use crate::model::{Program, Revision, ShardId, Sharding};
+use crate::model::{Kind, Program, Record, Revision, ShardId, Sharding};
 use crate::program::Interpreter;
 
 /// Reads the stored state of one copy of a shard.
@@ -28,8 +28,7 @@ impl DirectReader {
     /// Returns the output of the read-only `program`, or `None` if the leader must run it.
     pub(crate) fn run(&self, program: &Program, now: UnixMillis, seed: u64) -> Option<Vec<Bytes>> {
         let snapshot = self.store.db.snapshot();
-        let (keyspace, tier) = (&self.store.keyspace, ReadTier::Memory);
-        let view = View::new(keyspace, self.slot, tier, [None; 2], Revision::NONE).at(&snapshot);
+        let view = self.view().at(&snapshot);
         let environment = Environment {
             now,
             ttl_start: now,
@@ -51,5 +50,32 @@ impl DirectReader {
             .result
             .ok()
             .filter(|_| evaluated.overdue.is_empty())
+    }
+
+    /// Returns the record of `key`, if it exists, is in memory and is not overdue.
+    pub(crate) fn record(&self, key: &[u8], now: impl FnOnce() -> UnixMillis) -> Option<Record> {
+        let record = self.view().record(key).ok()?;
+        record.filter(|record| record.expires_at.is_none() || !record.is_overdue(now()))
+    }
+
+    /// Passes the plain value of `key`, or its absence, to `take`. Returns `None` without that call if
+    /// the leader must read the key.
+    pub(crate) fn value<T>(
+        &self,
+        key: &[u8],
+        now: impl FnOnce() -> UnixMillis,
+        mut take: impl FnMut(Option<&[u8]>) -> T,
+    ) -> Option<T> {
+        let found = self.view().inspect(key, |record, value| {
+            let is_live = record.expires_at.is_none() || !record.is_overdue(now());
+            (is_live && record.kind() == Kind::PLAIN).then(|| take(Some(value)))
+        });
+        found.ok()?.unwrap_or_else(|| Some(take(None)))
+    }
+
+    #[inline]
+    fn view(&self) -> View<'_> {
+        let (keyspace, tier) = (&self.store.keyspace, ReadTier::Memory);
+        View::new(keyspace, self.slot, tier, [None; 2], Revision::NONE)
     }
 }

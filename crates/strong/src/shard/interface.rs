@@ -1,5 +1,7 @@
 //! The inputs and outputs of a [`Shard`](super::Shard).
 
+use std::sync::Arc;
+
 use ringwood_lsm::{Db, Keyspace};
 
 use super::job::Job;
@@ -57,10 +59,8 @@ pub enum Output {
     Append {
         /// The index that the entry must get.
         revision: Revision,
-        /// The encoded [`Effects`](crate::format::Effects).
-        entry: Vec<u8>,
-        /// Whether the entry stores new data, so that a follower with a full disk may reject it.
-        grows: bool,
+        /// The data of the entry: a tag and the encoded [`Effects`](crate::format::Effects).
+        entry: Arc<[u8]>,
     },
     /// Respond to a request.
     Respond {

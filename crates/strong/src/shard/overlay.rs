@@ -1,12 +1,18 @@
 //! [`Overlay`]: changed rows that the engine does not hold yet.
 
+mod key;
+
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::mem;
 use std::ops::Bound;
 
 use bytes::Bytes;
 
 use crate::format::{Effect, Table};
 use crate::model::{CollectionId, KeyRange, Record, Revision};
+
+use key::RowKey;
 
 /// The memory that a row occupies in addition to its key and value, in bytes.
 const ROW_OVERHEAD: usize = 200;
@@ -17,7 +23,7 @@ const ROW_OVERHEAD: usize = 200;
 /// A range delete removes the overlay's earlier rows at once, so all its rows follow its range deletes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Overlay {
-    tables: [BTreeMap<Bytes, Version>; Table::ALL.len()],
+    tables: [BTreeMap<RowKey, Version>; Table::ALL.len()],
     truncations: Vec<Truncation>,
     /// The collections whose elements are deleted, and the entry that did so. Reads need not hide
     /// these elements, because no head leads to them.
@@ -67,15 +73,17 @@ impl Overlay {
     }
 
     pub(super) fn get(&self, table: Table, key: &[u8]) -> Option<&Version> {
-        self.tables[table.index()].get(key)
+        let rows = &self.tables[table.index()];
+        (!rows.is_empty()).then(|| rows.get(&RowKey::new(key)))?
     }
 
     pub(super) fn range<'a>(
         &'a self,
         table: Table,
         range: &KeyRange,
-    ) -> impl DoubleEndedIterator<Item = (&'a Bytes, &'a Version)> + use<'a> {
-        self.tables[table.index()].range::<[u8], _>(range.bounds())
+    ) -> impl DoubleEndedIterator<Item = (&'a [u8], &'a Version)> + use<'a> {
+        let rows = self.tables[table.index()].range(bounds(range));
+        rows.map(|(key, version)| (&key[..], version))
     }
 
     pub(super) fn truncations(&self) -> &[Truncation] {
@@ -108,7 +116,7 @@ impl Overlay {
                 return self.remove_range(Table::Elements, &id.rows());
             }
         };
-        self.insert(table, key, Version { revision, row });
+        self.insert(table, &key, Version { revision, row });
     }
 
     pub(super) fn truncate(&mut self, new: Truncation) {
@@ -121,10 +129,10 @@ impl Overlay {
         self.truncations.push(new);
     }
 
-    pub(super) fn insert(&mut self, table: Table, key: Bytes, version: Version) {
+    pub(super) fn insert(&mut self, table: Table, key: &[u8], version: Version) {
         let key_len = key.len();
         self.size += version.size(key_len);
-        if let Some(replaced) = self.tables[table.index()].insert(key, version) {
+        if let Some(replaced) = self.tables[table.index()].insert(RowKey::new(key), version) {
             self.size -= replaced.size(key_len);
         }
     }
@@ -138,11 +146,11 @@ impl Overlay {
             return self.truncations.retain(|one| one.revision > revision);
         };
         let rows = &mut self.tables[table.index()];
-        // A row is rarely newer, so removing it first usually saves a lookup.
-        match rows.remove_entry(key) {
-            Some((key, newer)) if newer.revision > revision => drop(rows.insert(key, newer)),
-            Some((key, removed)) => self.size -= removed.size(key.len()),
-            None => {}
+        if !rows.is_empty()
+            && let Entry::Occupied(row) = rows.entry(RowKey::new(key))
+            && row.get().revision <= revision
+        {
+            self.size -= row.remove().size(key.len());
         }
     }
 
@@ -150,23 +158,26 @@ impl Overlay {
     pub(super) fn clear_through(&mut self, revision: Revision) {
         self.truncations.retain(|one| one.revision > revision);
         self.dropped.retain(|_, dropped| *dropped > revision);
-        for rows in &mut self.tables {
-            rows.retain(|key, version| {
-                let stays = version.revision > revision;
-                if !stays {
-                    self.size -= version.size(key.len());
+        for rows in self.tables.iter_mut().filter(|rows| !rows.is_empty()) {
+            // Few rows stay, so a new tree costs less than the removal of the others.
+            for (key, version) in mem::take(rows) {
+                match version.revision > revision {
+                    true => drop(rows.insert(key, version)),
+                    false => self.size -= version.size(key.len()),
                 }
-                stays
-            });
+            }
         }
     }
 
     fn remove_range(&mut self, table: Table, range: &KeyRange) {
         let rows = &mut self.tables[table.index()];
-        let end = range.end.clone().map_or(Bound::Unbounded, Bound::Excluded);
-        let bounds = (Bound::Included(range.start.clone()), end);
-        for (key, removed) in rows.extract_if(bounds, |_, _| true) {
+        for (key, removed) in rows.extract_if(bounds(range), |_, _| true) {
             self.size -= removed.size(key.len());
         }
     }
+}
+
+fn bounds(range: &KeyRange) -> (Bound<RowKey>, Bound<RowKey>) {
+    let (start, end) = range.bounds();
+    (start.map(RowKey::new), end.map(RowKey::new))
 }

@@ -8,6 +8,8 @@ mod reads;
 mod upkeep;
 mod waiters;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use ringwood_lsm::ReadTier;
 use ringwood_protocol::Time;
@@ -20,7 +22,7 @@ use super::state::Through;
 use super::tasks::{ScanWork, Task, Tasks, Wait, Work};
 use super::turn::Turn;
 use super::view::Extent;
-use super::{evaluate, expiry, idempotency};
+use super::{evaluate, expiry, idempotency, plain};
 use crate::commit::{self, Committer, LockSet};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{Error, Revision, Transaction};
@@ -47,14 +49,21 @@ struct Run {
 }
 
 impl Server<'_> {
-    pub(super) fn request(&mut self, id: RequestId, request: ShardRequest, deadline: Time) {
+    pub(super) fn request(&mut self, id: RequestId, request: Arc<ShardRequest>, deadline: Time) {
         if self.committer.is_none() && request.needs_leader() {
             return self.turn.respond(id, Err(Error::NotLeader), Barrier::None);
         }
         if self.tasks.is_full() {
             return self.turn.respond(id, Err(Error::Overloaded), Barrier::None);
         }
-        let work = match request {
+        // INVARIANT shard-3
+        if self.committer.is_some()
+            && (self.is_unlocked() || is_planted(Plant::ShortPathIgnoresLocks))
+            && plain::serve(&mut self.turn, id, &request).is_some()
+        {
+            return;
+        }
+        let work = match Arc::unwrap_or_clone(request) {
             ShardRequest::Transact { transaction } => Work::Transact(transaction),
             ShardRequest::Get { key, mode } => Work::Get { key, mode },
             ShardRequest::Scan { scan, mode } => Work::Scan(ScanWork {

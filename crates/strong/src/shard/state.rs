@@ -11,10 +11,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_lsm::{Batch, ReadTier};
-use ringwood_wire::Encoded;
+use ringwood_wire::{Encoded, Writer};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::deletions::Deletions;
@@ -22,7 +23,7 @@ use super::interface::StateStore;
 use super::overlay::{Overlay, Row, Truncation};
 use super::view::{Extent, Frozen, View, malformed};
 use crate::commit::LockSet;
-use crate::format::{Effect, Effects, PreparedRow, Slot, Table, record_header};
+use crate::format::{Command, Effect, Effects, PreparedRow, Slot, Table, record_header};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{CollectionId, Error, KeyRange, Revision, Usage};
 use crate::program::Halt;
@@ -57,6 +58,12 @@ pub(super) struct State {
 pub(super) enum Through {
     Applied,
     Proposed,
+}
+
+/// A batch, and the memory in which the headers of its records are encoded.
+struct RowBatch<'a> {
+    batch: &'a mut Batch,
+    header: Writer,
 }
 
 impl State {
@@ -151,16 +158,24 @@ impl State {
         }
     }
 
-    pub(super) fn apply(&mut self, revision: Revision, entry: Option<&[u8]>) -> Result<(), Error> {
+    pub(super) fn apply(
+        &mut self,
+        revision: Revision,
+        entry: Option<&Arc<[u8]>>,
+    ) -> Result<(), Error> {
         let own = self.proposals.pop_front_if(|(next, _)| *next == revision);
         let effects = match (own, entry) {
             (Some((_, effects)), _) => {
                 self.proposed_usage -= effects.usage;
                 effects
             }
-            (None, Some(entry)) => Effects::decode(entry).map_err(|error| Error::Storage {
-                why: format!("its log entry {revision} has {error}"),
-            })?,
+            (None, Some(entry)) => match Command::decode(entry)? {
+                Command::Effects { effects, .. } => Effects::decode_within(effects, entry)
+                    .map_err(|error| Error::Storage {
+                        why: format!("its log entry {revision} has {error}"),
+                    })?,
+                Command::Retarget { .. } => Effects::default(),
+            },
             (None, None) => Effects::default(),
         };
         self.apply_locks(&effects)?;
@@ -196,6 +211,8 @@ impl State {
 
     pub(super) fn write(&mut self, batch: &mut Batch, up_to: Revision) -> ringwood_lsm::Result<()> {
         debug_assert!(up_to >= self.applied, "older states are not kept");
+        let header = Writer::new();
+        let batch = &mut RowBatch { batch, header };
         self.write_overlay(batch, &self.unwritten)?;
         let mut usage = self.usage;
         let proposals = self.proposals.iter();
@@ -216,7 +233,7 @@ impl State {
     /// Writes the rows of an uncommitted entry, except those whose newest version is in this batch.
     fn write_proposal(
         &self,
-        batch: &mut Batch,
+        batch: &mut RowBatch<'_>,
         revision: Revision,
         effects: &Effects,
         up_to: Revision,
@@ -238,11 +255,18 @@ impl State {
         Ok(())
     }
 
-    fn write_overlay(&self, batch: &mut Batch, overlay: &Overlay) -> ringwood_lsm::Result<()> {
+    fn write_overlay(
+        &self,
+        rows: &mut RowBatch<'_>,
+        overlay: &Overlay,
+    ) -> ringwood_lsm::Result<()> {
+        if overlay.size() == 0 {
+            return Ok(());
+        }
         let keyspace = self.store.keyspace.id();
         let mut delete = |table, range: KeyRange| {
             let (start, end) = self.slot.bounds(table, &range);
-            batch.delete_range(keyspace, &start, &end)
+            rows.batch.delete_range(keyspace, &start, &end)
         };
         for Truncation { table, from, .. } in overlay.truncations() {
             let (start, end) = (from.clone(), None);
@@ -253,7 +277,7 @@ impl State {
         }
         for table in Table::ALL {
             for (key, version) in overlay.range(table, &KeyRange::ALL) {
-                self.write_row(batch, table, key, &version.row)?;
+                self.write_row(rows, table, key, &version.row)?;
             }
         }
         Ok(())
@@ -261,7 +285,7 @@ impl State {
 
     fn write_row(
         &self,
-        batch: &mut Batch,
+        RowBatch { batch, header }: &mut RowBatch<'_>,
         table: Table,
         key: &[u8],
         row: &Row,
@@ -270,7 +294,7 @@ impl State {
         self.slot.with_key(table, key, |key| match row {
             Row::Deleted => batch.delete(keyspace, key),
             Row::Record(record) => {
-                let parts = [&record_header(record)[..], &record.value];
+                let parts = [record_header(record, header), &record.value];
                 batch.put_parts(keyspace, key, &parts, None)
             }
             Row::Encoded(value) => batch.put(keyspace, key, value),

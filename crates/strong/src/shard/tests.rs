@@ -5,6 +5,7 @@ mod expiry;
 mod manifests;
 mod model;
 mod operations;
+mod plain;
 mod programs;
 mod queues;
 mod replication;
@@ -36,7 +37,7 @@ struct Replicas {
     follower: Shard,
     context: Context,
     /// The entry at revision `n` is `log[n - 1]`.
-    log: Vec<Option<Vec<u8>>>,
+    log: Vec<Option<Arc<[u8]>>>,
     next_id: RequestId,
     responses: Vec<(RequestId, Response, Barrier)>,
     messages: Vec<(ShardId, Message)>,
@@ -125,7 +126,7 @@ impl Replicas {
         self.next_id += 1;
         let (id, deadline) = (self.next_id, self.context.now.monotonic.after(TIMEOUT));
         self.call(on_leader, |shard, context, out| {
-            shard.request(context, id, request, deadline, out)
+            shard.request(context, id, request.into(), deadline, out)
         });
         id
     }
@@ -178,7 +179,7 @@ impl Replicas {
                 .zip(&self.log)
                 .filter(|(index, _)| *index > applied.get())
             {
-                shard.apply(Revision::new(index), entry.as_deref()).unwrap();
+                shard.apply(Revision::new(index), entry.as_ref()).unwrap();
             }
         }
     }
@@ -249,7 +250,7 @@ impl Replicas {
         let entries = (1..).map(Revision::new).zip(&self.log);
         let entries = entries.filter(|(revision, _)| *revision > after);
         let events = entries.filter_map(|(revision, entry)| {
-            let effects = Effects::decode(entry.as_ref()?).unwrap();
+            let effects = Effects::decode(&entry.as_ref()?[1..]).unwrap();
             Some(Vec::from_iter(
                 effects.into_events(revision, &KeyRange::ALL),
             ))

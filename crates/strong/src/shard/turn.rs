@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ringwood_lsm::ReadTier;
-use ringwood_wire::Encoded;
+use ringwood_wire::{Encoded, Writer};
 
 use super::draft::{Changes, Draft, Environment, Evaluated};
 use super::interface::{Barrier, Context, Output};
@@ -16,7 +16,7 @@ use super::timers::Timers;
 use super::view::Extent;
 use super::{evaluate, idempotency};
 use crate::commit::{AttemptId, Decision, Evaluation, Host, LockSet, Message, Release};
-use crate::format::{DecisionRow, Effects, PreparedRow, Table};
+use crate::format::{Command, DecisionRow, Effects, PreparedRow, Table};
 use crate::model::{Error, Idempotency, Revision, ShardId, Sharding, Transaction, Verdict, limits};
 
 /// The maximum number of decisions that one entry deletes.
@@ -32,6 +32,8 @@ pub(super) struct Tenure {
     pub(super) queues: Queues,
     /// The effects of the prepared transactions, by the revision of their prepare entry.
     pub(super) prepared: BTreeMap<Revision, Effects>,
+    /// The memory in which entries are encoded.
+    buffer: Writer,
 }
 
 #[derive(Debug)]
@@ -94,13 +96,13 @@ impl Turn<'_> {
         });
     }
 
-    fn append(&mut self, effects: Effects, grows: bool) -> Revision {
+    /// Appends an entry, and returns its revision. `grows` states whether it stores new data.
+    pub(super) fn append(&mut self, effects: Effects, grows: bool) -> Revision {
         let revision = self.context.last_index.next();
         self.context.last_index = revision;
         self.out.push(Output::Append {
             revision,
-            entry: effects.to_vec(),
-            grows,
+            entry: Command::encode_effects(&effects, grows, &mut self.tenure.buffer),
         });
         self.tenure.timers.observe(self.context.now, &effects);
         self.tenure.queues.observe(revision, &effects);

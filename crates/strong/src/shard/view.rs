@@ -9,7 +9,7 @@ use std::iter;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
-use ringwood_lsm::{Iter, Keyspace, ReadOptions, ReadTier, Snapshot};
+use ringwood_lsm::{Iter, Keyspace, ReadOptions, ReadTier, Slice, Snapshot};
 use ringwood_wire::Encoded;
 
 use super::deletions::Deletions;
@@ -113,8 +113,32 @@ impl<'a> View<'a> {
         let Some(row) = self.stored(Table::Keys, key)? else {
             return Ok(None);
         };
+        let row = Bytes::from_owner(row);
         let record = decode_record(&row, |value| row.slice_ref(value));
         Ok(Some(record.ok_or_else(|| malformed(Table::Keys))?))
+    }
+
+    /// Passes the metadata and the value of `key` to `look`, if the key exists. This is cheaper than
+    /// [`record`](Self::record). The field `value` of the metadata may be empty.
+    pub(super) fn inspect<T>(
+        &self,
+        key: &[u8],
+        look: impl FnOnce(&Record, &[u8]) -> T,
+    ) -> Result<Option<T>, Halt> {
+        let row = match self.changed(Table::Keys, key) {
+            Some(Row::Record(record)) => return Ok(Some(look(record, &record.value))),
+            Some(Row::Encoded(_)) => return Err(malformed(Table::Keys).into()),
+            Some(Row::Deleted) => None,
+            None => self.stored(Table::Keys, key)?,
+        };
+        let Some(row) = row else { return Ok(None) };
+        let mut start = 0;
+        let record = decode_record(&row, |value| {
+            start = row.len() - value.len();
+            Bytes::new()
+        });
+        let record = record.as_ref().ok_or_else(|| malformed(Table::Keys))?;
+        Ok(Some(look(record, &row[start..])))
     }
 
     /// Reads a row of a table other than [`Table::Keys`].
@@ -133,7 +157,7 @@ impl<'a> View<'a> {
         match self.changed(table, key) {
             Some(Row::Encoded(row)) => Ok(Some(row.clone())),
             Some(_) => Ok(None),
-            None => self.stored(table, key),
+            None => Ok(self.stored(table, key)?.map(Bytes::from_owner)),
         }
     }
 
@@ -166,12 +190,12 @@ impl<'a> View<'a> {
         loop {
             let stored_key = stored.valid().then(|| &stored.key()[Table::PREFIX_LEN..]);
             let next_changed = changed.next_if(|&(key, _)| {
-                stored_key.is_none_or(|stored| key[..] == *stored || (key[..] < *stored) != reverse)
+                stored_key.is_none_or(|stored| key == stored || (key < stored) != reverse)
             });
             let (key, found) = match (next_changed, stored_key) {
                 (Some((key, version)), _) => {
                     self.observe(version.revision);
-                    (&key[..], Found::Changed(&version.row))
+                    (key, Found::Changed(&version.row))
                 }
                 (None, Some(key)) => (key, Found::Stored(&stored)),
                 (None, None) => return Ok(()),
@@ -210,7 +234,7 @@ impl<'a> View<'a> {
         }
         if matches!(extent, Extent::All) {
             for (key, version) in self.changed_in(Table::Elements, &all, false) {
-                overlay.insert(Table::Elements, key.clone(), version.clone());
+                overlay.insert(Table::Elements, key, version.clone());
             }
         }
         let mut changed = self.changed_in(Table::Keys, range, reverse);
@@ -219,7 +243,7 @@ impl<'a> View<'a> {
         {
             records_left -= u64::from(!matches!(version.row, Row::Deleted));
             self.observe(version.revision);
-            overlay.insert(Table::Keys, key.clone(), version.clone());
+            overlay.insert(Table::Keys, key, version.clone());
         }
         Frozen {
             keyspace: self.keyspace.clone(),
@@ -265,7 +289,7 @@ impl<'a> View<'a> {
         table: Table,
         range: &KeyRange,
         reverse: bool,
-    ) -> impl Iterator<Item = (&'a Bytes, &'a Version)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a [u8], &'a Version)> + use<'a> {
         let [mut newer, mut older] = [0, 1].map(|layer| {
             let range = self.below(layer, table, range);
             let mut rows = self.overlays[layer].map(|overlay| overlay.range(table, &range));
@@ -290,10 +314,10 @@ impl<'a> View<'a> {
         })
     }
 
-    fn stored(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, Halt> {
+    fn stored(&self, table: Table, key: &[u8]) -> Result<Option<Slice>, Halt> {
         let get = |key: &[u8]| self.keyspace.get_with(key, &self.options);
         let entry = self.slot.with_key(table, key, get)?;
-        Ok(entry.map(|entry| Bytes::from_owner(entry.value)))
+        Ok(entry.map(|entry| entry.value))
     }
 
     fn seek(&self, table: Table, range: &KeyRange, reverse: bool) -> Result<Iter, Halt> {

@@ -1,9 +1,11 @@
 //! The receiving side of a snapshot transfer.
 
+use std::collections::BTreeMap;
+
 use ringwood_lsm::Batch;
 use ringwood_protocol::Time;
 
-use super::{Chunk, Content, IDLE_MAX, Permit, Receipt};
+use super::{Chunk, Content, IDLE_MAX, Permit, Receipt, WINDOW};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log::{CopyRecord, Store, fits};
 
@@ -13,31 +15,27 @@ pub(crate) struct Incoming {
     transfer: u64,
     /// The record of the finished copy.
     record: CopyRecord,
-    /// The number of the latest chunk.
-    number: u64,
-    is_last: bool,
-    phase: Phase,
+    /// The chunks that wait for a batch or for an earlier chunk, by number.
+    received: BTreeMap<u64, Chunk>,
+    /// The number of chunks that are in a batch or stored.
+    taken: u64,
+    /// The number of stored chunks.
+    stored: u64,
+    has_taken_last: bool,
     heard: Time,
     _permit: Permit,
 }
 
-/// The progress of the latest chunk.
-#[derive(Debug)]
-enum Phase {
-    Received(Chunk),
-    Writing,
-    Stored,
-}
-
 impl Incoming {
     /// Accepts an offer. `record` describes the copy that the transfer will produce.
-    pub(crate) const fn new(now: Time, offer: Chunk, record: CopyRecord, permit: Permit) -> Self {
+    pub(crate) fn new(now: Time, offer: Chunk, record: CopyRecord, permit: Permit) -> Self {
         Self {
             transfer: offer.transfer,
             record,
-            number: offer.number,
-            is_last: false,
-            phase: Phase::Received(offer),
+            received: BTreeMap::from([(0, offer)]),
+            taken: 0,
+            stored: 0,
+            has_taken_last: false,
             heard: now,
             _permit: permit,
         }
@@ -59,22 +57,20 @@ impl Incoming {
     /// Handles a chunk of this transfer. Returns a receipt if the chunk is already stored.
     pub(crate) fn on_chunk(&mut self, now: Time, chunk: Chunk) -> Option<Receipt> {
         self.heard = now;
-        if !matches!(self.phase, Phase::Stored) {
-            return None;
-        }
-        if chunk.number != self.number + 1 {
+        if chunk.number < self.stored {
             return Some(self.receipt());
         }
-        (self.number, self.is_last) = (chunk.number, chunk.is_last());
-        self.phase = Phase::Received(chunk);
+        if (self.taken..self.stored + WINDOW as u64).contains(&chunk.number) {
+            self.received.insert(chunk.number, chunk);
+        }
         None
     }
 
-    pub(crate) const fn has_writes(&self) -> bool {
-        matches!(self.phase, Phase::Received(_))
+    pub(crate) fn has_writes(&self) -> bool {
+        self.next_chunk().is_some()
     }
 
-    /// Adds the latest chunk to `batch` if it fits into `len_max` bytes.
+    /// Adds the next chunks to `batch` while they fit into `len_max` bytes.
     ///
     /// # Errors
     /// The engine's error for an oversized row.
@@ -84,12 +80,27 @@ impl Incoming {
         batch: &mut Batch,
         len_max: usize,
     ) -> ringwood_lsm::Result<()> {
-        let Phase::Received(chunk) = &self.phase else {
-            return Ok(());
-        };
-        if !fits(batch, chunk.size(), len_max) {
-            return Ok(());
+        while (self.next_chunk()).is_some_and(|chunk| fits(batch, chunk.size(), len_max))
+            && let Some((number, chunk)) = self.received.pop_first()
+        {
+            self.write_chunk(store, batch, &chunk)?;
+            (self.taken, self.has_taken_last) = (number + 1, chunk.is_last());
         }
+        Ok(())
+    }
+
+    /// INVARIANT snapshot-1: chunks are stored in order.
+    fn next_chunk(&self) -> Option<&Chunk> {
+        let (&number, chunk) = self.received.first_key_value()?;
+        (number == self.taken || is_planted(Plant::MissingChunkSkipped)).then_some(chunk)
+    }
+
+    fn write_chunk(
+        &self,
+        store: &Store,
+        batch: &mut Batch,
+        chunk: &Chunk,
+    ) -> ringwood_lsm::Result<()> {
         let (keyspace, rows) = match &chunk.content {
             Content::State { rows } => (store.state.id(), &rows[..]),
             Content::Log { rows, .. } => (store.log.id(), &rows[..]),
@@ -111,27 +122,26 @@ impl Incoming {
         if rows.is_empty() {
             batch.delete(keyspace, &prefix)?;
         }
-        self.phase = Phase::Writing;
         Ok(())
     }
 
-    /// Returns the receipt for the chunk that the stored batch contained, if any.
+    /// Returns the receipt for the chunks that the stored batch contained, if any.
     pub(crate) fn written(&mut self) -> Option<Receipt> {
-        matches!(self.phase, Phase::Writing).then(|| {
-            self.phase = Phase::Stored;
+        (self.stored < self.taken).then(|| {
+            self.stored = self.taken;
             self.receipt()
         })
     }
 
     /// Returns whether all rows are stored.
     pub(crate) const fn is_complete(&self) -> bool {
-        self.is_last && matches!(self.phase, Phase::Stored)
+        self.has_taken_last && self.stored == self.taken
     }
 
     const fn receipt(&self) -> Receipt {
         Receipt {
             transfer: self.transfer,
-            stored: Some(self.number),
+            stored: self.stored.checked_sub(1),
         }
     }
 }

@@ -1,5 +1,9 @@
 //! The sending side of a snapshot transfer.
+//!
+//! The window starts at one chunk, grows with each receipt, and starts again after a timeout. A slow link
+//! therefore never has a long queue.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -7,12 +11,12 @@ use ringwood_lsm::{Keyspace, ReadOptions, Snapshot};
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Index;
 
-use super::{Chunk, Content, IDLE_MAX, Permit, Receipt, row_len};
+use super::{Chunk, Content, IDLE_MAX, Permit, Receipt, WINDOW, row_len};
 use crate::format::Slot;
 use crate::log::{Store, entry_key, seek, unreadable};
 use crate::model::Error;
 
-/// An unconfirmed chunk is sent again after this time.
+/// The oldest unconfirmed chunk is sent again after this time without a receipt.
 const RESEND: Duration = Duration::from_secs(1);
 /// How long a transfer that has ended keeps the next one from starting. A receiver that has stored
 /// the snapshot uses this time to open it.
@@ -24,22 +28,22 @@ pub(crate) struct Outgoing {
     transfer: u64,
     /// The leader must keep the entries after this index, which the snapshot may lack.
     held_after: Index,
-    phase: Phase,
-}
-
-#[derive(Debug)]
-enum Phase {
-    /// A job has the cursor.
-    Reading,
-    Sent {
-        cursor: Box<Cursor>,
-        chunk: Chunk,
-        first_sent: Time,
-        resend_at: Time,
-    },
-    Ended {
-        until: Time,
-    },
+    /// `None` while a job has the cursor, and after the end.
+    cursor: Option<Box<Cursor>>,
+    /// The chunks that are read and not confirmed, with their sizes.
+    unconfirmed: VecDeque<(Chunk, usize)>,
+    /// Whether the last of these chunks has yet to be sent.
+    has_unsent: bool,
+    /// The number of receipts since the start or the latest timeout.
+    receipts: usize,
+    /// The number of unconfirmed chunks that were sent before the latest timeout.
+    overdue: usize,
+    window_max: usize,
+    /// Since when the oldest chunk has been waiting for its receipt.
+    waits_since: Time,
+    resend_at: Time,
+    /// Once the transfer has ended, the time at which it can be forgotten.
+    lingers_until: Option<Time>,
 }
 
 /// The next action of a transfer.
@@ -51,15 +55,16 @@ pub(crate) enum Step {
 }
 
 impl Outgoing {
-    /// Starts to send the copy in `slot`, whose stored state includes at least `held_after`.
+    /// Starts to send the copy in `slot`, whose stored state includes at least `held_after`. Chunks
+    /// have about `len_max` bytes. `is_pipelined` states whether the receiver accepts several at once.
     pub(crate) fn start(
         store: &Store,
         slot: Slot,
         transfer: u64,
         held_after: Index,
-        len_max: usize,
+        (len_max, is_pipelined): (usize, bool),
         permit: Permit,
-    ) -> (Self, Step) {
+    ) -> Self {
         let cursor = Cursor {
             snapshot: store.db.snapshot(),
             store: store.clone(),
@@ -71,12 +76,19 @@ impl Outgoing {
             next: Next::Offer,
             _permit: permit,
         };
-        let outgoing = Self {
+        Self {
             transfer,
             held_after,
-            phase: Phase::Reading,
-        };
-        (outgoing, Step::Read(Box::new(cursor)))
+            cursor: Some(Box::new(cursor)),
+            unconfirmed: VecDeque::new(),
+            has_unsent: false,
+            receipts: 0,
+            overdue: 0,
+            window_max: if is_pipelined { WINDOW } else { 1 },
+            waits_since: Time::ZERO,
+            resend_at: Time::ZERO,
+            lingers_until: None,
+        }
     }
 
     pub(crate) const fn held_after(&self) -> Index {
@@ -87,70 +99,85 @@ impl Outgoing {
     ///
     /// # Errors
     /// The error of the job.
-    pub(crate) fn on_read(&mut self, now: Time, read: ChunkRead) -> Result<Option<Step>, Error> {
+    pub(crate) fn on_read(&mut self, now: Time, read: ChunkRead) -> Result<(), Error> {
         let ChunkRead { cursor, result } = read;
-        if cursor.transfer != self.transfer {
-            return Ok(None);
+        if cursor.transfer != self.transfer || self.lingers_until.is_some() {
+            return Ok(());
         }
         let chunk = result?;
-        self.phase = Phase::Sent {
-            cursor,
-            chunk: chunk.clone(),
-            first_sent: now,
-            resend_at: now.after(RESEND),
-        };
-        Ok(Some(Step::Send(chunk)))
+        if self.unconfirmed.is_empty() {
+            self.restart_timer(now);
+        }
+        let size = chunk.size();
+        self.unconfirmed.push_back((chunk, size));
+        (self.cursor, self.has_unsent) = (Some(cursor), true);
+        Ok(())
     }
 
-    pub(crate) fn on_receipt(&mut self, now: Time, receipt: Receipt) -> Option<Step> {
-        let Phase::Sent { chunk, .. } = &self.phase else {
-            return None;
+    pub(crate) fn on_receipt(&mut self, now: Time, receipt: Receipt) {
+        if receipt.transfer != self.transfer || self.lingers_until.is_some() {
+            return;
+        }
+        let Some(stored) = receipt.stored else {
+            return self.end(now);
         };
-        let is_stale = receipt.stored.is_some_and(|stored| stored != chunk.number);
-        if receipt.transfer != self.transfer || is_stale {
-            return None;
-        }
-        if receipt.stored.is_none() || chunk.is_last() {
-            self.end(now);
-            return None;
-        }
-        match std::mem::replace(&mut self.phase, Phase::Reading) {
-            Phase::Sent { cursor, .. } => Some(Step::Read(cursor)),
-            _ => None,
-        }
-    }
-
-    /// Sends the chunk in flight again if that is due, or gives up.
-    pub(crate) fn on_time(&mut self, now: Time) -> Option<Step> {
-        match &mut self.phase {
-            Phase::Sent { first_sent, .. } if now.since(*first_sent) >= IDLE_MAX => self.end(now),
-            Phase::Sent {
-                chunk, resend_at, ..
-            } if *resend_at <= now => {
-                *resend_at = now.after(RESEND);
-                return Some(Step::Send(chunk.clone()));
+        while let Some((chunk, _)) = self.unconfirmed.pop_front_if(|one| one.0.number <= stored) {
+            self.receipts += 1;
+            self.restart_timer(now);
+            // A broken connection loses all chunks in flight, so the next one does not wait again.
+            self.overdue = self.overdue.saturating_sub(1);
+            if self.overdue > 0 {
+                self.resend_at = now;
             }
-            _ => {}
+            if chunk.is_last() {
+                self.end(now);
+            }
         }
-        None
     }
 
-    pub(crate) const fn next_deadline(&self) -> Option<Time> {
-        match self.phase {
-            Phase::Reading => None,
-            Phase::Sent { resend_at, .. } => Some(resend_at),
-            Phase::Ended { until } => Some(until),
+    /// Returns the next action. After any other call and at the deadline, call this until it returns `None`.
+    pub(crate) fn poll(&mut self, now: Time) -> Option<Step> {
+        if std::mem::take(&mut self.has_unsent)
+            && let Some((newest, _)) = self.unconfirmed.back()
+        {
+            return Some(Step::Send(newest.clone()));
         }
+        if !self.unconfirmed.is_empty() && now.since(self.waits_since) >= IDLE_MAX {
+            self.end(now);
+        }
+        if let Some((oldest, _)) = self.unconfirmed.front().filter(|_| self.resend_at <= now) {
+            (self.resend_at, self.receipts) = (now.after(RESEND), 0);
+            self.overdue = self.unconfirmed.len();
+            return Some(Step::Send(oldest.clone()));
+        }
+        // A chunk with one large row can fill the window alone.
+        let window = self.receipts.clamp(1, self.window_max);
+        let len: usize = self.unconfirmed.iter().map(|(_, size)| size).sum();
+        let may_read = |cursor: &mut Box<Cursor>| {
+            self.unconfirmed.len() < window
+                && len <= window * cursor.len_max
+                && !(self.unconfirmed.back()).is_some_and(|(chunk, _)| chunk.is_last())
+        };
+        self.cursor.take_if(may_read).map(Step::Read)
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
+        let resend_at = self.unconfirmed.front().map(|_| self.resend_at);
+        self.lingers_until.or(resend_at)
     }
 
     /// Returns whether the transfer can be forgotten.
     pub(crate) fn is_over(&self, now: Time) -> bool {
-        matches!(self.phase, Phase::Ended { until } if until <= now)
+        self.lingers_until.is_some_and(|until| until <= now)
+    }
+
+    fn restart_timer(&mut self, now: Time) {
+        (self.waits_since, self.resend_at) = (now, now.after(RESEND));
     }
 
     fn end(&mut self, now: Time) {
-        let until = now.after(LINGER);
-        self.phase = Phase::Ended { until };
+        self.unconfirmed.clear();
+        (self.cursor, self.lingers_until) = (None, Some(now.after(LINGER)));
     }
 }
 
@@ -220,8 +247,11 @@ impl Cursor {
             }
             Next::Log(start) => {
                 let end = entry_key(self.slot, self.applied.next());
-                let (rows, rest) = self.read_rows(&self.store.log, start, &end)?;
+                let (mut rows, rest) = self.read_rows(&self.store.log, start, &end)?;
                 let is_last = rest.is_none();
+                if is_last {
+                    rows.extend(self.cut_row()?);
+                }
                 let next = Next::Log(rest.unwrap_or_else(|| end.to_vec()));
                 (Content::Log { rows, is_last }, next)
             }
@@ -243,6 +273,20 @@ impl Cursor {
             stored.next().map_err(unreadable)?;
         }
         Ok((rows, None))
+    }
+
+    /// Returns the applied part of the row in which the history ends, if that row has later entries.
+    fn cut_row(&self) -> Result<Option<(Bytes, Bytes)>, Error> {
+        let options = self.options();
+        // No later trim would delete a row that ends at the floor.
+        if self.store.record(self.slot, &options)?.floor.index == self.applied {
+            return Ok(None);
+        }
+        let key = Bytes::copy_from_slice(&entry_key(self.slot, self.applied)[Slot::LEN..]);
+        let value = self
+            .store
+            .row_cut_after(self.slot, self.applied, &options)?;
+        Ok(value.map(|value| (key, value.into())))
     }
 
     fn options(&self) -> ReadOptions<'_> {

@@ -13,10 +13,12 @@ use super::Encoded;
 macro_rules! primitives {
     ($($name:ty: $method:ident;)*) => {$(
         impl Encoded for $name {
+            #[inline]
             fn write(&self, to: &mut Writer) {
                 to.$method(*self);
             }
 
+            #[inline]
             fn read(from: &mut Reader<'_>) -> Option<Self> {
                 from.$method()
             }
@@ -34,10 +36,12 @@ primitives! {
 }
 
 impl Encoded for String {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         to.str(self);
     }
 
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         from.str().map(Self::from)
     }
@@ -45,10 +49,12 @@ impl Encoded for String {
 
 /// Opaque bytes.
 impl Encoded for Box<[u8]> {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         to.bytes(self);
     }
 
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         from.bytes().map(Self::from)
     }
@@ -56,10 +62,12 @@ impl Encoded for Box<[u8]> {
 
 /// Opaque bytes, encoded like `Box<[u8]>`.
 impl Encoded for Bytes {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         to.bytes(self);
     }
 
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         from.bytes().map(Self::copy_from_slice)
     }
@@ -67,10 +75,12 @@ impl Encoded for Bytes {
 
 /// A zigzag varint, so that numbers near zero are short.
 impl Encoded for i64 {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         to.varint(((self << 1) ^ (self >> 63)).cast_unsigned());
     }
 
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         let zigzag = from.varint()?;
         Some((zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed())
@@ -79,6 +89,7 @@ impl Encoded for i64 {
 
 /// A byte that is 1 for `Ok` and 0 for `Err`, followed by the value.
 impl<T: Encoded, E: Encoded> Encoded for Result<T, E> {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         to.bool(self.is_ok());
         match self {
@@ -87,6 +98,7 @@ impl<T: Encoded, E: Encoded> Encoded for Result<T, E> {
         }
     }
 
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         match from.bool()? {
             true => T::read(from).map(Ok),
@@ -96,6 +108,7 @@ impl<T: Encoded, E: Encoded> Encoded for Result<T, E> {
 }
 
 impl<T: Encoded> Encoded for Option<T> {
+    #[inline]
     fn write(&self, to: &mut Writer) {
         to.bool(self.is_some());
         if let Some(value) = self {
@@ -103,6 +116,7 @@ impl<T: Encoded> Encoded for Option<T> {
         }
     }
 
+    #[inline]
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         match from.bool()? {
             true => T::read(from).map(Some),

@@ -6,7 +6,16 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-const ALLOCATORS: [&str; 4] = ["malloc", "calloc", "realloc", "posix_memalign"];
+/// The entry points of glibc and of mimalloc.
+const ALLOCATORS: [&str; 7] = [
+    "mi_malloc_aligned",
+    "mi_zalloc_aligned",
+    "mi_realloc_aligned",
+    "malloc",
+    "calloc",
+    "realloc",
+    "posix_memalign",
+];
 const CLOCKS: [&str; 1] = ["clock_gettime"];
 /// Tokio calls this function through a pointer whenever it runs a task, so it is never inlined.
 const TASK_POLL: &str = "tokio::runtime::task::raw::poll";

@@ -5,14 +5,16 @@
 
 use std::ptr::NonNull;
 
-use super::{INDEXED_FROM, Node, Probe, SkipList};
-use crate::key::{InternalKey, SeqNo};
+use super::{Node, SkipList};
 use crate::util::prefetch::prefetch;
 use crate::util::sync::atomic::Ordering;
 
+/// A list of fewer bytes is likely to be in the CPU's caches already.
+const PREFETCHED_FROM: usize = 3840 << 10;
+
 /// A search in progress. `next` follows `before` on `level`, and has been prefetched.
 struct Search<'a> {
-    probe: Probe<'a>,
+    user: &'a [u8],
     level: usize,
     before: NonNull<Node>,
     next: *mut Node,
@@ -21,11 +23,11 @@ struct Search<'a> {
 impl SkipList {
     /// Prefetches the nodes that seeks to these user keys visit. Does nothing in a small list.
     pub(in crate::memtable) fn prefetch_seeks(&self, keys: &[&[u8]]) {
-        if self.filled() < INDEXED_FROM {
+        if self.filled() < PREFETCHED_FROM {
             return;
         }
         self.search_all(keys, |node| {
-            if let Some(entry) = self.entry(node) {
+            if let Some(entry) = self.newest(node) {
                 prefetch(entry.value().as_ptr());
                 Node::prefetch(self.next(entry.node, 0));
             }
@@ -36,7 +38,7 @@ impl SkipList {
     fn search_all(&self, keys: &[&[u8]], mut found: impl FnMut(*mut Node)) {
         let level = self.height.load(Ordering::Relaxed) - 1;
         let searches = keys.iter().map(|key| Search {
-            probe: Probe::new(InternalKey::seek_to(key, SeqNo::MAX)),
+            user: key,
             level,
             before: self.head,
             next: self.next(self.head, level),
@@ -56,7 +58,7 @@ impl SkipList {
     /// Compares one node and prefetches the next. Returns `false` once the search has ended.
     fn step(&self, search: &mut Search<'_>) -> bool {
         match NonNull::new(search.next) {
-            Some(node) if self.is_before(node, &search.probe) => search.before = node,
+            Some(node) if self.is_before(node, search.user) => search.before = node,
             _ if search.level == 0 => return false,
             _ => search.level -= 1,
         }
@@ -69,7 +71,7 @@ impl SkipList {
 #[cfg(all(test, not(shuttle)))]
 mod tests {
     use super::*;
-    use crate::key::Kind;
+    use crate::key::{InternalKey, Kind, SeqNo};
 
     #[test]
     fn interleaved_searches_end_at_the_nodes_that_seeks_find() {
@@ -80,7 +82,7 @@ mod tests {
         }
         let mut found = Vec::new();
         list.search_all(&[&[255], &[], &[100], &[101], &[100]], |node| {
-            found.push(list.entry(node).map(|entry| entry.key().user[0]));
+            found.push(list.newest(node).map(|entry| entry.key().user[0]));
         });
         found.sort_unstable();
         assert_eq!(found, [None, Some(10), Some(100), Some(100), Some(103)]);

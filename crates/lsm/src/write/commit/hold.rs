@@ -45,6 +45,8 @@ impl CommitQueue {
 impl Drop for Hold<'_> {
     fn drop(&mut self) {
         HELD.with(|held| held.set(self.outer));
-        self.queue.start_commit();
+        if !self.queue.is_held() {
+            self.queue.start_commit();
+        }
     }
 }

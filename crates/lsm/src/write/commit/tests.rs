@@ -210,7 +210,7 @@ mod threads {
         let of_three = reserved();
         queue.run(token_of_work(&queue), &target, u32::MAX);
         assert!(tickets.into_iter().all(|ticket| ticket.wait().is_ok()));
-        assert_eq!(reserved(), of_three / 3, "the spare one");
+        assert_eq!(reserved(), of_three / 3 * 2, "the two spare buffers");
     }
 }
 

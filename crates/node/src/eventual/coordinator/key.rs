@@ -17,6 +17,7 @@ use ringwood_protocol::quorum::write::Conflict;
 use ringwood_protocol::quorum::{
     Level, Nodes, REPLICAS_MAX, ReplicaSet, ReplicaTargets, Write, read, write,
 };
+use ringwood_protocol::topology::Feature;
 use ringwood_types::{Hlc, NodeId, Object, PartitionId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -209,12 +210,9 @@ struct NextWrite {
     change: MultiValueWrite,
 }
 
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would cost every quorum read an allocation"
-)]
+/// The boxes keep a coordinator cheap to move.
 enum Phase {
-    Read(QuorumRead),
+    Read(Box<QuorumRead>),
     Write(Box<QuorumWrite>),
     Ownerless(Box<OwnerlessWrite>),
 }
@@ -224,7 +222,7 @@ impl Context {
         (self.consistency.sloppy).unwrap_or(self.namespace.policy().sloppy)
     }
 
-    fn read(&self, targets: ReplicaTargets, key: Bytes, now: Time) -> QuorumRead {
+    fn read(&self, targets: ReplicaTargets, key: Bytes, now: Time) -> Box<QuorumRead> {
         let level = self.consistency.read;
         let targets = (targets.for_read(level))
             .deprioritize_slow(|node| self.node.placement().is_slow(node, OpClass::Read));
@@ -235,7 +233,7 @@ impl Context {
             // Monotonic reads cost nothing when the replicas agree. A client that reads from one
             // replica has not asked for them.
             monotonic: level.of(REPLICAS_MAX) != Ok(1),
-            digests: false,
+            digests: self.node.supports(Feature::ConditionalReads),
             deadline: self.deadline,
         };
         let location = KeyLocation {
@@ -247,7 +245,7 @@ impl Context {
         if targets.replicas().spans_regions() {
             tuning.hedge = WAN_HEDGE;
         }
-        QuorumRead::new(request, tuning, now, location)
+        Box::new(QuorumRead::new(request, tuning, now, location))
     }
 
     fn write(

@@ -2,14 +2,18 @@
 //!
 //! The quorum state machine in `ringwood_protocol` decides which replicas to read and repair. This
 //! module converts its effects into replica requests, and the responses into its inputs.
+//!
+//! A request for a digest carries the version that the read has found so far, usually on this node.
+//! A replica with a later version returns its record instead, so a digest never costs a second
+//! round trip.
 
 use bytes::Bytes;
 use ringwood_protocol::Time;
-use ringwood_protocol::quorum::read::{self, Input, Outcome, Tuning};
+use ringwood_protocol::quorum::read::{self, Ask, Input, Outcome, Tuning};
 use ringwood_protocol::quorum::{Failure, Nodes, Read, RegionId, ReplicaSet, ReplicaTargets};
-use ringwood_types::{Epoch, NodeId, PartitionId};
+use ringwood_types::{Epoch, NodeId, PartitionId, Version};
 
-use super::state::KeyState;
+use super::state::{Digest, KeyState};
 use super::{Coordinator, Effect, KeyLocation, RequestKind, Tag};
 use crate::eventual::replica::{KeyRequest, PeerReply, PeerRequest, ReplicaRecord, ReplicaRequest};
 use crate::node::Node;
@@ -25,6 +29,7 @@ pub struct QuorumRead {
 impl QuorumRead {
     /// Starts a read. Its first effects can be polled immediately.
     #[must_use]
+    #[inline]
     pub fn new(request: read::Request, tuning: Tuning, now: Time, location: KeyLocation) -> Self {
         Self::of(Read::new(request, tuning, now), location)
     }
@@ -64,6 +69,11 @@ impl QuorumRead {
     /// Returns the regions that keep the read from its quorum.
     pub(super) fn short_regions(&self) -> impl Iterator<Item = RegionId> + '_ {
         self.machine.short_regions()
+    }
+
+    /// Returns the latest last-write-wins version that the read has found.
+    fn known_version(&self) -> Option<Version> {
+        self.machine.state().latest().map(|(version, _)| version)
     }
 
     fn send(&self, tag: Tag, request: ReplicaRequest) -> Effect<Outcome<KeyState>> {
@@ -109,10 +119,18 @@ impl Coordinator for QuorumRead {
             PeerReply::Failed(failure) => *failure,
             _ => Failure::NoResponse,
         };
+        let known = self.known_version();
         self.machine.handle(
             now,
             match (kind, reply) {
                 (RequestKind::Read, PeerReply::Found(found)) => read_input(tag, found),
+                (RequestKind::Read, PeerReply::NotNewer(version)) if Some(version) <= known => {
+                    Input::Digest {
+                        from: to,
+                        attempt,
+                        digest: Digest::Latest(version),
+                    }
+                }
                 (RequestKind::Repair, PeerReply::Stored(_)) => {
                     Input::Repaired { from: to, attempt }
                 }
@@ -142,15 +160,20 @@ impl Coordinator for QuorumRead {
         self.machine.handle(now, Input::Abandoned);
     }
 
+    #[inline]
     fn poll_effect(&mut self) -> Option<Effect<Outcome<KeyState>>> {
         Some(match self.machine.poll_effect()? {
             read::Effect::Read {
-                to, attempt, epoch, ..
+                to,
+                attempt,
+                epoch,
+                ask,
             } => {
                 self.epoch = epoch;
+                let known = self.known_version().filter(|_| ask == Ask::Digest);
                 self.send(
                     Tag::new(to, attempt, RequestKind::Read),
-                    ReplicaRequest::Read,
+                    known.map_or(ReplicaRequest::Read, ReplicaRequest::ReadIfNewer),
                 )
             }
             read::Effect::Repair { to, attempt } => {

@@ -166,7 +166,9 @@ pub(super) fn is_well_formed(namespace: &Namespace, request: &ReplicaRequest) ->
         ReplicaRequest::Store {
             record, deadline, ..
         } => is_valid_record(namespace, record, *deadline),
-        ReplicaRequest::Mint { .. } | ReplicaRequest::Confirm(_) => !keeps_siblings,
+        ReplicaRequest::Mint { .. }
+        | ReplicaRequest::Confirm(_)
+        | ReplicaRequest::ReadIfNewer(_) => !keeps_siblings,
         ReplicaRequest::MintSibling(draft) => {
             let counts = namespace.policy().conflicts.counts();
             let is_put = draft.sibling.kind == Kind::Live;

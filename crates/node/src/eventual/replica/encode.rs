@@ -2,7 +2,7 @@
 //!
 //! # Format
 //! ```text
-//! PeerRequest   tag u8; with tags 1 to 4, 10 and 30: epoch varint | namespace u32 | key bytes
+//! PeerRequest   tag u8; with tags 1 to 4, 10, 30 and 31: epoch varint | namespace u32 | key bytes
 //!               1 Mint a put     above u64 | limit u64 | Deadline | content type: length u8, text | value to the end
 //!               2 Mint a delete  above u64 | limit u64
 //!               3 Store          Deadline | record to the end
@@ -18,6 +18,7 @@
 //!               21 Mint an intent  as 7 up to the writes, then: last time u64
 //!               22 Promise       fence u64 | floor u64 | drained epoch varint
 //!               30 Confirm       version
+//!               31 Read if newer version
 //!               writes: count u32, (key bytes, flag, [Deadline | content type: length u8, text | value bytes]) …
 //! Envelope      durability watermark | PeerReply
 //! PeerReply     1 Minted: version | 2 Stored, held | 3 Stored, but a newer version exists: time u64
@@ -29,12 +30,13 @@
 //!               9 Minted a sibling: version | the key's record to the end
 //!               20 Obsolete intent
 //!               21 Promised: epoch varint | clear u64 | fence u64 | floor u64 | latest u64 | is empty
+//!               31 Not newer: version
 //! Failure       reason u8, with 3 Fenced: epoch varint, with 6 AboveLimit and 11 KeyAhead: time u64
 //! Deadline      flag, [milliseconds varint]
 //! ```
 //! A trailing value or record has no length prefix. It extends to the end of the frame. Tags
 //! from 20 on need peer protocol 4, and are sent only when every member supports it. Tag 30 is
-//! sent only to another region.
+//! sent only to another region. Tag 31 needs peer protocol 10 on every member.
 //!
 //! # Invariants
 //! - `replica-encode-1`: any byte string decodes to exactly one message or is rejected. Keys and

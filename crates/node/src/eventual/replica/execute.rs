@@ -1,5 +1,6 @@
 //! Executes an accepted replica request against the store: mint, store, read, or store a hint.
-//! The child module `intents` executes the requests of ownerless writes.
+//! The child module `intents` executes the requests of ownerless writes, and `write_set` submits
+//! the last-write-wins writes of several requests together.
 //!
 //! # Invariants
 //! - `serve-1` (3): a write is minted only in the partition's current epoch on this node, and is
@@ -8,6 +9,10 @@
 //!   regardless of the namespace's durability policy.
 
 mod intents;
+mod write_set;
+
+use std::cell::OnceCell;
+use std::slice;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
@@ -15,7 +20,7 @@ use ringwood_lsm::{Error, ReadTier, Ticket};
 use ringwood_protocol::handoff::HintQueue;
 use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::{NodeState, View};
-use ringwood_types::{Epoch, Hlc, Object, PartitionId, Version};
+use ringwood_types::{Epoch, Hlc, Object, PartitionId, RecordHead, Version};
 use ringwood_wire::Encoded;
 
 use super::admission::{
@@ -28,12 +33,18 @@ use super::message::{
 };
 use super::range;
 use crate::error::NodeError;
+use crate::injected_bugs::{Plant, is_planted};
 use crate::namespace::Namespace;
 use crate::node::NodeInner;
 use crate::request::limits::check_key;
 use crate::storage::{
     Change, Draft, DraftOutcome, EncodeStore, Rejection, ReplicatedVersion, StoreOutcome, Write,
 };
+
+use write_set::WriteSet;
+
+/// Keeps the encoded records of a group until they are submitted. `None` if one is invalid.
+type GroupRecords = OnceCell<Option<Vec<Bytes>>>;
 
 /// The result of one attempt to execute a request.
 pub(super) enum Executed {
@@ -45,6 +56,17 @@ pub(super) enum Executed {
     Behind(Ticket),
 }
 
+impl From<StoreOutcome> for Executed {
+    fn from(outcome: StoreOutcome) -> Self {
+        match outcome {
+            StoreOutcome::Stored(ticket, answer) => {
+                Self::Pending(ticket, PeerReply::Stored(answer))
+            }
+            StoreOutcome::RetryAfter(ticket) => Self::Behind(ticket),
+        }
+    }
+}
+
 /// Executes a request. Fails with the engine's `WouldBlock` if it needs more than `tier`.
 pub(super) fn request(
     shared: &NodeInner,
@@ -53,29 +75,57 @@ pub(super) fn request(
     tier: ReadTier,
 ) -> Result<Executed, Rejection> {
     let view = shared.view.load();
-    let view = view.as_deref();
-    if view.is_none() && !shared.is_standalone() && request.needs_view() {
-        return Ok(refused());
-    }
     let executor = Executor {
         shared,
-        view,
+        view: view.as_deref(),
         now,
         tier,
     };
-    match request {
-        PeerRequest::Key(request) => executor.key(request),
-        PeerRequest::Group(request) => executor.group(request),
-        // A range read seeks in hundreds of partitions, which takes too long for a thread that
-        // serves other requests.
-        PeerRequest::Range(_) if tier == ReadTier::Memory => Err(Error::WouldBlock.into()),
-        PeerRequest::Range(request) => {
-            let part = range::read(shared, view, now, request)?;
-            Ok(Executed::Reply(PeerReply::Range(part)))
-        }
-        PeerRequest::StoreHint(request) => executor.store_hint(request),
-        PeerRequest::Promise(request) => executor.promise(request),
+    let records = GroupRecords::new();
+    let mut set = WriteSet::default();
+    if let Some(executed) = executor.start(request, &records, &mut set)? {
+        return Ok(executed);
     }
+    let mut result = None;
+    set.submit(
+        &executor,
+        slice::from_ref(request),
+        slice::from_mut(&mut result),
+    );
+    result.expect("the write set has a result for each request")
+}
+
+/// Executes several requests from memory, and returns their results in the same order. Once the
+/// responses hold `values_len_max` bytes, further reads fail with `WouldBlock`.
+pub(super) fn requests(
+    shared: &NodeInner,
+    now: UnixMillis,
+    requests: &[PeerRequest],
+    values_len_max: usize,
+) -> impl Iterator<Item = Result<Executed, Rejection>> + use<> {
+    let view = shared.view.load();
+    let executor = Executor {
+        shared,
+        view: view.as_deref(),
+        now,
+        tier: ReadTier::Memory,
+    };
+    let records = vec![GroupRecords::new(); requests.len()];
+    let mut set = WriteSet::default();
+    let (mut results, mut values_len) = (Vec::with_capacity(requests.len()), 0);
+    for (request, records) in requests.iter().zip(&records) {
+        set.position = results.len();
+        let result = match values_len >= values_len_max && request.is_read() {
+            true => Err(Error::WouldBlock.into()),
+            false => executor.start(request, records, &mut set),
+        };
+        if let Ok(Some(Executed::Reply(reply))) = &result {
+            values_len += reply.found_len();
+        }
+        results.push(result.transpose());
+    }
+    set.submit(&executor, requests, &mut results);
+    (results.into_iter()).map(|result| result.expect("the write set has a result for each request"))
 }
 
 /// The context of one attempt.
@@ -88,6 +138,31 @@ struct Executor<'a> {
 }
 
 impl Executor<'_> {
+    /// Executes a request, or adds it to `set` and returns `None`.
+    fn start<'r>(
+        &self,
+        request: &'r PeerRequest,
+        records: &'r GroupRecords,
+        set: &mut WriteSet<'r>,
+    ) -> Result<Option<Executed>, Rejection> {
+        if self.view.is_none() && !self.shared.is_standalone() && request.needs_view() {
+            return Ok(Some(refused()));
+        }
+        match request {
+            PeerRequest::Key(request) => self.key(request, set),
+            PeerRequest::Group(request) => self.group(request, records, set),
+            // A range read seeks in hundreds of partitions, which takes too long for a thread that
+            // serves other requests.
+            PeerRequest::Range(_) if self.tier == ReadTier::Memory => Err(Error::WouldBlock.into()),
+            PeerRequest::Range(request) => {
+                let part = range::read(self.shared, self.view, self.now, request)?;
+                Ok(Some(Executed::Reply(PeerReply::Range(part))))
+            }
+            PeerRequest::StoreHint(request) => self.store_hint(request).map(Some),
+            PeerRequest::Promise(request) => self.promise(request).map(Some),
+        }
+    }
+
     /// Stores a hint for another node.
     fn store_hint(&self, request: &StoreHint) -> Result<Executed, Rejection> {
         let StoreHint {
@@ -121,8 +196,12 @@ impl Executor<'_> {
         })
     }
 
-    /// Executes a request for one key.
-    fn key(&self, request: &KeyRequest) -> Result<Executed, Rejection> {
+    /// Starts a request for one key.
+    fn key<'r>(
+        &self,
+        request: &'r KeyRequest,
+        set: &mut WriteSet<'r>,
+    ) -> Result<Option<Executed>, Rejection> {
         check_key(&request.key)?;
         if let ReplicaRequest::Mint { payload, .. } = &request.request {
             check_payload(&self.shared.limits, request.namespace, payload)?;
@@ -134,7 +213,7 @@ impl Executor<'_> {
         let namespace = find_namespace(self.shared, request.namespace, self.tier)?;
         if !is_well_formed(&namespace, &request.request) {
             tracing::warn!(namespace = %request.namespace, "rejected a malformed write from another node");
-            return Ok(refused());
+            return Ok(Some(refused()));
         }
         let partition = self.shared.store.partition(&namespace, &request.key);
         let me = self.shared.identity.node;
@@ -142,47 +221,54 @@ impl Executor<'_> {
             ReplicaRequest::Mint { .. } => Role::Minter,
             ReplicaRequest::MintSibling(_) => Role::Owner,
             ReplicaRequest::Store { .. } | ReplicaRequest::Confirm(_) => Role::Holder,
-            ReplicaRequest::Read if reads_nothing(me, self.view, partition, request.epoch) => {
-                return Ok(Executed::Reply(PeerReply::Found(None)));
+            ReplicaRequest::Read | ReplicaRequest::ReadIfNewer(_) => {
+                if reads_nothing(me, self.view, partition, request.epoch) {
+                    return Ok(Some(Executed::Reply(PeerReply::Found(None))));
+                }
+                Role::Reader
             }
-            ReplicaRequest::Read => Role::Reader,
         };
-        self.fence(partition, request.epoch, role)?;
-        match &request.request {
+        let (key, epoch) = ((partition, &request.key[..]), request.epoch);
+        self.fence(partition, epoch, role)?;
+        let executed = match &request.request {
             ReplicaRequest::Mint {
                 payload,
                 above,
                 limit,
             } => {
                 let write = to_write(partition, &request.key, payload);
-                let times = (*above, *limit);
-                let encode = |version: &Version| {
-                    encode_store(request, payload.record(*version), payload.deadline())
-                };
-                self.mint(&namespace, (&[write], &encode), request.epoch, times)
+                set.mint(namespace, [write], epoch, (*above, *limit));
+                return Ok(None);
             }
             ReplicaRequest::MintSibling(draft) => {
                 let encode = |object: &Object| encode_store(request, object.to_vec().into(), None);
-                let key = (partition, &request.key[..]);
-                self.mint_sibling(&namespace, key, (draft, &encode), request.epoch)
+                self.mint_sibling(&namespace, key, (draft, &encode), epoch)
             }
             ReplicaRequest::Store { record, deadline } => {
                 let version = ReplicatedVersion::new(partition, &request.key, record, *deadline)
                     .map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
-                self.store_versions(&namespace, &[version], request.epoch)
+                if !namespace.policy().conflicts.keeps_siblings() {
+                    set.store(namespace, [version], epoch);
+                    return Ok(None);
+                }
+                let store = &self.shared.store;
+                let stored = store.store_object(&namespace, version, epoch, self.now, self.tier);
+                stored.map(Executed::from)
             }
-            ReplicaRequest::Read => self.read(&namespace, partition, &request.key),
-            ReplicaRequest::Confirm(version) => self.confirm(
-                &namespace,
-                (partition, &request.key),
-                *version,
-                request.epoch,
-            ),
-        }
+            ReplicaRequest::Read => self.read(&namespace, key, None),
+            ReplicaRequest::ReadIfNewer(known) => self.read(&namespace, key, Some(*known)),
+            ReplicaRequest::Confirm(version) => self.confirm(&namespace, key, *version, epoch),
+        };
+        executed.map(Some)
     }
 
-    /// Executes an atomic write of several keys.
-    fn group(&self, request: &GroupRequest) -> Result<Executed, Rejection> {
+    /// Starts an atomic write of several keys.
+    fn group<'r>(
+        &self,
+        request: &'r GroupRequest,
+        records: &'r GroupRecords,
+        set: &mut WriteSet<'r>,
+    ) -> Result<Option<Executed>, Rejection> {
         let GroupRequest {
             epoch,
             partition,
@@ -191,64 +277,47 @@ impl Executor<'_> {
         } = *request;
         let namespace = find_namespace(self.shared, request.namespace, self.tier)?;
         if writes.is_empty() || namespace.policy().conflicts.keeps_siblings() {
-            return Ok(refused());
+            return Ok(Some(refused()));
         }
         for (key, payload) in writes.iter() {
             check_key(key)?;
             // A manifest is always written alone, and never as an intent (`large-store-1`).
             if self.shared.store.partition(&namespace, key) != partition || payload.is_manifest() {
-                return Ok(refused());
+                return Ok(Some(refused()));
             }
             if let WriteGroup::Mint { .. } | WriteGroup::Hold { .. } = request.request {
                 check_payload(&self.shared.limits, request.namespace, payload)?;
             }
         }
         match request.request {
-            WriteGroup::Hold { last, .. } => self.hold_intent(request, last),
+            WriteGroup::Hold { last, .. } => self.hold_intent(request, last).map(Some),
             WriteGroup::MintIntent { last } => {
                 self.fence(partition, epoch, Role::Minter)?;
-                self.mint_intent(&namespace, request, last)
+                self.mint_intent(&namespace, request, last).map(Some)
             }
             WriteGroup::Mint { above, limit } => {
                 self.fence(partition, epoch, Role::Minter)?;
                 let writes = writes.iter();
                 let writes = writes.map(|(key, payload)| to_write(partition, key, payload));
-                let writes: Vec<_> = writes.collect();
-                let encode = |last: &Version| encode_group_store(request, *last);
-                self.mint(&namespace, (&writes, &encode), epoch, (above, limit))
+                set.mint(namespace, writes, epoch, (above, limit));
+                Ok(None)
             }
             WriteGroup::Store { last } => {
                 self.fence(partition, epoch, Role::Holder)?;
-                let Some(records) = group_records(last, writes) else {
-                    return Ok(refused());
+                let Some(records) = records.get_or_init(|| group_records(last, writes)) else {
+                    return Ok(Some(refused()));
                 };
-                let versions = writes.iter().zip(&records);
+                let versions = writes.iter().zip(records);
                 let versions = versions.map(|((key, payload), record)| {
                     ReplicatedVersion::new(partition, key, record, payload.deadline())
                 });
                 let versions = versions.collect::<Result<Vec<_>, _>>();
                 let versions =
                     versions.map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
-                self.store_versions(&namespace, &versions, epoch)
+                set.store(namespace, versions, epoch);
+                Ok(None)
             }
         }
-    }
-
-    fn mint(
-        &self,
-        namespace: &Namespace,
-        writes: (&[Write<'_>], EncodeStore<'_, Version>),
-        epoch: Epoch,
-        times: (Hlc, Hlc),
-    ) -> Result<Executed, Rejection> {
-        let store = &self.shared.store;
-        // INVARIANT clocks-1.
-        if store.peer_time().is_too_far_ahead(store.own_time()) {
-            // No coordinator can raise its limit this far, so it chooses another origin replica.
-            return Err(Rejection::AboveLimit(Hlc::from_bits(u64::MAX)));
-        }
-        let (ticket, last) = store.mint(namespace, writes, epoch, times, self.now, self.tier)?;
-        Ok(Executed::Pending(ticket, PeerReply::Minted(last)))
     }
 
     fn mint_sibling(
@@ -273,16 +342,27 @@ impl Executor<'_> {
         })
     }
 
+    /// Reads a record, and omits it if its version is not later than `known`.
     fn read(
         &self,
         namespace: &Namespace,
-        partition: PartitionId,
-        key: &[u8],
+        (partition, key): (PartitionId, &[u8]),
+        known: Option<Version>,
     ) -> Result<Executed, Rejection> {
         let store = &self.shared.store;
         let found = store.record(namespace.id(), partition, key, self.tier)?;
         if found.is_none() {
             self.shared.check_still_held(partition)?;
+        }
+        if let (Some(found), Some(known)) = (&found, known)
+            && let Ok(RecordHead { version, .. }) = RecordHead::decode(&found.value)
+        {
+            if version <= known {
+                return Ok(Executed::Reply(PeerReply::NotNewer(version)));
+            }
+            if is_planted(Plant::NewerRecordWithheld) {
+                return Ok(Executed::Reply(PeerReply::NotNewer(known)));
+            }
         }
         let found = found.map(|found| ReplicaRecord {
             record: Bytes::from_owner(found.value),
@@ -307,34 +387,14 @@ impl Executor<'_> {
             .map_err(|cause| NodeError::DamagedRecord { partition, cause })?;
         if held.version == version {
             // INVARIANT serve-2: storing the record again syncs it, without writing the value.
-            return self.store_versions(namespace, &[held], epoch);
+            let stored = store.store(namespace, &[held], epoch, self.now, self.tier);
+            return stored.map(Executed::from);
         }
         let later = (held.version > version).then(|| ReplicaRecord {
             record: Bytes::new(),
             deadline: None,
         });
         Ok(Executed::Reply(PeerReply::Found(later)))
-    }
-
-    fn store_versions(
-        &self,
-        namespace: &Namespace,
-        versions: &[ReplicatedVersion<'_>],
-        epoch: Epoch,
-    ) -> Result<Executed, Rejection> {
-        let store = &self.shared.store;
-        let stored = match versions {
-            &[one] if namespace.policy().conflicts.keeps_siblings() => {
-                store.store_object(namespace, one, epoch, self.now, self.tier)?
-            }
-            _ => store.store(namespace, versions, epoch, self.now, self.tier)?,
-        };
-        Ok(match stored {
-            StoreOutcome::Stored(ticket, answer) => {
-                Executed::Pending(ticket, PeerReply::Stored(answer))
-            }
-            StoreOutcome::RetryAfter(ticket) => Executed::Behind(ticket),
-        })
     }
 
     fn fence(&self, partition: PartitionId, epoch: Epoch, role: Role) -> Result<(), Rejection> {

@@ -115,7 +115,10 @@ impl PeerRequest {
     #[must_use]
     pub const fn is_read(&self) -> bool {
         match self {
-            Self::Key(inner) => matches!(inner.request, ReplicaRequest::Read),
+            Self::Key(inner) => matches!(
+                inner.request,
+                ReplicaRequest::Read | ReplicaRequest::ReadIfNewer(_)
+            ),
             Self::Range(_) => true,
             Self::Group(_) | Self::StoreHint(_) | Self::Promise(_) => false,
         }
@@ -188,6 +191,9 @@ pub enum ReplicaRequest {
     /// If it has, the response is [`PeerReply::Stored`]. Otherwise the response is
     /// [`PeerReply::Found`], with an empty record if the replica has a later version.
     Confirm(Version),
+    /// Like [`Self::Read`], for a coordinator that has this last-write-wins version. If the replica
+    /// has the same version or an earlier one, the response is [`PeerReply::NotNewer`].
+    ReadIfNewer(Version),
 }
 
 /// A request to write several keys of one partition atomically.
@@ -328,4 +334,16 @@ pub enum PeerReply {
     Promised(Promise),
     /// The request failed. The [`Failure`] tells whether it may still have taken effect.
     Failed(Failure),
+    /// The version of the stored record, which the coordinator does not need.
+    NotNewer(Version),
+}
+
+impl PeerReply {
+    /// Returns the size of the record in a response to a read, and 0 for any other response.
+    pub(super) fn found_len(&self) -> usize {
+        match self {
+            Self::Found(Some(found)) => found.record.len(),
+            _ => 0,
+        }
+    }
 }

@@ -45,12 +45,36 @@ impl ReplicaHandler<'_> {
         request: PeerRequest,
         tier: ReadTier,
     ) -> ReplicaExecution {
+        let result = execute::request(&self.node.shared, now, &request, tier);
+        self.execution(request, result)
+    }
+
+    /// Starts several requests, whose writes share an engine batch, and returns their states in the
+    /// same order. Once the responses hold `values_len_max` bytes, further reads are deferred.
+    pub(crate) fn serve_all(
+        self,
+        now: UnixMillis,
+        requests: Vec<PeerRequest>,
+        values_len_max: usize,
+    ) -> impl Iterator<Item = ReplicaExecution> {
+        let execute = || execute::requests(&self.node.shared, now, &requests, values_len_max);
+        let results = self.node.engine().submit_together(execute);
+        (requests.into_iter().zip(results))
+            .map(move |(request, result)| self.execution(request, result))
+    }
+
+    /// Converts the result of an attempt into the state of its request.
+    fn execution(
+        self,
+        request: PeerRequest,
+        result: Result<Executed, Rejection>,
+    ) -> ReplicaExecution {
         let defer = |request| Deferred {
             node: self.node.clone(),
             request,
             retries: 0,
         };
-        match execute::request(&self.node.shared, now, &request, tier) {
+        match result {
             Ok(Executed::Reply(reply)) => ReplicaExecution::Reply(reply),
             Ok(Executed::Pending(ticket, reply)) => ReplicaExecution::Pending(ticket, reply),
             Ok(Executed::Behind(ticket)) => ReplicaExecution::Behind(ticket, defer(request)),

@@ -1,8 +1,8 @@
-//! The batched stream of requests from all coordinators of a node to one replica.
+//! The batched stream of requests from all coordinators of a lane to one replica.
 //!
 //! [`RequestStream`] is the sending side. It collects requests into batches and decides when a
 //! batch is sent. [`BatchExecution`] is the receiving side. It runs the requests of a batch, commits
-//! their writes with one log sync, and builds one response. Both are sans-I/O.
+//! their writes in one engine batch, and builds one response. Both are sans-I/O.
 //!
 //! A batch is only a unit of transport. Its requests succeed or fail separately, and batches may
 //! overtake each other like single requests.

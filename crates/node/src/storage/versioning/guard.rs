@@ -22,8 +22,10 @@ pub(crate) struct PartitionGuard<'a> {
     time_needed: u64,
     /// The latest future timestamp in the write, which the hybrid clock does not follow.
     future: Option<Hlc>,
-    /// The hash slots of the keys that the write changes. `None` means any key.
-    slots: Option<Slots>,
+    /// Whether the write changes only its declared keys. Otherwise it may change any key.
+    has_declared_keys: bool,
+    /// The index in `locked` of the partition that was used last.
+    recent: usize,
 }
 
 struct LockedPartition<'a> {
@@ -33,6 +35,8 @@ struct LockedPartition<'a> {
     last: u64,
     /// The new counter mark that the write carries, if any.
     moved: Option<u64>,
+    /// The hash slots of the declared keys.
+    slots: Slots,
 }
 
 impl VersionAllocator {
@@ -49,6 +53,7 @@ impl VersionAllocator {
                 state,
                 last,
                 moved: None,
+                slots: Slots::default(),
             }
         };
         PartitionGuard {
@@ -56,18 +61,20 @@ impl VersionAllocator {
             locked: partitions.iter().map(lock).collect(),
             time_needed: 0,
             future: None,
-            slots: None,
+            has_declared_keys: false,
+            recent: 0,
         }
     }
 }
 
 impl<'a> PartitionGuard<'a> {
     fn locked(&mut self, partition: PartitionId) -> &mut LockedPartition<'a> {
-        let index = self
-            .locked
-            .binary_search_by_key(&partition, |locked| locked.partition)
-            .expect("the partition is locked");
-        &mut self.locked[index]
+        if self.locked[self.recent].partition != partition {
+            self.recent = (self.locked)
+                .binary_search_by_key(&partition, |locked| locked.partition)
+                .expect("the partition is locked");
+        }
+        &mut self.locked[self.recent]
     }
 
     /// Assigns the next version in a locked partition.
@@ -95,6 +102,12 @@ impl<'a> PartitionGuard<'a> {
         Version { time, dot }
     }
 
+    /// Takes back the last `count` versions of a partition, so that they leave no gap in the peers'
+    /// clocks.
+    pub(in crate::storage) fn release_counters(&mut self, partition: PartitionId, count: usize) {
+        self.locked(partition).last -= count as u64;
+    }
+
     /// Advances the hybrid clock to a timestamp from another node. Once the next submitted write is
     /// durable, all later versions are above that timestamp, even after a restart.
     pub(in crate::storage) fn observe(
@@ -120,12 +133,21 @@ impl<'a> PartitionGuard<'a> {
         self.allocator.future.mark() >= self.allocator.own_time(now)
     }
 
-    /// Declares that the next submitted write changes only these keys (`ceiling-1`).
-    pub(in crate::storage) fn restrict_to_keys<'k>(
-        &mut self,
-        keys: impl Iterator<Item = &'k [u8]>,
-    ) {
-        self.slots = Some(Slots::of(keys));
+    /// Returns whether the next submitted write raises the mark of future versions.
+    pub(in crate::storage) fn has_future_version(&self) -> bool {
+        self.future.is_some()
+    }
+
+    /// Declares a key that the next submitted write changes. A write that declares one key must
+    /// declare all of them (`ceiling-1`).
+    pub(in crate::storage) fn declare_key(&mut self, partition: PartitionId, key: &[u8]) {
+        self.has_declared_keys = true;
+        self.locked(partition).slots.add(key);
+    }
+
+    /// Returns `false` if the key has certainly not been declared.
+    pub(in crate::storage) fn may_change(&mut self, partition: PartitionId, key: &[u8]) -> bool {
+        self.locked(partition).slots.contains(key)
     }
 
     /// Returns whether `time` is certainly later than every version of the key, in any namespace.
@@ -225,6 +247,39 @@ impl<'a> PartitionGuard<'a> {
         &mut state.seen
     }
 
+    /// Like [`Self::seen`], but does not check which in-flight writes have completed.
+    pub(in crate::storage) fn seen_unrefreshed(
+        &mut self,
+        partition: PartitionId,
+    ) -> &mut SeenClock {
+        &mut self.locked(partition).state.seen
+    }
+
+    /// Adds dots to the stored seen-clocks, atomically with `batch`. Writes one journal record if
+    /// the journal accepts it, and otherwise the clock record of each partition.
+    pub(in crate::storage) fn record_dots(
+        &mut self,
+        dots: impl ExactSizeIterator<Item = (PartitionId, Dot)> + Clone,
+        batch: &mut Batch,
+    ) -> ringwood_lsm::Result<()> {
+        let allocator = self.allocator;
+        if let Some(number) = allocator.journal.append(dots.clone(), batch)? {
+            for (partition, _) in dots {
+                self.seen_unrefreshed(partition)
+                    .set_journal_position(number);
+            }
+            return Ok(());
+        }
+        let mut dots: Vec<_> = dots.collect();
+        dots.sort_unstable();
+        for added in dots.chunk_by(|a, b| a.0 == b.0) {
+            let (partition, added) = (added[0].0, added.iter().map(|&(_, dot)| dot));
+            let known = self.seen(partition).known().with(added);
+            known.write(&allocator.system, partition, batch)?;
+        }
+        Ok(())
+    }
+
     /// Queues the write together with the marks that its versions need. The locks stay held until
     /// the guard is dropped.
     pub(crate) fn submit(
@@ -249,10 +304,8 @@ impl<'a> PartitionGuard<'a> {
         let ticket = db.submit(batch, durability)?;
         for locked in &mut self.locked {
             locked.state.last = locked.last;
-            locked
-                .state
-                .max_timestamps
-                .raise(self.slots, self.time_needed);
+            let slots = self.has_declared_keys.then_some(locked.slots);
+            locked.state.max_timestamps.raise(slots, self.time_needed);
             if let Some(mark) = locked.moved {
                 locked.state.mark.queue(mark, &ticket);
             }

@@ -74,9 +74,14 @@ impl Need {
         counted.len() < self.in_region(replicas, region)
     }
 
+    #[inline]
     pub(super) fn is_met(&self, replicas: &ReplicaSet, responded: Members) -> bool {
         responded.and(self.group).len() >= self.total
-            && (self.each.is_none()
-                || !(replicas.regions()).any(|region| self.is_short(replicas, region, responded)))
+            && (self.each.is_none() || !self.has_short_region(replicas, responded))
+    }
+
+    #[inline(never)] // Keeps `is_met` small for the local levels.
+    fn has_short_region(&self, replicas: &ReplicaSet, responded: Members) -> bool {
+        (replicas.regions()).any(|region| self.is_short(replicas, region, responded))
     }
 }

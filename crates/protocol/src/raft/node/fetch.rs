@@ -3,7 +3,9 @@
 //! With [`Tuning::log_on_disk`](super::super::Tuning::log_on_disk), the caller evicts applied
 //! entries from memory. If a follower needs one of them, the leader emits [`Effect::Fetch`] and
 //! forwards the entries that the caller reads. Evicted entries are committed, so they cannot change
-//! during the read. One chunk per follower is in flight at a time.
+//! during the read.
+//!
+//! Several chunks can be in flight to one follower; see `catch_up`.
 //!
 //! If the disk has dropped the entries too, the caller transfers a snapshot by its own means. The
 //! leader learns the follower's new position from the response to its next heartbeat. A follower
@@ -16,6 +18,7 @@ use alloc::vec::Vec;
 use super::super::config::MemberId;
 use super::super::entry::Entry;
 use super::super::index::{Index, Term};
+use super::super::injected_bugs::Plant;
 use super::super::interface::Effect;
 use super::super::message::Body;
 use super::{RaftNode, RoleState};
@@ -33,18 +36,20 @@ impl<M: MemberId> RaftNode<M> {
         }
     }
 
-    /// Asks the caller for the next entries of a follower, unless they are already on their way.
+    /// Asks the caller for the next entries of a follower, if its window has room for them.
     /// With `beat`, also sends a heartbeat.
     pub(super) fn fetch(&mut self, to: M, beat: bool) {
         let is_active = self.is_recently_active(to);
         let Some(peer) = self.peers.get_mut(&to) else {
             return;
         };
-        let from = peer.next;
-        let in_flight = |(index, until)| index == from && self.now < until;
-        if is_active && !peer.fetching.is_some_and(in_flight) {
-            peer.fetching = Some((from, self.now.after(self.tuning.election)));
-            self.effects.push_back(Effect::Fetch { to, from });
+        let window = &mut peer.catch_up;
+        if is_active {
+            let is_lost = window.until <= self.now && !self.planted.has(Plant::LostChunkNotResent);
+            window.advance(peer.next, is_lost, self.now.after(self.tuning.election));
+            if let Some(from) = window.start_read(self.log.base()) {
+                self.effects.push_back(Effect::Fetch { to, from });
+            }
         }
         if beat {
             // Every log matches at index zero, so the follower responds with its commit index.
@@ -61,10 +66,10 @@ impl<M: MemberId> RaftNode<M> {
 
     /// Sends entries from the disk, if the follower still needs them.
     pub(super) fn fetched(&mut self, to: M, prev_term: Term, entries: Vec<Entry<M>>) {
-        let (Some(peer), Some(first)) = (self.peers.get(&to), entries.first()) else {
+        let (Some(peer), Some(first)) = (self.peers.get_mut(&to), entries.first()) else {
             return;
         };
-        if peer.next == first.index {
+        if peer.next <= first.index && peer.catch_up.on_read(first.index, entries.len()) {
             let body = Body::Append {
                 prev: first.index.previous(),
                 prev_term,
@@ -73,6 +78,119 @@ impl<M: MemberId> RaftNode<M> {
                 round: self.round,
             };
             self.send(to, body);
+            self.fetch(to, false);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use core::time::Duration;
+
+    use ringwood_types::NodeId;
+
+    use super::*;
+    use crate::raft::{Input, Members, Payload, Stored, Tuning};
+    use crate::time::Time;
+
+    const LAST: Index = Index::new(40);
+    const TERM: Term = Term::new(1);
+
+    /// Returns a sole voter with 40 entries on its disk, and a learner without any.
+    fn nodes() -> [RaftNode; 2] {
+        let tuning = Tuning {
+            log_on_disk: true,
+            prompt_heartbeats: true,
+            ..Tuning::default()
+        };
+        [(0, LAST, TERM), (1, Index::ZERO, Term::ZERO)].map(|(id, index, term)| {
+            let mut stored = Stored::default();
+            stored.snapshot.members = Members::from_parts([NodeId::new(0)], [NodeId::new(1)], []);
+            (
+                stored.snapshot.index,
+                stored.snapshot.term,
+                stored.hard.term,
+            ) = (index, term, term);
+            RaftNode::restore(NodeId::new(id), id, Time::ZERO, stored, tuning).unwrap()
+        })
+    }
+
+    /// Returns the number of round trips of 10 ms until the learner has all entries. Each chunk has one
+    /// entry, and the first chunk with the entry `lost` does not arrive.
+    fn round_trips(mut nodes: [RaftNode; 2], mut lost: Option<u64>) -> Option<u32> {
+        (0..300).find(|&trip| {
+            let now = Time::ZERO.after(trip * Duration::from_millis(10));
+            for (at, from) in [(0, NodeId::new(0)), (1, NodeId::new(1))] {
+                nodes[at].handle(now, Input::Wake);
+                while let Some(effect) = nodes[at].poll_effect() {
+                    let mut sent = Vec::new();
+                    match effect {
+                        Effect::Send { to, message } => sent.push((to, message)),
+                        Effect::Persist(persist) => {
+                            sent = persist.then_send;
+                            nodes[at].handle(
+                                now,
+                                Input::Persisted {
+                                    number: persist.number,
+                                },
+                            );
+                        }
+                        Effect::Fetch { to, from: index } => {
+                            let prev_term = if index.get() == 1 { Term::ZERO } else { TERM };
+                            let entries = alloc::vec![Entry {
+                                index,
+                                term: TERM,
+                                payload: Payload::Empty
+                            }];
+                            nodes[at].handle(
+                                now,
+                                Input::Fetched {
+                                    to,
+                                    prev_term,
+                                    entries,
+                                },
+                            );
+                        }
+                        _ => {}
+                    }
+                    for (_, message) in sent {
+                        let first = match &message.body {
+                            Body::Append { entries, .. } => {
+                                entries.first().map(|one| one.index.get())
+                            }
+                            _ => None,
+                        };
+                        if lost.take_if(|lost| Some(*lost) == first).is_none() {
+                            nodes[1 - at].handle(now, Input::Received { from, message });
+                        }
+                    }
+                }
+            }
+            nodes[1].last() > LAST
+        })
+    }
+
+    #[test]
+    fn follower_catches_up_with_several_chunks_per_round_trip() {
+        assert!((10..=16).contains(&round_trips(nodes(), None).unwrap()));
+    }
+
+    #[test]
+    fn lost_chunk_is_sent_again() {
+        assert!(
+            round_trips(nodes(), Some(20)).unwrap() < 40,
+            "no timeout is needed"
+        );
+        for lost in 1..=LAST.get() {
+            assert!(round_trips(nodes(), Some(lost)).is_some(), "{lost}");
+        }
+    }
+
+    #[cfg(feature = "plant")]
+    #[test]
+    fn lost_chunk_not_resent_is_detected() {
+        let mut nodes = nodes();
+        nodes[0].plant(Plant::LostChunkNotResent);
+        assert_eq!(round_trips(nodes, Some(20)), None);
     }
 }

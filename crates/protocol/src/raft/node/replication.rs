@@ -8,6 +8,7 @@ use super::super::entry::{Entry, Payload};
 use super::super::index::{Index, Term};
 use super::super::injected_bugs::Plant;
 use super::super::message::{Body, Round};
+use super::catch_up::CatchUp;
 use super::{RaftNode, RoleState};
 use crate::time::Time;
 
@@ -25,8 +26,8 @@ pub(super) struct Progress {
     pub(super) heard: Time,
     /// The timeout of the snapshot in flight, if any.
     pub(super) snapshot_until: Option<Time>,
-    /// The first index and the timeout of the last chunk that was requested from the disk.
-    pub(super) fetching: Option<(Index, Time)>,
+    /// The chunks that are on their way from the disk.
+    pub(super) catch_up: CatchUp,
     /// The latest round that the follower has confirmed.
     pub(super) round: Round,
     /// The round in which this record was created. Responses to earlier rounds are ignored, because
@@ -92,7 +93,7 @@ impl<M: MemberId> RaftNode<M> {
                 waiting: false,
                 heard: self.now,
                 snapshot_until: None,
-                fetching: None,
+                catch_up: CatchUp::default(),
                 round: Round::default(),
                 since: self.round,
             }
@@ -297,6 +298,7 @@ impl<M: MemberId> RaftNode<M> {
                 (peer.matched, peer.next, peer.probing) = (index, index.next(), true);
             }
             peer.waiting = true;
+            peer.catch_up.on_rejection(prev);
         }
         // The commit may have made this node step down.
         if self.role == RoleState::Leader {

@@ -211,26 +211,37 @@ fn format_7_is_stable_and_begins_with_the_raise_to_protocol_8() {
     assert_eq!(request.to_bytes(), b"\x07\x77\0\0\0\0\0\0\0\x01\x29\x08\0");
 }
 
-/// `RINGWOOD_WRITE_FIXTURE=1` writes the fixture if it does not exist.
 #[test]
-#[allow(clippy::disallowed_methods)] // The fixture is a real file.
 fn format_8_is_stable_and_begins_with_the_raise_to_protocol_9() {
+    check_format(8, 9);
+}
+
+#[test]
+fn format_9_is_stable_and_begins_with_the_raise_to_protocol_10() {
+    check_format(9, 10);
+}
+
+/// `RINGWOOD_WRITE_FIXTURE=1` writes the fixture if it does not exist.
+#[allow(clippy::disallowed_methods)] // The fixture is a real file.
+fn check_format(format: u8, protocol: u8) {
+    let version = u16::from(protocol);
     let directory = env!("CARGO_MANIFEST_DIR");
-    let path = format!("{directory}/tests/fixtures/topology-8.snapshot");
+    let path = format!("{directory}/tests/fixtures/topology-{format}.snapshot");
     if std::env::var_os("RINGWOOD_WRITE_FIXTURE").is_some() && !std::fs::exists(&path).unwrap() {
         std::fs::write(&path, two_regions().topology.to_snapshot()).unwrap();
     }
     let snapshot = std::fs::read(&path).unwrap();
     let stored = Topology::from_snapshot(&snapshot).unwrap();
     assert_eq!(stored.to_snapshot(), snapshot);
-    assert_eq!((snapshot[0], stored.protocol()), (8, 9));
+    assert_eq!((snapshot[0], stored.protocol()), (format, version));
     let regions = stored.regions().iter().map(|one| &*one.name);
     assert_eq!(Vec::from_iter(regions), ["eu", "us"]);
 
     let (proposer, number) = (node(0x77), 1);
     let request = Request {
         id: CommandId { proposer, number },
-        command: Command::RaiseProtocol { version: 9 },
+        command: Command::RaiseProtocol { version },
     };
-    assert_eq!(request.to_bytes(), b"\x08\x77\0\0\0\0\0\0\0\x01\x29\x09\0");
+    let expected = [format, 0x77, 0, 0, 0, 0, 0, 0, 0, 1, 0x29, protocol, 0];
+    assert_eq!(request.to_bytes(), expected);
 }

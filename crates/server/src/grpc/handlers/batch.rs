@@ -3,12 +3,9 @@
 
 use pb::batch_item::Operation;
 use pb::batch_result::Result as Reply;
-use ringwood_api::json::WriteStatus;
 use ringwood_node::{BatchItem, Put};
 use ringwood_proto::v1 as pb;
-use ringwood_service::data::{Committed, ItemResult, StrongBatch};
 use ringwood_service::{Result, ServiceError};
-use ringwood_strong::model::OpResult;
 
 use super::options::{self, non_empty};
 use super::values;
@@ -30,19 +27,14 @@ pub(in crate::grpc) async fn run(
         }
         reply
     };
-    if let Some(strong) = call.if_strong(&namespace) {
-        let write = options::idempotent_write(request.options)?;
-        let done = strong.batch(&context, valid, write).await?;
-        return Ok(pb::BatchResponse {
-            replayed: done.replayed,
-            ..report(items, strong_replies(done).map(check_size))
-        });
-    }
-    let options = options::eventual_write(request.options)?;
-    let kv = call.app.service.kv();
-    let results = kv.batch(&context, namespace, valid, options).await?.items;
-    let replies = results.into_iter().map(|one| one.map(eventual_reply));
-    Ok(report(items, replies.map(check_size)))
+    let write = options::idempotent_write(request.options)?;
+    let options = options::change(&write, Vec::new());
+    let writer = call.keys(&namespace).writer(options)?;
+    let (replies, replayed) = values::batch(writer.batch(&context, valid).await?);
+    Ok(pb::BatchResponse {
+        replayed,
+        ..report(items, replies.into_iter().map(check_size))
+    })
 }
 
 fn decode(item: pb::BatchItem) -> Result<BatchItem> {
@@ -65,36 +57,6 @@ fn decode(item: pb::BatchItem) -> Result<BatchItem> {
 
 fn is_get(item: &Result<BatchItem>) -> bool {
     matches!(item, Ok(BatchItem::Get { .. }))
-}
-
-fn eventual_reply(result: ItemResult) -> Reply {
-    match result {
-        ItemResult::Read(lookup) => Reply::Get(values::eventual_get(lookup)),
-        ItemResult::Written(written) => match written.status {
-            WriteStatus::Stored => Reply::Put(values::eventual_put(&written)),
-            WriteStatus::Deleted => Reply::Delete(values::eventual_delete(&written)),
-        },
-    }
-}
-
-fn strong_replies(batch: StrongBatch) -> impl Iterator<Item = Result<Reply>> {
-    let (revision, replayed) = (batch.revision, batch.replayed);
-    batch.result.into_iter().map(move |result| {
-        let done = Committed {
-            result: result?,
-            revision,
-            replayed,
-        };
-        Ok(match done.result {
-            OpResult::Got { record } => Reply::Get(pb::GetResponse {
-                values: Vec::from_iter(record.map(values::of_record)),
-                shard_revision: revision.get(),
-                ..pb::GetResponse::default()
-            }),
-            OpResult::Deleted { .. } => Reply::Delete(values::strong_delete(&done)),
-            _ => Reply::Put(values::strong_put(&done)?),
-        })
-    })
 }
 
 /// Merges the `replies` to the valid items with the errors of the others.

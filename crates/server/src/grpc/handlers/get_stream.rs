@@ -9,7 +9,7 @@ use ringwood_api::error::Code;
 use ringwood_node::Namespace;
 use ringwood_proto::v1 as pb;
 use ringwood_service::admission::Reservation;
-use ringwood_service::data::{Download, LargeValue, Lookup, Piece};
+use ringwood_service::data::{Download, LargeValue, Piece};
 use ringwood_service::{Result, ServiceError};
 use tokio::time::Instant;
 
@@ -103,34 +103,22 @@ async fn read(
     request: &pb::GetStreamRequest,
 ) -> Result<(pb::GetResponse, Option<LargeValue>)> {
     let (context, version) = (call.context(), non_empty(request.version.as_str()));
-    if let Some(strong) = call.if_strong(namespace) {
-        let options = options::strong_read(request.options)?;
-        let state = strong.get(&context, request.key.clone(), options).await?;
-        let record = state.record.as_ref();
-        if version.is_some() && record.map(|one| one.revision.to_string()).as_deref() != version {
-            return Err(ServiceError::no_such_version());
-        }
-        let large = record.and_then(LargeValue::of_record);
-        return Ok((values::strong_get(state), large));
-    }
-    let consistency = options::eventual_read(request.options)?;
-    let (kv, name) = (call.app.service.kv(), Some(namespace.name()));
-    let mut lookup = kv.get(&context, name, &request.key, consistency).await?;
+    let (keys, options) = (call.keys(namespace), options::read(request.options)?);
+    let mut fetched = keys.get(&context, &request.key, options).await?;
     if let Some(version) = version {
-        lookup = Lookup::Found(lookup.into_version(version)?);
+        fetched = fetched.select(version)?;
     }
-    let large = match &lookup {
-        Lookup::Found(entry) => LargeValue::of_entry(entry),
-        Lookup::Missing(_) => None,
-        Lookup::Siblings(entries) => {
+    let (large, head) = (fetched.large(), values::get(fetched));
+    match head.values.len() {
+        0 if version.is_some() => Err(ServiceError::no_such_version()),
+        0 | 1 => Ok((head, large)),
+        count => {
             let detail = format!(
-                "concurrent writes have left {} values; list them with Get, and set `version`",
-                entries.len()
+                "concurrent writes have left {count} values; list them with Get, and set `version`"
             );
-            return Err(ServiceError::new(Code::Siblings, detail));
+            Err(ServiceError::new(Code::Siblings, detail))
         }
-    };
-    Ok((values::eventual_get(lookup), large))
+    }
 }
 
 /// Returns the bytes that `request` selects of a value of `size` bytes.

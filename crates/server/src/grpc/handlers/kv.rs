@@ -3,26 +3,18 @@
 use ringwood_node::Put;
 use ringwood_proto::v1 as pb;
 use ringwood_service::Result;
-use ringwood_service::data::Strong;
-use ringwood_strong::model::{LeaseId, Operation};
+use ringwood_service::operations::{NamespaceHandle, Writer};
+use ringwood_strong::model::LeaseId;
 
 use super::options::{self, non_empty};
 use super::values;
 use crate::grpc::call::Call;
 
 pub(in crate::grpc) async fn get(call: &Call, request: pb::GetRequest) -> Result<pb::GetResponse> {
-    let (context, namespace) = (
-        call.context(),
-        call.namespace_of(&request.namespace, &request.key)?,
-    );
-    let response = if let Some(strong) = call.if_strong(&namespace) {
-        let options = options::strong_read(request.options)?;
-        values::strong_get(strong.get(&context, request.key, options).await?)
-    } else {
-        let consistency = options::eventual_read(request.options)?;
-        let (kv, name) = (call.app.service.kv(), Some(namespace.name()));
-        values::eventual_get(kv.get(&context, name, &request.key, consistency).await?)
-    };
+    let namespace = call.namespace_of(&request.namespace, &request.key)?;
+    let (context, options) = (call.context(), options::read(request.options)?);
+    let fetched = call.keys(&namespace).get(&context, &request.key, options);
+    let response = values::get(fetched.await?);
     if !request.report_large {
         values::reject_large(&response.values)?;
     }
@@ -30,10 +22,16 @@ pub(in crate::grpc) async fn get(call: &Call, request: pb::GetRequest) -> Result
 }
 
 pub(in crate::grpc) async fn put(call: &Call, request: pb::PutRequest) -> Result<pb::PutResponse> {
-    let (context, namespace) = (
-        call.context(),
-        call.namespace_of(&request.namespace, &request.key)?,
-    );
+    let namespace = call.namespace_of(&request.namespace, &request.key)?;
+    let (writer, put) = decode_put(call.keys(&namespace), request)?;
+    values::put(writer.put(&call.context(), put).await?)
+}
+
+pub(super) fn decode_put(
+    keys: NamespaceHandle<'_>,
+    request: pb::PutRequest,
+) -> Result<(Writer<'_>, Put)> {
+    let lease = LeaseId::new(request.lease_id());
     let put = Put {
         key: request.key,
         value: request.value,
@@ -41,41 +39,20 @@ pub(in crate::grpc) async fn put(call: &Call, request: pb::PutRequest) -> Result
         ttl: options::ttl(request.ttl)?,
         context: non_empty(request.context),
     };
-    if let Some(strong) = call.if_strong(&namespace) {
-        let put = strong.put_operation(put, request.lease_id.map(LeaseId::new))?;
-        let checks = options::checks(request.checks)?;
-        let write = options::idempotent_write(request.options)?;
-        return values::strong_put(&strong.write(&context, put, &checks, write).await?);
-    }
-    options::reject_strong_only(&[
-        ("checks", !request.checks.is_empty()),
-        ("lease_id", request.lease_id.is_some()),
-    ])?;
-    let options = options::eventual_write(request.options)?;
-    let kv = call.app.service.kv();
-    let written = kv.put(&context, namespace, put, options).await?;
-    Ok(values::eventual_put(&written))
+    let write = options::idempotent_write(request.options)?;
+    let mut options = options::change(&write, request.checks);
+    options.lease = options::strong_only("lease_id", request.lease_id.is_some(), || Ok(lease));
+    Ok((keys.writer(options)?, put))
 }
 
 pub(in crate::grpc) async fn delete(
     call: &Call,
     request: pb::DeleteRequest,
 ) -> Result<pb::DeleteResponse> {
-    let (context, namespace) = (
-        call.context(),
-        call.namespace_of(&request.namespace, &request.key)?,
-    );
-    let (key, covered) = (request.key, non_empty(request.context));
-    if let Some(strong) = call.if_strong(&namespace) {
-        Strong::reject_context(covered.as_deref())?;
-        let (delete, checks) = (Operation::Delete { key }, options::checks(request.checks)?);
-        let write = options::idempotent_write(request.options)?;
-        let done = strong.write(&context, delete, &checks, write).await?;
-        return Ok(values::strong_delete(&done));
-    }
-    options::reject_strong_only(&[("checks", !request.checks.is_empty())])?;
-    let options = options::eventual_write(request.options)?;
-    let kv = call.app.service.kv();
-    let written = kv.delete(&context, namespace, key, covered, options);
-    Ok(values::eventual_delete(&written.await?))
+    let namespace = call.namespace_of(&request.namespace, &request.key)?;
+    let write = options::idempotent_write(request.options)?;
+    let mut options = options::change(&write, request.checks);
+    options.causal_context = non_empty(request.context);
+    let (context, writer) = (call.context(), call.keys(&namespace).writer(options)?);
+    Ok(values::delete(writer.delete(&context, request.key).await?))
 }

@@ -9,7 +9,8 @@ use ringwood_api::error::Code;
 use ringwood_node::{Durability, Ttl};
 use ringwood_proto::v1 as pb;
 use ringwood_protocol::quorum::Level;
-use ringwood_service::data::{ReadOptions, RequestedConsistency, StrongWrite, WriteOptions};
+use ringwood_service::data::{RequestedConsistency, StrongWrite, WriteOptions};
+use ringwood_service::operations::{ChangeOptions, GetOptions, StrongOnly};
 use ringwood_service::{Result, ServiceError};
 use ringwood_strong::model::{Check, Comparison, LeaseId, ReadMode, Revision, limits};
 
@@ -31,13 +32,18 @@ pub(super) fn non_empty<T: AsRef<str>>(text: T) -> Option<T> {
     (!text.as_ref().is_empty()).then_some(text)
 }
 
-/// Fails if one of `fields` is set. Each has its name and whether it is set.
-pub(super) fn reject_strong_only(fields: &[(&str, bool)]) -> Result<()> {
-    let Some((name, _)) = fields.iter().find(|(_, is_set)| *is_set) else {
-        return Ok(());
-    };
+/// Decodes the field `name`, which only a strong namespace has, if it `is_set`.
+pub(super) fn strong_only<T>(
+    name: &'static str,
+    is_set: bool,
+    decode: impl FnOnce() -> Result<T>,
+) -> StrongOnly<T> {
+    StrongOnly::new(is_set.then_some(name), needs_strong, decode)
+}
+
+fn needs_strong(name: &str) -> ServiceError {
     let detail = format!("`{name}` needs a strong namespace, and this one is eventual");
-    Err(ServiceError::new(Code::OtherKind, detail))
+    ServiceError::new(Code::OtherKind, detail)
 }
 
 /// Decodes a `page_size`. The default does not exceed `max`, and the node rejects a size that does.
@@ -48,50 +54,71 @@ pub(super) fn page_size(given: u32, max: usize) -> usize {
     }
 }
 
-pub(super) fn eventual_read(given: Option<pb::ReadOptions>) -> Result<RequestedConsistency> {
+/// Decodes the options of a get or a scan.
+pub(super) fn read(given: Option<pb::ReadOptions>) -> Result<GetOptions> {
     let given = given.unwrap_or_default();
-    reject_strong_only(&[
-        ("mode", given.mode != 0),
-        ("max_stale_ms", given.max_stale_ms.is_some()),
-        ("min_revision", given.min_revision.is_some()),
-    ])?;
-    Ok(RequestedConsistency {
-        read: level(given.level, given.replicas)?,
-        ..RequestedConsistency::default()
+    Ok(GetOptions {
+        consistency: RequestedConsistency {
+            read: level(given.level, given.replicas)?,
+            ..RequestedConsistency::default()
+        },
+        mode: StrongOnly::new(mode_field(given), needs_strong, || read_mode(given)),
     })
 }
 
-pub(super) fn strong_read(given: Option<pb::ReadOptions>) -> Result<ReadOptions> {
-    let given = given.unwrap_or_default();
-    let is_bounded = given.max_stale_ms.is_some() || given.min_revision.is_some();
-    let stale = ReadMode::Stale {
-        max_stale_ms: given.max_stale_ms.map(u64::from),
-        min_revision: given.min_revision.map(Revision::new).unwrap_or_default(),
-    };
-    let mode = match known("mode", given.mode)? {
-        pb::ReadMode::Unspecified => is_bounded.then_some(stale),
-        pb::ReadMode::Stale => Some(stale),
-        _ if is_bounded => {
-            return Err(invalid(
-                "`mode` selects a linearizable read, which is never stale; omit max_stale_ms and \
-                 min_revision",
-            ));
-        }
-        pb::ReadMode::Leader => Some(ReadMode::Leader),
-        pb::ReadMode::Follower => Some(ReadMode::Follower),
-    };
-    let level = level(given.level, given.replicas)?;
-    Ok(ReadOptions { mode, level })
+/// Returns the first field that selects a read mode.
+fn mode_field(given: pb::ReadOptions) -> Option<&'static str> {
+    let mode = (given.mode != 0).then_some("mode");
+    mode.or(given.max_stale_ms.and(Some("max_stale_ms")))
+        .or(given.min_revision.and(Some("min_revision")))
 }
 
-/// Decodes the options of a write that has no idempotency key.
+fn read_mode(given: pb::ReadOptions) -> Result<ReadMode> {
+    match known("mode", given.mode)? {
+        pb::ReadMode::Unspecified | pb::ReadMode::Stale => Ok(ReadMode::Stale {
+            max_stale_ms: given.max_stale_ms.map(u64::from),
+            min_revision: given.min_revision.map(Revision::new).unwrap_or_default(),
+        }),
+        _ if given.max_stale_ms.is_some() || given.min_revision.is_some() => Err(invalid(
+            "`mode` selects a linearizable read, which is never stale; omit max_stale_ms and \
+             min_revision",
+        )),
+        pb::ReadMode::Leader => Ok(ReadMode::Leader),
+        pb::ReadMode::Follower => Ok(ReadMode::Follower),
+    }
+}
+
+/// Decodes the options of a read of a set. Only eventual namespaces have sets.
+pub(super) fn eventual_read(given: Option<pb::ReadOptions>) -> Result<RequestedConsistency> {
+    match given.and_then(mode_field) {
+        Some(name) => Err(needs_strong(name)),
+        None => Ok(read(given)?.consistency),
+    }
+}
+
+/// Decodes the options of a change to a set.
 pub(super) fn eventual_write(given: Option<pb::WriteOptions>) -> Result<WriteOptions> {
     let write = idempotent_write(given)?;
-    reject_strong_only(&[("idempotency_key", write.idempotency_key.is_some())])?;
-    Ok(write.options)
+    match write.idempotency_key {
+        Some(_) => Err(needs_strong("idempotency_key")),
+        None => Ok(write.options),
+    }
 }
 
-/// Decodes the options of an increment, or of any write in a strong namespace.
+/// Combines the options of a write of keys with its `checks`.
+pub(super) fn change(write: &StrongWrite, checks: Vec<pb::Check>) -> ChangeOptions<'_> {
+    let key = write.idempotency_key.as_deref().unwrap_or_default();
+    ChangeOptions {
+        write: write.options,
+        idempotency_key: strong_only("idempotency_key", !key.is_empty(), || Ok(key)),
+        checks: strong_only("checks", !checks.is_empty(), || {
+            checks.into_iter().map(check).collect()
+        }),
+        ..ChangeOptions::default()
+    }
+}
+
+/// Decodes the options that all writes have.
 pub(super) fn idempotent_write(given: Option<pb::WriteOptions>) -> Result<StrongWrite> {
     let given = given.unwrap_or_default();
     let (key, limit) = (given.idempotency_key, limits::IDEMPOTENCY_KEY_LEN_MAX);
@@ -147,10 +174,6 @@ pub(super) fn ttl(given: Option<pb::Ttl>) -> Result<Ttl> {
             Err(ServiceError::new(Code::TtlInvalid, detail))
         }
     }
-}
-
-pub(super) fn checks(given: Vec<pb::Check>) -> Result<Vec<Check>> {
-    given.into_iter().map(check).collect()
 }
 
 pub(super) fn check(given: pb::Check) -> Result<Check> {

@@ -8,15 +8,13 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use ringwood_api::error::Code;
-use ringwood_node::Put;
 use ringwood_proto::v1 as pb;
 use ringwood_service::admission::Reservation;
-use ringwood_service::data::{Upload, Uploaded, ValueSource};
+use ringwood_service::data::ValueSource;
 use ringwood_service::{Result, ServiceError};
-use ringwood_strong::model::{LeaseId, limits};
+use ringwood_strong::model::limits;
 use tokio::time::Instant;
 
-use super::options::{self, non_empty};
 use super::{kv, values};
 use crate::grpc::call::Call;
 use crate::grpc::message;
@@ -36,7 +34,7 @@ pub(in crate::grpc) async fn run(
         BodyStream::new(&app.limits, app.upload_memory(), body, None).taking_turns(&app.turns);
     let (mut request, mut pieces) = Pieces::open(stream).await?;
     let namespace = call.namespace_of(&request.namespace, &request.key)?;
-    let (large, size) = (app.service.large(), pieces.size);
+    let size = pieces.size;
     let limit = app.service.value_len_max(&namespace);
     let is_large = size.is_some_and(|size| size > limit as u64) || pieces.collect(limit).await?;
     call.start_step(Instant::now())?;
@@ -44,34 +42,10 @@ pub(in crate::grpc) async fn run(
         request.value = take(&mut pieces.pending);
         return kv::put(call, request).await;
     }
-    let mut upload = decode(request, namespace.policy().is_strong())?;
-    upload.len = size;
+    let (writer, put) = kv::decode_put(call.keys(&namespace), request)?;
     let (context, memory) = (call.context(), app.upload_memory());
-    match (large.upload(&context, &namespace, upload, &mut pieces, memory)).await? {
-        Uploaded::Eventual(written) => Ok(values::eventual_put(&written)),
-        Uploaded::Strong(done) => values::strong_put(&done),
-    }
-}
-
-fn decode(request: pb::PutRequest, is_strong: bool) -> Result<Upload> {
-    let put = Put {
-        key: request.key,
-        value: Bytes::new(),
-        content_type: non_empty(request.content_type),
-        ttl: options::ttl(request.ttl)?,
-        context: non_empty(request.context),
-    };
-    if is_strong {
-        let (lease, checks) = (request.lease_id.map(LeaseId::new), request.checks);
-        let write = options::idempotent_write(request.options)?;
-        return Ok(Upload::strong(put, lease, options::checks(checks)?, write));
-    }
-    options::reject_strong_only(&[
-        ("checks", !request.checks.is_empty()),
-        ("lease_id", request.lease_id.is_some()),
-    ])?;
-    let options = options::eventual_write(request.options)?;
-    Ok(Upload::eventual(put, options))
+    let uploaded = writer.upload(&context, (put, size), &mut pieces, memory);
+    values::put(uploaded.await?)
 }
 
 /// The data of the client's messages.

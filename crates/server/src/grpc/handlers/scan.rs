@@ -5,10 +5,9 @@
 
 use std::sync::Arc;
 
-use ringwood_node::{Namespace, PageEntry, Scan};
+use ringwood_node::{Namespace, Scan};
 use ringwood_proto::v1 as pb;
 use ringwood_service::Result;
-use ringwood_strong::model::Item;
 
 use super::options::{self, non_empty};
 use super::values;
@@ -69,8 +68,10 @@ impl Source for Scanner {
         let mut scan = self.scan.clone();
         scan.limit = scan.limit.min(self.remaining);
         let reservation = reserve_page(&call.app, &mut scan);
-        let page = self.read(call, scan);
-        let page = call.app.service.unless_stopping(page).await??;
+        let (context, keys) = (call.context(), call.keys(&self.namespace));
+        let snapshot = options::strong_only("snapshot", self.snapshot, || Ok(true));
+        let page = keys.scan(&context, scan, options::read(self.options)?, snapshot);
+        let page = values::page(call.app.service.unless_stopping(page).await??);
         if !self.report_large {
             (page.entries.iter()).try_for_each(|entry| values::reject_large(&entry.values))?;
         }
@@ -84,48 +85,5 @@ impl Source for Scanner {
             message.hold(reservation);
         }
         Ok(Some(message))
-    }
-}
-
-impl Scanner {
-    async fn read(&self, call: &Call, scan: Scan) -> Result<pb::ScanResponse> {
-        let context = call.context();
-        if let Some(strong) = call.if_strong(&self.namespace) {
-            let options = options::strong_read(self.options)?;
-            let page = strong.scan(&context, scan, options, self.snapshot).await?;
-            return Ok(pb::ScanResponse {
-                entries: page.items.into_iter().map(strong_entry).collect(),
-                cursor: page.cursor.map(|cursor| cursor.to_string()),
-                range_token: page.token.to_string(),
-                watch_cursor: page.watch.to_string(),
-            });
-        }
-        options::reject_strong_only(&[("snapshot", self.snapshot)])?;
-        let consistency = options::eventual_read(self.options)?;
-        let (kv, namespace) = (call.app.service.kv(), Arc::clone(&self.namespace));
-        let page = kv.scan(&context, namespace, scan, consistency).await?.page;
-        Ok(pb::ScanResponse {
-            entries: page.entries.into_iter().map(eventual_entry).collect(),
-            cursor: page.cursor,
-            ..pb::ScanResponse::default()
-        })
-    }
-}
-
-fn eventual_entry(found: PageEntry) -> pb::Entry {
-    let context = values::context(found.entry.as_ref());
-    let entries = found.entry.into_iter().chain(found.siblings);
-    pb::Entry {
-        key: found.key,
-        values: entries.map(values::of_entry).collect(),
-        context,
-    }
-}
-
-fn strong_entry(Item { key, record }: Item) -> pb::Entry {
-    pb::Entry {
-        key,
-        values: vec![values::of_record(record)],
-        context: String::new(),
     }
 }

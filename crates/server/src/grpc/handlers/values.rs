@@ -1,13 +1,20 @@
-//! Encodes the results that several responses share: values, reads and acknowledged writes.
+//! Encodes values, and the results of the operations on keys and counters. Each consistency mode
+//! fills its own fields of a response.
 
 use bytes::Bytes;
+use pb::batch_result::Result as Reply;
 use ringwood_api::error::Code;
-use ringwood_api::json::CollectionType;
-use ringwood_node::{Entry, ReplicaAcks};
+use ringwood_api::json::{CollectionType, WriteStatus};
+use ringwood_node::{Entry, PageEntry, ReplicaAcks};
 use ringwood_proto::v1 as pb;
-use ringwood_service::data::{Committed, KeyState, LargeValue, Lookup, Written, collection_type};
+use ringwood_service::data::PerMode::{Eventual, Strong};
+use ringwood_service::data::{
+    Applied, Batched, Committed, Counter, Fetched, FetchedCounter, Incremented, ItemResult,
+    LargeValue, Lookup, ScanPage, Scanned, StrongBatch, collection_type,
+};
 use ringwood_service::{Result, ServiceError};
-use ringwood_strong::model::{LeaseId, OpResult, Record};
+use ringwood_strong::model::{Item, LeaseId, OpResult, Record};
+use ringwood_types::Incarnation;
 
 /// Converts a count of nodes, partitions or items, none of which can exceed 32 bits.
 pub(super) fn count(count: usize) -> u32 {
@@ -15,7 +22,7 @@ pub(super) fn count(count: usize) -> u32 {
 }
 
 /// Describes a value of an eventual namespace.
-pub(super) fn of_entry(entry: Entry) -> pb::Value {
+fn of_entry(entry: Entry) -> pb::Value {
     let large = LargeValue::of_entry(&entry);
     let value = pb::Value {
         content_type: entry.content_type().unwrap_or_default().to_owned(),
@@ -86,11 +93,11 @@ pub(super) fn reject_large(values: &[pb::Value]) -> Result<()> {
 }
 
 /// Returns the causal context that covers `entry` and all its siblings.
-pub(super) fn context(entry: Option<&Entry>) -> String {
+fn context(entry: Option<&Entry>) -> String {
     entry.map_or_else(String::new, |entry| entry.context().as_str().to_owned())
 }
 
-pub(super) fn replicas(acks: &ReplicaAcks) -> pb::ReplicaReport {
+fn replicas(acks: &ReplicaAcks) -> pb::ReplicaReport {
     let (responded, total) = acks.counts();
     pb::ReplicaReport {
         responded: count(responded),
@@ -100,11 +107,19 @@ pub(super) fn replicas(acks: &ReplicaAcks) -> pb::ReplicaReport {
     }
 }
 
-pub(super) fn eventual_get(lookup: Lookup) -> pb::GetResponse {
-    let entries = match lookup {
-        Lookup::Found(entry) => vec![entry],
-        Lookup::Siblings(entries) => entries,
-        Lookup::Missing(missing) => {
+pub(super) fn get(fetched: Fetched) -> pb::GetResponse {
+    let entries = match fetched {
+        Strong(state) => {
+            return pb::GetResponse {
+                values: Vec::from_iter(state.record.map(of_record)),
+                shard_revision: state.revision.get(),
+                stale: state.is_stale,
+                ..pb::GetResponse::default()
+            };
+        }
+        Eventual(Lookup::Found(entry)) => vec![entry],
+        Eventual(Lookup::Siblings(entries)) => entries,
+        Eventual(Lookup::Missing(missing)) => {
             let context = missing.context.map(|token| token.as_str().to_owned());
             return pb::GetResponse {
                 context: context.unwrap_or_default(),
@@ -121,56 +136,160 @@ pub(super) fn eventual_get(lookup: Lookup) -> pb::GetResponse {
     }
 }
 
-pub(super) fn strong_get(state: KeyState) -> pb::GetResponse {
-    pb::GetResponse {
-        values: Vec::from_iter(state.record.map(of_record)),
-        shard_revision: state.revision.get(),
-        stale: state.is_stale,
-        ..pb::GetResponse::default()
+pub(super) fn put(applied: Applied) -> Result<pb::PutResponse> {
+    match applied {
+        Eventual(written) => Ok(pb::PutResponse {
+            version: written.version.to_string(),
+            expires_at_ms: written.expires_at,
+            context: written.context.as_str().to_owned(),
+            replicas: Some(replicas(&written.acks)),
+            ..pb::PutResponse::default()
+        }),
+        Strong(done) => match done.result {
+            OpResult::Stored {
+                revision,
+                expires_at,
+            } => Ok(pb::PutResponse {
+                version: revision.to_string(),
+                expires_at_ms: expires_at,
+                revision: revision.get(),
+                replayed: done.replayed,
+                ..pb::PutResponse::default()
+            }),
+            _ => Err(ServiceError::unexpected_write_reply()),
+        },
     }
 }
 
-pub(super) fn eventual_put(written: &Written) -> pb::PutResponse {
-    pb::PutResponse {
-        version: written.version.to_string(),
-        expires_at_ms: written.expires_at,
-        context: written.context.as_str().to_owned(),
-        replicas: Some(replicas(&written.acks)),
-        ..pb::PutResponse::default()
+pub(super) fn delete(applied: Applied) -> pb::DeleteResponse {
+    match applied {
+        Eventual(written) => pb::DeleteResponse {
+            version: written.version.to_string(),
+            context: written.context.as_str().to_owned(),
+            replicas: Some(replicas(&written.acks)),
+            ..pb::DeleteResponse::default()
+        },
+        Strong(done) => pb::DeleteResponse {
+            shard_revision: done.revision.get(),
+            existed: Some(matches!(done.result, OpResult::Deleted { keys: 1.. })),
+            replayed: done.replayed,
+            ..pb::DeleteResponse::default()
+        },
     }
 }
 
-pub(super) fn eventual_delete(written: &Written) -> pb::DeleteResponse {
-    pb::DeleteResponse {
-        version: written.version.to_string(),
-        context: written.context.as_str().to_owned(),
-        replicas: Some(replicas(&written.acks)),
-        ..pb::DeleteResponse::default()
+pub(super) fn page(scanned: Scanned) -> pb::ScanResponse {
+    match scanned {
+        Eventual(ScanPage { page, .. }) => pb::ScanResponse {
+            entries: page.entries.into_iter().map(eventual_entry).collect(),
+            cursor: page.cursor,
+            ..pb::ScanResponse::default()
+        },
+        Strong(page) => pb::ScanResponse {
+            entries: page.items.into_iter().map(strong_entry).collect(),
+            cursor: page.cursor.map(|cursor| cursor.to_string()),
+            range_token: page.token.to_string(),
+            watch_cursor: page.watch.to_string(),
+        },
     }
 }
 
-pub(super) fn strong_put(done: &Committed<OpResult>) -> Result<pb::PutResponse> {
-    let OpResult::Stored {
-        revision,
-        expires_at,
-    } = done.result
-    else {
-        return Err(ServiceError::unexpected_write_reply());
-    };
-    Ok(pb::PutResponse {
-        version: revision.to_string(),
-        expires_at_ms: expires_at,
-        revision: revision.get(),
-        replayed: done.replayed,
-        ..pb::PutResponse::default()
+fn eventual_entry(found: PageEntry) -> pb::Entry {
+    let context = context(found.entry.as_ref());
+    let entries = found.entry.into_iter().chain(found.siblings);
+    pb::Entry {
+        key: found.key,
+        values: entries.map(of_entry).collect(),
+        context,
+    }
+}
+
+fn strong_entry(Item { key, record }: Item) -> pb::Entry {
+    pb::Entry {
+        key,
+        values: vec![of_record(record)],
+        context: String::new(),
+    }
+}
+
+/// Returns the reply to each item, and whether the replies repeat those of an earlier request.
+pub(super) fn batch(batched: Batched) -> (Vec<Result<Reply>>, bool) {
+    match batched {
+        Eventual(done) => (done.items.into_iter().map(eventual_reply).collect(), false),
+        Strong(done @ Committed { replayed, .. }) => (strong_replies(done).collect(), replayed),
+    }
+}
+
+fn eventual_reply(result: Result<ItemResult>) -> Result<Reply> {
+    Ok(match result? {
+        ItemResult::Read(lookup) => Reply::Get(get(Eventual(lookup))),
+        ItemResult::Written(written) => match written.status {
+            WriteStatus::Stored => Reply::Put(put(Eventual(written))?),
+            WriteStatus::Deleted => Reply::Delete(delete(Eventual(written))),
+        },
     })
 }
 
-pub(super) fn strong_delete(done: &Committed<OpResult>) -> pb::DeleteResponse {
-    pb::DeleteResponse {
-        shard_revision: done.revision.get(),
-        existed: Some(matches!(done.result, OpResult::Deleted { keys: 1.. })),
-        replayed: done.replayed,
-        ..pb::DeleteResponse::default()
+fn strong_replies(batch: StrongBatch) -> impl Iterator<Item = Result<Reply>> {
+    let (revision, replayed) = (batch.revision, batch.replayed);
+    batch.result.into_iter().map(move |result| {
+        let done = Committed {
+            result: result?,
+            revision,
+            replayed,
+        };
+        Ok(match done.result {
+            OpResult::Got { record } => Reply::Get(pb::GetResponse {
+                values: Vec::from_iter(record.map(of_record)),
+                shard_revision: revision.get(),
+                ..pb::GetResponse::default()
+            }),
+            OpResult::Deleted { .. } => Reply::Delete(delete(Strong(done))),
+            _ => Reply::Put(put(Strong(done))?),
+        })
+    })
+}
+
+pub(super) fn get_counter(fetched: FetchedCounter) -> Result<pb::GetCounterResponse> {
+    let mut response = pb::GetCounterResponse::default();
+    match fetched {
+        Eventual(state) => (response.counter, response.replicas) = eventual_counter(state),
+        Strong(state) => {
+            response.counter = state.counter()?.map(|value| counter(value.into(), None));
+            (response.shard_revision, response.stale) = (state.revision.get(), state.is_stale);
+        }
+    }
+    Ok(response)
+}
+
+pub(super) fn increment(incremented: Incremented) -> pb::IncrementCounterResponse {
+    let mut response = pb::IncrementCounterResponse::default();
+    match incremented {
+        Eventual(state) => (response.counter, response.replicas) = eventual_counter(state),
+        Strong(done) => {
+            let (value, revision) = done.result;
+            response.counter = Some(counter(value.into(), None));
+            (response.revision, response.replayed) = (revision.get(), done.replayed);
+        }
+    }
+    response
+}
+
+fn eventual_counter(state: Counter) -> (Option<pb::Counter>, Option<pb::ReplicaReport>) {
+    match state {
+        Counter::Found { value, actor, acks } => {
+            (Some(counter(value, actor)), Some(replicas(&acks)))
+        }
+        Counter::Missing(missing) => (None, Some(replicas(&missing.acks))),
+    }
+}
+
+fn counter(sum: i128, actor: Option<Incarnation>) -> pb::Counter {
+    let nearest = if sum < 0 { i64::MIN } else { i64::MAX };
+    let value = i64::try_from(sum).ok();
+    pb::Counter {
+        value: value.unwrap_or(nearest),
+        wide_value: value.is_none().then(|| sum.to_string()),
+        actor: actor.map(Incarnation::get),
     }
 }

@@ -5,103 +5,58 @@
 
 use ringwood_api::error::Code;
 use ringwood_api::json::{
-    BatchBody, BatchReply, CompatBatchBody, Encoding, Item, ItemFailure, ItemReply, KeyText,
-    Operation,
+    BatchBody, BatchReply, CompatBatchBody, Encoding, Item, ItemFailure, ItemReply, Operation,
 };
 use ringwood_node::{BatchItem, Put};
-use ringwood_service::ServiceError;
-use ringwood_service::admission::Reservation;
-use ringwood_service::data::{BatchResults, ItemResult, Lookup};
 
 use super::call::Call;
-use crate::http::request::body::Received;
+use super::replies::{self, NextItem};
 use crate::http::request::json::{decode_key, decode_value, invalid, parse};
-use crate::http::request::params;
+use crate::http::request::{params, preconditions};
 use crate::http::reservations::reserve_response;
+use crate::http::response::FullResponse;
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
-use crate::http::response::{FullResponse, entries};
 use crate::http::routes::Dialect;
 
-pub(super) async fn run(mut call: Call<'_>) -> Result<FullResponse> {
-    let options = call.write_options()?;
-    let encoding = params::encoding(&mut call.query)?;
-    call.query.finish()?;
+pub(super) async fn run(call: &mut Call<'_>) -> Result<FullResponse> {
     let namespace = call.namespace()?;
-    let batch = DecodedBatch::read(&mut call, encoding).await?;
-    let (kv, valid) = (call.app.service.kv(), batch.valid_items());
-    let BatchResults { items, now } = kv.batch(&call.context, namespace, valid, options).await?;
-    Ok(batch.respond(items, |key, encoding, result| match result {
-        ItemResult::Read(Lookup::Found(entry)) => {
-            ItemReply::Found(entries::single(key, entry, encoding, now))
-        }
-        ItemResult::Read(Lookup::Siblings(siblings)) => {
-            ItemReply::Found(entries::all(key, siblings, encoding, now))
-        }
-        ItemResult::Read(Lookup::Missing(_)) => ItemReply::Missing(KeyText::from(key)),
-        ItemResult::Written(written) => ItemReply::Written(entries::written(key, written)),
-    }))
+    preconditions::reject_on_write(call.headers)?;
+    let encoding = params::encoding(&mut call.query)?;
+    let writer = call.writer(call.keys(&namespace))?;
+    let received = (call.read_json().await).map_err(Problem::with_streaming_hint)?;
+    let mut body = match call.route.dialect {
+        Dialect::Native => parse(&received.bytes)?,
+        Dialect::Compat => parse::<CompatBatchBody>(&received.bytes)?
+            .into_batch()
+            .ok_or_else(|| invalid("it needs exactly one of `items` and `entries`"))?,
+    };
+    apply_encoding(&mut body, encoding);
+    let gets = body.items.iter().filter(|item| item.op == Operation::Get);
+    let counts = (gets.count(), body.items.len());
+    let items: Vec<_> = body.items.iter().map(decode).collect();
+    let reservation = reserve_response(call.app, counts, received.bytes.len()).await?;
+    let valid = items.iter().flatten().cloned().collect();
+    let batched = writer.batch(&call.context, valid).await?;
+    let mut response = replies::batch(call, batched, |next| respond(body, items, next));
+    if let Some(reservation) = reservation {
+        response.body_mut().hold(reservation);
+    }
+    Ok(response)
 }
 
-/// A batch that has been decoded, and for whose response memory is reserved.
-pub(super) struct DecodedBatch {
-    body: BatchBody,
-    items: Vec<Result<BatchItem>>,
-    reservation: Option<Reservation>,
-    _received: Received,
-}
-
-impl DecodedBatch {
-    /// Reads the request body. `encoding` is the default for the items.
-    pub(super) async fn read(call: &mut Call<'_>, encoding: Encoding) -> Result<Self> {
-        let received = (call.read_json().await).map_err(Problem::with_streaming_hint)?;
-        let mut body = match call.route.dialect {
-            Dialect::Native => parse(&received.bytes)?,
-            Dialect::Compat => parse::<CompatBatchBody>(&received.bytes)?
-                .into_batch()
-                .ok_or_else(|| invalid("it needs exactly one of `items` and `entries`"))?,
-        };
-        apply_encoding(&mut body, encoding);
-        let gets = body.items.iter().filter(|item| item.op == Operation::Get);
-        let counts = (gets.count(), body.items.len());
-        Ok(Self {
-            items: body.items.iter().map(decode).collect(),
-            reservation: reserve_response(call.app, counts, received.bytes.len()).await?,
-            body,
-            _received: received,
-        })
-    }
-
-    /// Returns the items that could be decoded.
-    pub(super) fn valid_items(&self) -> Vec<BatchItem> {
-        self.items.iter().flatten().cloned().collect()
-    }
-
-    /// Builds the response from the results of the valid items. `describe` gets the key, the
-    /// encoding and the result of an item that succeeded.
-    pub(super) fn respond<T>(
-        self,
-        executed: Vec<Result<T, ServiceError>>,
-        describe: impl Fn(&[u8], Encoding, T) -> ItemReply<LazyText>,
-    ) -> FullResponse {
-        let mut executed = executed.into_iter();
-        let results = self.body.items.iter().zip(self.items).map(|(given, item)| {
-            let item = item?;
-            let result = executed.next().expect("one result for each valid item")?;
-            let mut reply = describe(item.key(), given.encoding.unwrap_or_default(), result);
-            // A missing key is returned in the form in which it was given.
-            if let ItemReply::Missing(key) = &mut reply {
-                (key.key, key.key64) = (given.key.clone(), given.key64.clone());
-            }
-            Ok(reply)
-        });
-        let results = results.collect();
-        let mut response = json::ok(&report(self.body, results));
-        if let Some(reservation) = self.reservation {
-            response.body_mut().hold(reservation);
+/// Merges the results of the valid `items` with the errors of the others.
+fn respond(body: BatchBody, items: Vec<Result<BatchItem>>, next: NextItem<'_>) -> FullResponse {
+    let results = body.items.iter().zip(items).map(|(given, item)| {
+        let mut reply = next(item?.key(), given.encoding.unwrap_or_default())?;
+        // A missing key is returned in the form in which it was given.
+        if let ItemReply::Missing(key) = &mut reply {
+            (key.key, key.key64) = (given.key.clone(), given.key64.clone());
         }
-        response
-    }
+        Ok(reply)
+    });
+    let results = results.collect();
+    json::ok(&report(body, results))
 }
 
 /// Copies the `encoding` parameter into the items, so that the unprocessed items can be sent again
@@ -195,6 +150,8 @@ fn failure(item: &Item, problem: &Problem) -> ItemReply<LazyText> {
 
 #[cfg(test)]
 mod tests {
+    use ringwood_api::json::KeyText;
+
     use super::*;
 
     fn item(json: &str) -> Item {

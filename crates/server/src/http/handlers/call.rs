@@ -8,7 +8,10 @@ use hyper::Method;
 use ringwood_api::error::Code;
 use ringwood_node::Namespace;
 use ringwood_service::RequestContext;
-use ringwood_service::data::{RequestedConsistency, WriteOptions};
+use ringwood_service::data::{RequestedConsistency, Strong, StrongWrite, WriteOptions};
+use ringwood_service::operations::{
+    ChangeOptions, GetOptions, NamespaceHandle, StrongOnly, Writer,
+};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -18,21 +21,19 @@ use crate::http::request::headers::KnownHeaders;
 use crate::http::request::json::parse_optional;
 use crate::http::request::params::{self, DEFAULT_PAGE_LEN};
 use crate::http::request::query::Query;
-use crate::http::request::ranges;
+use crate::http::request::{preconditions, ranges, strong};
 use crate::http::response::problem::{Problem, Result};
-use crate::http::routes::Route;
+use crate::http::routes::{Action, Route};
 
 /// A request that has been routed, authenticated and admitted.
 pub(crate) struct Call<'a> {
     pub(crate) app: &'a Arc<App>,
     pub(crate) context: RequestContext<'a>,
     pub(crate) method: &'a Method,
-    pub(crate) headers: KnownHeaders<'a>,
+    pub(crate) headers: &'a KnownHeaders<'a>,
     pub(crate) route: Route<'a>,
     pub(crate) query: Query<'a>,
     pub(crate) body: &'a mut RequestBody,
-    /// The namespace, if it has been looked up and no handler has taken it yet.
-    pub(crate) resolved: Option<Arc<Namespace>>,
 }
 
 /// Returns whether requests with `method` only read.
@@ -45,13 +46,6 @@ pub(crate) fn is_read(method: &Method) -> bool {
 #[serde(deny_unknown_fields)]
 pub(super) struct NoArguments {}
 
-/// The parameters that every write of one key has.
-pub(super) struct KeyWrite {
-    pub(super) key: Bytes,
-    pub(super) causal_context: Option<String>,
-    pub(super) options: WriteOptions,
-}
-
 impl<'a> Call<'a> {
     /// Returns the namespace name in the path, if the route has one.
     pub(super) fn namespace_name(&self) -> Result<Option<Cow<'a, str>>> {
@@ -59,26 +53,27 @@ impl<'a> Call<'a> {
     }
 
     /// Looks up the namespace in the path, or the default namespace.
-    pub(super) fn namespace(&mut self) -> Result<Arc<Namespace>> {
-        if let Some(namespace) = self.resolved.take() {
-            return Ok(namespace);
-        }
+    pub(super) fn namespace(&self) -> Result<Arc<Namespace>> {
         let name = self.namespace_name()?;
         let namespaces = self.app.service.namespaces();
         let operation = self.route.action.operation();
         Ok(namespaces.resolve(&self.context, operation, name.as_deref())?)
     }
 
-    /// Returns the namespace if it is strong, and the route has a handler for that mode. The default
-    /// namespace is always eventual.
-    ///
-    /// A failed lookup is an error, because the mode decides which parameters and headers are valid.
-    pub(super) fn strong_namespace(&mut self) -> Result<Option<Arc<Namespace>>> {
-        if self.route.namespace.is_none() || !self.route.action.depends_on_mode() {
-            return Ok(None);
-        }
-        self.resolved = Some(self.namespace()?);
-        Ok(self.resolved.take_if(|found| found.policy().is_strong()))
+    /// Looks up the namespace in the path, if the route has one.
+    pub(super) fn named_namespace(&self) -> Result<Option<Arc<Namespace>>> {
+        self.route.namespace.map(|_| self.namespace()).transpose()
+    }
+
+    /// Returns the operations on the keys of `namespace`.
+    pub(super) fn keys<'n>(
+        &self,
+        namespace: impl Into<Option<&'n Arc<Namespace>>>,
+    ) -> NamespaceHandle<'n>
+    where
+        'a: 'n,
+    {
+        self.app.service.keys().of(namespace)
     }
 
     pub(super) fn is_read(&self) -> bool {
@@ -90,18 +85,64 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn consistency(&mut self) -> Result<RequestedConsistency> {
-        params::consistency(&self.headers, &mut self.query)
+        params::consistency(self.headers, &mut self.query)
     }
 
     pub(super) fn write_options(&mut self) -> Result<WriteOptions> {
-        params::write_options(&self.headers, &mut self.query)
+        params::write_options(self.headers, &mut self.query)
     }
 
-    pub(super) fn key_write(&mut self) -> Result<KeyWrite> {
-        Ok(KeyWrite {
-            key: Bytes::copy_from_slice(&self.key()?),
-            options: self.write_options()?,
-            causal_context: params::causal_context(&self.headers)?,
+    /// Decodes the options of a get or a scan, and rejects all parameters that remain.
+    pub(super) fn get_options(&mut self) -> Result<GetOptions> {
+        let names = ["read", "max_stale_ms", "min_revision"];
+        let consistency = self.consistency()?;
+        let mode = self.query.take_strong_only(&names, strong::read_mode);
+        self.query.finish()?;
+        Ok(GetOptions { consistency, mode })
+    }
+
+    /// Decodes the options of a write of `keys`, and rejects all parameters that remain.
+    pub(super) fn writer<'n>(&mut self, keys: NamespaceHandle<'n>) -> Result<Writer<'n>> {
+        let (headers, action) = (self.headers, self.route.action);
+        let causal_context = match action {
+            // These writes have no use for a context, so only its presence matters.
+            Action::Batch | Action::CounterIncrement => {
+                (headers.context).map(|given| String::from_utf8_lossy(given.as_bytes()).into())
+            }
+            _ => params::causal_context(headers)?,
+        };
+        let lease = match action {
+            Action::RawPut | Action::JsonPut => self.query.take_strong_only(&["lease"], |query| {
+                strong::lease_id(&query.take("lease")?.unwrap_or_default())
+            }),
+            _ => StrongOnly::default(),
+        };
+        let counter_ttl = match action {
+            Action::CounterIncrement => self.query.take_strong_only(&["ttl"], params::ttl),
+            _ => StrongOnly::default(),
+        };
+        let precondition = preconditions::of_write(headers);
+        let checks = || Ok(strong::preconditions(headers)?);
+        let writer = keys.writer(ChangeOptions {
+            write: self.write_options()?,
+            causal_context,
+            idempotency_key: StrongOnly::ignorable(strong::idempotency_key(headers)),
+            checks: StrongOnly::new(precondition, preconditions::unsupported, checks),
+            lease,
+            counter_ttl,
+        })?;
+        self.query.finish()?;
+        Ok(writer)
+    }
+
+    /// Decodes the options of a write that only strong namespaces have.
+    pub(super) fn strong_write(&mut self) -> Result<StrongWrite> {
+        Strong::reject_context(params::causal_context(self.headers)?.as_deref())?;
+        let options = self.write_options()?;
+        let key = strong::idempotency_key(self.headers).transpose()?;
+        Ok(StrongWrite {
+            options,
+            idempotency_key: key.map(Bytes::copy_from_slice),
         })
     }
 
@@ -120,14 +161,14 @@ impl<'a> Call<'a> {
 
     /// Reads a JSON body, without parsing it.
     pub(super) async fn read_json(&mut self) -> Result<Received> {
-        params::reject_content_encoding(&self.headers)?;
+        params::reject_content_encoding(self.headers)?;
         self.read_body(self.app.limits.batch_len, Code::BodyTooLarge)
             .await
     }
 
     /// Like [`Self::read_json`], but always with room for a field and a value of the largest size.
     pub(super) async fn read_elements(&mut self) -> Result<Received> {
-        params::reject_content_encoding(&self.headers)?;
+        params::reject_content_encoding(self.headers)?;
         // Base64 adds a third to each of them.
         let element_len = 3 * self.app.limits.value_len + 1024;
         let limit = self.app.limits.batch_len.max(element_len);
@@ -142,7 +183,7 @@ impl<'a> Call<'a> {
 
     async fn read_body(&mut self, limit: usize, too_large: Code) -> Result<Received> {
         let app = self.app;
-        let whole_len = ranges::whole_body_len(&self.headers)?;
+        let whole_len = ranges::whole_body_len(self.headers)?;
         let received = self
             .body
             .read(limit, too_large, &app.limits, &app.bodies)

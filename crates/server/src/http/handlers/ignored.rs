@@ -5,6 +5,7 @@
 
 use hyper::header::{HeaderName, HeaderValue};
 
+use super::call::Call;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::response::FullResponse;
 use crate::http::routes::Action;
@@ -21,9 +22,13 @@ pub(super) struct Ignored {
 }
 
 impl Ignored {
-    /// Finds the headers for which the write `action` never has a use.
+    /// Finds the headers for which the route of `call` has no use outside a strong namespace.
     #[inline]
-    pub(super) fn of(action: Action, headers: &KnownHeaders<'_>) -> Self {
+    pub(super) fn of(call: &Call<'_>) -> Self {
+        let (action, headers) = (call.route.action, call.headers);
+        if call.is_read() {
+            return Self::default();
+        }
         let is_increment = action == Action::CounterIncrement;
         let takes_context =
             || action == Action::SetChange || (action.writes_one_key() && !is_increment);

@@ -1,4 +1,4 @@
-//! Streams large values for the raw handlers of both modes.
+//! Streams large values for the raw handlers.
 //!
 //! A download fetches its first chunk before the head of the response is sent, so that an early
 //! failure gets a status code. A later failure aborts the response short of its `Content-Length`.
@@ -6,9 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringwood_node::Namespace;
+use ringwood_node::{Namespace, Put};
 use ringwood_service::admission::Deadline;
-use ringwood_service::data::{Download, Piece, Upload, Uploaded};
+use ringwood_service::data::{Applied, Download, Piece};
+use ringwood_service::operations::Writer;
 use ringwood_service::{Caller, RequestContext};
 use tokio::time::Instant;
 
@@ -37,7 +38,7 @@ pub(super) async fn read_value(call: &mut Call<'_>, namespace: &Namespace) -> Re
     {
         return Ok(RawValue::Large(None));
     }
-    let (app, whole_len) = (call.app, ranges::whole_body_len(&call.headers)?);
+    let (app, whole_len) = (call.app, ranges::whole_body_len(call.headers)?);
     let received = call.body.read_beyond(limit, &app.limits, &app.bodies);
     let received = received.await?;
     if received.bytes.len() > limit {
@@ -47,14 +48,14 @@ pub(super) async fn read_value(call: &mut Call<'_>, namespace: &Namespace) -> Re
     call.accept_body(received, whole_len).map(RawValue::Small)
 }
 
-/// Stores the rest of the body, after `prefix`, as the value of `upload`.
+/// Stores the rest of the body, after `prefix`, as the value of `put`.
 pub(super) async fn upload(
-    call: Call<'_>,
-    namespace: &Arc<Namespace>,
-    mut upload: Upload,
+    call: &mut Call<'_>,
+    writer: Writer<'_>,
+    put: Put,
     prefix: Option<Received>,
-) -> Result<Uploaded> {
-    let whole_len = ranges::whole_body_len(&call.headers)?.map(|len| len as u64);
+) -> Result<Applied> {
+    let whole_len = ranges::whole_body_len(call.headers)?.map(|len| len as u64);
     // Only a body without a length has a prefix.
     let body_len = call.body.announced_len().filter(|_| prefix.is_none());
     if whole_len
@@ -63,15 +64,14 @@ pub(super) async fn upload(
     {
         return Err(ranges::partial_write());
     }
-    upload.len = body_len.or(whole_len);
-    let (large, memory) = (call.app.service.large(), call.app.upload_memory());
+    let (len, memory) = (body_len.or(whole_len), call.app.upload_memory());
     let mut body = BodyStream::new(
         &call.app.limits,
         call.app.upload_memory(),
         call.body,
         prefix,
     );
-    let uploaded = large.upload(&call.context, namespace, upload, &mut body, memory);
+    let uploaded = writer.upload(&call.context, (put, len), &mut body, memory);
     Ok(uploaded.await?)
 }
 

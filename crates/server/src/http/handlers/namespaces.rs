@@ -30,7 +30,7 @@ pub(super) async fn list(mut call: Call<'_>) -> Result<FullResponse> {
     ))
 }
 
-pub(super) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
+pub(super) async fn get(call: Call<'_>) -> Result<FullResponse> {
     let namespace = call.namespace()?;
     call.query.finish()?;
     let namespaces = call.app.service.namespaces();

@@ -39,11 +39,11 @@ pub(super) async fn change(mut call: Call<'_>) -> Result<FullResponse> {
     let received = call.read_json().await?;
     let mut change: SetBody = parse(&received.bytes)?;
     if change.context.is_none() {
-        change.context = params::causal_context(&call.headers)?;
+        change.context = params::causal_context(call.headers)?;
     }
     let (sets, namespace) = (call.app.service.sets(), call.namespace_name()?);
     let (context, namespace) = (&call.context, namespace.as_deref());
-    let preference = Return::of(&call.headers);
+    let preference = Return::of(call.headers);
     let mut response = if preference == Some(Return::Minimal) {
         sets.apply(context, namespace, &key, &change, options)
             .await?;

@@ -11,6 +11,7 @@
 //!   server's certificate.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::OnceLock;
 
 use hyper::header::{self, HeaderValue};
 use hyper::{Uri, Version};
@@ -78,6 +79,31 @@ impl AllowedHosts {
             true => Ok(named),
             false => Err(forbidden(named)),
         }
+    }
+
+    /// Like [`AllowedHosts::check`]. A connection nearly always names the same host, so `known` keeps
+    /// its first host if that is an IP address, and the address is not parsed again.
+    #[inline]
+    pub(crate) fn check_on_connection<'a>(
+        &self,
+        known: &OnceLock<Box<[u8]>>,
+        version: Version,
+        uri: &'a Uri,
+        headers: &KnownHeaders<'a>,
+    ) -> Result<&'a [u8]> {
+        if let (Ok(named), Some(known)) = (named(version, uri, headers), known.get())
+            && !known.is_empty()
+            && *named == **known
+        {
+            return Ok(named);
+        }
+        let named = self.check(version, uri, headers)?;
+        // A name is not kept, because a new certificate may lack it.
+        known.get_or_init(|| match without_port(named).is_some_and(is_address) {
+            true => named.into(),
+            false => Box::default(),
+        });
+        Ok(named)
     }
 
     fn is_allowed(&self, authority: &[u8]) -> bool {
@@ -290,6 +316,23 @@ mod tests {
         ] {
             let refused = check(version, target, given);
             assert_eq!(refused, Err(Code::HostForbidden), "{target} {given:?}");
+        }
+    }
+
+    #[test]
+    fn host_1_every_request_of_a_connection_is_checked() {
+        let (hosts, uri) = (AllowedHosts::default(), Uri::from_static("/"));
+        for first in ["127.0.0.1:7400", "localhost"] {
+            let known = OnceLock::new();
+            for host in ["other.example", first, first, "other.example", ""] {
+                let value = HeaderValue::from_static(host);
+                let headers = KnownHeaders {
+                    host: Some(&value),
+                    ..KnownHeaders::default()
+                };
+                let checked = hosts.check_on_connection(&known, Version::HTTP_11, &uri, &headers);
+                assert_eq!(checked.is_ok(), host == first, "{host}");
+            }
         }
     }
 }

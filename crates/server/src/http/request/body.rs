@@ -147,6 +147,10 @@ impl RequestBody {
                     rest = Some(joined);
                 }
             }
+            // An HTTP/1 body that has reached its `Content-Length` needs no further poll.
+            if !self.is_multiplexed && self.incoming.is_end_stream() {
+                break;
+            }
         }
         Ok(Received {
             bytes: rest.map_or(first, BytesMut::freeze),

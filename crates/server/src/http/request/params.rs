@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use hyper::header::{self, HeaderName, HeaderValue};
+use hyper::header::{self, HeaderValue};
 use ringwood_api::error::Code;
 use ringwood_api::json::{Encoding, base64_decode};
 use ringwood_node::{Durability, TTL_SECONDS_MAX, Ttl};
@@ -15,8 +15,8 @@ use super::query::{Query, invalid_parameter, number, percent_decode};
 use crate::http::response::headers::CONTEXT;
 use crate::http::response::problem::{Problem, Result};
 
-const CONSISTENCY: HeaderName = HeaderName::from_static("ringwood-consistency");
-const CONSISTENCY_ALIAS: HeaderName = HeaderName::from_static("x-consistency-level");
+const CONSISTENCY: &str = "ringwood-consistency";
+const CONSISTENCY_ALIAS: &str = "x-consistency-level";
 /// The number of entries in a page if the request has no `limit`.
 pub(crate) const DEFAULT_PAGE_LEN: usize = 100;
 

@@ -7,6 +7,7 @@
 
 use hyper::header::{self, HeaderValue};
 use ringwood_api::error::Code;
+use ringwood_service::ServiceError;
 use ringwood_types::Version;
 
 use super::headers::KnownHeaders;
@@ -106,19 +107,22 @@ pub(crate) fn allow_range(headers: &KnownHeaders<'_>, current: &[u8]) -> bool {
 /// Rejects a write that has a precondition. Ignoring it would overwrite the state that the client
 /// meant to protect.
 pub(crate) fn reject_on_write(headers: &KnownHeaders<'_>) -> Result<()> {
-    let name = match (
-        headers.if_match,
-        headers.if_none_match,
-        headers.if_unmodified_since,
-    ) {
-        (None, None, None) => return Ok(()),
-        (Some(_), ..) => "If-Match",
-        (_, Some(_), _) => "If-None-Match",
-        (.., Some(_)) => "If-Unmodified-Since",
-    };
+    of_write(headers).map_or(Ok(()), |name| Err(unsupported(name).into()))
+}
+
+/// Returns the name of the first precondition of a write.
+#[inline]
+pub(crate) fn of_write(headers: &KnownHeaders<'_>) -> Option<&'static str> {
+    (headers.if_match.and(Some("If-Match")))
+        .or(headers.if_none_match.and(Some("If-None-Match")))
+        .or(headers.if_unmodified_since.and(Some("If-Unmodified-Since")))
+}
+
+/// Returns the error for a write that cannot check the precondition `name`.
+pub(crate) fn unsupported(name: &str) -> ServiceError {
     let detail = format!(
         "{name} cannot be checked atomically with this write; only a write of one key in a strong \
          namespace takes If-Match and If-None-Match"
     );
-    Err(Problem::new(Code::ConditionUnsupported, detail))
+    ServiceError::new(Code::ConditionUnsupported, detail)
 }

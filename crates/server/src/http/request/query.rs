@@ -8,6 +8,7 @@ use std::str::FromStr;
 
 use hyper::{HeaderMap, Uri};
 use ringwood_api::error::Code;
+use ringwood_service::operations::StrongOnly;
 
 use crate::http::response::problem::{Problem, Result};
 
@@ -23,7 +24,9 @@ impl<'a> Query<'a> {
     /// so the query `query_in_header` stands for the header `Ringwood-Query`.
     #[inline]
     pub(crate) fn of(uri: &'a Uri, headers: &'a HeaderMap) -> Self {
-        let query = uri.query();
+        let query @ Some(_) = uri.query() else {
+            return Self { pairs: Vec::new() };
+        };
         let moved =
             query.filter(|&query| matches!(query, "query_in_header" | "query_in_header=true"));
         Self::new(
@@ -58,7 +61,15 @@ impl<'a> Query<'a> {
     }
 
     /// Takes a parameter as UTF-8 text.
+    #[inline]
     pub(crate) fn take(&mut self, name: &str) -> Result<Option<Cow<'a, str>>> {
+        match self.is_empty() {
+            true => Ok(None),
+            false => self.take_text(name),
+        }
+    }
+
+    fn take_text(&mut self, name: &str) -> Result<Option<Cow<'a, str>>> {
         let text = match self.take_bytes(name)? {
             None => return Ok(None),
             Some(Cow::Borrowed(bytes)) => std::str::from_utf8(bytes).ok().map(Cow::Borrowed),
@@ -95,6 +106,24 @@ impl<'a> Query<'a> {
             Some("true" | "1" | "") => Ok(Some(true)),
             Some(_) => Err(invalid_parameter(name, "must be true or false")),
         }
+    }
+
+    /// Takes the parameters `names`, which only a strong namespace has. Calls `decode` if the query
+    /// has one of them.
+    #[inline]
+    pub(crate) fn take_strong_only<T>(
+        &mut self,
+        names: &[&'static str],
+        decode: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> StrongOnly<T> {
+        let known = |pair: &(&str, &str)| names.iter().copied().find(|&name| name == pair.0);
+        let refuse = |name: &str| unsupported(name).error;
+        StrongOnly::new(self.pairs.iter().find_map(known), refuse, || {
+            let decoded = decode(self);
+            // An error can leave some of the parameters.
+            self.pairs.retain(|pair| known(pair).is_none());
+            Ok(decoded?)
+        })
     }
 
     pub(crate) fn is_empty(&self) -> bool {

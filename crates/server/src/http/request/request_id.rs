@@ -47,10 +47,10 @@ impl RequestId {
         std::str::from_utf8(bytes).expect("only visible ASCII is taken")
     }
 
-    pub(crate) fn into_header(self) -> HeaderValue {
+    pub(crate) fn to_header(&self) -> HeaderValue {
         match self {
-            Self::Given(value) => value,
-            Self::Made(digits) => HeaderValue::from_bytes(&digits).expect("digits fit a header"),
+            Self::Given(value) => value.clone(),
+            Self::Made(digits) => HeaderValue::from_bytes(digits).expect("digits fit a header"),
         }
     }
 }

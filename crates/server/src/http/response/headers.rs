@@ -1,9 +1,14 @@
 //! The response headers that several handlers share, and those that report which replicas took part
 //! in a request.
+//!
+//! A header map takes two allocations. Each thread therefore keeps the map of its latest request for
+//! its next response, and `hyper` in turn parses the next request into the map of a response.
 
 use std::borrow::Cow;
+use std::cell::RefCell;
+use std::mem::swap;
 
-use hyper::header::{HeaderName, HeaderValue};
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use ringwood_node::ReplicaAcks;
 
 /// The header that carries the causal context, in responses and in requests.
@@ -12,12 +17,55 @@ pub(crate) const EXPIRES_AT: HeaderName = HeaderName::from_static("ringwood-expi
 pub(crate) const REPLICAS: HeaderName = HeaderName::from_static("ringwood-replicas");
 const HINTS: HeaderName = HeaderName::from_static("ringwood-hints");
 const NODES: HeaderName = HeaderName::from_static("ringwood-replica-nodes");
-const ONE: &str = "1/1";
+/// A larger map is not recycled, because idle connections would keep its memory.
+const SPARE_CAPACITY_MAX: usize = 24;
+
+thread_local! {
+    /// A map without headers, which may have an allocation.
+    static SPARE: RefCell<HeaderMap> = RefCell::default();
+}
+
+/// Empties the `headers` of a request that has its response, and keeps their allocation.
+pub(crate) fn recycle(headers: &mut HeaderMap) {
+    if headers.capacity() <= SPARE_CAPACITY_MAX {
+        headers.clear();
+        reuse(headers);
+    }
+}
+
+/// Exchanges `headers`, which must be empty, for this thread's spare map.
+#[inline]
+pub(super) fn reuse(headers: &mut HeaderMap) {
+    debug_assert!(headers.is_empty());
+    SPARE.with_borrow_mut(|spare| swap(spare, headers));
+}
+
+/// Formats a number. `HeaderValue::from` would allocate twice.
+pub(crate) fn decimal(number: u64) -> HeaderValue {
+    digits(number, false)
+}
+
+/// Formats a number in decimal, optionally in quotes.
+pub(super) fn digits(mut number: u64, is_quoted: bool) -> HeaderValue {
+    const END: usize = 21;
+    let (mut text, mut start) = ([b'"'; END + 1], END);
+    while number > 0 || start == END {
+        start -= 1;
+        text[start] = b'0' + (number % 10) as u8;
+        number /= 10;
+    }
+    let quote_len = usize::from(is_quoted);
+    let text = &text[start - quote_len..END + quote_len];
+    HeaderValue::from_bytes(text).expect("digits are valid in a header")
+}
 
 /// Formats the number of replicas that responded and the total, such as `2/3`.
 pub(crate) fn replica_count(acks: &ReplicaAcks) -> Cow<'static, str> {
     match acks.counts() {
-        (1, 1) => ONE.into(),
+        (1, 1) => "1/1".into(),
+        (1, 3) => "1/3".into(),
+        (2, 3) => "2/3".into(),
+        (3, 3) => "3/3".into(),
         (responded, total) => format!("{responded}/{total}").into(),
     }
 }
@@ -27,20 +75,42 @@ pub(crate) fn hint_count(acks: &ReplicaAcks) -> Option<usize> {
     Some(acks.hints()).filter(|&hints| hints > 0)
 }
 
-/// Returns the headers with the replica count, the replica names and the hint count.
-pub(crate) fn replica_headers(
-    acks: &ReplicaAcks,
-) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+/// Adds the headers with the replica count, the replica names and the hint count.
+pub(crate) fn add_replicas(headers: &mut HeaderMap, acks: &ReplicaAcks) {
     let count = match replica_count(acks) {
         Cow::Borrowed(text) => HeaderValue::from_static(text),
         Cow::Owned(text) => HeaderValue::try_from(text).expect("digits are valid in a header"),
     };
+    headers.append(REPLICAS, count);
     // Operators choose node names. The header is omitted if the names are not valid in one.
-    let names = acks
-        .names()
-        .and_then(|names| HeaderValue::try_from(names.join(",")).ok());
-    let hints = hint_count(acks).map(|hints| (HINTS, HeaderValue::from(hints)));
-    std::iter::once((REPLICAS, count))
-        .chain(names.map(|names| (NODES, names)))
-        .chain(hints)
+    if let Some(names) = acks.names()
+        && let Ok(names) = HeaderValue::try_from(names.join(","))
+    {
+        headers.append(NODES, names);
+    }
+    if let Some(hints) = hint_count(acks) {
+        headers.append(HINTS, hints.into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_of_any_length_are_formatted() {
+        for number in [0, 9, 10, 4711, u64::MAX] {
+            assert_eq!(decimal(number), number.to_string());
+            assert_eq!(digits(number, true), format!("\"{number}\""));
+        }
+    }
+
+    #[test]
+    fn recycled_map_keeps_its_allocation_and_no_header() {
+        let mut request = HeaderMap::from_iter([(CONTEXT, decimal(1)), (CONTEXT, decimal(2))]);
+        let mut response = HeaderMap::new();
+        recycle(&mut request);
+        reuse(&mut response);
+        assert!(response.is_empty() && response.capacity() > 0);
+    }
 }

@@ -29,8 +29,8 @@ pub(crate) fn respond(
 ) -> Response<ResponseBody> {
     let mut text = to_vec(body, capacity);
     text.push(b'\n');
-    let mut response = Response::new(ResponseBody::from(Bytes::from(text)));
-    *response.status_mut() = status;
+    let mut response = super::empty(status);
+    *response.body_mut() = Bytes::from(text).into();
     response.headers_mut().insert(
         header::CONTENT_TYPE,
         HeaderValue::from_static("application/json"),

@@ -6,14 +6,14 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use hyper::header::{self, HeaderName, HeaderValue};
+use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 use hyper::{Response, StatusCode};
 use ringwood_api::error::{Code, ProblemBody};
 use ringwood_service::ServiceError;
 use ringwood_service::data::Missing;
 use serde::Serialize;
 
-use super::headers::{CONTEXT, replica_headers};
+use super::headers::{CONTEXT, add_replicas};
 use crate::http::transport::response_body::ResponseBody;
 
 /// The result of a handler. The error is boxed to keep the successful case small.
@@ -23,7 +23,7 @@ pub(crate) type Result<T, E = Box<Problem>> = std::result::Result<T, E>;
 #[derive(Clone, Debug)]
 pub(crate) struct Problem {
     pub(crate) error: ServiceError,
-    headers: Vec<(HeaderName, HeaderValue)>,
+    pub(super) headers: HeaderMap,
     /// A JSON object with the extension members of the body, or empty.
     extensions: Vec<u8>,
 }
@@ -32,7 +32,7 @@ impl From<ServiceError> for Box<Problem> {
     fn from(error: ServiceError) -> Self {
         Self::new(Problem {
             error,
-            headers: Vec::new(),
+            headers: HeaderMap::new(),
             extensions: Vec::new(),
         })
     }
@@ -61,9 +61,9 @@ impl Problem {
         if let Some(context) = &missing.context {
             let context =
                 HeaderValue::from_str(context.as_str()).expect("base64 is valid in a header");
-            problem.headers.push((CONTEXT, context));
+            problem.headers.append(CONTEXT, context);
         }
-        problem.headers.extend(replica_headers(&missing.acks));
+        add_replicas(&mut problem.headers, &missing.acks);
         problem
     }
 
@@ -74,7 +74,7 @@ impl Problem {
     }
 
     pub(crate) fn header(mut self: Box<Self>, name: HeaderName, value: HeaderValue) -> Box<Self> {
-        self.headers.push((name, value));
+        self.headers.append(name, value);
         self
     }
 
@@ -122,7 +122,9 @@ impl Problem {
                 HeaderValue::from(seconds.unwrap_or(u16::MAX)),
             );
         }
-        headers.extend(self.headers);
+        for (name, value) in &self.headers {
+            headers.append(name, value.clone());
+        }
         response
     }
 }

@@ -187,9 +187,4 @@ impl Action {
             RawPut | RawDelete | JsonPut | JsonDelete | CounterIncrement | CounterDelete
         )
     }
-
-    /// Returns whether the action has one handler for eventual namespaces and one for strong ones.
-    pub(crate) const fn depends_on_mode(self) -> bool {
-        self.checks_preconditions() || matches!(self, Self::Scan | Self::Batch | Self::CounterGet)
-    }
 }

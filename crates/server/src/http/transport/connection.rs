@@ -32,6 +32,7 @@ use crate::http::transport::response_body::ResponseBody;
 use crate::http::transport::response_budget::ResponseBudget;
 use crate::http::transport::socket::{Socket, SocketHandle};
 use crate::http::transport::timeouts::{ConnectionMonitor, Verdict, check_interval};
+use crate::http::transport::when_woken::when_woken;
 
 pub use ringwood_service::Stage;
 
@@ -146,25 +147,33 @@ where
                 _ => ended.map(|result| result.map_or(End::Refused, |()| End::Done)),
             }
         });
-        tokio::select! {
+        let signal = when_woken(async {
+            tokio::select! {
+                biased;
+                changed = stage.changed() => Some(changed),
+                () = alarm.as_mut() => None,
+            }
+        });
+        let stage_change = tokio::select! {
             biased;
             end = exchange => return end,
-            changed = stage.changed() => {
-                let now = *stage.borrow_and_update();
-                if changed.is_err() || now == Stage::Closed {
-                    return End::Done;
-                }
-                connection.as_mut().graceful_shutdown();
+            change = signal => change,
+        };
+        if let Some(changed) = stage_change {
+            if changed.is_err() || *stage.borrow_and_update() == Stage::Closed {
+                return End::Done;
             }
-            () = alarm.as_mut() => match monitor.verdict(limits) {
-                Verdict::Continue(wait) => alarm.as_mut().reset(Instant::now() + wait),
-                Verdict::CloseIdle if !retired => {
-                    retired = true;
-                    connection.as_mut().graceful_shutdown();
-                    alarm.as_mut().reset(Instant::now() + LINGER_TIME);
-                }
-                Verdict::CloseIdle | Verdict::Abort => return End::Done,
-            },
+            connection.as_mut().graceful_shutdown();
+            continue;
+        }
+        match monitor.verdict(limits) {
+            Verdict::Continue(wait) => alarm.as_mut().reset(Instant::now() + wait),
+            Verdict::CloseIdle if !retired => {
+                retired = true;
+                connection.as_mut().graceful_shutdown();
+                alarm.as_mut().reset(Instant::now() + LINGER_TIME);
+            }
+            Verdict::CloseIdle | Verdict::Abort => return End::Done,
         }
     }
 }

@@ -13,15 +13,14 @@ use ring::digest;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_node::large::{self, Sealed, UploadOptions};
 use ringwood_node::{Namespace, Put};
-use ringwood_strong::model::{Check, LeaseId, OpResult};
+use ringwood_strong::model::{Check, LeaseId};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::{Large, Steps, WINDOW, memory_exhausted, task_failed};
 use crate::admission::ChunkMemory;
-use crate::auth::{Extent, Extents};
 use crate::context::RequestContext;
-use crate::data::{Committed, Strong, StrongWrite, WriteOptions, Written};
+use crate::data::{Applied, Strong, StrongWrite, WriteOptions, Written};
 use crate::error::{Result, ServiceError};
 
 /// The bytes of a value as they arrive from a client.
@@ -35,73 +34,11 @@ pub trait ValueSource: Send {
 #[derive(Clone, Debug)]
 pub struct Upload {
     /// The size of the value in bytes, if the client has announced it.
-    pub len: Option<u64>,
-    put: Put,
+    pub(crate) len: Option<u64>,
+    pub(crate) put: Put,
     pub(crate) write: StrongWrite,
-    lease: Option<LeaseId>,
-    checks: Vec<Check>,
-}
-
-/// The result of an upload, in the form of the namespace's mode.
-#[derive(Clone, Debug)]
-pub enum Uploaded {
-    /// The result in an eventual namespace.
-    Eventual(Written),
-    /// The result in a strong namespace.
-    Strong(Committed<OpResult>),
-}
-
-impl Upload {
-    /// Describes an upload to an eventual namespace.
-    #[must_use]
-    pub fn eventual(put: Put, options: WriteOptions) -> Self {
-        let write = StrongWrite {
-            options,
-            idempotency_key: None,
-        };
-        Self::strong(put, None, Vec::new(), write)
-    }
-
-    /// Describes an upload to a strong namespace, whose key must pass all `checks`.
-    #[must_use]
-    pub fn strong(
-        put: Put,
-        lease: Option<LeaseId>,
-        checks: Vec<Check>,
-        write: StrongWrite,
-    ) -> Self {
-        Self {
-            len: None,
-            put,
-            write,
-            lease,
-            checks,
-        }
-    }
-
-    /// Returns the key and the lease, for which the caller needs rights.
-    pub(crate) fn extents(&self) -> impl Extents<'_> {
-        std::iter::once(Extent::Key(&self.put.key)).chain(self.lease.map(Extent::Lease))
-    }
-}
-
-#[allow(clippy::missing_errors_doc, reason = "only a bug leads to an error")]
-impl Uploaded {
-    /// Returns the result of an upload to an eventual namespace.
-    pub fn into_eventual(self) -> Result<Written> {
-        match self {
-            Self::Eventual(written) => Ok(written),
-            Self::Strong(_) => Err(ServiceError::unexpected_write_reply()),
-        }
-    }
-
-    /// Returns the result of an upload to a strong namespace.
-    pub fn into_strong(self) -> Result<Committed<OpResult>> {
-        match self {
-            Self::Strong(done) => Ok(done),
-            Self::Eventual(_) => Err(ServiceError::unexpected_write_reply()),
-        }
-    }
+    pub(crate) lease: Option<LeaseId>,
+    pub(crate) checks: Vec<Check>,
 }
 
 impl Large<'_> {
@@ -119,7 +56,7 @@ impl Large<'_> {
         upload: Upload,
         (source, memory): (&mut impl ValueSource, ChunkMemory<'_>),
         authorize: impl Fn() -> Result<()>,
-    ) -> Result<Uploaded> {
+    ) -> Result<Applied> {
         let steps = Steps::new(self, &context.deadline);
         let mut cutter = Cutter {
             source,
@@ -187,7 +124,7 @@ impl Large<'_> {
         upload: Upload,
         sealed: &Sealed,
         digest: Option<Bytes>,
-    ) -> Result<Uploaded> {
+    ) -> Result<Applied> {
         let Upload {
             mut put,
             write,
@@ -202,12 +139,12 @@ impl Large<'_> {
             } = write.options;
             let step = sealed.put(consistency.for_read(namespace.policy()), durability);
             let reply = self.backend.complete(step, &context.deadline).await?;
-            return Written::from_reply(reply).map(Uploaded::Eventual);
+            return Written::from_reply(reply).map(Applied::Eventual);
         }
         put.value = digest.unwrap_or_default();
         let strong = Strong::new(self.backend, self.waiters, sealed.namespace())?;
         let done = strong.commit_upload(context, sealed, put, (lease, &checks), write);
-        done.await.map(Uploaded::Strong)
+        done.await.map(Applied::Strong)
     }
 }
 

@@ -1,7 +1,8 @@
 //! [`Connection`]: runs the requests of one Redis client, in order.
 //!
 //! Consecutive data commands that the client may send run as one program, so a pipeline costs one
-//! log entry and one sync. Every other request goes to `step`, and through the [`Session`].
+//! log entry and one sync. A batch of `GET`s on a sole voter usually needs no program. Every other
+//! request goes to `step`, and through the [`Session`].
 
 mod step;
 
@@ -9,8 +10,9 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use bytes::Buf;
 use ringwood_api::error::Code;
-use ringwood_redis::command::Command;
+use ringwood_redis::command::{Command, Id};
 use ringwood_redis::resp::{Output, Protocol, Reply};
 use ringwood_redis::session::{ClientInfo, Request, Session};
 use tokio::time::Instant;
@@ -26,6 +28,8 @@ use crate::gate::Pass;
 
 /// A connection keeps room for this many requests between two batches.
 const REQUESTS_KEPT: usize = 64;
+/// A batch of direct reads ends once this many bytes of replies are waiting.
+const DIRECT_OUTPUT_LEN: usize = 256 << 10;
 
 /// The state of one client.
 pub struct Connection<'a> {
@@ -129,14 +133,23 @@ impl<'a> Connection<'a> {
         let is_data = !self.batch.is_empty();
         let mut flow = Flow::Continue;
         if is_data {
-            let done = self.pipeline(context, output).await;
+            let direct = self.get_directly(output);
+            let done = match direct {
+                0 => self.pipeline(context, output).await,
+                done => done,
+            };
             self.window = match done < self.batch.len() {
+                // A key needs a program, which should take the rest of the batch too.
+                true if direct > 0 && output.remaining() < DIRECT_OUTPUT_LEN => self.window,
                 true => 2 * done + 1,
                 false => self.window.saturating_mul(2),
             };
-            for command in self.batch.drain(..).skip(done).rev() {
+            while self.batch.len() > done
+                && let Some(command) = self.batch.pop()
+            {
                 requests.push_front(Ok(command));
             }
+            self.batch.clear();
         } else if let Some(request) = requests.pop_front() {
             // The box keeps the future of an ordinary command small.
             flow = Box::pin(self.step(context, request, output)).await;
@@ -183,6 +196,38 @@ impl<'a> Connection<'a> {
 
     fn caller_of(&self, principal: Principal) -> Caller {
         Caller::new(principal, Some(self.address), context::Protocol::Redis)
+    }
+
+    /// Answers the first commands of a batch of `GET`s from the engine's memory, and returns how many
+    /// have a reply. Errors and the audit log are left to [`Connection::pipeline`].
+    fn get_directly(&self, output: &mut Output) -> usize {
+        let backend = self.redis.backend;
+        let are_gets = self
+            .batch
+            .iter()
+            .all(|command| command.spec().id == Id::Get);
+        if !are_gets || self.alone > 0 || self.redis.gate.has_audit_log() {
+            return 0;
+        }
+        let Ok(_permit) = backend.admission.admit() else {
+            return 0;
+        };
+        let mut left = self.batch.len();
+        let answer = |value: Option<&[u8]>| {
+            match value {
+                Some(value) => output.push_bulk(value, left),
+                None => output.push(Reply::Null, self.protocol()),
+            }
+            left -= 1;
+            output.remaining() < DIRECT_OUTPUT_LEN
+        };
+        let keys = self.batch.iter().map(|command| &command.args()[1][..]);
+        let (strong, name) = (
+            &backend.replication.strong,
+            self.session.database().namespace(),
+        );
+        let done = (backend.node).in_namespace(name, |one| strong.read_values(one, keys, answer));
+        done.unwrap_or(0)
     }
 
     /// Runs the first commands of the batch, and returns how many have a reply.

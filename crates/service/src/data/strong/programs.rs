@@ -136,18 +136,25 @@ impl Strong<'_> {
         then: Vec<Operation>,
         watched: &[Watched],
     ) -> Result<Verdict> {
-        let conditions = watched.iter().cloned();
-        let conditions = conditions.map(|Watched { key, check }| Condition::Key { key, check });
-        let transaction = Transaction {
-            conditions: conditions.collect(),
-            then,
-            ..Transaction::default()
-        };
         let mut deadline = context.deadline;
-        if !transaction.is_read_only() {
+        if !then.iter().all(Operation::is_read_only) {
             Admission::throttle_write(&self.backend.node, &mut deadline).await;
         }
-        match self.call(Request::Transact(transaction), &deadline).await? {
+        let response = {
+            let conditions = watched.iter().cloned();
+            let conditions = conditions.map(|Watched { key, check }| Condition::Key { key, check });
+            let transaction = Transaction {
+                conditions: conditions.collect(),
+                then,
+                ..Transaction::default()
+            };
+            let (strong, request) = (
+                &self.backend.replication.strong,
+                Request::Transact(transaction),
+            );
+            strong.execute(self.namespace, request, None, &deadline)
+        };
+        match response.await? {
             Response::Verdict(verdict) => Ok(verdict),
             _ => Err(ServiceError::unexpected_write_reply()),
         }

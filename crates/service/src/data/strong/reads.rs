@@ -13,6 +13,7 @@ use ringwood_strong::client::{
     Request, Response, ScanPage, ScanRequest, WatchCursor, WatchPage, WatchRequest,
 };
 use ringwood_strong::model::{self, KeyRange, ReadMode, Record, Revision};
+use ringwood_types::NamespaceId;
 
 use super::Strong;
 use super::kinds::require_value;
@@ -39,6 +40,8 @@ pub struct ReadOptions {
 #[derive(Clone, Debug)]
 pub struct KeyState {
     key: Bytes,
+    /// The namespace that was read. Revisions start again in a new namespace of the same name.
+    pub namespace: NamespaceId,
     /// The value and its metadata, if the key exists.
     pub record: Option<Record>,
     /// The revision of the key's shard at the time of the read.
@@ -99,6 +102,7 @@ impl Strong<'_> {
                 require_value(record.as_ref())?;
                 Ok(KeyState {
                     key,
+                    namespace: self.namespace.id(),
                     record,
                     revision,
                     is_stale: matches!(mode, ReadMode::Stale { .. }),

@@ -50,7 +50,7 @@ pub struct Committed<T> {
 
 impl<T> Committed<T> {
     /// Replaces the result.
-    pub(super) fn with<U>(self, result: U) -> Committed<U> {
+    pub(crate) fn with<U>(self, result: U) -> Committed<U> {
         Committed {
             result,
             revision: self.revision,

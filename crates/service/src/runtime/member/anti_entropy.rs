@@ -134,12 +134,11 @@ pub(super) async fn run_intent_tasks(
             Some(_) = running.join_next() => {}
             _ = stopped.wait_for(Option::is_some) => return,
         }
-        let start = Instant::now();
-        let (here, now) = (node.clone(), driver.time(start));
+        let (here, now) = (node.clone(), driver.time(Instant::now()));
         let due = move || std::iter::from_fn(|| here.intents().next_task(now)).collect::<Vec<_>>();
         for task in spawn_blocking(due).await.unwrap_or_default() {
-            let (driver, until) = (Arc::clone(&driver), start + task.deadline().since(now));
-            running.spawn(async move { driver.drive(task, until).await });
+            let (driver, until) = (Arc::clone(&driver), task.deadline());
+            running.spawn(async move { driver.coordinate(task, (now, until), 1).await });
         }
     }
 }

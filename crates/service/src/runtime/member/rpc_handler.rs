@@ -32,48 +32,9 @@ pub(super) struct MemberRpcHandler {
 }
 
 impl MemberRpcHandler {
-    async fn call_cluster_task<T>(
-        &self,
-        command: impl FnOnce(oneshot::Sender<T>) -> ClusterCommand,
-    ) -> Option<T> {
-        let (answer, answered) = oneshot::channel();
-        self.commands.send(command(answer)).ok()?;
-        answered.await.ok()
-    }
-}
-
-impl RpcHandler for MemberRpcHandler {
-    /// Admits every authenticated peer. Requests from a removed node or an earlier epoch are
-    /// rejected individually, with a specific reason.
-    fn admit(&self, peer: &Identity) -> Result<(), Refusal> {
-        if let Some(node) = peer.node.filter(|_| !peer.address.is_empty()) {
-            let address = peer.address.clone();
-            // If the cluster task has ended, the program is shutting down.
-            let _ = self
-                .commands
-                .send(ClusterCommand::Input(Input::PeerAddress { node, address }));
-        }
-        Ok(())
-    }
-
-    async fn handle_request(&self, from: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
+    /// Handles a request that does not come from a quorum coordinator.
+    async fn handle_other(&self, from: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
         match kind {
-            Kind::Replica
-            | Kind::ReplicaBatch
-            | Kind::TimedReplica
-            | Kind::TimedReplicaBatch
-            | Kind::Pull
-            | Kind::ScrubRequest
-            | Kind::UploadProbe
-            | Kind::HandOver
-            | Kind::ShippingRequest
-                if !self.node.admits_peer(from) =>
-            {
-                None
-            }
-            Kind::Replica | Kind::ReplicaBatch | Kind::TimedReplica | Kind::TimedReplicaBatch => {
-                self.driver.serve_peer(from, kind, payload).await
-            }
             Kind::Propose => {
                 let propose = ProposeRequest::decode(&payload).ok()?;
                 let command = |answer| ClusterCommand::ForwardedProposal(from, propose, answer);
@@ -165,6 +126,53 @@ impl RpcHandler for MemberRpcHandler {
                 Some(statuses.ok()?.ok()?.to_vec())
             }
             _ => None,
+        }
+    }
+
+    async fn call_cluster_task<T>(
+        &self,
+        command: impl FnOnce(oneshot::Sender<T>) -> ClusterCommand,
+    ) -> Option<T> {
+        let (answer, answered) = oneshot::channel();
+        self.commands.send(command(answer)).ok()?;
+        answered.await.ok()
+    }
+}
+
+impl RpcHandler for MemberRpcHandler {
+    /// Admits every authenticated peer. Requests from a removed node or an earlier epoch are
+    /// rejected individually, with a specific reason.
+    fn admit(&self, peer: &Identity) -> Result<(), Refusal> {
+        if let Some(node) = peer.node.filter(|_| !peer.address.is_empty()) {
+            let address = peer.address.clone();
+            // If the cluster task has ended, the program is shutting down.
+            let _ = self
+                .commands
+                .send(ClusterCommand::Input(Input::PeerAddress { node, address }));
+        }
+        Ok(())
+    }
+
+    async fn handle_request(&self, from: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
+        match kind {
+            Kind::Replica
+            | Kind::ReplicaBatch
+            | Kind::TimedReplica
+            | Kind::TimedReplicaBatch
+            | Kind::Pull
+            | Kind::ScrubRequest
+            | Kind::UploadProbe
+            | Kind::HandOver
+            | Kind::ShippingRequest
+                if !self.node.admits_peer(from) =>
+            {
+                None
+            }
+            Kind::Replica | Kind::ReplicaBatch | Kind::TimedReplica | Kind::TimedReplicaBatch => {
+                self.driver.serve_peer(from, kind, payload).await
+            }
+            // The box keeps the futures of replica requests small.
+            _ => Box::pin(self.handle_other(from, kind, payload)).await,
         }
     }
 

@@ -17,14 +17,14 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ringwood_node::{
-    CancelReads, PeerReply, PeerRequest, ReplicaExecution, ReplyBatch, RequestBatch, RequestTerms,
-    TimedBatch, TimedRequest,
+    CancelReads, PeerReply, PeerRequest, ReplicaCall, ReplicaExecution, ReplyBatch, RequestBatch,
+    RequestTerms, TimedBatch, TimedRequest,
 };
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
 use ringwood_wire::{Encoded, Kind};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
 use super::{Overdue, ReplicationDriver};
 use crate::telemetry::{Page, label};
@@ -32,10 +32,10 @@ use crate::telemetry::{Page, label};
 /// How long a request may stay queued if its coordinator's deadline is unknown or does not apply.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A coordinator on another node.
+/// A coordinator, with its node.
 type CoordinatorId = (NodeId, u64);
 
-/// The queued reads of other nodes, and the counts of dropped requests.
+/// The queued reads, and the counts of the dropped requests of other nodes.
 #[derive(Debug, Default)]
 pub(super) struct QueuedRequests {
     /// Each queued read holds a receiver. Dropping the sender cancels the coordinator's reads.
@@ -55,12 +55,13 @@ impl ReplicationDriver {
     /// Executes a replica request or a batch from another node, and returns the encoded response.
     /// Returns `None` if the message has another kind or is malformed.
     pub async fn serve_peer(&self, from: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Vec<u8>> {
-        // `decode` frees the payload before the request waits.
+        // `decode` frees the payload before the request waits. The boxes keep the future of a
+        // batch small.
         Some(match kind {
-            Kind::Replica => self.serve_one(from, decode(payload)?, None).await,
+            Kind::Replica => Box::pin(self.serve_one(from, decode(payload)?, None)).await,
             Kind::TimedReplica => {
                 let TimedRequest { terms, request } = decode(payload)?;
-                (self.serve_one(from, request.into_owned(), Some(terms))).await
+                Box::pin(self.serve_one(from, request.into_owned(), Some(terms))).await
             }
             Kind::ReplicaBatch => self.serve_batch(from, decode(payload)?, &[]).await.to_vec(),
             Kind::TimedReplicaBatch => {
@@ -74,6 +75,27 @@ impl ReplicationDriver {
     /// Drops the queued reads of a coordinator on the node `from`.
     pub fn cancel_reads(&self, from: NodeId, CancelReads { coordinator }: CancelReads) {
         self.queued.lock().remove(&(from, coordinator));
+    }
+
+    /// Completes a deferred request of a coordinator on this node, unless it is a cancelled read.
+    pub(super) async fn complete_local(
+        &self,
+        call: ReplicaCall,
+        serving: ReplicaExecution,
+    ) -> PeerReply {
+        let is_read = serving.queued_request().is_some_and(PeerRequest::is_read);
+        let coordinator = (self.node.identity().node, call.coordinator());
+        let until = self.instant(call.until);
+        let mut read = is_read.then(|| self.queued.register(coordinator));
+        tokio::select! {
+            biased;
+            Some(_) = async { Some(read.as_mut()?.cancel.changed().await) } => {
+                PeerReply::Failed(Failure::Overloaded)
+            }
+            reply = self.await_reply(serving, until, Overdue::Drop) => reply,
+            // A hung log must not keep the request in memory. It may have taken effect.
+            () = sleep_until(until) => PeerReply::Failed(Failure::NoResponse),
+        }
     }
 
     async fn serve_one(

@@ -3,7 +3,6 @@
 //! A panic in the driver or in one of its jobs does not affect eventual namespaces. The task drops
 //! the driver and starts a new one from the disk, which to the groups is a crash of this node.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -17,7 +16,7 @@ use ringwood_node::{Node, Strong};
 use ringwood_protocol::Time;
 use ringwood_redis::interpreter::Redis;
 use ringwood_strong::client::Outcome;
-use ringwood_strong::driver::{ClientId, Effect, Input, JobResult, Settings};
+use ringwood_strong::driver::{ClientId, Effect, IdMap, Input, JobResult, Settings};
 use ringwood_strong::group::DirectReads;
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, JoinSet, spawn_blocking, yield_now};
@@ -52,7 +51,7 @@ pub(super) struct Task {
     messages: Receiver,
     /// The messages of this turn.
     received: Vec<Message>,
-    replies: BTreeMap<ClientId, oneshot::Sender<Outcome>>,
+    replies: IdMap<ClientId, oneshot::Sender<Outcome>>,
     /// The engine batch in flight.
     ticket: Option<Ticket>,
     jobs: JoinSet<JobResult>,
@@ -69,7 +68,7 @@ impl Task {
         Self {
             messages,
             received: Vec::new(),
-            replies: BTreeMap::new(),
+            replies: IdMap::default(),
             ticket: None,
             jobs: JoinSet::new(),
             cluster,

@@ -17,7 +17,7 @@ use super::restored::Contents;
 use super::{INVARIANT, Step, World};
 use crate::history::OpId;
 use crate::queue::Moment;
-use crate::world::{Drive, Running};
+use crate::world::Outcome;
 
 /// The first id of a task's request to the replicas. Lower ids belong to the clients' history.
 const FIRST_REQUEST: u64 = 1 << 63;
@@ -166,16 +166,20 @@ impl World {
 
     pub(in crate::world) fn execute_for_task(&mut self, member: usize, op: OpId, step: Execution) {
         let (now, deadline) = (self.time(), self.time().after(REQUEST_TIMEOUT));
-        let drive = match step {
-            Execution::Reply(reply) => return self.reply_to_task(op, reply),
-            Execution::Blocking(step) => return self.execute_for_task(member, op, step.run()),
+        let (request, answered) = ((member, op), Outcome::Answered);
+        match step {
+            Execution::Reply(reply) => self.reply_to_task(op, reply),
+            Execution::Blocking(step) => self.execute_for_task(member, op, step.run()),
             Execution::Pending(_) => unreachable!("no simulated cluster has a single replica"),
-            Execution::ReplicatedKey(step) => Drive::Step(Box::new(step.begin(now, deadline))),
-            Execution::ReplicatedScan(step) => Drive::Step(Box::new(step.begin(now, deadline))),
-            Execution::ReplicatedBatch(step) => Drive::Step(Box::new(step.begin(now, deadline))),
-        };
-        let at = (member, self.members[member].life);
-        self.running.insert(op, Running { at, drive });
-        self.drive(op);
+            Execution::ReplicatedKey(step) => {
+                self.run_coordinator(request, step.begin(now, deadline), deadline, answered);
+            }
+            Execution::ReplicatedScan(step) => {
+                self.run_coordinator(request, step.begin(now, deadline), deadline, answered);
+            }
+            Execution::ReplicatedBatch(step) => {
+                self.run_coordinator(request, step.begin(now, deadline), deadline, answered);
+            }
+        }
     }
 }

@@ -7,7 +7,7 @@ const GROUP: GroupId = GroupId {
     namespace: NamespaceId::new(2),
     shard: 0,
 };
-const KEY: CallKey = (1, 0);
+const KEY: CallKey = (1, None);
 const PEER: NodeId = NodeId::new(9);
 const DEADLINE: Time = Time::from_micros(5_000_000);
 
@@ -22,7 +22,7 @@ fn put(idempotency_key: Option<&'static str>) -> ShardRequest {
 /// Gives each attempt the next of `errors`, or no response for `None`, and returns the result.
 fn outcome(request: ShardRequest, errors: &[Option<Error>]) -> Error {
     let mut calls = Calls::default();
-    calls.add(KEY.0, GROUP, request, Durability::Synced, DEADLINE);
+    calls.add(KEY, GROUP, request, Durability::Synced, DEADLINE);
     for (id, error) in (0..).zip(errors) {
         assert_eq!(mem::take(&mut calls.ready), [KEY]);
         calls.begin(Time::ZERO, KEY, (id, PEER), true);
@@ -71,17 +71,17 @@ fn large_request_waits_until_its_peer_has_answered_earlier_ones() {
     let transaction = Transaction::of(Operation::put("k".into(), value));
     let large = ShardRequest::Transact { transaction };
     for (client, request) in (1..).zip([large.clone(), large, put(None)]) {
-        calls.add(client, GROUP, request, Durability::Synced, DEADLINE);
+        calls.add((client, None), GROUP, request, Durability::Synced, DEADLINE);
     }
     let may_forward = |calls: &Calls| {
-        [2, 3].map(|client| calls.may_forward(calls.get((client, 0)).unwrap(), PEER))
+        [2, 3].map(|client| calls.may_forward(calls.get((client, None)).unwrap(), PEER))
     };
     calls.begin(Time::ZERO, KEY, (1, PEER), true);
     assert_eq!(may_forward(&calls), [false, true]);
     calls.on_response(Time::ZERO, (1, PEER), Err(Error::NotLeader));
     assert_eq!(may_forward(&calls), [true, true]);
     calls.begin(Time::ZERO, KEY, (2, PEER), true);
-    calls.cancel(KEY.0);
+    calls.cancel(KEY);
     assert!(calls.forwarded.is_empty());
 }
 
@@ -89,7 +89,7 @@ fn large_request_waits_until_its_peer_has_answered_earlier_ones() {
 fn only_a_repeatable_request_is_sent_again() {
     for (key, expected) in [(None, 0), (Some("i"), 4)] {
         let mut calls = Calls::default();
-        calls.add(KEY.0, GROUP, put(key), Durability::Synced, DEADLINE);
+        calls.add(KEY, GROUP, put(key), Durability::Synced, DEADLINE);
         calls.begin(Time::ZERO, KEY, (1, PEER), true);
         let mut resent = 0;
         while let Some(at) = calls.next_deadline() {
@@ -108,13 +108,13 @@ fn only_a_program_that_writes_is_given_an_idempotency_key() {
     };
     for (request, changes) in [(run(false), true), (run(true), false), (put(None), false)] {
         let mut calls = Calls::default();
-        calls.add(KEY.0, GROUP, request.clone(), Durability::Synced, DEADLINE);
+        calls.add(KEY, GROUP, request.clone(), Durability::Synced, DEADLINE);
         let first = calls
             .make_repeatable(KEY, || "first".into())
             .unwrap()
             .request
             .clone();
-        assert_eq!(first != request, changes);
+        assert_eq!(*first != request, changes);
         assert_eq!(
             calls
                 .make_repeatable(KEY, || "second".into())

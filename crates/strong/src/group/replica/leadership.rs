@@ -2,6 +2,7 @@
 //! target, reporting it, and handing over.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_protocol::Time;
@@ -147,11 +148,13 @@ impl Replica {
             return;
         };
         let members = self.raft.members();
-        leadership.paused.retain(|_, pause| now < pause.until);
-        leadership.full.retain(|_, until| raft_now < *until);
-        (leadership.snapshots).retain(|&to, one| members.contains(to) && !one.is_over(now));
-        let snapshots = leadership.snapshots.iter_mut();
-        let steps: Vec<_> = snapshots.map(|(&to, one)| (to, one.on_time(now))).collect();
+        let mut receivers = Vec::new();
+        if leadership.paused.len() + leadership.full.len() + leadership.snapshots.len() > 0 {
+            leadership.paused.retain(|_, pause| now < pause.until);
+            leadership.full.retain(|_, until| raft_now < *until);
+            (leadership.snapshots).retain(|&to, one| members.contains(to) && !one.is_over(now));
+            receivers.extend(leadership.snapshots.keys().copied());
+        }
         if leadership.report.take_if(|(_, at)| *at <= now).is_some() {
             leadership.is_on_target = false;
         }
@@ -171,8 +174,8 @@ impl Replica {
         let starts = may_start && leadership.preload != Preload::Running;
         leadership.is_serving |= starts;
         let steers = leadership.is_serving && !leadership.is_on_target;
-        for (to, step) in steps {
-            self.continue_snapshot(to, step, turn);
+        for to in receivers {
+            self.continue_snapshot(to, turn);
         }
         if starts {
             let led = self.call_shard(turn, false, |shard, context, out| shard.lead(context, out));
@@ -224,12 +227,11 @@ impl Replica {
         lacks_space(members.voters()) || lacks_space(members.outgoing())
     }
 
-    /// Appends a command to the log.
-    pub(super) fn stage(&mut self, command: Command<'_>, is_buffered: bool, turn: &mut Turn<'_>) {
+    /// Appends an encoded command to the log.
+    pub(super) fn stage(&mut self, data: Arc<[u8]>, is_buffered: bool, turn: &mut Turn<'_>) {
         let Some(leadership) = &mut self.leadership else {
             return;
         };
-        let data = command.encode();
         leadership.unapplied_len += log::ENTRY_OVERHEAD + data.len();
         leadership.has_staged = true;
         if let Some(index) = self.raft.stage(data) {
@@ -256,7 +258,7 @@ impl Replica {
         }
         if epoch > applied.epoch {
             leadership.retargeted = last.next();
-            return self.stage(Command::Retarget { epoch }, false, turn);
+            return self.stage(Command::encode_retarget(epoch), false, turn);
         }
         leadership.damaged.retain(|&one| members.contains(one));
         let situation = Situation {

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use ringwood_protocol::raft::{self, Index, Input, Role};
+use ringwood_protocol::topology::Feature;
 use ringwood_types::NodeId;
 
 use super::super::interface::Output;
@@ -50,9 +51,10 @@ impl Replica {
                 (leadership.paused.entry(from)).or_insert(Pause { until, beat_at });
             }
             (Body::Receipt { receipt }, Some(leadership)) => {
-                let snapshot = leadership.snapshots.get_mut(&from);
-                let step = snapshot.and_then(|one| one.on_receipt(now, receipt));
-                self.continue_snapshot(from, step, turn);
+                if let Some(snapshot) = leadership.snapshots.get_mut(&from) {
+                    snapshot.on_receipt(now, receipt);
+                }
+                self.continue_snapshot(from, turn);
             }
             _ => {}
         }
@@ -196,38 +198,42 @@ impl Replica {
             return;
         };
         self.snapshots_started += 1;
-        let (snapshot, step) = Outgoing::start(
+        let len_max = settings.message_len_max.min(settings.batch_len_max / 2);
+        let snapshot = Outgoing::start(
             &self.host.store,
             record.slot,
             mix(self.token, self.snapshots_started),
             self.storage.stored(),
-            settings.message_len_max.min(settings.batch_len_max / 2),
+            (len_max, self.host.supports(Feature::BatchedLog)),
             permit,
         );
         leadership.snapshots.insert(to, snapshot);
         self.clock.wake(turn.time());
-        self.continue_snapshot(to, Some(step), turn);
+        self.continue_snapshot(to, turn);
     }
 
     pub(super) fn on_chunk_read(&mut self, to: Member, read: ChunkRead, turn: &mut Turn<'_>) {
-        if let Some(snapshot) =
-            (self.leadership.as_mut()).and_then(|one| one.snapshots.get_mut(&to))
-        {
-            let step = snapshot.on_read(turn.time(), read);
-            let step = self.check(step).flatten();
-            self.continue_snapshot(to, step, turn);
+        if let Some(snapshot) = self.snapshot_to(to) {
+            let taken = snapshot.on_read(turn.time(), read);
+            self.check(taken);
+            self.continue_snapshot(to, turn);
         }
     }
 
-    pub(super) fn continue_snapshot(&self, to: Member, step: Option<Step>, turn: &mut Turn<'_>) {
-        match step {
-            Some(Step::Read(cursor)) => self.start_job(turn.out, move || Done::Chunk {
-                to,
-                read: cursor.read(),
-            }),
-            Some(Step::Send(chunk)) => self.send(to, Body::Chunk { chunk }, turn),
-            None => {}
+    pub(super) fn continue_snapshot(&mut self, to: Member, turn: &mut Turn<'_>) {
+        while let Some(step) = self.snapshot_to(to).and_then(|one| one.poll(turn.time())) {
+            match step {
+                Step::Read(cursor) => self.start_job(turn.out, move || Done::Chunk {
+                    to,
+                    read: cursor.read(),
+                }),
+                Step::Send(chunk) => self.send(to, Body::Chunk { chunk }, turn),
+            }
         }
+    }
+
+    fn snapshot_to(&mut self, to: Member) -> Option<&mut Outgoing> {
+        self.leadership.as_mut()?.snapshots.get_mut(&to)
     }
 
     /// Wakes the group because its configuration or one of its nodes has changed.

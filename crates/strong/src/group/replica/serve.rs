@@ -15,7 +15,7 @@ use super::super::watchers::Collector;
 use super::{Replica, Turn};
 use crate::commit;
 use crate::injected_bugs::{Plant, is_planted};
-use crate::log::{self, Command};
+use crate::log;
 use crate::model::{Error, ReadMode, Revision};
 use crate::shard::{self, Barrier, Context, RequestId, Shard, ShardRequest, ShardResponse};
 
@@ -132,9 +132,12 @@ impl Replica {
             && shard.prepared() == 0;
         if !is_current {
             self.offer = None;
-        } else if self.offer.is_none() {
+        } else if let Some(offer) = &self.offer {
+            offer.advance(log::revision(commit));
+        } else {
             let reader = shard.direct_reader(self.host.settings.interpreter);
-            self.offer = Some(self.host.direct_reads.offer(self.record().group, reader));
+            let (reads, group) = (&self.host.direct_reads, self.record().group);
+            self.offer = Some(reads.offer(group, reader, log::revision(commit)));
         }
     }
 
@@ -184,7 +187,7 @@ impl Replica {
         let Request { id, deadline, .. } = request;
         // A sole member can have acknowledged entries that it has not applied.
         let current = log::revision(self.hard_state().commit);
-        let named = match (&request.body, request.body.read_mode()) {
+        let named = match (&*request.body, request.body.read_mode()) {
             (ShardRequest::Events { after, .. }, _) => after.unwrap_or_default(),
             (_, Some(ReadMode::Stale { min_revision, .. })) => min_revision,
             _ => Revision::NONE,
@@ -194,7 +197,7 @@ impl Replica {
             let error = Error::FutureRevision { revision, current };
             return turn.out.responses.push((id, Err(error)));
         }
-        match request.body {
+        match *request.body {
             ShardRequest::Events { .. } if self.is_lagging(turn.time()) => {
                 turn.out.responses.push((id, Err(Error::NotLeader)));
             }
@@ -203,19 +206,19 @@ impl Replica {
                 turn.out.responses.push((id, Err(Error::Overloaded)));
             }
             ShardRequest::Events {
-                range,
+                ref range,
                 after: Some(after),
                 len_max,
                 wait_ms,
             } => {
                 let until = turn.time().after(Duration::from_millis(wait_ms.into()));
-                let events = Collector::new(range, after, len_max as usize);
+                let events = Collector::new(range.clone(), after, len_max as usize);
                 self.watch(id, events, until.min(deadline), turn);
             }
-            body => {
+            _ => {
                 let is_buffered = request.durability == Durability::Buffered && self.is_alone();
                 self.call_shard(turn, is_buffered, |shard, context, out| {
-                    shard.request(context, id, body, deadline, out);
+                    shard.request(context, id, request.body, deadline, out);
                 });
             }
         }
@@ -266,10 +269,7 @@ impl Replica {
         let result = call(&mut self.storage.shard, context, &mut outputs);
         for output in outputs.drain(..) {
             match output {
-                shard::Output::Append { entry, grows, .. } => {
-                    let effects = &entry;
-                    self.stage(Command::Effects { effects, grows }, is_buffered, turn);
-                }
+                shard::Output::Append { entry, .. } => self.stage(entry, is_buffered, turn),
                 shard::Output::Respond {
                     id,
                     result,

@@ -17,9 +17,7 @@ use ringwood_protocol::raft::Index;
 use super::super::earliest;
 use super::super::interface::Host;
 use crate::injected_bugs::{Plant, is_planted};
-use crate::log::{
-    self, Applied, Command, CopyRecord, Entry, History, LogWriter, Position, Retention,
-};
+use crate::log::{self, Applied, CopyRecord, Entry, History, LogWriter, Position, Retention};
 use crate::model::{Error, Now};
 use crate::shard::Shard;
 
@@ -30,6 +28,8 @@ const TRIM_INTERVAL_MIN: Duration = Duration::from_millis(250);
 const TRIM_INTERVAL_MAX: Duration = Duration::from_secs(10);
 /// The backlogs of all groups together may be this many times as large as that of one group.
 const BACKLOGS_MAX: usize = 8;
+/// Entries share a row up to this size, in bytes. A read of one entry decodes its whole row.
+const ROW_LEN_MAX: usize = 32 << 10;
 
 /// What the log of a copy is needed for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +80,7 @@ impl Storage {
     pub(super) fn open(
         host: &Arc<Host>,
         record: CopyRecord,
+        unapplied: Vec<log::Row>,
         shard: Shard,
         now: Now,
     ) -> Result<Self, Error> {
@@ -88,7 +89,7 @@ impl Storage {
             host: Arc::clone(host),
             applied: record.applied.clone(),
             stored: record.applied.position.index,
-            log: LogWriter::new(record),
+            log: LogWriter::new(record, unapplied),
             shard,
             trim_at: (!history.is_empty()).then(|| now.monotonic.after(TRIM_INTERVAL_MIN)),
             history,
@@ -158,8 +159,8 @@ impl Storage {
         };
         let len = log::entry_len(&entry);
         self.committed_len -= len;
-        let effects = Command::effects_of(&entry)?;
-        self.shard.apply(log::revision(entry.index), effects)?;
+        self.shard
+            .apply(log::revision(entry.index), log::data_of(&entry))?;
         self.applied.advance(&entry);
         if entry.index > record.floor.index {
             self.history.push(Position::of(&entry), len, now.latest());
@@ -175,6 +176,7 @@ impl Storage {
                 scheduled => scheduled,
             };
         }
+        self.log.release(entry.index);
         Ok(Some(entry))
     }
 
@@ -220,6 +222,7 @@ impl Storage {
         now: Time,
         batch: &mut Batch,
         logging: Logging,
+        shares_rows: bool,
     ) -> Result<Durability, Error> {
         let host = Arc::clone(&self.host);
         let (store, len_max) = (&host.store, host.settings.batch_len_max);
@@ -242,9 +245,10 @@ impl Storage {
             self.log.omit_entries(store, batch);
             self.history.clear();
         } else {
+            let row_len_max = usize::from(shares_rows) * ROW_LEN_MAX.min(len_max / 4);
             // With the state in the batch, the entries must follow whatever their size.
             let len_max = if is_joint { usize::MAX } else { len_max };
-            self.log.write_entries(store, batch, len_max)?;
+            self.log.write_entries(store, batch, len_max, row_len_max)?;
         }
         if self.log.finish(store, batch) {
             self.history.write(store, self.log.record().slot, batch);

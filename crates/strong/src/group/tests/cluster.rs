@@ -64,6 +64,7 @@ pub(super) struct Node {
 pub(super) struct Process {
     pub(super) group: Group,
     pub(super) store: Store,
+    pub(super) host: Arc<Host>,
     pub(super) direct_reads: DirectReads,
     pub(super) batches: usize,
     in_flight: Option<(Batch, Durability)>,
@@ -220,6 +221,7 @@ impl Cluster {
         self.nodes[node].process = Some(Process {
             group: stored.unwrap_or_else(|| Group::new(&host, GROUP, seed)),
             store,
+            host,
             direct_reads,
             batches: 0,
             in_flight: None,
@@ -333,7 +335,7 @@ impl Cluster {
         self.last_id += 1;
         let request = Request {
             id: self.last_id,
-            body,
+            body: body.into(),
             deadline: self.now.after(10 * SECOND),
             durability: self.durability,
         };
@@ -500,14 +502,14 @@ impl Cluster {
         self.process_mut(node).is_touched = false;
     }
 
-    fn process_mut(&mut self, node: usize) -> &mut Process {
+    pub(super) fn process_mut(&mut self, node: usize) -> &mut Process {
         self.nodes[node].process.as_mut().unwrap()
     }
 }
 
 impl Process {
     /// Stores the batch in flight, if there is one.
-    fn store_batch(&mut self) -> bool {
+    pub(super) fn store_batch(&mut self) -> bool {
         let Some((batch, durability)) = self.in_flight.take() else {
             return false;
         };

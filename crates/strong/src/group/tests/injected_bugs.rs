@@ -3,7 +3,7 @@
 
 use std::panic;
 
-use super::{members, replication};
+use super::{members, replication, rows};
 use crate::injected_bugs::{Plant, plant};
 
 #[track_caller]
@@ -42,4 +42,16 @@ fn leaver_deletes_early_is_detected() {
 fn old_generation_heard_is_detected() {
     let test = members::a_node_of_a_forced_generation_does_not_respond_to_the_old_leader;
     assert_fails(Plant::OldGenerationHeard, test);
+}
+
+#[test]
+fn truncation_drops_whole_row_is_detected() {
+    let test = rows::log_1_rows_survive_truncations_trims_restarts_and_snapshots;
+    assert_fails(Plant::TruncationDropsWholeRow, test);
+}
+
+#[test]
+fn missing_chunk_skipped_is_detected() {
+    let test = members::snapshot_1_chunks_in_flight_are_stored_in_order_despite_a_loss;
+    assert_fails(Plant::MissingChunkSkipped, test);
 }

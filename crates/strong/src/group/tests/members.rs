@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use ringwood_lsm::Durability;
 use ringwood_protocol::topology::Generation;
+use ringwood_wire::Encoded;
 
-use super::super::CopyState;
+use super::super::{CopyState, GroupMessage};
 use super::*;
 use crate::log;
 use crate::manifests::{CopyCheck, StoredCopies};
@@ -199,4 +200,48 @@ fn copy_check_waits_for_an_isolated_member_that_the_caller_does_not_know() {
     cluster.isolated.clear();
     cluster.converge();
     assert!(is_complete(&mut cluster));
+}
+
+/// Starts a snapshot to a distant node, and returns the cluster.
+fn sending_snapshot(protocol: u16) -> Cluster {
+    let mut cluster = filled(3, 4, 3);
+    cluster.process(0).host.set_protocol(protocol);
+    cluster.wan_delay = SECOND / 10;
+    cluster.retarget(&[0, 1, 3]);
+    cluster
+}
+
+/// Returns the positions of the chunks among the messages in flight.
+fn chunks_in_flight(cluster: &Cluster) -> Vec<usize> {
+    let is_chunk = |&at: &usize| {
+        GroupMessage::decode(&cluster.network[at].2)
+            .unwrap()
+            .is_bulk()
+    };
+    (0..cluster.network.len()).filter(is_chunk).collect()
+}
+
+#[test]
+pub(super) fn snapshot_1_chunks_in_flight_are_stored_in_order_despite_a_loss() {
+    let mut cluster = sending_snapshot(9);
+    cluster.run_until(|cluster| chunks_in_flight(cluster).len() == 4);
+    cluster.network.remove(chunks_in_flight(&cluster)[0]);
+    cluster.converge();
+}
+
+#[test]
+fn snapshot_has_one_chunk_in_flight_until_every_member_accepts_more() {
+    sending_snapshot(8).run_until(|cluster| {
+        assert!(chunks_in_flight(cluster).len() <= 1);
+        cluster.status(3).state == CopyState::Running
+    });
+}
+
+#[test]
+fn snapshot_needs_one_timeout_after_the_loss_of_all_chunks_in_flight() {
+    let mut cluster = sending_snapshot(9);
+    cluster.run_until(|cluster| chunks_in_flight(cluster).len() == 4);
+    cluster.network.clear();
+    cluster.run_for(7 * SECOND / 2);
+    assert_eq!(cluster.status(3).state, CopyState::Running);
 }

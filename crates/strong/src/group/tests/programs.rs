@@ -92,3 +92,51 @@ fn collections_survive_a_move_and_a_crash() {
     let output = vec!["1,y".into()];
     assert_eq!(verdict.results, [OpResult::Ran { output }]);
 }
+
+#[test]
+fn group_7_direct_get_reports_only_a_revision_that_the_driver_knows() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    let first = revision_of(cluster.call_leader(script("put a 0 old, put b 0 old")));
+    cluster.run_for(SECOND);
+    let (reads, group) = (
+        cluster.process(0).direct_reads.clone(),
+        cluster.process(0).group.id(),
+    );
+    let read = |key: &str, mode| {
+        let (record, revision) = reads.get(group, key.as_bytes(), mode, || 0)?;
+        Some((record.value, revision))
+    };
+    let write = cluster.send(0, put("a", "new"));
+    cluster.step();
+    assert!(cluster.process_mut(0).store_batch());
+    assert_eq!(read("a", ReadMode::Leader), None);
+    assert_eq!(read("b", ReadMode::Leader), Some(("old".into(), first)));
+    let future = ReadMode::Stale {
+        max_stale_ms: None,
+        min_revision: first.next(),
+    };
+    assert_eq!(read("b", future), None);
+    cluster.with(0, super::super::Group::written);
+    cluster.step();
+    let second = revision_of(cluster.wait_for(write));
+    assert_eq!(read("a", future), Some(("new".into(), second)));
+}
+
+#[test]
+fn direct_reads_leave_overdue_keys_and_collections_to_the_driver() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    revision_of(cluster.call_leader(script("put brief 0 v 9000, put hash 1 h")));
+    cluster.run_for(SECOND);
+    let (reads, group) = (
+        &cluster.process(0).direct_reads,
+        cluster.process(0).group.id(),
+    );
+    let len = |key: &[u8], now| reads.value(group, key, || now, |value| value.map(<[u8]>::len));
+    assert_eq!(len(b"brief", 0), Some(Some(1)));
+    assert_eq!(len(b"missing", 0), Some(None));
+    assert_eq!([len(b"brief", 20_000), len(b"hash", 0)], [None; 2]);
+    assert_eq!(
+        reads.get(group, b"brief", ReadMode::Leader, || 20_000),
+        None
+    );
+}

@@ -244,3 +244,25 @@ fn transaction_yields_to_a_claim_in_either_shard_but_does_not_starve() {
         assert_eq!(pair.other.get(&pair.other_key).unwrap().value, "5");
     }
 }
+
+#[test]
+fn shard_3_plain_put_waits_for_a_prepared_transaction() {
+    let mut pair = Pair::new();
+    pair.prepare();
+    let transaction = Transaction::of(put(&pair.other_key, "later"));
+    pair.other
+        .submit(true, ShardRequest::Transact { transaction });
+    pair.exchange();
+    let value = pair.other.get(&pair.other_key).unwrap().value;
+    assert_eq!(value, "later", "the put is lost");
+}
+
+#[cfg(feature = "plant")]
+#[test]
+#[should_panic = "the put is lost"]
+fn short_path_ignores_locks_is_detected() {
+    crate::injected_bugs::plant(Some(Plant::ShortPathIgnoresLocks));
+    let result = std::panic::catch_unwind(shard_3_plain_put_waits_for_a_prepared_transaction);
+    crate::injected_bugs::plant(None);
+    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+}

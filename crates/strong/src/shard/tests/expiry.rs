@@ -233,7 +233,13 @@ fn expiry_stays_within_the_size_of_an_entry() {
     assert_eq!(shard.scan(true, first(13)).unwrap().items.len(), 3);
     shard.wait(10_000);
     assert_eq!(shard.stored_tables(), []);
-    assert!(shard.log.iter().flatten().all(|entry| entry.len() <= 4096));
+    assert!(
+        shard
+            .log
+            .iter()
+            .flatten()
+            .all(|entry| entry[1..].len() <= 4096)
+    );
 }
 
 #[test]

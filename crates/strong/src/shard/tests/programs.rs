@@ -22,7 +22,7 @@ impl Replicas {
     }
 
     fn last_effects(&self) -> Vec<Effect> {
-        let entry = self.log.last().unwrap().as_ref().unwrap();
+        let entry = &self.log.last().unwrap().as_ref().unwrap()[1..];
         Effects::decode(entry).unwrap().changes
     }
 
@@ -334,7 +334,7 @@ fn plain_record_keeps_its_encoding() {
         [&metadata[..], &[1, 0, 0, 0, b'v']].concat()
     );
     assert_eq!(
-        crate::format::record_header(&record),
+        crate::format::record_header(&record, &mut Default::default()),
         [&[1][..], &metadata].concat()
     );
 }

@@ -160,7 +160,7 @@ fn malformed_entry_changes_nothing() {
     let applied = shard.follower.applied();
     let result = shard
         .follower
-        .apply(applied.next(), Some(&[2, 0, 0, 0, 0, 0, 0]));
+        .apply(applied.next(), Some(&[1, 2, 0, 0, 0, 0, 0, 0].into()));
     assert!(matches!(result, Err(Error::Storage { .. })));
     assert_eq!(shard.follower.applied(), applied);
 }
@@ -180,7 +180,10 @@ fn entry_and_record_keep_their_bytes() {
         &[1, 1, 0, 0, 0, b'k', 0, 0, 1, 0, 1, 5, 0, 0, 0, 0, 0],
         &[2, 2],
     ];
-    assert_eq!(shard.log[1], Some(entry.concat()));
+    assert_eq!(
+        shard.log[1],
+        Some([vec![2], entry.concat()].concat().into())
+    );
     shard.stored_tables();
     let row = shard.store.keyspace.get(&[0, 0, 0, 0, 0, 0, 0, 2, 1, b'k']);
     assert_eq!(row.unwrap().unwrap(), [1, 2, 2, 1, 0, 1, 5, 0]);
@@ -197,5 +200,22 @@ proptest! {
         if let Ok(request) = ShardRequest::decode(&bytes) {
             prop_assert_eq!(&request.to_vec(), &bytes);
         }
+    }
+}
+
+#[test]
+fn follower_shares_a_value_only_if_it_is_most_of_its_entry() {
+    let (mut shard, large) = (Replicas::new(), "v".repeat(100));
+    for (transaction, is_shared) in [
+        (all([put("k", &large)]), true),
+        (all([put("k", "v")]), false),
+        (all([put("k", &large), put("l", &large)]), false),
+    ] {
+        shard.transact(transaction).unwrap();
+        shard.commit();
+        let stored = record(shard.ask(false, get("k", ANY_AGE)).0).unwrap();
+        assert_eq!(stored, shard.get("k"));
+        let entry = shard.log.last().unwrap().as_ref().unwrap().as_ptr_range();
+        assert_eq!(entry.contains(&stored.unwrap().value.as_ptr()), is_shared);
     }
 }

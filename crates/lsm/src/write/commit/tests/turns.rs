@@ -194,6 +194,36 @@ fn commit_4_nothing_is_written_behind_an_append_that_failed() {
     assert_eq!(*target.steps.lock().unwrap(), [Step::Append(1, 1)]);
 }
 
+fn submit_value(queue: &CommitQueue, len: usize) {
+    let mut batch = Batch::new();
+    batch
+        .put(KeyspaceId::for_tests(0), b"key", &vec![0; len])
+        .unwrap();
+    drop(queue.submit(&batch, Durability::Synced).unwrap());
+}
+
+#[test]
+fn only_the_outermost_hold_wakes_the_log_thread() {
+    let queue = queue(true);
+    queue.lock().has_sleepers = true;
+    let (outer, inner) = (queue.hold(), queue.hold());
+    submit_value(&queue, 1);
+    drop(inner);
+    assert!(queue.lock().has_sleepers);
+    drop(outer);
+    assert!(!queue.lock().has_sleepers);
+}
+
+#[test]
+fn second_spare_buffer_is_kept_only_if_it_is_small() {
+    for (len, spares) in [(100, 2), (500_000, 1)] {
+        let queue = queue(false);
+        (0..3).for_each(|_| submit_value(&queue, len));
+        queue.run(token_of_work(&queue), &Target::default(), u32::MAX);
+        assert_eq!(queue.lock().spares.len(), spares);
+    }
+}
+
 #[test]
 fn pending_group_advances_with_each_commit_and_ends_with_a_failure() {
     let queue = queue(true);
@@ -204,12 +234,4 @@ fn pending_group_advances_with_each_commit_and_ends_with_a_failure() {
     assert_eq!(queue.pending(), Some(1));
     queue.fail(Error::Closed);
     assert_eq!(queue.pending(), None);
-}
-
-fn submit_value(queue: &CommitQueue, len: usize) {
-    let mut batch = Batch::new();
-    batch
-        .put(KeyspaceId::for_tests(0), b"key", &vec![0; len])
-        .unwrap();
-    drop(queue.submit(&batch, Durability::Synced).unwrap());
 }

@@ -189,6 +189,12 @@ impl PreparedBatch {
         })
     }
 
+    /// Returns the number of items.
+    #[must_use]
+    pub fn items(&self) -> usize {
+        self.results.len()
+    }
+
     pub(crate) fn node(&self) -> &Node {
         &self.node
     }

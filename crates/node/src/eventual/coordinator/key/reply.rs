@@ -215,11 +215,12 @@ impl Context {
     }
 
     fn acks(&self, nodes: Nodes, replicas: &ReplicaSet) -> ReplicaAcks {
-        let names = nodes
-            .as_slice()
-            .iter()
-            .map(|&id| self.node.placement().name_of(id));
-        ReplicaAcks::new(names.collect(), replicas.nodes().len())
+        let view = self.node.shared.view.load();
+        let name = |id| match view.as_ref().and_then(|view| view.node(id)) {
+            Some(known) => known.name.as_str().into(),
+            None => self.node.placement().name_of(id).into(),
+        };
+        ReplicaAcks::of_nodes(nodes.as_slice(), replicas.nodes().len(), name)
     }
 
     pub(super) fn error(

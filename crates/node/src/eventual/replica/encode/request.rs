@@ -58,7 +58,7 @@ impl Encoded for PeerRequest {
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
         match from.u8()? {
-            tag @ (1..=4 | 10 | 30) => KeyRequest::read(tag, from).map(Self::Key),
+            tag @ (1..=4 | 10 | 30 | 31) => KeyRequest::read(tag, from).map(Self::Key),
             6 => RangeRequest::read(from).map(Self::Range),
             tag @ (7 | 8 | 20 | 21) => GroupRequest::read(tag, from).map(Self::Group),
             9 => Some(Self::StoreHint(StoreHint {
@@ -88,6 +88,7 @@ impl KeyRequest {
             ReplicaRequest::Read => 4,
             ReplicaRequest::MintSibling(_) => 10,
             ReplicaRequest::Confirm(_) => 30,
+            ReplicaRequest::ReadIfNewer(_) => 31,
         });
         self.epoch.write(to);
         self.namespace.write(to);
@@ -119,7 +120,9 @@ impl KeyRequest {
                 to.put(&Object::from(draft.sibling.clone()).to_vec());
             }
             ReplicaRequest::Read => {}
-            ReplicaRequest::Confirm(version) => version.write(to),
+            ReplicaRequest::Confirm(version) | ReplicaRequest::ReadIfNewer(version) => {
+                version.write(to)
+            }
         }
     }
 
@@ -151,6 +154,7 @@ impl KeyRequest {
                     sibling: read_sibling(&rest(from))?,
                 })),
                 30 => ReplicaRequest::Confirm(Version::read(from)?),
+                31 => ReplicaRequest::ReadIfNewer(Version::read(from)?),
                 _ => ReplicaRequest::Read,
             },
         })

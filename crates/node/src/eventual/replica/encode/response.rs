@@ -48,6 +48,10 @@ impl Encoded for PeerReply {
                 to.u8(7);
                 part.write(to);
             }
+            Self::NotNewer(version) => {
+                to.u8(31);
+                version.write(to);
+            }
             Self::HintStored => to.u8(8),
             Self::Obsolete => to.u8(20),
             Self::Promised(promise) => {
@@ -87,6 +91,7 @@ impl Encoded for PeerReply {
                 latest: Encoded::read(from)?,
                 is_empty: Encoded::read(from)?,
             }),
+            31 => Self::NotNewer(Version::read(from)?),
             _ => return None,
         })
     }

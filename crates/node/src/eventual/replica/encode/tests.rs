@@ -125,6 +125,7 @@ fn key_request() -> impl Strategy<Value = KeyRequest> {
     let request = prop_oneof![
         Just(ReplicaRequest::Read),
         version().prop_map(ReplicaRequest::Confirm),
+        version().prop_map(ReplicaRequest::ReadIfNewer),
         (
             version(),
             bytes(),
@@ -218,6 +219,7 @@ fn reply() -> impl Strategy<Value = PeerReply> {
         prop_oneof![
             Just(PeerReply::HintStored),
             Just(PeerReply::Obsolete),
+            version().prop_map(PeerReply::NotNewer),
             promise().prop_map(PeerReply::Promised),
         ],
     ]

@@ -37,47 +37,35 @@ pub struct ReplyBatch {
 
 /// The kinds of request that are batched separately, so that no read waits for a log sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lane {
+pub(super) enum Class {
     Reads,
     Writes,
 }
 
-/// Returns the lane and the estimated size of a request, or `None` if it must be sent alone.
+/// Returns the class and the estimated size of a request, or `None` if it must be sent alone.
 ///
 /// A range read would delay the others. The response to a multi-value mint can be large, and unlike
 /// a read it cannot be asked for again.
-pub(super) fn classify(request: &PeerRequest) -> Option<(Lane, usize)> {
-    let (lane, len) = match request {
+pub(super) fn classify(request: &PeerRequest) -> Option<(Class, usize)> {
+    let (class, len) = match request {
         PeerRequest::Key(request) => {
-            let (lane, len) = match &request.request {
-                ReplicaRequest::Read => (Lane::Reads, 0),
-                ReplicaRequest::Mint { payload, .. } => (Lane::Writes, payload.value_len()),
-                ReplicaRequest::Store { record, .. } => (Lane::Writes, record.len()),
-                ReplicaRequest::Confirm(_) => (Lane::Writes, 0),
+            let (class, len) = match &request.request {
+                ReplicaRequest::Read | ReplicaRequest::ReadIfNewer(_) => (Class::Reads, 0),
+                ReplicaRequest::Mint { payload, .. } => (Class::Writes, payload.value_len()),
+                ReplicaRequest::Store { record, .. } => (Class::Writes, record.len()),
+                ReplicaRequest::Confirm(_) => (Class::Writes, 0),
                 ReplicaRequest::MintSibling(_) => return None,
             };
-            (lane, request.key.len() + len)
+            (class, request.key.len() + len)
         }
         PeerRequest::Group(request) => {
             let writes = request.writes.iter();
             let lens = writes.map(|(key, payload)| OVERHEAD + key.len() + payload.value_len());
-            (Lane::Writes, lens.sum())
+            (Class::Writes, lens.sum())
         }
         _ => return None,
     };
-    (len <= BATCH_LEN).then_some((lane, OVERHEAD + len))
-}
-
-pub(super) fn is_read(request: &PeerRequest) -> bool {
-    matches!(classify(request), Some((Lane::Reads, _)))
-}
-
-/// Returns the size of the value in a response to a read, and 0 for any other response.
-pub(super) fn found_len(reply: &PeerReply) -> usize {
-    match reply {
-        PeerReply::Found(Some(found)) => found.record.len(),
-        _ => 0,
-    }
+    (len <= BATCH_LEN).then_some((class, OVERHEAD + len))
 }
 
 impl RpcRequest for RequestBatch {
@@ -106,7 +94,12 @@ impl Encoded for RequestBatch {
 
 impl Encoded for ReplyBatch {
     fn write(&self, to: &mut Writer) {
-        let values: usize = self.replies.iter().flatten().map(found_len).sum();
+        let values: usize = self
+            .replies
+            .iter()
+            .flatten()
+            .map(PeerReply::found_len)
+            .sum();
         to.reserve(OVERHEAD * (1 + self.replies.len()) + values);
         self.mark.write(to);
         to.count(self.replies.len());

@@ -8,7 +8,7 @@ use ringwood_protocol::quorum::Failure;
 
 use super::super::message::PeerReply;
 use super::super::serve::{ReplicaExecution, ReplicaHandler};
-use super::message::{ReplyBatch, RequestBatch, found_len, is_read};
+use super::message::{ReplyBatch, RequestBatch};
 use crate::injected_bugs::{Plant, is_planted};
 
 /// A response takes no further value once it has this many bytes of values.
@@ -24,7 +24,7 @@ const DEFERRED_MAX: usize = 8;
 #[must_use = "the coordinators are not answered yet"]
 pub struct BatchExecution {
     replies: Vec<Option<PeerReply>>,
-    /// The writes in log order, with the positions of the responses that depend on them.
+    /// The writes, with the positions of the responses that depend on them.
     writes: Vec<(usize, Ticket)>,
     deferred: Vec<(usize, ReplicaExecution)>,
     /// The bytes of values in `replies`.
@@ -41,15 +41,9 @@ impl ReplicaHandler<'_> {
             deferred: Vec::new(),
             values_len: 0,
         };
-        self.node.engine().submit_together(|| {
-            for request in batch.0 {
-                if execution.values_len >= VALUES_LEN && is_read(&request) {
-                    execution.replies.push(None);
-                } else {
-                    execution.push(self.serve(now, request));
-                }
-            }
-        });
+        for started in self.serve_all(now, batch.0, VALUES_LEN) {
+            execution.push(started);
+        }
         // A request that waits for the disk or for another write must not delay those that do not.
         // It has had no effect yet, so its coordinator can send it alone.
         let deferred = execution.deferred.len();
@@ -91,7 +85,7 @@ impl BatchExecution {
         let index = self.replies.len();
         self.replies.push(match execution {
             ReplicaExecution::Reply(reply) => {
-                self.values_len += found_len(&reply);
+                self.values_len += reply.found_len();
                 Some(reply)
             }
             ReplicaExecution::Pending(ticket, reply) => {
@@ -115,7 +109,7 @@ impl BatchExecution {
 
     /// Sets the response to the deferred request at position `index`.
     pub fn complete(&mut self, index: usize, reply: PeerReply) {
-        let len = found_len(&reply);
+        let len = reply.found_len();
         let fits = len == 0 || self.values_len < VALUES_LEN;
         self.values_len += len;
         self.replies[index] = fits.then_some(reply);

@@ -1,7 +1,7 @@
 //! The sending side of a stream: collects requests into batches and matches the responses.
 //!
 //! On an idle stream a request is sent at once. While a batch is unanswered, later requests of its
-//! lane wait for that response, so batches grow with the load. A *spare* write, which its quorum
+//! class wait for that response, so batches grow with the load. A *spare* write, which its quorum
 //! does not need, waits longer and travels with the next batch of writes.
 
 use std::collections::VecDeque;
@@ -12,7 +12,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
 
 use super::super::message::{PeerReply, PeerRequest};
-use super::message::{BATCH_LEN, Lane, REQUESTS_MAX, RequestBatch, classify};
+use super::message::{BATCH_LEN, Class, REQUESTS_MAX, RequestBatch, classify};
 use crate::injected_bugs::{Plant, is_planted};
 
 /// How long a stream may hold a request back.
@@ -41,14 +41,14 @@ impl Default for StreamTuning {
 #[derive(Debug)]
 pub struct RequestStream<W> {
     tuning: StreamTuning,
-    /// Indexed by [`Lane`].
-    lanes: [LaneState<W>; 2],
+    /// Indexed by [`Class`].
+    queues: [Queue<W>; 2],
     /// Batches that have reached their size limit. They are sent at once.
     full: VecDeque<SentBatch<W>>,
 }
 
 #[derive(Debug)]
-struct LaneState<W> {
+struct Queue<W> {
     open: SentBatch<W>,
     /// The estimated size of `open` in bytes.
     len: usize,
@@ -64,7 +64,7 @@ struct LaneState<W> {
 #[derive(Debug)]
 #[must_use = "its senders are not answered yet"]
 pub struct SentBatch<W> {
-    lane: Lane,
+    class: Class,
     requests: RequestBatch,
     senders: Vec<W>,
 }
@@ -84,7 +84,7 @@ impl<W> RequestStream<W> {
     pub fn new(tuning: StreamTuning) -> Self {
         Self {
             tuning,
-            lanes: [Lane::Reads, Lane::Writes].map(LaneState::new),
+            queues: [Class::Reads, Class::Writes].map(Queue::new),
             full: VecDeque::new(),
         }
     }
@@ -99,16 +99,16 @@ impl<W> RequestStream<W> {
         is_spare: bool,
         sender: W,
     ) -> Result<(), Box<(PeerRequest, W)>> {
-        let Some((lane, len)) = classify(&request) else {
+        let Some((class, len)) = classify(&request) else {
             return Err(Box::new((request, sender)));
         };
-        let lane = &mut self.lanes[lane as usize];
-        lane.open.requests.0.push(request);
-        lane.open.senders.push(sender);
-        lane.len += len;
-        lane.is_urgent |= !is_spare;
-        if lane.len >= BATCH_LEN || lane.open.senders.len() == REQUESTS_MAX {
-            self.full.push_back(lane.take());
+        let queue = &mut self.queues[class as usize];
+        queue.open.requests.0.push(request);
+        queue.open.senders.push(sender);
+        queue.len += len;
+        queue.is_urgent |= !is_spare;
+        if queue.len >= BATCH_LEN || queue.open.senders.len() == REQUESTS_MAX {
+            self.full.push_back(queue.take());
         }
         Ok(())
     }
@@ -120,20 +120,20 @@ impl<W> RequestStream<W> {
         if !self.full.is_empty() {
             return Some(Time::ZERO);
         }
-        let lanes = self.lanes.iter();
-        lanes.filter_map(|lane| lane.due(self.tuning)).min()
+        let queues = self.queues.iter();
+        queues.filter_map(|queue| queue.due(self.tuning)).min()
     }
 
     /// Returns a batch that is due.
     pub fn poll_batch(&mut self, now: Time) -> Option<SentBatch<W>> {
-        let is_due = |lane: &&mut LaneState<W>| lane.due(self.tuning).is_some_and(|due| due <= now);
+        let is_due = |queue: &&mut Queue<W>| queue.due(self.tuning).is_some_and(|due| due <= now);
         let batch = match self.full.pop_front() {
             Some(full) => full,
-            None => self.lanes.iter_mut().find(is_due)?.take(),
+            None => self.queues.iter_mut().find(is_due)?.take(),
         };
-        let lane = &mut self.lanes[batch.lane as usize];
-        lane.sent_at = Some(now);
-        lane.in_flight += 1;
+        let queue = &mut self.queues[batch.class as usize];
+        queue.sent_at = Some(now);
+        queue.in_flight += 1;
         Some(batch)
     }
 
@@ -144,7 +144,7 @@ impl<W> RequestStream<W> {
         batch: SentBatch<W>,
         result: Result<Vec<Option<PeerReply>>, Failure>,
     ) -> impl Iterator<Item = (W, Delivery)> + use<W> {
-        self.lanes[batch.lane as usize].in_flight -= 1;
+        self.queues[batch.class as usize].in_flight -= 1;
         let count = batch.senders.len();
         let failed = |failure| vec![Some(PeerReply::Failed(failure)); count];
         let mut replies = match result {
@@ -168,10 +168,10 @@ impl<W> RequestStream<W> {
     }
 }
 
-impl<W> LaneState<W> {
-    fn new(lane: Lane) -> Self {
+impl<W> Queue<W> {
+    fn new(class: Class) -> Self {
         Self {
-            open: SentBatch::new(lane, 0),
+            open: SentBatch::new(class, 0),
             len: 0,
             is_urgent: false,
             sent_at: None,
@@ -184,7 +184,7 @@ impl<W> LaneState<W> {
         let wait = match (self.is_urgent, self.in_flight) {
             _ if self.open.senders.is_empty() => return None,
             (true, 0) => return Some(Time::ZERO),
-            (true, _) if self.open.lane == Lane::Reads => tuning.read_hold,
+            (true, _) if self.open.class == Class::Reads => tuning.read_hold,
             (true, _) => tuning.write_hold,
             (false, _) => tuning.spare_interval,
         };
@@ -194,15 +194,15 @@ impl<W> LaneState<W> {
     fn take(&mut self) -> SentBatch<W> {
         (self.len, self.is_urgent) = (0, false);
         // The next batch probably has a similar size.
-        let empty = SentBatch::new(self.open.lane, self.open.senders.len());
+        let empty = SentBatch::new(self.open.class, self.open.senders.len());
         mem::replace(&mut self.open, empty)
     }
 }
 
 impl<W> SentBatch<W> {
-    fn new(lane: Lane, capacity: usize) -> Self {
+    fn new(class: Class, capacity: usize) -> Self {
         Self {
-            lane,
+            class,
             requests: RequestBatch(Vec::with_capacity(capacity)),
             senders: Vec::with_capacity(capacity),
         }
@@ -224,7 +224,7 @@ impl<W> SentBatch<W> {
     pub fn retain(&mut self, is_waiting: impl Fn(&W) -> bool) {
         let mut index = 0;
         while let Some(sender) = self.senders.get(index) {
-            let is_store = self.lane == Lane::Writes && !self.requests.0[index].is_mint();
+            let is_store = self.class == Class::Writes && !self.requests.0[index].is_mint();
             if is_store || is_waiting(sender) {
                 index += 1;
             } else {

@@ -9,12 +9,13 @@ use ringwood_service::ServiceError;
 use ringwood_service::data::{CollectionPart, ElementRange};
 use ringwood_service::operations::GuardedStrong;
 
-use super::{options, records};
 use crate::http::handlers::call::Call;
-use crate::http::handlers::kv;
+use crate::http::handlers::replies::check_encoding;
 use crate::http::request::json::{decode_value, parse};
 use crate::http::request::params;
+use crate::http::reservations::reserve_page;
 use crate::http::response::problem::{Problem, Result};
+use crate::http::response::records;
 use crate::http::response::{FullResponse, json};
 
 pub(super) async fn get(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
@@ -28,7 +29,7 @@ pub(super) async fn get(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result
     let snapshot = call.query.take("as_of")?.as_deref().map(str::parse);
     let snapshot = snapshot.transpose().map_err(ServiceError::from)?;
     call.query.finish()?;
-    let reservation = kv::reserve_page(call.app, &mut size);
+    let reservation = reserve_page(call.app, &mut size);
     let range = ElementRange {
         offset,
         limit: size.limit,
@@ -55,7 +56,7 @@ pub(super) async fn get(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result
 
 pub(super) async fn put(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let key = Bytes::copy_from_slice(&call.key()?);
-    let write = options::write(&mut call)?;
+    let write = call.strong_write()?;
     call.query.finish()?;
     // `received` keeps its memory reservation until the write is done.
     let received = call.read_elements().await?;
@@ -75,7 +76,7 @@ pub(super) async fn put(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result
 
 fn encode(kind: CollectionType, element: &Element, encoding: Encoding) -> Result<api::Element> {
     let text = |bytes: &Bytes| -> Result<String> {
-        kv::check_encoding(bytes, encoding)?;
+        check_encoding(bytes, encoding)?;
         Ok(match encoding {
             Encoding::Base64 => base64_simd::STANDARD.encode_to_string(bytes),
             Encoding::Utf8 => String::from_utf8_lossy(bytes).into_owned(),

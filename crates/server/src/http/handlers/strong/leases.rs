@@ -10,18 +10,19 @@ use ringwood_service::data::{LeaseState, LeaseTarget};
 use ringwood_service::operations::GuardedStrong;
 use ringwood_strong::client::LockRequest;
 
-use super::{options, records};
 use crate::http::handlers::call::{Call, NoArguments};
 use crate::http::request::json::{decode_optional_key, decode_value, parse};
 use crate::http::request::params;
 use crate::http::request::query::invalid_parameter;
+use crate::http::request::strong as options;
 use crate::http::response::problem::{Problem, Result};
+use crate::http::response::records;
 use crate::http::response::{FullResponse, json};
 use crate::http::routes::Action;
 use crate::http::transport::hangup::ends_with_client;
 
 pub(super) async fn grant(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
-    let write = options::write(&mut call)?;
+    let write = call.strong_write()?;
     call.query.finish()?;
     let body: LeaseBody = parse(&call.read_json().await?.bytes)?;
     let Ok(Ttl::Seconds(seconds)) = params::json_ttl(Some(&body.ttl)) else {
@@ -62,7 +63,7 @@ fn respond(state: LeaseState) -> FullResponse {
 
 pub(super) async fn revoke(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let lease = options::lease_id(call.route.key)?;
-    let write = options::write(&mut call)?;
+    let write = call.strong_write()?;
     call.query.finish()?;
     let done = strong.revoke(&call.context, lease, write).await?;
     let response = json::ok(&RevokeReply {
@@ -99,7 +100,7 @@ pub(super) async fn lock(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Resul
 
 pub(super) async fn unlock(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let key = Bytes::copy_from_slice(&call.key()?);
-    let write = options::write(&mut call)?;
+    let write = call.strong_write()?;
     let token = options::revision_parameter(&mut call.query, "token")?;
     call.query.finish()?;
     let token = token.ok_or_else(|| {

@@ -15,17 +15,18 @@ use ringwood_service::data::{Requirement, Strong};
 use ringwood_service::operations::GuardedStrong;
 use ringwood_strong::model::{Check, Comparison, OpResult, Operation};
 
-use super::{options, records};
 use crate::http::handlers::call::Call;
 use crate::http::request::json::{decode_key, decode_optional_key, decode_value, parse};
 use crate::http::request::params;
+use crate::http::request::strong as options;
 use crate::http::reservations::reserve_response;
 use crate::http::response::FullResponse;
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
+use crate::http::response::records;
 
 pub(super) async fn run(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
-    let write = options::write(&mut call)?;
+    let write = call.strong_write()?;
     let encoding = params::encoding(&mut call.query)?;
     call.query.finish()?;
     let received = call.read_json().await?;

@@ -21,7 +21,6 @@ use ringwood_service::{Caller, RequestContext, ServiceError};
 use ringwood_strong::client::WatchCursor;
 use ringwood_strong::model::{Change, DeleteCause, Event, KeyRange};
 
-use super::records;
 use crate::http::app::App;
 use crate::http::handlers::call::Call;
 use crate::http::request::json::decode_optional_key;
@@ -29,6 +28,7 @@ use crate::http::request::params;
 use crate::http::request::query::Query;
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
+use crate::http::response::records;
 use crate::http::response::{FullResponse, entries};
 use crate::http::transport::response_body::{NextPart, ResponseBody};
 

@@ -7,8 +7,9 @@ use ringwood_lsm::Slice;
 use ringwood_service::data::{Committed, KeyState, LargeValue, collection_type};
 use ringwood_strong::model::{OpResult, Record, Revision};
 
-use crate::http::response::headers::REPLICAS;
+use crate::http::response::headers::{REPLICAS, decimal, digits};
 use crate::http::response::json::LazyText;
+use crate::http::response::problem::Problem;
 use crate::http::response::{FullResponse, entries};
 
 const REVISION: HeaderName = HeaderName::from_static("ringwood-revision");
@@ -19,7 +20,7 @@ const ONE: &str = "one";
 
 /// Describes a key with its record. Instead of a value, a collection has its type and a large value
 /// its size.
-pub(super) fn entry(
+pub(crate) fn entry(
     key: &[u8],
     record: Record,
     encoding: Encoding,
@@ -37,7 +38,7 @@ pub(super) fn entry(
 }
 
 /// Describes a key with its type, its revisions and its lease.
-pub(super) fn metadata(key: &[u8], record: &Record) -> EntryReply<LazyText> {
+pub(crate) fn metadata(key: &[u8], record: &Record) -> EntryReply<LazyText> {
     EntryReply {
         collection: collection_type(record),
         revision: text(record.revision),
@@ -48,13 +49,13 @@ pub(super) fn metadata(key: &[u8], record: &Record) -> EntryReply<LazyText> {
 }
 
 /// Repeats the revision as the version, for the routes that eventual namespaces have too.
-pub(super) fn versioned(mut entry: EntryReply<LazyText>) -> EntryReply<LazyText> {
+pub(crate) fn versioned(mut entry: EntryReply<LazyText>) -> EntryReply<LazyText> {
     entry.version = entry.revision.clone().map(LazyText::Utf8);
     entry
 }
 
 /// Describes a put or a delete of `key`, which left its shard at `shard_revision`.
-pub(super) fn written(
+pub(crate) fn written(
     key: &[u8],
     result: &OpResult,
     shard_revision: Revision,
@@ -82,40 +83,48 @@ pub(super) fn written(
 }
 
 /// Formats a revision. Returns `None` if the revision is not known, as across shards.
-pub(super) fn text(revision: Revision) -> Option<String> {
+pub(crate) fn text(revision: Revision) -> Option<String> {
     (revision != Revision::NONE).then(|| revision.to_string())
 }
 
 /// Returns a revision in the form of a strong entity tag.
-pub(super) fn etag(revision: Revision) -> HeaderValue {
-    HeaderValue::try_from(format!("\"{revision}\"")).expect("digits are valid in a header")
+pub(crate) fn etag(revision: Revision) -> HeaderValue {
+    digits(revision.get(), true)
 }
 
-/// Returns the headers that describe a read of one key.
-pub(super) fn read_headers(state: &KeyState) -> [(HeaderName, HeaderValue); 2] {
-    let level = if state.is_stale { ONE } else { QUORUM };
-    [
-        (REPLICAS, HeaderValue::from_static(level)),
-        (REVISION, state.revision.get().into()),
-    ]
+/// Adds the headers that describe a read of one key.
+pub(crate) fn add_read_headers(headers: &mut HeaderMap, state: &KeyState) {
+    let level = match state.is_stale {
+        true => const { HeaderValue::from_static(ONE) },
+        false => const { HeaderValue::from_static(QUORUM) },
+    };
+    headers.append(REPLICAS, level);
+    headers.append(REVISION, decimal(state.revision.get()));
+}
+
+/// Returns the 404 for a key without a record.
+pub(crate) fn not_found(state: &KeyState) -> Box<Problem> {
+    let mut problem = Problem::no_value();
+    add_read_headers(&mut problem.headers, state);
+    problem
 }
 
 /// Adds the headers that describe a write.
-pub(super) fn with_write_headers<T>(
+pub(crate) fn with_write_headers<T>(
     mut response: FullResponse,
     done: &Committed<T>,
 ) -> FullResponse {
     let headers = response.headers_mut();
-    headers.insert(REPLICAS, HeaderValue::from_static(QUORUM));
+    headers.append(REPLICAS, const { HeaderValue::from_static(QUORUM) });
     if done.revision != Revision::NONE {
-        headers.insert(REVISION, done.revision.get().into());
+        headers.append(REVISION, decimal(done.revision.get()));
     }
     mark_replay(headers, done.replayed);
     response
 }
 
 /// Marks a response that repeats the result of an earlier request.
-pub(super) fn mark_replay(headers: &mut HeaderMap, replayed: bool) {
+pub(crate) fn mark_replay(headers: &mut HeaderMap, replayed: bool) {
     if replayed {
         headers.insert(REPLAYED, HeaderValue::from_static("true"));
     }

@@ -1,46 +1,34 @@
 //! Decodes the parts of a request that only strong namespaces have: read modes, idempotency keys,
 //! the preconditions of writes, revisions and lease ids.
 
-use bytes::Bytes;
 use hyper::header::{self, HeaderName, HeaderValue};
 use ringwood_api::error::Code;
-use ringwood_service::data::{ReadOptions, Strong, StrongWrite};
+use ringwood_service::ServiceError;
 use ringwood_strong::model::{Check, Comparison, LeaseId, ReadMode, Revision, limits};
 use serde_json::Value;
 
-use crate::http::handlers::call::Call;
 use crate::http::request::headers::KnownHeaders;
-use crate::http::request::params;
 use crate::http::request::query::{Query, invalid_parameter, number};
 use crate::http::response::problem::{Problem, Result};
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
-/// Decodes the consistency level and the parameters `read`, `max_stale_ms` and `min_revision`.
-pub(super) fn read(call: &mut Call<'_>) -> Result<ReadOptions> {
-    Ok(ReadOptions {
-        level: call.consistency()?.read,
-        mode: read_mode(&mut call.query)?,
-    })
-}
-
-fn read_mode(query: &mut Query<'_>) -> Result<Option<ReadMode>> {
+/// Decodes the parameters `read`, `max_stale_ms` and `min_revision`, of which at least one is set.
+pub(crate) fn read_mode(query: &mut Query<'_>) -> Result<ReadMode> {
     let max_stale_ms = query.take_number("max_stale_ms", 0, u64::from(u32::MAX))?;
     let min_revision = revision_parameter(query, "min_revision")?;
     let is_bounded = max_stale_ms.is_some() || min_revision.is_some();
-    let stale = ReadMode::Stale {
-        max_stale_ms,
-        min_revision: min_revision.unwrap_or_default(),
-    };
     match query.take("read")?.as_deref() {
-        None => Ok(is_bounded.then_some(stale)),
-        Some("stale") => Ok(Some(stale)),
+        None | Some("stale") => Ok(ReadMode::Stale {
+            max_stale_ms,
+            min_revision: min_revision.unwrap_or_default(),
+        }),
         Some("leader" | "follower") if is_bounded => Err(invalid_parameter(
             "read",
             "selects a linearizable read, which is never stale; omit max_stale_ms and min_revision",
         )),
-        Some("leader") => Ok(Some(ReadMode::Leader)),
-        Some("follower") => Ok(Some(ReadMode::Follower)),
+        Some("leader") => Ok(ReadMode::Leader),
+        Some("follower") => Ok(ReadMode::Follower),
         Some(_) => Err(invalid_parameter(
             "read",
             "must be leader, follower or stale",
@@ -48,32 +36,24 @@ fn read_mode(query: &mut Query<'_>) -> Result<Option<ReadMode>> {
     }
 }
 
-/// Decodes the options that all writes share.
-pub(super) fn write(call: &mut Call<'_>) -> Result<StrongWrite> {
-    Strong::reject_context(params::causal_context(&call.headers)?.as_deref())?;
-    Ok(StrongWrite {
-        options: call.write_options()?,
-        idempotency_key: idempotency_key(&call.headers)?,
-    })
-}
-
-fn idempotency_key(headers: &KnownHeaders<'_>) -> Result<Option<Bytes>> {
-    let Some(key) = headers.idempotency_key else {
-        return Ok(None);
-    };
-    let limit = limits::IDEMPOTENCY_KEY_LEN_MAX;
+/// Decodes the header `Idempotency-Key`, if the request has it.
+#[inline]
+pub(crate) fn idempotency_key<'a>(
+    headers: &KnownHeaders<'a>,
+) -> Option<Result<&'a [u8], ServiceError>> {
+    let (key, limit) = (headers.idempotency_key?, limits::IDEMPOTENCY_KEY_LEN_MAX);
     if !(1..=limit).contains(&key.len()) || headers.is_repeated(&IDEMPOTENCY_KEY) {
         let detail = format!("send one Idempotency-Key header, with a value of 1 to {limit} bytes");
-        return Err(Problem::new(Code::HeaderInvalid, detail));
+        return Some(Err(ServiceError::new(Code::HeaderInvalid, detail)));
     }
-    Ok(Some(Bytes::copy_from_slice(key.as_bytes())))
+    Some(Ok(key.as_bytes()))
 }
 
 /// Converts the preconditions of a write to checks of its key.
 ///
 /// A tag that is not a revision is an error. RFC 9110 would let it fail `If-Match` and pass
 /// `If-None-Match`, but the first would hide a mistake and the second would overwrite a value.
-pub(super) fn preconditions(headers: &KnownHeaders<'_>) -> Result<Vec<Check>> {
+pub(crate) fn preconditions(headers: &KnownHeaders<'_>) -> Result<Vec<Check>> {
     if headers.if_unmodified_since.is_some() {
         let detail = "If-Unmodified-Since is not supported, because values have no modification \
                       date; use If-Match with the key's revision";
@@ -118,7 +98,7 @@ fn tagged_revision(header: &str, tag: &[u8]) -> Result<Revision> {
 }
 
 /// Decodes a query parameter that is a revision.
-pub(super) fn revision_parameter(query: &mut Query<'_>, name: &str) -> Result<Option<Revision>> {
+pub(crate) fn revision_parameter(query: &mut Query<'_>, name: &str) -> Result<Option<Revision>> {
     let parse = |text: &str| {
         number(text).ok_or_else(|| {
             let detail = format!("parameter {name:?} must be a revision, such as 57");
@@ -130,7 +110,7 @@ pub(super) fn revision_parameter(query: &mut Query<'_>, name: &str) -> Result<Op
 
 /// Decodes a JSON field that is a revision. A JSON number is rejected, because the sender may have
 /// rounded it.
-pub(super) fn revision_field(name: &str, value: &Value) -> Result<Revision> {
+pub(crate) fn revision_field(name: &str, value: &Value) -> Result<Revision> {
     value.as_str().and_then(number).ok_or_else(|| {
         let detail = format!("`{name}` must be a revision in quotes, such as \"57\"");
         Problem::new(Code::RevisionInvalid, detail)
@@ -138,7 +118,7 @@ pub(super) fn revision_field(name: &str, value: &Value) -> Result<Revision> {
 }
 
 /// Decodes a lease id from a path or a query parameter.
-pub(super) fn lease_id(text: &str) -> Result<LeaseId> {
+pub(crate) fn lease_id(text: &str) -> Result<LeaseId> {
     number(text).ok_or_else(|| {
         let detail = "the lease id must be the decimal number that the grant returned";
         Problem::new(Code::LeaseInvalid, detail)
@@ -146,7 +126,7 @@ pub(super) fn lease_id(text: &str) -> Result<LeaseId> {
 }
 
 /// Decodes a JSON field that is a lease id, as [`revision_field`] decodes a revision.
-pub(super) fn lease_field(name: &str, value: &Value) -> Result<LeaseId> {
+pub(crate) fn lease_field(name: &str, value: &Value) -> Result<LeaseId> {
     value.as_str().and_then(number).ok_or_else(|| {
         let detail = format!("`{name}` must be a lease id in quotes, such as \"57\"");
         Problem::new(Code::LeaseInvalid, detail)

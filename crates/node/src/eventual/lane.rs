@@ -1,0 +1,100 @@
+//! A lane: runs many coordinators in turns, so that they share their I/O.
+//!
+//! A *turn* takes all inputs that are ready: new requests, responses, completed log writes and
+//! expired deadlines. It passes them to the coordinators and collects the replica requests that
+//! follow. The writes for this node form one engine batch, and the requests for each peer join one
+//! [`RequestStream`]. Between turns, the driver waits for one time ([`Lane::next_deadline`]) and one
+//! log write ([`Lane::pending_write`]), however many requests the lane holds.
+//!
+//! A lane knows no quorum rule; the coordinators decide everything. It is sans-I/O and acts through
+//! [`LaneIo`]. The lanes of a node share no state, so any request may run on any of them.
+//!
+//! # Invariants
+//! - `lane-1` (1, 7): a coordinator gets the response to a local write only after that write has
+//!   completed. No version therefore leaves its origin before it is synced.
+//! - `lane-2`: a response reaches only the coordinator that sent the request, at most once.
+//! - `lane-3`: a turn delivers each response with a time that was read after the response arrived.
+//!   A paused process therefore cannot merge responses after a read's deadline (decision 26).
+//! - `lane-4`: a coordinator outlives its client's wait only with a reservation of memory. Without
+//!   one it times out at once and issues its hints, which only their own queues then limit.
+
+mod interface;
+mod request;
+mod slots;
+mod turn;
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ringwood_lsm::Ticket;
+use ringwood_protocol::Time;
+use ringwood_types::{Epoch, NodeId, PartitionId};
+
+use super::replica::stream::{RequestStream, StreamTuning};
+use super::replica::{PeerReply, PeerRequest};
+use crate::node::Node;
+
+pub use interface::{LaneInput, LaneIo};
+pub use request::LaneRequest;
+pub use slots::ReplicaCall;
+use slots::{SlotKey, Slots};
+
+/// The running coordinators of one lane. `O` is their outcome, and `R` a reservation of memory.
+pub struct Lane<O, R> {
+    slots: Slots<O, R>,
+    tuning: StreamTuning,
+    streams: BTreeMap<NodeId, RequestStream<ReplicaCall>>,
+    /// The requests of the current turn to this node's replica.
+    local: Vec<(ReplicaCall, PeerRequest)>,
+    /// The responses of this node's replica that wait for the log, oldest first.
+    committing: VecDeque<(Ticket, ReplicaCall, PeerReply)>,
+    /// The coordinators that wait until this node has applied an epoch of a partition.
+    renewals: Vec<(SlotKey, PartitionId, Epoch)>,
+    /// When to check `renewals` next.
+    renew_at: Option<Time>,
+}
+
+impl<O, R> Lane<O, R> {
+    /// Creates an idle lane.
+    #[must_use]
+    pub fn new(tuning: StreamTuning) -> Self {
+        Self {
+            slots: Slots::new(),
+            tuning,
+            streams: BTreeMap::new(),
+            local: Vec::new(),
+            committing: VecDeque::new(),
+            renewals: Vec::new(),
+            renew_at: None,
+        }
+    }
+
+    /// Runs one turn, and leaves `inputs` empty. It does no disk I/O, but takes partition locks.
+    pub fn turn(
+        &mut self,
+        node: &Node,
+        inputs: &mut Vec<LaneInput<O>>,
+        io: &mut impl LaneIo<O, Reservation = R>,
+    ) {
+        turn::run(self, node, inputs, io);
+    }
+
+    /// Returns when to run a turn if no input arrives. That turn may find nothing to do.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Time> {
+        let batches = (self.streams.values()).filter_map(RequestStream::next_deadline);
+        (batches.chain(self.slots.next_deadline()))
+            .chain(self.renew_at)
+            .min()
+    }
+
+    /// Returns the log write after whose completion a turn must run.
+    pub fn pending_write(&mut self) -> Option<&mut Ticket> {
+        self.committing.front_mut().map(|(ticket, ..)| ticket)
+    }
+
+    /// Returns whether no coordinator is running.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.slots.is_empty()
+    }
+}

@@ -1,0 +1,75 @@
+//! [`CatchUp`]: flow control for the entries that a leader sends from its disk.
+//!
+//! The leader reads the next chunk while earlier ones are in flight. The window starts at one chunk, and
+//! grows with each acknowledgement up to [`CHUNKS_MAX`]. After a loss or a timeout, it starts again at the
+//! first unacknowledged entry. The follower's progress advances only with its acknowledgements.
+
+use alloc::collections::VecDeque;
+
+use super::super::index::Index;
+use crate::time::Time;
+
+/// The maximum number of unacknowledged chunks per follower.
+const CHUNKS_MAX: usize = 4;
+
+/// The chunks that are on their way from the leader's disk to one follower.
+#[derive(Clone, Debug, Default, Hash)]
+pub(super) struct CatchUp {
+    /// The first entry of the oldest chunk.
+    from: Index,
+    /// The entry that follows each chunk in flight.
+    ends: VecDeque<Index>,
+    /// Whether the caller is reading the next chunk.
+    is_reading: bool,
+    acknowledged: usize,
+    /// The chunks count as lost unless one is acknowledged before this time.
+    pub(super) until: Time,
+}
+
+impl CatchUp {
+    /// Notes that the follower lacks the entry `prev`, which ends a chunk if that chunk was lost.
+    pub(super) fn on_rejection(&mut self, prev: Index) {
+        if prev.next() < self.next() && self.ends.contains(&prev.next()) {
+            self.until = Time::ZERO;
+        }
+    }
+
+    /// Returns the first entry of the next chunk.
+    fn next(&self) -> Index {
+        self.ends.back().copied().unwrap_or(self.from)
+    }
+
+    /// Moves the window to `from`, the first entry that the follower needs.
+    pub(super) fn advance(&mut self, from: Index, is_lost: bool, until: Time) {
+        if from > self.from && from <= self.next() {
+            self.ends.retain(|&end| end > from);
+            (self.from, self.until) = (from, until);
+            self.acknowledged += 1;
+        } else if from != self.from || is_lost {
+            *self = Self {
+                from,
+                until,
+                ..Self::default()
+            };
+        }
+    }
+
+    /// Returns the first entry of the chunk to read, if the window has room. The entries after `base` are
+    /// in memory.
+    pub(super) fn start_read(&mut self, base: Index) -> Option<Index> {
+        let has_room = self.ends.len() < self.acknowledged.clamp(1, CHUNKS_MAX);
+        let starts = has_room && !self.is_reading && self.next() <= base;
+        self.is_reading |= starts;
+        starts.then(|| self.next())
+    }
+
+    /// Adds a chunk of `count` entries to the window. Returns `false` if it is not the expected one.
+    pub(super) fn on_read(&mut self, first: Index, count: usize) -> bool {
+        let is_expected = self.is_reading && first == self.next();
+        if is_expected {
+            self.is_reading = false;
+            self.ends.push_back(first.plus(count as u64));
+        }
+        is_expected
+    }
+}

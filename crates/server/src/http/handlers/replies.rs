@@ -1,0 +1,235 @@
+//! Encodes the results of the operations on keys and counters as JSON responses.
+//!
+//! The result of an eventual namespace has versions, causal contexts and replicas, and its write may
+//! have [`Ignored`] headers. The result of a strong namespace has revisions.
+
+use hyper::StatusCode;
+use hyper::header::HeaderName;
+use ringwood_api::error::Code;
+use ringwood_api::json::{
+    CompatDeleteReply, CompatNotFound, CounterReply, Encoding, EntryReply, ItemReply, KeyText,
+    PageReply, WriteStatus,
+};
+use ringwood_env::UnixMillis;
+use ringwood_node::PageEntry;
+use ringwood_service::data::PerMode::{Eventual, Strong};
+use ringwood_service::data::{
+    Applied, BatchResults, Batched, Counter, Fetched, FetchedCounter, Incremented, ItemResult,
+    Lookup, Missing, ScanPage, Scanned,
+};
+use ringwood_strong::model::{Item, OpResult};
+
+use super::call::Call;
+use super::ignored::Ignored;
+use crate::http::request::preconditions::{self, Etag, Verdict};
+use crate::http::response::headers::add_replicas;
+use crate::http::response::json::{self, LazyText};
+use crate::http::response::problem::{Problem, Result};
+use crate::http::response::{FullResponse, empty, entries, records};
+use crate::http::routes::Dialect;
+
+const ACTOR: HeaderName = HeaderName::from_static("ringwood-actor");
+
+/// Encodes the result of a get that started at `now`, and applies its preconditions.
+pub(super) fn get(
+    call: &Call<'_>,
+    key: &[u8],
+    fetched: Fetched,
+    encoding: Encoding,
+    now: UnixMillis,
+) -> Result<FullResponse> {
+    // The response has no `ETag`. With one, a cache would revalidate it and serve an old `ttl`.
+    let respond = |etag: Option<&[u8]>, reply: EntryReply<LazyText>| {
+        preconditions::evaluate(call.headers, etag).map(|verdict| match verdict {
+            Verdict::Proceed => json::ok(&reply),
+            Verdict::NotModified => empty(StatusCode::NOT_MODIFIED),
+        })
+    };
+    // The response omits a large value, so that value need not be text.
+    let encoding = fetched.large().map_or(encoding, |_| Encoding::Base64);
+    match fetched {
+        Eventual(Lookup::Missing(missing)) => Err(not_found(key, &missing, call.route.dialect)),
+        Eventual(Lookup::Siblings(all)) => respond(None, entries::all(key, all, encoding, now)),
+        Eventual(Lookup::Found(entry)) => {
+            check_encoding(entry.value(), encoding)?;
+            let etag = Etag::of(entry.version());
+            let reply = entries::single(key, entry, encoding, now);
+            respond(Some(etag.as_bytes()), reply)
+        }
+        Strong(mut state) => {
+            let record = state.record.take();
+            let record = record.ok_or_else(|| records::not_found(&state))?;
+            check_encoding(&record.value, encoding)?;
+            let (etag, now) = (records::etag(record.revision), call.app.service.now());
+            let reply = records::versioned(records::entry(key, record, encoding, now));
+            let mut response = respond(Some(etag.as_bytes()), reply)?;
+            records::add_read_headers(response.headers_mut(), &state);
+            Ok(response)
+        }
+    }
+}
+
+/// Fails if a get asks for a value as text, and the value is not text.
+pub(super) fn check_encoding(value: &[u8], encoding: Encoding) -> Result<()> {
+    if encoding == Encoding::Utf8 && std::str::from_utf8(value).is_err() {
+        let detail = "the value is not UTF-8 text; omit encoding=utf8, or read it raw from /kv/";
+        return Err(Problem::new(Code::ValueNotUtf8, detail));
+    }
+    Ok(())
+}
+
+fn not_found(key: &[u8], missing: &Missing, dialect: Dialect) -> Box<Problem> {
+    let problem = Problem::key_not_found(missing);
+    match dialect {
+        Dialect::Native => problem,
+        Dialect::Compat => problem.with_fields(&CompatNotFound {
+            error: Code::KeyNotFound.title().to_owned(),
+            key: key.into(),
+        }),
+    }
+}
+
+/// Encodes the result of a put or a delete.
+pub(super) fn write(call: &Call<'_>, key: &[u8], applied: Applied) -> FullResponse {
+    let (version, write) = match applied {
+        Eventual(written) => (written.version, entries::written(key, written)),
+        Strong(done) => {
+            let reply = records::written(key, &done.result, done.revision);
+            return records::with_write_headers(json::ok(&reply), &done);
+        }
+    };
+    let mut response = match (call.route.dialect, &write.status) {
+        (Dialect::Compat, WriteStatus::Deleted) => json::ok(&CompatDeleteReply {
+            write,
+            deleted: true,
+            tombstone_version: LazyText::Version(version),
+        }),
+        _ => json::ok(&write),
+    };
+    Ignored::of(call).report(&mut response);
+    response
+}
+
+/// Describes one page of a scan.
+pub(super) fn page(
+    call: &Call<'_>,
+    scanned: Scanned,
+    encoding: Encoding,
+    keys_only: bool,
+) -> PageReply<LazyText> {
+    match scanned {
+        Eventual(ScanPage { page, now }) => {
+            let item = |found: PageEntry| match found.entry {
+                Some(entry) if found.siblings.is_empty() => {
+                    entries::single(&found.key, entry, encoding, now)
+                }
+                entry => {
+                    let siblings = entry.into_iter().chain(found.siblings).collect();
+                    entries::all(&found.key, siblings, encoding, now)
+                }
+            };
+            PageReply {
+                items: page.entries.into_iter().map(item).collect(),
+                cursor: page.cursor,
+                range_token: None,
+                watch_cursor: None,
+            }
+        }
+        Strong(page) => {
+            let now = call.app.service.now();
+            let item = |Item { key, record }| match keys_only {
+                true => records::metadata(&key, &record),
+                false => records::versioned(records::entry(&key, record, encoding, now)),
+            };
+            PageReply {
+                items: page.items.into_iter().map(item).collect(),
+                cursor: page.cursor.map(|cursor| cursor.to_string()),
+                range_token: Some(page.token.to_string()),
+                watch_cursor: Some(page.watch.to_string()),
+            }
+        }
+    }
+}
+
+/// Describes the result of the next item of a batch, given the item's key and encoding.
+pub(super) type NextItem<'a> = &'a mut dyn FnMut(&[u8], Encoding) -> Result<ItemReply<LazyText>>;
+
+/// Encodes the results of a batch. `respond` builds the response from the items.
+pub(super) fn batch(
+    call: &Call<'_>,
+    batched: Batched,
+    respond: impl FnOnce(NextItem<'_>) -> FullResponse,
+) -> FullResponse {
+    const COMPLETE: &str = "one result for each valid item";
+    match batched {
+        Eventual(BatchResults { items, now }) => {
+            let mut items = items.into_iter();
+            let mut response = respond(&mut |key, encoding| {
+                Ok(match items.next().expect(COMPLETE)? {
+                    ItemResult::Read(Lookup::Found(entry)) => {
+                        ItemReply::Found(entries::single(key, entry, encoding, now))
+                    }
+                    ItemResult::Read(Lookup::Siblings(siblings)) => {
+                        ItemReply::Found(entries::all(key, siblings, encoding, now))
+                    }
+                    ItemResult::Read(Lookup::Missing(_)) => ItemReply::Missing(KeyText::from(key)),
+                    ItemResult::Written(done) => ItemReply::Written(entries::written(key, done)),
+                })
+            });
+            Ignored::of(call).report(&mut response);
+            response
+        }
+        Strong(done) => {
+            let (mut items, now) = (done.result.into_iter(), call.app.service.now());
+            let mut response = respond(&mut |key, encoding| {
+                Ok(match items.next().expect(COMPLETE)? {
+                    OpResult::Got { record: None } => ItemReply::Missing(KeyText::from(key)),
+                    OpResult::Got { record: Some(one) } => {
+                        let entry = records::entry(key, one, encoding, now);
+                        ItemReply::Found(records::versioned(entry))
+                    }
+                    result => ItemReply::Written(records::written(key, &result, done.revision)),
+                })
+            });
+            records::mark_replay(response.headers_mut(), done.replayed);
+            response
+        }
+    }
+}
+
+/// Encodes the result of reading a counter.
+pub(super) fn counter(fetched: FetchedCounter) -> Result<FullResponse> {
+    match fetched {
+        Eventual(Counter::Missing(missing)) => Err(Problem::key_not_found(&missing)),
+        Eventual(Counter::Found { value, actor, acks }) => {
+            let mut response = json::ok(&CounterReply { value });
+            let headers = response.headers_mut();
+            add_replicas(headers, &acks);
+            headers.extend(actor.map(|actor| (ACTOR, actor.get().into())));
+            Ok(response)
+        }
+        Strong(state) => {
+            let value = state.counter()?.map(i128::from);
+            let value = value.ok_or_else(|| records::not_found(&state))?;
+            let mut response = json::ok(&CounterReply { value });
+            records::add_read_headers(response.headers_mut(), &state);
+            Ok(response)
+        }
+    }
+}
+
+/// Encodes the result of an increment.
+pub(super) fn increment(incremented: Incremented, ignored: Ignored) -> Result<FullResponse> {
+    match incremented {
+        Eventual(state) => {
+            let mut response = counter(Eventual(state))?;
+            ignored.report(&mut response);
+            Ok(response)
+        }
+        Strong(done) => {
+            let value = done.result.0.into();
+            let response = json::ok(&CounterReply { value });
+            Ok(records::with_write_headers(response, &done))
+        }
+    }
+}

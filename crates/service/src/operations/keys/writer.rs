@@ -1,0 +1,214 @@
+//! [`Writer`]: the guarded writes of keys and counters, in a namespace of either mode.
+
+use std::iter;
+
+use bytes::Bytes;
+use ringwood_api::error::Code;
+use ringwood_node::{BatchItem, DEFAULT_NAMESPACE, Put, Ttl};
+use ringwood_strong::model::{self, Check, LeaseId, OpResult, limits};
+
+use super::NamespaceHandle;
+use super::options::ChangeOptions;
+use crate::admission::ChunkMemory;
+use crate::auth::{Extent, Operation, Target};
+use crate::context::RequestContext;
+use crate::data::{
+    Applied, Batched, Increment, Incremented, Large, PerMode, Strong, StrongWrite, Upload,
+    ValueSource,
+};
+use crate::error::{Result, ServiceError};
+use crate::gate::Pass;
+use crate::operations::strong::own_write;
+use crate::operations::targets;
+
+/// One write whose options its namespace has accepted. The methods have the errors that
+/// [`Guarded`](crate::Guarded) describes.
+pub struct Writer<'a> {
+    handle: NamespaceHandle<'a>,
+    write: StrongWrite,
+    causal_context: Option<String>,
+    checks: Vec<Check>,
+    lease: Option<LeaseId>,
+    counter_ttl: Ttl,
+}
+
+#[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
+impl<'a> Writer<'a> {
+    #[inline]
+    pub(super) fn new(handle: NamespaceHandle<'a>, options: ChangeOptions<'_>) -> Result<Self> {
+        let is_strong = handle.strong().is_some();
+        let checks = options.checks.accept(is_strong)?.unwrap_or_default();
+        let lease = options.lease.accept(is_strong)?;
+        if is_strong {
+            Strong::reject_context(options.causal_context.as_deref())?;
+        }
+        let idempotency_key = options.idempotency_key.accept(is_strong)?;
+        Ok(Self {
+            handle,
+            write: StrongWrite {
+                options: options.write,
+                idempotency_key: idempotency_key.map(Bytes::copy_from_slice),
+            },
+            causal_context: options.causal_context,
+            checks,
+            lease,
+            counter_ttl: options.counter_ttl.accept(is_strong)?.unwrap_or_default(),
+        })
+    }
+
+    /// Stores a value. A causal context in `put` overrides the one in the options.
+    pub async fn put(mut self, context: &RequestContext<'_>, mut put: Put) -> Result<Applied> {
+        put.context = put.context.or(self.causal_context.take());
+        let Some(strong) = self.handle.strong() else {
+            let (kv, namespace) = (self.handle.kv(), self.handle.resolve()?);
+            let pass = self.enter(context, Operation::Put, &put.key)?;
+            let written = kv.put(context, namespace, put, self.write.options).await;
+            return pass.finish(written.map(PerMode::Eventual));
+        };
+        let pass = self.enter(context, Operation::Put, &put.key)?;
+        let write = own_write(context, self.write);
+        let done = match Strong::put_operation(strong.namespace(), put, self.lease) {
+            Ok(put) => strong.write(context, put, &self.checks, write).await,
+            Err(error) => Err(error),
+        };
+        pass.finish(done.map(PerMode::Strong))
+    }
+
+    /// Like [`Writer::put`], for a large value that comes from `source`. `len` is its size in bytes,
+    /// if the client has announced it. The upload ends with the caller's token.
+    pub async fn upload(
+        mut self,
+        context: &RequestContext<'_>,
+        (mut put, len): (Put, Option<u64>),
+        source: &mut impl ValueSource,
+        memory: ChunkMemory<'_>,
+    ) -> Result<Applied> {
+        put.context = put.context.or(self.causal_context.take());
+        let (keys, namespace) = (self.handle.keys, self.handle.resolve()?);
+        let pass = self.enter(context, Operation::Put, &put.key)?;
+        let upload = Upload {
+            len,
+            put,
+            write: own_write(context, self.write),
+            lease: self.lease,
+            checks: self.checks,
+        };
+        let authorize = || keys.gate.authenticator().check(context.principal());
+        let large = Large::new(keys.backend, keys.waiters);
+        let uploaded = large.upload(context, &namespace, upload, (source, memory), authorize);
+        pass.finish(uploaded.await)
+    }
+
+    /// Deletes a key.
+    pub async fn delete(self, context: &RequestContext<'_>, key: Bytes) -> Result<Applied> {
+        let (kv, namespace) = (self.handle.kv(), self.handle.resolve()?);
+        let pass = self.enter(context, Operation::Delete, &key)?;
+        let Some(strong) = self.handle.strong() else {
+            let (covered, options) = (self.causal_context, self.write.options);
+            let written = kv.delete(context, namespace, key, covered, options);
+            return pass.finish(written.await.map(PerMode::Eventual));
+        };
+        let delete = model::Operation::Delete { key };
+        let done = strong.write(
+            context,
+            delete,
+            &self.checks,
+            own_write(context, self.write),
+        );
+        pass.finish(done.await.map(PerMode::Strong))
+    }
+
+    /// Deletes a counter. In a strong namespace, a counter is an ordinary key.
+    pub async fn delete_counter(self, context: &RequestContext<'_>, key: Bytes) -> Result<Applied> {
+        if self.handle.strong().is_some() {
+            return self.delete(context, key).await;
+        }
+        let (counters, name) = (self.handle.counters(), self.handle.name());
+        let written = counters.delete(context, name, key, self.causal_context, self.write.options);
+        written.await.map(PerMode::Eventual)
+    }
+
+    /// Adds to a counter. A strong namespace uses the id as the idempotency key, and has no actors.
+    /// An eventual namespace uses `default_id` if the increment has no id.
+    pub async fn increment(
+        mut self,
+        context: &RequestContext<'_>,
+        key: Bytes,
+        mut increment: Increment,
+        default_id: Option<Bytes>,
+    ) -> Result<Incremented> {
+        let Some(strong) = self.handle.strong() else {
+            increment.id = increment.id.or(default_id);
+            let (counters, name) = (self.handle.counters(), self.handle.name());
+            let counter = counters.increment(context, name, key, increment, self.write.options);
+            return counter.await.map(PerMode::Eventual);
+        };
+        check_strong_increment(&increment, &self.write)?;
+        self.write.idempotency_key = self.write.idempotency_key.or(increment.id);
+        let expiry = Strong::expiry(strong.namespace(), self.counter_ttl)?;
+        let pass = self.enter(context, Operation::CounterIncrement, &key)?;
+        let (by, write) = (increment.by, own_write(context, self.write));
+        let operation = model::Operation::Increment { key, by, expiry };
+        let done = pass.finish(strong.write(context, operation, &self.checks, write).await)?;
+        match done.result {
+            OpResult::Counted { value, revision } => {
+                Ok(PerMode::Strong(done.with((value, revision))))
+            }
+            _ => Err(ServiceError::unexpected_write_reply()),
+        }
+    }
+
+    /// Runs several gets, puts and deletes, each with its own result. One item that the caller may
+    /// not run refuses the whole batch.
+    pub async fn batch(
+        self,
+        context: &RequestContext<'_>,
+        items: Vec<BatchItem>,
+    ) -> Result<Batched> {
+        debug_assert!(self.checks.is_empty() && self.lease.is_none());
+        let (kv, namespace) = (self.handle.kv(), self.handle.resolve()?);
+        let pass = {
+            let (operation, target) = targets::batch(&namespace, &items);
+            self.handle.keys.gate.enter(context, operation, &target)?
+        };
+        let Some(strong) = self.handle.strong() else {
+            let results = kv.batch(context, namespace, items, self.write.options);
+            let results = pass.finish_batch(results.await, |results| &results.items);
+            return results.map(PerMode::Eventual);
+        };
+        let done = strong.batch(context, items, own_write(context, self.write));
+        let done = pass.finish_batch(done.await, |done| &done.result);
+        done.map(PerMode::Strong)
+    }
+
+    /// Passes the gate. The caller needs the rights for the key and for the lease.
+    #[inline]
+    fn enter(
+        &self,
+        context: &RequestContext<'_>,
+        operation: Operation,
+        key: &[u8],
+    ) -> Result<Pass> {
+        let extents = iter::once(Extent::Key(key)).chain(self.lease.map(Extent::Lease));
+        let name = self.handle.name().unwrap_or(DEFAULT_NAMESPACE);
+        let target = Target::namespace(name).extents(extents);
+        self.handle.keys.gate.enter(context, operation, &target)
+    }
+}
+
+fn check_strong_increment(increment: &Increment, write: &StrongWrite) -> Result<()> {
+    if increment.actor.is_some() {
+        let detail = "a counter in a strong namespace has no actor; omit the field `actor`";
+        return Err(ServiceError::new(Code::ParameterInvalid, detail));
+    }
+    let limit = limits::IDEMPOTENCY_KEY_LEN_MAX;
+    let is_valid = |id: &Bytes| write.idempotency_key.is_none() && (1..=limit).contains(&id.len());
+    if increment.id.as_ref().is_none_or(is_valid) {
+        return Ok(());
+    }
+    let detail = format!(
+        "`id` is the idempotency key of the increment, so it must have 1 to {limit} bytes and \
+         cannot be combined with an Idempotency-Key header"
+    );
+    Err(ServiceError::new(Code::ParameterInvalid, detail))
+}

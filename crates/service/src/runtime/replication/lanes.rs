@@ -1,0 +1,165 @@
+//! Hands coordinators to the node's lanes, and waits for their outcomes.
+//!
+//! There is one lane for each worker thread of the runtime. Fewer lanes make larger batches, so a
+//! request takes the first lane that is not busy. A request that is heavy enough to make a lane
+//! busy by itself searches from the other end, where it delays no small request.
+
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+use ringwood_node::{Coordinator, LaneInput, LaneRequest};
+use ringwood_protocol::Time;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::{ReplicationDriver, lane_task};
+
+/// The load at which a lane is busy, in keys whose clients are waiting.
+const BUSY_LOAD: usize = 32;
+/// Values of this many bytes add as much load as one key.
+const BYTES_PER_LOAD: usize = 16 << 10;
+
+/// The sending end of a lane. Dropping it ends the lane's task.
+pub(super) struct LaneHandle {
+    /// Admission control bounds the number of requests, and so the length of this queue.
+    inputs: mpsc::UnboundedSender<LaneInput<()>>,
+    load: AtomicUsize,
+}
+
+/// A client that waits for a lane. Dropping it early abandons the request.
+struct Waiter<'a> {
+    lane: &'a LaneHandle,
+    load: usize,
+    /// The id of the request, until the wait has ended.
+    unanswered: Option<u64>,
+}
+
+impl ReplicationDriver {
+    /// Runs `coordinator` and returns its outcome.
+    ///
+    /// Writes to slow replicas and read repair continue until `until` at the latest. They also
+    /// continue if this future is dropped because the client has disconnected. The reads of such a
+    /// client are cancelled.
+    ///
+    /// # Panics
+    /// If the coordinator ends without an outcome, because of a bug or the end of the runtime.
+    pub fn drive<C>(
+        self: &Arc<Self>,
+        coordinator: C,
+        until: Instant,
+    ) -> impl Future<Output = C::Outcome> + use<C>
+    where
+        C: Coordinator<Outcome: Send> + Send + 'static,
+    {
+        let driver = Arc::clone(self);
+        async move {
+            let times = (driver.time(Instant::now()), driver.time(until));
+            let outcome = driver.coordinate(coordinator, times, 1).await;
+            outcome.expect("a coordinator produces an outcome before it finishes")
+        }
+    }
+
+    /// Like [`Self::drive`], for a coordinator that handles about `keys` keys. Yields `None` if it
+    /// ends without an outcome.
+    pub(crate) fn coordinate<C>(
+        self: &Arc<Self>,
+        coordinator: C,
+        (now, until): (Time, Time),
+        keys: usize,
+    ) -> impl Future<Output = Option<C::Outcome>>
+    where
+        C: Coordinator<Outcome: Send> + Send + 'static,
+    {
+        let load = keys.min(BUSY_LOAD) + coordinator.bytes_held() / BYTES_PER_LOAD;
+        let (id, (sender, mut receiver)) = (self.next_coordinator(), oneshot::channel());
+        let reply = move |outcome| drop(sender.send(outcome));
+        let mut request = LaneRequest::new(id, coordinator, until, reply);
+        request.read_locally(&self.node, now);
+        let mut request = (!request.is_finished()).then_some(request);
+        let mut waiter = None;
+        poll_fn(move |context| {
+            let outcome = Pin::new(&mut receiver).poll(context);
+            if let Some(request) = request.take() {
+                let lane = choose(self.lanes(), load);
+                lane.load.fetch_add(load, Relaxed);
+                // If the runtime has ended, this drops the request, which wakes the receiver.
+                let _ = lane.inputs.send(LaneInput::Start(request));
+                waiter = Some(Waiter {
+                    lane,
+                    load,
+                    unanswered: Some(id),
+                });
+            }
+            if let Some(waiter) = waiter.as_mut().filter(|_| outcome.is_ready()) {
+                waiter.unanswered = None;
+            }
+            outcome.map(Result::ok)
+        })
+    }
+
+    /// Returns the lanes. The first call starts their tasks.
+    fn lanes(self: &Arc<Self>) -> &[LaneHandle] {
+        self.lanes.get_or_init(|| {
+            let runtime = Handle::current();
+            let start = |_| {
+                let (inputs, receiver) = mpsc::unbounded_channel();
+                runtime.spawn(lane_task::run(Arc::downgrade(self), receiver));
+                let load = AtomicUsize::new(0);
+                LaneHandle { inputs, load }
+            };
+            (0..runtime.metrics().num_workers()).map(start).collect()
+        })
+    }
+}
+
+/// Chooses the lane for a request with this load.
+fn choose(lanes: &[LaneHandle], load: usize) -> &LaneHandle {
+    let load_of = |lane: &&LaneHandle| lane.load.load(Relaxed);
+    let has_room = |lane: &&LaneHandle| load_of(lane) < BUSY_LOAD;
+    let free = match load < BUSY_LOAD {
+        true => lanes.iter().find(has_room),
+        false => lanes.iter().rfind(has_room),
+    };
+    free.or_else(|| lanes.iter().min_by_key(load_of))
+        .expect("a runtime has a worker")
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.lane.load.fetch_sub(self.load, Relaxed);
+        if let Some(id) = self.unanswered {
+            // If the runtime has ended, there is nothing to abandon.
+            let _ = self.lane.inputs.send(LaneInput::Abandon(id));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn chosen(loads: [usize; 3], load: usize) -> usize {
+        let lanes = loads.map(|load| LaneHandle {
+            inputs: mpsc::unbounded_channel().0,
+            load: load.into(),
+        });
+        let lane = choose(&lanes, load);
+        (lanes.iter().position(|one| std::ptr::eq(one, lane))).unwrap()
+    }
+
+    #[test]
+    fn requests_spread_only_when_a_lane_is_busy() {
+        assert_eq!(chosen([31, 0, 0], 1), 0);
+        assert_eq!(chosen([32, 5, 0], 1), 1);
+        assert_eq!(chosen([90, 80, 70], 1), 2);
+    }
+
+    #[test]
+    fn heavy_requests_avoid_the_lanes_of_small_ones() {
+        assert_eq!(chosen([0, 0, 0], BUSY_LOAD), 2);
+        assert_eq!(chosen([3, 0, 32], BUSY_LOAD), 1);
+    }
+}
