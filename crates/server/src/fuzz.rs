@@ -16,6 +16,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use crate::http::app::App;
+use crate::http::handlers::ACTIONS;
 use crate::http::handlers::batch;
 use crate::http::handlers::strong::txn;
 use crate::http::limits::Limits;
@@ -118,6 +119,7 @@ impl Connections {
         let answers = Arc::new(ResponseBudget::new(limits.answer_bytes));
         Self {
             app: Arc::new(App::new(
+                &ACTIONS,
                 node,
                 limits,
                 AllowedHosts::default(),

@@ -3,13 +3,14 @@
 //! A request passes through these modules in order:
 //!
 //! 1. `transport` serves one connection and enforces its timeouts.
-//! 2. `router` matches the request against the table in `routes`, and checks its host and token.
+//! 2. `router` finds the `action` of the request with `routes`, and checks its host and token.
 //! 3. One of the `handlers` decodes it with the helpers in `request` and calls the service.
 //! 4. `response` encodes the result or the error, and `router` records it in `metrics`.
 //!
 //! `app` is the state that all connections share. `reservations` sets memory aside for large
 //! responses, `openapi` describes the routes, and `console` serves the files of the console.
 
+pub(crate) mod action;
 pub(crate) mod app;
 mod console;
 pub(crate) mod handlers;

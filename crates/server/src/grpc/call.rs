@@ -11,12 +11,14 @@ use prost::Message;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
 use ringwood_service::admission::{Deadline, Reservation};
+use ringwood_service::auth::Operation;
 use ringwood_service::operations::NamespaceHandle;
 use ringwood_service::{Caller, Protocol, RequestContext, Result, ServiceError};
 use ringwood_strong::model::limits;
 use tokio::time::Instant;
 
 use super::{message, status};
+use crate::http::action::Action;
 use crate::http::app::App;
 use crate::http::remote::Remote;
 use crate::http::request::body::{Received, RequestBody};
@@ -24,7 +26,6 @@ use crate::http::request::headers::KnownHeaders;
 use crate::http::request::request_id::{REQUEST_ID, RequestId};
 use crate::http::reservations;
 use crate::http::response::FullResponse;
-use crate::http::routes::Action;
 use crate::http::transport::response_body::ResponseBody;
 
 const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
@@ -41,7 +42,7 @@ pub(super) struct Call {
     pub(super) app: Arc<App>,
     /// The HTTP operation that does the same work. It decides the admission and the metric labels.
     /// `None` for an unknown method.
-    action: Option<Action>,
+    action: Option<&'static Action>,
     id: RequestId,
     started_at: Instant,
     /// The time by which the call must end for its status to reach the client.
@@ -56,7 +57,7 @@ pub(super) struct Call {
 impl Call {
     pub(super) fn new(
         remote: &Remote,
-        action: Option<Action>,
+        action: Option<&'static Action>,
         parts: &Parts,
         headers: &KnownHeaders<'_>,
     ) -> Self {
@@ -103,10 +104,12 @@ impl Call {
     ) -> Result<(M, Received)> {
         let (app, limit) = (&self.app, self.request_len_max() + message::PREFIX_LEN);
         let read = body.read(limit, Code::BodyTooLarge, &app.limits, &app.bodies);
-        let mut received = read.await.map_err(|problem| match self.action {
-            Some(Action::JsonPut | Action::Batch | Action::Txn) => problem.with_streaming_hint(),
-            _ => problem,
-        })?;
+        let mut received = read
+            .await
+            .map_err(|problem| match self.action().operation {
+                Operation::Put | Operation::Batch | Operation::Txn => problem.with_streaming_hint(),
+                _ => problem,
+            })?;
         // A transaction has three lists, and each is checked against its own limit later.
         let items_max = (app.service.batch_items_max()).max(limits::OPERATIONS_MAX);
         self.request_len = received.bytes.len();
@@ -144,6 +147,10 @@ impl Call {
         Ok(())
     }
 
+    pub(super) fn action(&self) -> &'static Action {
+        self.action.expect("only a known method has a handler")
+    }
+
     pub(super) fn context(&self) -> RequestContext<'_> {
         RequestContext {
             caller: &self.caller,
@@ -173,10 +180,7 @@ impl Call {
     pub(super) fn namespace_of(&self, name: &str, key: &[u8]) -> Result<Arc<Namespace>> {
         let (context, service) = (self.context(), &self.app.service);
         let name = Some(name).filter(|name| !name.is_empty());
-        let operation = self
-            .action
-            .expect("only a known method has a handler")
-            .operation();
+        let operation = self.action().operation;
         (service.namespaces().resolve(&context, operation, name)).inspect_err(|error| {
             let key = Some(key).filter(|key| !key.is_empty());
             let name = name.unwrap_or(DEFAULT_NAMESPACE);
@@ -223,7 +227,7 @@ impl Call {
 
     /// Ends a call that has sent no message. gRPC then expects the status in the head.
     pub(super) fn fail(&self, error: &ServiceError) -> FullResponse {
-        let operation = self.action.map(Action::operation);
+        let operation = self.action.map(|action| action.operation);
         (self.app.service).log_failure(&self.context(), operation, (None, None), error);
         let mut response = self.head(Some(error.code()));
         response.headers_mut().extend(self.trailers(Some(error)));
@@ -237,7 +241,10 @@ impl Call {
         if let Some(action) = self.action {
             app.metrics.record_request(action, http_status, took);
         }
-        let (operation, code) = (self.action.map(Action::name), error.map(Code::as_str));
+        let (operation, code) = (
+            self.action.map(|action| action.name),
+            error.map(Code::as_str),
+        );
         let id = || self.id.as_str();
         if http_status < 500 {
             tracing::debug!(operation, code, ?took, id = id(), "gRPC call");

@@ -15,13 +15,14 @@ use super::handlers::{
     scan, sets, transactions, watch,
 };
 use super::{message, stream};
+use crate::http::action::Action;
 use crate::http::remote::Remote;
 use crate::http::request::body::RequestBody;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::router::ResponseFuture;
-use crate::http::routes::Action;
+use crate::http::routes;
 
-type Handler = fn(Call, Action, Incoming) -> ResponseFuture;
+type Handler = fn(Call, &'static Action, Incoming) -> ResponseFuture;
 
 /// Starts a call.
 pub(super) fn dispatch(remote: &Remote, request: Request<Incoming>) -> ResponseFuture {
@@ -52,7 +53,7 @@ macro_rules! unary {
                 let (app, mut body) = (Arc::clone(&call.app), RequestBody::of_grpc(body));
                 let result: Result<_> = async {
                     // A request for a lock counts as a waiter, and needs no other permit.
-                    let is_lock = action == Action::LockAcquire;
+                    let is_lock = action.is_waiting();
                     let _waiter = is_lock.then(|| app.admit_waiter()).transpose()?;
                     let _permit = app.admit(action)?;
                     let (request, _received) = call.receive(&mut body).await?;
@@ -113,14 +114,15 @@ macro_rules! bidirectional {
     };
 }
 
-/// Defines `find` from rows of path, [`Action`] and handler.
+/// Defines `find` from rows of path, name of the [`Action`], and handler.
 macro_rules! methods {
-    ($($path:literal $action:ident $kind:ident $handler:path;)*) => {
-        fn find(path: &str) -> Option<(Action, Handler)> {
+    ($($path:literal $action:literal $kind:ident $handler:path;)*) => {
+        fn find(path: &str) -> Option<(&'static Action, Handler)> {
             match path {
                 $($path => {
                     let handler: Handler = $kind!($handler);
-                    Some((Action::$action, handler))
+                    const ACTION: &Action = routes::named($action);
+                    Some((ACTION, handler))
                 })*
                 _ => None,
             }
@@ -129,36 +131,36 @@ macro_rules! methods {
 }
 
 methods! {
-    "/ringwood.v1.KvService/Get" JsonGet unary kv::get;
-    "/ringwood.v1.KvService/Put" JsonPut unary kv::put;
-    "/ringwood.v1.KvService/PutStream" RawPut client_streaming put_stream::run;
-    "/ringwood.v1.KvService/GetStream" RawGet streaming get_stream::open;
-    "/ringwood.v1.KvService/Delete" JsonDelete unary kv::delete;
-    "/ringwood.v1.KvService/Batch" Batch unary batch::run;
-    "/ringwood.v1.KvService/Scan" Scan streaming scan::open;
-    "/ringwood.v1.CounterService/GetCounter" CounterGet unary counters::get;
-    "/ringwood.v1.CounterService/IncrementCounter" CounterIncrement unary counters::increment;
-    "/ringwood.v1.CounterService/DeleteCounter" CounterDelete unary counters::delete;
-    "/ringwood.v1.SetService/GetSet" SetGet unary sets::get;
-    "/ringwood.v1.SetService/UpdateSet" SetChange unary sets::update;
-    "/ringwood.v1.TransactionService/Transact" Txn unary transactions::run;
-    "/ringwood.v1.WatchService/Watch" Watch streaming watch::open;
-    "/ringwood.v1.LeaseService/GrantLease" LeaseGrant unary leases::grant;
-    "/ringwood.v1.LeaseService/GetLease" LeaseGet unary leases::get;
-    "/ringwood.v1.LeaseService/KeepLeaseAlive" LeaseKeepAlive unary leases::keep_alive;
-    "/ringwood.v1.LeaseService/RevokeLease" LeaseRevoke unary leases::revoke;
-    "/ringwood.v1.LockService/AcquireLock" LockAcquire unary leases::lock;
-    "/ringwood.v1.LockService/ReleaseLock" LockRelease unary leases::unlock;
-    "/ringwood.v1.NamespaceService/CreateNamespace" NamespaceCreate unary namespaces::create;
-    "/ringwood.v1.NamespaceService/GetNamespace" NamespaceGet unary namespaces::get;
-    "/ringwood.v1.NamespaceService/ListNamespaces" NamespaceList unary namespaces::list;
-    "/ringwood.v1.NamespaceService/UpdateNamespace" NamespaceSet unary namespaces::update;
-    "/ringwood.v1.NamespaceService/DeleteNamespace" NamespaceDrop unary namespaces::delete;
-    "/ringwood.v1.NamespaceService/SetNamespaceHome" NamespaceHome unary namespaces::set_home;
-    "/ringwood.v1.ClusterService/GetClusterStatus" ClusterGet unary cluster::status;
-    "/ringwood.v1.ClusterService/ListNodes" ClusterNodes unary cluster::nodes;
-    "/grpc.health.v1.Health/Check" Ready unary health::check;
-    "/grpc.health.v1.Health/Watch" Ready streaming health::watch;
-    "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo" OpenApi bidirectional reflection::v1;
-    "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo" OpenApi bidirectional reflection::v1alpha;
+    "/ringwood.v1.KvService/Get" "get" unary kv::get;
+    "/ringwood.v1.KvService/Put" "put" unary kv::put;
+    "/ringwood.v1.KvService/PutStream" "raw_put" client_streaming put_stream::run;
+    "/ringwood.v1.KvService/GetStream" "raw_get" streaming get_stream::open;
+    "/ringwood.v1.KvService/Delete" "delete" unary kv::delete;
+    "/ringwood.v1.KvService/Batch" "batch" unary batch::run;
+    "/ringwood.v1.KvService/Scan" "scan" streaming scan::open;
+    "/ringwood.v1.CounterService/GetCounter" "counter_get" unary counters::get;
+    "/ringwood.v1.CounterService/IncrementCounter" "counter_count" unary counters::increment;
+    "/ringwood.v1.CounterService/DeleteCounter" "counter_delete" unary counters::delete;
+    "/ringwood.v1.SetService/GetSet" "set_get" unary sets::get;
+    "/ringwood.v1.SetService/UpdateSet" "set_change" unary sets::update;
+    "/ringwood.v1.TransactionService/Transact" "txn" unary transactions::run;
+    "/ringwood.v1.WatchService/Watch" "watch" streaming watch::open;
+    "/ringwood.v1.LeaseService/GrantLease" "lease_grant" unary leases::grant;
+    "/ringwood.v1.LeaseService/GetLease" "lease_get" unary leases::get;
+    "/ringwood.v1.LeaseService/KeepLeaseAlive" "lease_keep_alive" unary leases::keep_alive;
+    "/ringwood.v1.LeaseService/RevokeLease" "lease_revoke" unary leases::revoke;
+    "/ringwood.v1.LockService/AcquireLock" "lock_acquire" unary leases::lock;
+    "/ringwood.v1.LockService/ReleaseLock" "lock_release" unary leases::unlock;
+    "/ringwood.v1.NamespaceService/CreateNamespace" "namespace_create" unary namespaces::create;
+    "/ringwood.v1.NamespaceService/GetNamespace" "namespace_get" unary namespaces::get;
+    "/ringwood.v1.NamespaceService/ListNamespaces" "namespace_list" unary namespaces::list;
+    "/ringwood.v1.NamespaceService/UpdateNamespace" "namespace_set" unary namespaces::update;
+    "/ringwood.v1.NamespaceService/DeleteNamespace" "namespace_drop" unary namespaces::delete;
+    "/ringwood.v1.NamespaceService/SetNamespaceHome" "namespace_home" unary namespaces::set_home;
+    "/ringwood.v1.ClusterService/GetClusterStatus" "cluster_get" unary cluster::status;
+    "/ringwood.v1.ClusterService/ListNodes" "cluster_nodes" unary cluster::nodes;
+    "/grpc.health.v1.Health/Check" "readyz" unary health::check;
+    "/grpc.health.v1.Health/Watch" "readyz" streaming health::watch;
+    "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo" "openapi" bidirectional reflection::v1;
+    "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo" "openapi" bidirectional reflection::v1alpha;
 }

@@ -8,12 +8,14 @@ use ringwood_api::error::Code;
 use ringwood_env::{Clock, SystemClock};
 use ringwood_node::Node;
 use ringwood_service::admission::{Budget, ChunkMemory, RequestPermit, WaiterPermit};
+use ringwood_service::auth::Operation;
 use ringwood_service::network::{AllowList, TrustedProxies};
 use ringwood_service::telemetry::LogLimiter;
 use ringwood_service::{Service, Stage};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::action::Action;
 use super::limits::Limits;
 use super::metrics::Metrics;
 use super::request::allowed_hosts::AllowedHosts;
@@ -21,7 +23,6 @@ use super::request::request_id::RequestIds;
 use super::request::tokens::Tokens;
 use super::response::FullResponse;
 use super::response::problem::{Problem, Result};
-use super::routes::Action;
 use super::transport::response_body::ResponseBody;
 use super::transport::response_budget::ResponseBudget;
 
@@ -48,6 +49,7 @@ pub(crate) struct App {
 
 impl App {
     pub(crate) fn new(
+        actions: &'static [Action],
         node: Node,
         limits: Limits,
         hosts: AllowedHosts,
@@ -64,7 +66,7 @@ impl App {
             request_ids: RequestIds::new(SystemClock.wall()),
             allow_from: AllowList::default(),
             trusted_proxies: TrustedProxies::default(),
-            metrics: Metrics::default(),
+            metrics: Metrics::new(actions),
             failure_log: LogLimiter::new(),
             limits,
             hosts,
@@ -81,10 +83,12 @@ impl App {
     }
 
     /// Counts a request as in flight, unless its action is exempt from that limit.
-    pub(crate) fn admit(&self, action: Action) -> Result<Option<RequestPermit<'_>>> {
+    pub(crate) fn admit(&self, action: &Action) -> Result<Option<RequestPermit<'_>>> {
         match action.needs_permit() {
             false => Ok(None),
-            true if action == Action::LeaseKeepAlive => Ok(Some(self.service.admit_keep_alive()?)),
+            true if action.operation == Operation::LeaseKeepAlive => {
+                Ok(Some(self.service.admit_keep_alive()?))
+            }
             true if self.responses.is_full() => Err(response_memory_exhausted()),
             true => Ok(Some(self.service.admit()?)),
         }

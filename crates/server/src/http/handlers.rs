@@ -1,11 +1,16 @@
 //! The request handlers. Each decodes a request, calls one service operation and encodes its result.
+//!
+//! Each module declares its actions in rows above their handlers. This module joins the rows into
+//! the table from which routing, dispatch, metrics and the OpenAPI document follow.
+
+#[macro_use]
+mod rows;
 
 mod backups;
 pub(crate) mod batch;
 pub(crate) mod call;
 mod cluster;
 mod counters;
-mod encryption;
 mod ignored;
 mod kv;
 mod large;
@@ -19,103 +24,79 @@ mod sets;
 pub(crate) mod strong;
 mod tokens;
 
+use std::pin::Pin;
+
+use ringwood_service::auth::Operation;
+
 use self::call::Call;
 use self::ignored::Ignored;
+use super::action::Action;
 use super::request::preconditions;
 use super::response::FullResponse;
 use super::response::problem::Result;
-use super::routes::Action;
+
+type Row = (Action, Handler);
+type Handler = for<'a> fn(&'a mut Call<'_>) -> Pending<'a>;
+/// The future of a handler. Its box holds the state of that handler alone.
+type Pending<'a> = Pin<Box<dyn Future<Output = Result<FullResponse>> + Send + 'a>>;
+
+/// The first matching row wins, so frequent requests and more specific paths come first.
+const MODULES: &[&[Row]] = &[
+    raw::ROWS,
+    batch::ROWS,
+    kv::ROWS,
+    counters::ROWS,
+    sets::ROWS,
+    strong::txn::ROWS,
+    strong::collections::ROWS,
+    strong::watch::ROWS,
+    strong::leases::ROWS,
+    namespaces::ROWS,
+    tokens::ROWS,
+    cluster::ROWS,
+    load::ROWS,
+    node::ROWS,
+    backups::ROWS,
+    meta::ROWS,
+];
+
+const COUNT: usize = {
+    let (mut count, mut modules) = (0, MODULES);
+    while let [rows, rest @ ..] = modules {
+        (count, modules) = (count + rows.len(), rest);
+    }
+    count
+};
+
+const TABLE: ([Action; COUNT], [Handler; COUNT]) = {
+    let (mut actions, mut handlers) = ([raw::ROWS[0].0; COUNT], [raw::ROWS[0].1; COUNT]);
+    let (mut index, mut modules) = (0, MODULES);
+    while let &[mut rows, ref later @ ..] = modules {
+        while let [(action, handler), rest @ ..] = rows {
+            (actions[index], handlers[index]) = (Action { index, ..*action }, *handler);
+            (index, rows) = (index + 1, rest);
+        }
+        modules = later;
+    }
+    (actions, handlers)
+};
+
+/// Every action, at the position of its index.
+pub(crate) static ACTIONS: [Action; COUNT] = TABLE.0;
+static HANDLERS: [Handler; COUNT] = TABLE.1;
 
 /// Runs the handler for the route of `call`.
-pub(crate) async fn dispatch(mut call: Call<'_>) -> Result<FullResponse> {
+pub(crate) async fn dispatch(call: &mut Call<'_>) -> Result<FullResponse> {
     let action = call.route.action;
-    if !call.is_read() && !action.writes_one_key() && action != Action::Batch {
+    if !call.is_read() && !action.writes_one_key() && action.operation != Operation::Batch {
         preconditions::reject_on_write(call.headers)?;
     }
-    let ignored = Ignored::of(&call);
-    let mut result = match action {
-        // The encoders of these results report the ignored headers.
-        Action::RawGet => return raw::get(&mut call).await,
-        Action::RawPut => return raw::put(&mut call).await,
-        Action::RawDelete => return raw::delete(&mut call).await,
-        Action::JsonGet => return kv::get(&mut call).await,
-        Action::JsonPut => return kv::put(&mut call).await,
-        Action::JsonDelete => return kv::delete(&mut call).await,
-        Action::Scan => return kv::scan(&mut call).await,
-        Action::Batch => return batch::run(&mut call).await,
-        Action::CounterGet => return counters::get(&mut call).await,
-        Action::CounterIncrement => return counters::increment(&mut call).await,
-        Action::CounterDelete => return counters::delete(&mut call).await,
-        Action::SetGet => sets::get(call).await,
-        Action::SetChange => sets::change(call).await,
-        Action::Txn
-        | Action::CollectionGet
-        | Action::CollectionPut
-        | Action::Watch
-        | Action::LeaseGrant
-        | Action::LeaseGet
-        | Action::LeaseKeepAlive
-        | Action::LeaseRevoke
-        | Action::LockAcquire
-        | Action::LockRelease => return Box::pin(strong::dispatch(call)).await,
-        Action::NamespaceList => namespaces::list(call).await,
-        Action::NamespaceCreate => namespaces::create(call).await,
-        Action::NamespaceGet => namespaces::get(call).await,
-        Action::NamespaceSet => namespaces::update(call).await,
-        Action::NamespaceDrop => namespaces::remove(call).await,
-        Action::NamespaceHome => namespaces::set_home(call).await,
-        Action::TokenList => tokens::list(call),
-        Action::TokenCreate => Box::pin(tokens::create(call)).await,
-        Action::TokenRevoke => Box::pin(tokens::revoke(call)).await,
-        Action::WhoAmI => tokens::whoami(call),
-        Action::ClusterGet => cluster::summary(call).await,
-        Action::ClusterNodes => cluster::nodes(call).await,
-        Action::ClusterRegions => Box::pin(cluster::regions(call)).await,
-        Action::ClusterPartitions => cluster::partitions(call).await,
-        Action::ClusterRing => cluster::ring(call),
-        Action::ClusterShards => Box::pin(cluster::shards(call)).await,
-        Action::ClusterMoves => cluster::moves(call).await,
-        Action::ClusterHotKeys => Box::pin(cluster::hot_keys(call)).await,
-        Action::ClusterHistory => Box::pin(load::history(call)).await,
-        Action::ClusterQuotas => Box::pin(load::quotas(call)).await,
-        Action::ClusterWhere => cluster::locate(call).await,
-        Action::ClusterPlan => cluster::plan(call).await,
-        Action::ClusterApply => cluster::apply(call).await,
-        Action::ClusterLeave => cluster::leave(call).await,
-        Action::ClusterRemove => cluster::remove(call).await,
-        Action::ClusterReplace => cluster::replace(call).await,
-        Action::ClusterRemoveRegion => Box::pin(cluster::remove_region(call)).await,
-        Action::ClusterAcceptLoss => cluster::accept_loss(call).await,
-        Action::ClusterRebalance => cluster::rebalance(call).await,
-        Action::ClusterCancel => cluster::cancel(call).await,
-        Action::ClusterRepair => cluster::repair(call).await,
-        Action::ClusterStay => cluster::stay(call).await,
-        Action::ClusterSettings => cluster::settings(call).await,
-        Action::ClusterSet => cluster::update_settings(call).await,
-        Action::NodeGet => node::get(call),
-        Action::NodeLeadership => Box::pin(cluster::leadership(call)).await,
-        Action::NodeRotateMasterKey => encryption::rotate_master_key(call).await,
-        Action::NodeRotateDataKey => encryption::rotate_data_key(call).await,
-        Action::NodeCheckpoint => node::checkpoint(call).await,
-        Action::NodeVerify => node::verify(call).await,
-        // These futures are large. Without the boxes, every request would carry their size.
-        Action::BackupList => Box::pin(backups::list(call)).await,
-        Action::BackupCreate => Box::pin(backups::create(call)).await,
-        Action::BackupStatus => Box::pin(backups::status(call)).await,
-        Action::BackupVerify => Box::pin(backups::verify(call)).await,
-        Action::BackupPrune => Box::pin(backups::prune(call)).await,
-        Action::BackupRestore => Box::pin(backups::restore(call)).await,
-        Action::BackupCancel => Box::pin(backups::cancel(call)).await,
-        Action::BackupSchedule => Box::pin(backups::set_schedule(call)).await,
-        Action::BackupUnschedule => Box::pin(backups::remove_schedule(call)).await,
-        Action::Live => meta::live(call),
-        Action::Ready => meta::ready(call).await,
-        Action::Metrics => meta::metrics(call).await,
-        Action::OpenApi => meta::openapi(call),
-        Action::Welcome => meta::welcome(call),
-    };
-    if let Ok(response) = &mut result {
-        ignored.report(response);
+    let mut result = HANDLERS[action.index](call).await;
+    // A handler of data reports these headers itself, because they depend on the namespace's mode.
+    if !(action.is_data() || action.is_waiting())
+        && let Ok(response) = &mut result
+    {
+        Ignored::of(call).report(response);
     }
     result
 }

@@ -11,10 +11,9 @@ use ringwood_env::Striped;
 use ringwood_service::telemetry::history::RequestCounts;
 use ringwood_service::telemetry::{Histogram, Page};
 
-use crate::http::routes::Action;
+use crate::http::action::Action;
 use ringwood_api::error::Code;
 
-const ACTIONS: usize = Action::ALL.len();
 const CODES: usize = Code::ALL.len();
 /// 2xx, 3xx, 4xx, 5xx.
 const CLASSES: usize = 4;
@@ -23,15 +22,21 @@ const GRPC_CODES: usize = tonic::Code::Unauthenticated as usize + 1;
 /// The counters of one server.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
+    /// The requests of each action, at the position of its index.
+    actions: Vec<(&'static Action, Striped<Requests>)>,
     stripes: Striped<Stripe>,
     pub(crate) connections: AtomicUsize,
     pub(crate) connections_refused: AtomicU64,
 }
 
+#[derive(Debug, Default)]
+struct Requests {
+    by_class: [AtomicU64; CLASSES],
+    latency: Histogram,
+}
+
 #[derive(Debug)]
 struct Stripe {
-    requests: [[AtomicU64; CLASSES]; ACTIONS],
-    latency: [Histogram; ACTIONS],
     errors: [AtomicU64; CODES],
     grpc_calls: [AtomicU64; GRPC_CODES],
 }
@@ -39,8 +44,6 @@ struct Stripe {
 impl Default for Stripe {
     fn default() -> Self {
         Self {
-            requests: [const { [const { AtomicU64::new(0) }; CLASSES] }; ACTIONS],
-            latency: std::array::from_fn(|_| Histogram::default()),
             errors: [const { AtomicU64::new(0) }; CODES],
             grpc_calls: [const { AtomicU64::new(0) }; GRPC_CODES],
         }
@@ -48,12 +51,20 @@ impl Default for Stripe {
 }
 
 impl Metrics {
+    pub(crate) fn new(actions: &'static [Action]) -> Self {
+        let actions = actions.iter().map(|action| (action, Striped::default()));
+        Self {
+            actions: actions.collect(),
+            ..Self::default()
+        }
+    }
+
     /// Records a completed request.
-    pub(crate) fn record_request(&self, action: Action, status: u16, took: Duration) {
-        let stripe = self.stripes.own();
+    pub(crate) fn record_request(&self, action: &Action, status: u16, took: Duration) {
+        let stripe = self.actions[action.index].1.own();
         let class = usize::from(status / 100).clamp(2, 5) - 2;
-        stripe.requests[action as usize][class].fetch_add(1, Relaxed);
-        stripe.latency[action as usize].add(took);
+        stripe.by_class[class].fetch_add(1, Relaxed);
+        stripe.latency.add(took);
     }
 
     /// Records an error response.
@@ -75,21 +86,19 @@ impl Metrics {
     /// Returns the totals of data requests and of all errors, for the node's history.
     pub(crate) fn request_counts(&self) -> RequestCounts {
         let mut counts = RequestCounts::default();
-        for stripe in self.stripes.all() {
-            for action in Action::ALL.into_iter().filter(|action| action.is_data()) {
-                let classes = stripe.requests[action as usize].iter();
+        for (action, stripes) in self.actions.iter().filter(|(one, _)| one.is_data()) {
+            for stripe in stripes.all() {
+                let classes = stripe.by_class.iter();
                 let requests: u64 = classes.map(|count| count.load(Relaxed)).sum();
                 match action.is_write() {
                     true => counts.writes += requests,
                     false => counts.reads += requests,
                 }
-                counts
-                    .latency
-                    .add(&stripe.latency[action as usize].counts());
+                counts.latency.add(&stripe.latency.counts());
             }
-            for &code in Code::ALL {
-                counts.add_errors(code, stripe.errors[code as usize].load(Relaxed));
-            }
+        }
+        for &code in Code::ALL {
+            counts.add_errors(code, self.sum(|stripe| &stripe.errors[code as usize]));
         }
         counts
     }
@@ -109,12 +118,13 @@ impl Metrics {
             "counter",
             "HTTP requests and gRPC calls completed, by operation and status class.",
         );
-        for action in Action::ALL {
+        for (action, stripes) in &self.actions {
             for class in 0..CLASSES {
-                let count = self.sum(|stripe| &stripe.requests[action as usize][class]);
+                let parts = stripes.all().map(|one| one.by_class[class].load(Relaxed));
+                let count: u64 = parts.iter().sum();
                 if count > 0 {
                     let labels =
-                        format!("operation=\"{}\",status=\"{}xx\"", action.name(), class + 2);
+                        format!("operation=\"{}\",status=\"{}xx\"", action.name, class + 2);
                     page.sample("", &labels, count);
                 }
             }
@@ -124,12 +134,9 @@ impl Metrics {
             "histogram",
             "Time from the end of the request head until the response is ready.",
         );
-        for action in Action::ALL {
-            let parts = self
-                .stripes
-                .all()
-                .map(|stripe| &stripe.latency[action as usize]);
-            Histogram::render(&parts, &format!("operation=\"{}\"", action.name()), page);
+        for (action, stripes) in &self.actions {
+            let parts = stripes.all().map(|stripe| &stripe.latency);
+            Histogram::render(&parts, &format!("operation=\"{}\"", action.name), page);
         }
         page.family(
             "ringwood_http_errors_total",
@@ -175,15 +182,14 @@ impl Metrics {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::http::{handlers::ACTIONS, routes::RAW_GET};
 
     #[test]
     fn a_page_adds_the_stripes_up() {
-        let metrics = Metrics::default();
+        let metrics = Metrics::new(&ACTIONS);
         std::thread::scope(|scope| {
             for _ in 0..4 {
-                scope.spawn(|| {
-                    metrics.record_request(Action::RawGet, 200, Duration::from_micros(12))
-                });
+                scope.spawn(|| metrics.record_request(RAW_GET, 200, Duration::from_micros(12)));
             }
         });
         metrics.record_error(Code::KeyNotFound);

@@ -1,4 +1,4 @@
-//! Generates the OpenAPI document from the route table and the body types of `ringwood-api`.
+//! Generates the OpenAPI document from the table of actions and the body types of `ringwood-api`.
 
 mod messages;
 mod operations;
@@ -13,17 +13,17 @@ use utoipa::openapi::path::{OperationBuilder, ParameterIn};
 use utoipa::openapi::security::SecurityRequirement;
 use utoipa::openapi::{HttpMethod, InfoBuilder, OpenApiBuilder, Paths};
 
-use self::operations::describe;
+use self::operations::Operation;
 use self::parameters::parameter;
 use self::schemas::{TOKEN, components};
-use super::routes::{Action, RESOURCES};
+use super::action::Action;
 
 /// Returns the document as JSON. It is built on first use.
-pub(crate) fn document() -> Bytes {
+pub(crate) fn document(actions: &[Action]) -> Bytes {
     static DOCUMENT: OnceLock<Bytes> = OnceLock::new();
     let make = || {
         Bytes::from(
-            build()
+            build(actions)
                 .to_pretty_json()
                 .expect("the description serializes"),
         )
@@ -31,15 +31,13 @@ pub(crate) fn document() -> Bytes {
     DOCUMENT.get_or_init(make).clone()
 }
 
-fn build() -> utoipa::openapi::OpenApi {
+fn build(actions: &[Action]) -> utoipa::openapi::OpenApi {
     let mut paths = Paths::new();
-    for resource in RESOURCES {
-        for path in resource.paths {
-            for (method, action) in resource.methods {
-                add(&mut paths, path, method, *action);
-                if *method == Method::GET {
-                    add(&mut paths, path, &Method::HEAD, *action);
-                }
+    for action in actions {
+        for path in action.paths {
+            add(&mut paths, path, action.method, action);
+            if action.method == Method::GET {
+                add(&mut paths, path, &Method::HEAD, action);
             }
         }
     }
@@ -57,15 +55,15 @@ fn build() -> utoipa::openapi::OpenApi {
             SecurityRequirement::new(TOKEN, [""; 0]),
             SecurityRequirement::default(),
         ]))
-        .components(Some(components()))
+        .components(Some(components(actions)))
         .build()
 }
 
-fn add(paths: &mut Paths, path: &str, method: &Method, action: Action) {
-    let described = describe(action, path);
+fn add(paths: &mut Paths, path: &str, method: &Method, action: &Action) {
+    let described = Operation::new(action, path);
     let mut operation = OperationBuilder::new()
         .operation_id(Some(operation_id(path, method, action)))
-        .summary(Some(described.summary))
+        .summary(Some(described.row.summary.trim_ascii()))
         .request_body(messages::request_body(&described));
     for (status, response) in messages::responses(&described, method) {
         operation = operation.response(status, response);
@@ -96,21 +94,22 @@ fn add(paths: &mut Paths, path: &str, method: &Method, action: Action) {
 }
 
 /// Returns a unique id. It includes the path, because most actions have several paths.
-fn operation_id(path: &str, method: &Method, action: Action) -> String {
+fn operation_id(path: &str, method: &Method, action: &Action) -> String {
     let place: String = path
         .chars()
         .map(|c| if c.is_ascii_alphanumeric() { c } else { '_' })
         .collect();
-    format!("{}_{method}{place}", action.name())
+    format!("{}_{method}{place}", action.name)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::http::handlers::ACTIONS;
     use serde_json::Value;
 
     fn parsed() -> Value {
-        serde_json::from_slice(&document()).unwrap()
+        serde_json::from_slice(&document(&ACTIONS)).unwrap()
     }
 
     /// Collects every `$ref` inside `value`.
@@ -134,14 +133,12 @@ mod tests {
         let document = parsed();
         let described = document["paths"].as_object().unwrap();
         let mut routes = 0;
-        for resource in RESOURCES {
-            for path in resource.paths {
+        for action in &ACTIONS {
+            for path in action.paths {
                 let operations = described[*path].as_object().unwrap();
-                for (method, _) in resource.methods {
-                    let method = method.as_str().to_lowercase();
-                    assert!(operations.contains_key(&method), "{method} {path}");
-                    routes += if method == "get" { 2 } else { 1 };
-                }
+                let method = action.method.as_str().to_lowercase();
+                assert!(operations.contains_key(&method), "{method} {path}");
+                routes += if method == "get" { 2 } else { 1 };
             }
         }
         let operations = described

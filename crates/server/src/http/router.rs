@@ -24,10 +24,11 @@ use ringwood_service::{Caller, Protocol, RequestContext, ServiceError, Stage};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::action::{Action, Route};
 use super::app::App;
 use super::console;
 use super::handlers::call::{Call, is_read};
-use super::handlers::{self, raw};
+use super::handlers::{self, ACTIONS, raw};
 use super::limits::Limits;
 use super::remote::Remote;
 use super::request::allowed_hosts::AllowedHosts;
@@ -42,7 +43,7 @@ use super::request::tokens::Tokens;
 use super::response::headers::recycle;
 use super::response::problem::{Problem, Result};
 use super::response::{FullResponse, empty};
-use super::routes::{self, Action, NoRoute, Route};
+use super::routes::{self, NoRoute, RAW_GET, RAW_PUT};
 use super::transport::connection::Application;
 use super::transport::response_body::ResponseBody;
 use super::transport::response_budget::ResponseBudget;
@@ -64,7 +65,7 @@ pub fn application(
     tokens: Option<Tokens>,
 ) -> impl Application {
     let hosts = AllowedHosts::default();
-    let app = App::new(node, limits, hosts, tokens, responses, stage);
+    let app = App::new(&ACTIONS, node, limits, hosts, tokens, responses, stage);
     Router::new(Arc::new(app), None)
 }
 
@@ -98,7 +99,7 @@ impl Service<Request<Incoming>> for Router {
         let mut exchange = Exchange::start(remote, &parts, &headers, &route);
         let read = match route {
             Ok(route)
-                if route.action == Action::RawGet
+                if route.action == RAW_GET
                     && body.is_end_stream()
                     && admit_to_fast_path(remote, &mut exchange.caller, &parts, &headers) =>
             {
@@ -124,7 +125,7 @@ impl Service<Request<Incoming>> for Router {
             if let Some(chunks) = chunks {
                 let context = exchange.context(&app);
                 result = match app.service.admit() {
-                    Ok(_permit) => raw::stream(&app, &context, &parts, result, *chunks).await,
+                    Ok(_permit) => stream(&app, &context, &parts, result, *chunks).await,
                     Err(error) => Err(error.into()),
                 };
             }
@@ -171,12 +172,27 @@ fn finish_read(
             Err(error) => Err(error.into()),
         };
         if let Some(chunks) = chunks {
-            result = Box::pin(raw::stream(app, &context, &parts, result, *chunks)).await;
+            result = Box::pin(stream(app, &context, &parts, result, *chunks)).await;
         }
         drop(permit);
         app.reserve(&mut result).await;
         exchange.finish(app, &mut parts, result)
     })
+}
+
+/// Adds the body of a large value to the `response` to `request`.
+async fn stream(
+    app: &Arc<App>,
+    context: &RequestContext<'_>,
+    request: &Parts,
+    response: Result<FullResponse>,
+    chunks: raw::Chunks,
+) -> Result<FullResponse> {
+    // Decoding the request again keeps the key out of the state of every small read.
+    let route = routes::find(&request.method, request.uri.path());
+    let route = route.expect("the read was started with this route");
+    let key = params::key(route.key, &mut Query::of(&request.uri, &request.headers))?;
+    raw::download(app, context, (route, &key), response?, chunks).await
 }
 
 /// The general path. `exchange` is set if the fast path has already looked at the request.
@@ -210,10 +226,10 @@ fn respond(
                     query: Query::of(&parts.uri, &parts.headers),
                     body: &mut body,
                 };
-                // The box keeps the state of all other handlers out of the future of a raw put.
-                let mut result = match route.action {
-                    Action::RawPut => raw::put(&mut call).await,
-                    _ => Box::pin(handlers::dispatch(call)).await,
+                // A raw put runs inside this future, which saves it an allocation.
+                let mut result = match route.action == RAW_PUT {
+                    true => raw::put(&mut call).await,
+                    false => handlers::dispatch(&mut call).await,
                 };
                 review(app, &exchange.caller, route.action, headers, &mut result);
                 result
@@ -237,13 +253,13 @@ fn respond(
 fn review(
     app: &App,
     caller: &Caller,
-    action: Action,
+    action: &Action,
     headers: &KnownHeaders<'_>,
     result: &mut Result<FullResponse>,
 ) {
     if let Err(problem) = result {
         // A caller without the role learns nothing else about its request.
-        if let Err(denial) = (app.service).check_role(&caller.principal, action.operation()) {
+        if let Err(denial) = (app.service).check_role(&caller.principal, action.operation) {
             *problem = denial.into();
         }
     } else if !action.checks_preconditions() {
@@ -270,7 +286,7 @@ fn admit<'a>(
     check_transfer_encoding(headers)?;
     client_hints::check(headers)?;
     let route = route.map_err(no_route)?;
-    let (service, operation) = (&remote.app.service, route.action.operation());
+    let (service, operation) = (&remote.app.service, route.action.operation);
     // INVARIANT access-4: the gate refuses an administrative request once its object is known.
     if let Err(denial) = service.check_role(&caller.principal, operation)
         && !(operation.is_administrative() && service.is_unlogged(caller))
@@ -315,7 +331,7 @@ struct Exchange {
     started_at: Instant,
     id: RequestId,
     caller: Caller,
-    action: Option<Action>,
+    action: Option<&'static Action>,
     version: Version,
     hints: ClientHints,
 }
@@ -401,16 +417,13 @@ impl Exchange {
     /// Adds a request that has not reached its operation to the audit log.
     fn log_failure(&self, app: &App, route: Option<Route<'_>>, error: &ServiceError) {
         let namespace = route.and_then(|route| {
-            let implied = || implied_namespace(route.action.operation()).map(Into::into);
+            let implied = || implied_namespace(route.action.operation).map(Into::into);
             params::namespace(route.namespace).ok()?.or_else(implied)
         });
-        let names_object = |action: Action| {
-            action.has_key() || matches!(action, Action::TokenRevoke | Action::ClusterRemoveRegion)
-        };
-        let with_key = route.filter(|route| names_object(route.action) && !route.key.is_empty());
+        let with_key = route.filter(|route| route.action.names_object() && !route.key.is_empty());
         let key = with_key.and_then(|route| params::key(route.key, &mut Query::new(None)).ok());
         let (operation, target) = (
-            self.action.map(Action::operation),
+            self.action.map(|action| action.operation),
             (namespace.as_deref(), key.as_deref()),
         );
         (app.service).log_failure(&self.context(app), operation, target, error);

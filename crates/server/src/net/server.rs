@@ -30,6 +30,7 @@ use super::config::ServerConfig;
 use super::listener::{BindError, BoundListener, Listeners, validate};
 use crate::grpc::Dispatcher;
 use crate::http::app::App;
+use crate::http::handlers::ACTIONS;
 use crate::http::response::problem::Problem;
 use crate::http::transport::connection;
 use crate::http::transport::response_budget::ResponseBudget;
@@ -70,6 +71,7 @@ impl BoundListener {
         let (stage, watched) = watch::channel(Stage::Serving);
         let acceptor = Acceptor::new(&config);
         let mut app = App::new(
+            &ACTIONS,
             node,
             config.limits,
             hosts,

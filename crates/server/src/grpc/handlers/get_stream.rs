@@ -19,7 +19,6 @@ use crate::grpc::call::Call;
 use crate::grpc::message;
 use crate::grpc::stream::Source;
 use crate::http::app::response_memory_exhausted;
-use crate::http::routes::Action;
 use crate::http::transport::response_body::ResponseBody;
 
 /// The data in one message of a value that is not large. By default, clients reject a message beyond
@@ -48,7 +47,7 @@ impl Source for Reader {
         let encode = |head, data| message::to_bytes(&pb::GetStreamResponse { head, data });
         match self {
             Self::New(namespace, request) => {
-                let _permit = call.app.admit(Action::RawGet)?;
+                let _permit = call.app.admit(call.action())?;
                 let (head, rest) = begin(call, namespace, request).await?;
                 *self = rest;
                 Ok(Some(encode(Some(head), Bytes::new()).into()))

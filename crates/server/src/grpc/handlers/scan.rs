@@ -15,7 +15,6 @@ use crate::grpc::call::Call;
 use crate::grpc::message;
 use crate::grpc::stream::Source;
 use crate::http::reservations::reserve_page;
-use crate::http::routes::Action;
 use crate::http::transport::response_body::ResponseBody;
 
 /// The size of the keys and values after which a page ends. By default, clients reject a message
@@ -64,7 +63,7 @@ impl Source for Scanner {
         if self.remaining == 0 {
             return Ok(None);
         }
-        let _permit = call.app.admit(Action::Scan)?;
+        let _permit = call.app.admit(call.action())?;
         let mut scan = self.scan.clone();
         scan.limit = scan.limit.min(self.remaining);
         let reservation = reserve_page(&call.app, &mut scan);

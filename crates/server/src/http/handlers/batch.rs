@@ -11,15 +11,23 @@ use ringwood_node::{BatchItem, Put};
 
 use super::call::Call;
 use super::replies::{self, NextItem};
+use crate::http::action::Dialect;
 use crate::http::request::json::{decode_key, decode_value, invalid, parse};
 use crate::http::request::{params, preconditions};
 use crate::http::reservations::reserve_response;
 use crate::http::response::FullResponse;
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
-use crate::http::routes::Dialect;
 
-pub(super) async fn run(call: &mut Call<'_>) -> Result<FullResponse> {
+actions! {
+    /// Run several gets, puts and deletes
+    POST "/v1/batch" "/v1/namespaces/{ns}/batch" "/api/v1/kv/batch" => run,
+        "batch" Write Batch, body: json::<BatchBody>(), compat_body: json::<CompatBatchBody>(),
+        reply: json::<BatchReply>(), query: "r w sloppy durability encoding",
+        headers: "Idempotency-Key", reply_headers: "Idempotent-Replayed";
+}
+
+async fn run(call: &mut Call<'_>) -> Result<FullResponse> {
     let namespace = call.namespace()?;
     preconditions::reject_on_write(call.headers)?;
     let encoding = params::encoding(&mut call.query)?;

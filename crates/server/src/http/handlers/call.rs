@@ -8,6 +8,7 @@ use hyper::Method;
 use ringwood_api::error::Code;
 use ringwood_node::Namespace;
 use ringwood_service::RequestContext;
+use ringwood_service::auth::Operation;
 use ringwood_service::data::{RequestedConsistency, Strong, StrongWrite, WriteOptions};
 use ringwood_service::operations::{
     ChangeOptions, GetOptions, NamespaceHandle, StrongOnly, Writer,
@@ -15,6 +16,7 @@ use ringwood_service::operations::{
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::http::action::Route;
 use crate::http::app::App;
 use crate::http::request::body::{Received, RequestBody};
 use crate::http::request::headers::KnownHeaders;
@@ -23,7 +25,6 @@ use crate::http::request::params::{self, DEFAULT_PAGE_LEN};
 use crate::http::request::query::Query;
 use crate::http::request::{preconditions, ranges, strong};
 use crate::http::response::problem::{Problem, Result};
-use crate::http::routes::{Action, Route};
 
 /// A request that has been routed, authenticated and admitted.
 pub(crate) struct Call<'a> {
@@ -56,7 +57,7 @@ impl<'a> Call<'a> {
     pub(super) fn namespace(&self) -> Result<Arc<Namespace>> {
         let name = self.namespace_name()?;
         let namespaces = self.app.service.namespaces();
-        let operation = self.route.action.operation();
+        let operation = self.route.action.operation;
         Ok(namespaces.resolve(&self.context, operation, name.as_deref())?)
     }
 
@@ -103,22 +104,22 @@ impl<'a> Call<'a> {
 
     /// Decodes the options of a write of `keys`, and rejects all parameters that remain.
     pub(super) fn writer<'n>(&mut self, keys: NamespaceHandle<'n>) -> Result<Writer<'n>> {
-        let (headers, action) = (self.headers, self.route.action);
-        let causal_context = match action {
+        let (headers, operation) = (self.headers, self.route.action.operation);
+        let causal_context = match operation {
             // These writes have no use for a context, so only its presence matters.
-            Action::Batch | Action::CounterIncrement => {
+            Operation::Batch | Operation::CounterIncrement => {
                 (headers.context).map(|given| String::from_utf8_lossy(given.as_bytes()).into())
             }
             _ => params::causal_context(headers)?,
         };
-        let lease = match action {
-            Action::RawPut | Action::JsonPut => self.query.take_strong_only(&["lease"], |query| {
+        let lease = match operation {
+            Operation::Put => self.query.take_strong_only(&["lease"], |query| {
                 strong::lease_id(&query.take("lease")?.unwrap_or_default())
             }),
             _ => StrongOnly::default(),
         };
-        let counter_ttl = match action {
-            Action::CounterIncrement => self.query.take_strong_only(&["ttl"], params::ttl),
+        let counter_ttl = match operation {
+            Operation::CounterIncrement => self.query.take_strong_only(&["ttl"], params::ttl),
             _ => StrongOnly::default(),
         };
         let precondition = preconditions::of_write(headers);

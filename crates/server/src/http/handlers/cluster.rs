@@ -11,104 +11,117 @@ use crate::http::request::query::percent_decode;
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, json};
 
-pub(super) async fn summary(call: Call<'_>) -> Result<FullResponse> {
-    call.query.finish()?;
-    let view = call.app.service.cluster_view();
-    Ok(json::ok(&view.summary(&call.context).await?))
+actions! {
+    /// Summarize the cluster
+    GET "/v1/cluster" => forward(cluster_view.summary),
+        "cluster_get" Monitor ClusterGet, reply: json::<ClusterReply>();
+    /// List the nodes and their states
+    GET "/v1/cluster/nodes" => forward(cluster_view.nodes),
+        "cluster_nodes" Monitor ClusterNodes, reply: json::<NodesReply>();
+    /// List the regions with their lag
+    GET "/v1/cluster/regions" => forward(cluster_view.regions),
+        "cluster_regions" Monitor ClusterRegions, reply: json::<RegionsReply>();
+    /// List the partitions and their replicas
+    GET "/v1/cluster/partitions" => forward(cluster_view.partitions),
+        "cluster_partitions" Monitor ClusterPartitions, reply: json::<PartitionsReply>();
+    /// Get the routing table for clients
+    GET "/v1/cluster/ring" => ring,
+        "cluster_ring" Monitor ClusterRing, reply: json::<RingReply>();
+    /// List the shards of strong namespaces
+    GET "/v1/cluster/shards" => forward(cluster_view.shards),
+        "cluster_shards" Monitor ClusterShards, reply: json::<ShardsReply>();
+    /// List running and planned moves
+    GET "/v1/cluster/moves" => forward(cluster_view.moves),
+        "cluster_moves" Monitor ClusterMoves, reply: json::<MovesReply>();
+    /// List the keys with the most requests
+    GET "/v1/cluster/hot-keys" => hot_keys,
+        "cluster_hot_keys" Monitor ClusterHotKeys, reply: json::<HotKeysReply>(), query: "limit";
+    /// Find the replicas of a key
+    GET "/v1/cluster/where" => locate,
+        "cluster_where" AdminRead ClusterWhere, reply: json::<WhereReply>(),
+        query: "key key64 namespace versions";
+    /// Compute a rebalancing plan
+    POST "/v1/cluster/plan" => command(cluster_control.plan),
+        "cluster_plan" AdminRead ClusterPlan, reply: json::<PlanReply>();
+    /// Apply a plan if the ring is unchanged
+    POST "/v1/cluster/apply" => apply,
+        "cluster_apply" AdminWrite ClusterApply, body: optional_json::<ApplyBody>(),
+        reply: json::<ChangeReply>();
+    /// Decommission a running node
+    POST "/v1/cluster/leave" => leave,
+        "cluster_leave" AdminWrite ClusterLeave, body: json::<NodeBody>(),
+        reply: json::<ChangeReply>();
+    /// Remove a node that is down
+    POST "/v1/cluster/remove" => remove,
+        "cluster_remove" AdminWrite ClusterRemove, body: json::<NodeBody>(),
+        reply: json::<ChangeReply>();
+    /// Replace one node with another
+    POST "/v1/cluster/replace" => replace,
+        "cluster_replace" AdminWrite ClusterReplace, body: json::<ReplaceBody>(),
+        reply: json::<ChangeReply>();
+    /// Remove a region and its nodes
+    POST "/v1/cluster/regions/{name}/remove" => remove_region,
+        "cluster_remove_region" AdminWrite ClusterRemoveRegion, reply: json::<ChangeReply>();
+    /// Accept data loss in stuck partitions and shards
+    POST "/v1/cluster/accept-loss" => command(cluster_control.accept_loss),
+        "cluster_accept_loss" AdminWrite ClusterAcceptLoss, reply: json::<ChangeReply>();
+    /// Compute and apply a rebalancing plan
+    POST "/v1/cluster/rebalance" => command(cluster_control.rebalance),
+        "cluster_rebalance" AdminWrite ClusterRebalance, reply: json::<ChangeReply>();
+    /// Cancel rebalancing moves
+    POST "/v1/cluster/cancel" => command(cluster_control.cancel),
+        "cluster_cancel" AdminWrite ClusterCancel, reply: json::<ChangeReply>();
+    /// Start an anti-entropy repair
+    POST "/v1/cluster/repair" => command(cluster_control.repair),
+        "cluster_repair" AdminRead ClusterRepair, reply: json::<RepairReply>();
+    /// Cancel the decommissioning of a node
+    POST "/v1/cluster/stay" => stay,
+        "cluster_stay" AdminWrite ClusterStay, body: json::<NodeBody>(),
+        reply: json::<ChangeReply>();
+    /// Read the cluster settings
+    GET "/v1/cluster/settings" => forward(cluster_view.settings),
+        "cluster_settings" Monitor ClusterSettings, reply: json::<SettingsReply>();
+    /// Change the cluster settings
+    PUT "/v1/cluster/settings" => update_settings,
+        "cluster_set" AdminWrite ClusterSet, body: json::<SettingsBody>(),
+        reply: json::<SettingsReply>();
+    /// List the shards that this node leads
+    GET "/v1/cluster/nodes/self/leadership" => forward(cluster_view.leadership),
+        "node_leadership" Monitor NodeLeadership, reply: json::<LeadershipReply>();
 }
 
-pub(super) async fn nodes(call: Call<'_>) -> Result<FullResponse> {
-    call.query.finish()?;
-    let view = call.app.service.cluster_view();
-    Ok(json::ok(&view.nodes(&call.context).await?))
-}
-
-pub(super) async fn regions(call: Call<'_>) -> Result<FullResponse> {
-    call.query.finish()?;
-    let view = call.app.service.cluster_view();
-    Ok(json::ok(&view.regions(&call.context).await?))
-}
-
-pub(super) async fn partitions(call: Call<'_>) -> Result<FullResponse> {
-    call.query.finish()?;
-    let view = call.app.service.cluster_view();
-    Ok(json::ok(&view.partitions(&call.context).await?))
-}
-
-pub(super) fn ring(call: Call<'_>) -> Result<FullResponse> {
+async fn ring(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let view = call.app.service.cluster_view();
     Ok(json::ok(&view.ring(&call.context)?))
 }
 
-pub(super) async fn leadership(call: Call<'_>) -> Result<FullResponse> {
-    call.query.finish()?;
-    let view = call.app.service.cluster_view();
-    Ok(json::ok(&view.leadership(&call.context).await?))
-}
-
-pub(super) async fn shards(call: Call<'_>) -> Result<FullResponse> {
-    call.query.finish()?;
-    let view = call.app.service.cluster_view();
-    Ok(json::ok(&view.shards(&call.context).await?))
-}
-
-pub(super) async fn moves(call: Call<'_>) -> Result<FullResponse> {
-    call.query.finish()?;
-    let view = call.app.service.cluster_view();
-    Ok(json::ok(&view.moves(&call.context).await?))
-}
-
-pub(super) async fn hot_keys(mut call: Call<'_>) -> Result<FullResponse> {
+async fn hot_keys(call: &mut Call<'_>) -> Result<FullResponse> {
     let limit = params::limit_up_to(&mut call.query, HotKeysReport::KEYS_MAX as u64)?;
     call.query.finish()?;
     let status = call.app.service.status();
     Ok(json::ok(&status.hot_keys(&call.context, limit).await?))
 }
 
-pub(super) async fn settings(call: Call<'_>) -> Result<FullResponse> {
-    call.query.finish()?;
-    let view = call.app.service.cluster_view();
-    Ok(json::ok(&view.settings(&call.context).await?))
-}
-
-pub(super) async fn plan(mut call: Call<'_>) -> Result<FullResponse> {
-    let NoArguments {} = call.arguments().await?;
-    let control = call.app.service.cluster_control();
-    Ok(json::ok(&control.plan(&call.context).await?))
-}
-
-pub(super) async fn apply(mut call: Call<'_>) -> Result<FullResponse> {
+async fn apply(call: &mut Call<'_>) -> Result<FullResponse> {
     let ApplyBody { based_on } = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(&control.apply(&call.context, based_on).await?))
 }
 
-pub(super) async fn rebalance(mut call: Call<'_>) -> Result<FullResponse> {
-    let NoArguments {} = call.arguments().await?;
-    let control = call.app.service.cluster_control();
-    Ok(json::ok(&control.rebalance(&call.context).await?))
-}
-
-pub(super) async fn cancel(mut call: Call<'_>) -> Result<FullResponse> {
-    let NoArguments {} = call.arguments().await?;
-    let control = call.app.service.cluster_control();
-    Ok(json::ok(&control.cancel(&call.context).await?))
-}
-
-pub(super) async fn leave(mut call: Call<'_>) -> Result<FullResponse> {
+async fn leave(call: &mut Call<'_>) -> Result<FullResponse> {
     let NodeBody { node, fewer } = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(&control.leave(&call.context, &node, fewer).await?))
 }
 
-pub(super) async fn stay(mut call: Call<'_>) -> Result<FullResponse> {
+async fn stay(call: &mut Call<'_>) -> Result<FullResponse> {
     let NodeBody { node, .. } = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(&control.stay(&call.context, &node).await?))
 }
 
-pub(super) async fn remove(mut call: Call<'_>) -> Result<FullResponse> {
+async fn remove(call: &mut Call<'_>) -> Result<FullResponse> {
     let NodeBody { node, fewer } = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(
@@ -116,13 +129,13 @@ pub(super) async fn remove(mut call: Call<'_>) -> Result<FullResponse> {
     ))
 }
 
-pub(super) async fn replace(mut call: Call<'_>) -> Result<FullResponse> {
+async fn replace(call: &mut Call<'_>) -> Result<FullResponse> {
     let ReplaceBody { old, new } = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(&control.replace(&call.context, &old, &new).await?))
 }
 
-pub(super) async fn remove_region(mut call: Call<'_>) -> Result<FullResponse> {
+async fn remove_region(call: &mut Call<'_>) -> Result<FullResponse> {
     let NoArguments {} = call.arguments().await?;
     // No region has a name that cannot be decoded.
     let name = percent_decode(call.route.key, false).unwrap_or_default();
@@ -133,19 +146,7 @@ pub(super) async fn remove_region(mut call: Call<'_>) -> Result<FullResponse> {
     ))
 }
 
-pub(super) async fn accept_loss(mut call: Call<'_>) -> Result<FullResponse> {
-    let NoArguments {} = call.arguments().await?;
-    let control = call.app.service.cluster_control();
-    Ok(json::ok(&control.accept_loss(&call.context).await?))
-}
-
-pub(super) async fn repair(mut call: Call<'_>) -> Result<FullResponse> {
-    let NoArguments {} = call.arguments().await?;
-    let control = call.app.service.cluster_control();
-    Ok(json::ok(&control.repair(&call.context).await?))
-}
-
-pub(super) async fn update_settings(mut call: Call<'_>) -> Result<FullResponse> {
+async fn update_settings(call: &mut Call<'_>) -> Result<FullResponse> {
     let changes: SettingsBody = call.arguments().await?;
     let control = call.app.service.cluster_control();
     Ok(json::ok(
@@ -153,7 +154,7 @@ pub(super) async fn update_settings(mut call: Call<'_>) -> Result<FullResponse> 
     ))
 }
 
-pub(super) async fn locate(mut call: Call<'_>) -> Result<FullResponse> {
+async fn locate(call: &mut Call<'_>) -> Result<FullResponse> {
     let key = match (call.query.take_bytes("key")?, call.query.take("key64")?) {
         (Some(key), None) => Some(key.into_owned()),
         (None, Some(key)) => base64_decode(&key),

@@ -13,13 +13,32 @@ use crate::http::request::json::parse_optional;
 use crate::http::response::FullResponse;
 use crate::http::response::problem::{Problem, Result};
 
-pub(super) async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
+const COUNTER_REPLY: &str = "Ringwood-Actor Ringwood-Replicas Ringwood-Replica-Nodes Ringwood-Hints
+    Ringwood-Revision Idempotent-Replayed";
+
+actions! {
+    /// Read a counter
+    GET "/v1/counters/{key}" "/v1/namespaces/{ns}/counters/{key}" => get,
+        "counter_get" Read CounterGet, reply: json::<CounterReply>(),
+        query: "key64 r w sloppy read max_stale_ms min_revision", reply_headers: COUNTER_REPLY;
+    /// Increment or decrement a counter
+    POST "/v1/counters/{key}" "/v1/namespaces/{ns}/counters/{key}" => increment,
+        "counter_count" Write CounterIncrement, body: optional_json::<CountBody>(),
+        reply: json::<CounterReply>(), query: "key64 r w sloppy durability ttl", strong_only: "ttl",
+        headers: "If-Match If-None-Match Idempotency-Key", reply_headers: COUNTER_REPLY;
+    /// Delete a counter
+    DELETE "/v1/counters/{key}" "/v1/namespaces/{ns}/counters/{key}" => delete,
+        "counter_delete" Write CounterDelete, reply: json::<WriteReply>(),
+        query: "key64 r w sloppy durability", headers: KEY_WRITE, reply_headers: STRONG_WRITE_REPLY;
+}
+
+async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, key) = (call.named_namespace()?, call.key()?);
     let (keys, options) = (call.keys(&namespace), call.get_options()?);
     replies::counter(keys.get_counter(&call.context, &key, options).await?)
 }
 
-pub(super) async fn increment(call: &mut Call<'_>) -> Result<FullResponse> {
+async fn increment(call: &mut Call<'_>) -> Result<FullResponse> {
     let namespace = call.named_namespace()?;
     let key = Bytes::copy_from_slice(&call.key()?);
     let writer = call.writer(call.keys(&namespace))?;
@@ -42,7 +61,7 @@ pub(super) async fn increment(call: &mut Call<'_>) -> Result<FullResponse> {
     replies::increment(incremented.await?, ignored)
 }
 
-pub(super) async fn delete(call: &mut Call<'_>) -> Result<FullResponse> {
+async fn delete(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, key) = (call.named_namespace()?, call.key()?);
     let writer = call.writer(call.keys(&namespace))?;
     let deleted = writer.delete_counter(&call.context, Bytes::copy_from_slice(&key));

@@ -4,11 +4,11 @@
 //! programs. The response names them in `Ringwood-Ignored` instead.
 
 use hyper::header::{HeaderName, HeaderValue};
+use ringwood_service::auth::Operation;
 
 use super::call::Call;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::response::FullResponse;
-use crate::http::routes::Action;
 
 const IGNORED: HeaderName = HeaderName::from_static("ringwood-ignored");
 /// Marks an idempotency key that is meant only for a strong namespace.
@@ -29,9 +29,10 @@ impl Ignored {
         if call.is_read() {
             return Self::default();
         }
-        let is_increment = action == Action::CounterIncrement;
-        let takes_context =
-            || action == Action::SetChange || (action.writes_one_key() && !is_increment);
+        let is_increment = action.operation == Operation::CounterIncrement;
+        let takes_context = || {
+            action.operation == Operation::SetChange || (action.writes_one_key() && !is_increment)
+        };
         Self {
             idempotency_key: chosen_key(headers).is_some() && !is_increment,
             context: headers.context.is_some() && !takes_context(),

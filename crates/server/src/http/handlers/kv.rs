@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use super::call::Call;
 use super::replies;
+use crate::http::action::Dialect;
 use crate::http::request::body::Received;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::request::json::{decode_value, parse};
@@ -18,9 +19,36 @@ use crate::http::reservations::reserve_page;
 use crate::http::response::entries::{self, ENTRY_OVERHEAD};
 use crate::http::response::problem::Result;
 use crate::http::response::{FullResponse, json};
-use crate::http::routes::Dialect;
 
-pub(super) async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
+// Under `/api/v1/kv`, `range` and `batch` are special for one method each. For the other methods
+// they are ordinary keys.
+actions! {
+    /// Scan one page of a key range
+    GET "/v1/kv" "/v1/namespaces/{ns}/kv" "/api/v1/kv" "/api/v1/keys" "/api/v1/kv/range" => scan,
+        "scan" Read Scan, reply: json::<PageReply>(), compat_reply: json::<CompatPageReply>(),
+        query: "start end prefix limit cursor reverse keys_only encoding r w sloppy read
+            max_stale_ms min_revision snapshot";
+    /// Read a key
+    GET "/v1/kv/{key}" "/v1/namespaces/{ns}/kv/{key}" "/api/v1/kv/{key}" "/api/v1/keys/{key}"
+        "/api/v1/kv/batch" => get,
+        "get" Read Get, reply: json::<EntryReply>(),
+        query: "key64 r w sloppy encoding read max_stale_ms min_revision",
+        headers: "If-Match If-None-Match", reply_headers: "Ringwood-Replicas Ringwood-Revision";
+    /// Store a value
+    PUT "/v1/kv/{key}" "/v1/namespaces/{ns}/kv/{key}" "/api/v1/kv/{key}" "/api/v1/keys/{key}"
+        "/api/v1/kv/range" "/api/v1/kv/batch" => put,
+        "put" Write Put, body: json::<PutBody>(), reply: json::<WriteReply>(),
+        query: "key64 r w sloppy durability ttl encoding lease", headers: KEY_WRITE,
+        reply_headers: STRONG_WRITE_REPLY;
+    /// Delete a key
+    DELETE "/v1/kv/{key}" "/v1/namespaces/{ns}/kv/{key}" "/api/v1/kv/{key}" "/api/v1/keys/{key}"
+        "/api/v1/kv/range" "/api/v1/kv/batch" => delete,
+        "delete" Write Delete, reply: json::<WriteReply>(),
+        compat_reply: json::<CompatDeleteReply>(), query: "key64 r w sloppy durability",
+        headers: KEY_WRITE, reply_headers: STRONG_WRITE_REPLY;
+}
+
+async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, key) = (call.named_namespace()?, call.key()?);
     let encoding = params::encoding(&mut call.query)?;
     let (keys, options) = (call.keys(&namespace), call.get_options()?);
@@ -29,7 +57,7 @@ pub(super) async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
     replies::get(call, &key, fetched, encoding, now)
 }
 
-pub(super) async fn put(call: &mut Call<'_>) -> Result<FullResponse> {
+async fn put(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, key) = (call.namespace()?, call.key()?);
     let mut put = Put {
         key: Bytes::copy_from_slice(&key),
@@ -43,7 +71,7 @@ pub(super) async fn put(call: &mut Call<'_>) -> Result<FullResponse> {
     Ok(replies::write(call, &key, applied))
 }
 
-pub(super) async fn delete(call: &mut Call<'_>) -> Result<FullResponse> {
+async fn delete(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, key) = (call.namespace()?, call.key()?);
     let writer = call.writer(call.keys(&namespace))?;
     let deleted = writer.delete(&call.context, Bytes::copy_from_slice(&key));
@@ -117,7 +145,7 @@ struct Envelope {
     _encoding: Encoding,
 }
 
-pub(super) async fn scan(call: &mut Call<'_>) -> Result<FullResponse> {
+async fn scan(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, mut scan) = (call.namespace()?, decode_scan(call)?);
     let (limit, keys_only, query) = (scan.limit, scan.keys_only, &mut call.query);
     let encoding = params::encoding(query)?;

@@ -13,6 +13,24 @@ use crate::http::response::FullResponse;
 use crate::http::response::problem::Result;
 use crate::http::transport::response_body::ResponseBody;
 
+actions! {
+    /// Liveness probe
+    GET "/livez" => live,
+        "livez" Probe HealthCheck, reply: Shape::Text, reply_headers: "Ringwood-Node";
+    /// Readiness probe
+    GET "/readyz" => ready,
+        "readyz" Probe HealthCheck, reply: Shape::Text;
+    /// Metrics in Prometheus text format
+    GET "/metrics" => metrics,
+        "metrics" Monitor Metrics, reply: Shape::Text, query: "names";
+    /// This OpenAPI document
+    GET "/openapi.json" => openapi,
+        "openapi" Monitor ApiDescription, reply: Shape::AnyJson;
+    /// A start page with examples
+    GET "/" => welcome,
+        "welcome" Monitor ApiDescription, reply: Shape::Text;
+}
+
 const NODE: HeaderName = HeaderName::from_static("ringwood-node");
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 const WELCOME: &str = "\
@@ -30,7 +48,7 @@ docs/reference/http-api.md.
 
 /// The liveness probe: succeeds whenever the process responds. It names a cluster member, so that
 /// a client can check an advertised address before it sends its token there.
-pub(super) fn live(call: Call<'_>) -> Result<FullResponse> {
+async fn live(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let mut response = text(PLAIN_TEXT, "ok\n");
     if let Some(identity) = call.app.service.identity() {
@@ -41,7 +59,7 @@ pub(super) fn live(call: Call<'_>) -> Result<FullResponse> {
 }
 
 /// The readiness probe: succeeds if clients should send requests to this node.
-pub(super) async fn ready(call: Call<'_>) -> Result<FullResponse> {
+async fn ready(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let body = match call.app.service.status().readiness(&call.context).await? {
         NodeState::DiskFull => {
@@ -52,7 +70,7 @@ pub(super) async fn ready(call: Call<'_>) -> Result<FullResponse> {
     Ok(text(PLAIN_TEXT, body))
 }
 
-pub(super) async fn metrics(mut call: Call<'_>) -> Result<FullResponse> {
+async fn metrics(call: &mut Call<'_>) -> Result<FullResponse> {
     let mut page = match call.query.take("names")? {
         Some(names) => Page::only(names.split(',').map(str::to_owned).collect()),
         None => Page::default(),
@@ -91,13 +109,13 @@ pub(super) async fn metrics(mut call: Call<'_>) -> Result<FullResponse> {
     ))
 }
 
-pub(super) fn openapi(call: Call<'_>) -> Result<FullResponse> {
+async fn openapi(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     call.app.service.describe_api(&call.context)?;
-    Ok(text("application/json", openapi::document()))
+    Ok(text("application/json", openapi::document(&super::ACTIONS)))
 }
 
-pub(super) fn welcome(call: Call<'_>) -> Result<FullResponse> {
+async fn welcome(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     call.app.service.describe_api(&call.context)?;
     Ok(text(PLAIN_TEXT, WELCOME))

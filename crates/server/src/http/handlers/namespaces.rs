@@ -12,13 +12,38 @@ use crate::http::request::json::parse;
 use crate::http::response::problem::Result;
 use crate::http::response::{FullResponse, json};
 
+actions! {
+    /// List namespaces
+    GET "/v1/namespaces" => list,
+        "namespace_list" AdminRead NamespaceList, reply: json::<NamespaceList>(),
+        query: "limit cursor";
+    /// Create a namespace
+    POST "/v1/namespaces" => create,
+        "namespace_create" AdminWrite NamespaceCreate, body: json::<CreateBody>(),
+        reply: json::<NamespaceReply>(), status: "201", reply_headers: "Location";
+    /// Read the policy of a namespace
+    GET "/v1/namespaces/{ns}" => get,
+        "namespace_get" AdminRead NamespaceGet, reply: json::<NamespaceReply>();
+    /// Change the policy of a namespace
+    PUT "/v1/namespaces/{ns}" => update,
+        "namespace_set" AdminWrite NamespaceSet, body: json::<PolicyChange>(),
+        reply: json::<NamespaceReply>();
+    /// Drop a namespace and all its keys
+    DELETE "/v1/namespaces/{ns}" => remove,
+        "namespace_drop" AdminWrite NamespaceDrop, reply: json::<DropReply>();
+    /// Move the home of a strong namespace
+    POST "/v1/namespaces/{ns}/home" => set_home,
+        "namespace_home" AdminWrite NamespaceHome, body: json::<HomeBody>(),
+        reply: json::<HomeReply>();
+}
+
 /// The one policy field whose absence matters. [`Policy`] cannot distinguish it from the value 1.
 #[derive(Default, Deserialize)]
 struct RequestedReplicas {
     replicas: Option<u8>,
 }
 
-pub(super) async fn list(mut call: Call<'_>) -> Result<FullResponse> {
+async fn list(call: &mut Call<'_>) -> Result<FullResponse> {
     let limit = call.page_limit()?;
     let cursor = call.query.take("cursor")?;
     call.query.finish()?;
@@ -30,7 +55,7 @@ pub(super) async fn list(mut call: Call<'_>) -> Result<FullResponse> {
     ))
 }
 
-pub(super) async fn get(call: Call<'_>) -> Result<FullResponse> {
+async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
     let namespace = call.namespace()?;
     call.query.finish()?;
     let namespaces = call.app.service.namespaces();
@@ -39,7 +64,7 @@ pub(super) async fn get(call: Call<'_>) -> Result<FullResponse> {
     ))
 }
 
-pub(super) async fn create(mut call: Call<'_>) -> Result<FullResponse> {
+async fn create(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let received = call.read_json().await?;
     let CreateBody::<Policy> { name, policy, home } = parse(&received.bytes)?;
@@ -62,7 +87,7 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<FullResponse> {
     Ok(response)
 }
 
-pub(super) async fn update(mut call: Call<'_>) -> Result<FullResponse> {
+async fn update(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let name = call.namespace_name()?.unwrap_or_default();
     let change = parse(&call.read_json().await?.bytes)?;
@@ -72,7 +97,7 @@ pub(super) async fn update(mut call: Call<'_>) -> Result<FullResponse> {
     ))
 }
 
-pub(super) async fn set_home(mut call: Call<'_>) -> Result<FullResponse> {
+async fn set_home(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let name = call.namespace_name()?.unwrap_or_default();
     let body = parse(&call.read_json().await?.bytes)?;
@@ -82,7 +107,7 @@ pub(super) async fn set_home(mut call: Call<'_>) -> Result<FullResponse> {
     ))
 }
 
-pub(super) async fn remove(call: Call<'_>) -> Result<FullResponse> {
+async fn remove(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let name = call.namespace_name()?.unwrap_or_default();
     let namespaces = call.app.service.namespaces();

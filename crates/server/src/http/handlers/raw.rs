@@ -9,7 +9,6 @@ use std::mem::take;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
 use ringwood_api::error::Code;
 use ringwood_node::Put;
@@ -17,16 +16,40 @@ use ringwood_service::RequestContext;
 use ringwood_service::data::{Download, Fetched};
 use ringwood_service::operations::Read;
 
-use self::encode::{Chunks, ReadEncoder};
+pub(crate) use self::encode::Chunks;
+use self::encode::ReadEncoder;
 use super::call::Call;
 use super::large::{self, RawValue};
+use crate::http::action::Route;
 use crate::http::app::App;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::request::params;
 use crate::http::request::query::Query;
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, empty};
-use crate::http::routes::{self, Action, Route};
+
+actions! {
+    /// Read a value as raw bytes
+    GET "/kv/{key}" "/v1/namespaces/{ns}/raw/{key}" => get,
+        "raw_get" Read Get, reply: Shape::Bytes,
+        query: "key64 r w sloppy read max_stale_ms min_revision version",
+        headers: "If-Match If-None-Match Range If-Range",
+        reply_headers: "ETag Ringwood-Context Ringwood-Expires-At Ringwood-Replicas
+            Ringwood-Replica-Nodes Accept-Ranges Ringwood-Revision Ringwood-Create-Revision
+            Ringwood-Lease Ringwood-Namespace-Id";
+    /// Store the request body as a value
+    PUT "/kv/{key}" "/v1/namespaces/{ns}/raw/{key}" => put,
+        "raw_put" Write Put, body: Shape::Bytes, status: "204",
+        query: "key64 r w sloppy durability ttl lease", headers: KEY_WRITE,
+        reply_headers: "ETag Ringwood-Context Ringwood-Expires-At Ringwood-Replicas
+            Ringwood-Replica-Nodes Ringwood-Hints Ringwood-Revision Idempotent-Replayed";
+    /// Delete a key
+    DELETE "/kv/{key}" "/v1/namespaces/{ns}/raw/{key}" => delete,
+        "raw_delete" Write Delete, status: "204", query: "key64 r w sloppy durability",
+        headers: KEY_WRITE,
+        reply_headers: "Ringwood-Context Ringwood-Replicas Ringwood-Replica-Nodes
+            Ringwood-Hints Ringwood-Revision Idempotent-Replayed";
+}
 
 /// Starts a `GET` or `HEAD`, and completes it if that needs no waiting. Returns `None` if the request
 /// has further parameters, and must be dispatched like any other.
@@ -48,7 +71,7 @@ pub(crate) fn begin(
     Ok(Some(read))
 }
 
-/// Encodes the result of a read. For a large value it sets `chunks`, and [`stream`] adds the body.
+/// Encodes the result of a read. For a large value it sets `chunks`, and [`download`] adds the body.
 #[inline]
 pub(crate) fn respond(
     method: &Method,
@@ -66,22 +89,8 @@ pub(crate) fn respond(
     Ok(response)
 }
 
-/// Adds the body of a large value to the `response` to `request`.
-pub(crate) async fn stream(
-    app: &Arc<App>,
-    context: &RequestContext<'_>,
-    request: &Parts,
-    response: Result<FullResponse>,
-    chunks: Chunks,
-) -> Result<FullResponse> {
-    // Decoding the request again keeps the key out of the state of every small read.
-    let route = routes::find(&request.method, request.uri.path());
-    let route = route.expect("the read was started with this route");
-    let key = params::key(route.key, &mut Query::of(&request.uri, &request.headers))?;
-    download(app, context, (route, &key), response?, chunks).await
-}
-
-async fn download(
+/// Adds the body of a large value to `response`.
+pub(crate) async fn download(
     app: &Arc<App>,
     context: &RequestContext<'_>,
     (route, key): (Route<'_>, &[u8]),
@@ -92,7 +101,7 @@ async fn download(
         app.service.namespaces(),
         params::namespace(route.namespace)?,
     );
-    let namespace = namespaces.resolve(context, Action::RawGet.operation(), name.as_deref())?;
+    let namespace = namespaces.resolve(context, route.action.operation, name.as_deref())?;
     if chunks.namespace.is_some_and(|id| id != namespace.id()) {
         let detail = "the namespace was dropped during the read";
         return Err(Problem::new(Code::NamespaceNotFound, detail));
@@ -105,7 +114,7 @@ async fn download(
     Ok(response)
 }
 
-pub(super) async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
+async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, key) = (call.named_namespace()?, call.key()?);
     let version = call.query.take("version")?;
     let (keys, options) = (call.keys(&namespace), call.get_options()?);
@@ -142,7 +151,7 @@ pub(crate) async fn put(call: &mut Call<'_>) -> Result<FullResponse> {
     Ok(encode::write(call, &applied))
 }
 
-pub(super) async fn delete(call: &mut Call<'_>) -> Result<FullResponse> {
+async fn delete(call: &mut Call<'_>) -> Result<FullResponse> {
     let (namespace, key) = (call.namespace()?, Bytes::copy_from_slice(&call.key()?));
     let writer = call.writer(call.keys(&namespace))?;
     let applied = writer.delete(&call.context, key).await?;

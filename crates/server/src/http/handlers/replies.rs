@@ -21,12 +21,12 @@ use ringwood_strong::model::{Item, OpResult};
 
 use super::call::Call;
 use super::ignored::Ignored;
+use crate::http::action::Dialect;
 use crate::http::request::preconditions::{self, Etag, Verdict};
 use crate::http::response::headers::add_replicas;
 use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, empty, entries, records};
-use crate::http::routes::Dialect;
 
 const ACTOR: HeaderName = HeaderName::from_static("ringwood-actor");
 

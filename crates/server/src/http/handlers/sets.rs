@@ -5,13 +5,25 @@ use ringwood_api::json::SetBody;
 use ringwood_service::data::{Missing, SetKey};
 
 use super::call::Call;
+use super::ignored::Ignored;
 use crate::http::request::json::parse;
 use crate::http::request::params;
 use crate::http::request::prefer::Return;
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::{FullResponse, empty, json};
 
-pub(super) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
+actions! {
+    /// List the elements of a set
+    GET "/v1/sets/{key}" "/v1/namespaces/{ns}/sets/{key}" => get,
+        "set_get" Read SetGet, reply: json::<SetReply>(), query: "key64 r w sloppy limit cursor";
+    /// Add and remove set elements
+    POST "/v1/sets/{key}" "/v1/namespaces/{ns}/sets/{key}" => change,
+        "set_change" Write SetChange, body: json::<SetBody>(), reply: json::<SetReply>(),
+        query: "key64 r w sloppy durability", headers: "Ringwood-Context Prefer",
+        reply_headers: "Preference-Applied";
+}
+
+async fn get(call: &mut Call<'_>) -> Result<FullResponse> {
     let key = SetKey::new(&call.key()?)?;
     let consistency = call.consistency()?;
     let limit = params::limit(&mut call.query)?;
@@ -32,7 +44,7 @@ pub(super) async fn get(mut call: Call<'_>) -> Result<FullResponse> {
     Ok(json::ok(&set))
 }
 
-pub(super) async fn change(mut call: Call<'_>) -> Result<FullResponse> {
+async fn change(call: &mut Call<'_>) -> Result<FullResponse> {
     let key = SetKey::new(&call.key()?)?;
     let options = call.write_options()?;
     call.query.finish()?;
@@ -58,5 +70,6 @@ pub(super) async fn change(mut call: Call<'_>) -> Result<FullResponse> {
     response
         .headers_mut()
         .extend(preference.map(Return::applied));
+    Ignored::of(call).report(&mut response);
     Ok(response)
 }

@@ -9,12 +9,28 @@ use crate::http::request::query::percent_decode;
 use crate::http::response::problem::Result;
 use crate::http::response::{FullResponse, json};
 
-pub(super) fn list(call: Call<'_>) -> Result<FullResponse> {
+actions! {
+    /// List the issued tokens
+    GET "/v1/tokens" => list,
+        "token_list" Monitor TokenList, reply: json::<TokenList>();
+    /// Create a token and return its secret
+    POST "/v1/tokens" => create,
+        "token_create" AdminWrite TokenCreate, body: json::<TokenBody>(),
+        reply: json::<NewTokenReply>(), status: "201", reply_headers: "Cache-Control";
+    /// Revoke a token
+    DELETE "/v1/tokens/{name}" => revoke,
+        "token_revoke" UrgentWrite TokenRevoke, reply: json::<RevokeTokenReply>();
+    /// Describe the identity of the client
+    GET "/v1/whoami" => whoami,
+        "whoami" Monitor WhoAmI, reply: json::<WhoAmIReply>();
+}
+
+async fn list(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     Ok(json::ok(&call.app.service.tokens().list(&call.context)?))
 }
 
-pub(super) async fn create(mut call: Call<'_>) -> Result<FullResponse> {
+async fn create(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let body = parse(&call.read_json().await?.bytes)?;
     let tokens = call.app.service.tokens();
@@ -25,7 +41,7 @@ pub(super) async fn create(mut call: Call<'_>) -> Result<FullResponse> {
     Ok(response)
 }
 
-pub(super) async fn revoke(call: Call<'_>) -> Result<FullResponse> {
+async fn revoke(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     // No token has a name that cannot be decoded.
     let name = percent_decode(call.route.key, false).unwrap_or_default();
@@ -34,7 +50,7 @@ pub(super) async fn revoke(call: Call<'_>) -> Result<FullResponse> {
     Ok(json::ok(&tokens.revoke(&call.context, &name).await?))
 }
 
-pub(super) fn whoami(call: Call<'_>) -> Result<FullResponse> {
+async fn whoami(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     Ok(json::ok(&call.app.service.tokens().whoami(&call.context)?))
 }

@@ -5,23 +5,17 @@ use utoipa::openapi::request_body::{RequestBody, RequestBodyBuilder};
 use utoipa::openapi::schema::{KnownFormat, Schema, SchemaFormat, Type};
 use utoipa::openapi::{Content, ObjectBuilder, Ref, RefOr, Required, Response, ResponseBuilder};
 
-use super::operations::{Operation, Shape};
+use super::operations::Operation;
 use super::parameters::response_header;
+use crate::http::action::description::Shape;
 
 /// The headers that only some errors have. A 404 for a key reports its replicas and context.
-const PROBLEM_HEADERS: &[&str] = &[
-    "Retry-After",
-    "WWW-Authenticate",
-    "Content-Range",
-    "Ringwood-Context",
-    "Ringwood-Replicas",
-    "Ringwood-Replica-Nodes",
-    "Ringwood-Revision",
-];
+const PROBLEM_HEADERS: &str = "Retry-After WWW-Authenticate Content-Range Ringwood-Context
+    Ringwood-Replicas Ringwood-Replica-Nodes Ringwood-Revision";
 
 pub(super) fn request_body(operation: &Operation) -> Option<RequestBody> {
-    let (kind, content) = content(operation.body)?;
-    let required = match operation.body {
+    let (kind, content) = content(operation.row.body)?;
+    let required = match operation.row.body {
         Shape::OptionalJson(_) => Required::False,
         _ => Required::True,
     };
@@ -31,11 +25,11 @@ pub(super) fn request_body(operation: &Operation) -> Option<RequestBody> {
 
 /// Returns every response of an operation, with its status.
 pub(super) fn responses(operation: &Operation, method: &Method) -> Vec<(&'static str, Response)> {
-    let (reply, headers) = (operation.reply, operation.reply_headers);
+    let (reply, headers) = (operation.row.reply, operation.row.reply_headers);
     let error = |about| response(method, about, Shape::Problem, PROBLEM_HEADERS);
     let mut all = vec![
         (
-            operation.status,
+            operation.row.status,
             response(method, "Success", reply, headers),
         ),
         ("default", error("An error; see the field `code`")),
@@ -52,7 +46,7 @@ pub(super) fn responses(operation: &Operation, method: &Method) -> Vec<(&'static
         all.push(("204", response(method, about, Shape::Nothing, headers)));
     }
     if operation.has_ranges(method) {
-        let headers = [headers, &["Content-Range"]].concat();
+        let headers = format!("{headers} Content-Range");
         let about = "The requested byte range";
         all.push(("206", response(method, about, reply, &headers)));
         all.push(("416", error("The byte range is outside the value")));
@@ -60,14 +54,14 @@ pub(super) fn responses(operation: &Operation, method: &Method) -> Vec<(&'static
     all
 }
 
-fn response(method: &Method, about: &str, body: Shape, headers: &[&str]) -> Response {
-    let common: &[&str] = match *method {
-        Method::GET | Method::HEAD => &["X-Request-Id", "Cache-Control"],
-        _ => &["X-Request-Id", "Ringwood-Ignored"],
+fn response(method: &Method, about: &str, body: Shape, headers: &str) -> Response {
+    let common = match *method {
+        Method::GET | Method::HEAD => ["X-Request-Id", "Cache-Control"],
+        _ => ["X-Request-Id", "Ringwood-Ignored"],
     };
     let mut response = ResponseBuilder::new().description(about);
-    for name in headers.iter().chain(common) {
-        response = response.header(*name, response_header(name));
+    for name in headers.split_ascii_whitespace().chain(common) {
+        response = response.header(name, response_header(name));
     }
     // A generated client would try to parse the empty body of a response to `HEAD`.
     match content(body).filter(|_| *method != Method::HEAD) {
@@ -89,9 +83,12 @@ fn content(shape: Shape) -> Option<(&'static str, Content)> {
         }
         Shape::AnyJson => ("application/json", of_type(Type::Object).into()),
         Shape::Json(name) | Shape::OptionalJson(name) => {
-            ("application/json", Ref::from_schema_name(name).into())
+            ("application/json", Ref::from_schema_name(name(None)).into())
         }
-        Shape::Lines(name) => ("application/x-ndjson", Ref::from_schema_name(name).into()),
+        Shape::Lines(name) => (
+            "application/x-ndjson",
+            Ref::from_schema_name(name(None)).into(),
+        ),
         Shape::Problem => {
             let problem = Ref::from_schema_name("Problem");
             ("application/problem+json", problem.into())

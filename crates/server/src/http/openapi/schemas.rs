@@ -10,80 +10,24 @@ use utoipa::openapi::schema::{AdditionalProperties, Components, ComponentsBuilde
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 use utoipa::openapi::{ArrayBuilder, Object, ObjectBuilder, Ref, RefOr};
 
+use crate::http::action::Action;
+use crate::http::action::description::{Shape, json};
+use crate::http::response::json::to_vec;
+
 /// The name of the bearer token scheme in the document.
 pub(super) const TOKEN: &str = "token";
 
-pub(super) fn components() -> Components {
+pub(super) fn components(actions: &[Action]) -> Components {
+    let rows = actions.iter().map(|action| &action.description);
+    let bodies = rows.flat_map(|row| [row.body, row.reply, row.compat_body, row.compat_reply]);
+    let mut all = Vec::new();
+    for body in bodies.chain([json::<ProblemBody>(), json::<json::Policy>()]) {
+        if let Shape::Json(collect) | Shape::OptionalJson(collect) | Shape::Lines(collect) = body {
+            collect(Some(&mut all));
+        }
+    }
     let mut schemas = Schemas::default();
-    schemas.add::<ProblemBody>();
-    schemas.add::<json::PutBody>();
-    schemas.add::<json::WriteReply>();
-    schemas.add::<json::EntryReply>();
-    schemas.add::<json::PageReply>();
-    schemas.add::<json::CollectionBody>();
-    schemas.add::<json::CollectionReply>();
-    schemas.add::<json::BatchBody>();
-    schemas.add::<json::BatchReply>();
-    schemas.add::<json::CompatBatchBody>();
-    schemas.add::<json::CompatPageReply>();
-    schemas.add::<json::CompatDeleteReply>();
-    schemas.add::<json::CountBody>();
-    schemas.add::<json::CounterReply>();
-    schemas.add::<json::SetBody>();
-    schemas.add::<json::SetReply>();
-    schemas.add::<json::TxnBody>();
-    schemas.add::<json::TxnReply>();
-    schemas.add::<json::WatchLine>();
-    schemas.add::<json::LeaseBody>();
-    schemas.add::<json::LeaseReply>();
-    schemas.add::<json::RevokeReply>();
-    schemas.add::<json::LockBody>();
-    schemas.add::<json::LockReply>();
-    schemas.add::<json::CreateBody>();
-    schemas.add::<json::NamespaceReply>();
-    schemas.add::<json::NamespaceList>();
-    schemas.add::<json::DropReply>();
-    schemas.add::<json::HomeBody>();
-    schemas.add::<json::HomeReply>();
-    schemas.add::<json::TokenBody>();
-    schemas.add::<json::NewTokenReply>();
-    schemas.add::<json::TokenList>();
-    schemas.add::<json::RevokeTokenReply>();
-    schemas.add::<json::WhoAmIReply>();
-    schemas.add::<json::NodeReply>();
-    schemas.add::<json::CheckpointBody>();
-    schemas.add::<json::CheckpointReply>();
-    schemas.add::<json::EncryptionState>();
-    schemas.add::<json::VerifyReply>();
-    schemas.add::<json::ClusterReply>();
-    schemas.add::<json::NodesReply>();
-    schemas.add::<json::PartitionsReply>();
-    schemas.add::<json::RingReply>();
-    schemas.add::<json::LeadershipReply>();
-    schemas.add::<json::RegionsReply>();
-    schemas.add::<json::ShardsReply>();
-    schemas.add::<json::MovesReply>();
-    schemas.add::<json::HotKeysReply>();
-    schemas.add::<json::HistoryReply>();
-    schemas.add::<json::QuotasReply>();
-    schemas.add::<json::WhereReply>();
-    schemas.add::<json::PlanReply>();
-    schemas.add::<json::ApplyBody>();
-    schemas.add::<json::NodeBody>();
-    schemas.add::<json::ReplaceBody>();
-    schemas.add::<json::ChangeReply>();
-    schemas.add::<json::RepairReply>();
-    schemas.add::<json::SettingsReply>();
-    schemas.add::<json::SettingsBody>();
-    schemas.add::<json::BackupBody>();
-    schemas.add::<json::VerifyBackupBody>();
-    schemas.add::<json::PruneBody>();
-    schemas.add::<json::RestoreBody>();
-    schemas.add::<json::ScheduleBody>();
-    schemas.add::<json::BackupList>();
-    schemas.add::<json::BackupStatus>();
-    schemas.add::<json::Policy>();
-    schemas.add::<json::PolicyChange>();
+    schemas.0.extend(all);
     schemas.add_requested_policy();
     schemas.require_fields::<json::RingReply>();
     schemas.require_fields::<json::RingNode>();
@@ -116,18 +60,16 @@ pub(super) fn components() -> Components {
 struct Schemas(BTreeMap<String, RefOr<Schema>>);
 
 impl Schemas {
-    /// Adds the schema of `T` and the schemas that it refers to.
-    fn add<T: ToSchema>(&mut self) {
-        let mut all = vec![(T::name().into_owned(), T::schema())];
-        T::schemas(&mut all);
-        self.0.extend(all);
-    }
-
     /// Marks the non-null fields of `T` as required and omits their defaults. The defaults exist
     /// only so that clients can read older servers; this server always sends these fields.
     fn require_fields<T: ToSchema + Serialize + Default>(&mut self) {
-        let sample = serde_json::to_value(T::default()).expect("response types always serialize");
-        let object = self.object(&T::name());
+        // `serde_json::to_value` would compile a second serializer for each type.
+        self.require_fields_of(&T::name(), &to_vec(&T::default(), 0));
+    }
+
+    fn require_fields_of(&mut self, name: &str, sample: &[u8]) {
+        let sample: serde_json::Value = serde_json::from_slice(sample).expect("the sample is JSON");
+        let object = self.object(name);
         remove_defaults(object);
         let names = object.properties.keys();
         object.required = names

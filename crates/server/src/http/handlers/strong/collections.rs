@@ -18,7 +18,19 @@ use crate::http::response::problem::{Problem, Result};
 use crate::http::response::records;
 use crate::http::response::{FullResponse, json};
 
-pub(super) async fn get(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
+actions! {
+    /// Read a part of a collection
+    GET "/v1/namespaces/{ns}/collections/{key}" => strong(get),
+        "collection_get" Read CollectionGet, reply: json::<CollectionReply>(),
+        query: "key64 offset limit encoding as_of";
+    /// Store a part of a collection
+    PUT "/v1/namespaces/{ns}/collections/{key}" => strong(put),
+        "collection_put" Write CollectionPut, body: json::<CollectionBody>(),
+        reply: json::<WriteReply>(), query: "key64 durability", headers: "Idempotency-Key",
+        reply_headers: STRONG_WRITE_REPLY;
+}
+
+async fn get(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let key = Bytes::copy_from_slice(&call.key()?);
     let offset = call.query.take_number("offset", 0, u64::MAX)?.unwrap_or(0);
     let mut size = Scan {
@@ -54,7 +66,7 @@ pub(super) async fn get(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result
     Ok(response)
 }
 
-pub(super) async fn put(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
+async fn put(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let key = Bytes::copy_from_slice(&call.key()?);
     let write = call.strong_write()?;
     call.query.finish()?;

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_api::json::{LeaseBody, LeaseReply, LockBody, LockReply, RevokeReply};
 use ringwood_node::Ttl;
+use ringwood_service::auth::Operation;
 use ringwood_service::data::{LeaseState, LeaseTarget};
 use ringwood_service::operations::GuardedStrong;
 use ringwood_strong::client::LockRequest;
@@ -18,10 +19,34 @@ use crate::http::request::strong as options;
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::records;
 use crate::http::response::{FullResponse, json};
-use crate::http::routes::Action;
 use crate::http::transport::hangup::ends_with_client;
 
-pub(super) async fn grant(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
+actions! {
+    /// Grant a lease
+    POST "/v1/namespaces/{ns}/leases" => strong(grant),
+        "lease_grant" Write LeaseGrant, body: json::<LeaseBody>(), reply: json::<LeaseReply>(),
+        headers: "Idempotency-Key", reply_headers: STRONG_WRITE_REPLY;
+    /// Read a lease
+    GET "/v1/namespaces/{ns}/leases/{id}" => strong(get),
+        "lease_get" Read LeaseGet, reply: json::<LeaseReply>();
+    /// Restart the timer of a lease
+    POST "/v1/namespaces/{ns}/leases/{id}/keep-alive" => strong(get),
+        "lease_keep_alive" Read LeaseKeepAlive, reply: json::<LeaseReply>();
+    /// End a lease and delete its keys
+    DELETE "/v1/namespaces/{ns}/leases/{id}" => strong(revoke),
+        "lease_revoke" Write LeaseRevoke, reply: json::<RevokeReply>(), headers: "Idempotency-Key",
+        reply_headers: STRONG_WRITE_REPLY;
+    /// Acquire a lock
+    POST "/v1/namespaces/{ns}/locks/{key}" => strong(lock),
+        "lock_acquire" WaitingWrite LockAcquire, body: json::<LockBody>(),
+        reply: json::<LockReply>(), query: "key64 encoding";
+    /// Release a lock
+    DELETE "/v1/namespaces/{ns}/locks/{key}" => strong(unlock),
+        "lock_release" Write LockRelease, reply: json::<LockReply>(), query: "key64 token",
+        headers: "Idempotency-Key", reply_headers: STRONG_WRITE_REPLY;
+}
+
+async fn grant(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let write = call.strong_write()?;
     call.query.finish()?;
     let body: LeaseBody = parse(&call.read_json().await?.bytes)?;
@@ -44,10 +69,10 @@ pub(super) async fn grant(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Resu
 }
 
 /// Describes a lease, and on the route `keep-alive` first restarts its timer.
-pub(super) async fn get(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
+async fn get(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let lease = options::lease_id(call.route.key)?;
     let NoArguments {} = call.arguments().await?;
-    let keep_alive = call.route.action == Action::LeaseKeepAlive;
+    let keep_alive = call.route.action.operation == Operation::LeaseKeepAlive;
     let state = strong.lease(&call.context, lease, keep_alive).await?;
     Ok(respond(state))
 }
@@ -61,7 +86,7 @@ fn respond(state: LeaseState) -> FullResponse {
     })
 }
 
-pub(super) async fn revoke(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
+async fn revoke(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let lease = options::lease_id(call.route.key)?;
     let write = call.strong_write()?;
     call.query.finish()?;
@@ -73,7 +98,7 @@ pub(super) async fn revoke(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Res
     Ok(records::with_write_headers(response, &done))
 }
 
-pub(super) async fn lock(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
+async fn lock(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let _permit = call.app.admit_waiter()?;
     let key = Bytes::copy_from_slice(&call.key()?);
     let encoding = params::encoding(&mut call.query)?;
@@ -98,7 +123,7 @@ pub(super) async fn lock(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Resul
     Ok(json::ok(&LockReply { token }))
 }
 
-pub(super) async fn unlock(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
+async fn unlock(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let key = Bytes::copy_from_slice(&call.key()?);
     let write = call.strong_write()?;
     let token = options::revision_parameter(&mut call.query, "token")?;

@@ -25,7 +25,15 @@ use crate::http::response::json::{self, LazyText};
 use crate::http::response::problem::{Problem, Result};
 use crate::http::response::records;
 
-pub(super) async fn run(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
+actions! {
+    /// Run a transaction
+    POST "/v1/namespaces/{ns}/txn" => strong(run),
+        "txn" Write Txn, body: json::<TxnBody>(), reply: json::<TxnReply>(),
+        query: "durability encoding", headers: "Idempotency-Key",
+        reply_headers: "Idempotent-Replayed";
+}
+
+async fn run(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let write = call.strong_write()?;
     let encoding = params::encoding(&mut call.query)?;
     call.query.finish()?;

@@ -32,13 +32,20 @@ use crate::http::response::records;
 use crate::http::response::{FullResponse, entries};
 use crate::http::transport::response_body::{NextPart, ResponseBody};
 
+actions! {
+    /// Stream the changes of keys
+    GET "/v1/namespaces/{ns}/watch" => strong(open),
+        "watch" WaitingRead Watch, reply: json_lines::<WatchLine>(),
+        query: "key key64 prefix cursor encoding", reply_headers: "X-Accel-Buffering";
+}
+
 /// The longest time between two lines. The lines also reveal a client that has gone.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 const NDJSON: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 /// Unless this header is `no`, nginx holds the lines back until they fill a buffer.
 const PROXY_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
-pub(super) async fn open(mut call: Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
+async fn open(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
     let range = range(&mut call.query)?;
     let cursor = call.query.take("cursor")?;
     let cursor = cursor.as_deref().map(str::parse::<WatchCursor>).transpose();
