@@ -97,27 +97,29 @@ impl Call {
         self.start_step(self.started_at)
     }
 
-    /// Reads and decodes the request. The second result holds the request's memory reservation.
-    pub(super) async fn receive<M: Message + Default>(
-        &mut self,
-        body: &mut RequestBody,
-    ) -> Result<(M, Received)> {
+    /// Reads the request. The result holds its memory reservation.
+    pub(super) async fn receive(&self, body: &mut RequestBody) -> Result<Received> {
         let (app, limit) = (&self.app, self.request_len_max() + message::PREFIX_LEN);
         let read = body.read(limit, Code::BodyTooLarge, &app.limits, &app.bodies);
-        let mut received = read
+        let received = read
             .await
             .map_err(|problem| match self.action().operation {
                 Operation::Put | Operation::Batch | Operation::Txn => problem.with_streaming_hint(),
                 _ => problem,
             })?;
+        Ok(received)
+    }
+
+    /// Takes the message out of `received` and decodes it.
+    pub(super) fn decode<M: Message + Default>(&mut self, received: &mut Received) -> Result<M> {
         // A transaction has three lists, and each is checked against its own limit later.
-        let items_max = (app.service.batch_items_max()).max(limits::OPERATIONS_MAX);
+        let items_max = (self.app.service.batch_items_max()).max(limits::OPERATIONS_MAX);
         self.request_len = received.bytes.len();
         let request = message::decode(&take(&mut received.bytes), items_max.saturating_mul(4))?;
         if received.was_awaited {
             self.start_step(Instant::now())?;
         }
-        Ok((request, received))
+        Ok(request)
     }
 
     fn request_len_max(&self) -> usize {

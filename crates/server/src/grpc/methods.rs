@@ -1,9 +1,11 @@
 //! The table of gRPC methods.
 //!
-//! Each method has its own future, so a call allocates only as much as its own handler needs.
+//! The most frequent methods are `inline`: a call is one future with one allocation. The `unary`
+//! methods box their handlers, so that they share the compiled code around them.
 
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use hyper::Request;
 use hyper::body::Incoming;
 use ringwood_api::error::Code;
@@ -17,12 +19,16 @@ use super::handlers::{
 use super::{message, stream};
 use crate::http::action::Action;
 use crate::http::remote::Remote;
-use crate::http::request::body::RequestBody;
+use crate::http::request::body::{Received, RequestBody};
 use crate::http::request::headers::KnownHeaders;
 use crate::http::router::ResponseFuture;
 use crate::http::routes;
+use crate::http::transport::response_body::ResponseBody;
 
-type Handler = fn(Call, &'static Action, Incoming) -> ResponseFuture;
+type Handler = fn(Call, Incoming) -> ResponseFuture;
+type UnaryHandler =
+    for<'a> fn(&'a mut Call, &'a mut Received) -> BoxFuture<'a, Result<ResponseBody>>;
+type OpenStream = fn(&mut Call, Received) -> Result<stream::BoxedSource>;
 
 /// Starts a call.
 pub(super) fn dispatch(remote: &Remote, request: Request<Incoming>) -> ResponseFuture {
@@ -32,7 +38,7 @@ pub(super) fn dispatch(remote: &Remote, request: Request<Incoming>) -> ResponseF
     let mut call = Call::new(remote, method.map(|(action, _)| action), &parts, &headers);
     let checked = call.check_head(remote, &parts, &headers);
     match checked.and_then(|()| method.ok_or_else(unknown_method)) {
-        Ok((action, handler)) => handler(call, action, body),
+        Ok((_, handler)) => handler(call, body),
         Err(error) => {
             RequestBody::of_grpc(body).discard();
             ResponseFuture::Ready(Some(call.fail(&error)))
@@ -45,69 +51,95 @@ fn unknown_method() -> ServiceError {
     ServiceError::new(Code::RouteNotFound, detail)
 }
 
-/// Makes a [`Handler`] from a function that takes a request and returns a response.
-macro_rules! unary {
-    ($handler:path) => {
-        |mut call, action, body| {
+/// Makes a [`Handler`] that admits a call and sends the one message that `$respond` encodes.
+macro_rules! single_response {
+    (|$call:ident, $body:ident| $respond:expr) => {
+        move |mut $call: Call, body| {
             ResponseFuture::boxed(async move {
-                let (app, mut body) = (Arc::clone(&call.app), RequestBody::of_grpc(body));
+                let (app, mut $body) = (Arc::clone(&$call.app), RequestBody::of_grpc(body));
                 let result: Result<_> = async {
                     // A request for a lock counts as a waiter, and needs no other permit.
-                    let is_lock = action.is_waiting();
+                    let is_lock = $call.action().is_waiting();
                     let _waiter = is_lock.then(|| app.admit_waiter()).transpose()?;
-                    let _permit = app.admit(action)?;
-                    let (request, _received) = call.receive(&mut body).await?;
-                    Ok(message::encode(&$handler(&call, request).await?))
+                    let _permit = app.admit($call.action())?;
+                    Ok($respond)
                 }
                 .await;
                 if result.is_err() {
-                    body.discard();
+                    $body.discard();
                 }
-                call.finish(result).await
+                $call.finish(result).await
             })
         }
     };
+}
+
+/// Makes a [`Handler`] from a function that takes a request and returns a response.
+macro_rules! inline {
+    ($handler:path) => {
+        single_response!(|call, body| {
+            let mut received = call.receive(&mut body).await?;
+            let request = call.decode(&mut received)?;
+            message::encode(&$handler(&call, request).await?)
+        })
+    };
+}
+
+/// Like `inline`, with a second allocation and less code.
+macro_rules! unary {
+    ($handler:path) => {
+        |call, body| {
+            run_unary(call, body, |call, received| {
+                Box::pin(async move {
+                    let request = call.decode(received)?;
+                    Ok(message::encode(&$handler(call, request).await?))
+                })
+            })
+        }
+    };
+}
+
+fn run_unary(call: Call, body: Incoming, handler: UnaryHandler) -> ResponseFuture {
+    let start = single_response!(|call, body| {
+        let mut received = call.receive(&mut body).await?;
+        handler(&mut call, &mut received).await?
+    });
+    start(call, body)
 }
 
 /// Makes a [`Handler`] from a function that takes a request and returns a [`stream::Source`].
 macro_rules! streaming {
     ($open:path) => {
-        |mut call, _, body| {
-            ResponseFuture::boxed(async move {
-                let received = call.receive(&mut RequestBody::of_grpc(body)).await;
-                let source = received.and_then(|(request, _)| $open(&call, request));
-                stream::respond(call, source).await
+        |call, body| {
+            run_streaming(call, body, |call, mut received| {
+                let request = call.decode(&mut received)?;
+                $open(call, request).map(stream::boxed)
             })
         }
     };
 }
 
+fn run_streaming(mut call: Call, body: Incoming, open: OpenStream) -> ResponseFuture {
+    ResponseFuture::boxed(async move {
+        let received = call.receive(&mut RequestBody::of_grpc(body)).await;
+        let source = received.and_then(|received| open(&mut call, received));
+        stream::respond(call, source).await
+    })
+}
+
 /// Makes a [`Handler`] from a function that takes a stream of requests and returns a response.
 macro_rules! client_streaming {
     ($handler:path) => {
-        |mut call, action, body| {
-            ResponseFuture::boxed(async move {
-                let (app, mut body) = (Arc::clone(&call.app), RequestBody::of_grpc(body));
-                let result: Result<_> = async {
-                    let _permit = app.admit(action)?;
-                    Ok(message::encode(&$handler(&mut call, &mut body).await?))
-                }
-                .await;
-                if result.is_err() {
-                    body.discard();
-                }
-                call.finish(result).await
-            })
-        }
+        single_response!(|call, body| message::encode(&$handler(&mut call, &mut body).await?))
     };
 }
 
 /// Makes a [`Handler`] from a function that takes a stream of requests and returns a source.
 macro_rules! bidirectional {
     ($open:path) => {
-        |call, _, body| {
+        |call, body| {
             ResponseFuture::boxed(async move {
-                let source = $open(&call, body).await;
+                let source = $open(&call, body).await.map(stream::boxed);
                 stream::respond(call, source).await
             })
         }
@@ -131,11 +163,11 @@ macro_rules! methods {
 }
 
 methods! {
-    "/ringwood.v1.KvService/Get" "get" unary kv::get;
-    "/ringwood.v1.KvService/Put" "put" unary kv::put;
+    "/ringwood.v1.KvService/Get" "get" inline kv::get;
+    "/ringwood.v1.KvService/Put" "put" inline kv::put;
     "/ringwood.v1.KvService/PutStream" "raw_put" client_streaming put_stream::run;
     "/ringwood.v1.KvService/GetStream" "raw_get" streaming get_stream::open;
-    "/ringwood.v1.KvService/Delete" "delete" unary kv::delete;
+    "/ringwood.v1.KvService/Delete" "delete" inline kv::delete;
     "/ringwood.v1.KvService/Batch" "batch" unary batch::run;
     "/ringwood.v1.KvService/Scan" "scan" streaming scan::open;
     "/ringwood.v1.CounterService/GetCounter" "counter_get" unary counters::get;
