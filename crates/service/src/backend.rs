@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::NodeState;
 use ringwood_env::UnixMillis;
@@ -26,6 +27,7 @@ use crate::admission::{Admission, Deadline, Limits, Stage};
 use crate::encryption::{KeyFile, KeyFiles, MasterKeyFile};
 use crate::error::{Result, ServiceError};
 use crate::runtime::{DiskJobError, Member, ReplicationDriver};
+use crate::task::{erase, restore};
 use crate::telemetry::{DiskCondition, Health};
 use crate::tls::ClientTls;
 
@@ -129,7 +131,7 @@ impl Backend {
     pub(crate) async fn complete(&self, step: Execution, deadline: &Deadline) -> Result<Reply> {
         let step = match step {
             Execution::Blocking(blocking) => {
-                self.run_blocking(deadline, move || Ok(blocking.run()))
+                self.run_on_disk(deadline, move || Ok(blocking.run()))
                     .await?
             }
             step => step,
@@ -217,6 +219,16 @@ impl Backend {
     /// The error of `work`; `OVERLOADED` if it did not start; `DEADLINE_EXCEEDED` if it is still
     /// running at the deadline, in which case it runs to its end.
     pub(crate) async fn run_blocking<T: Send + 'static>(
+        &self,
+        deadline: &Deadline,
+        work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
+    ) -> Result<T> {
+        // With its types erased, all background work shares one copy of `run_on_disk`.
+        let work: Box<dyn FnOnce() -> _ + Send> = Box::new(|| work().map(erase));
+        self.run_on_disk(deadline, work).boxed().await.map(restore)
+    }
+
+    async fn run_on_disk<T: Send + 'static>(
         &self,
         deadline: &Deadline,
         work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,

@@ -93,7 +93,10 @@ impl BackupRuntime {
     }
 
     /// Changes the ledger, and then releases the backups that no restore needs any more.
-    async fn update_and_release<T>(&self, change: impl Fn(&mut Ledger) -> Result<T>) -> Result<T> {
+    async fn update_and_release<T: Send>(
+        &self,
+        change: impl Fn(&mut Ledger) -> Result<T> + Send,
+    ) -> Result<T> {
         let change = move |ledger: &mut Ledger| {
             let earlier = ledger.clone();
             Ok((change(ledger)?, ledger.holds_ended_since(&earlier)))

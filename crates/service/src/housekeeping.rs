@@ -12,10 +12,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringwood_node::TimeInUse;
-use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::MissedTickBehavior;
 
 use crate::backend::Backend;
+use crate::task::{Task, spawn_blocking};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -47,7 +47,7 @@ async fn probe_driver(backend: &Backend) {
 async fn sweep(backend: &Backend) {
     let mut ticks = tokio::time::interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut reclaiming: Option<JoinHandle<()>> = None;
+    let mut reclaiming: Option<Task<()>> = None;
     let mut time_in_use = TimeInUse::default();
     loop {
         ticks.tick().await;
@@ -70,7 +70,7 @@ async fn sweep(backend: &Backend) {
         };
         // The only possible error is a panic, which the panic hook has already reported.
         time_in_use = spawn_blocking(sweep).await.unwrap_or_default();
-        if reclaiming.as_ref().is_none_or(JoinHandle::is_finished) {
+        if reclaiming.as_ref().is_none_or(Task::is_finished) {
             let node = backend.node.clone();
             reclaiming = Some(spawn_blocking(move || node.maintenance().reclaim_space()));
         }

@@ -42,6 +42,7 @@ pub mod operations;
 pub mod peer;
 pub mod runtime;
 mod service;
+mod task;
 pub mod telemetry;
 pub mod tls;
 

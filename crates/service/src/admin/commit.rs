@@ -61,13 +61,13 @@ pub(crate) async fn commit(
 /// Waits until all healthy nodes have applied `epoch`, or for [`PROPAGATION_TIMEOUT`]. Returns the
 /// nodes that have confirmed it.
 pub(super) async fn wait_for_peers(backend: &Backend, epoch: Epoch) -> BTreeSet<NodeId> {
-    wait_until_applied(backend, |_| Some(epoch)).await
+    wait_until_applied(backend, &|_| Some(epoch)).await
 }
 
 /// Waits until all healthy nodes know a namespace that another request has created, or for
 /// [`PROPAGATION_TIMEOUT`].
 pub(super) async fn wait_for_namespace(backend: &Backend, name: &str) {
-    wait_until_applied(backend, |topology| {
+    wait_until_applied(backend, &|topology| {
         let mut namespaces = topology.namespaces();
         (namespaces.any(|one| one.name == name)).then(|| topology.epoch())
     })
@@ -78,7 +78,7 @@ pub(super) async fn wait_for_namespace(backend: &Backend, name: &str) {
 /// have applied the epoch that it returned. Returns the nodes that have confirmed it.
 async fn wait_until_applied(
     backend: &Backend,
-    epoch_of: impl Fn(&Topology) -> Option<Epoch>,
+    epoch_of: &(dyn Fn(&Topology) -> Option<Epoch> + Sync),
 ) -> BTreeSet<NodeId> {
     let until = Instant::now() + PROPAGATION_TIMEOUT;
     let (mut goal, mut confirmed) = (None, BTreeSet::new());

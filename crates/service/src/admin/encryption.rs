@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use ringwood_api::error::Code;
 use ringwood_api::json::EncryptionState;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::encryption::MasterKeyFile;
 use crate::error::{Result, ServiceError};
+use crate::task::spawn_blocking;
 use crate::telemetry::{Page, label};
 
 /// How often the node reads its key file.

@@ -45,7 +45,7 @@ pub(super) async fn history(
             Err(_) => reply.nodes_unreachable.push(name),
         }
     }
-    reply.nodes.sort_by(|a, b| a.name.cmp(&b.name));
+    reply.nodes.sort_by_cached_key(|one| one.name.clone());
     reply.nodes_outdated.sort();
     reply.nodes_unreachable.sort();
     Ok(HistoryReply {

@@ -20,6 +20,7 @@ use super::snapshot::ClusterSnapshot;
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::Result;
+use crate::task::spawn;
 
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -123,7 +124,7 @@ async fn read_replicas(
     let reads = partition.members().map(|replica| {
         let replication = Arc::clone(&backend.replication);
         let (to, request) = (replica.node, request(partition.epoch));
-        tokio::spawn(async move {
+        spawn(async move {
             match to == me {
                 true => replication.serve(request, until).await,
                 false => replication.ask(to, &request, until).await,

@@ -12,7 +12,7 @@ pub(super) async fn quotas(backend: &Backend) -> Result<QuotasReply> {
     namespaces.retain(|one| {
         one.policy().bytes_max.is_some() || one.policy().requests_per_second.is_some()
     });
-    namespaces.sort_by(|a, b| a.name().cmp(b.name()));
+    namespaces.sort_by_cached_key(|one| one.name().to_owned());
     let snapshot = ClusterSnapshot::take(backend).await?;
     let mut peers = snapshot.reports(backend).await;
     peers.remove(&backend.node.identity().node);

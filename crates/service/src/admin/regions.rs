@@ -75,7 +75,7 @@ pub(super) fn rows(
         }
     };
     let mut rows = Vec::from_iter(regions.iter().filter(|_| regions.are_used()).map(row));
-    rows.sort_by(|a, b| a.name.cmp(&b.name));
+    rows.sort_by_cached_key(|one| one.name.clone());
     rows
 }
 

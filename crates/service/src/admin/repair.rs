@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use ringwood_api::json::RepairReply;
 use ringwood_node::HintDelivery;
 use ringwood_types::{NodeId, PartitionId};
-use tokio::task::JoinSet;
 
 use super::snapshot::ClusterSnapshot;
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::Result;
+use crate::task::TaskSet;
 
 pub(super) async fn start(backend: &Backend, context: &RequestContext<'_>) -> Result<RepairReply> {
     let snapshot = ClusterSnapshot::take(backend).await?;
@@ -24,7 +24,7 @@ pub(super) async fn start(backend: &Backend, context: &RequestContext<'_>) -> Re
             partitions_by_node.entry(replica.node).or_default().push(id);
         }
     }
-    let mut requests = JoinSet::new();
+    let mut requests = TaskSet::new();
     if let Some(member) = backend.member() {
         let (epoch, until) = (snapshot.topology.epoch(), context.deadline.expires_at());
         for (node, partitions) in partitions_by_node {

@@ -49,7 +49,7 @@ pub(super) fn describe(backend: &Backend) -> Result<RingReply> {
     };
     let namespaces = node.namespace_admin().all();
     let mut namespaces = Vec::from_iter(namespaces.iter().map(|one| describe_namespace(one)));
-    namespaces.sort_by(|a, b| a.name.cmp(&b.name));
+    namespaces.sort_by_cached_key(|one| one.name.clone());
     Ok(RingReply {
         cluster: member.peers().cluster().map(|id| id.to_string()),
         epoch: view.epoch().get(),

@@ -63,7 +63,7 @@ impl<'a> ShardReports<'a> {
             Some(self.row(name, survey))
         };
         let mut shards: Vec<ShardRow> = self.surveys().iter().filter_map(row).collect();
-        shards.sort_by(|a, b| a.namespace.cmp(&b.namespace));
+        shards.sort_by_cached_key(|one| one.namespace.clone());
         ShardsReply { shards }
     }
 

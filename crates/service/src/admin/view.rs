@@ -72,7 +72,7 @@ impl<'a> ClusterView<'a> {
             node_row(&snapshot, node, load, reports.get(&node.id))
         };
         let mut nodes: Vec<NodeRow> = snapshot.topology.nodes().map(row).collect();
-        nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        nodes.sort_by_cached_key(|one| one.name.clone());
         Ok(NodesReply { nodes })
     }
 

@@ -195,7 +195,7 @@ impl PhaseRunner<'_> {
     }
 
     /// Stores intermediate results. A failure only loses progress, so it is ignored.
-    async fn store(&self, change: impl Fn(&mut Job)) {
+    async fn store(&self, change: impl Fn(&mut Job) + Sync) {
         let change = |ledger: &mut Ledger| self.current(ledger).map(&change);
         let _ = self.runtime.ledger.update(change).await;
     }

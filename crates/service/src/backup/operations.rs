@@ -249,11 +249,11 @@ impl<'a> Backups<'a> {
 
     /// Writes the plan of a new backup, checks that all nodes see it, and then applies `start` to
     /// the ledger.
-    async fn begin_backup<T>(
+    async fn begin_backup<T: Send>(
         self,
         url: &TargetUrl,
         full: bool,
-        start: impl Fn(&mut Ledger, &Plan) -> Result<T>,
+        start: impl Fn(&mut Ledger, &Plan) -> Result<T> + Sync,
     ) -> Result<T> {
         let node = &self.runtime.backend.node;
         let keys = keys::read(&self.runtime.backend)?;

@@ -19,6 +19,7 @@ use super::job_context;
 use crate::admin::commit;
 use crate::backend::Backend;
 use crate::error::{Result, ServiceError};
+use crate::task::spawn_blocking;
 
 const NAME: &str = "backup";
 /// The pause before a change is built again from a ledger that has changed in the meantime.
@@ -90,20 +91,29 @@ impl LedgerRegister {
 
     /// Applies `change` to the ledger atomically. It runs again if another node changes the ledger
     /// first, and nothing is stored if it fails.
-    pub(super) async fn update<T>(
+    pub(super) async fn update<T: Send>(
         &self,
-        mut change: impl FnMut(&mut Ledger) -> Result<T>,
+        mut change: impl FnMut(&mut Ledger) -> Result<T> + Send,
     ) -> Result<T> {
+        let mut result = None;
+        self.apply(&mut |ledger| change(ledger).map(|latest| result = Some(latest)))
+            .await?;
+        Ok(result.expect("a stored change has a result"))
+    }
+
+    async fn apply(
+        &self,
+        change: &mut (dyn FnMut(&mut Ledger) -> Result<()> + Send),
+    ) -> Result<()> {
         let changing = Arc::clone(&self.changing).lock_owned().await;
         let context = job_context();
         loop {
             let known = self.read().await?;
             let mut ledger = Ledger::clone(&known.ledger);
-            let result = change(&mut ledger)?;
+            change(&mut ledger)?;
             let value = serde_json::to_vec(&ledger).expect("a ledger is JSON");
             if self.backend.member().is_none() {
-                self.write_local(changing, ledger, value).await?;
-                return Ok(result);
+                return self.write_local(changing, ledger, value).await;
             }
             let command = Command::SetRegister {
                 name: NAME.to_owned(),
@@ -111,7 +121,7 @@ impl LedgerRegister {
                 value: value.into(),
             };
             match commit(&self.backend, &context, command).await? {
-                Ok(_) => return Ok(result),
+                Ok(_) => return Ok(()),
                 Err(_) if Instant::now() < context.deadline.expires_at() => {
                     sleep(CONFLICT_PAUSE).await;
                 }
@@ -142,7 +152,7 @@ impl LedgerRegister {
     ) -> Result<()> {
         let (node, cached) = (self.backend.node.clone(), Arc::clone(&self.cached));
         // The cache and the next change must follow this write even if the caller stops waiting.
-        let write = tokio::task::spawn_blocking(move || {
+        let write = spawn_blocking(move || {
             let _changing = changing;
             node.set_local_register(NAME, &value)?;
             *cached.lock().unwrap_or_else(PoisonError::into_inner) = Some((0, Arc::new(ledger)));

@@ -22,6 +22,7 @@ use super::target::{Target, TargetUrl, promptly};
 use super::{keys, open_target};
 use crate::backend::Backend;
 use crate::error::{Result, ServiceError};
+use crate::task::spawn;
 
 /// How long a request waits for the end of its task before it reports progress.
 const RESPONSE_DELAY: Duration = Duration::from_secs(1);
@@ -64,7 +65,7 @@ impl Worker {
         {
             let worker = Arc::clone(self);
             // The leader may have stopped waiting.
-            tokio::spawn(async move { answer.send(worker.handle(request).await) });
+            spawn(async move { answer.send(worker.handle(request).await) });
         }
     }
 
@@ -124,7 +125,7 @@ impl Worker {
     fn spawn(self: &Arc<Self>, task: Task) -> Arc<Assignment> {
         let assignment = Arc::new(Assignment::new());
         let (worker, shared) = (Arc::clone(self), Arc::clone(&assignment));
-        tokio::spawn(async move {
+        spawn(async move {
             let result = tokio::select! {
                 result = worker.work(task, &shared) => result,
                 () = shared.lapse() => Err(Error::Revoked.into()),

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use ringwood_env::{Clock, SystemClock};
 use ringwood_node::Node;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::backend::Backend;
+use crate::task::spawn_blocking;
 use crate::telemetry::history::{Counters, Gauges, INTERVAL_MS, RequestCounts, Sample};
 use crate::telemetry::{capacity_metrics, process_metrics};
 

@@ -31,8 +31,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::timeout;
+
+use crate::task::TaskSet;
 
 pub use self::wan::Wan;
 
@@ -143,7 +144,7 @@ impl FaultProxy {
 
     /// Forwards connections. Dropping the future closes all of them.
     pub async fn serve(self) {
-        let mut connections = JoinSet::new();
+        let mut connections = TaskSet::new();
         loop {
             tokio::select! {
                 dialled = self.listener.accept() => match dialled {

@@ -19,12 +19,12 @@ use std::time::Duration;
 use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Refusal};
 use ringwood_wire::{Encoded, Kind};
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::client::Peers;
 use super::envelope::{Envelope, RelayResponse};
 use super::listener::RpcHandler;
+use crate::task::TaskSet;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,7 +33,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) async fn find_detours(peers: Arc<Peers>) {
     loop {
         sleep(PROBE_INTERVAL).await;
-        let mut probes = JoinSet::new();
+        let mut probes = TaskSet::new();
         for (target, via) in peers.detour_candidates() {
             let (peers, deadline) = (Arc::clone(&peers), Instant::now() + PROBE_TIMEOUT);
             probes.spawn(async move {

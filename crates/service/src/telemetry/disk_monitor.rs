@@ -18,8 +18,9 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use ringwood_lsm::{Db, Statistics};
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
+
+use crate::task::spawn_blocking;
 
 /// The time between two checks, and the time for which one waits for its reading.
 const INTERVAL: Duration = Duration::from_secs(1);

@@ -16,12 +16,12 @@ use ringwood_protocol::handoff::{HandoffResult, HintQueue};
 use ringwood_protocol::streaming::{Failure, Page, Source};
 use ringwood_types::PartitionId;
 use tokio::sync::{mpsc, watch};
-use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 
 use super::command::ClusterCommand;
 use crate::peer::Peers;
 use crate::runtime::replication::ReplicationDriver;
+use crate::task::{TaskSet, spawn_blocking};
 
 /// Target size of one page of a partition stream, in bytes.
 const PAGE_LEN: u32 = 1 << 20;
@@ -127,7 +127,7 @@ pub(super) async fn run_intent_tasks(
     driver: Arc<ReplicationDriver>,
     mut stopped: watch::Receiver<Option<StopReason>>,
 ) {
-    let mut running = JoinSet::new();
+    let mut running = TaskSet::new();
     loop {
         tokio::select! {
             () = sleep(INTENT_TICK) => {}

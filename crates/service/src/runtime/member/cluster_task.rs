@@ -21,13 +21,13 @@ use ringwood_protocol::topology::{Outcome, Plan};
 use ringwood_types::{NodeId, PartitionId};
 use ringwood_wire::{Encoded, Kind, RpcRequest};
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until};
 
 use super::anti_entropy::{deliver_hints, next_page, scrub};
 use super::command::ClusterCommand;
 use super::topology_applier::TopologyApplier;
 use crate::peer::Peers;
+use crate::task::{spawn, spawn_blocking};
 
 /// Timeout of a control-plane RPC.
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
@@ -207,7 +207,7 @@ impl ClusterTask {
                 }
                 Effect::Write { number, ticket } => {
                     let sender = self.sender.clone();
-                    tokio::spawn(async move {
+                    spawn(async move {
                         let result = ticket.await.map(drop);
                         let _ =
                             sender.send(ClusterCommand::Input(Input::Written { number, result }));
@@ -233,7 +233,7 @@ impl ClusterTask {
         Q::Answer: Send,
     {
         let (peers, sender) = (Arc::clone(&self.peers), self.sender.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             let deadline = Instant::now() + RPC_TIMEOUT;
             let answer = peers.call(to, &question, deadline).await;
             let _ = sender.send(ClusterCommand::Input(input(answer.ok())));
@@ -266,7 +266,7 @@ impl ClusterTask {
     fn page(&self, partition: PartitionId, number: u64, source: Source, path: Path) {
         let (node, peers) = (self.applier.node.clone(), Arc::clone(&self.peers));
         let sender = self.sender.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             let result = next_page(node, &peers, partition, source, path).await;
             let _ = sender.send(ClusterCommand::Input(Input::ChunkPulled {
                 partition,
@@ -279,7 +279,7 @@ impl ClusterTask {
     fn start_hint_delivery(&self, number: u64, queue: HintQueue) {
         let (node, peers) = (self.applier.node.clone(), Arc::clone(&self.peers));
         let sender = self.sender.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             let result = deliver_hints(node, &peers, &sender, queue).await;
             let result = result.unwrap_or_else(|result| result);
             let _ = sender.send(ClusterCommand::Input(Input::HintsDelivered {
@@ -292,7 +292,7 @@ impl ClusterTask {
     fn scrub(&self, partition: PartitionId, after: Option<PartitionKey>) {
         let (node, peers) = (self.applier.node.clone(), Arc::clone(&self.peers));
         let sender = self.sender.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             let result = scrub(node, &peers, partition, after).await;
             let _ = sender.send(ClusterCommand::Input(Input::Scrubbed(result)));
         });

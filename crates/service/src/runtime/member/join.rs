@@ -30,7 +30,6 @@ use ringwood_types::{ClusterId, NodeId};
 use ringwood_wire::Versions;
 use ringwood_wire::handshake::{self, Identity, Local, Secret};
 use tokio::sync::{mpsc, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout};
 
 use super::Member;
@@ -45,6 +44,7 @@ use crate::peer::{
 };
 use crate::runtime::replication::ReplicationDriver;
 use crate::runtime::strong::ClusterLink;
+use crate::task::{spawn, spawn_blocking};
 use crate::tls::PeerTls;
 
 pub use config::MemberConfig;
@@ -262,7 +262,7 @@ impl Joining {
         let applier = Arc::new(TopologyApplier::new(node.clone(), Arc::clone(driver)));
         let (backup_sender, backup_requests) = mpsc::unbounded_channel();
         let shipping = ShippingDriver::new(node.clone(), Arc::clone(&peers));
-        tokio::spawn(shipping.clone().run(stopped.clone()));
+        spawn(shipping.clone().run(stopped.clone()));
         let inner = MemberRpcHandler {
             peers: Arc::clone(&peers),
             shipping,
@@ -276,7 +276,7 @@ impl Joining {
             peers: Arc::clone(&peers),
             inner,
         };
-        tokio::spawn(find_detours(Arc::clone(&peers)));
+        spawn(find_detours(Arc::clone(&peers)));
         let task = ClusterTask {
             cluster,
             peers: Arc::clone(&peers),
@@ -287,27 +287,24 @@ impl Joining {
             started,
             waiting: PendingReplies::default(),
         };
-        tokio::spawn(self.seeds.announce(config.clone(), applier.has_topology()));
+        spawn(self.seeds.announce(config.clone(), applier.has_topology()));
         let allow_from = self.listener.allow_list().clone();
-        tokio::spawn(self.listener.serve(config, Arc::new(handler)));
-        tokio::spawn(Arc::clone(&applier).run());
-        tokio::spawn(run_intent_tasks(
+        spawn(self.listener.serve(config, Arc::new(handler)));
+        spawn(Arc::clone(&applier).run());
+        spawn(run_intent_tasks(
             node.clone(),
             Arc::clone(driver),
             stopped.clone(),
         ));
         let stops = task.stopped.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             // A node whose cluster task has panicked must stop serving.
-            if tokio::spawn(task.run())
-                .await
-                .is_err_and(|ended| ended.is_panic())
-            {
+            if spawn(task.run()).await.is_err_and(|ended| ended.is_panic()) {
                 stops.send_replace(Some(StopReason::Broken));
             }
         });
         let (watched_peers, replaced) = (Arc::clone(&peers), sender.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             let generation = watched_peers.replaced().await;
             let _ = replaced.send(ClusterCommand::Input(Input::Superseded { generation }));
         });

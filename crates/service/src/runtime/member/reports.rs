@@ -12,11 +12,11 @@ use ringwood_node::{
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
 use ringwood_wire::RpcRequest;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::Member;
 use crate::runtime::faults::{Fault, FaultsRequest};
+use crate::task::TaskSet;
 use crate::telemetry::history::{HistoryReport, HistoryRequest};
 
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -31,7 +31,7 @@ impl Member {
     /// node.
     pub async fn reports(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, NodeReport> {
         let (until, now) = (Instant::now() + REPORT_TIMEOUT, self.time());
-        let mut asking = JoinSet::new();
+        let mut asking = TaskSet::new();
         for &node in nodes {
             let member = self.clone();
             asking.spawn(async move {
@@ -47,15 +47,10 @@ impl Member {
 
     /// Returns the reports on strong shards of the other `nodes` that respond within 500 ms.
     pub async fn shards(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, ShardsReport> {
-        let until = Instant::now() + REPORT_TIMEOUT;
-        let mut asking = JoinSet::new();
-        for &node in nodes {
-            let peers = Arc::clone(&self.peers);
-            asking.spawn(async move {
-                Some((node, peers.call(node, &ShardsRequest, until).await.ok()?))
-            });
-        }
-        asking.join_all().await.into_iter().flatten().collect()
+        let answers = self.ask_each(nodes, ShardsRequest, REPORT_TIMEOUT).await;
+        (answers.into_iter())
+            .filter_map(|(node, answer)| Some((node, answer.ok()?)))
+            .collect()
     }
 
     /// Asks other nodes for their hot keys, and waits up to two seconds for the answers.
@@ -104,7 +99,7 @@ impl Member {
         Q: RpcRequest<Answer: Send> + Copy + Send + Sync + 'static,
     {
         let until = Instant::now() + within;
-        let mut asking = JoinSet::new();
+        let mut asking = TaskSet::new();
         for &node in nodes {
             let peers = Arc::clone(&self.peers);
             asking.spawn(async move { (node, peers.call(node, &request, until).await) });

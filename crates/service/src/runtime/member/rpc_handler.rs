@@ -12,7 +12,6 @@ use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Refusal};
 use ringwood_wire::{Encoded, Kind};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::spawn_blocking;
 
 use super::anti_entropy::apply_hints;
 use super::command::{BackupCall, ClusterCommand};
@@ -20,6 +19,7 @@ use super::shipping::ShippingDriver;
 use crate::peer::{Peers, RpcHandler};
 use crate::runtime::faults::{Fault, FaultsRequest};
 use crate::runtime::replication::ReplicationDriver;
+use crate::task::spawn_blocking;
 
 /// The [`RpcHandler`] of a cluster member.
 pub(super) struct MemberRpcHandler {

@@ -12,11 +12,11 @@ use ringwood_node::{
 use ringwood_protocol::Time;
 use ringwood_types::NodeId;
 use tokio::sync::{Semaphore, watch};
-use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::Member;
 use crate::peer::Peers;
+use crate::task::{TaskSet, spawn_blocking};
 
 /// Timeout of a request of the shipper, without the time for its bytes.
 const SHIP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -53,7 +53,7 @@ impl ShippingDriver {
     /// Ships this node's writes until the node stops.
     pub(super) async fn run(self, mut stopped: watch::Receiver<Option<StopReason>>) {
         let (mut shipper, started) = (Shipper::new(self.node.clone()), Instant::now());
-        let mut calls = JoinSet::new();
+        let mut calls = TaskSet::new();
         loop {
             let view = self.node.view();
             let interval = match view.is_some_and(|view| view.regions().is_stretched()) {
@@ -80,7 +80,7 @@ impl ShippingDriver {
             // continue.
             let due;
             (due, shipper) = step.await.unwrap_or_else(|_| {
-                calls = JoinSet::new();
+                calls = TaskSet::new();
                 (Vec::new(), Shipper::new(self.node.clone()))
             });
             for ShipperCall {
@@ -130,7 +130,7 @@ impl ShippingDriver {
         mut relay: Relay,
         forwards: Vec<(NodeId, ShippingRequest)>,
     ) -> Option<ShippingResponse> {
-        let mut calls = JoinSet::new();
+        let mut calls = TaskSet::new();
         for (to, request) in forwards {
             let driver = self.clone();
             calls.spawn(async move { (to, driver.call(to, request, FORWARD_TIMEOUT).await) });

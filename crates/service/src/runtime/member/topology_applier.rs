@@ -9,10 +9,10 @@ use std::time::Duration;
 use ringwood_node::Node;
 use ringwood_protocol::topology::{Namespace, View};
 use tokio::sync::{Notify, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use crate::runtime::replication::ReplicationDriver;
+use crate::task::spawn_blocking;
 
 /// The pause before a failed attempt to apply a topology is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

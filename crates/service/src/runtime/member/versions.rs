@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use ringwood_node::{Cluster, VersionReport, VersionRequest};
 use ringwood_types::NodeId;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::Member;
+use crate::task::TaskSet;
 
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -17,7 +17,7 @@ impl Member {
     /// 0.5.0 send none. `nodes` may include this node.
     pub async fn versions(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, VersionReport> {
         let until = Instant::now() + REPORT_TIMEOUT;
-        let mut asking = JoinSet::new();
+        let mut asking = TaskSet::new();
         for &node in nodes {
             let member = self.clone();
             asking.spawn(async move {

@@ -17,9 +17,9 @@ use ringwood_lsm::{Encryption, EncryptionKey, Options};
 use ringwood_node::BootstrapState;
 use ringwood_protocol::bootstrap::{Phase, Record};
 use ringwood_wire::{Encoded, encoded_fields};
-use tokio::task::spawn_blocking;
 
 use super::error::JoinError;
+use crate::task::spawn_blocking;
 
 const NAME: &str = "BOOTSTRAP";
 const TEMPORARY_NAME: &str = "BOOTSTRAP.tmp";

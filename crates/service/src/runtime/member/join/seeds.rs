@@ -11,10 +11,10 @@ use std::time::Duration;
 use ringwood_protocol::bootstrap::{Answer, Seed, Status};
 use ringwood_wire::handshake;
 use tokio::sync::watch;
-use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::peer::{ConnectionError, PeerConfig, node_at, poll_seed};
+use crate::task::{TaskSet, spawn_blocking};
 
 /// The time limit for the lookups of a round, and again for its polls.
 const TIMEOUT: Duration = handshake::TIMEOUT;
@@ -98,7 +98,7 @@ impl Seeds {
 
     /// Exchanges `status` with every address of every seed, except this node's own.
     pub(super) async fn poll(&mut self, config: &PeerConfig, status: &Status) -> Round {
-        let (mut round, mut polls) = (Round::default(), JoinSet::new());
+        let (mut round, mut polls) = (Round::default(), TaskSet::new());
         let resolved = self.look_up().await;
         let deadline = Instant::now() + TIMEOUT;
         round.seeds.resize(resolved.len(), Seed::default());
@@ -159,7 +159,7 @@ impl Seeds {
         mut has_topology: watch::Receiver<bool>,
     ) {
         loop {
-            let mut handshakes = JoinSet::new();
+            let mut handshakes = TaskSet::new();
             for address in self.look_up().await.into_iter().flatten() {
                 if !self.is_own(address) {
                     let config = config.clone();
