@@ -6,7 +6,7 @@
 mod regions;
 mod strong;
 
-use ringwood_env::SeededRandom;
+use ringwood_env::{Random, SeededRandom};
 use ringwood_node::ConflictPolicy;
 
 use crate::queue::{MILLI, Moment, SECOND};
@@ -393,5 +393,13 @@ impl Mix {
             mix.outage_every = 0;
         }
         mix
+    }
+
+    /// Returns a random stream that depends only on the seed and on `name`. A workload that draws
+    /// from its own stream does not shift the draws of the others.
+    #[must_use]
+    pub fn random_stream(&self, name: &str) -> SeededRandom {
+        let mix_in = |seed, byte| SeededRandom::new(seed ^ u64::from(byte)).next_u64();
+        SeededRandom::new(name.bytes().fold(self.seed, mix_in))
     }
 }

@@ -13,11 +13,11 @@ pub const SECOND: Moment = 1_000_000;
 /// A priority queue of future events.
 pub(crate) struct Queue<E> {
     heap: BinaryHeap<Reverse<Slot<E>>>,
-    foreseen: u64,
+    pushed: u64,
 }
 
 struct Slot<E> {
-    at: (Moment, u64),
+    at: (Moment, u64, u64),
     /// Boxed because events are large and the heap moves its slots often.
     event: Box<E>,
 }
@@ -26,13 +26,23 @@ impl<E> Queue<E> {
     pub(crate) const fn new() -> Self {
         Self {
             heap: BinaryHeap::new(),
-            foreseen: 0,
+            pushed: 0,
         }
     }
 
     pub(crate) fn push(&mut self, at: Moment, event: E) {
-        self.foreseen += 1;
-        let at = (at, self.foreseen);
+        self.push_as_of(self.pushed + 1, at, event);
+    }
+
+    /// Returns the current position in the insertion order.
+    pub(crate) const fn position(&self) -> u64 {
+        self.pushed
+    }
+
+    /// Inserts an event as if it had been pushed when the queue was at `position`.
+    pub(crate) fn push_as_of(&mut self, position: u64, at: Moment, event: E) {
+        self.pushed += 1;
+        let at = (at, position, self.pushed);
         let event = Box::new(event);
         self.heap.push(Reverse(Slot { at, event }));
     }

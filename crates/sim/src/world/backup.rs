@@ -18,23 +18,22 @@ mod tasks;
 
 use bytes::Bytes;
 
-use super::{Event, World};
+use super::Event;
+use super::state::{Sim, Stop};
+use super::workload::{Context, Workload};
 use crate::queue::Moment;
-
 use checks::Records;
-use jobs::Job;
+use jobs::{Job, idle_phase};
 use objects::Objects;
 use port::{Responder, Response};
 use tasks::Tasks;
-
-pub(super) use tasks::is_task_request;
 
 /// The number of the invariant that these modules check.
 const INVARIANT: u8 = 26;
 
 /// The state of all backup activity in one run.
 #[derive(Default)]
-pub(super) struct Backups {
+pub(crate) struct Backups {
     objects: Objects,
     tasks: Tasks,
     /// `None` while the cluster runs no jobs.
@@ -43,7 +42,7 @@ pub(super) struct Backups {
 }
 
 /// A scheduled event of a backup or a restore.
-pub(super) struct BackupEvent(Step);
+pub(crate) struct BackupEvent(Step);
 
 enum Step {
     /// The leader continues the job.
@@ -56,21 +55,34 @@ enum Step {
     Resume(Responder, Response),
 }
 
-impl World {
-    pub(super) fn on_backup_event(&mut self, BackupEvent(step): BackupEvent) {
-        match step {
-            Step::Tick => self.tick_job(),
-            Step::Read(responder) => self.read_objects(responder),
-            Step::Write(name, content) => {
-                self.backups.objects.write(name, content);
-                self.check_listed_backups();
-            }
-            Step::Resume(responder, response) => self.resume_task(responder, response),
+impl Workload for Backups {
+    type Event = BackupEvent;
+
+    /// Starts a series of backups, if the run has any.
+    fn start(&mut self, sim: &mut Sim) {
+        if sim.mix.backups {
+            self.start_job(sim, idle_phase(sim));
         }
     }
 
-    fn schedule(&mut self, delay: Moment, step: Step) {
-        let event = Event::Backup(BackupEvent(step));
-        self.queue.push(self.now + delay, event);
+    fn on_event(&mut self, Context { sim, data, .. }: Context<'_>, BackupEvent(step): BackupEvent) {
+        match step {
+            Step::Tick => self.tick_job(sim, data),
+            Step::Read(responder) => self.read_objects(sim, responder),
+            Step::Write(name, content) => {
+                self.objects.write(name, content);
+                self.check_listed_backups(sim);
+            }
+            Step::Resume(responder, response) => self.resume_task(sim, data, responder, response),
+        }
     }
+
+    fn on_stop(&mut self, sim: &mut Sim, stop: Stop) {
+        self.drop_tasks(sim, stop.member);
+    }
+}
+
+fn schedule_step(sim: &mut Sim, delay: Moment, step: Step) {
+    let event = Event::Backup(BackupEvent(step));
+    sim.schedule(delay, event);
 }

@@ -11,7 +11,7 @@
 mod checks;
 mod clients;
 mod port;
-mod tasks;
+pub(super) mod tasks;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,24 +20,25 @@ use ringwood_node::large::{ReclaimOptions, Reclaimer};
 use ringwood_protocol::topology::Region;
 
 use super::World;
-use super::cluster::CHANGES_WITHIN;
+use super::control::CHANGES_WITHIN;
+use super::eventual::kept;
+use super::state::Sim;
+use super::workload::Workload;
 use crate::mix::SITES;
 use crate::queue::{MILLI, Moment, SECOND};
 use crate::report::Report;
 use crate::strong::Broken;
 use crate::strong::invariant::LIVENESS;
-
+use checks::check_manifests;
 use clients::Uploads;
-use tasks::{TaskId, Tasks};
-
-pub(super) use tasks::Action;
+use tasks::{TaskId, Tasks, later};
 
 /// The number of the invariant that these modules check.
 const INVARIANT: u8 = 36;
 /// The namespaces with large values. Each has [`KEYS`] keys.
 const NAMESPACES: [&str; 3] = [
     ringwood_node::DEFAULT_NAMESPACE,
-    super::kept::NAMESPACE,
+    kept::NAMESPACE,
     super::strong::NAMESPACE,
 ];
 const KEYS: u64 = 2;
@@ -56,7 +57,7 @@ const RECLAIM_OPTIONS: ReclaimOptions = ReclaimOptions {
 
 /// The state of a run with large values.
 #[derive(Default)]
-pub(super) struct LargeRun {
+pub(crate) struct LargeValues {
     tasks: Tasks,
     uploads: Uploads,
     clients: [Option<TaskId>; CLIENTS],
@@ -67,82 +68,83 @@ pub(super) struct LargeRun {
 
 impl World {
     /// Runs a simulation with large values.
-    pub(super) fn live_large(&mut self) -> Result<Report, Broken> {
+    pub(super) fn run_large(&mut self) -> Result<Report, Broken> {
         self.form()?;
-        self.tick_large();
-        self.foresee_leader_fault();
-        self.foresee_switchover();
-        self.pass(self.mix.faults_for)?;
+        self.large.start(&mut self.sim);
+        self.strong.start(&mut self.sim);
+        self.run_for(self.sim.mix.faults_for)?;
 
         self.heal();
         self.large.is_stopping = true;
-        self.pass(CHANGES_WITHIN)?;
+        self.run_for(CHANGES_WITHIN)?;
         self.until_healed()?;
-        self.until(Self::busy_large_client)?;
+        self.until(|world| world.large.busy_large_client())?;
         self.until_reclaimed()?;
-        for site in self.data_sites() {
-            self.read_all_large_values(site);
-            self.until(Self::busy_large_client)?;
+        for site in data_sites(&self.sim) {
+            self.large.read_all_large_values(&mut self.sim, site);
+            self.until(|world| world.large.busy_large_client())?;
         }
-        self.broken.take().map_or(Ok(()), Err)?;
+        self.sim.take_violation()?;
         Ok(Report {
-            lived: self.now,
-            ..self.report
+            lived: self.sim.now,
+            ..self.sim.report
         })
-    }
-
-    fn tick_large(&mut self) {
-        let serving = (0..self.members.len()).filter(|&at| self.members[at].serving().is_some());
-        let serving: Vec<usize> = serving.collect();
-        for &member in &serving {
-            if !self.is_task_running(self.large.reclaimers.get(&member).copied()) {
-                let reclaimer = Reclaimer::new(RECLAIM_OPTIONS, self.time());
-                let task = self.spawn_large(member, async move |port| reclaimer.run(&port).await);
-                self.large.reclaimers.insert(member, task);
-            }
-        }
-        for client in 0..CLIENTS {
-            let is_idle = !self.is_task_running(self.large.clients[client]);
-            if is_idle && !self.large.is_stopping && !serving.is_empty() && self.random.chance(0.4)
-            {
-                let member = *self.random.pick(&serving);
-                self.large.clients[client] = Some(self.start_large_request(member));
-            }
-        }
-        self.check_manifests();
-        self.later(TICK, Self::tick_large);
-    }
-
-    /// Returns the sites whose region serves clients. Without regions, all nodes are at site 0.
-    fn data_sites(&self) -> Vec<usize> {
-        let Some(topology) = self.mix.regions.and_then(|_| self.topology()) else {
-            return vec![0];
-        };
-        let site = |region: &Region| SITES.iter().position(|&name| name == region.name);
-        topology.regions().serving().filter_map(site).collect()
-    }
-
-    fn busy_large_client(&self) -> Option<String> {
-        let mut clients = self.large.clients.iter();
-        let busy = clients.position(|&task| self.is_task_running(task))?;
-        Some(format!("client {busy} does not finish"))
     }
 
     /// Waits until no replica stores garbage, with the repairs that nodes run every ten minutes.
     fn until_reclaimed(&mut self) -> Result<(), Broken> {
-        let deadline = self.now + RECLAIMED_WITHIN;
-        while let Some(garbage) = self.find_garbage() {
-            if self.now >= deadline {
+        let deadline = self.sim.now + RECLAIMED_WITHIN;
+        while let Some(garbage) = self.large.find_garbage(&self.sim) {
+            if self.sim.now >= deadline {
                 return Err((LIVENESS, format!("without faults, {garbage}")));
             }
-            (0..self.members.len()).for_each(|at| self.ask_for_audit(at));
-            self.pass(5 * SECOND)?;
+            (0..self.sim.nodes.len()).for_each(|at| self.control.request_scrub(&mut self.sim, at));
+            self.run_for(5 * SECOND)?;
         }
         Ok(())
     }
+}
 
-    fn violate_large(&mut self, what: String) {
-        self.tell(|| format!("violation: {what}"));
-        self.broken.get_or_insert((INVARIANT, what));
+impl LargeValues {
+    fn tick_large(&mut self, sim: &mut Sim) {
+        let serving = (0..sim.nodes.len()).filter(|&at| sim.nodes[at].serving().is_some());
+        let serving: Vec<usize> = serving.collect();
+        for &member in &serving {
+            if !self.is_task_running(self.reclaimers.get(&member).copied()) {
+                let reclaimer = Reclaimer::new(RECLAIM_OPTIONS, sim.time());
+                let task =
+                    self.spawn_large(sim, member, async move |port| reclaimer.run(&port).await);
+                self.reclaimers.insert(member, task);
+            }
+        }
+        for client in 0..CLIENTS {
+            let is_idle = !self.is_task_running(self.clients[client]);
+            if is_idle && !self.is_stopping && !serving.is_empty() && sim.random.chance(0.4) {
+                let member = *sim.random.pick(&serving);
+                self.clients[client] = Some(self.start_large_request(sim, member));
+            }
+        }
+        check_manifests(sim);
+        later(sim, TICK, |cx| cx.large.tick_large(cx.sim));
     }
+
+    fn busy_large_client(&self) -> Option<String> {
+        let mut clients = self.clients.iter();
+        let busy = clients.position(|&task| self.is_task_running(task))?;
+        Some(format!("client {busy} does not finish"))
+    }
+}
+
+/// Returns the sites whose region serves clients. Without regions, all nodes are at site 0.
+fn data_sites(sim: &Sim) -> Vec<usize> {
+    let Some(topology) = sim.mix.regions.and_then(|_| sim.nodes.topology()) else {
+        return vec![0];
+    };
+    let site = |region: &Region| SITES.iter().position(|&name| name == region.name);
+    topology.regions().serving().filter_map(site).collect()
+}
+
+fn violate_large(sim: &Sim, what: String) {
+    sim.log(|| format!("violation: {what}"));
+    sim.violate(INVARIANT, what);
 }

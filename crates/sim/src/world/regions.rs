@@ -1,34 +1,29 @@
-//! Runs with two regions: the sites of the nodes, the WAN and its cuts, and the second region's
-//! start.
+//! Runs with two regions: the cuts of the WAN, and the second region's start.
 //!
 //! The cluster forms with replicas in the first region only. An operator then gives replicas to the
-//! second region, either before the faults or during them. The child module `requests` checks the
-//! quorums of client requests, and `purges` checks that tombstone GC waits for every region.
+//! second region, either before the faults or during them.
 //! `shipping` drives the replication between the regions, and `lag` checks its queues.
 
 mod lag;
 mod loss;
-mod purges;
-mod requests;
-mod shipping;
+pub(super) mod shipping;
 
-use ringwood_protocol::topology::{Command, RegionState};
-use ringwood_types::NodeId;
+use ringwood_protocol::topology::Command;
 
+use super::control::ControlPlane;
 use super::faults::{LONG_MAX, LONG_MIN};
+use super::outcome::check_replicas;
+use super::state::{Sim, Stop};
+use super::workload::{Context, Workload};
 use super::{Event, FORMED_WITHIN, World};
 use crate::client;
 use crate::mix::{REPLICAS_PER_REGION, SITES};
 use crate::queue::{MILLI, Moment, SECOND};
+use crate::strong::Broken;
 use shipping::ShippingEvent;
 
-pub(super) use shipping::ShippingMessage;
-
-/// The number of one-way WAN delays that a repair or a scrub may take.
-const WAN_DELAYS_PER_REPAIR: Moment = 200;
-
 /// An event of a run with regions.
-pub(super) enum RegionEvent {
+pub(crate) enum RegionEvent {
     /// The WAN is cut.
     Cut,
     /// The operator gives replicas to the second region, unless it has them.
@@ -39,138 +34,113 @@ pub(super) enum RegionEvent {
 
 /// The state of a run with regions.
 #[derive(Default)]
-pub(super) struct RegionRun {
-    /// Whether the operator has asked for replicas in the second region.
-    has_grown: bool,
-    requests: requests::Started,
-    statuses: purges::Statuses,
+pub(crate) struct Regions {
     shipping: shipping::ShippingRun,
     crossings: lag::Crossings,
 }
 
+impl Workload for Regions {
+    type Event = RegionEvent;
+
+    fn start(&mut self, sim: &mut Sim) {
+        if sim.mix.regions.is_some_and(|regions| regions.grows) {
+            let after = sim.random.below(sim.mix.faults_for / 2);
+            schedule_region(sim, after, RegionEvent::Grow);
+        }
+        schedule_wan_cut(sim);
+    }
+
+    fn on_event(&mut self, Context { sim, control, .. }: Context<'_>, event: RegionEvent) {
+        match event {
+            RegionEvent::Cut => cut_wan(sim),
+            RegionEvent::Grow => grow(sim, control),
+            RegionEvent::Shipping(event) => self.on_shipping_event(sim, control, event),
+        }
+    }
+
+    fn on_stop(&mut self, _: &mut Sim, stop: Stop) {
+        self.drop_shipping(stop.member);
+    }
+}
+
 impl World {
-    /// Returns the site of a node, as a position in [`SITES`]. Without regions it is 0.
-    pub(super) fn site(&self, at: usize) -> usize {
-        self.mix.regions.map_or(0, |regions| regions.site(at))
-    }
-
-    /// Returns the additional delay of a message between two nodes.
-    pub(super) fn wan_delay(&self, from: usize, to: usize) -> Moment {
-        let regions = self.mix.regions;
-        let crossed = regions.filter(|regions| regions.site(from) != regions.site(to));
-        crossed.map_or(0, |regions| regions.wan_delay)
-    }
-
-    /// Returns the additional time that a repair or a scrub may take because of the WAN.
-    pub(super) fn wan_allowance(&self) -> Moment {
-        WAN_DELAYS_PER_REPAIR * self.wan_delay(0, 1)
-    }
-
     /// Adds the second region to the formed cluster, unless the run does that later, and schedules
     /// the faults of the WAN.
-    pub(super) fn start_regions(&mut self) -> Result<(), (u8, String)> {
-        let Some(regions) = self.mix.regions else {
+    pub(super) fn start_regions(&mut self) -> Result<(), Broken> {
+        let Some(regions) = self.sim.mix.regions else {
             return Ok(());
         };
-        self.on_shipping_event(ShippingEvent::Tick);
+        self.regions
+            .on_shipping_event(&mut self.sim, &mut self.control, ShippingEvent::Tick);
         if !regions.grows {
-            self.grow();
+            grow(&mut self.sim, &mut self.control);
         }
         // The namespaces must reach both regions before the first cut.
-        self.live_until(self.now + SECOND);
-        let filled = self.until_whole(self.now + FORMED_WITHIN);
-        filled.map_err(|lacks| (27, format!("the regions do not form: {lacks}")))?;
-        if regions.grows {
-            let after = self.random.below(self.mix.faults_for / 2);
-            self.schedule_region(after, RegionEvent::Grow);
-        }
-        self.schedule_wan_cut();
+        self.run_until(self.sim.now + SECOND);
+        let filled = self.until_healthy(self.sim.now + FORMED_WITHIN);
+        filled.map_err(|problem| (27, format!("the regions do not form: {problem}")))?;
+        self.regions.start(&mut self.sim);
         Ok(())
-    }
-
-    pub(super) fn on_region_event(&mut self, event: RegionEvent) {
-        match event {
-            RegionEvent::Cut => self.cut_wan(),
-            RegionEvent::Grow => self.grow(),
-            RegionEvent::Shipping(event) => self.on_shipping_event(event),
-        }
-    }
-
-    /// Describes why the regions are not fully healthy.
-    pub(super) fn regions_lack(&self) -> Option<String> {
-        let regions = self.topology()?.regions();
-        let is_filling = regions.iter().any(|one| one.state == RegionState::Filling);
-        let is_missing = self.regions.has_grown && !regions.is_stretched();
-        (is_filling || is_missing).then(|| format!("the second region is not open: {regions:?}"))
-    }
-
-    /// Returns whether the operator may tell a node to leave. The topology does not keep three nodes
-    /// in a region that has no replicas yet.
-    pub(super) fn region_allows_leave(&self, node: NodeId) -> bool {
-        self.topology().is_none_or(|topology| {
-            let region = topology.regions().get(topology.region_of(node));
-            region.is_none_or(|region| region.replicas > 0 || region.name != SITES[1])
-        })
     }
 
     /// Invariant 45: after the faults, the regions are equal without the help of read repair. Stops
     /// the clients.
-    pub(super) fn check_regions_equal(&mut self) -> Result<(), (u8, String)> {
-        if self.mix.regions.is_none() {
+    pub(super) fn check_regions_equal(&mut self) -> Result<(), Broken> {
+        if self.sim.mix.regions.is_none() {
             return Ok(());
         }
-        self.finishing = true;
-        self.live_until(self.now + client::PATIENCE);
-        let drained = self.until_whole(self.now + self.mix.healing_for);
-        drained.map_err(|lacks| (27, format!("the regions do not catch up: {lacks}")))?;
-        self.check_replicas().map_err(|(_, what)| (45, what))
+        self.sim.finishing = true;
+        self.run_until(self.sim.now + client::PATIENCE);
+        let drained = self.until_healthy(self.sim.now + self.sim.mix.healing_for);
+        drained.map_err(|problem| (27, format!("the regions do not catch up: {problem}")))?;
+        check_replicas(&mut self.sim).map_err(|(_, what)| (45, what))
     }
+}
 
-    fn grow(&mut self) {
-        (self.regions.has_grown, self.epochs.may_move) = (true, true);
-        if !(self.topology()).is_some_and(|topology| topology.regions().is_stretched()) {
-            self.tell(|| format!("{} is to get replicas", SITES[1]));
-            let replicas = vec![(SITES[1].to_owned(), REPLICAS_PER_REGION)];
-            self.propose(Command::SetRegionReplicas { replicas });
-            self.schedule_region(SECOND, RegionEvent::Grow);
+fn grow(sim: &mut Sim, control: &mut ControlPlane) {
+    (sim.nodes.needs_second_region, control.epochs.may_move) = (true, true);
+    if !(sim.nodes.topology()).is_some_and(|topology| topology.regions().is_stretched()) {
+        sim.log(|| format!("{} is to get replicas", SITES[1]));
+        let replicas = vec![(SITES[1].to_owned(), REPLICAS_PER_REGION)];
+        control.propose(sim, Command::SetRegionReplicas { replicas });
+        schedule_region(sim, SECOND, RegionEvent::Grow);
+    }
+}
+
+/// Cuts one site off from the others, in both directions or in one.
+fn cut_wan(sim: &mut Sim) {
+    let Some(regions) = sim.mix.regions.filter(|_| !sim.healing) else {
+        return;
+    };
+    let lasts = match sim.random.chance(regions.long_cuts) {
+        true => LONG_MIN + sim.random.below(LONG_MAX - LONG_MIN),
+        false => sim.random.below(sim.mix.brief_max),
+    };
+    let site = sim.random.index(2);
+    let all = 0..sim.nodes.len();
+    let (inside, outside): (Vec<_>, Vec<_>) = all.partition(|&at| regions.site(at) == site);
+    let outgoing = (inside.iter()).flat_map(|&a| outside.iter().map(move |&b| (a, b)));
+    let (direction, cut) = match sim.random.below(4) {
+        0 => ("from", outgoing.collect()),
+        1 => ("to", outgoing.map(|(a, b)| (b, a)).collect()),
+        _ => {
+            let both = outgoing.flat_map(|(a, b)| [(a, b), (b, a)]);
+            ("from and to", both.collect())
         }
-    }
+    };
+    sim.report.wan_cuts += 1;
+    let (name, ms) = (SITES[site], lasts / MILLI);
+    sim.log(|| format!("the WAN {direction} {name} is cut for {ms} ms"));
+    sim.queue.push(sim.now, Event::Cut { cut, lasts });
+    schedule_wan_cut(sim);
+}
 
-    /// Cuts one site off from the others, in both directions or in one.
-    fn cut_wan(&mut self) {
-        let Some(regions) = self.mix.regions.filter(|_| !self.healing) else {
-            return;
-        };
-        let lasts = match self.random.chance(regions.long_cuts) {
-            true => LONG_MIN + self.random.below(LONG_MAX - LONG_MIN),
-            false => self.random.below(self.mix.brief_max),
-        };
-        let site = self.random.index(2);
-        let all = 0..self.members.len();
-        let (inside, outside): (Vec<_>, Vec<_>) = all.partition(|&at| regions.site(at) == site);
-        let outgoing = (inside.iter()).flat_map(|&a| outside.iter().map(move |&b| (a, b)));
-        let (direction, cut) = match self.random.below(4) {
-            0 => ("from", outgoing.collect()),
-            1 => ("to", outgoing.map(|(a, b)| (b, a)).collect()),
-            _ => {
-                let both = outgoing.flat_map(|(a, b)| [(a, b), (b, a)]);
-                ("from and to", both.collect())
-            }
-        };
-        self.report.wan_cuts += 1;
-        let (name, ms) = (SITES[site], lasts / MILLI);
-        self.tell(|| format!("the WAN {direction} {name} is cut for {ms} ms"));
-        self.queue.push(self.now, Event::Cut { cut, lasts });
-        self.schedule_wan_cut();
+fn schedule_wan_cut(sim: &mut Sim) {
+    if let Some(every @ 1..) = sim.mix.regions.map(|regions| regions.cut_every) {
+        schedule_region(sim, 1 + sim.random.below(2 * every), RegionEvent::Cut);
     }
+}
 
-    fn schedule_wan_cut(&mut self) {
-        if let Some(every @ 1..) = self.mix.regions.map(|regions| regions.cut_every) {
-            self.schedule_region(1 + self.random.below(2 * every), RegionEvent::Cut);
-        }
-    }
-
-    fn schedule_region(&mut self, after: Moment, event: RegionEvent) {
-        self.queue.push(self.now + after, Event::Region(event));
-    }
+fn schedule_region(sim: &mut Sim, after: Moment, event: RegionEvent) {
+    sim.schedule(after, Event::Region(event));
 }

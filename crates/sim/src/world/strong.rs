@@ -11,7 +11,7 @@
 //! - `replicas` inspects the copies of the shards, and `rows` their stored rows.
 
 mod clients;
-mod driver;
+pub(super) mod driver;
 mod faults;
 mod homes;
 mod partial;
@@ -24,19 +24,25 @@ use ringwood_node::{Mode, Policy};
 use ringwood_strong::client::Outcome;
 use ringwood_strong::driver::{ClientId, JobResult};
 
-use super::cluster::CHANGES_WITHIN;
+use super::control::CHANGES_WITHIN;
+use super::health::{health_problem, pending_change};
+use super::state::{Sim, Stop};
+use super::workload::{Context, Workload};
 use super::{Event, World};
 use crate::mix::StrongMix;
 use crate::queue::{Moment, SECOND};
 use crate::report::Report;
 use crate::strong::invariant::LIVENESS;
 use crate::strong::{Broken, LEASE_TTL, Phase};
-
 use clients::Clients;
+use driver::{finish_job, run_job};
+use faults::{accept_loss, roll_back_founder, schedule_leader_fault, strike_leader};
+use homes::{schedule_switchover, switch_home};
 use replicas::Observations;
+use rows::check_rows;
 
 /// The name of the strong namespace.
-pub(super) const NAMESPACE: &str = "strong";
+pub(crate) const NAMESPACE: &str = "strong";
 /// Once the cluster has healed, nodes get `WELL_AFTER` to notice it. Every request must then
 /// succeed, and the clients work for another `WELL_FOR`.
 const WELL_AFTER: Moment = 3 * SECOND;
@@ -46,25 +52,19 @@ const PATIENCE: Moment = 20 * SECOND;
 
 /// The state of a run that has a strong namespace.
 #[derive(Default)]
-pub(super) struct StrongRun {
+pub(crate) struct Strong {
     clients: Clients,
     observations: Observations,
 }
 
 /// A scheduled event of the strong namespace.
-pub(super) struct StrongEvent(Step);
+pub(crate) struct StrongEvent(Step);
 
 enum Step {
-    /// A node's driver runs a turn.
-    Turn { member: usize, life: u64 },
     /// A job of a driver reads the disk.
     RunJob { member: usize, life: u64 },
     /// The result of a job reaches its driver.
-    JobDone {
-        member: usize,
-        life: u64,
-        result: JobResult,
-    },
+    JobDone(usize, u64, JobResult),
     /// A client continues, after a sleep or with the outcome of its request.
     Resume {
         client: usize,
@@ -84,131 +84,145 @@ enum Step {
     Inspect,
 }
 
+impl Workload for Strong {
+    type Event = StrongEvent;
+
+    /// Starts the leader faults and the switchovers. The clients start with their namespace.
+    fn start(&mut self, sim: &mut Sim) {
+        schedule_leader_fault(sim);
+        schedule_switchover(sim);
+    }
+
+    fn on_event(
+        &mut self,
+        Context { sim, control, .. }: Context<'_>,
+        StrongEvent(step): StrongEvent,
+    ) {
+        match step {
+            Step::RunJob { member, life } => run_job(sim, member, life),
+            Step::JobDone(member, life, result) => finish_job(sim, member, life, result),
+            Step::Resume { client, outcome } => self.resume_client(sim, client, outcome),
+            Step::Arrive { id } => self.accept_request(sim, id),
+            Step::GiveUp { id } => self.abandon_request(sim, id),
+            Step::StrikeLeader => strike_leader(sim),
+            Step::SwitchHome => switch_home(sim, control),
+            Step::RollBackFounder => roll_back_founder(sim, control),
+            Step::Inspect => {
+                self.inspect(sim);
+                accept_loss(sim, control);
+                schedule_strong(sim, SECOND / 2, Step::Inspect);
+            }
+        }
+    }
+
+    fn on_stop(&mut self, sim: &mut Sim, stop: Stop) {
+        self.drop_strong_requests(sim, stop);
+    }
+
+    fn check(&self, sim: &Sim) -> Result<(), Broken> {
+        check_rows(sim)
+    }
+}
+
 impl World {
     /// Runs a simulation that has a strong namespace.
-    pub(super) fn live_strong(&mut self, strong: StrongMix) -> Result<Report, Broken> {
+    pub(super) fn run_strong(&mut self, strong: StrongMix) -> Result<Report, Broken> {
         self.form()?;
-        self.foresee_leader_fault();
-        self.foresee_switchover();
+        self.strong.start(&mut self.sim);
         if strong.rolls_back_founder {
-            self.schedule_strong(self.random.below(3 * SECOND), Step::RollBackFounder);
+            let delay = self.sim.random.below(3 * SECOND);
+            schedule_strong(&mut self.sim, delay, Step::RollBackFounder);
         }
         match strong.progress {
             Some(progress) => partial::run_episodes(self, progress.faults)?,
-            None => self.pass(self.mix.faults_for)?,
+            None => self.run_for(self.sim.mix.faults_for)?,
         }
 
         self.heal();
-        self.slow_down_clients();
-        self.pass(CHANGES_WITHIN)?;
+        self.strong.slow_down_clients();
+        self.run_for(CHANGES_WITHIN)?;
         self.until_healed()?;
-        self.pass(WELL_AFTER)?;
-        self.expect_success(true);
-        self.pass(WELL_FOR)?;
+        self.run_for(WELL_AFTER)?;
+        self.strong.expect_success(true);
+        self.run_for(WELL_FOR)?;
 
-        self.enter(Phase::Stopping);
-        self.until(|world| world.working_client())?;
-        self.pass(2 * LEASE_TTL)?;
-        self.until(Self::unsettled_copy)?;
+        self.strong.enter(&self.sim, Phase::Stopping);
+        self.until(|world| world.strong.working_client())?;
+        self.run_for(2 * LEASE_TTL)?;
+        self.until(|world| world.sim.nodes.unsettled_copy())?;
         if strong.forces_generation {
-            self.expect_success(false);
+            self.strong.expect_success(false);
             self.force_generation()?;
         }
-        if self.mix.regions.is_some_and(|regions| regions.fails_over) {
-            self.expect_success(false);
+        if self
+            .sim
+            .mix
+            .regions
+            .is_some_and(|regions| regions.fails_over)
+        {
+            self.strong.expect_success(false);
             self.fail_over()?;
         }
         self.lose_region_with_shards()?;
-        self.enter(Phase::Verifying);
-        self.until(|world| world.running_client())?;
-        self.until(Self::unsettled_copy)?;
-        self.until(Self::awake_copy)?;
-        self.inspect();
-        self.broken.take().map_or(Ok(()), Err)?;
-        self.check_rows()?;
+        self.strong.enter(&self.sim, Phase::Verifying);
+        self.until(|world| world.strong.running_client())?;
+        self.until(|world| world.sim.nodes.unsettled_copy())?;
+        self.until(|world| world.sim.nodes.awake_copy())?;
+        self.strong.inspect(&self.sim);
+        self.sim.take_violation()?;
+        self.strong.check(&self.sim)?;
 
         Ok(Report {
-            lived: self.now,
-            strong: self.check_clients()?,
-            ..self.report
+            lived: self.sim.now,
+            strong: self.strong.check_clients()?,
+            ..self.sim.report
         })
     }
 
     /// Creates the namespace through the first node, and starts its clients.
     pub(super) fn create_strong_namespace(&mut self) -> Result<(), Broken> {
-        let strong = self.strong_mix();
+        let strong = strong_mix(&self.sim);
         let policy = Policy {
             mode: Mode::Strong,
             shards: Some(strong.shards),
             history_seconds: Some(strong.history_seconds),
             ..Policy::default()
         };
-        let founder = |world: &Self| world.members[0].serving().cloned();
+        let founder = |world: &Self| world.sim.nodes[0].serving().cloned();
         let layout = |world: &Self| {
             let node = founder(world)?;
             Some(node.strong_layout(&*node.namespace(NAMESPACE).ok()?))
         };
-        let deadline = self.now + PATIENCE;
+        let deadline = self.sim.now + PATIENCE;
         let layout = loop {
             if let Some(layout) = layout(self) {
                 break layout;
             }
-            if self.now > deadline {
+            if self.sim.now > deadline {
                 return Err((LIVENESS, "the strong namespace is not created".to_owned()));
             }
-            let up = self.members[0].up.iter();
+            let up = self.sim.nodes[0].up.iter();
             let mut commands = up.flat_map(|up| up.cluster.create_namespace(NAMESPACE, &policy));
             if let Some(command) = commands.next() {
-                self.propose_at(0, command, Duration::from_secs(1));
+                self.control
+                    .propose_at(&mut self.sim, 0, command, Duration::from_secs(1));
             }
-            self.pass(SECOND / 10)?;
+            self.run_for(SECOND / 10)?;
         };
-        if !self.mix.large {
-            self.start_clients(layout);
+        if !self.sim.mix.large {
+            self.strong.start_clients(&mut self.sim, layout);
         }
-        self.schedule_strong(0, Step::Inspect);
+        schedule_strong(&mut self.sim, 0, Step::Inspect);
         Ok(())
     }
 
-    pub(super) fn on_strong_event(&mut self, StrongEvent(step): StrongEvent) {
-        match step {
-            Step::Turn { member, life } => self.turn(member, life),
-            Step::RunJob { member, life } => self.run_job(member, life),
-            Step::JobDone {
-                member,
-                life,
-                result,
-            } => self.finish_job(member, life, result),
-            Step::Resume { client, outcome } => self.resume_client(client, outcome),
-            Step::Arrive { id } => self.accept_request(id),
-            Step::GiveUp { id } => self.abandon_request(id),
-            Step::StrikeLeader => self.strike_leader(),
-            Step::SwitchHome => self.switch_home(),
-            Step::RollBackFounder => self.roll_back_founder(),
-            Step::Inspect => {
-                self.inspect();
-                self.accept_loss();
-                self.schedule_strong(SECOND / 2, Step::Inspect);
-            }
-        }
-    }
-
-    fn strong_mix(&self) -> StrongMix {
-        self.mix.strong.expect("the run has a strong namespace")
-    }
-
-    fn schedule_strong(&mut self, delay: Moment, step: Step) {
-        self.queue
-            .push(self.now + delay, Event::Strong(StrongEvent(step)));
-    }
-
     /// Lets time pass, and stops early at a violation.
-    pub(super) fn pass(&mut self, duration: Moment) -> Result<(), Broken> {
-        let end = self.now + duration;
-        while self.now < end && self.broken.is_none() {
-            self.live_until(end.min(self.now + SECOND / 10));
+    pub(super) fn run_for(&mut self, duration: Moment) -> Result<(), Broken> {
+        let end = self.sim.now + duration;
+        while self.sim.now < end && self.sim.violation.get().is_none() {
+            self.run_until(end.min(self.sim.now + SECOND / 10));
         }
-        self.broken.take().map_or(Ok(()), Err)
+        self.sim.take_violation()
     }
 
     /// Lets time pass until `problem` finds nothing, for at most [`PATIENCE`].
@@ -217,8 +231,9 @@ impl World {
     }
 
     pub(super) fn until_healed(&mut self) -> Result<(), Broken> {
-        let problem = |world: &Self| world.lacks().or_else(|| world.pending_change());
-        self.until_within(self.mix.healing_for, problem)
+        let problem =
+            |world: &Self| health_problem(&world.sim).or_else(|| pending_change(&world.sim));
+        self.until_within(self.sim.mix.healing_for, problem)
     }
 
     fn until_within(
@@ -226,13 +241,21 @@ impl World {
         patience: Moment,
         problem: fn(&Self) -> Option<String>,
     ) -> Result<(), Broken> {
-        let deadline = self.now + patience;
+        let deadline = self.sim.now + patience;
         while let Some(problem) = problem(self) {
-            if self.now >= deadline {
+            if self.sim.now >= deadline {
                 return Err((LIVENESS, format!("without faults, {problem}")));
             }
-            self.pass(SECOND / 4)?;
+            self.run_for(SECOND / 4)?;
         }
         Ok(())
     }
+}
+
+fn strong_mix(sim: &Sim) -> StrongMix {
+    sim.mix.strong.expect("the run has a strong namespace")
+}
+
+fn schedule_strong(sim: &mut Sim, delay: Moment, step: Step) {
+    sim.schedule(delay, Event::Strong(StrongEvent(step)));
 }

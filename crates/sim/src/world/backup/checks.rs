@@ -11,21 +11,26 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringwood_backup::catalog::{self, State};
-use ringwood_backup::{BackupId, Manifest, Source};
+use ringwood_backup::catalog::State;
+use ringwood_backup::{BackupId, Manifest, Source, catalog};
 use ringwood_env::UnixMillis;
 use ringwood_protocol::quorum::Level;
 
-use super::jobs::Phase;
+use super::jobs::{Phase, is_ready};
 use super::objects::Objects;
 use super::port::Port;
 use super::restored::{Contents, Standalone, immediately, read_contents};
 use super::tasks::Output;
-use super::{INVARIANT, World};
+use super::{Backups, INVARIANT};
 use crate::history::{FIRST_KEPT, Kept, Kind, OpId, Shown, Terms, Told};
 use crate::member::wall;
 use crate::queue::{Moment, SECOND};
-use crate::world::{kept, key_name};
+use crate::strong::Broken;
+use crate::world::eventual::kept;
+use crate::world::health::is_healthy;
+use crate::world::outcome::check_history;
+use crate::world::state::Sim;
+use crate::world::{World, key_name};
 
 /// How long a job may take once the faults have stopped.
 const JOB_WITHIN: Moment = 60 * SECOND;
@@ -51,33 +56,33 @@ struct Completed {
     contents: Contents,
 }
 
-impl World {
+impl Backups {
     /// Verifies all complete backups, and restores the new ones onto the standalone node.
-    pub(super) fn check_listed_backups(&mut self) {
-        let entries = immediately(catalog::list(&self.backups.objects));
+    pub(super) fn check_listed_backups(&mut self, sim: &mut Sim) {
+        let entries = immediately(catalog::list(&self.objects));
         for entry in entries.expect("a snapshot does not fail") {
             let checked = match entry.state {
-                State::Complete(_, manifest) => self.check_complete(manifest),
+                State::Complete(_, manifest) => self.check_complete(sim, manifest),
                 State::Incomplete(_) => Ok(()),
                 State::Unreadable(error) => Err(error),
             };
             if let Err(error) = checked {
                 let what = format!("backup {} is listed, but {error}", entry.id);
-                self.broken.get_or_insert((INVARIANT, what));
+                sim.violate(INVARIANT, what);
             }
         }
     }
 
-    fn check_complete(&mut self, manifest: Manifest) -> ringwood_backup::Result<()> {
-        let (objects, records) = (&self.backups.objects, &mut self.backups.records);
+    fn check_complete(&mut self, sim: &mut Sim, manifest: Manifest) -> ringwood_backup::Result<()> {
+        let (objects, records) = (&self.objects, &mut self.records);
         let standalone = records.standalone.get_or_insert_with(Standalone::new);
         standalone.verify(objects, &manifest)?;
         let is_same = |known: &Completed| *known.manifest == manifest;
         if !records.completed.iter().any(is_same) {
-            self.report.backups += 1;
+            sim.report.backups += 1;
             records.completed.push(Completed {
                 began: records.began[&manifest.id],
-                ended: self.now,
+                ended: sim.now,
                 objects: objects.clone(),
                 contents: standalone.restore(objects, &manifest)?,
                 manifest: Arc::new(manifest),
@@ -85,15 +90,18 @@ impl World {
         }
         Ok(())
     }
+}
 
+impl World {
     /// Waits for a backup that began after the recovery (invariant 27), and then starts no more.
-    pub(in crate::world) fn finish_backups(&mut self) -> Result<(), (u8, String)> {
-        if !self.mix.backups {
+    pub(crate) fn finish_backups(&mut self) -> Result<(), Broken> {
+        if !self.sim.mix.backups {
             return Ok(());
         }
-        let has_succeeded = self.run_until(JOB_WITHIN, |world| {
+        let has_succeeded = self.run_until_done(JOB_WITHIN, |world| {
             let mut completed = world.backups.records.completed.iter();
-            world.broken.is_some() || completed.any(|one| Some(one.began) >= world.promises.well)
+            world.sim.violation.get().is_some()
+                || completed.any(|one| Some(one.began) >= world.sim.promises.well)
         });
         self.backups.job = None;
         match has_succeeded {
@@ -106,107 +114,54 @@ impl World {
     ///
     /// The clients' own history must have passed its checks, so that a backup is the cause of any
     /// violation here.
-    pub(in crate::world) fn check_backups(&mut self) -> Result<(), (u8, String)> {
+    pub(crate) fn check_backups(&mut self) -> Result<(), Broken> {
         let completed = std::mem::take(&mut self.backups.records.completed);
         if completed.is_empty() {
             return Ok(());
         }
-        let recorded = completed.iter().try_for_each(|one| self.record_reads(one));
+        let recorded = completed
+            .iter()
+            .try_for_each(|one| record_reads(&mut self.sim, one));
         recorded.map_err(|what| (INVARIANT, what))?;
-        self.check_history().map_err(|(_, what)| {
+        check_history(&self.sim).map_err(|(_, what)| {
             let what = format!("a restored key does not match the cut: {what}");
             (INVARIANT, what)
         })?;
-        let mut target = Self::new(self.mix.restore_target());
-        target.story = self.story;
-        target.check_restore(&completed[self.random.index(completed.len())])?;
-        self.report.restore_crashes = target.report.crashes;
-        self.report.partitions_repeated += target.report.partitions_repeated;
-        self.report.duplicate_siblings = target.report.duplicate_siblings;
+        let mut target = Self::new(self.sim.mix.restore_target());
+        target.sim.story = self.sim.story;
+        target.check_restore(&completed[self.sim.random.index(completed.len())])?;
+        self.sim.report.restore_crashes = target.sim.report.crashes;
+        self.sim.report.partitions_repeated += target.sim.report.partitions_repeated;
+        self.sim.report.duplicate_siblings = target.sim.report.duplicate_siblings;
         Ok(())
     }
 
-    /// Adds one quorum read for each key to the history, with the restored values as its result.
-    fn record_reads(&mut self, backup: &Completed) -> Result<(), String> {
-        let mut contents = backup.contents.clone();
-        let terms = Terms::of(Level::Quorum);
-        for key in 0..self.mix.keys {
-            let values = contents.remove(&key_name(key)).unwrap_or_default();
-            let told = self.last_write_wins_result(key, &values)?;
-            let read = self.history.begin(key, Kind::Get, terms, backup.began);
-            self.history.end(read, told, backup.ended);
-
-            let key = FIRST_KEPT + key;
-            let values = contents.remove(&kept::name(key)).unwrap_or_default();
-            let read = self.history.begin(key, Kind::Get, terms, backup.began);
-            let details = Kept {
-                shown: Some(self.multi_value_result(&values)),
-                ..Kept::read(read)
-            };
-            self.history.kept.insert(read, details);
-            self.history.end(read, Told::Shown, backup.ended);
-        }
-        match contents.is_empty() {
-            true => Ok(()),
-            false => Err(format!("no client wrote the restored keys {contents:?}")),
-        }
-    }
-
-    /// A backup stores no versions, so this returns the latest version of the restored write.
-    fn last_write_wins_result(
-        &self,
-        key: u64,
-        values: &[(Bytes, Option<UnixMillis>)],
-    ) -> Result<Told, String> {
-        let Some((value, deadline)) = values.first() else {
-            return Ok(Told::Read(None));
-        };
-        let write = writer_of(value);
-        let mut versions = self.history.versions(key).iter();
-        match versions.rfind(|(_, op)| **op == write) {
-            Some((version, _)) if self.lifetimes.deadlines.get(&write) == deadline.as_ref() => {
-                Ok(Told::Read(Some(*version)))
-            }
-            _ => Err(format!(
-                "key {key} is restored as {write:?} until {deadline:?}, which no client wrote"
-            )),
-        }
-    }
-
-    fn multi_value_result(&self, values: &[(Bytes, Option<UnixMillis>)]) -> Shown {
-        let values = values.iter().map(|(value, _)| value);
-        let total = |value: &Bytes| String::from_utf8_lossy(value).parse::<i64>();
-        match self.mix.kept.counts() {
-            true => Shown::Sum(values.map(|value| total(value).expect("a number")).sum()),
-            false => Shown::Writes(values.map(|value| writer_of(value)).collect()),
-        }
-    }
-
     /// Forms this cluster, restores a backup onto it, and compares the keys.
-    fn check_restore(&mut self, backup: &Completed) -> Result<(), (u8, String)> {
+    fn check_restore(&mut self, backup: &Completed) -> Result<(), Broken> {
         self.form()?;
         // Create the namespaces before any fault strikes.
-        self.healing = true;
-        self.run_until(JOB_WITHIN, |world| {
-            (0..world.members.len()).all(|member| world.is_ready(member))
+        self.sim.healing = true;
+        self.run_until_done(JOB_WITHIN, |world| {
+            (0..world.sim.nodes.len()).all(|member| is_ready(&world.sim, member))
         });
-        self.healing = false;
+        self.sim.healing = false;
         self.backups.objects = backup.objects.clone();
-        self.start_job(Phase::Load(Arc::clone(&backup.manifest)));
+        self.backups
+            .start_job(&mut self.sim, Phase::Load(Arc::clone(&backup.manifest)));
         let has_ended = |world: &mut Self| world.backups.job.is_none();
-        self.run_until(self.mix.faults_for, has_ended);
+        self.run_until_done(self.sim.mix.faults_for, has_ended);
         self.heal();
-        if !self.run_until(JOB_WITHIN, |world| has_ended(world) && world.is_whole()) {
+        if !self.run_until_done(JOB_WITHIN, |world| {
+            has_ended(world) && is_healthy(&world.sim)
+        }) {
             return Err((27, "the restore does not end after the faults".to_owned()));
         }
         let found = self.read_all_keys();
-        if let Some(broken) = self.broken.take() {
-            return Err(broken);
-        }
+        self.sim.take_violation()?;
         let found = found.map_err(|cause| (27, format!("cannot read restored keys: {cause}")))?;
-        self.report.duplicate_siblings =
+        self.sim.report.duplicate_siblings =
             value_count(&found).saturating_sub(value_count(&backup.contents));
-        let horizon = wall(self.now + CLOCK_AHEAD_MAX);
+        let horizon = wall(self.sim.now + CLOCK_AHEAD_MAX);
         let [found, expected] = [found, backup.contents.clone()].map(|one| lasting(one, horizon));
         match found == expected {
             true => Ok(()),
@@ -217,13 +172,15 @@ impl World {
         }
     }
 
-    fn read_all_keys(&mut self) -> Result<Contents, String> {
-        let task = self.spawn_task(0, async |port: Port| {
-            let contents = read_contents(&port, port.namespaces()).await?;
-            Ok(Output::Contents(contents))
-        });
+    pub(crate) fn read_all_keys(&mut self) -> Result<Contents, String> {
+        let task = self
+            .backups
+            .spawn_task(&mut self.sim, &mut self.data, 0, async |port: Port| {
+                let contents = read_contents(&port, port.namespaces()).await?;
+                Ok(Output::Contents(contents))
+            });
         let mut result = None;
-        self.run_until(JOB_WITHIN, |world| {
+        self.run_until_done(JOB_WITHIN, |world| {
             result = world.backups.tasks.take_result(task);
             result.is_some()
         });
@@ -235,15 +192,75 @@ impl World {
     }
 
     /// Runs until `is_done` holds, for at most `limit`. Returns whether it holds.
-    fn run_until(&mut self, limit: Moment, mut is_done: impl FnMut(&mut Self) -> bool) -> bool {
-        let end = self.now + limit;
+    fn run_until_done(
+        &mut self,
+        limit: Moment,
+        mut is_done: impl FnMut(&mut Self) -> bool,
+    ) -> bool {
+        let end = self.sim.now + limit;
         while !is_done(self) {
-            if self.now >= end {
+            if self.sim.now >= end {
                 return false;
             }
-            self.live_until(self.now + SECOND / 10);
+            self.run_until(self.sim.now + SECOND / 10);
         }
         true
+    }
+}
+
+/// Adds one quorum read for each key to the history, with the restored values as its result.
+fn record_reads(sim: &mut Sim, backup: &Completed) -> Result<(), String> {
+    let mut contents = backup.contents.clone();
+    let terms = Terms::of(Level::Quorum);
+    for key in 0..sim.mix.keys {
+        let values = contents.remove(&key_name(key)).unwrap_or_default();
+        let told = last_write_wins_result(sim, key, &values)?;
+        let read = sim.history.begin(key, Kind::Get, terms, backup.began);
+        sim.history.end(read, told, backup.ended);
+
+        let key = FIRST_KEPT + key;
+        let values = contents.remove(&kept::name(key)).unwrap_or_default();
+        let read = sim.history.begin(key, Kind::Get, terms, backup.began);
+        let details = Kept {
+            shown: Some(multi_value_result(sim, &values)),
+            ..Kept::read(read)
+        };
+        sim.history.kept.insert(read, details);
+        sim.history.end(read, Told::Shown, backup.ended);
+    }
+    match contents.is_empty() {
+        true => Ok(()),
+        false => Err(format!("no client wrote the restored keys {contents:?}")),
+    }
+}
+
+/// A backup stores no versions, so this returns the latest version of the restored write.
+fn last_write_wins_result(
+    sim: &Sim,
+    key: u64,
+    values: &[(Bytes, Option<UnixMillis>)],
+) -> Result<Told, String> {
+    let Some((value, deadline)) = values.first() else {
+        return Ok(Told::Read(None));
+    };
+    let write = writer_of(value);
+    let mut versions = sim.history.versions(key).iter();
+    match versions.rfind(|(_, op)| **op == write) {
+        Some((version, _)) if sim.lifetimes.deadlines.get(&write) == deadline.as_ref() => {
+            Ok(Told::Read(Some(*version)))
+        }
+        _ => Err(format!(
+            "key {key} is restored as {write:?} until {deadline:?}, which no client wrote"
+        )),
+    }
+}
+
+fn multi_value_result(sim: &Sim, values: &[(Bytes, Option<UnixMillis>)]) -> Shown {
+    let values = values.iter().map(|(value, _)| value);
+    let total = |value: &Bytes| String::from_utf8_lossy(value).parse::<i64>();
+    match sim.mix.kept.counts() {
+        true => Shown::Sum(values.map(|value| total(value).expect("a number")).sum()),
+        false => Shown::Writes(values.map(|value| writer_of(value)).collect()),
     }
 }
 

@@ -17,9 +17,12 @@ use ringwood_types::PartitionId;
 
 use super::port::{Port, TaskId};
 use super::tasks::Output;
-use super::{INVARIANT, Step, World};
+use super::{Backups, INVARIANT, Step, schedule_step};
 use crate::queue::{MILLI, Moment, SECOND};
-use crate::world::{Event, kept};
+use crate::world::Event;
+use crate::world::data::DataPlane;
+use crate::world::eventual::kept;
+use crate::world::state::Sim;
 
 /// How often the leader polls its tasks.
 const TICK: Moment = 100 * MILLI;
@@ -86,114 +89,59 @@ impl Job {
     }
 }
 
-impl World {
-    /// Starts a series of backups, if the run has any.
-    pub(in crate::world) fn start_backups(&mut self) {
-        if self.mix.backups {
-            self.start_job(self.idle());
-        }
+impl Backups {
+    pub(super) fn start_job(&mut self, sim: &mut Sim, phase: Phase) {
+        self.job = Some(Job::new(phase));
+        schedule_step(sim, TICK, Step::Tick);
     }
 
-    pub(super) fn start_job(&mut self, phase: Phase) {
-        self.backups.job = Some(Job::new(phase));
-        self.schedule(TICK, Step::Tick);
-    }
-
-    pub(super) fn tick_job(&mut self) {
-        let Some(mut job) = self.backups.job.take() else {
+    pub(super) fn tick_job(&mut self, sim: &mut Sim, data: &mut DataPlane) {
+        let Some(mut job) = self.job.take() else {
             return;
         };
-        if let Some(mut leader) = self.job_leader(&mut job) {
+        if let Some(mut leader) = job_leader(sim, &mut job) {
             let outcome = match &job.phase {
-                Phase::Idle { until } => (*until <= self.now).then_some(Ok(Output::Nothing)),
-                Phase::Upload(_) | Phase::Load(_) => self.dispatch(&mut job, &mut leader),
-                phase => self.run_on_leader(phase, &mut leader),
+                Phase::Idle { until } => (*until <= sim.now).then_some(Ok(Output::Nothing)),
+                Phase::Upload(_) | Phase::Load(_) => {
+                    self.dispatch(sim, data, &mut job, &mut leader)
+                }
+                phase => self.run_on_leader(sim, data, phase, &mut leader),
             };
             job.leader = Some(leader);
             if let Some(outcome) = outcome {
-                if let Some(next) = self.next_phase(job.phase, outcome) {
-                    self.start_job(next);
+                if let Some(next) = next_phase(sim, job.phase, outcome) {
+                    self.start_job(sim, next);
                 }
                 return;
             }
         }
-        let member = self.random.index(self.members.len());
-        if self.mix.backups && self.is_ready(member) && self.random.chance(CONCURRENT_PRUNE) {
-            self.spawn_prune(member);
+        let member = sim.random.index(sim.nodes.len());
+        if sim.mix.backups && is_ready(sim, member) && sim.random.chance(CONCURRENT_PRUNE) {
+            self.spawn_prune(sim, data, member);
         }
-        self.backups.job = Some(job);
-        self.schedule(TICK, Step::Tick);
-    }
-
-    /// Takes the state of the current leader out of `job`. A new leader starts from the stored
-    /// progress.
-    fn job_leader(&self, job: &mut Job) -> Option<Leader> {
-        let terms = self.members.iter().enumerate().filter_map(|(at, member)| {
-            let status = member.up.as_ref()?.cluster.status();
-            (status.role == Role::Leader && self.is_ready(at)).then_some((status.term, at))
-        });
-        let previous = job.leader.take();
-        let (_, member) = terms.max()?;
-        let at = (member, self.members[member].life);
-        let is_taken_over = std::mem::replace(&mut job.has_started, true);
-        // The tasks of the previous leader may still be writing keys.
-        let wait = match is_taken_over && matches!(job.phase, Phase::Load(_)) {
-            true => 2 * LEASE_FOR,
-            false => 0,
-        };
-        let previous = previous.filter(|leader| leader.at == at);
-        Some(previous.unwrap_or_else(|| Leader {
-            at,
-            waits_until: self.now + wait,
-            dispatcher: Dispatcher::new(job.progress.clone(), self.time()),
-            assigned: BTreeMap::new(),
-            own_task: None,
-        }))
-    }
-
-    /// Returns the phase that follows, or `None` at the end of a restore.
-    fn next_phase(&mut self, phase: Phase, outcome: Result<Output, String>) -> Option<Phase> {
-        Some(match (phase, outcome) {
-            (Phase::Load(_), Ok(_)) => return None,
-            (Phase::Load(_), Err(cause)) => {
-                let what = format!("the restore onto three nodes failed: {cause}");
-                self.broken.get_or_insert((INVARIANT, what));
-                return None;
-            }
-            (Phase::Idle { .. }, _) => Phase::Begin,
-            (Phase::Begin, Ok(Output::Plan(plan))) => Phase::Upload(Arc::new(plan)),
-            (Phase::Upload(plan), Ok(_)) => Phase::Commit(plan.id.clone()),
-            (Phase::Commit(_), Ok(_)) => Phase::Prune,
-            (_, Ok(_)) => self.idle(),
-            (_, Err(cause)) => {
-                self.tell(|| format!("the backup fails: {cause}"));
-                self.idle()
-            }
-        })
-    }
-
-    fn idle(&self) -> Phase {
-        let until = self.now + self.random.below(IDLE_MAX);
-        Phase::Idle { until }
+        self.job = Some(job);
+        schedule_step(sim, TICK, Step::Tick);
     }
 
     /// Continues a phase that needs no other node, and repeats it after a transient failure.
     /// Returns its outcome once it has ended.
     fn run_on_leader(
         &mut self,
+        sim: &mut Sim,
+        data: &mut DataPlane,
         phase: &Phase,
         leader: &mut Leader,
     ) -> Option<Result<Output, String>> {
         let member = leader.at.0;
         let task = *leader.own_task.get_or_insert_with(|| match phase.clone() {
-            Phase::Begin => self.spawn_begin(member),
-            Phase::Commit(id) => self.spawn_task(member, async move |port: Port| {
+            Phase::Begin => self.spawn_begin(sim, data, member),
+            Phase::Commit(id) => self.spawn_task(sim, data, member, async move |port: Port| {
                 catalog::commit(&port, &id, &port.namespaces(), None, port.node.now()).await?;
                 Ok(Output::Nothing)
             }),
-            _ => self.spawn_prune(member),
+            _ => self.spawn_prune(sim, data, member),
         });
-        let result = self.backups.tasks.take_result(task)?;
+        let result = self.tasks.take_result(task)?;
         leader.own_task = None;
         match result {
             Err(error) if error.is_transient() => None,
@@ -201,24 +149,24 @@ impl World {
         }
     }
 
-    fn spawn_begin(&mut self, member: usize) -> TaskId {
-        let now = self.node(member).expect("the leader is up").now();
-        let suffix = u32::try_from(self.random.below(1 << 32)).expect("32 bits");
-        let (id, full) = (BackupId::new(now, suffix), self.random.chance(0.1));
-        self.tell(|| format!("n{member} begins backup {id}"));
-        self.backups.records.began.insert(id.clone(), self.now);
-        self.spawn_task(member, async move |port: Port| {
+    fn spawn_begin(&mut self, sim: &mut Sim, data: &mut DataPlane, member: usize) -> TaskId {
+        let now = sim.node(member).expect("the leader is up").now();
+        let suffix = u32::try_from(sim.random.below(1 << 32)).expect("32 bits");
+        let (id, full) = (BackupId::new(now, suffix), sim.random.chance(0.1));
+        sim.log(|| format!("n{member} begins backup {id}"));
+        self.records.began.insert(id.clone(), sim.now);
+        self.spawn_task(sim, data, member, async move |port: Port| {
             let plan = catalog::begin(&port, id, port.node.identity().ring, now, full).await?;
             Ok(Output::Plan(plan))
         })
     }
 
-    fn spawn_prune(&mut self, member: usize) -> TaskId {
+    fn spawn_prune(&mut self, sim: &mut Sim, data: &mut DataPlane, member: usize) -> TaskId {
         let retention = Retention {
-            keep: Some(*self.random.pick(&[1, 2, 3])),
+            keep: Some(*sim.random.pick(&[1, 2, 3])),
             ..Retention::default()
         };
-        self.spawn_task(member, async move |port: Port| {
+        self.spawn_task(sim, data, member, async move |port: Port| {
             let own = ClusterTag::of(port.node.identity().ring);
             prune(&port, &retention, &own, port.node.now()).await?;
             Ok(Output::Nothing)
@@ -226,13 +174,19 @@ impl World {
     }
 
     /// Continues a phase that works through partitions. Returns its outcome once it has ended.
-    fn dispatch(&mut self, job: &mut Job, leader: &mut Leader) -> Option<Result<Output, String>> {
-        if self.now < leader.waits_until {
+    fn dispatch(
+        &mut self,
+        sim: &mut Sim,
+        data: &mut DataPlane,
+        job: &mut Job,
+        leader: &mut Leader,
+    ) -> Option<Result<Output, String>> {
+        if sim.now < leader.waits_until {
             return None;
         }
-        let (now, from) = (self.time(), leader.at.0);
+        let (now, from) = (sim.time(), leader.at.0);
         leader.assigned.retain(|&partition, &mut (member, task)| {
-            match self.request_report(from, member, task) {
+            match self.request_report(sim, from, member, task) {
                 Some(report) => leader.dispatcher.on_report(now, partition, report),
                 None => {
                     let cause = format!("n{member} does not respond");
@@ -241,20 +195,20 @@ impl World {
                 }
             }
         });
-        let mut members = Vec::from_iter(0..self.members.len());
-        members.retain(|&member| self.is_reachable(from, member));
-        self.random.shuffle(&mut members);
+        let mut members = Vec::from_iter(0..sim.nodes.len());
+        members.retain(|&member| is_reachable(sim, from, member));
+        sim.random.shuffle(&mut members);
         for member in members {
-            let node = self.node(member).expect("the member is up");
+            let node = sim.node(member).expect("the member is up");
             let (id, view) = (node.identity().node, node.view().expect("it serves"));
             let is_local = |partition| view.replicas(partition).contains(id);
             while let Some(partition) = leader.dispatcher.assign(now, id, is_local) {
-                let task = self.spawn_partition(member, job.phase.clone(), partition);
-                self.backups.tasks.set_lease(task, self.now + LEASE_FOR);
+                let task = self.spawn_partition(sim, data, member, job.phase.clone(), partition);
+                self.tasks.set_lease(task, sim.now + LEASE_FOR);
                 leader.assigned.insert(partition, (member, task));
             }
         }
-        if self.random.chance(PROGRESS_STORED) {
+        if sim.random.chance(PROGRESS_STORED) {
             job.progress = leader.dispatcher.progress(now);
         }
         let outcome = leader.dispatcher.outcome(now)?;
@@ -262,16 +216,22 @@ impl World {
     }
 
     /// Renews the lease of a task and returns its state, or `None` if the leader gets no response.
-    fn request_report(&mut self, leader: usize, member: usize, task: TaskId) -> Option<Report> {
-        if !self.is_reachable(leader, member) {
+    fn request_report(
+        &mut self,
+        sim: &mut Sim,
+        leader: usize,
+        member: usize,
+        task: TaskId,
+    ) -> Option<Report> {
+        if !is_reachable(sim, leader, member) {
             return None;
         }
-        if self.backups.tasks.set_lease(task, self.now + LEASE_FOR) {
+        if self.tasks.set_lease(task, sim.now + LEASE_FOR) {
             return Some(Report::Running { bytes: 0 });
         }
-        Some(match self.backups.tasks.take_result(task)? {
-            Ok(_) if !self.healing && self.random.chance(PARTITION_REPEATED) => {
-                self.report.partitions_repeated += 1;
+        Some(match self.tasks.take_result(task)? {
+            Ok(_) if !sim.healing && sim.random.chance(PARTITION_REPEATED) => {
+                sim.report.partitions_repeated += 1;
                 Report::Failed {
                     cause: "injected failure".to_owned(),
                     is_transient: true,
@@ -286,18 +246,25 @@ impl World {
         })
     }
 
-    fn spawn_partition(&mut self, member: usize, phase: Phase, partition: PartitionId) -> TaskId {
+    fn spawn_partition(
+        &mut self,
+        sim: &mut Sim,
+        data: &mut DataPlane,
+        member: usize,
+        phase: Phase,
+        partition: PartitionId,
+    ) -> TaskId {
         match phase {
             Phase::Upload(plan) => {
-                self.maybe_crash_soon(member, CRASH_IN_UPLOAD);
-                self.spawn_task(member, async move |port: Port| {
+                maybe_crash_soon(sim, member, CRASH_IN_UPLOAD);
+                self.spawn_task(sim, data, member, async move |port: Port| {
                     let tally = upload_partition(&port, &port, &plan, partition).await?;
                     Ok(Output::Tally(tally))
                 })
             }
             Phase::Load(manifest) => {
-                self.maybe_crash_soon(self.random.index(self.members.len()), CRASH_IN_LOAD);
-                self.spawn_task(member, async move |port: Port| {
+                maybe_crash_soon(sim, sim.random.index(sim.nodes.len()), CRASH_IN_LOAD);
+                self.spawn_task(sim, data, member, async move |port: Port| {
                     let into = manifest.namespaces.iter().map(|entry| {
                         let namespace = port.node.namespace(&entry.name);
                         (entry.id, namespace.expect("all runs have the same names"))
@@ -310,25 +277,76 @@ impl World {
             _ => unreachable!("the other phases run on the leader"),
         }
     }
+}
 
-    fn maybe_crash_soon(&mut self, member: usize, probability: f64) {
-        if !self.healing && self.random.chance(probability) {
-            let at = self.now + self.random.below(2 * TICK);
-            let down_for = self.random.below(2 * SECOND);
-            self.queue.push(at, Event::Crash { member, down_for });
+/// Takes the state of the current leader out of `job`. A new leader starts from the stored
+/// progress.
+fn job_leader(sim: &Sim, job: &mut Job) -> Option<Leader> {
+    let terms = sim.nodes.iter().enumerate().filter_map(|(at, member)| {
+        let status = member.up.as_ref()?.cluster.status();
+        (status.role == Role::Leader && is_ready(sim, at)).then_some((status.term, at))
+    });
+    let previous = job.leader.take();
+    let (_, member) = terms.max()?;
+    let at = (member, sim.nodes[member].life);
+    let is_taken_over = std::mem::replace(&mut job.has_started, true);
+    // The tasks of the previous leader may still be writing keys.
+    let wait = match is_taken_over && matches!(job.phase, Phase::Load(_)) {
+        true => 2 * LEASE_FOR,
+        false => 0,
+    };
+    let previous = previous.filter(|leader| leader.at == at);
+    Some(previous.unwrap_or_else(|| Leader {
+        at,
+        waits_until: sim.now + wait,
+        dispatcher: Dispatcher::new(job.progress.clone(), sim.time()),
+        assigned: BTreeMap::new(),
+        own_task: None,
+    }))
+}
+
+/// Returns the phase that follows, or `None` at the end of a restore.
+fn next_phase(sim: &Sim, phase: Phase, outcome: Result<Output, String>) -> Option<Phase> {
+    Some(match (phase, outcome) {
+        (Phase::Load(_), Ok(_)) => return None,
+        (Phase::Load(_), Err(cause)) => {
+            let what = format!("the restore onto three nodes failed: {cause}");
+            sim.violate(INVARIANT, what);
+            return None;
         }
-    }
+        (Phase::Idle { .. }, _) => Phase::Begin,
+        (Phase::Begin, Ok(Output::Plan(plan))) => Phase::Upload(Arc::new(plan)),
+        (Phase::Upload(plan), Ok(_)) => Phase::Commit(plan.id.clone()),
+        (Phase::Commit(_), Ok(_)) => Phase::Prune,
+        (_, Ok(_)) => idle_phase(sim),
+        (_, Err(cause)) => {
+            sim.log(|| format!("the backup fails: {cause}"));
+            idle_phase(sim)
+        }
+    })
+}
 
-    /// Returns whether a member can work on a job. In the server, a node waits until it has applied
-    /// the job's record, and with it all earlier namespaces.
-    pub(super) fn is_ready(&self, member: usize) -> bool {
-        let member = &self.members[member];
-        let has_namespaces = |node: &Node| node.namespace(kept::NAMESPACE).is_ok();
-        member.paused_until <= self.now && member.serving().is_some_and(has_namespaces)
-    }
+pub(super) fn idle_phase(sim: &Sim) -> Phase {
+    let until = sim.now + sim.random.below(IDLE_MAX);
+    Phase::Idle { until }
+}
 
-    fn is_reachable(&self, leader: usize, member: usize) -> bool {
-        let is_cut = self.cut.contains(&(leader, member)) || self.cut.contains(&(member, leader));
-        self.is_ready(member) && !is_cut
+fn maybe_crash_soon(sim: &mut Sim, member: usize, probability: f64) {
+    if !sim.healing && sim.random.chance(probability) {
+        let at = sim.now + sim.random.below(2 * TICK);
+        let down_for = sim.random.below(2 * SECOND);
+        sim.queue.push(at, Event::Crash { member, down_for });
     }
+}
+
+/// Returns whether a member can work on a job. In the server, a node waits until it has applied
+/// the job's record, and with it all earlier namespaces.
+pub(super) fn is_ready(sim: &Sim, member: usize) -> bool {
+    let member = &sim.nodes[member];
+    let has_namespaces = |node: &Node| node.namespace(kept::NAMESPACE).is_ok();
+    member.paused_until <= sim.now && member.serving().is_some_and(has_namespaces)
+}
+
+fn is_reachable(sim: &Sim, leader: usize, member: usize) -> bool {
+    is_ready(sim, member) && sim.network.connects(leader, member)
 }

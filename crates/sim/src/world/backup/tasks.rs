@@ -5,29 +5,20 @@
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, channel};
-use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 use ringwood_backup::{Error, Plan, Tally};
-use ringwood_node::{Execution, NodeError, Reply};
 
 use super::port::{Call, Port, Responder, Response, TaskId};
 use super::restored::Contents;
-use super::{INVARIANT, Step, World};
+use super::store::{send_store_read, send_store_write};
+use super::{Backups, INVARIANT, Step, schedule_step};
 use crate::history::OpId;
 use crate::queue::Moment;
-use crate::world::Outcome;
-
-/// The first id of a task's request to the replicas. Lower ids belong to the clients' history.
-const FIRST_REQUEST: u64 = 1 << 63;
-/// The deadline of a request to the replicas.
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(2500);
-
-/// Returns whether a task, and not a client, made this request.
-pub(in crate::world) const fn is_task_request(op: OpId) -> bool {
-    op.0 >= FIRST_REQUEST
-}
+use crate::world::data::DataPlane;
+use crate::world::requester::{FIRST_REQUEST, Outcome, Requester};
+use crate::world::state::Sim;
 
 /// The result of a task that succeeded.
 pub(super) enum Output {
@@ -67,16 +58,18 @@ impl Tasks {
     }
 }
 
-impl World {
+impl Backups {
     /// Starts a task without a lease on a running member.
     pub(super) fn spawn_task(
         &mut self,
+        sim: &mut Sim,
+        data: &mut DataPlane,
         member: usize,
         work: impl AsyncFnOnce(Port) -> Result<Output, Error> + 'static,
     ) -> TaskId {
-        let node = self.node(member).expect("the member is up");
-        self.backups.tasks.last_id += 1;
-        let id = TaskId(self.backups.tasks.last_id);
+        let node = sim.node(member).expect("the member is up");
+        self.tasks.last_id += 1;
+        let id = TaskId(self.tasks.last_id);
         let (sender, calls) = channel();
         let port = Port {
             task: id,
@@ -89,97 +82,95 @@ impl World {
             calls,
             lease_ends: Moment::MAX,
         };
-        self.poll_task(id, task);
+        self.poll_task(sim, data, id, task);
         id
     }
 
     /// Drops the tasks of a member that has stopped, and their results.
-    pub(in crate::world) fn drop_tasks(&mut self, member: usize) {
-        let tasks = &mut self.backups.tasks;
+    pub(super) fn drop_tasks(&mut self, sim: &mut Sim, member: usize) {
+        let tasks = &mut self.tasks;
         let before = tasks.running.len();
         tasks.running.retain(|_, task| task.member != member);
         tasks.finished.retain(|_, (at, _)| *at != member);
-        self.report.tasks_crashed += (before - tasks.running.len()) as u64;
+        sim.report.tasks_crashed += (before - tasks.running.len()) as u64;
     }
 
-    /// Passes a coordinator's reply to the task that made the request.
-    pub(in crate::world) fn reply_to_task(&mut self, op: OpId, reply: Result<Reply, NodeError>) {
-        if let Some(responder) = self.backups.tasks.requests.remove(&op) {
-            self.schedule(0, Step::Resume(responder, Response::Reply(Box::new(reply))));
-        } else {
-            self.reply_to_large(op, reply);
-        }
-    }
-
-    pub(super) fn resume_task(&mut self, responder: Responder, response: Response) {
+    pub(super) fn resume_task(
+        &mut self,
+        sim: &mut Sim,
+        data: &mut DataPlane,
+        responder: Responder,
+        response: Response,
+    ) {
         let id = responder.task;
-        let task = self.backups.tasks.running.remove(&id);
-        let Some(task) = task.filter(|task| self.now < task.lease_ends) else {
+        let task = self.tasks.running.remove(&id);
+        let Some(task) = task.filter(|task| sim.now < task.lease_ends) else {
             return;
         };
-        let paused_until = self.members[task.member].paused_until;
-        if paused_until > self.now {
-            self.backups.tasks.running.insert(id, task);
-            return self.schedule(paused_until - self.now, Step::Resume(responder, response));
+        let paused_until = sim.nodes[task.member].paused_until;
+        if paused_until > sim.now {
+            self.tasks.running.insert(id, task);
+            let delay = paused_until - sim.now;
+            return schedule_step(sim, delay, Step::Resume(responder, response));
         }
         responder.respond(response);
-        self.poll_task(id, task);
+        self.poll_task(sim, data, id, task);
     }
 
-    fn poll_task(&mut self, id: TaskId, mut task: Task) {
+    fn poll_task(&mut self, sim: &mut Sim, data: &mut DataPlane, id: TaskId, mut task: Task) {
         let member = task.member;
-        self.members[member].show(self.now);
+        sim.nodes[member].show(sim.now);
         let result = task.future.as_mut().now_or_never();
         for (call, responder) in task.calls.try_iter() {
-            self.perform(member, call, responder);
+            self.perform(sim, data, member, call, responder);
         }
         let Some(result) = result else {
-            self.backups.tasks.running.insert(id, task);
+            self.tasks.running.insert(id, task);
             return;
         };
         if let Err(error) = &result {
-            self.tell(|| format!("a backup task on n{member} fails: {error}"));
+            sim.log(|| format!("a backup task on n{member} fails: {error}"));
             // The simulated store damages no object, so no listed backup can be unreadable.
             if matches!(error, Error::Corrupt { .. } | Error::Unprunable { .. }) {
-                self.broken.get_or_insert((INVARIANT, error.to_string()));
+                sim.violate(INVARIANT, error.to_string());
             }
         }
-        self.backups.tasks.finished.insert(id, (member, result));
+        self.tasks.finished.insert(id, (member, result));
     }
 
-    fn perform(&mut self, member: usize, call: Call, responder: Responder) {
+    fn perform(
+        &mut self,
+        sim: &mut Sim,
+        data: &mut DataPlane,
+        member: usize,
+        call: Call,
+        responder: Responder,
+    ) {
         match call {
             Call::Sleep(duration) => {
                 let delay = Moment::try_from(duration.as_micros()).expect("a short pause");
-                self.schedule(delay, Step::Resume(responder, Response::Done));
+                schedule_step(sim, delay, Step::Resume(responder, Response::Done));
             }
             Call::Execute(step) => {
-                self.backups.tasks.last_id += 1;
-                let op = OpId(FIRST_REQUEST + self.backups.tasks.last_id);
-                self.backups.tasks.requests.insert(op, responder);
-                self.execute_for_task(member, op, *step);
+                self.tasks.last_id += 1;
+                let op = OpId(FIRST_REQUEST + self.tasks.last_id);
+                self.tasks.requests.insert(op, responder);
+                data.execute_for_task(sim, self, member, op, *step);
             }
-            Call::Read => self.send_store_read(responder),
-            Call::Write(name, content) => self.send_store_write(responder, name, content),
+            Call::Read => send_store_read(sim, responder),
+            Call::Write(name, content) => send_store_write(sim, responder, name, content),
         }
     }
+}
 
-    pub(in crate::world) fn execute_for_task(&mut self, member: usize, op: OpId, step: Execution) {
-        let (now, deadline) = (self.time(), self.time().after(REQUEST_TIMEOUT));
-        let (request, answered) = ((member, op), Outcome::Answered);
-        match step {
-            Execution::Reply(reply) => self.reply_to_task(op, reply),
-            Execution::Blocking(step) => self.execute_for_task(member, op, step.run()),
-            Execution::Pending(_) => unreachable!("no simulated cluster has a single replica"),
-            Execution::ReplicatedKey(step) => {
-                self.run_coordinator(request, step.begin(now, deadline), deadline, answered);
-            }
-            Execution::ReplicatedScan(step) => {
-                self.run_coordinator(request, step.begin(now, deadline), deadline, answered);
-            }
-            Execution::ReplicatedBatch(step) => {
-                self.run_coordinator(request, step.begin(now, deadline), deadline, answered);
-            }
+impl Requester for Backups {
+    /// Passes a coordinator's reply to the task that made the request.
+    fn on_outcome(&mut self, sim: &mut Sim, _: usize, op: OpId, outcome: Outcome) {
+        if let Outcome::Answered(reply) = outcome
+            && let Some(responder) = self.tasks.requests.remove(&op)
+        {
+            let response = Response::Reply(Box::new(reply));
+            schedule_step(sim, 0, Step::Resume(responder, response));
         }
     }
 }

@@ -11,9 +11,10 @@ use ringwood_protocol::topology::{GroupMember, Topology};
 use ringwood_strong::format::{STATE_KEYSPACE, Slot, Table, decode_record};
 use ringwood_types::{Kind, Object};
 
-use super::super::held::partition_of;
-use super::super::strong::NAMESPACE as STRONG;
-use crate::world::World;
+use super::{LargeValues, data_sites, violate_large};
+use crate::world::checks::contents::partition_of;
+use crate::world::state::Sim;
+use crate::world::strong::NAMESPACE as STRONG;
 
 /// The length of the namespace and the partition in a key of the keyspace `data`.
 const PREFIX_LEN: usize = 6;
@@ -41,78 +42,10 @@ struct Key {
     is_served: bool,
 }
 
-impl World {
-    /// Checks that no node has deleted a chunk of a manifest that any replica holds.
-    pub(super) fn check_manifests(&mut self) {
-        let all = self.stored_large();
-        for (at, manifest) in manifests(&all) {
-            let keys = (0..manifest.chunk_count()).map(|index| chunk_key(manifest.upload, index));
-            for key in keys {
-                let has_deleted = |(_, one): &&(usize, Stored)| {
-                    one.keys.get(&key).is_some_and(|key| !key.is_live)
-                };
-                if let Some((other, _)) = all.iter().find(has_deleted) {
-                    let what =
-                        format!("n{at} holds {manifest:?}, and n{other} has deleted {key:?}");
-                    return self.violate_large(what);
-                }
-            }
-        }
-    }
-
-    /// Checks, after a client has missed a chunk, that no replica holds its manifest.
-    pub(super) fn check_unreferenced(&mut self, upload: UploadId, index: u32) {
-        let all = self.stored_large();
-        if let Some((at, manifest)) = manifests(&all).find(|(_, one)| one.upload == upload) {
-            self.violate_large(format!(
-                "n{at} holds {manifest:?}, whose chunk {index} is missing"
-            ));
-        }
-    }
-
-    /// Records the state of the cluster for [`World::check_chunks_durable`].
-    pub(super) fn upload_start(&self) -> UploadStart {
-        UploadStart {
-            losses: self.disk_losses(),
-            sites: self.data_sites(),
-        }
-    }
-
-    /// Checks, before a manifest is written, that two nodes of each region may hold each chunk.
-    pub(super) fn check_chunks_durable(
-        &mut self,
-        namespace: &Namespace,
-        manifest: &Manifest,
-        start: &UploadStart,
-    ) {
-        let all = self.stored_large();
-        let lost = usize::try_from(self.disk_losses() - start.losses).expect("a few losses");
-        for index in 0..manifest.chunk_count() {
-            let key = chunk_key(manifest.upload, index);
-            let may_hold = |&at: &usize| match all.iter().find(|(other, _)| *other == at) {
-                Some((_, stored)) => stored.keys.contains_key(&key),
-                None => !self.members[at].is_spare,
-            };
-            let holders = Vec::from_iter((0..self.members.len()).filter(may_hold));
-            let count = |site: usize| holders.iter().filter(|&&at| self.site(at) == site).count();
-            if start.sites.iter().any(|&site| count(site) + lost < 2) {
-                let name = namespace.name();
-                return self.violate_large(format!(
-                    "{manifest:?} of {name} is sealed, and only nodes {holders:?} may hold chunk {index}"
-                ));
-            }
-        }
-    }
-
-    /// Returns the number of times that a node has lost its data.
-    const fn disk_losses(&self) -> u64 {
-        let report = &self.report;
-        report.wiped + report.restored + report.rotten + report.removed + report.given_up
-    }
-
+impl LargeValues {
     /// Describes a chunk or an upload record that a replica stores although no manifest needs it.
-    pub(super) fn find_garbage(&self) -> Option<String> {
-        let all = self.stored_large();
+    pub(super) fn find_garbage(&self, sim: &Sim) -> Option<String> {
+        let all = stored_large(sim);
         let mut needed = BTreeSet::new();
         for (_, manifest) in manifests(&all) {
             let chunks = 0..manifest.chunk_count();
@@ -120,8 +53,7 @@ impl World {
             needed.insert(format!("u{}/commit", manifest.upload).into());
         }
         let is_garbage = |(name, key): &(&Bytes, &Key)| {
-            let is_delayed =
-                UploadId::of_key(name).is_some_and(|id| self.large.uploads.is_delayed(id));
+            let is_delayed = UploadId::of_key(name).is_some_and(|id| self.uploads.is_delayed(id));
             key.is_live && key.is_served && !needed.contains(*name) && !is_delayed
         };
         all.iter().find_map(|(at, stored)| {
@@ -129,19 +61,85 @@ impl World {
             Some(format!("n{at} keeps {name:?}, which no manifest needs"))
         })
     }
+}
 
-    /// Reads the large values of every node that is running and whose disk works.
-    fn stored_large(&self) -> Vec<(usize, Stored)> {
-        let Some(topology) = self.topology() else {
-            return Vec::new();
-        };
-        let members = self.members.iter().enumerate();
-        let read = members.filter_map(|(at, member)| {
-            let stored = Stored::read(&member.in_cluster()?.node, topology);
-            Some((at, member.unless_faulty(stored)?))
-        });
-        read.collect()
+/// Checks that no node has deleted a chunk of a manifest that any replica holds.
+pub(super) fn check_manifests(sim: &Sim) {
+    let all = stored_large(sim);
+    for (at, manifest) in manifests(&all) {
+        let keys = (0..manifest.chunk_count()).map(|index| chunk_key(manifest.upload, index));
+        for key in keys {
+            let has_deleted =
+                |(_, one): &&(usize, Stored)| one.keys.get(&key).is_some_and(|key| !key.is_live);
+            if let Some((other, _)) = all.iter().find(has_deleted) {
+                let what = format!("n{at} holds {manifest:?}, and n{other} has deleted {key:?}");
+                return violate_large(sim, what);
+            }
+        }
     }
+}
+
+/// Checks, after a client has missed a chunk, that no replica holds its manifest.
+pub(super) fn check_unreferenced(sim: &Sim, upload: UploadId, index: u32) {
+    let all = stored_large(sim);
+    if let Some((at, manifest)) = manifests(&all).find(|(_, one)| one.upload == upload) {
+        let what = format!("n{at} holds {manifest:?}, whose chunk {index} is missing");
+        violate_large(sim, what);
+    }
+}
+
+/// Records the state of the cluster for [`check_chunks_durable`].
+pub(super) fn upload_start(sim: &Sim) -> UploadStart {
+    UploadStart {
+        losses: disk_losses(sim),
+        sites: data_sites(sim),
+    }
+}
+
+/// Checks, before a manifest is written, that two nodes of each region may hold each chunk.
+pub(super) fn check_chunks_durable(
+    sim: &Sim,
+    namespace: &Namespace,
+    manifest: &Manifest,
+    start: &UploadStart,
+) {
+    let all = stored_large(sim);
+    let lost = usize::try_from(disk_losses(sim) - start.losses).expect("a few losses");
+    for index in 0..manifest.chunk_count() {
+        let key = chunk_key(manifest.upload, index);
+        let may_hold = |&at: &usize| match all.iter().find(|(other, _)| *other == at) {
+            Some((_, stored)) => stored.keys.contains_key(&key),
+            None => !sim.nodes[at].is_spare,
+        };
+        let holders = Vec::from_iter((0..sim.nodes.len()).filter(may_hold));
+        let count = |site: usize| holders.iter().filter(|&&at| sim.site(at) == site).count();
+        if start.sites.iter().any(|&site| count(site) + lost < 2) {
+            let name = namespace.name();
+            let what = format!(
+                "{manifest:?} of {name} is sealed, and only nodes {holders:?} may hold chunk {index}"
+            );
+            return violate_large(sim, what);
+        }
+    }
+}
+
+/// Returns the number of times that a node has lost its data.
+const fn disk_losses(sim: &Sim) -> u64 {
+    let report = &sim.report;
+    report.wiped + report.restored + report.rotten + report.removed + report.given_up
+}
+
+/// Reads the large values of every node that is running and whose disk works.
+fn stored_large(sim: &Sim) -> Vec<(usize, Stored)> {
+    let Some(topology) = sim.nodes.topology() else {
+        return Vec::new();
+    };
+    let members = sim.nodes.iter().enumerate();
+    let read = members.filter_map(|(at, member)| {
+        let stored = Stored::read(&member.in_cluster()?.node, topology);
+        Some((at, member.unless_faulty(stored)?))
+    });
+    read.collect()
 }
 
 fn manifests(all: &[(usize, Stored)]) -> impl Iterator<Item = (usize, &Manifest)> {

@@ -10,14 +10,16 @@ use bytes::Bytes;
 use ringwood_env::{Random, SeededRandom};
 use ringwood_node::large::{LargeIo, Manifest, ReclaimIo, Upload, UploadId, UploadOptions};
 use ringwood_node::{Consistency, KeyReply, Namespace, NodeError, Put, Reply, Request, Ttl};
-use ringwood_strong::client::{self, Response};
+use ringwood_strong::client;
+use ringwood_strong::client::Response;
 use ringwood_strong::model::{Expiry, Operation, ReadMode, Transaction};
 
+use super::checks::{check_chunks_durable, check_unreferenced, upload_start};
 use super::port::Port;
-use super::tasks::TaskId;
-use super::{KEYS, NAMESPACES};
+use super::tasks::{Scope, TaskId};
+use super::{KEYS, LargeValues, NAMESPACES, violate_large};
 use crate::member::wall;
-use crate::world::World;
+use crate::world::state::Sim;
 
 const CHUNK_LEN: usize = 16;
 
@@ -52,28 +54,29 @@ struct Found {
     context: Option<String>,
 }
 
-impl World {
+impl LargeValues {
     /// Starts a random request on `member`.
-    pub(super) fn start_large_request(&mut self, member: usize) -> TaskId {
-        let (name, key) = (*self.random.pick(&NAMESPACES), self.random.below(KEYS));
-        let (seed, ttl) = (self.random.next_u64(), self.random.chance(self.mix.ttl));
-        self.report.requests += 1;
-        self.spawn_large(member, async move |port| {
+    pub(super) fn start_large_request(&mut self, sim: &mut Sim, member: usize) -> TaskId {
+        let (name, key) = (*sim.random.pick(&NAMESPACES), sim.random.below(KEYS));
+        let (seed, ttl) = (sim.random.next_u64(), sim.random.chance(sim.mix.ttl));
+        sim.report.requests += 1;
+        self.spawn_large(sim, member, async move |port| {
             let result = async { Client::new(&port, (name, key), seed)?.request(ttl).await }.await;
-            let report = move |world: &mut World| {
-                world.tell(|| format!("a request for {name}/{key} on n{member} ends: {result:?}"));
-                world.report.trace = world.report.trace.rotate_left(7) ^ world.now;
+            let report = move |cx: &mut Scope<'_>| {
+                cx.sim
+                    .log(|| format!("a request for {name}/{key} on n{member} ends: {result:?}"));
+                cx.sim.report.trace = cx.sim.report.trace.rotate_left(7) ^ cx.sim.now;
             };
             port.with(report).await;
         })
     }
 
     /// Starts a client at `site` that must be able to read every key.
-    pub(super) fn read_all_large_values(&mut self, site: usize) {
-        let is_there = |&at: &usize| self.site(at) == site && self.members[at].serving().is_some();
-        let member = (0..self.members.len()).find(is_there);
+    pub(super) fn read_all_large_values(&mut self, sim: &mut Sim, site: usize) {
+        let is_there = |&at: &usize| sim.site(at) == site && sim.nodes[at].serving().is_some();
+        let member = (0..sim.nodes.len()).find(is_there);
         let member = member.expect("the cluster has healed");
-        let task = self.spawn_large(member, async |port| {
+        let task = self.spawn_large(sim, member, async |port| {
             for at in NAMESPACES
                 .into_iter()
                 .flat_map(|name| (0..KEYS).map(move |key| (name, key)))
@@ -81,11 +84,11 @@ impl World {
                 let result = async { Client::new(&port, at, 0)?.download().await }.await;
                 if !matches!(result, Ok(true)) {
                     let what = format!("without faults, reading {at:?} gives {result:?}");
-                    port.with(|world| world.violate_large(what)).await;
+                    port.with(|cx| violate_large(cx.sim, what)).await;
                 }
             }
         });
-        self.large.clients[0] = Some(task);
+        self.clients[0] = Some(task);
     }
 }
 
@@ -124,7 +127,7 @@ impl<'a> Client<'a> {
             commit_window: Duration::from_secs(3),
             ..UploadOptions::default()
         };
-        let start = self.port.with(|world| world.upload_start()).await;
+        let start = self.port.with(|cx| upload_start(cx.sim)).await;
         let upload = Upload::begin(self.port, &self.namespace, put, options).await?;
         // A few uploads outgrow their first size record.
         let chunks = *self.random.pick(&[1, 2, 2, 3, 3, 4, 5, 18]);
@@ -137,7 +140,7 @@ impl<'a> Client<'a> {
             upload.write_chunk(self.port, index, chunk).await?;
             if self.random.chance(0.05) {
                 self.port
-                    .with(|world| world.report.large_abandoned += 1)
+                    .with(|cx| cx.sim.report.large_abandoned += 1)
                     .await;
                 return Ok(());
             }
@@ -145,18 +148,19 @@ impl<'a> Client<'a> {
         self.hesitate().await;
         if self.namespace.policy().is_strong() {
             let (id, time) = (upload.id(), self.port.node().majority_time().latest);
-            let note = move |world: &mut World| {
-                let is_ahead = time > wall(world.now) + 60_000;
-                world.large.uploads.delayed.extend(is_ahead.then_some(id));
+            let note = move |cx: &mut Scope<'_>| {
+                let is_ahead = time > wall(cx.sim.now) + 60_000;
+                cx.large.uploads.delayed.extend(is_ahead.then_some(id));
             };
             self.port.with(note).await;
         }
         let sealed = upload.seal(self.port).await?;
         let (namespace, manifest) = (Arc::clone(&self.namespace), sealed.manifest().clone());
-        let check = move |world: &mut World| {
-            world.tell(|| format!("{manifest:?} of {} is sealed", namespace.name()));
-            world.large.uploads.sealed.insert(manifest.upload);
-            world.check_chunks_durable(&namespace, &manifest, &start);
+        let check = move |cx: &mut Scope<'_>| {
+            cx.sim
+                .log(|| format!("{manifest:?} of {} is sealed", namespace.name()));
+            cx.large.uploads.sealed.insert(manifest.upload);
+            check_chunks_durable(cx.sim, &namespace, &manifest, &start);
         };
         self.port.with(check).await;
         self.hesitate().await;
@@ -172,7 +176,7 @@ impl<'a> Client<'a> {
         } else {
             (self.port.complete(sealed.put(Consistency::default(), None))).await?;
         }
-        self.port.with(|world| world.report.applied += 1).await;
+        self.port.with(|cx| cx.sim.report.applied += 1).await;
         Ok(())
     }
 
@@ -210,18 +214,18 @@ impl<'a> Client<'a> {
                 else {
                     let upload = manifest.upload;
                     self.port
-                        .with(move |world| world.check_unreferenced(upload, index))
+                        .with(move |cx| check_unreferenced(cx.sim, upload, index))
                         .await;
                     return Ok(false);
                 };
                 value.extend_from_slice(&chunk);
             }
-            let check = move |world: &mut World| {
-                world.report.read += 1;
+            let check = move |cx: &mut Scope<'_>| {
+                cx.sim.report.read += 1;
                 let is_whole = value.len() as u64 == manifest.len
                     && value == content(manifest.upload, value.len());
-                if !is_whole || !world.large.uploads.sealed.contains(&manifest.upload) {
-                    world.violate_large(format!("a client reads {value:?} for {manifest:?}"));
+                if !is_whole || !cx.large.uploads.sealed.contains(&manifest.upload) {
+                    violate_large(cx.sim, format!("a client reads {value:?} for {manifest:?}"));
                 }
             };
             self.port.with(check).await;

@@ -1,7 +1,8 @@
 //! The [`LargeIo`] and the [`ReclaimIo`] that a task sees.
 
 use std::future::poll_fn;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
@@ -15,10 +16,11 @@ use ringwood_strong::driver::Input;
 use ringwood_strong::model::Error;
 use ringwood_types::NodeId;
 
-use super::tasks::{Call, Responder, TaskId};
+use super::LargeValues;
+use super::tasks::{Call, Responder, Scope, TaskId, finish_call, send_action};
 use crate::history::OpId;
 use crate::queue::{Moment, SECOND};
-use crate::world::World;
+use crate::world::state::Sim;
 
 /// The time limit of a probe and of a strong request.
 const TIMEOUT: Moment = SECOND;
@@ -33,18 +35,35 @@ pub(super) struct Port {
     now: Arc<AtomicU64>,
 }
 
-impl World {
+impl LargeValues {
     /// Starts a task on a running member.
     pub(super) fn spawn_large(
         &mut self,
+        sim: &mut Sim,
         member: usize,
         work: impl AsyncFnOnce(Port) + 'static,
     ) -> TaskId {
-        let node = self.node(member).expect("the member is up");
-        self.start_large_task(member, |task, calls| {
+        let node = sim.node(member).expect("the member is up");
+        self.start_large_task(sim, member, |task, calls| {
             let port = Port::new((task, member), node, calls);
             Box::pin(async move { work(port).await })
         })
+    }
+}
+
+/// Answers a probe on the member `at`, if that is still the node `id`.
+fn answer_probe(
+    sim: &mut Sim,
+    (at, id): (usize, NodeId),
+    probe: &UploadProbe,
+    responder: Responder<Option<UploadReport>>,
+) {
+    if let Some(node) = sim.node(at).filter(|node| node.identity().node == id) {
+        let (report, to) = (node.answer_upload_probe(probe).ok(), responder.member);
+        sim.log(|| format!("n{at} answers {probe:?} of n{to} with {report:?}"));
+        send_action(sim, at, to, move |cx| {
+            finish_call(cx.sim, 0, responder, report)
+        });
     }
 }
 
@@ -62,11 +81,11 @@ impl Port {
     /// Runs `work` in the event loop, and returns its result.
     pub(super) async fn with<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut World) -> T + Send + 'static,
+        work: impl FnOnce(&mut Scope<'_>) -> T + Send + 'static,
     ) -> T {
-        let start = |world: &mut World, responder| {
-            let value = work(world);
-            world.finish_call(0, responder, value);
+        let start = |cx: &mut Scope<'_>, responder| {
+            let value = work(cx);
+            finish_call(cx.sim, 0, responder, value);
         };
         self.call(start).await
     }
@@ -74,7 +93,7 @@ impl Port {
     /// Runs `start` in the event loop, and waits until the responder has received a value.
     async fn call<T: Send + 'static>(
         &self,
-        start: impl FnOnce(&mut World, Responder<T>) + Send + 'static,
+        start: impl FnOnce(&mut Scope<'_>, Responder<T>) + Send + 'static,
     ) -> T {
         let (slot, now) = (Arc::new(Mutex::new(None)), Arc::clone(&self.now));
         let responder = Responder {
@@ -82,9 +101,9 @@ impl Port {
             member: self.member,
             slot: Arc::clone(&slot),
         };
-        let call: Call = Box::new(move |world| {
-            now.store(world.now, Relaxed);
-            start(world, responder);
+        let call: Call = Box::new(move |cx| {
+            now.store(cx.sim.now, Relaxed);
+            start(cx, responder);
         });
         assert!(self.calls.send(call).is_ok(), "the task owns the receiver");
         let take = || slot.lock().expect("no task has panicked").take();
@@ -100,10 +119,10 @@ impl LargeIo for Port {
     }
 
     async fn complete(&self, step: Execution) -> Result<Reply, NodeError> {
-        let start = |world: &mut World, responder: Responder<_>| {
-            let (op, member) = (OpId(world.large.tasks.next_id()), responder.member);
-            world.large.tasks.coordinated.insert(op, responder);
-            world.execute_for_task(member, op, step);
+        let start = |cx: &mut Scope<'_>, responder: Responder<_>| {
+            let (op, member) = (OpId(cx.large.tasks.next_id()), responder.member);
+            cx.large.tasks.coordinated.insert(op, responder);
+            cx.data.execute_for_task(cx.sim, cx.large, member, op, step);
         };
         self.call(start).await
     }
@@ -114,7 +133,7 @@ impl LargeIo for Port {
 
     async fn sleep(&self, duration: Duration) {
         let delay = Moment::try_from(duration.as_micros()).expect("a short pause");
-        (self.call(move |world, responder| world.finish_call(delay, responder, ()))).await;
+        (self.call(move |cx, responder| finish_call(cx.sim, delay, responder, ()))).await;
         // A further call brings the port's time up to date.
         self.with(|_| ()).await;
     }
@@ -130,25 +149,30 @@ impl ReclaimIo for Port {
         namespace: &Arc<Namespace>,
         request: Request,
     ) -> Result<Response, NodeError> {
-        let (id, now) = (self.with(|world| (world.large.tasks.next_id(), world.time()))).await;
+        let (id, now) = (self.with(|cx| (cx.large.tasks.next_id(), cx.sim.time()))).await;
         let deadline = now.after(Duration::from_micros(TIMEOUT));
         let prepared = (self.node).prepare_strong(id, namespace, request, None, deadline)?;
-        let start = move |world: &mut World, responder: Responder<_>| {
+        let start = move |cx: &mut Scope<'_>, responder: Responder<_>| {
             let member = responder.member;
-            world.finish_call(2 * TIMEOUT, responder.clone(), Err(Error::OutcomeUnknown));
-            world.large.tasks.strong.insert(id, responder);
-            world.tell_driver(member, Input::Request(prepared));
+            finish_call(
+                cx.sim,
+                2 * TIMEOUT,
+                responder.clone(),
+                Err(Error::OutcomeUnknown),
+            );
+            cx.large.tasks.strong.insert(id, responder);
+            cx.sim.driver_input(member, Input::Request(prepared));
         };
         Ok(self.call(start).await?)
     }
 
     async fn probe(&self, to: NodeId, probe: UploadProbe) -> Option<UploadReport> {
-        let start = move |world: &mut World, responder: Responder<_>| {
-            world.finish_call(TIMEOUT, responder.clone(), None);
-            if let Some(at) = world.address(responder.member, to) {
+        let start = move |cx: &mut Scope<'_>, responder: Responder<_>| {
+            finish_call(cx.sim, TIMEOUT, responder.clone(), None);
+            if let Some(at) = cx.sim.nodes.address(responder.member, to) {
                 let from = responder.member;
-                world.send_action(from, at, move |world| {
-                    world.answer_probe((at, to), &probe, responder);
+                send_action(cx.sim, from, at, move |cx| {
+                    answer_probe(cx.sim, (at, to), &probe, responder);
                 });
             }
         };
@@ -164,21 +188,5 @@ impl ReclaimIo for Port {
 
     async fn is_backup_running(&self) -> bool {
         false
-    }
-}
-
-impl World {
-    /// Answers a probe on the member `at`, if that is still the node `id`.
-    fn answer_probe(
-        &mut self,
-        (at, id): (usize, NodeId),
-        probe: &UploadProbe,
-        responder: Responder<Option<UploadReport>>,
-    ) {
-        if let Some(node) = self.node(at).filter(|node| node.identity().node == id) {
-            let (report, to) = (node.answer_upload_probe(probe).ok(), responder.member);
-            self.tell(|| format!("n{at} answers {probe:?} of n{to} with {report:?}"));
-            self.send_action(at, to, move |world| world.finish_call(0, responder, report));
-        }
     }
 }

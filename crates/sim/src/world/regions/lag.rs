@@ -15,12 +15,13 @@ use ringwood_protocol::topology::View;
 use ringwood_types::{Dot, DotSet, Incarnation, Object, PartitionId, Routing};
 use ringwood_wire::Encoded;
 
-use super::super::held::{brought, partition_of, seen};
-use super::super::{World, key_name};
 use crate::client;
 use crate::history::{FIRST_KEPT, Op, Told};
 use crate::mix::{REPLICAS_PER_REGION, SITES};
 use crate::queue::MILLI;
+use crate::world::checks::contents::{brought, partition_of, seen};
+use crate::world::key_name;
+use crate::world::state::Sim;
 
 const MAJORITY: usize = REPLICAS_PER_REGION as usize / 2 + 1;
 /// The lengths of the key of a repair flag, and of the fields that precede the request of a hint.
@@ -31,7 +32,7 @@ const TOLERANCE_MS: u64 = 2;
 
 /// What the checks know about the writes that cross the WAN.
 #[derive(Default)]
-pub(super) struct Crossings {
+pub(crate) struct Crossings {
     /// For each minter, its site and its last dot before both regions had all their replicas.
     minters: BTreeMap<(PartitionId, Incarnation), (usize, u64)>,
     /// The dots that each machine has ever had when it answered a request of shipping. A later loss
@@ -41,86 +42,87 @@ pub(super) struct Crossings {
     checked_ops: usize,
 }
 
-impl World {
+impl Crossings {
     /// Records the seen-clocks of a node that is answering a request of shipping.
-    pub(super) fn note_arrived(&mut self, at: usize, node: &Node) {
+    pub(super) fn note_arrived(&mut self, sim: &Sim, at: usize, node: &Node) {
         let Some(view) = node.view() else { return };
         for partition in view.partitions_of(node.identity().node) {
-            let arrived = self.regions.crossings.arrived.entry((partition, at));
+            let arrived = self.arrived.entry((partition, at));
             match (
                 arrived.or_insert(Some(DotSet::new())),
                 seen(node, partition),
             ) {
                 (Some(arrived), Some(seen)) => arrived.merge(&seen),
-                (arrived, None) if self.members[at].may_fail => *arrived = None,
+                (arrived, None) if sim.nodes[at].may_fail => *arrived = None,
                 _ => {}
             }
         }
     }
 
     /// Checks invariant 42 on every node.
-    pub(super) fn check_queues(&mut self) {
-        for at in 0..self.members.len() {
-            let Some(node) = self.members[at].serving().cloned() else {
+    pub(super) fn check_queues(&mut self, sim: &Sim) {
+        for at in 0..sim.nodes.len() {
+            let Some(node) = sim.nodes[at].serving().cloned() else {
                 continue;
             };
-            self.note_minter(at, &node);
-            if let Some((partition, dot)) = self.unaccounted(&node) {
+            self.note_minter(sim, at, &node);
+            if let Some((partition, dot)) = self.unaccounted(sim, &node) {
                 let what = format!(
                     "n{at} has minted {dot:?} in partition {partition}, and has neither shipped, \
                      queued nor flagged it"
                 );
-                self.broken.get_or_insert((42, what));
+                sim.violate(42, what);
             }
         }
     }
 
     /// Checks invariant 44, with the view of one node and the reports of all.
-    pub(super) fn check_lag(&mut self) {
-        let nodes: Vec<_> = (0..self.members.len())
+    pub(super) fn check_lag(&mut self, sim: &Sim) {
+        let nodes: Vec<_> = (0..sim.nodes.len())
             .filter_map(|at| {
-                self.node(at)
-                    .filter(|_| self.members[at].serving().is_some())
+                sim.nodes
+                    .running_node(at)
+                    .filter(|_| sim.nodes[at].serving().is_some())
             })
             .collect();
         // Across a restart, only the wall clock measures the age of a write.
-        if nodes.is_empty() || self.report.leaps > 0 || self.report.spoiled > 0 {
+        if nodes.is_empty() || sim.report.leaps > 0 || sim.report.spoiled > 0 {
             return;
         }
-        let view = self.random.pick(&nodes).view().expect("it serves");
+        let view = sim.random.pick(&nodes).view().expect("it serves");
         let report = |node: &Node| (node.identity().node, node.shipping().report());
         let reports = nodes.iter().map(report).collect();
         let cluster = ShippingReport::of_cluster(&view, &reports);
-        let mut checked_ops = self.regions.crossings.checked_ops;
+        let mut checked_ops = self.checked_ops;
         let mut is_checked = true;
-        for op in &self.history.ops[checked_ops..] {
-            let lacking = self.site_that_lacks(&view, op);
-            is_checked &= lacking.is_none() && op.began + 2 * client::PATIENCE < self.now;
+        for op in &sim.history.ops[checked_ops..] {
+            let lacking = self.site_that_lacks(sim, &view, op);
+            is_checked &= lacking.is_none() && op.began + 2 * client::PATIENCE < sim.now;
             checked_ops += usize::from(is_checked);
             let region = lacking.and_then(|site| view.regions().named(SITES[site]));
             let lag_ms = region.and_then(|region| cluster.to(region.id)?.lag_ms);
-            let age_ms = (self.now - op.ended.unwrap_or(self.now)) / MILLI;
+            let age_ms = (sim.now - op.ended.unwrap_or(sim.now)) / MILLI;
             if lag_ms.is_some_and(|lag_ms| lag_ms + TOLERANCE_MS < age_ms) {
                 let what = format!("{region:?} has lacked {op:?} for {age_ms} ms: {reports:?}");
-                self.broken.get_or_insert((44, what));
+                sim.violate(44, what);
                 break;
             }
         }
-        self.regions.crossings.checked_ops = checked_ops;
+        self.checked_ops = checked_ops;
     }
 
     /// Starts to track the incarnations of a node once both regions have all their replicas. A new
     /// region gets the earlier writes by streaming.
-    fn note_minter(&mut self, at: usize, node: &Node) {
+    fn note_minter(&mut self, sim: &Sim, at: usize, node: &Node) {
         let (view, me, site) = (
             node.view().expect("it serves"),
             node.identity().node,
-            self.site(at),
+            sim.site(at),
         );
         for partition in view.partitions_of(me) {
             let replicas = view.replicas(partition);
             if !replicas.spans_regions() {
-                let minters = &mut self.regions.crossings.minters;
+                let minters = &mut self.minters;
                 minters.retain(|&(of, one), _| {
                     of != partition || view.incarnation(partition, me) != Some(one)
                 });
@@ -130,20 +132,20 @@ impl World {
                 |region| replicas.members_in(region).len() >= usize::from(REPLICAS_PER_REGION);
             if replicas.regions().all(is_complete)
                 && let Some(incarnation) = view.incarnation(partition, me)
-                && !(self.regions.crossings.minters).contains_key(&(partition, incarnation))
+                && !(self.minters).contains_key(&(partition, incarnation))
                 && let Some(seen) = seen(node, partition)
             {
                 let minter = (site, seen.last(incarnation));
-                (self.regions.crossings.minters).insert((partition, incarnation), minter);
+                (self.minters).insert((partition, incarnation), minter);
             }
         }
     }
 
     /// Returns a version that violates invariant 42. A node whose disk cannot be read has none.
-    fn unaccounted(&self, node: &Node) -> Option<(PartitionId, Dot)> {
+    fn unaccounted(&self, sim: &Sim, node: &Node) -> Option<(PartitionId, Dot)> {
         let view = node.view().filter(|view| view.regions().is_stretched())?;
         // The simulator damages records on purpose, to test the scrub.
-        if self.report.spoiled > 0 {
+        if sim.report.spoiled > 0 {
             return None;
         }
         let mut unshipped = BTreeSet::new();
@@ -152,7 +154,7 @@ impl World {
             let own = view.incarnation(partition, node.identity().node);
             let dots = object.siblings().iter().map(|sibling| sibling.dot());
             let is_unshipped = |dot: &Dot| {
-                Some(dot.incarnation) == own && self.lacks_dot(partition, *dot).is_some()
+                Some(dot.incarnation) == own && self.lacks_dot(sim, partition, *dot).is_some()
             };
             let is_shared = view.replicas(partition).spans_regions();
             unshipped.extend(
@@ -178,25 +180,25 @@ impl World {
     }
 
     /// Returns the site that lacks the write of `op`, if a quorum has acknowledged that write.
-    fn site_that_lacks(&self, view: &View, op: &Op) -> Option<usize> {
+    fn site_that_lacks(&self, sim: &Sim, view: &View, op: &Op) -> Option<usize> {
         let Told::Applied(version) = op.told else {
             return None;
         };
         let key = Some(op.key).filter(|&key| key < FIRST_KEPT && op.is_strict())?;
         let (partition, _) = view.route(&key_name(key), Routing::WholeKey);
-        self.lacks_dot(partition, version.dot)
+        self.lacks_dot(sim, partition, version.dot)
     }
 
     /// Returns the other site if the minter of `dot` must ship it there, and no majority has it.
-    fn lacks_dot(&self, partition: PartitionId, dot: Dot) -> Option<usize> {
+    fn lacks_dot(&self, sim: &Sim, partition: PartitionId, dot: Dot) -> Option<usize> {
         let Crossings {
             minters, arrived, ..
-        } = &self.regions.crossings;
+        } = self;
         let &(origin, last_unchecked) = minters.get(&(partition, dot.incarnation))?;
         let site = 1 - origin;
         let machines = arrived.range((partition, 0)..=(partition, usize::MAX));
         let holders = machines.filter(|&(&(_, at), seen)| {
-            self.site(at) == site && seen.as_ref().is_none_or(|seen| seen.covers(dot))
+            sim.site(at) == site && seen.as_ref().is_none_or(|seen| seen.covers(dot))
         });
         (dot.counter > last_unchecked && holders.count() < MAJORITY).then_some(site)
     }

@@ -12,11 +12,13 @@ use ringwood_strong::client::{Layout, Outcome, Request};
 use ringwood_strong::driver::{ClientId, Input};
 use ringwood_strong::model::Error;
 
-use super::super::World;
-use super::{NAMESPACE, Step};
+use super::homes::is_safe_at_home;
+use super::{NAMESPACE, Step, Strong, StrongEvent, schedule_strong, strong_mix};
 use crate::queue::{MILLI, Moment, SECOND};
 use crate::strong::invariant::{LIVENESS, TRUE_OUTCOMES};
 use crate::strong::{Broken, Command, Counts, Phase, Workload, requested_wait};
+use crate::world::Event;
+use crate::world::state::{Sim, Stop};
 
 /// The timeouts of requests. The longest is used once every request must succeed.
 const TIMEOUTS: [Moment; 4] = [300 * MILLI, SECOND, SECOND, 4 * SECOND];
@@ -46,170 +48,159 @@ struct InFlight {
     must_succeed: bool,
 }
 
-impl World {
-    pub(super) fn start_clients(&mut self, layout: Layout) {
-        let workload = Workload::new(self.random.next_u64(), self.strong_mix(), layout);
-        self.strong.clients.nodes = vec![0; workload.clients()];
+impl Strong {
+    pub(super) fn start_clients(&mut self, sim: &mut Sim, layout: Layout) {
+        let workload = Workload::new(sim.random.next_u64(), strong_mix(sim), layout);
+        self.clients.nodes = vec![0; workload.clients()];
         for client in 0..workload.clients() {
-            self.schedule_strong(
-                0,
-                Step::Resume {
-                    client,
-                    outcome: None,
-                },
-            );
+            let outcome = None;
+            schedule_strong(sim, 0, Step::Resume { client, outcome });
         }
-        self.strong.clients.workload = Some(workload);
+        self.clients.workload = Some(workload);
     }
 
-    pub(in crate::world) const fn slow_down_clients(&mut self) {
-        self.strong.clients.is_slow = true;
+    pub(crate) const fn slow_down_clients(&mut self) {
+        self.clients.is_slow = true;
     }
 
     /// Sets whether later requests must succeed. Either way, they are sent without delay.
-    pub(in crate::world) const fn expect_success(&mut self, must_succeed: bool) {
-        self.strong.clients.must_succeed = must_succeed;
-        self.strong.clients.is_slow = false;
+    pub(crate) const fn expect_success(&mut self, must_succeed: bool) {
+        self.clients.must_succeed = must_succeed;
+        self.clients.is_slow = false;
     }
 
-    pub(super) fn enter(&mut self, phase: Phase) {
-        self.tell(|| format!("the clients are {phase:?}"));
-        self.workload().enter(phase);
+    pub(super) fn enter(&mut self, sim: &Sim, phase: Phase) {
+        sim.log(|| format!("the clients are {phase:?}"));
+        self.scripts().enter(phase);
     }
 
     /// Describes a client that may still write.
     pub(super) fn working_client(&self) -> Option<String> {
-        let client = self.workload().first_writer()?;
+        let client = self.scripts().first_writer()?;
         Some(format!("client {client} does not stop writing"))
     }
 
     /// Describes a client that has not finished.
     pub(super) fn running_client(&self) -> Option<String> {
-        let client = self.workload().first_running()?;
+        let client = self.scripts().first_running()?;
         Some(format!("client {client} does not finish"))
     }
 
     pub(super) fn check_clients(&self) -> Result<Counts, Broken> {
-        self.workload().check()
+        self.scripts().check()
     }
 
-    pub(super) fn resume_client(&mut self, client: usize, outcome: Option<Outcome>) {
-        let time = (self.now, self.lifetimes.doubt(self.now));
+    pub(super) fn resume_client(&mut self, sim: &mut Sim, client: usize, outcome: Option<Outcome>) {
+        let time = (sim.now, sim.lifetimes.doubt(sim.now));
         let workload = self
-            .strong
             .clients
             .workload
             .as_mut()
             .expect("the clients have started");
         match workload.resume(client, time, outcome) {
-            Ok(Some(Command::Send(request))) => self.send_request(client, request),
+            Ok(Some(Command::Send(request))) => self.send_request(sim, client, request),
             Ok(Some(Command::Sleep(duration))) => {
-                self.schedule_strong(
-                    duration,
-                    Step::Resume {
-                        client,
-                        outcome: None,
-                    },
-                );
+                let outcome = None;
+                schedule_strong(sim, duration, Step::Resume { client, outcome });
             }
             Ok(None) => {}
             Err(broken) => {
-                self.tell(|| format!("c{client} finds a violation: {}", broken.1));
-                self.broken.get_or_insert(broken);
+                sim.log(|| format!("c{client} finds a violation: {}", broken.1));
+                sim.violate(broken.0, broken.1);
             }
         }
     }
 
     /// Hands a request to a node.
-    pub(super) fn accept_request(&mut self, id: ClientId) {
+    pub(super) fn accept_request(&mut self, sim: &mut Sim, id: ClientId) {
         let InFlight {
             client,
             request,
             must_succeed,
             ..
-        } = &self.strong.clients.requests[&id];
+        } = &self.clients.requests[&id];
         let (client, request) = (*client, Request::clone(request));
         let timeout = if *must_succeed {
             TIMEOUTS[3]
         } else {
-            *self.random.pick(&TIMEOUTS)
+            *sim.random.pick(&TIMEOUTS)
         };
-        let member = self.choose_node(client);
-        let is_safe = self.is_safe_at_home(member);
-        let timeout = match self.strong_mix().progress {
+        let member = self.choose_node(sim, client);
+        let is_safe = is_safe_at_home(sim, member);
+        let timeout = match strong_mix(sim).progress {
             Some(_) => TIMEOUTS[3] + requested_wait(&request),
             None if is_safe => TIMEOUTS[3],
             None => timeout,
         };
-        self.tell(|| format!("c{client} sends #{id} to n{member}: {request:?}"));
-        let pause = self.members[member].paused_until.saturating_sub(self.now);
-        let deadline = self.time().after(Duration::from_micros(pause + timeout));
-        let is_outgrown = self.members[member].is_outgrown;
-        let prepared = self.node(member).filter(|_| !is_outgrown).and_then(|node| {
+        sim.log(|| format!("c{client} sends #{id} to n{member}: {request:?}"));
+        let pause = sim.nodes[member].paused_until.saturating_sub(sim.now);
+        let deadline = sim.time().after(Duration::from_micros(pause + timeout));
+        let is_outgrown = sim.nodes[member].is_outgrown;
+        let prepared = sim.node(member).filter(|_| !is_outgrown).and_then(|node| {
             let namespace = node.namespace(NAMESPACE).ok()?;
             node.prepare_strong(id, &namespace, request, None, deadline)
                 .ok()
         });
         let Some(prepared) = prepared else {
-            return self.end_request(id, Err(Error::NoLeader), CONNECTION_ERROR_AFTER);
+            return self.end_request(sim, id, Err(Error::NoLeader), CONNECTION_ERROR_AFTER);
         };
         let in_flight = self
-            .strong
             .clients
             .requests
             .get_mut(&id)
             .expect("it was just read");
-        in_flight.accepted = Some((member, self.now));
+        in_flight.accepted = Some((member, sim.now));
         in_flight.must_succeed |= is_safe;
-        self.report.local_during_cut += u64::from(is_safe && !self.cut.is_empty());
-        self.tell_driver(member, Input::Request(prepared));
-        self.schedule_strong(timeout + GRACE, Step::GiveUp { id });
+        sim.report.local_during_cut += u64::from(is_safe && sim.network.has_cuts());
+        sim.driver_input(member, Input::Request(prepared));
+        schedule_strong(sim, timeout + GRACE, Step::GiveUp { id });
     }
 
     /// Handles a node's response, unless the client has stopped waiting.
-    pub(super) fn respond(&mut self, id: ClientId, outcome: Outcome) {
-        let in_flight = self.strong.clients.requests.get(&id);
+    pub(crate) fn respond(&mut self, sim: &mut Sim, id: ClientId, outcome: Outcome) {
+        let in_flight = self.clients.requests.get(&id);
         if let Some((in_flight, error)) = in_flight.zip(outcome.as_ref().err())
-            && let Some(invariant) = self.violated_by(error, in_flight.must_succeed)
+            && let Some(invariant) = violated_by(sim, error, in_flight.must_succeed)
         {
             let what = format!("#{id} {:?} fails with {error:?}", in_flight.request);
-            self.broken.get_or_insert((invariant, what));
+            sim.violate(invariant, what);
         }
-        self.end_request(id, outcome, 0);
+        self.end_request(sim, id, outcome, 0);
     }
 
     /// Handles the client's timeout. Only a pause excuses a node that misses a deadline.
-    pub(super) fn abandon_request(&mut self, id: ClientId) {
-        let Some(in_flight) = self.strong.clients.requests.get(&id) else {
+    pub(super) fn abandon_request(&mut self, sim: &mut Sim, id: ClientId) {
+        let Some(in_flight) = self.clients.requests.get(&id) else {
             return;
         };
         let (member, accepted) = in_flight.accepted.expect("it has a timeout");
-        if self.members[member].paused_until <= accepted && !self.healing {
+        if sim.nodes[member].paused_until <= accepted && !sim.healing {
             let what = format!("n{member} never responds to #{id} {:?}", in_flight.request);
-            self.broken.get_or_insert((LIVENESS, what));
+            sim.violate(LIVENESS, what);
         }
-        if self.random.chance(0.5) {
-            self.tell_driver(member, Input::Cancel(id));
+        if sim.random.chance(0.5) {
+            sim.driver_input(member, Input::Cancel(id));
         }
-        self.end_request(id, Err(Error::OutcomeUnknown), 0);
+        self.end_request(sim, id, Err(Error::OutcomeUnknown), 0);
     }
 
     /// Breaks the connections to a node whose process ends.
-    pub(in crate::world) fn drop_strong_requests(&mut self, member: usize) {
-        let requests = self.strong.clients.requests.iter();
+    pub(super) fn drop_strong_requests(&mut self, sim: &mut Sim, Stop { member, position }: Stop) {
+        let requests = self.clients.requests.iter();
         let lost = requests.filter(|(_, one)| one.accepted.is_some_and(|(at, _)| at == member));
         for id in lost.map(|(&id, _)| id).collect::<Vec<_>>() {
-            self.end_request(id, Err(Error::OutcomeUnknown), CONNECTION_ERROR_AFTER);
+            let outcome = Err(Error::OutcomeUnknown);
+            self.end_request_as_of(sim, position, id, outcome, CONNECTION_ERROR_AFTER);
         }
     }
 
-    fn send_request(&mut self, client: usize, request: Box<Request>) {
-        let clients = &mut self.strong.clients;
+    fn send_request(&mut self, sim: &mut Sim, client: usize, request: Box<Request>) {
+        let clients = &mut self.clients;
         clients.last_id += 1;
         let (id, delay) = (
             clients.last_id,
             if clients.is_slow {
-                self.random.below(SECOND)
+                sim.random.below(SECOND)
             } else {
                 0
             },
@@ -221,63 +212,75 @@ impl World {
             must_succeed: clients.must_succeed,
         };
         clients.requests.insert(id, in_flight);
-        self.report.requests += 1;
-        self.schedule_strong(delay, Step::Arrive { id });
+        sim.report.requests += 1;
+        schedule_strong(sim, delay, Step::Arrive { id });
     }
 
-    fn end_request(&mut self, id: ClientId, outcome: Outcome, delay: Moment) {
-        if let Some(InFlight { client, .. }) = self.strong.clients.requests.remove(&id) {
-            self.tell(|| format!("c{client} receives #{id}: {outcome:?}"));
-            self.report.trace = (self.report.trace.rotate_left(7) ^ self.now).wrapping_add(id);
-            self.schedule_strong(
-                delay,
-                Step::Resume {
-                    client,
-                    outcome: Some(outcome),
-                },
-            );
-        }
-    }
-
-    fn choose_node(&mut self, client: usize) -> usize {
-        let own = client % self.members.len();
-        if self.strong_mix().progress.is_some() && self.members[own].serving().is_some() {
+    fn choose_node(&mut self, sim: &Sim, client: usize) -> usize {
+        let own = client % sim.nodes.len();
+        if strong_mix(sim).progress.is_some() && sim.nodes[own].serving().is_some() {
             return own;
         }
-        let last = self.strong.clients.nodes[client];
-        if self.members[last].serving().is_some() && self.random.chance(0.7) {
+        let last = self.clients.nodes[client];
+        if sim.nodes[last].serving().is_some() && sim.random.chance(0.7) {
             return last;
         }
-        let serving = (0..self.members.len()).filter(|&at| self.members[at].serving().is_some());
+        let serving = (0..sim.nodes.len()).filter(|&at| sim.nodes[at].serving().is_some());
         let serving: Vec<usize> = serving.collect();
         if !serving.is_empty() {
-            self.strong.clients.nodes[client] = *self.random.pick(&serving);
+            self.clients.nodes[client] = *sim.random.pick(&serving);
         }
-        self.strong.clients.nodes[client]
+        self.clients.nodes[client]
     }
 
-    /// Returns the invariant that this error violates, if the faults of the run cannot explain it.
-    fn violated_by(&self, error: &Error, must_succeed: bool) -> Option<u8> {
-        let has_disk_faults = self.members.iter().any(|member| member.may_fail);
-        match error {
-            Error::LeaseNotFound { .. } | Error::HistoryCompacted { .. } | Error::PinLost => None,
-            Error::DiskFull | Error::Storage { .. } if !has_disk_faults => Some(TRUE_OUTCOMES),
-            Error::DiskFull
-            | Error::Storage { .. }
-            | Error::NoLeader
-            | Error::Contended
-            | Error::Overloaded
-            | Error::TimedOut
-            | Error::OutcomeUnknown => must_succeed.then_some(LIVENESS),
-            _ => Some(TRUE_OUTCOMES),
-        }
-    }
-
-    pub(super) fn workload(&self) -> &Workload {
-        self.strong
-            .clients
+    pub(super) fn scripts(&self) -> &Workload {
+        self.clients
             .workload
             .as_ref()
             .expect("the clients have started")
+    }
+
+    pub(crate) fn end_request(
+        &mut self,
+        sim: &mut Sim,
+        id: ClientId,
+        outcome: Outcome,
+        delay: Moment,
+    ) {
+        self.end_request_as_of(sim, sim.queue.position(), id, outcome, delay);
+    }
+
+    fn end_request_as_of(
+        &mut self,
+        sim: &mut Sim,
+        position: u64,
+        id: ClientId,
+        outcome: Outcome,
+        delay: Moment,
+    ) {
+        if let Some(InFlight { client, .. }) = self.clients.requests.remove(&id) {
+            sim.log(|| format!("c{client} receives #{id}: {outcome:?}"));
+            sim.report.trace = (sim.report.trace.rotate_left(7) ^ sim.now).wrapping_add(id);
+            let outcome = Some(outcome);
+            let event = Event::Strong(StrongEvent(Step::Resume { client, outcome }));
+            sim.queue.push_as_of(position, sim.now + delay, event);
+        }
+    }
+}
+
+/// Returns the invariant that this error violates, if the faults of the run cannot explain it.
+fn violated_by(sim: &Sim, error: &Error, must_succeed: bool) -> Option<u8> {
+    let has_disk_faults = sim.nodes.iter().any(|member| member.may_fail);
+    match error {
+        Error::LeaseNotFound { .. } | Error::HistoryCompacted { .. } | Error::PinLost => None,
+        Error::DiskFull | Error::Storage { .. } if !has_disk_faults => Some(TRUE_OUTCOMES),
+        Error::DiskFull
+        | Error::Storage { .. }
+        | Error::NoLeader
+        | Error::Contended
+        | Error::Overloaded
+        | Error::TimedOut
+        | Error::OutcomeUnknown => must_succeed.then_some(LIVENESS),
+        _ => Some(TRUE_OUTCOMES),
     }
 }

@@ -7,49 +7,64 @@ use std::time::Duration;
 
 use ringwood_strong::driver::{Effect, Input, JobResult};
 use ringwood_strong::message::Frame;
+use ringwood_types::NodeId;
 
-use super::super::{Message, World};
-use super::Step;
+use super::{Step, schedule_strong};
 use crate::member::{StrongHost, Waiting};
 use crate::queue::Moment;
 use crate::strong::invariant::LIVENESS;
+use crate::world::state::Sim;
+use crate::world::state::nodes::Nodes;
+use crate::world::{Event, Message, World};
 
 /// The longest time for which an input waits for its turn.
 const TURN_DELAY_MAX: Moment = 300;
 /// The number of consecutive turns after which a driver that is still due counts as spinning.
 const SPINS_MAX: u32 = 1000;
 
-impl World {
+impl Sim {
     /// Gives an input to a node's driver, if the node is running.
-    pub(in crate::world) fn tell_driver(&mut self, member: usize, input: Input) {
-        if let Some(host) = self.host(member) {
+    pub(crate) fn driver_input(&mut self, member: usize, input: Input) {
+        if let Some(host) = self.nodes.host(member) {
             host.inputs.push(input);
             self.request_turn(member);
         }
     }
 
     /// Makes a node's driver run a turn soon, if the node has a driver.
-    pub(in crate::world) fn request_turn(&mut self, member: usize) {
-        if self.host(member).is_some() {
+    pub(crate) fn request_turn(&mut self, member: usize) {
+        if self.nodes.host(member).is_some() {
             let delay = self.random.below(TURN_DELAY_MAX);
             self.schedule_turn(member, self.now + delay);
         }
     }
 
-    pub(super) fn turn(&mut self, member: usize, life: u64) {
-        let (now, time) = (self.now, self.time());
-        let one = &self.members[member];
+    fn schedule_turn(&mut self, member: usize, at: Moment) {
+        let life = self.nodes[member].life;
+        if let Some(host) = self.nodes.host(member)
+            && host.next_turn.is_none_or(|next| at < next)
+        {
+            host.next_turn = Some(at);
+            self.queue.push(at, Event::DriverTurn { member, life });
+        }
+    }
+}
+
+impl World {
+    pub(crate) fn driver_turn(&mut self, member: usize, life: u64) {
+        let (now, time) = (self.sim.now, self.sim.time());
+        let one = &self.sim.nodes[member];
         let (is_same_process, paused_until) = (one.life == life, one.paused_until);
         let is_due = |host: &&mut StrongHost| is_same_process && host.next_turn == Some(now);
-        let Some(host) = self.host(member).filter(is_due) else {
+        let Some(host) = self.sim.nodes.host(member).filter(is_due) else {
             return;
         };
         host.next_turn = None;
         if paused_until > now {
-            return self.schedule_turn(member, paused_until);
+            return self.sim.schedule_turn(member, paused_until);
         }
-        self.members[member].show(now);
-        let StrongHost { strong, inputs, .. } = self.host(member).expect("it is running");
+        self.sim.nodes[member].show(now);
+        let StrongHost { strong, inputs, .. } = self.sim.nodes.host(member).expect("it is running");
         if strong.is_outdated(time) {
             strong.reconfigure(time);
         }
@@ -58,111 +73,118 @@ impl World {
             .drain(..)
             .for_each(|input| strong.handle(clocks, input));
         strong.turn(clocks);
-        while let Some(effect) = self.host(member).and_then(|host| host.strong.poll_effect()) {
+        while let Some(effect) = self
+            .sim
+            .nodes
+            .host(member)
+            .and_then(|host| host.strong.poll_effect())
+        {
             self.perform_strong(member, effect);
         }
-        self.after_turn(member);
-        self.schedule_timer(member);
-    }
-
-    /// Runs one of a node's waiting jobs. Jobs overtake each other, as on a thread pool.
-    pub(super) fn run_job(&mut self, member: usize, life: u64) {
-        let jobs = self.host(member).map_or(0, |host| host.jobs.len());
-        if self.members[member].life == life && jobs > 0 {
-            let index = self.random.index(jobs);
-            let job = self
-                .host(member)
-                .expect("it has jobs")
-                .jobs
-                .swap_remove(index);
-            let (delay, result) = (self.random.below(self.mix.disk_max), job.run());
-            self.schedule_strong(
-                delay,
-                Step::JobDone {
-                    member,
-                    life,
-                    result,
-                },
-            );
-        }
-    }
-
-    pub(super) fn finish_job(&mut self, member: usize, life: u64, result: JobResult) {
-        if self.members[member].life == life {
-            self.tell_driver(member, Input::JobDone(result));
-        }
+        self.strong.after_turn(&self.sim, member);
+        schedule_timer(&mut self.sim, member);
     }
 
     fn perform_strong(&mut self, member: usize, effect: Effect) {
+        let (sim, control) = (&mut self.sim, &mut self.control);
         match effect {
-            Effect::Reply { id, outcome } if self.mix.large => self.respond_to_large(id, outcome),
-            Effect::Reply { id, outcome } => self.respond(id, outcome),
-            Effect::Send(frame) => self.send_frame(member, frame),
+            Effect::Reply { id, outcome } if sim.mix.large => {
+                self.large.respond_to_large(sim, id, outcome)
+            }
+            Effect::Reply { id, outcome } => self.strong.respond(sim, id, outcome),
+            Effect::Send(frame) => send_frame(sim, member, frame),
             Effect::Write(ticket) => {
-                let now = self.now;
-                self.host(member).expect("it is running").writing_since = Some(now);
-                self.persist(member, ticket, Waiting::Strong);
+                let now = sim.now;
+                sim.nodes.host(member).expect("it is running").writing_since = Some(now);
+                sim.persist(member, ticket, Waiting::Strong);
             }
             Effect::Run(job) => {
-                self.host(member).expect("it is running").jobs.push(job);
-                let (delay, life) = (
-                    self.random.below(self.mix.disk_max),
-                    self.members[member].life,
-                );
-                self.schedule_strong(delay, Step::RunJob { member, life });
+                sim.nodes
+                    .host(member)
+                    .expect("it is running")
+                    .jobs
+                    .push(job);
+                let delay = sim.random.below(sim.mix.disk_max);
+                let life = sim.nodes[member].life;
+                schedule_strong(sim, delay, Step::RunJob { member, life });
             }
-            Effect::Propose(command) => self.propose_at(member, command, Duration::from_secs(1)),
+            Effect::Propose(command) => {
+                control.propose_at(sim, member, command, Duration::from_secs(1))
+            }
         }
     }
+}
 
-    pub(in crate::world) fn on_strong_written(
-        &mut self,
-        member: usize,
-        result: ringwood_lsm::Result<()>,
-    ) {
-        if let Some(host) = self.host(member) {
-            host.writing_since = None;
-        }
-        self.tell_driver(member, Input::Written(result));
-    }
-
-    fn send_frame(&mut self, member: usize, frame: Frame) {
-        let sender = self.members[member].up.as_ref().map(|up| up.cluster.id());
-        if let Some((sender, to)) = sender.zip(self.address(member, frame.to)) {
-            self.send(member, to, Message::Strong { sender, frame });
-        }
-    }
-
-    fn schedule_timer(&mut self, member: usize) {
-        let now = self.now;
-        let Some(host) = self.host(member) else {
-            return;
-        };
-        let deadline = host.strong.next_deadline().map(|time| time.micros());
-        host.spins = if deadline.is_some_and(|due| due <= now) {
-            host.spins + 1
-        } else {
-            0
-        };
-        if host.spins > SPINS_MAX {
-            let what = format!("the driver of n{member} is always due, at {deadline:?}");
-            self.broken.get_or_insert((LIVENESS, what));
-        } else if let Some(deadline) = deadline {
-            self.schedule_turn(member, deadline.max(now + 1));
-        }
-    }
-
-    fn schedule_turn(&mut self, member: usize, at: Moment) {
-        let life = self.members[member].life;
-        if let Some(host) = self.host(member)
-            && host.next_turn.is_none_or(|next| at < next)
-        {
-            host.next_turn = Some(at);
-            self.schedule_strong(at - self.now, Step::Turn { member, life });
-        }
-    }
-
+impl Nodes {
     fn host(&mut self, member: usize) -> Option<&mut StrongHost> {
-        self.members[member].up.as_mut()?.strong.as_mut()
+        self[member].up.as_mut()?.strong.as_mut()
+    }
+}
+
+/// Runs one of a node's waiting jobs. Jobs overtake each other, as on a thread pool.
+pub(super) fn run_job(sim: &mut Sim, member: usize, life: u64) {
+    let jobs = sim.nodes.host(member).map_or(0, |host| host.jobs.len());
+    if sim.nodes[member].life == life && jobs > 0 {
+        let index = sim.random.index(jobs);
+        let job = sim
+            .nodes
+            .host(member)
+            .expect("it has jobs")
+            .jobs
+            .swap_remove(index);
+        let (delay, result) = (sim.random.below(sim.mix.disk_max), job.run());
+        schedule_strong(sim, delay, Step::JobDone(member, life, result));
+    }
+}
+
+pub(super) fn finish_job(sim: &mut Sim, member: usize, life: u64, result: JobResult) {
+    if sim.nodes[member].life == life {
+        sim.driver_input(member, Input::JobDone(result));
+    }
+}
+
+pub(crate) fn on_strong_written(sim: &mut Sim, member: usize, result: ringwood_lsm::Result<()>) {
+    if let Some(host) = sim.nodes.host(member) {
+        host.writing_since = None;
+    }
+    sim.driver_input(member, Input::Written(result));
+}
+
+fn send_frame(sim: &mut Sim, member: usize, frame: Frame) {
+    let sender = sim.nodes[member].up.as_ref().map(|up| up.cluster.id());
+    if let Some((sender, to)) = sender.zip(sim.nodes.address(member, frame.to)) {
+        sim.send(member, to, Message::Strong { sender, frame });
+    }
+}
+
+fn schedule_timer(sim: &mut Sim, member: usize) {
+    let now = sim.now;
+    let Some(host) = sim.nodes.host(member) else {
+        return;
+    };
+    let deadline = host.strong.next_deadline().map(|time| time.micros());
+    host.spins = if deadline.is_some_and(|due| due <= now) {
+        host.spins + 1
+    } else {
+        0
+    };
+    if host.spins > SPINS_MAX {
+        let what = format!("the driver of n{member} is always due, at {deadline:?}");
+        sim.violate(LIVENESS, what);
+    } else if let Some(deadline) = deadline {
+        sim.schedule_turn(member, deadline.max(now + 1));
+    }
+}
+
+pub(crate) fn receive_frame(sim: &mut Sim, to: usize, from: NodeId, frame: Frame) {
+    // A connection's handshake refuses another node that has taken over the address.
+    if (sim.nodes[to].up.as_ref()).is_some_and(|up| up.cluster.id() == frame.to) {
+        let Frame { kind, payload, .. } = frame;
+        let input = Input::Frame {
+            from,
+            kind,
+            payload,
+        };
+        sim.driver_input(to, input);
     }
 }

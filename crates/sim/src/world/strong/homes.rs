@@ -9,12 +9,15 @@ use std::time::Duration;
 use ringwood_node::HomeChange;
 use ringwood_protocol::topology::{Group, Home};
 
-use super::super::World;
-use super::Step;
+use super::{Step, schedule_strong};
 use crate::mix::{RegionLoss, SITES};
 use crate::queue::{Moment, SECOND};
 use crate::strong::Broken;
 use crate::strong::invariant::LIVENESS;
+use crate::world::World;
+use crate::world::control::ControlPlane;
+use crate::world::faults::crash;
+use crate::world::state::Sim;
 
 /// The region that survives the failover. It has the majority of the metadata voters.
 const SURVIVING: usize = 0;
@@ -24,118 +27,125 @@ const LOST: usize = 1;
 const STOPPED_FOR: Moment = 12 * SECOND;
 
 impl World {
-    pub(in crate::world) fn foresee_switchover(&mut self) {
-        if let Some(every @ 1..) = self.mix.regions.map(|regions| regions.switchover_every) {
-            self.schedule_strong(self.random.below(2 * every), Step::SwitchHome);
-        }
-    }
-
-    /// Asks for a random home, which may be impossible or the present one.
-    pub(super) fn switch_home(&mut self) {
-        if !self.healing {
-            self.foresee_switchover();
-            let home = *self.random.pick(&[SITES[0], SITES[1], Home::ALL_NAME]);
-            self.request_home(home, false);
-        }
-    }
-
-    /// Returns whether a request to `member` must succeed although the WAN may be cut.
-    pub(super) fn is_safe_at_home(&self, member: usize) -> bool {
-        let is_quiet = (self.mix.regions)
-            .is_some_and(|regions| regions.only_wan_faults && regions.switchover_every == 0);
-        is_quiet && !self.healing && self.has_home(SITES[self.site(member)])
-    }
-
     /// Makes the second region the home, stops all its nodes, and fails over to the first region.
     pub(super) fn fail_over(&mut self) -> Result<(), Broken> {
         self.until_home(SITES[LOST], false)?;
-        self.until(Self::unsettled_copy)?;
-        let generations = |world: &Self| Vec::from_iter(world.groups().map(|one| one.generation));
+        self.until(|world| world.sim.nodes.unsettled_copy())?;
+        let generations =
+            |world: &Self| Vec::from_iter(shard_groups(&world.sim).map(|one| one.generation));
         let before = generations(self);
         // Faults are ignored while the cluster heals.
-        self.healing = false;
-        for member in 0..self.members.len() {
-            if self.site(member) == LOST {
-                self.crash(member, STOPPED_FOR);
+        self.sim.healing = false;
+        for member in 0..self.sim.nodes.len() {
+            if self.sim.site(member) == LOST {
+                crash(&mut self.sim, member, STOPPED_FOR);
             }
         }
-        self.healing = true;
-        let returns_at = self.now + STOPPED_FOR;
+        self.sim.healing = true;
+        let returns_at = self.sim.now + STOPPED_FOR;
         self.until_home(SITES[SURVIVING], true)?;
         let is_forced = (generations(self).iter().zip(&before)).all(|(now, before)| now > before);
-        if self.now >= returns_at || !is_forced {
+        if self.sim.now >= returns_at || !is_forced {
             let what = "the failover does not finish without the old home";
             return Err((LIVENESS, what.to_owned()));
         }
-        self.report.failovers += 1;
-        self.pass(returns_at - self.now)?;
+        self.sim.report.failovers += 1;
+        self.run_for(returns_at - self.sim.now)?;
         self.until_healed()?;
-        self.until(Self::unsettled_copy)
+        self.until(|world| world.sim.nodes.unsettled_copy())
     }
 
     /// Removes or recovers the second region, if the mix asks for that. After a recovery, the periodic
     /// `accept-loss` continues the shards.
     pub(super) fn lose_region_with_shards(&mut self) -> Result<(), Broken> {
-        let Some(loss) = self.mix.regions.and_then(|regions| regions.loss) else {
+        let Some(loss) = self.sim.mix.regions.and_then(|regions| regions.loss) else {
             return Ok(());
         };
-        self.expect_success(false);
-        if loss == RegionLoss::Removed && self.has_home(SITES[LOST]) {
+        self.strong.expect_success(false);
+        if loss == RegionLoss::Removed && has_home(&self.sim, SITES[LOST]) {
             self.until_home(SITES[SURVIVING], false)?;
         }
-        self.until(Self::unsettled_copy)?;
+        self.until(|world| world.sim.nodes.unsettled_copy())?;
         self.lose_region()?;
-        self.until(Self::unsettled_copy)
+        self.until(|world| world.sim.nodes.unsettled_copy())
     }
 
     /// Repeats the request for a home until all shards have their votes there.
     fn until_home(&mut self, name: &str, accept_loss: bool) -> Result<(), Broken> {
-        let deadline = self.now + super::PATIENCE;
-        while !self.has_home(name) || !self.groups().all(Group::is_settled) {
-            if self.now >= deadline {
+        let deadline = self.sim.now + super::PATIENCE;
+        while !has_home(&self.sim, name) || !shard_groups(&self.sim).all(Group::is_settled) {
+            if self.sim.now >= deadline {
                 return Err((LIVENESS, format!("the home does not move to {name}")));
             }
-            if !self.has_home(name) {
-                self.request_home(name, accept_loss);
+            if !has_home(&self.sim, name) {
+                request_home(&mut self.sim, &mut self.control, name, accept_loss);
             }
-            self.pass(SECOND / 2)?;
+            self.run_for(SECOND / 2)?;
         }
         Ok(())
     }
+}
 
-    /// Does what the service does for a request to change the home, on a random node.
-    fn request_home(&mut self, name: &str, accept_loss: bool) -> Option<()> {
-        let serving = (0..self.members.len()).filter(|&at| self.members[at].serving().is_some());
-        let serving = Some(Vec::from_iter(serving)).filter(|all| !all.is_empty())?;
-        let asked = *self.random.pick(&serving);
-        let is_linked = |at| !self.cut.contains(&(asked, at)) && !self.cut.contains(&(at, asked));
-        let report = |at: usize| {
-            let up = self.members[at].in_cluster().filter(|_| is_linked(at))?;
-            Some((up.cluster.id(), up.strong.as_ref()?.strong.report()?))
-        };
-        let reports: BTreeMap<_, _> = serving.into_iter().filter_map(report).collect();
-        let topology = self.members[asked].in_cluster()?.cluster.topology()?;
-        let change = HomeChange {
-            namespace: topology.groups().iter().next()?.id.namespace,
-            home: Home::named(name, topology.regions())?,
-            accept_loss,
-        };
-        topology.check_home(change.home).ok()?;
-        let command = change.command(topology, &reports).ok()?;
-        self.report.switchovers += u64::from(!accept_loss && !self.has_home(name));
-        self.tell(|| format!("the operator proposes {command:?} at n{asked}"));
-        self.propose_at(asked, command, Duration::from_secs(1));
-        Some(())
+pub(super) fn schedule_switchover(sim: &mut Sim) {
+    if let Some(every @ 1..) = sim.mix.regions.map(|regions| regions.switchover_every) {
+        schedule_strong(sim, sim.random.below(2 * every), Step::SwitchHome);
     }
+}
 
-    fn has_home(&self, name: &str) -> bool {
-        let home = self
-            .topology()
-            .and_then(|all| Home::named(name, all.regions()));
-        self.groups().all(|group| Some(group.region) == home)
+/// Asks for a random home, which may be impossible or the present one.
+pub(super) fn switch_home(sim: &mut Sim, control: &mut ControlPlane) {
+    if !sim.healing {
+        schedule_switchover(sim);
+        let home = *sim.random.pick(&[SITES[0], SITES[1], Home::ALL_NAME]);
+        request_home(sim, control, home, false);
     }
+}
 
-    fn groups(&self) -> impl Iterator<Item = &Group> {
-        (self.topology().into_iter()).flat_map(|topology| topology.groups().iter())
-    }
+/// Returns whether a request to `member` must succeed although the WAN may be cut.
+pub(super) fn is_safe_at_home(sim: &Sim, member: usize) -> bool {
+    let is_quiet = (sim.mix.regions)
+        .is_some_and(|regions| regions.only_wan_faults && regions.switchover_every == 0);
+    is_quiet && !sim.healing && has_home(sim, SITES[sim.site(member)])
+}
+
+/// Does what the service does for a request to change the home, on a random node.
+fn request_home(
+    sim: &mut Sim,
+    control: &mut ControlPlane,
+    name: &str,
+    accept_loss: bool,
+) -> Option<()> {
+    let serving = (0..sim.nodes.len()).filter(|&at| sim.nodes[at].serving().is_some());
+    let serving = Some(Vec::from_iter(serving)).filter(|all| !all.is_empty())?;
+    let asked = *sim.random.pick(&serving);
+    let is_linked = |at| sim.network.connects(asked, at);
+    let report = |at: usize| {
+        let up = sim.nodes[at].in_cluster().filter(|_| is_linked(at))?;
+        Some((up.cluster.id(), up.strong.as_ref()?.strong.report()?))
+    };
+    let reports: BTreeMap<_, _> = serving.into_iter().filter_map(report).collect();
+    let topology = sim.nodes[asked].in_cluster()?.cluster.topology()?;
+    let change = HomeChange {
+        namespace: topology.groups().iter().next()?.id.namespace,
+        home: Home::named(name, topology.regions())?,
+        accept_loss,
+    };
+    topology.check_home(change.home).ok()?;
+    let command = change.command(topology, &reports).ok()?;
+    sim.report.switchovers += u64::from(!accept_loss && !has_home(sim, name));
+    sim.log(|| format!("the operator proposes {command:?} at n{asked}"));
+    control.propose_at(sim, asked, command, Duration::from_secs(1));
+    Some(())
+}
+
+fn has_home(sim: &Sim, name: &str) -> bool {
+    let home = sim
+        .nodes
+        .topology()
+        .and_then(|all| Home::named(name, all.regions()));
+    shard_groups(sim).all(|group| Some(group.region) == home)
+}
+
+fn shard_groups(sim: &Sim) -> impl Iterator<Item = &Group> {
+    (sim.nodes.topology().into_iter()).flat_map(|topology| topology.groups().iter())
 }

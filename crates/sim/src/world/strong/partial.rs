@@ -7,11 +7,12 @@
 use ringwood_env::SeededRandom;
 use ringwood_protocol::raft::Role;
 
-use super::super::{Event, World};
 use crate::member::{Member, SlowSyncs};
 use crate::mix::PartialFault;
 use crate::queue::{MILLI, Moment, Queue, SECOND};
 use crate::strong::{ADAPTS_WITHIN, Broken};
+use crate::world::state::Sim;
+use crate::world::{Event, World};
 
 /// The length of the steady period before each fault.
 const HEALTHY_FOR: Moment = 3 * SECOND;
@@ -40,26 +41,29 @@ pub(super) struct Episode {
 /// periods to the clients.
 pub(super) fn run_episodes(world: &mut World, faults: &[PartialFault]) -> Result<(), Broken> {
     let pass_steadily = |world: &mut World, adapting: Moment, steady: Moment| {
-        let start = world.now + adapting;
-        world.workload().expect_progress(start..start + steady);
-        world.pass(adapting + steady)
+        let start = world.sim.now + adapting;
+        world
+            .strong
+            .scripts()
+            .expect_progress(start..start + steady);
+        world.run_for(adapting + steady)
     };
-    world.until(World::unsettled_group)?;
+    world.until(|world| world.sim.nodes.unsettled_group())?;
     pass_steadily(world, ADAPTS_WITHIN, HEALTHY_FOR)?;
-    let end = world.now + world.mix.faults_for;
-    while world.now < end && !faults.is_empty() {
-        let fault = *world.random.pick(faults);
+    let end = world.sim.now + world.sim.mix.faults_for;
+    while world.sim.now < end && !faults.is_empty() {
+        let fault = *world.sim.random.pick(faults);
         let mut adapting = ADAPTS_WITHIN;
         if fault.changes_clock() {
-            world.lifetimes.skew = world.mix.skew_ms_max * MILLI + TOLERATED_SKEW;
+            world.sim.lifetimes.skew = world.sim.mix.skew_ms_max * MILLI + TOLERATED_SKEW;
         }
         if fault == PartialFault::RestartAhead {
             adapting += RESTART_MAX;
             // Two clocks that disagree form no majority, so a new TTL starts at the later time.
-            world.workload().allow_late_expiry();
+            world.strong.scripts().allow_late_expiry();
         }
-        if let Some(episode) = Episode::draw(world, fault, adapting + SICK_FOR) {
-            episode.start(world);
+        if let Some(episode) = Episode::draw(&world.sim, fault, adapting + SICK_FOR) {
+            episode.start(&mut world.sim);
         }
         pass_steadily(world, adapting, SICK_FOR)?;
         pass_steadily(world, ADAPTS_WITHIN, HEALTHY_FOR)?;
@@ -69,13 +73,13 @@ pub(super) fn run_episodes(world: &mut World, faults: &[PartialFault]) -> Result
 
 impl Episode {
     /// Chooses a leader and another running node, if there are any, and makes one of them the victim.
-    pub(super) fn draw(world: &World, fault: PartialFault, lasts: Moment) -> Option<Self> {
-        let pick = |all: Vec<usize>| (!all.is_empty()).then(|| *world.random.pick(&all));
-        let leaders = (world.copies()).filter(|copy| copy.status.role == Some(Role::Leader));
+    pub(super) fn draw(sim: &Sim, fault: PartialFault, lasts: Moment) -> Option<Self> {
+        let pick = |all: Vec<usize>| (!all.is_empty()).then(|| *sim.random.pick(&all));
+        let leaders = (sim.nodes.copies()).filter(|copy| copy.status.role == Some(Role::Leader));
         let leader = pick(leaders.map(|copy| copy.member).collect())?;
-        let running = (0..world.members.len()).filter(|&at| world.members[at].is_up());
+        let running = (0..sim.nodes.len()).filter(|&at| sim.nodes[at].is_up());
         let peer = pick(running.filter(|&at| at != leader).collect())?;
-        let (victim, other) = *world.random.pick(&[(leader, peer), (peer, leader)]);
+        let (victim, other) = *sim.random.pick(&[(leader, peer), (peer, leader)]);
         Some(Self {
             fault,
             victim,
@@ -85,11 +89,11 @@ impl Episode {
     }
 
     /// Begins the fault, which ends by itself.
-    pub(super) fn start(self, world: &mut World) {
-        world.tell(|| format!("a partial fault begins: {self:?}"));
-        world.report.partial_faults += 1;
-        let victim = &mut world.members[self.victim];
-        self.inject(victim, &mut world.queue, &world.random, world.now);
+    pub(super) fn start(self, sim: &mut Sim) {
+        sim.log(|| format!("a partial fault begins: {self:?}"));
+        sim.report.partial_faults += 1;
+        let victim = &mut sim.nodes[self.victim];
+        self.inject(victim, &mut sim.queue, &sim.random, sim.now);
     }
 
     fn inject(

@@ -4,13 +4,16 @@
 use std::collections::BTreeMap;
 
 use ringwood_protocol::raft::Role;
-use ringwood_protocol::topology::{self, Generation, GroupId};
+use ringwood_protocol::topology;
+use ringwood_protocol::topology::{Generation, GroupId};
 use ringwood_strong::group::{CopyState, Group, Status};
 use ringwood_strong::model::Revision;
 
-use super::super::World;
+use super::{Strong, strong_mix};
 use crate::queue::{Moment, SECOND};
 use crate::strong::invariant::{EQUAL_REPLICAS, LIVENESS};
+use crate::world::state::Sim;
+use crate::world::state::nodes::Nodes;
 
 /// A leader whose disk has not completed a write for this long must have stepped down.
 const STALL_MAX: Moment = 3 * SECOND;
@@ -36,41 +39,15 @@ pub(super) struct Replica<'a> {
     pub(super) status: Status,
 }
 
-impl World {
+impl Nodes {
     /// Returns the copies on all running nodes.
     pub(super) fn copies(&self) -> impl Iterator<Item = Replica<'_>> {
-        (0..self.members.len()).flat_map(|member| self.copies_on(member))
-    }
-
-    pub(super) fn inspect(&mut self) {
-        (0..self.members.len()).for_each(|member| self.inspect_member(member));
-    }
-
-    /// Inspects a node after its turn, if the run asks for that, and logs the changes of its copies.
-    pub(super) fn after_turn(&mut self, member: usize) {
-        if self.strong_mix().compares_every_turn {
-            self.inspect_member(member);
-        }
-        if self.story.is_some() {
-            let lines = self
-                .copies_on(member)
-                .map(|copy| (copy.id, self.describe(&copy.status)));
-            for (id, line) in lines.collect::<Vec<_>>() {
-                let logged = self
-                    .strong
-                    .observations
-                    .logged
-                    .insert((id, member), line.clone());
-                if logged.as_ref() != Some(&line) {
-                    self.tell(|| format!("shard {} on n{member}: {line}", id.shard));
-                }
-            }
-        }
+        (0..self.len()).flat_map(|member| self.copies_on(member))
     }
 
     /// Describes a group whose voters are not the replicas of its home partition, or one of whose
     /// voters or learners has no working copy.
-    pub(in crate::world) fn unsettled_group(&self) -> Option<String> {
+    pub(crate) fn unsettled_group(&self) -> Option<String> {
         let groups = self.topology()?.groups().iter();
         let mut unsettled = groups.filter(|group| {
             let running = self
@@ -107,53 +84,8 @@ impl World {
         Some(self.describe_group(self.topology()?.groups().get(copy.id)?, "does not rest"))
     }
 
-    fn inspect_member(&mut self, member: usize) {
-        let mut observations = std::mem::take(&mut self.strong.observations);
-        let violation = self.copies_on(member).find_map(|copy| {
-            let differs = self.compare(&copy, &mut observations);
-            let differs = differs.or_else(|| observations.second_leader(&copy));
-            let differs = differs.map(|what| (EQUAL_REPLICAS, what));
-            differs.or_else(|| Some((LIVENESS, self.stalled_leader(&copy)?)))
-        });
-        self.strong.observations = observations;
-        self.broken = self.broken.take().or(violation);
-    }
-
-    /// Compares a copy's state with that of any copy that had applied the same revision.
-    fn compare(&self, copy: &Replica<'_>, observations: &mut Observations) -> Option<String> {
-        let (member, id, applied) = (copy.member, copy.id, copy.status.applied);
-        let position = (self.members[member].life, applied);
-        if copy.status.state != CopyState::Running
-            || observations.compared.insert((id, member), position) == Some(position)
-        {
-            return None;
-        }
-        let digest = self.members[member].unless_faulty(copy.group.digest()?)?;
-        let (first, other) = *observations
-            .digests
-            .entry((id, applied))
-            .or_insert((digest, member));
-        (first != digest)
-            .then(|| format!("{id} differs on n{member} and n{other} at revision {applied}"))
-    }
-
-    fn stalled_leader(&self, copy: &Replica<'_>) -> Option<String> {
-        let member = &self.members[copy.member];
-        let writing_since = member.up.as_ref()?.strong.as_ref()?.writing_since?;
-        let is_stalled = writing_since.max(member.paused_until) + STALL_MAX < self.now;
-        let leads_others = copy.status.role == Some(Role::Leader) && copy.status.voters.len() > 1;
-        (is_stalled && leads_others && !self.healing).then(|| {
-            format!(
-                "n{} leads {} with a disk that stalls since {writing_since}",
-                copy.member, copy.id
-            )
-        })
-    }
-
     fn copies_on(&self, member: usize) -> impl Iterator<Item = Replica<'_>> {
-        let hosts = self.members[member]
-            .in_cluster()
-            .and_then(|up| up.strong.as_ref());
+        let hosts = self[member].in_cluster().and_then(|up| up.strong.as_ref());
         let groups = hosts
             .into_iter()
             .flat_map(|host| host.strong.driver().groups());
@@ -219,6 +151,76 @@ impl World {
             members.iter().map(name).collect::<Vec<_>>().join(" ")
         )
     }
+}
+
+impl Strong {
+    pub(super) fn inspect(&mut self, sim: &Sim) {
+        (0..sim.nodes.len()).for_each(|member| self.inspect_member(sim, member));
+    }
+
+    /// Inspects a node after its turn, if the run asks for that, and logs the changes of its copies.
+    pub(super) fn after_turn(&mut self, sim: &Sim, member: usize) {
+        if strong_mix(sim).compares_every_turn {
+            self.inspect_member(sim, member);
+        }
+        if sim.story.is_some() {
+            let lines = sim
+                .nodes
+                .copies_on(member)
+                .map(|copy| (copy.id, sim.nodes.describe(&copy.status)));
+            for (id, line) in lines.collect::<Vec<_>>() {
+                let logged = self.observations.logged.insert((id, member), line.clone());
+                if logged.as_ref() != Some(&line) {
+                    sim.log(|| format!("shard {} on n{member}: {line}", id.shard));
+                }
+            }
+        }
+    }
+
+    fn inspect_member(&mut self, sim: &Sim, member: usize) {
+        let observations = &mut self.observations;
+        let violation = sim.nodes.copies_on(member).find_map(|copy| {
+            let differs = compare(sim, &copy, observations);
+            let differs = differs.or_else(|| observations.second_leader(&copy));
+            let differs = differs.map(|what| (EQUAL_REPLICAS, what));
+            differs.or_else(|| Some((LIVENESS, stalled_leader(sim, &copy)?)))
+        });
+
+        if let Some((invariant, what)) = violation {
+            sim.violate(invariant, what);
+        }
+    }
+}
+
+/// Compares a copy's state with that of any copy that had applied the same revision.
+fn compare(sim: &Sim, copy: &Replica<'_>, observations: &mut Observations) -> Option<String> {
+    let (member, id, applied) = (copy.member, copy.id, copy.status.applied);
+    let position = (sim.nodes[member].life, applied);
+    if copy.status.state != CopyState::Running
+        || observations.compared.insert((id, member), position) == Some(position)
+    {
+        return None;
+    }
+    let digest = sim.nodes[member].unless_faulty(copy.group.digest()?)?;
+    let (first, other) = *observations
+        .digests
+        .entry((id, applied))
+        .or_insert((digest, member));
+    (first != digest)
+        .then(|| format!("{id} differs on n{member} and n{other} at revision {applied}"))
+}
+
+fn stalled_leader(sim: &Sim, copy: &Replica<'_>) -> Option<String> {
+    let member = &sim.nodes[copy.member];
+    let writing_since = member.up.as_ref()?.strong.as_ref()?.writing_since?;
+    let is_stalled = writing_since.max(member.paused_until) + STALL_MAX < sim.now;
+    let leads_others = copy.status.role == Some(Role::Leader) && copy.status.voters.len() > 1;
+    (is_stalled && leads_others && !sim.healing).then(|| {
+        format!(
+            "n{} leads {} with a disk that stalls since {writing_since}",
+            copy.member, copy.id
+        )
+    })
 }
 
 fn copies_wanted(group: &topology::Group) -> usize {

@@ -13,9 +13,9 @@ use ringwood_strong::format::{STATE_KEYSPACE, Slot, Table, decode_record};
 use ringwood_strong::model::{CollectionId, Usage};
 use ringwood_wire::{Encoded, Reader};
 
-use super::super::World;
 use crate::strong::Broken;
 use crate::strong::invariant::EQUAL_REPLICAS;
+use crate::world::state::Sim;
 
 /// What the rows of one copy claim, and what they add up to.
 #[derive(Debug, Default)]
@@ -28,21 +28,19 @@ struct Totals {
     found: BTreeMap<CollectionId, u64>,
 }
 
-impl World {
-    /// Checks that every element row has a head, and that all sizes are exact.
-    pub(super) fn check_rows(&self) -> Result<(), Broken> {
-        for (at, member) in self.members.iter().enumerate() {
-            let copies = member.serving().map(totals);
-            let copies = copies.and_then(|copies| member.unless_faulty(copies));
-            for (slot, totals) in copies.unwrap_or_default() {
-                if totals.usage != totals.stored_usage || totals.claimed != totals.found {
-                    let what = format!("the rows of slot {slot} on n{at} disagree: {totals:?}");
-                    return Err((EQUAL_REPLICAS, what));
-                }
+/// Checks that every element row has a head, and that all sizes are exact.
+pub(super) fn check_rows(sim: &Sim) -> Result<(), Broken> {
+    for (at, member) in sim.nodes.iter().enumerate() {
+        let copies = member.serving().map(totals);
+        let copies = copies.and_then(|copies| member.unless_faulty(copies));
+        for (slot, totals) in copies.unwrap_or_default() {
+            if totals.usage != totals.stored_usage || totals.claimed != totals.found {
+                let what = format!("the rows of slot {slot} on n{at} disagree: {totals:?}");
+                return Err((EQUAL_REPLICAS, what));
             }
         }
-        Ok(())
     }
+    Ok(())
 }
 
 fn totals(node: &Node) -> ringwood_lsm::Result<BTreeMap<Slot, Totals>> {

@@ -4,107 +4,101 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_node::{Node, PeerRequest, WriteGroup};
+use ringwood_protocol::topology;
 use ringwood_protocol::topology::{
-    self, AutoRebalance, NodeRole, NodeState, Partition, Plan, RegionId, Topology, majority,
+    AutoRebalance, NodeRole, NodeState, Partition, Plan, RegionId, Topology, majority,
 };
 use ringwood_types::{Epoch, NodeId, PartitionId, Routing};
 
-use super::{NAMESPACE, World};
-use crate::layout::{self, Checked};
+use crate::layout;
+use crate::layout::Checked;
 use crate::member::Member;
 use crate::queue::MILLI;
+use crate::strong::Broken;
+use crate::world::NAMESPACE;
+use crate::world::state::Sim;
 
 /// The topologies committed so far.
 #[derive(Default)]
-pub(super) struct Epochs {
+pub(crate) struct Epochs {
     last: Option<Topology>,
+    pub(crate) changes: Changes,
     /// The replicas of each partition in each serving region.
     partitions: BTreeMap<(PartitionId, RegionId, Epoch), Partition>,
     /// Whether replicas have had a reason to move: an operator command or a permanent failure.
-    pub(super) may_move: bool,
+    pub(crate) may_move: bool,
     /// The nodes that the operator marks permanently failed.
-    pub(super) by_operator: BTreeSet<NodeId>,
+    pub(crate) by_operator: BTreeSet<NodeId>,
 }
 
-impl World {
+/// The changes that the checker has observed, until the control plane records them.
+#[derive(Default)]
+pub(crate) struct Changes {
+    pub(crate) given_up: u64,
+    pub(crate) returned: u64,
+    pub(crate) has_move: bool,
+}
+
+impl Epochs {
     /// Checks the topology of member `at`, if it is newer than the last one checked.
-    pub(super) fn check_decided(&mut self, at: usize) {
-        let known = self.members[at]
+    pub(crate) fn check_committed(&mut self, sim: &Sim, at: usize) {
+        let known = sim.nodes[at]
             .in_cluster()
             .and_then(|up| up.cluster.topology());
-        let last = self.epochs.last.as_ref().map(Topology::epoch);
+        let last = self.last.as_ref().map(Topology::epoch);
         let Some(topology) = known.filter(|known| Some(known.epoch()) > last).cloned() else {
             return;
         };
-        let before = self.epochs.last.take().unwrap_or_else(|| topology.clone());
-        self.epochs.may_move |= self.began > 0 && topology.auto_rebalance() == AutoRebalance::Due;
+        let before = self.last.take().unwrap_or_else(|| topology.clone());
+        self.may_move |= sim.began > 0 && topology.auto_rebalance() == AutoRebalance::Due;
         let checked = topology
             .check()
             .map_err(|broken| (broken.invariant, broken.to_string()));
         let checked = checked
-            .and_then(|()| self.check_nodes(&before, &topology))
-            .and_then(|()| self.check_coordinators(at, &topology))
-            .and_then(|()| self.check_partitions(&before, &topology));
+            .and_then(|()| self.check_nodes(sim, &before, &topology))
+            .and_then(|()| check_coordinators(sim, at, &topology))
+            .and_then(|()| self.check_partitions(sim, &before, &topology));
         if let Err((invariant, what)) = checked {
             let what = format!("in {:?}: {what}", topology.epoch());
-            self.broken.get_or_insert((invariant, what));
+            sim.violate(invariant, what);
         }
-        self.epochs.last = Some(topology);
+        self.last = Some(topology);
     }
 
     /// Invariant 20: node states follow legal transitions, and no node is automatically marked
     /// permanently failed before the threshold can have passed.
-    fn check_nodes(&mut self, before: &Topology, after: &Topology) -> Result<(), (u8, String)> {
+    fn check_nodes(
+        &mut self,
+        sim: &Sim,
+        before: &Topology,
+        after: &Topology,
+    ) -> Result<(), Broken> {
         for was in before.nodes() {
             let is = after.node(was.id).map(|node| node.state);
             let told = |(invariant, what)| (invariant, format!("{what}: {was:?} is {is:?}"));
             layout::check_edge(was.state, is).map_err(told)?;
             let is_given_up = was.state.is_active()
                 && matches!(is, Some(NodeState::PermanentlyFailed | NodeState::Removing));
-            if is_given_up && !self.epochs.by_operator.contains(&was.id) {
-                self.report.given_up += 1;
-                self.epochs.may_move = true;
-                if self.now < self.began + after.settings().permanent_failure_threshold_ms * MILLI {
-                    return Err(told((20, "it is given up too early")));
+            if is_given_up && !self.by_operator.contains(&was.id) {
+                self.changes.given_up += 1;
+                self.may_move = true;
+                if sim.now < sim.began + after.settings().permanent_failure_threshold_ms * MILLI {
+                    return Err(told((20, "a node is marked failed too early")));
                 }
             }
             let is_back =
                 was.state == NodeState::PermanentlyFailed && is == Some(NodeState::Joined);
-            self.report.returned += u64::from(is_back);
+            self.changes.returned += u64::from(is_back);
         }
         Ok(())
-    }
-
-    /// Invariant 6: no coordinator-only node is a replica or, as member `at` sees it, a voter.
-    fn check_coordinators(&self, at: usize, topology: &Topology) -> Result<(), (u8, String)> {
-        let is_coordinator = |node: &&topology::Node| node.role() == NodeRole::Coordinator;
-        for node in topology.nodes().filter(is_coordinator) {
-            let partitions = topology.partitions().iter();
-            let mut replicas = partitions.flat_map(Partition::members);
-            let mut up = self.members[at].up.iter();
-            if replicas.any(|one| one.node == node.id)
-                || up.any(|up| up.cluster.status().members.voters().contains(&node.id))
-            {
-                return Err((6, format!("the coordinator {node:?} is a replica or votes")));
-            }
-        }
-        Ok(())
-    }
-
-    /// Invariant 6: with automatic rebalancing, every node of a new cluster has its share.
-    pub(super) fn check_balanced(&self) -> Result<(), (u8, String)> {
-        let topology = self.topology().filter(|_| self.mix.auto_rebalance);
-        match topology.map(Plan::balance).filter(|plan| !plan.is_empty()) {
-            Some(plan) => Err((6, format!("the new cluster still needs {plan:?}"))),
-            None => Ok(()),
-        }
     }
 
     fn check_partitions(
         &mut self,
+        sim: &Sim,
         before: &Topology,
         after: &Topology,
-    ) -> Result<(), (u8, String)> {
+    ) -> Result<(), Broken> {
         let pairs = before.partitions().iter().zip(after.partitions());
         for (id, (was, is)) in after.ring().partitions().iter().zip(pairs) {
             let told = |(invariant, what)| {
@@ -120,13 +114,13 @@ impl World {
                 if before.regions().serving().any(|one| one.id == region) {
                     layout::check_step(&in_region(after, region, was), &local).map_err(told)?;
                 }
-                (self.epochs.partitions).insert((id, region, is.epoch), local.clone());
-                self.check_alive(id, region, &local).map_err(told)?;
+                (self.partitions).insert((id, region, is.epoch), local.clone());
+                self.check_alive(sim, id, region, &local).map_err(told)?;
             }
-            if self.began > 0 && is.transition.is_some() {
-                self.upset();
-                if !self.epochs.may_move {
-                    return Err(told((20, "it moves, and nobody was given up")));
+            if sim.began > 0 && is.transition.is_some() {
+                self.changes.has_move = true;
+                if !self.may_move {
+                    return Err(told((20, "a replica moves although no node has failed")));
                 }
             }
         }
@@ -135,12 +129,18 @@ impl World {
 
     /// Invariant 2: the quorums of every live epoch intersect those of the latest. An earlier epoch
     /// is live while a quorum of its read set has applied no later one.
-    fn check_alive(&self, id: PartitionId, region: RegionId, latest: &Partition) -> Checked {
+    fn check_alive(
+        &self,
+        sim: &Sim,
+        id: PartitionId,
+        region: RegionId,
+        latest: &Partition,
+    ) -> Checked {
         let applied = |node: &Node| Some((node.identity().node, node.view()?.replicas(id).epoch()));
-        let nodes = self.members.iter().filter_map(Member::serving);
+        let nodes = sim.nodes.iter().filter_map(Member::serving);
         let applied: BTreeMap<NodeId, Epoch> = nodes.filter_map(applied).collect();
         for &epoch in applied.values() {
-            let Some(earlier) = self.epochs.partitions.get(&(id, region, epoch)) else {
+            let Some(earlier) = self.partitions.get(&(id, region, epoch)) else {
                 continue;
             };
             let read = earlier.read_set();
@@ -152,38 +152,52 @@ impl World {
         }
         Ok(())
     }
+}
 
-    /// Invariant 6: a rebalance plan leaves no avoidable shortage of replicas or zones.
-    pub(super) fn check_plan(&mut self, topology: &Topology, plan: &Plan) {
-        let is_lost = |state| matches!(state, NodeState::PermanentlyFailed | NodeState::Removing);
-        if topology.nodes().any(|node| is_lost(node.state)) {
-            return; // the plan leaves a failed node's replicas in place
+/// Invariant 6: no coordinator-only node is a replica or, as member `at` sees it, a voter.
+fn check_coordinators(sim: &Sim, at: usize, topology: &Topology) -> Result<(), Broken> {
+    let is_coordinator = |node: &&topology::Node| node.role() == NodeRole::Coordinator;
+    for node in topology.nodes().filter(is_coordinator) {
+        let partitions = topology.partitions().iter();
+        let mut replicas = partitions.flat_map(Partition::members);
+        let mut up = sim.nodes[at].up.iter();
+        if replicas.any(|one| one.node == node.id)
+            || up.any(|up| up.cluster.status().members.voters().contains(&node.id))
+        {
+            return Err((6, format!("the coordinator {node:?} is a replica or votes")));
         }
-        let ids = topology.ring().partitions().iter();
-        for (id, at) in ids.zip(topology.partitions()) {
-            let wanted = plan.wanted.iter().find(|one| one.partition == id);
-            let nodes = wanted.map_or_else(|| at.intended(), |one| one.nodes.clone());
-            for region in topology.regions().with_replicas() {
-                let all = zones(topology, region.id, topology.nodes().map(|node| node.id));
-                let wants = usize::from(region.replicas).min(all.len());
-                let held = zones(topology, region.id, nodes.iter().copied());
-                if layout::check_flags(&held, wants, distinct(&all), &[]).is_err() {
-                    let what = format!("partition {id} is planned for {held:?}, of {all:?}");
-                    self.broken.get_or_insert((6, what));
-                }
+    }
+    Ok(())
+}
+
+/// Invariant 6: with automatic rebalancing, every node of a new cluster has its share.
+pub(crate) fn check_balanced(sim: &Sim) -> Result<(), Broken> {
+    let topology = sim.nodes.topology().filter(|_| sim.mix.auto_rebalance);
+    match topology.map(Plan::balance).filter(|plan| !plan.is_empty()) {
+        Some(plan) => Err((6, format!("the new cluster still needs {plan:?}"))),
+        None => Ok(()),
+    }
+}
+
+/// Invariant 6: a rebalance plan leaves no avoidable shortage of replicas or zones.
+pub(crate) fn check_plan(sim: &Sim, topology: &Topology, plan: &Plan) {
+    let is_lost = |state| matches!(state, NodeState::PermanentlyFailed | NodeState::Removing);
+    if topology.nodes().any(|node| is_lost(node.state)) {
+        return; // the plan leaves a failed node's replicas in place
+    }
+    let ids = topology.ring().partitions().iter();
+    for (id, at) in ids.zip(topology.partitions()) {
+        let wanted = plan.wanted.iter().find(|one| one.partition == id);
+        let nodes = wanted.map_or_else(|| at.intended(), |one| one.nodes.clone());
+        for region in topology.regions().with_replicas() {
+            let all = zones(topology, region.id, topology.nodes().map(|node| node.id));
+            let wants = usize::from(region.replicas).min(all.len());
+            let held = zones(topology, region.id, nodes.iter().copied());
+            if layout::check_flags(&held, wants, distinct(&all), &[]).is_err() {
+                let what = format!("partition {id} is planned for {held:?}, of {all:?}");
+                sim.violate(6, what);
             }
         }
-    }
-
-    /// Records that the data on a disk is lost.
-    pub(super) fn lose_disk(&mut self) {
-        self.promises.has_lost_disk = true;
-        self.upset();
-    }
-
-    /// Records that, from this time on, writes held by fewer replicas than a quorum may be lost.
-    fn upset(&mut self) {
-        self.promises.first_upset.get_or_insert(self.now);
     }
 }
 
@@ -231,7 +245,7 @@ fn distinct(zones: &[&str]) -> usize {
 
 /// Invariant 3: whether a request has an earlier epoch than the node has applied. Covers write
 /// groups and keys of the default namespace.
-pub(super) fn is_fenced(node: &Node, request: &PeerRequest) -> bool {
+pub(crate) fn is_fenced(node: &Node, request: &PeerRequest) -> bool {
     node.view().is_some_and(|view| match request {
         PeerRequest::Key(asked) => {
             let (_, replicas) = view.route(&asked.key, Routing::WholeKey);

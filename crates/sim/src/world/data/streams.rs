@@ -12,18 +12,20 @@ use ringwood_node::{
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::NodeId;
 
-use super::epochs::is_fenced;
+use super::DataPlane;
 use super::lanes::{LaneId, call_id};
-use super::{CALL_PATIENCE, Event, Message, OLD_PEER, World};
 use crate::member::{CallId, Waiting};
 use crate::mix::Aim;
+use crate::world::checks::epochs::is_fenced;
+use crate::world::state::Sim;
+use crate::world::{CALL_TIMEOUT, Event, Message, OLD_PEER};
 
 /// The indexes of the sending and the receiving member.
 type Link = (usize, usize);
 
 /// The batches in flight. They have numbers that are unique within a run.
 #[derive(Default)]
-pub(super) struct Streams {
+pub(crate) struct Streams {
     /// The batches whose senders await a response.
     sent: BTreeMap<u64, (LaneId, NodeId, SentBatch<ReplicaCall>)>,
     /// The batches that replicas are executing.
@@ -41,7 +43,7 @@ struct Received {
 
 /// A frame of a stream, with the number of its batch.
 #[derive(Clone)]
-pub(super) enum StreamMessage {
+pub(crate) enum StreamMessage {
     /// The sender's index and the calls are for the checks only.
     Requests(u64, usize, Vec<CallId>, RequestBatch),
     Replies(u64, ReplyBatch),
@@ -49,52 +51,59 @@ pub(super) enum StreamMessage {
 
 impl Streams {
     /// Drops the state of a member that has stopped.
-    pub(super) fn drop_member(&mut self, member: usize) {
+    pub(crate) fn drop_member(&mut self, member: usize) {
         self.sent.retain(|_, (lane, ..)| lane.0 != member);
         self.received.retain(|_, batch| batch.link.1 != member);
     }
 }
 
-impl World {
-    pub(super) fn on_stream_message(&mut self, at: usize, message: StreamMessage) {
+impl DataPlane {
+    pub(crate) fn on_stream_message(&mut self, sim: &mut Sim, at: usize, message: StreamMessage) {
         match message {
             StreamMessage::Requests(number, from, calls, requests) => {
-                self.serve_batch(number, (from, at), calls, requests);
+                self.serve_batch(sim, number, (from, at), calls, requests);
             }
             StreamMessage::Replies(number, replies) => {
-                if let Some(node) = self.node(at) {
-                    self.end_batch(number, Ok(node.replica().unwrap_batch(replies)));
+                if let Some(node) = sim.node(at) {
+                    self.end_batch(sim, number, Ok(node.replica().unwrap_batch(replies)));
                 }
             }
         }
     }
 
-    pub(super) fn send_batch(&mut self, lane: LaneId, to: NodeId, batch: SentBatch<ReplicaCall>) {
+    pub(super) fn send_batch(
+        &mut self,
+        sim: &mut Sim,
+        lane: LaneId,
+        to: NodeId,
+        batch: SentBatch<ReplicaCall>,
+    ) {
         let calls: Vec<_> = batch.senders().iter().map(call_id).collect();
         let requests = batch.requests().clone();
         self.streams.last_number += 1;
         let number = self.streams.last_number;
         self.streams.sent.insert(number, (lane, to, batch));
-        let to = self.address(lane.0, to);
-        let Some(to) = to.filter(|&to| self.mix.streams && to != OLD_PEER) else {
-            return self.end_batch(number, Err(Failure::Refused));
+        let to = sim.nodes.address(lane.0, to);
+        let Some(to) = to.filter(|&to| sim.mix.streams && to != OLD_PEER) else {
+            return self.end_batch(sim, number, Err(Failure::Refused));
         };
         if calls.len() > 1 {
-            self.report.batched += calls.len() as u64;
+            sim.report.batched += calls.len() as u64;
         }
-        let patience = match !self.healing && self.random.chance(self.mix.drop / 4.0) {
-            true => self.delay(),
-            false => CALL_PATIENCE,
+        let patience = match !sim.healing && sim.random.chance(sim.mix.drop / 4.0) {
+            true => sim.delay(),
+            false => CALL_TIMEOUT,
         };
-        let unanswered = Event::BatchUnanswered(number);
-        self.queue.push(self.now + patience, unanswered);
+        let unanswered = Event::BatchTimeout(number);
+        sim.schedule(patience, unanswered);
         let message = StreamMessage::Requests(number, lane.0, calls, requests);
-        self.send(lane.0, to, Message::Stream(message));
+        sim.send(lane.0, to, Message::Stream(message));
     }
 
     /// Passes the result of a batch to the lane that sent it.
-    pub(super) fn end_batch(
+    pub(crate) fn end_batch(
         &mut self,
+        sim: &mut Sim,
         number: u64,
         result: Result<Vec<Option<PeerReply>>, Failure>,
     ) {
@@ -106,7 +115,8 @@ impl World {
                 self.calls.remove(&call_id(call));
             }
         }
-        self.tell_lane(
+        self.lane_input(
+            sim,
             lane,
             LaneInput::Batch {
                 from,
@@ -116,19 +126,26 @@ impl World {
         );
     }
 
-    fn serve_batch(&mut self, number: u64, link: Link, calls: Vec<CallId>, batch: RequestBatch) {
+    fn serve_batch(
+        &mut self,
+        sim: &mut Sim,
+        number: u64,
+        link: Link,
+        calls: Vec<CallId>,
+        batch: RequestBatch,
+    ) {
         let (from, at) = link;
-        let Some(node) = self.node(at) else { return };
+        let Some(node) = sim.node(at) else { return };
         let fenced: Vec<_> = batch.0.iter().map(|one| is_fenced(&node, one)).collect();
         let mut execution = node.replica().serve_batch(node.now(), batch);
         for ((&call, reply), is_fenced) in calls.iter().zip(execution.replies()).zip(fenced) {
             if is_fenced && matches!(reply, Some(PeerReply::Minted(_) | PeerReply::Stored(_))) {
                 let what = format!("n{at} answers {reply:?} for an earlier epoch");
-                self.broken.get_or_insert((3, what));
+                sim.violate(3, what);
             }
             if let Some(PeerReply::Minted(version)) = *reply {
-                self.minted(at, call, version);
-                self.aim_crash(Aim::CrashBeforeSync, at);
+                self.record_minted(sim, at, call, version);
+                sim.aim_crash(Aim::CrashBeforeSync, at);
             }
         }
         let deferred = execution.take_deferred();
@@ -141,15 +158,16 @@ impl World {
         };
         self.streams.received.insert(number, received);
         for (index, serving) in deferred {
-            self.serving(at, from, calls[index], serving);
+            self.continue_execution(sim, at, from, calls[index], serving);
         }
-        self.finish_batch(at, number);
+        self.finish_batch(sim, at, number);
     }
 
     /// Adds the response to a deferred request to its batch. Returns the response if the request
     /// came alone.
     pub(super) fn complete_in_batch(
         &mut self,
+        sim: &mut Sim,
         at: usize,
         call: CallId,
         reply: PeerReply,
@@ -157,7 +175,7 @@ impl World {
         for (&number, batch) in &mut self.streams.received {
             if let Some(index) = batch.deferred.remove(&call) {
                 batch.execution.complete(index, reply);
-                self.finish_batch(at, number);
+                self.finish_batch(sim, at, number);
                 return None;
             }
         }
@@ -165,25 +183,25 @@ impl World {
     }
 
     /// Sends the response to a batch, unless the batch must still wait for a request or a write.
-    pub(super) fn finish_batch(&mut self, at: usize, number: u64) {
+    pub(crate) fn finish_batch(&mut self, sim: &mut Sim, at: usize, number: u64) {
         let received = self.streams.received.get(&number);
         let Some(batch) = received.filter(|batch| batch.deferred.is_empty()) else {
             return;
         };
         if let Some(ticket) = batch.execution.pending_write() {
-            return self.persist(at, ticket, Waiting::Batch(number));
+            return sim.persist(at, ticket, Waiting::Batch(number));
         }
-        let (Some(node), Some(batch)) = (self.node(at), self.streams.received.remove(&number))
+        let (Some(node), Some(batch)) = (sim.node(at), self.streams.received.remove(&number))
         else {
             return;
         };
         let replies = node.replica().finish_batch(batch.execution);
         for (&call, reply) in batch.calls.iter().zip(&replies.replies) {
             if let Some(reply) = reply {
-                self.check_reply(at, &node, call, reply);
+                self.check_reply(sim, at, &node, call, reply);
             }
         }
         let message = StreamMessage::Replies(number, replies);
-        self.send(at, batch.link.0, Message::Stream(message));
+        sim.send(at, batch.link.0, Message::Stream(message));
     }
 }

@@ -5,9 +5,10 @@ use std::fmt::Write as _;
 use ringwood_protocol::topology::{Partition, Replica, Topology};
 use ringwood_types::{Epoch, PartitionId, Routing};
 
-use super::{World, key_name};
+use super::Sim;
 use crate::history::OpId;
 use crate::queue::SECOND;
+use crate::world::{World, key_name};
 
 /// The filter and state of the event log.
 #[derive(Clone, Copy, Debug, Default)]
@@ -30,22 +31,24 @@ impl World {
     /// Enables the event log, which is written through `tracing`.
     #[must_use]
     pub const fn with_story(mut self, story: Story) -> Self {
-        self.story = Some(story);
+        self.sim.story = Some(story);
         self
     }
+}
 
-    pub(super) fn tell(&self, what: impl FnOnce() -> String) {
+impl Sim {
+    pub(crate) fn log(&self, what: impl FnOnce() -> String) {
         if self.story.is_some() {
             let seconds = self.now as f64 / SECOND as f64;
             tracing::info!("{seconds:10.6} {}", what());
         }
     }
 
-    pub(super) fn tell_op(&self, id: OpId) {
+    pub(crate) fn log_op(&self, id: OpId) {
         let op = self.history.op(id);
         let key = self.story.and_then(|story| story.key);
         if key.is_none_or(|key| key == op.key) {
-            self.tell(|| match self.history.kept.get(&id) {
+            self.log(|| match self.history.kept.get(&id) {
                 Some(kept) => format!("{op:?} {kept:?}"),
                 None => format!("{op:?}"),
             });
@@ -53,11 +56,15 @@ impl World {
     }
 
     /// Logs the topology changes since the last logged epoch.
-    pub(super) fn tell_topology(&mut self) {
+    pub(crate) fn log_topology(&mut self) {
         let Some(Story { key, seen }) = self.story else {
             return;
         };
-        let Some(topology) = self.topology().filter(|known| Some(known.epoch()) != seen) else {
+        let Some(topology) = self
+            .nodes
+            .topology()
+            .filter(|known| Some(known.epoch()) != seen)
+        else {
             return;
         };
         let epoch = topology.epoch();
@@ -72,7 +79,7 @@ impl World {
             let (name, state, start) = (&node.name, node.state, node.start);
             let _ = write!(line, " {name} is {state:?}, start {start:x};");
         }
-        self.tell(|| line);
+        self.log(|| line);
         self.story = Some(Story {
             key,
             seen: Some(epoch),
@@ -89,13 +96,13 @@ fn draw(topology: &Topology, partition: &Partition) -> String {
         let rebuilds = if replica.rebuilding { "*" } else { "" };
         format!("{name}/{}{rebuilds}", replica.incarnation.get())
     };
-    let mut words: Vec<String> = partition.replicas.iter().map(name).collect();
-    words.extend(
+    let mut parts: Vec<String> = partition.replicas.iter().map(name).collect();
+    parts.extend(
         partition
             .joiner()
             .map(|joiner| format!("+{}", name(joiner))),
     );
     let stage = partition.transition.as_ref().map(|moves| moves.stage);
-    words.extend(stage.map(|stage| format!("@{stage:?}")));
-    words.join(" ")
+    parts.extend(stage.map(|stage| format!("@{stage:?}")));
+    parts.join(" ")
 }

@@ -4,11 +4,11 @@
 use ringwood_node::{GroupRequest, PeerRequest, WriteGroup};
 use ringwood_types::{Dot, Hlc, Version};
 
-use super::key_of;
 use crate::member::Group;
+use crate::world::key_of;
 
 /// Returns the group that a request asks a replica to store, if any.
-pub(super) fn stored(asked: &PeerRequest) -> Option<Group> {
+pub(crate) fn stored(asked: &PeerRequest) -> Option<Group> {
     let PeerRequest::Group(GroupRequest {
         partition,
         writes,
@@ -21,12 +21,13 @@ pub(super) fn stored(asked: &PeerRequest) -> Option<Group> {
     let keys = writes.iter().map(|(key, _)| key_of(key));
     Some((
         *partition,
-        keys.zip(in_a_row(*last, writes.len())).collect(),
+        keys.zip(consecutive_versions(*last, writes.len()))
+            .collect(),
     ))
 }
 
 /// Returns the `count` consecutive versions of a group, ending with `last`.
-pub(super) fn in_a_row(last: Version, count: usize) -> impl Iterator<Item = Version> {
+pub(crate) fn consecutive_versions(last: Version, count: usize) -> impl Iterator<Item = Version> {
     (0..count as u64).rev().map(move |before| Version {
         time: Hlc::from_bits(last.time.to_bits() - before),
         dot: Dot {

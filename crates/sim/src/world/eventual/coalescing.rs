@@ -10,12 +10,16 @@ use std::task::{Wake, Waker};
 use ringwood_node::{Turn, WaitingRead};
 use ringwood_protocol::Time;
 
-use super::{Event, Outcome, World};
+use super::{ClientEvent, Eventual};
 use crate::history::OpId;
+use crate::world::Event;
+use crate::world::data::DataPlane;
+use crate::world::requester::{Outcome, Requester};
+use crate::world::state::Sim;
 
 /// The reads that wait for other reads.
 #[derive(Default)]
-pub(super) struct WaitingReads {
+pub(crate) struct WaitingReads {
     /// Each read with its member and its deadline.
     reads: BTreeMap<OpId, (usize, WaitingRead, Time)>,
     woken: Woken,
@@ -45,50 +49,62 @@ impl Woken {
 
 impl WaitingReads {
     /// Drops the reads of a member that has stopped.
-    pub(super) fn drop_member(&mut self, member: usize) {
+    pub(crate) fn drop_member(&mut self, member: usize) {
         self.reads.retain(|_, (at, ..)| *at != member);
     }
 }
 
-impl World {
+impl Eventual {
     /// Takes the next step of the operation `op` on member `at`.
-    pub(super) fn continue_key_op(&mut self, (at, op): (usize, OpId), turn: Turn, until: Time) {
+    pub(super) fn continue_key_op(
+        &mut self,
+        sim: &mut Sim,
+        data: &mut DataPlane,
+        (at, op): (usize, OpId),
+        turn: Turn,
+        until: Time,
+    ) {
         match turn {
             Turn::Run(ready) => {
-                let coordinator = ready.begin(self.time(), until);
-                self.run_coordinator((at, op), coordinator, until, Outcome::Answered);
+                let coordinator = ready.begin(sim.time(), until);
+                data.run_coordinator(sim, self, (at, op), coordinator, until, Outcome::Answered);
             }
             Turn::Shared(reply) => {
-                self.report.coalesced += 1;
-                self.on_outcome(at, op, Outcome::Answered(Ok(reply)));
+                sim.report.coalesced += 1;
+                self.on_outcome(sim, at, op, Outcome::Answered(Ok(reply)));
             }
             Turn::Wait(read) => {
-                (self.queue).push(read.next_deadline().micros(), Event::Wake { op });
+                (sim.queue).push(
+                    read.next_deadline().micros(),
+                    Event::Client(ClientEvent::Wake(op)),
+                );
                 self.waiting_reads.reads.insert(op, (at, read, until));
-                self.wake(op);
+                self.wake(sim, data, op);
             }
         }
     }
 
     /// Schedules the reads that the last event has woken.
-    pub(super) fn wake_reads(&mut self) {
+    pub(crate) fn wake_reads(&mut self, sim: &mut Sim) {
         for op in self.waiting_reads.woken.lock().drain(..) {
-            self.queue.push(self.now, Event::Wake { op });
+            sim.queue
+                .push(sim.now, Event::Client(ClientEvent::Wake(op)));
         }
     }
 
     /// Resumes a waiting read if it is ready or has waited long enough.
-    pub(super) fn wake(&mut self, op: OpId) {
+    pub(crate) fn wake(&mut self, sim: &mut Sim, data: &mut DataPlane, op: OpId) {
         let Some((at, mut read, until)) = self.waiting_reads.reads.remove(&op) else {
             return;
         };
         let woken = self.waiting_reads.woken.clone();
         let waker = Waker::from(Arc::new(Alarm { op, woken }));
-        let paused_until = self.members[at].paused_until;
-        if paused_until > self.now {
-            self.queue.push(paused_until, Event::Wake { op });
-        } else if self.time() >= read.next_deadline() || read.poll_ready(&waker).is_ready() {
-            return self.continue_key_op((at, op), read.resume(), until);
+        let paused_until = sim.nodes[at].paused_until;
+        if paused_until > sim.now {
+            sim.queue
+                .push(paused_until, Event::Client(ClientEvent::Wake(op)));
+        } else if sim.time() >= read.next_deadline() || read.poll_ready(&waker).is_ready() {
+            return self.continue_key_op(sim, data, (at, op), read.resume(), until);
         }
         self.waiting_reads.reads.insert(op, (at, read, until));
     }

@@ -1,0 +1,206 @@
+//! Client requests for multi-value keys: siblings, counters and set elements.
+//!
+//! These go through `Node::execute`, like real client requests.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_node::{ClusterInput, KeyReply, Node, NodeError, Policy, Put, Reply, Request};
+use ringwood_protocol::quorum::Level;
+use ringwood_types::Incarnation;
+
+use super::expiring::build_put;
+use super::submit::{submit, told};
+use super::{Eventual, Prepared};
+use crate::client::with_rests;
+use crate::history::{FIRST_KEPT, Kept, Kind, Known, OpId, Shown, Told};
+use crate::world::control::ControlPlane;
+#[cfg(feature = "plant")]
+use crate::world::planted;
+use crate::world::state::Sim;
+
+/// The name of the multi-value namespace.
+pub(crate) const NAMESPACE: &str = "kept";
+
+impl Eventual {
+    /// Draws a client's next request for a multi-value key.
+    pub(super) fn draw_multi_value(&mut self, sim: &Sim, client: usize) -> (u64, Kind, Kept) {
+        let counts = sim.mix.kept.counts();
+        let kind = match (counts, sim.random.below(10)) {
+            (true, 0..=5) => Kind::Count,
+            (false, 0..=3) => Kind::Put,
+            (false, 4..=5) => Kind::Delete,
+            _ => Kind::Get,
+        };
+        let next = sim.history.next();
+        // During the fault phase, a client usually retries an increment whose outcome is unknown.
+        if let Some(open) = self.uncertain[client].take_if(|_| kind == Kind::Count)
+            && let kept = &sim.history.kept[&open]
+            && (kept.actor.is_some() || sim.mix.replicas_stay())
+            && sim.promises.well.is_none()
+            && sim.random.chance(0.8)
+        {
+            let again = Kept {
+                shown: None,
+                ..kept.clone()
+            };
+            return (sim.history.op(open).key, kind, again);
+        }
+        let key = FIRST_KEPT + sim.random.below(sim.mix.keys);
+        let kind = with_rests(&sim.mix, sim.now, key, kind);
+        let has_context = match kind {
+            // Adding a set element takes no context.
+            Kind::Put => !sim.mix.kept.has_sets(),
+            kind => kind == Kind::Delete,
+        };
+        let has_context = has_context && sim.random.chance(0.8);
+        let known = self.contexts.get(&(client, key)).filter(|_| has_context);
+        let by = sim.random.below(9).cast_signed() - 4;
+        let kept = Kept {
+            read: known.cloned(),
+            by,
+            first: next,
+            actor: counter_actor(sim, key).filter(|_| counts && !sim.mix.replicas_stay()),
+            shown: None,
+        };
+        (key, kind, kept)
+    }
+
+    /// Records the response for a multi-value key and updates the client's causal context.
+    pub(super) fn record_multi_value_reply(
+        &mut self,
+        sim: &mut Sim,
+        id: OpId,
+        reply: Result<Reply, NodeError>,
+    ) -> Told {
+        let reply = match reply {
+            Ok(Reply::Key(reply)) => reply,
+            Ok(reply) => unreachable!("it was about one key: {reply:?}"),
+            Err(error) => return told(&error),
+        };
+        let (key, kind) = (sim.history.op(id).key, sim.history.op(id).kind);
+        let counts = sim.mix.kept.counts();
+        let written = |value: &[u8]| OpId(u64::from_le_bytes(value.try_into().expect("a number")));
+        let (context, entries) = match &reply {
+            KeyReply::Entry(entry) => (Some(entry.context()), std::slice::from_ref(entry)),
+            KeyReply::Siblings(entries) => (Some(entries[0].context()), &entries[..]),
+            KeyReply::Missing { context, .. } => (context.clone(), &[][..]),
+            KeyReply::Stored { context, .. } | KeyReply::Deleted { context, .. } => {
+                (Some(context.clone()), &[][..])
+            }
+        };
+        let mut shown: BTreeSet<OpId> = BTreeSet::new();
+        if counts {
+            let text = entries.first().map_or(&b"0"[..], |entry| entry.value());
+            let Ok(sum) = String::from_utf8_lossy(text).parse() else {
+                let what = format!("a counter returned {text:?}, which is not a number");
+                sim.violate(18, what);
+                return Told::Nothing;
+            };
+            sim.history.kept_mut(id).shown = Some(Shown::Sum(sum));
+        } else if kind == Kind::Get {
+            shown = entries.iter().map(|entry| written(entry.value())).collect();
+            sim.history.kept_mut(id).shown = Some(Shown::Writes(shown.clone()));
+        } else {
+            shown.insert(id);
+        }
+        let client = self.waiting.iter().position(|one| *one == Some(id));
+        if let (Some(client), Some(context)) = (client, context.filter(|_| !counts)) {
+            let read = sim.history.kept[&id].read.as_ref();
+            // A read at `all` may return a version that is in only one of the regions.
+            let is_anywhere =
+                sim.promises.has_regions && sim.history.op(id).terms.level == Level::All;
+            let region = self
+                .quorums
+                .region_of_request(sim, id)
+                .filter(|_| !is_anywhere);
+            let known = Known {
+                region: region.filter(|_| read.is_none_or(|read| read.region == region)),
+                is_strict: sim.history.op(id).is_strict() && read.is_none_or(|read| read.is_strict),
+                token: context.as_str().to_owned(),
+                writes: sim.history.known(&shown),
+            };
+            self.contexts.insert((client, key), known);
+        }
+        match (kind, reply) {
+            (Kind::Get, _) => Told::Shown,
+            (_, KeyReply::Stored { version, .. } | KeyReply::Deleted { version, .. }) => {
+                Told::Applied(version)
+            }
+            (_, KeyReply::Entry(entry)) => Told::Applied(entry.version()),
+            (_, reply) => unreachable!("no answer to a write: {reply:?}"),
+        }
+    }
+}
+
+/// Proposes the creation of the multi-value namespace.
+pub(crate) fn create_multi_value_namespace(sim: &mut Sim, control: &mut ControlPlane) {
+    let policy = Policy {
+        conflicts: sim.mix.kept,
+        sloppy: sim.mix.sloppy,
+        ..Policy::default()
+    };
+    let up = sim.nodes[0]
+        .up
+        .as_ref()
+        .expect("it has founded the cluster");
+    let command = up.cluster.create_namespace(NAMESPACE, &policy);
+    let until = sim.time().after(Duration::from_secs(10));
+    let propose = ClusterInput::Propose {
+        tag: 0,
+        command: command.expect("there is no such namespace"),
+        until,
+    };
+    control.input(sim, 0, propose);
+}
+
+/// Asks a random node which incarnation applies the increments of a key.
+fn counter_actor(sim: &Sim, key: u64) -> Option<Incarnation> {
+    let node = sim.random.pick(&sim.nodes).serving()?;
+    node.placement()
+        .actor(&*node.namespace(NAMESPACE).ok()?, &name(key))
+}
+
+pub(super) fn prepare_multi_value(sim: &Sim, node: &Node, id: OpId) -> Result<Prepared, Told> {
+    let (op, kept) = (sim.history.op(id), &sim.history.kept[&id]);
+    let namespace = node.namespace(NAMESPACE).map_err(|error| told(&error))?;
+    let key = name(op.key);
+    let context = kept.read.as_ref().map(|known| known.token.clone());
+    let durability = None;
+    let request = match op.kind {
+        Kind::Put => Request::Put {
+            namespace,
+            put: Put {
+                context,
+                ..build_put(sim, id, key)
+            },
+            durability,
+        },
+        Kind::Delete => Request::Delete {
+            namespace,
+            key,
+            context,
+            durability,
+        },
+        Kind::Count => Request::Increment {
+            namespace,
+            key,
+            by: kept.by,
+            #[cfg(not(feature = "plant"))]
+            actor: kept.actor,
+            #[cfg(feature = "plant")]
+            actor: planted::alter_actor(sim, kept.actor),
+            id: Some(Bytes::copy_from_slice(&kept.first.0.to_le_bytes())),
+            durability,
+        },
+        Kind::Get | Kind::Scan => Request::Get { namespace, key },
+    };
+    submit(sim, node, id, request)
+}
+
+/// Returns the name of a multi-value key. It always contains the zero byte that separates a set
+/// from its element.
+pub(crate) fn name(key: u64) -> Bytes {
+    Bytes::from(format!("kept-{key}\0element"))
+}
