@@ -6,7 +6,15 @@
 import { fromBase64, fromText, toBase64 } from "../lib/bytes.js";
 import { ApiError, downloadSource, request } from "./client.js";
 
-/** @import { Collection, Entry, KeyFields, Namespace } from "./types.js" */
+/** @import { CollectionReply, EntryReply, NamespaceReply } from "./types.js" */
+
+/**
+ * An entry as the server sends it, which omits a field instead of setting it to `null`. The console
+ * adds `deadline`: the expiry on the browser's clock, which may differ from the server's.
+ *
+ * @typedef {{ [Name in Exclude<keyof EntryReply, "values">]?: NonNullable<EntryReply[Name]> }
+ *   & { values?: Entry[], deadline?: number }} Entry
+ */
 
 const CHANGED =
   "The key has changed since it was loaded, so nothing was saved. Copy your text, cancel, and reload the key.";
@@ -19,15 +27,15 @@ export const namespacePath = (namespace) => `v1/namespaces/${encodeURIComponent(
 /**
  * Returns the bytes of the key in a response.
  *
- * @param {KeyFields} fields
+ * @param {Pick<EntryReply, "key" | "key64">} fields
  */
 export const keyOf = ({ key, key64 }) =>
-  key64 === undefined ? fromText(key ?? "") : fromBase64(key64);
+  typeof key64 !== "string" ? fromText(key ?? "") : fromBase64(key64);
 
 /**
  * Returns up to `limit` keys. The server may end a page early, so this follows a few cursors.
  *
- * @param {Namespace} namespace
+ * @param {NamespaceReply} namespace
  * @param {{ prefix: string, cursor: string | undefined, limit: number }} range
  * @param {AbortSignal} signal
  */
@@ -92,7 +100,7 @@ export function largeValueSource(namespace, key, version) {
  * @param {string} namespace
  * @param {Uint8Array} key
  * @param {AbortSignal} signal
- * @returns {Promise<Collection>}
+ * @returns {Promise<CollectionReply>}
  */
 export function readCollection(namespace, key, signal) {
   const query = { key64: toBase64(key), limit: 100 };
@@ -120,7 +128,7 @@ export function timeLeft({ deadline }) {
  * concurrent write. Any other namespace gets a check just before the write, which catches all but the
  * closest races.
  *
- * @param {Namespace} namespace
+ * @param {NamespaceReply} namespace
  * @param {Uint8Array} key
  * @param {{ bytes: Uint8Array, contentType: string | undefined, ttl: number | undefined }} value
  * @param {Entry | undefined} seen
@@ -147,7 +155,7 @@ export async function writeKey({ name, policy }, key, { bytes, contentType, ttl 
 /**
  * Deletes the versions in `seen`. It guards against concurrent writes like {@link writeKey}.
  *
- * @param {Namespace} namespace
+ * @param {NamespaceReply} namespace
  * @param {Uint8Array} key
  * @param {Entry} seen
  */
@@ -179,7 +187,7 @@ const isSame = (a, b) => !a === !b && a?.version === b?.version;
 /**
  * Counters and sets merge concurrent changes by themselves, and refuse a causal context.
  *
- * @param {Namespace["policy"]} policy
+ * @param {NamespaceReply["policy"]} policy
  */
 const takesContext = ({ mode, conflicts }) =>
   mode === "eventual" && !/-(counter|set)$/.test(conflicts);

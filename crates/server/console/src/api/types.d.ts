@@ -1,281 +1,538 @@
-/** @file The parts of the API's JSON bodies that the console uses. `/openapi.json` describes them. */
+/** @file The API's JSON responses. Generated from /openapi.json by tools/types.js; do not edit. */
 
 /** The response of each `GET` route with a fixed path. */
 export interface Reports {
-  "v1/whoami": Identity;
-  "v1/cluster": Cluster;
-  "v1/cluster/nodes": { nodes: Member[] };
-  "v1/cluster/nodes/self": { node: string; version: string };
-  "v1/cluster/partitions": { partitions: Partition[] };
-  "v1/cluster/shards": { shards: Shard[] };
-  "v1/cluster/moves": Moves;
-  "v1/cluster/history": History;
-  "v1/cluster/quotas": { quotas: Quota[] };
-  "v1/cluster/hot-keys": HotKeys;
-  "v1/cluster/where": Location;
-  "v1/namespaces": { namespaces: Namespace[]; cursor: string | null };
-  "v1/backups": { backups: Backup[] };
+  "v1/backups": BackupList;
   "v1/backups/status": BackupStatus;
-  "v1/tokens": { tokens: Token[]; enforced: boolean };
+  "v1/cluster": ClusterReply;
+  "v1/cluster/history": HistoryReply;
+  "v1/cluster/hot-keys": HotKeysReply;
+  "v1/cluster/moves": MovesReply;
+  "v1/cluster/nodes": NodesReply;
+  "v1/cluster/nodes/self": NodeReply;
+  "v1/cluster/nodes/self/leadership": LeadershipReply;
+  "v1/cluster/partitions": PartitionsReply;
+  "v1/cluster/quotas": QuotasReply;
+  "v1/cluster/regions": RegionsReply;
+  "v1/cluster/ring": RingReply;
+  "v1/cluster/settings": SettingsReply;
+  "v1/cluster/shards": ShardsReply;
+  "v1/cluster/where": WhereReply;
+  "v1/kv": PageReply;
+  "v1/namespaces": NamespaceList;
+  "v1/tokens": TokenList;
+  "v1/whoami": WhoAmIReply;
 }
 
-export type Role = "reader" | "writer" | "monitor" | "admin";
-
-export interface Rights {
-  role: Role;
-  namespace: string | null;
-  prefix: string | null;
-  expires_at: number | null;
-}
-
-export interface Identity extends Rights {
-  kind: "anonymous" | "file" | "issued";
-  name: string;
-}
-
-export interface Token extends Rights {
-  name: string;
-  created_at: number;
-  expired: boolean;
-}
-
-export interface Fault {
-  kind: string;
-  node: string;
-  peer?: string;
-  message: string;
-  action: string;
-}
-
-export interface Cluster {
-  cluster: string | null;
+export type BackupList = { backups: BackupRow[] };
+export type BackupNamespace = { bytes: number; keys: number; name: string };
+export type BackupRow = {
+  base?: string | null;
+  cluster?: string | null;
+  finished_at?: number | null;
+  id: string;
+  key_id?: string | null;
+  namespaces: BackupNamespace[];
+  problem?: string | null;
+  started_at?: number | null;
+  state: string;
+  stored_bytes: number;
+  uploaded_bytes: number;
+};
+export type BackupStatus = {
+  jobs: JobReply[];
+  last_backup?: null | LastBackup;
+  overdue: boolean;
+  schedule?: null | ScheduleReply;
+};
+export type BatchBody = { items: Item[] };
+export type BatchReply = {
+  failed: number;
+  results: ItemReply[];
+  succeeded: number;
+  unprocessed: BatchBody;
+};
+export type ChangeReply = { epoch: number; moves: number; status: string };
+export type CheckpointReply = { status: string; to: string };
+export type CheckpointState = {
+  bytes: number;
+  bytes_done: number;
+  tables: number;
+  tables_done: number;
+};
+export type ClusterReply = {
+  audit_age_seconds?: number | null;
+  awaits?: string | null;
+  brake?: string | null;
+  cluster?: string | null;
   epoch: number;
+  faults: FaultRow[];
+  hint_age_seconds?: number | null;
+  hint_bytes: number;
+  hints_dropped: number;
+  hints_waiting: number;
+  keys_disputed: number;
+  leader?: string | null;
+  moves: number;
   nodes: Record<string, number>;
+  nodes_heard: number;
   partitions: number;
-  replicas: number;
-  partitions_under_replicated: number;
   partitions_stuck: number;
   partitions_unavailable: number;
-  faults?: Fault[];
-  shards: { count: number; leaderless: number; stuck: number; leaders: Record<string, number> };
-  moves: number;
-  rebuilding: number;
+  partitions_under_replicated: number;
+  peer_protocol: number;
   rebalance_pending: boolean;
-  upgrade_blocked_by: string[];
-  keys_disputed: number;
-  leader: string | null;
-  awaits?: string;
-  brake?: string;
-  regions?: Region[];
-}
-
-export interface Region {
-  name: string;
-  state: "serving" | "filling" | "tie_breaker";
-  local: boolean;
+  rebuilding: number;
+  regions?: RegionRow[];
+  repair_age_seconds?: number | null;
   replicas: number;
-  nodes: number;
-  nodes_reachable: number;
-  partitions_incomplete: number;
-  lag_seconds: number | null;
-  reported_lag_seconds: number;
-  queued_bytes: number;
-}
-
-export interface Member {
-  name: string;
-  id: string;
-  state: "healthy" | "suspicious" | "down" | "permanently_failed" | "removed";
-  why: string;
-  trouble: string | null;
-  leaving: boolean;
-  zone: string;
-  region: string;
-  role: "data" | "coordinator";
-  partitions: number;
-  client_address: string;
-}
-
-export interface Partition {
-  partition: number;
-  replicas: string[];
-  rebuilding: string[];
-  under_replicated: boolean;
-}
-
-export interface Shard {
+  scrub_age_seconds?: number | null;
+  shards: ShardsSummary;
+  upgrade_blocked_by: string[];
+};
+export type CollectionReply = {
+  elements: Element[];
+  encoding: Encoding;
+  expires_at?: number | null;
+  length: number;
+  offset: number;
+  revision: string;
+  type: CollectionType;
+};
+export type CollectionType = "hash" | "set" | "list" | "zset";
+export type CounterReply = { value: number };
+export type Damage = { file: string; offset: number; what: string };
+export type DropReply = { name: string; status: string };
+export type Element = { field?: string | null; score?: string | null; value: string };
+export type Encoding = "base64" | "utf8";
+export type EncryptionState = {
+  data_key: string;
+  key_file_usable: boolean;
+  master_key: string;
+  problem?: string | null;
+  rewrite?: null | RewriteState;
+};
+export type EntryEncoding = "base64" | "utf8" | "none";
+export type EntryReply = {
+  content_type?: string | null;
+  context?: string | null;
+  create_revision?: string | null;
+  encoding?: null | EntryEncoding;
+  expires_at?: number | null;
+  key?: string | null;
+  key64?: string | null;
+  lease?: string | null;
+  replica_nodes?: string[] | null;
+  replicas?: string | null;
+  revision?: string | null;
+  size?: number | null;
+  ttl?: number | null;
+  type?: null | CollectionType;
+  value?: string | null;
+  values?: EntryReply[] | null;
+  version?: string | null;
+};
+export type FailedItem = {
+  code: string;
+  detail: string;
+  key?: string | null;
+  key64?: string | null;
+  outcome?: string | null;
+  retryable: boolean;
+  status: "failed";
+};
+export type FaultKind =
+  | "disk_hung"
+  | "certificate_expired"
+  | "clock_wrong"
+  | "disk_slow"
+  | "tls_rejected"
+  | "link_cut"
+  | "unknown";
+export type FaultRow = {
+  action: string;
+  kind: FaultKind;
+  message: string;
+  node: string;
+  peer?: string | null;
+};
+export type FoundItem = {
+  content_type?: string | null;
+  context?: string | null;
+  create_revision?: string | null;
+  encoding?: null | EntryEncoding;
+  expires_at?: number | null;
+  key?: string | null;
+  key64?: string | null;
+  lease?: string | null;
+  replica_nodes?: string[] | null;
+  replicas?: string | null;
+  revision?: string | null;
+  size?: number | null;
+  status: "found";
+  ttl?: number | null;
+  type?: null | CollectionType;
+  value?: string | null;
+  values?: EntryReply[] | null;
+  version?: string | null;
+};
+export type Held = {
+  expires_at?: number | null;
+  failure?: string | null;
+  siblings: number;
+  tombstone: boolean;
+  version?: string | null;
+};
+export type HistoryReply = {
+  interval_ms: number;
+  nodes: NodeLoad[];
+  nodes_outdated: string[];
+  nodes_unreachable: string[];
+  series: Record<string, (number | null)[]>;
+  start: number;
+};
+export type Holder = (null | Held) & {
+  joining: boolean;
+  node: string;
+  rebuilding: boolean;
+  region?: string;
+  state: string;
+};
+export type HomeReply = { forced_shards: number[]; home: string; name: string };
+export type HotKeyRow = {
+  key?: string | null;
+  key64?: string | null;
+  key_len: number;
   namespace: string;
-  shard: number;
   partition: number;
-  leader: string | null;
-  keys: number;
+  reads_per_second: number;
+  replicas: string[];
+  truncated: boolean;
+  writes_per_second: number;
+};
+export type HotKeysReply = {
+  keys: HotKeyRow[];
+  nodes_outdated: string[];
+  nodes_reporting: number;
+  nodes_unreachable: string[];
+};
+export type IdentityKind = "anonymous" | "file" | "issued";
+export type Item = {
+  content_type?: string | null;
+  context?: string | null;
+  encoding?: null | Encoding;
+  key?: string | null;
+  key64?: string | null;
+  op: Operation;
+  ttl?: null | Ttl;
+  value?: string | null;
+};
+export type ItemReply = FoundItem | MissingItem | FailedItem | WriteReply;
+export type JobReply = {
+  backup?: string | null;
+  backups_removed?: number | null;
   bytes: number;
-}
-
-export interface Progress {
-  bytes_copied: number;
-  bytes_left: number | null;
   bytes_per_second: number;
-  seconds_left: number | null;
-}
-
-export interface Move {
+  error?: string | null;
+  finished_at?: number | null;
+  key_id?: string | null;
+  keys: number;
+  kind: string;
+  namespaces: string[];
+  number: number;
+  objects_deleted?: number | null;
+  partitions: number;
+  partitions_done: number;
+  phase: string;
+  problem?: string | null;
+  resumed: boolean;
+  scheduled: boolean;
+  seconds_left?: number | null;
+  started_at: number;
+  state: string;
+  unfinished?: boolean;
+  uploaded_bytes: number;
+  url: string;
+};
+export type LastBackup = { age_seconds: number; id: string; started_at: number; url: string };
+export type LeadershipReply = { shards: Record<string, number[]> };
+export type LeaseReply = { keys: number; lease: string; remaining_ms: number; ttl: number };
+export type LimitsReply = {
+  batch_items: number;
+  batch_len: number;
+  object_len?: number | null;
+  page_items: number;
+  value_len: number;
+};
+export type LoadRow = {
+  after: number;
+  before: number;
+  bytes_in: number;
+  bytes_out: number;
+  node: string;
+};
+export type LockReply = { token: string };
+export type MissingItem = { key?: string | null; key64?: string | null; status: "missing" };
+export type MoveRow = {
+  from?: string | null;
   partition: number;
-  from: string | null;
-  to: string | null;
+  progress?: null | Progress;
   stage: string;
+  to?: string | null;
   wanted: string[];
-}
-
-export interface Moves {
-  moves: Move[];
-  progress: Progress | null;
-}
-
-export interface Plan {
+};
+export type MovesReply = { moves: MoveRow[]; progress?: null | Progress };
+export type NamespaceList = { cursor?: string | null; namespaces: NamespaceReply[] };
+export type NamespaceReply = { home?: string | null; name: string; policy: Policy };
+export type NewTokenReply = TokenRow & {
+  enforced: boolean;
+  token: string;
+  unconfirmed_nodes: string[];
+};
+export type NodeLoad = { latest: Record<string, number>; name: string };
+export type NodeReply = {
+  checkpoint?: null | CheckpointState;
+  data_dir: string;
+  encryption?: null | EncryptionState;
+  failure?: string | null;
+  limits: LimitsReply;
+  node: string;
+  started_at: number;
+  state: NodeState;
+  state_since: number;
+  version: string;
+};
+export type NodeRow = {
+  client_address: string;
+  hints_waiting?: number | null;
+  id: string;
+  leaving: boolean;
+  name: string;
+  partitions: number;
+  peer_address: string;
+  primary: number;
+  region: string;
+  role: string;
+  since?: number | null;
+  state: string;
+  trouble?: string | null;
+  votes: boolean;
+  weight: number;
+  why: string;
+  zone: string;
+};
+export type NodeState =
+  "ready" | "disk_full" | "disk_hung" | "failed" | "waiting" | "stopping" | "unknown";
+export type NodesReply = { nodes: NodeRow[] };
+export type Operation = "get" | "put" | "delete";
+export type PageReply = {
+  cursor?: string | null;
+  items: EntryReply[];
+  range_token?: string | null;
+  watch_cursor?: string | null;
+};
+export type PartitionRow = {
+  epoch: number;
+  partition: number;
+  rebuilding: string[];
+  replicas: string[];
+  under_replicated: boolean;
+};
+export type PartitionsReply = { partitions: PartitionRow[] };
+export type PlanReply = {
   based_on: number;
-  moves: unknown[];
-  loads: { node: string; before: number; after: number; bytes_in: number; bytes_out: number }[];
   bytes: number;
+  loads: LoadRow[];
+  moves: PlannedMove[];
   seconds: number;
   short_of_replicas: number;
   short_of_zones: number;
-}
-
-export interface History {
-  start: number;
-  interval_ms: number;
-  series: Record<string, (number | null)[]>;
-  nodes: { name: string; latest: Record<string, number> }[];
-  nodes_unreachable: string[];
-  nodes_outdated: string[];
-}
-
-export interface Quota {
-  namespace: string;
-  bytes: number | null;
-  requests_per_second: number | null;
-}
-
-export interface Policy {
-  mode: "eventual" | "strong";
-  shards?: number;
-  replicas: number;
-  conflicts: string;
-  routing: string;
-  default_ttl: number | null;
-  durability: string;
-  read_consistency?: string;
-  write_consistency?: string;
-  sloppy: boolean;
-  value_len_max: number | null;
-  requests_per_second: number | null;
-  bytes_max: number | null;
-}
-
-export interface Namespace {
-  name: string;
-  policy: Policy;
-  home?: string;
-}
-
-/** Exactly one of the two fields is set. */
-export interface KeyFields {
-  key?: string;
-  key64?: string;
-}
-
-export interface Entry extends KeyFields {
-  type?: string;
-  value?: string;
-  /** The size in bytes of a large value, which the entry does not contain. */
-  size?: number;
-  values?: Entry[];
-  content_type?: string;
-  version?: string;
-  revision?: string;
-  lease?: string;
-  context?: string;
-  ttl?: number;
-  /** Added by the console: the expiry on the browser's clock, which may differ from the server's. */
-  deadline?: number;
-  expires_at?: number;
-}
-
-export interface Collection {
-  type: "hash" | "set" | "list" | "zset";
-  revision: string;
-  length: number;
-  elements: { field?: string; value: string; score?: string }[];
-  expires_at?: number;
-}
-
-export interface Location {
-  partition: number;
-  shard?: number;
-  replicas: Replica[];
-}
-
-export interface Replica {
-  node: string;
-  state: Member["state"];
-  joining: boolean;
-  rebuilding: boolean;
-  version?: string | null;
-  siblings?: number;
-  tombstone?: boolean;
-  failure?: string;
-}
-
-export interface HotKey extends KeyFields {
-  namespace: string;
-  truncated: boolean;
-  reads_per_second: number;
-  writes_per_second: number;
-  partition: number;
-  replicas: string[];
-}
-
-export interface HotKeys {
-  keys: HotKey[];
-  nodes_reporting: number;
-  nodes_unreachable: string[];
-}
-
-export interface Backup {
-  id: string;
-  state: string;
-  problem: string | null;
-  started_at: number | null;
-  namespaces: { name: string; keys: number }[];
-  key_id: string | null;
-  stored_bytes: number;
-}
-
-export interface Job {
-  number: number;
-  kind: string;
-  state: "running" | "succeeded" | "failed" | "cancelled";
-  phase: string;
-  url: string;
-  started_at: number;
-  partitions: number;
-  partitions_done: number;
-  keys: number;
+};
+export type PlannedMove = {
   bytes: number;
-  problem: string | null;
-  error: string | null;
-}
-
-export interface BackupStatus {
-  jobs: Job[];
-  schedule: {
-    url: string;
-    every: number;
-    keep: number | null;
-    rate: number;
-    next_at: number;
-  } | null;
-  last_backup: { id: string; url: string; age_seconds: number } | null;
-  overdue: boolean;
-}
+  from?: string | null;
+  partition: number;
+  to?: string | null;
+  why: string;
+};
+export type Policy = {
+  bytes_max?: number | null;
+  conflicts: string;
+  created_by?: string | null;
+  default_ttl?: number | null;
+  durability: string;
+  history_seconds?: number | null;
+  mode: string;
+  read_consistency?: string | null;
+  replicas: number;
+  requests_per_second?: number | null;
+  routing: string;
+  shards?: number | null;
+  sloppy: boolean;
+  value_len_max?: number | null;
+  write_consistency?: string | null;
+};
+export type Progress = {
+  bytes_copied: number;
+  bytes_left?: number | null;
+  bytes_per_second: number;
+  seconds_left?: number | null;
+};
+export type QuotaRow = {
+  bytes?: number | null;
+  bytes_max?: number | null;
+  namespace: string;
+  requests_per_second?: number | null;
+  requests_per_second_max?: number | null;
+};
+export type QuotasReply = { quotas: QuotaRow[] };
+export type RegionRow = {
+  lag_seconds?: number | null;
+  local: boolean;
+  name: string;
+  nodes: number;
+  nodes_reachable: number;
+  partitions_incomplete: number;
+  queued_bytes: number;
+  queued_writes: number;
+  replicas: number;
+  reported_lag_seconds: number;
+  state: string;
+  voters: number;
+};
+export type RegionsReply = RegionRow[];
+export type RepairReply = { away: string[]; status: string };
+export type RevokeReply = { deleted: number; lease: string };
+export type RevokeTokenReply = { name: string; status: string; unconfirmed_nodes: string[] };
+export type RewriteState = {
+  bytes: number;
+  bytes_done: number;
+  files: number;
+  files_done: number;
+  has_plain_files: boolean;
+  problem?: string | null;
+};
+export type RingNamespace = { name: string; routing: string; shards: number[][] };
+export type RingNode = { address: string; id: string; region: string; zone: string };
+export type RingReply = {
+  cluster?: string | null;
+  epoch: number;
+  namespaces: RingNamespace[];
+  nodes: RingNode[];
+  partitions: number[][];
+  region: string;
+  seed: string;
+};
+export type Role = "reader" | "writer" | "admin" | "monitor";
+export type ScheduleReply = {
+  every: number;
+  keep?: number | null;
+  next_at: number;
+  rate: number;
+  url: string;
+};
+export type SetReply = { context?: string | null; cursor?: string | null; elements: string[] };
+export type SettingsReply = {
+  auto_rebalance?: boolean;
+  down_threshold: number;
+  failures_at_once: number;
+  gossip_interval: number;
+  hint_ttl: number;
+  max_hints_per_node: number;
+  max_lag_seconds?: number;
+  permanent_failure_threshold: number;
+  region_replicas?: Record<string, number>;
+  replicas: number;
+  streaming_throughput: number;
+  suspicion_threshold: number;
+};
+export type ShardRow = {
+  bytes: number;
+  generation: number;
+  home?: string | null;
+  keys: number;
+  lag: number;
+  leader?: string | null;
+  learners: string[];
+  namespace: string;
+  partition: number;
+  revision: string;
+  shard: number;
+  state: string;
+  term: number;
+  voters: string[];
+  wanted: string[];
+};
+export type ShardsReply = { shards: ShardRow[] };
+export type ShardsSummary = {
+  count: number;
+  lag_max: number;
+  leaderless: number;
+  leaders: Record<string, number>;
+  moving: number;
+  stuck: number;
+};
+export type TokenList = { enforced: boolean; tokens: TokenRow[] };
+export type TokenRow = {
+  created_at: number;
+  expired: boolean;
+  expires_at?: number | null;
+  name: string;
+  namespace?: string | null;
+  prefix?: string | null;
+  role: Role;
+};
+export type TornTail = { file: string; offset: number; skipped_bytes: number };
+export type Ttl = number | "never";
+export type TxnReply = {
+  failed?: number | null;
+  results: TxnResult[];
+  revision?: string | null;
+  succeeded: boolean;
+};
+export type TxnResult = EntryReply & {
+  deleted?: number | null;
+  status: TxnStatus;
+  total?: number | null;
+};
+export type TxnStatus = "found" | "missing" | "stored" | "deleted" | "incremented";
+export type VerifyReply = {
+  bytes: number;
+  files: number;
+  healed: Damage[];
+  log_entries: number;
+  problems: Damage[];
+  status: string;
+  table_entries: number;
+  torn_tail?: null | TornTail;
+};
+export type WhereReply = {
+  epoch: number;
+  key?: string | null;
+  key64?: string | null;
+  namespace: string;
+  partition: number;
+  replicas: Holder[];
+  shard?: number | null;
+};
+export type WhoAmIReply = {
+  expires_at?: number | null;
+  kind: IdentityKind;
+  name: string;
+  namespace?: string | null;
+  prefix?: string | null;
+  role: Role;
+};
+export type WriteReply = {
+  context: string;
+  expires_at?: number | null;
+  hints?: number | null;
+  key?: string | null;
+  key64?: string | null;
+  replica_nodes?: string[] | null;
+  replicas: string;
+  revision?: string | null;
+  status: WriteStatus;
+  version: string;
+};
+export type WriteStatus = "stored" | "deleted";

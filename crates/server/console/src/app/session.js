@@ -11,7 +11,7 @@ const STORAGE_KEY = "ringwood-token";
 
 /**
  * @typedef {object} Session
- * @property {import("../api/types.js").Identity} identity
+ * @property {import("../api/types.js").WhoAmIReply} identity
  * @property {(ability: Ability) => boolean} can
  */
 

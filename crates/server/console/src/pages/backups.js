@@ -8,7 +8,7 @@ import { badge, card, facts, meter, pageHeader, stateBadge, table } from "../ui/
 import { emptyState, errorState, live, loadingState } from "../ui/states.js";
 import * as forms from "./operations/backup-forms.js";
 
-/** @import { Backup, BackupStatus, Job } from "../api/types.js" */
+/** @import { BackupRow, BackupStatus, JobReply } from "../api/types.js" */
 
 /** @param {import("../app/routes.js").Context} context */
 export function open({ session, signal }) {
@@ -73,7 +73,7 @@ function scheduleCard({ schedule, last_backup: last, overdue }, onChange) {
 }
 
 /**
- * @param {Job[]} jobs
+ * @param {JobReply[]} jobs
  * @param {(() => void) | undefined} onChange
  */
 function jobsCard(jobs, onChange) {
@@ -102,7 +102,7 @@ function jobsCard(jobs, onChange) {
   );
 }
 
-/** @param {Job} job */
+/** @param {JobReply} job */
 function jobResult({
   state,
   phase,
@@ -173,11 +173,11 @@ function targetCard(signal, onJobStarted) {
 
 /**
  * @param {string} url
- * @param {Backup[]} backups
+ * @param {BackupRow[]} backups
  * @param {() => void} onJobStarted
  */
 function backupTable(url, backups, onJobStarted) {
-  /** @param {Backup} backup */
+  /** @param {BackupRow} backup */
   const actions = (backup) => [
     button("Verify", () => forms.verify(url, backup, onJobStarted), {
       style: "small",
@@ -204,7 +204,10 @@ function backupTable(url, backups, onJobStarted) {
         kind: "wrap",
         cell: ({ state, problem }) => [stateBadge(state), problem && h("p", {}, sentence(problem))],
       },
-      { title: "Taken", cell: ({ started_at }) => started_at !== null && date(started_at) },
+      {
+        title: "Taken",
+        cell: ({ started_at }) => typeof started_at === "number" && date(started_at),
+      },
       {
         title: "Keys",
         kind: "number",

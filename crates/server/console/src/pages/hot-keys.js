@@ -10,7 +10,7 @@ import { keyText } from "../ui/key-text.js";
 import { meter, muted, pageHeader, table } from "../ui/layout.js";
 import { emptyState, live, notice } from "../ui/states.js";
 
-/** @import { HotKey } from "../api/types.js" */
+/** @import { HotKeyRow } from "../api/types.js" */
 
 /** @param {import("../app/routes.js").Context} context */
 export function open({ signal }) {
@@ -37,9 +37,9 @@ export function open({ signal }) {
   return [pageHeader("Hot keys", description), live(signal, update, content).element];
 }
 
-/** @param {HotKey[]} keys */
+/** @param {HotKeyRow[]} keys */
 function hotKeyTable(keys) {
-  /** @param {HotKey} key */
+  /** @param {HotKeyRow} key */
   const rate = (key) => key.reads_per_second + key.writes_per_second;
   const most = Math.max(...keys.map(rate));
   return table(
@@ -60,10 +60,10 @@ function hotKeyTable(keys) {
 /**
  * The report has only the start of a long key, which then serves as a prefix.
  *
- * @param {HotKey} hot
+ * @param {HotKeyRow} hot
  */
 function link(hot) {
-  const target = hot.truncated ? { prefix: hot.key } : { key64: toBase64(keyOf(hot)) };
+  const target = hot.truncated ? { prefix: hot.key ?? undefined } : { key64: toBase64(keyOf(hot)) };
   return h(
     "a",
     { href: address("data", { namespace: hot.namespace, ...target }) },

@@ -16,7 +16,7 @@ import { nodesCard } from "./overview/nodes.js";
 import { regionsCard } from "./overview/regions.js";
 import { healthSummary, tiles } from "./overview/summary.js";
 
-/** @import { History, Member } from "../api/types.js" */
+/** @import { HistoryReply, NodeRow } from "../api/types.js" */
 
 /** Rendering the metrics costs a node more than all other reports of this page. */
 const METRICS_INTERVAL_MS = 30_000;
@@ -106,7 +106,7 @@ function stateLoader(signal) {
  * @param {(name: string) => void} chooseNode
  */
 function chartsSection(signal, chooseNode) {
-  /** @type {History} */
+  /** @type {HistoryReply} */
   let history;
   /** @type {number | undefined} */
   let cursor;
@@ -135,8 +135,8 @@ function chartsSection(signal, chooseNode) {
   );
 
   /**
-   * @param {History} latest
-   * @param {Member[]} members
+   * @param {HistoryReply} latest
+   * @param {NodeRow[]} members
    * @param {string} node
    */
   function show(latest, members, node) {

@@ -10,7 +10,7 @@ import { card, facts, meter, muted, pageHeader, table } from "../ui/layout.js";
 import { emptyState, errorState, live, loadingState, notice } from "../ui/states.js";
 import { movesProgress } from "./operations/moves.js";
 
-/** @import { Plan } from "../api/types.js" */
+/** @import { PlanReply } from "../api/types.js" */
 
 const NODES_LISTED_MAX = 50;
 
@@ -26,7 +26,7 @@ export function open({ signal }) {
   async function preview() {
     patch(planned, loadingState());
     try {
-      /** @type {Plan} */
+      /** @type {PlanReply} */
       const plan = await request("POST", "v1/cluster/plan", { signal });
       patch(
         planned,
@@ -70,7 +70,7 @@ export function open({ signal }) {
 }
 
 /**
- * @param {Plan} plan
+ * @param {PlanReply} plan
  * @param {() => void} apply
  */
 function planView(plan, apply) {
@@ -102,7 +102,7 @@ function planView(plan, apply) {
   ];
 }
 
-/** @param {Plan} plan */
+/** @param {PlanReply} plan */
 function loadTable({ loads }) {
   const most = Math.max(...loads.flatMap(({ before, after }) => [before, after]));
   const changes = loads.toSorted(
@@ -131,7 +131,7 @@ function loadTable({ loads }) {
 }
 
 /**
- * @param {Plan} plan
+ * @param {PlanReply} plan
  * @param {() => void} onDone
  */
 function confirmApply({ based_on, moves, bytes: size }, onDone) {

@@ -107,7 +107,7 @@ export function open({ parameters, signal }) {
  * @returns {() => Promise<import("./ring/model.js").State>}
  */
 function ringLoader(signal) {
-  /** @type {{ partitions: import("../api/types.js").Partition[] }} */
+  /** @type {{ partitions: import("../api/types.js").PartitionRow[] }} */
   let placement;
   let loadedFor = "";
   return async () => {

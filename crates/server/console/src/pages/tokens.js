@@ -10,7 +10,7 @@ import { keyText } from "../ui/key-text.js";
 import { badge, muted, pageHeader, table } from "../ui/layout.js";
 import { emptyState, live, notice } from "../ui/states.js";
 
-/** @import { Token } from "../api/types.js" */
+/** @import { TokenRow } from "../api/types.js" */
 
 /** @param {import("../app/routes.js").Context} context */
 export function open({ session, signal }) {
@@ -50,24 +50,28 @@ export function open({ session, signal }) {
 }
 
 /**
- * @param {Token[]} tokens
+ * @param {TokenRow[]} tokens
  * @param {string} ownName
  * @param {() => void} onChange
  */
 function tokenTable(tokens, ownName, onChange) {
-  /** @param {Token} token */
+  /** @param {TokenRow} token */
   const scope = ({ namespace, prefix }) =>
     namespace === null
       ? muted("Whole cluster")
       : [
           namespace,
-          prefix !== null && muted(", prefix "),
-          prefix !== null && keyText(fromText(prefix)),
+          typeof prefix === "string" && muted(", prefix "),
+          typeof prefix === "string" && keyText(fromText(prefix)),
         ];
-  /** @param {Token} token */
+  /** @param {TokenRow} token */
   const expiry = ({ expired, expires_at }) =>
-    expired ? badge("Expired", "bad") : expires_at === null ? muted("Never") : date(expires_at);
-  /** @param {Token} token */
+    expired
+      ? badge("Expired", "bad")
+      : typeof expires_at !== "number"
+        ? muted("Never")
+        : date(expires_at);
+  /** @param {TokenRow} token */
   const revoke = ({ name }) =>
     button("Revoke", () => revokeToken(name, name === ownName, onChange), {
       style: "small danger",

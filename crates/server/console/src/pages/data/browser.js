@@ -40,7 +40,7 @@ export function openBrowser(name, context) {
 }
 
 /**
- * @param {import("../../api/types.js").Namespace} namespace
+ * @param {import("../../api/types.js").NamespaceReply} namespace
  * @param {Context} context
  */
 function browser(namespace, { session, parameters, signal }) {

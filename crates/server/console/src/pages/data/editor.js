@@ -7,10 +7,11 @@ import { field, numberIn, numberInput, select, textInput } from "../../ui/contro
 import { openDialog, toast } from "../../ui/dialog.js";
 import { keyText } from "../../ui/key-text.js";
 
-/** @import { Entry, Namespace } from "../../api/types.js" */
+/** @import { Entry } from "../../api/keys.js" */
+/** @import { NamespaceReply } from "../../api/types.js" */
 
 /**
- * @param {Namespace} namespace
+ * @param {NamespaceReply} namespace
  * @param {{ prefix?: string, key?: Uint8Array, replaced?: Entry, draft?: Entry }} start An existing
  *   key has the entry that the write replaces, and the value with which the form starts.
  * @param {(key: Uint8Array) => void} onSaved

@@ -15,11 +15,12 @@ import { holdsValues } from "./policy.js";
 import { replicasCard } from "./replicas.js";
 import { largeValueView, valueView } from "./value-view.js";
 
-/** @import { Collection, Entry } from "../../api/types.js" */
+/** @import { Entry } from "../../api/keys.js" */
+/** @import { CollectionReply } from "../../api/types.js" */
 
 /**
  * @typedef {object} Subject
- * @property {import("../../api/types.js").Namespace} namespace
+ * @property {import("../../api/types.js").NamespaceReply} namespace
  * @property {Uint8Array} key
  * @property {import("../../app/session.js").Session} session
  * @property {AbortSignal} signal
@@ -57,7 +58,7 @@ async function describe(subject) {
   const { namespace, key, session, signal, onChange } = subject;
   const entry = await readKey(namespace.name, key, signal).catch((error) => {
     if (error instanceof ApiError && error.code === "WRONG_TYPE")
-      return /** @type {Entry} */ ({ type: "collection" });
+      return /** @type {const} */ ("collection");
     throw error;
   });
   if (!entry)
@@ -69,7 +70,7 @@ async function describe(subject) {
   const remove = (seen) =>
     session.can("write") &&
     button("Delete", () => confirmDelete(subject, seen), { style: "small danger" });
-  if (entry.type) {
+  if (entry === "collection" || entry.type) {
     const collection = await readCollection(namespace.name, key, signal);
     return {
       content: collectionView(collection),
@@ -164,7 +165,7 @@ function siblingsView(subject, entry, siblings) {
   ];
 }
 
-/** @param {Collection} collection */
+/** @param {CollectionReply} collection */
 function collectionView({ type, length, elements, revision, expires_at }) {
   /** @param {string} [base64] */
   const text = (base64 = "") => keyText(fromBase64(base64), 500);
@@ -181,7 +182,11 @@ function collectionView({ type, length, elements, revision, expires_at }) {
     table(
       "Elements",
       [
-        type === "hash" && { title: "Field", kind: "wrap", cell: ({ field }) => text(field) },
+        type === "hash" && {
+          title: "Field",
+          kind: "wrap",
+          cell: ({ field }) => text(field ?? undefined),
+        },
         { title: "Value", kind: "wrap", cell: ({ value }) => text(value) },
         type === "zset" && { title: "Score", kind: "number", cell: ({ score }) => score },
       ],

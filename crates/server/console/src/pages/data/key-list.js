@@ -9,7 +9,8 @@ import { keyText } from "../../ui/key-text.js";
 import { badge, muted } from "../../ui/layout.js";
 import { emptyState, errorState, loadingState } from "../../ui/states.js";
 
-/** @import { Entry, Namespace } from "../../api/types.js" */
+/** @import { Entry } from "../../api/keys.js" */
+/** @import { NamespaceReply } from "../../api/types.js" */
 
 const PAGE_SIZE = 50;
 /** A search starts when the user has not typed for this long. */
@@ -35,7 +36,7 @@ export class KeyList {
   #loading = new AbortController();
 
   /**
-   * @param {Namespace} namespace
+   * @param {NamespaceReply} namespace
    * @param {string} prefix
    * @param {AbortSignal} signal
    * @param {(key: Uint8Array) => void} onSelect

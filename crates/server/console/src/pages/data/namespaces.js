@@ -12,7 +12,7 @@ import { emptyState, live } from "../../ui/states.js";
 import { homeField, moveHome } from "./home.js";
 import { kindOf } from "./policy.js";
 
-/** @import { Namespace, Quota } from "../../api/types.js" */
+/** @import { NamespaceReply, QuotaRow } from "../../api/types.js" */
 
 const PAGE_SIZE = 100;
 
@@ -51,8 +51,8 @@ export function openNamespaces({ session, parameters, signal }) {
 }
 
 /**
- * @param {Namespace[]} namespaces
- * @param {Quota[]} quotas
+ * @param {NamespaceReply[]} namespaces
+ * @param {QuotaRow[]} quotas
  * @param {import("../../app/session.js").Session} session
  * @param {() => void} refresh
  */
@@ -111,11 +111,11 @@ function namespaceTable(namespaces, quotas, session, refresh) {
 
 /**
  * @param {number | null | undefined} used Unknown if the token may not see it.
- * @param {number | null} limit
+ * @param {number | null | undefined} limit
  * @param {(value: number) => string} format
  */
 function quotaUse(used, limit, format) {
-  if (limit === null) return muted("No limit");
+  if (typeof limit !== "number") return muted("No limit");
   if (typeof used !== "number") return `Up to ${format(limit)}`;
   const share = used / limit;
   return meter(

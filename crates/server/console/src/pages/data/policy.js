@@ -17,9 +17,9 @@ const CONFLICTS = {
 };
 
 /** @param {Policy} policy */
-export function kindOf({ mode, shards = 1, conflicts }) {
+export function kindOf({ mode, shards, conflicts }) {
   return mode === "strong"
-    ? `Strong, ${plural(shards, "shard")}`
+    ? `Strong, ${plural(shards ?? 1, "shard")}`
     : (CONFLICTS[conflicts] ?? conflicts);
 }
 
@@ -42,9 +42,12 @@ export function policyFacts(policy) {
     ],
     ["Durability", words(policy.durability)],
     ["Routing", policy.routing],
-    ["Default TTL", policy.default_ttl !== null && duration(policy.default_ttl)],
-    ["Largest value", policy.value_len_max !== null && bytes(policy.value_len_max)],
-    ["Storage quota", policy.bytes_max !== null && bytes(policy.bytes_max)],
-    ["Rate limit", policy.requests_per_second !== null && `${count(policy.requests_per_second)}/s`],
+    ["Default TTL", typeof policy.default_ttl === "number" && duration(policy.default_ttl)],
+    ["Largest value", typeof policy.value_len_max === "number" && bytes(policy.value_len_max)],
+    ["Storage quota", typeof policy.bytes_max === "number" && bytes(policy.bytes_max)],
+    [
+      "Rate limit",
+      typeof policy.requests_per_second === "number" && `${count(policy.requests_per_second)}/s`,
+    ],
   ]);
 }

@@ -6,7 +6,7 @@ import { h, replace } from "../../lib/dom.js";
 import { badge, card, muted, stateBadge, table } from "../../ui/layout.js";
 import { errorState, loadingState } from "../../ui/states.js";
 
-/** @import { Location, Replica } from "../../api/types.js" */
+/** @import { WhereReply, Holder } from "../../api/types.js" */
 
 /**
  * @param {string} namespace
@@ -31,9 +31,9 @@ export function replicasCard(namespace, key, signal) {
   return card({ title: "Replicas", actions: place }, content);
 }
 
-/** @param {Location} location */
+/** @param {WhereReply} location */
 function replicaTable({ shard, replicas }) {
-  /** @param {Replica} replica */
+  /** @param {Holder} replica */
   const state = ({ state, joining, rebuilding }) => [
     stateBadge(state),
     joining && badge("Joining", "info"),
@@ -50,7 +50,7 @@ function replicaTable({ shard, replicas }) {
   );
 }
 
-/** @param {Replica} replica */
+/** @param {Holder} replica */
 function storedVersion({ failure, version, tombstone, siblings = 0 }) {
   if (failure) return muted(`Unknown: ${failure}`);
   if (!version) return muted("None");

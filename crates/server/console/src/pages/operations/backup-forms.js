@@ -5,7 +5,7 @@ import { h } from "../../lib/dom.js";
 import { field, numberIn, numberInput, select, textInput } from "../../ui/controls.js";
 import { openDialog, toast } from "../../ui/dialog.js";
 
-/** @import { Backup, BackupStatus } from "../../api/types.js" */
+/** @import { BackupRow, BackupStatus } from "../../api/types.js" */
 
 const TARGET_HINT =
   "s3://, gs://, az://, or file:// for a folder that all nodes share. The nodes supply the credentials.";
@@ -31,7 +31,7 @@ export function startBackup(lastUrl, onDone) {
 
 /**
  * @param {string} url
- * @param {Backup} backup
+ * @param {BackupRow} backup
  * @param {() => void} onDone
  */
 export function verify(url, { id }, onDone) {
@@ -47,7 +47,7 @@ export function verify(url, { id }, onDone) {
  * Restores one namespace beside the existing data, which cannot destroy anything.
  *
  * @param {string} url
- * @param {Backup} backup
+ * @param {BackupRow} backup
  * @param {() => void} onDone
  */
 export function restore(url, { id, namespaces }, onDone) {

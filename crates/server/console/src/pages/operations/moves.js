@@ -5,7 +5,7 @@ import { bytes, count, duration, words } from "../../lib/format.js";
 import { meter, muted, table } from "../../ui/layout.js";
 
 /**
- * @param {import("../../api/types.js").Moves} state
+ * @param {import("../../api/types.js").MovesReply} state
  * @param {number} rowsMax
  */
 export function movesProgress({ moves, progress }, rowsMax) {
@@ -32,5 +32,7 @@ function streamed({
   seconds_left: seconds,
 }) {
   const text = `${bytes(copied)} copied at ${bytes(rate)}/s${seconds ? `, about ${duration(seconds)} left` : ""}`;
-  return left === null ? h("p", { class: "muted" }, text) : meter(copied / (copied + left), text);
+  return typeof left !== "number"
+    ? h("p", { class: "muted" }, text)
+    : meter(copied / (copied + left), text);
 }

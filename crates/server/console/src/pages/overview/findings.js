@@ -3,8 +3,8 @@
 import { bytes, count, names, plural, sentence } from "../../lib/format.js";
 import { isUnreachable, regionProblems } from "./regions.js";
 
-/** @import { BackupStatus, Cluster, History, Member } from "../../api/types.js" */
-/** @typedef {{ cluster: Cluster, members: Member[], backups: BackupStatus | undefined, history: History }} State */
+/** @import { BackupStatus, ClusterReply, HistoryReply, NodeRow } from "../../api/types.js" */
+/** @typedef {{ cluster: ClusterReply, members: NodeRow[], backups: BackupStatus | undefined, history: HistoryReply }} State */
 
 /**
  * @typedef {object} Finding
@@ -37,7 +37,7 @@ export function findings({ cluster, members, backups, history }, ofServingNode) 
 }
 
 /**
- * @param {Cluster} cluster
+ * @param {ClusterReply} cluster
  * @returns {Generator<Finding>}
  */
 function* outages({
@@ -94,7 +94,7 @@ function* outages({
 /**
  * Returns the most serious faults of disks, clocks, certificates and links.
  *
- * @param {Pick<Cluster, "faults">} cluster
+ * @param {Pick<ClusterReply, "faults">} cluster
  * @returns {Finding[]}
  */
 export function faultFindings({ faults = [] }) {
@@ -106,8 +106,8 @@ export function faultFindings({ faults = [] }) {
 }
 
 /**
- * @param {Member[]} allMembers
- * @param {Cluster} cluster
+ * @param {NodeRow[]} allMembers
+ * @param {ClusterReply} cluster
  * @returns {Generator<Finding>}
  */
 function* memberProblems(allMembers, { brake, regions = [] }) {
@@ -144,8 +144,8 @@ function* memberProblems(allMembers, { brake, regions = [] }) {
 }
 
 /**
- * @param {Cluster} cluster
- * @param {History} history
+ * @param {ClusterReply} cluster
+ * @param {HistoryReply} history
  * @returns {Generator<Finding>}
  */
 function* risks(cluster, history) {

@@ -2,7 +2,7 @@
 
 import { get } from "../../api/client.js";
 
-/** @import { History } from "../../api/types.js" */
+/** @import { HistoryReply } from "../../api/types.js" */
 
 const SECONDS_MAX = 600;
 /** The latest points are fetched again, because a slow node may have been missing from them. */
@@ -10,7 +10,7 @@ const OVERLAP_SECONDS = 4;
 
 export class HistoryFeed {
   #signal;
-  /** @type {History | undefined} */
+  /** @type {HistoryReply | undefined} */
   #history;
   #updatedAt = 0;
 
@@ -38,9 +38,9 @@ export class HistoryFeed {
  * Returns the end of a history. If the nodes have only just started, the result begins with their first
  * sample, and covers at least a minute.
  *
- * @param {History} history
+ * @param {HistoryReply} history
  * @param {number} minutes
- * @returns {History}
+ * @returns {HistoryReply}
  */
 export function lastMinutes(history, minutes) {
   const [length, perMinute] = [lengthOf(history), 60_000 / history.interval_ms];
@@ -64,9 +64,9 @@ export function lastMinutes(history, minutes) {
 /**
  * Returns a history of the same length as `earlier` that ends with `recent`.
  *
- * @param {History} earlier
- * @param {History} recent
- * @returns {History}
+ * @param {HistoryReply} earlier
+ * @param {HistoryReply} recent
+ * @returns {HistoryReply}
  */
 function extended(earlier, recent) {
   const length = lengthOf(earlier);
@@ -83,5 +83,5 @@ function extended(earlier, recent) {
   return { ...recent, start, series: Object.fromEntries(series) };
 }
 
-/** @param {History} history */
+/** @param {HistoryReply} history */
 const lengthOf = (history) => Object.values(history.series)[0]?.length ?? 0;

@@ -4,14 +4,14 @@ import { h } from "../../lib/dom.js";
 import { bytes, compact, count, duration } from "../../lib/format.js";
 import { badge, card, muted, stateBadge, table } from "../../ui/layout.js";
 
-/** @import { Cluster, History, Member } from "../../api/types.js" */
+/** @import { ClusterReply, HistoryReply, NodeRow } from "../../api/types.js" */
 
 const ROWS_MAX = 50;
 
 /**
- * @param {Cluster} cluster
- * @param {Member[]} members
- * @param {History} history
+ * @param {ClusterReply} cluster
+ * @param {NodeRow[]} members
+ * @param {HistoryReply} history
  * @param {(name: string) => void} showCharts
  */
 export function nodesCard(cluster, members, history, showCharts) {
@@ -22,7 +22,7 @@ export function nodesCard(cluster, members, history, showCharts) {
    * @param {string} title
    * @param {(value: number) => string} format
    * @param {...string} series
-   * @returns {import("../../ui/layout.js").Column<Member>}
+   * @returns {import("../../ui/layout.js").Column<NodeRow>}
    */
   const figure = (title, format, ...series) => ({
     title,
@@ -32,7 +32,7 @@ export function nodesCard(cluster, members, history, showCharts) {
       return values.length > 0 ? format(values.reduce((sum, value) => sum + value)) : muted("–");
     },
   });
-  /** @param {Member} member */
+  /** @param {NodeRow} member */
   const isWell = ({ state, trouble }) => Number(state === "healthy" && trouble === null);
   const isCut = members.length > ROWS_MAX;
   const rows = isCut
@@ -77,8 +77,8 @@ export function nodesCard(cluster, members, history, showCharts) {
 }
 
 /**
- * @param {Member} member
- * @param {Cluster} cluster
+ * @param {NodeRow} member
+ * @param {ClusterReply} cluster
  */
 function badges({ name, state, why, trouble, leaving, role }, cluster) {
   const fault = cluster.faults?.find(({ node, peer }) => node === name || peer === name);

@@ -4,18 +4,18 @@ import { h } from "../../lib/dom.js";
 import { bytes, count, duration, plural, words } from "../../lib/format.js";
 import { badge, card, muted, table } from "../../ui/layout.js";
 
-/** @import { Cluster, Region } from "../../api/types.js" */
+/** @import { ClusterReply, RegionRow } from "../../api/types.js" */
 
 /** The lag above which a reachable region needs attention. */
 const LAG_SECONDS_MAX = 10;
 
-/** @param {Region} region */
+/** @param {RegionRow} region */
 export const isUnreachable = ({ nodes, nodes_reachable }) => nodes > 0 && nodes_reachable === 0;
 
 /**
  * Returns the card, or `false` if no node has a region.
  *
- * @param {Cluster} cluster
+ * @param {ClusterReply} cluster
  */
 export function regionsCard({ regions = [] }) {
   if (regions.length === 0) return false;
@@ -39,7 +39,7 @@ export function regionsCard({ regions = [] }) {
 }
 
 /**
- * @param {Cluster} cluster
+ * @param {ClusterReply} cluster
  * @returns {Generator<import("./findings.js").Finding>}
  */
 export function* regionProblems({ regions = [] }) {
@@ -62,13 +62,13 @@ export function* regionProblems({ regions = [] }) {
   }
 }
 
-/** @param {Region} region */
+/** @param {RegionRow} region */
 function lag({ lag_seconds, reported_lag_seconds }) {
-  if (lag_seconds !== null) return duration(lag_seconds);
+  if (typeof lag_seconds === "number") return duration(lag_seconds);
   return reported_lag_seconds >= 1 ? `at least ${duration(reported_lag_seconds)}` : "unknown";
 }
 
-/** @param {Region} region */
+/** @param {RegionRow} region */
 function badges(region) {
   const { state, local, partitions_incomplete } = region;
   return [

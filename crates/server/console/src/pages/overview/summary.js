@@ -4,13 +4,13 @@ import { address } from "../../lib/address.js";
 import { h } from "../../lib/dom.js";
 import { bytes, compact, count, duration, plural } from "../../lib/format.js";
 
-/** @import { Cluster, History } from "../../api/types.js" */
+/** @import { ClusterReply, HistoryReply } from "../../api/types.js" */
 /** @import { Finding } from "./findings.js" */
 
 const VERDICTS = { good: "Healthy", warning: "Needs attention", bad: "Some requests fail" };
 
 /**
- * @param {Cluster} cluster
+ * @param {ClusterReply} cluster
  * @param {Finding[]} findings
  */
 export function healthSummary(cluster, findings) {
@@ -44,8 +44,8 @@ function findingItem({ tone, title, advice, page }) {
 }
 
 /**
- * @param {Cluster} cluster
- * @param {History} history
+ * @param {ClusterReply} cluster
+ * @param {HistoryReply} history
  */
 export function tiles(cluster, history) {
   /** @param {string} name */

@@ -7,15 +7,15 @@
 
 import { compareNames } from "../../lib/format.js";
 
-/** @import { Cluster, Member, Move, Moves, Partition, Shard } from "../../api/types.js" */
+/** @import { ClusterReply, NodeRow, MoveRow, MovesReply, PartitionRow, ShardRow } from "../../api/types.js" */
 
-/** @typedef {{ cluster: Cluster, members: Member[], partitions: Partition[], moves: Moves, shards: Shard[] }} State */
-/** @typedef {Member & { color: string, isDown: boolean }} RingNode */
+/** @typedef {{ cluster: ClusterReply, members: NodeRow[], partitions: PartitionRow[], moves: MovesReply, shards: ShardRow[] }} State */
+/** @typedef {NodeRow & { color: string, isDown: boolean }} RingNode */
 /** @typedef {"first" | "replica" | "suspected" | "down" | "receiving" | "planned"} Role */
 /** @typedef {{ node: RingNode, role: Role }} Copy */
 /** @typedef {"replicated" | "moving" | "under-replicated" | "unavailable"} Health */
-/** @typedef {{ copies: Copy[], health: Health, move: Move | undefined, shards: Shard[] }} Slice */
-/** @typedef {{ cluster: Cluster, nodes: Map<string, RingNode>, zones: string[], slices: Slice[] }} Ring */
+/** @typedef {{ copies: Copy[], health: Health, move: MoveRow | undefined, shards: ShardRow[] }} Slice */
+/** @typedef {{ cluster: ClusterReply, nodes: Map<string, RingNode>, zones: string[], slices: Slice[] }} Ring */
 
 /**
  * @typedef {object} Tracks
@@ -123,8 +123,8 @@ export function tracksOf(ring, grouping) {
 /**
  * Lists the replicas of a partition, and then the nodes that are about to become replicas.
  *
- * @param {Partition} partition
- * @param {Move | undefined} move
+ * @param {PartitionRow} partition
+ * @param {MoveRow | undefined} move
  * @param {Map<string, RingNode>} nodes
  * @returns {Copy[]}
  */
@@ -149,9 +149,9 @@ function copiesOf({ replicas, rebuilding }, move, nodes) {
 }
 
 /**
- * @param {Partition} partition
+ * @param {PartitionRow} partition
  * @param {Copy[]} copies
- * @param {Move | undefined} move
+ * @param {MoveRow | undefined} move
  * @returns {Health}
  */
 function healthOf({ replicas, under_replicated }, copies, move) {
