@@ -81,17 +81,35 @@ impl KeyspaceId {
 /// A sequence of changes that [`Db::write`](crate::Db::write) applies atomically.
 ///
 /// A batch may span any keyspaces of one store. Changes take effect in the order in which they were
-/// added.
+/// added, except for those that [skip the log](Self::without_log).
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
-    bytes: Vec<u8>,
-    count: u32,
+    logged: Changes,
+    unlogged: Option<Box<Changes>>,
+    /// Whether new changes are added to `unlogged`.
+    skips_log: bool,
     /// Total size of the keys and values of all puts, in bytes.
     put_len: usize,
     has_deletes: bool,
     allowed_on_full_disk: bool,
     soonest_deadline: Option<u64>,
     touched: Touched,
+}
+
+/// Encoded entries.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Changes {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) count: u32,
+    /// A filter of the changed keyspaces: one bit for each keyspace number, modulo 32.
+    pub(crate) keyspace_bits: u32,
+}
+
+impl Changes {
+    fn clear(&mut self) {
+        self.bytes.clear();
+        (self.count, self.keyspace_bits) = (0, 0);
+    }
 }
 
 /// The distinct keyspaces that a batch changes. The usual case of one needs no allocation.
@@ -138,7 +156,44 @@ impl Batch {
     /// If the capacity would exceed `isize::MAX` bytes.
     pub fn reserve(&mut self, changes: usize, bytes: usize) {
         let headers = changes.saturating_mul(HEADER_LEN + size_of::<u64>());
-        self.bytes.reserve(headers.saturating_add(bytes));
+        self.target().bytes.reserve(headers.saturating_add(bytes));
+    }
+
+    /// Calls `add`, and keeps the changes that it adds out of the write-ahead log. Use this for data
+    /// that the application can rebuild, for example from a log of its own.
+    ///
+    /// Unlogged changes become visible together with the rest of the batch, and take effect after
+    /// its logged changes. They differ from logged changes in three ways:
+    ///
+    /// - They are durable only once they [are flushed](crate::Keyspace::is_flushed), whatever the
+    ///   durability of the write. In each keyspace, a crash keeps the unlogged changes of all batches
+    ///   up to some batch, and none of the later ones. The logged changes of those batches survive too.
+    ///   A checkpoint flushes them. So does closing the store, unless that flush fails.
+    /// - Their sequence numbers can be higher than the one that the write returns.
+    /// - A [change feed](crate::ChangeFeed) omits them.
+    ///
+    /// ```
+    /// use ringwood_lsm::{Batch, Db, Durability, KeyspaceOptions, Options};
+    ///
+    /// # fn main() -> ringwood_lsm::Result<()> {
+    /// # let directory = tempfile::tempdir().unwrap();
+    /// let db = Db::open(Options::new(directory.path()))?;
+    /// let index = db.create_keyspace("index", KeyspaceOptions::default())?;
+    /// let mut batch = Batch::new();
+    /// batch.without_log(|batch| batch.put(index.id(), b"ada", b"7"))?;
+    /// db.write(&batch, Durability::Buffered)?;
+    ///
+    /// let written = db.snapshot().seq();
+    /// db.flush()?;
+    /// assert!(index.is_flushed(written));
+    /// # db.close()
+    /// # }
+    /// ```
+    pub fn without_log<T>(&mut self, add: impl FnOnce(&mut Self) -> T) -> T {
+        let before = std::mem::replace(&mut self.skips_log, true);
+        let result = add(self);
+        self.skips_log = before;
+        result
     }
 
     /// Lets the store accept this batch on a full disk, using the space reserved for deletes.
@@ -238,25 +293,27 @@ impl Batch {
     /// Returns the number of changes.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.count as usize
+        (self.logged.count + self.unlogged().map_or(0, |changes| changes.count)) as usize
     }
 
     /// Returns whether the batch has no changes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        self.logged.count == 0 && self.unlogged().is_none()
     }
 
-    /// Returns the size of the batch in the log, in bytes.
+    /// Returns the size of the batch in the log, plus that of its unlogged changes, in bytes.
     #[must_use]
     pub fn encoded_len(&self) -> usize {
-        self.bytes.len()
+        self.logged.bytes.len() + self.unlogged().map_or(0, |changes| changes.bytes.len())
     }
 
     /// Removes all changes and keeps the allocated memory.
     pub fn clear(&mut self) {
-        self.bytes.clear();
-        self.count = 0;
+        self.logged.clear();
+        if let Some(unlogged) = &mut self.unlogged {
+            unlogged.clear();
+        }
         self.put_len = 0;
         self.has_deletes = false;
         self.allowed_on_full_disk = false;
@@ -270,8 +327,19 @@ impl Batch {
         first.iter().chain(others).copied()
     }
 
+    /// The logged changes.
     pub(crate) fn encoded(&self) -> &[u8] {
-        &self.bytes
+        &self.logged.bytes
+    }
+
+    /// Whether a logged change may belong to one of these [keyspaces](Changes::keyspace_bits).
+    pub(crate) fn logs_any_of(&self, keyspace_bits: u32) -> bool {
+        self.logged.keyspace_bits & keyspace_bits != 0
+    }
+
+    /// The changes that skip the log, if there are any.
+    pub(crate) fn unlogged(&self) -> Option<&Changes> {
+        self.unlogged.as_deref().filter(|changes| changes.count > 0)
     }
 
     /// Whether the batch is accepted on a full disk: it only deletes, it deletes and puts a small
@@ -282,13 +350,21 @@ impl Batch {
             || self.has_deletes && self.put_len <= MARK_LEN_MAX
     }
 
+    /// The number of logged changes.
     pub(crate) fn count(&self) -> u32 {
-        self.count
+        self.logged.count
     }
 
     /// The earliest expiry time of the batch's values, if any.
     pub(crate) fn soonest_deadline(&self) -> Option<u64> {
         self.soonest_deadline
+    }
+
+    fn target(&mut self) -> &mut Changes {
+        match self.skips_log {
+            true => self.unlogged.get_or_insert_default(),
+            false => &mut self.logged,
+        }
     }
 
     fn push(
@@ -318,15 +394,17 @@ impl Batch {
         header[1..5].copy_from_slice(&keyspace.number.0.to_le_bytes());
         header[5..9].copy_from_slice(&len_u32(key.len()).to_le_bytes());
         header[9..].copy_from_slice(&len_u32(prefix.len() + value_len).to_le_bytes());
-        self.bytes
-            .reserve(HEADER_LEN + key.len() + prefix.len() + value_len);
-        self.bytes.extend_from_slice(&header);
-        self.bytes.extend_from_slice(key);
-        self.bytes.extend_from_slice(prefix);
+        let changes = self.target();
+        let bytes = &mut changes.bytes;
+        bytes.reserve(HEADER_LEN + key.len() + prefix.len() + value_len);
+        bytes.extend_from_slice(&header);
+        bytes.extend_from_slice(key);
+        bytes.extend_from_slice(prefix);
         for part in parts {
-            self.bytes.extend_from_slice(part);
+            bytes.extend_from_slice(part);
         }
-        self.count += 1;
+        changes.count += 1;
+        changes.keyspace_bits |= 1 << (keyspace.number.0 % u32::BITS);
         match kind {
             Kind::Delete | Kind::RangeDelete => self.has_deletes = true,
             _ => self.put_len += key.len() + value_len,
@@ -474,11 +552,11 @@ mod tests {
     fn reserved_batch_does_not_grow() {
         let mut batch = Batch::new();
         batch.reserve(10, 10 * 8);
-        let capacity = batch.bytes.capacity();
+        let capacity = batch.logged.bytes.capacity();
         for _ in 0..10 {
             batch.put_expiring(A, b"key", b"value", 7).unwrap();
         }
-        assert_eq!(batch.bytes.capacity(), capacity);
+        assert_eq!(batch.logged.bytes.capacity(), capacity);
     }
 
     #[test]

@@ -703,6 +703,13 @@ impl Keyspace {
         self.inner.store.approximate_len(&self.keyspace, start, end)
     }
 
+    /// Returns whether this keyspace's changes up to `seq` are durable in tables, including
+    /// [unlogged](Batch::without_log) ones. Pass the number of a snapshot or of a value. No I/O is done.
+    #[must_use]
+    pub fn is_flushed(&self, seq: SeqNo) -> bool {
+        self.keyspace.view().is_flushed(seq)
+    }
+
     /// Returns whether the active memtable contains a range delete. The space of the deleted keys
     /// cannot be reclaimed before that memtable is flushed.
     #[must_use]

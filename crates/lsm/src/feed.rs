@@ -1,8 +1,8 @@
 //! The change feed (change data capture), which tails the write-ahead log from a sequence number.
 //!
 //! # Invariants
-//! - feed-1: a feed returns every change after its position exactly once and in order, or fails
-//!   with [`Error::ChangesGone`]. It never skips a change.
+//! - feed-1: a feed returns every logged change after its position exactly once and in order, or
+//!   fails with [`Error::ChangesGone`]. It never skips a change.
 //! - feed-2: a feed returns only durable changes, so a crash cannot undo a change that a consumer
 //!   has seen.
 
@@ -25,7 +25,8 @@ const POLL_LEN: usize = 1 << 20;
 /// One change returned by a [`ChangeFeed`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The change's sequence number. Numbers are consecutive, except for a gap after a crash.
+    /// The change's sequence number. Numbers are consecutive, except for a gap after a crash or
+    /// after [unlogged](crate::Batch::without_log) changes.
     pub seq: SeqNo,
     /// The keyspace, which may have been dropped since.
     pub keyspace: KeyspaceId,
@@ -60,7 +61,7 @@ pub struct FeedPosition {
 }
 
 /// An ordered stream of the durable changes in all keyspaces of a store. Creating or dropping a
-/// keyspace does not appear in it.
+/// keyspace does not appear in it, and neither do [unlogged](crate::Batch::without_log) changes.
 ///
 /// A feed does not pin the log. [`Options::log_len_kept`](crate::Options::log_len_kept) determines
 /// how far it may fall behind.
@@ -249,8 +250,12 @@ impl ChangeFeed {
                 if seq > reading.place.after {
                     reading.len += size_of::<Change>() + entry.key.len() + entry.value.len();
                     reading.changes.push(self.change(seq, entry));
-                    reading.place.after = seq;
                 }
+            }
+            // The count includes the group's unlogged changes, which the feed passes over.
+            if let Some(offset) = header.count.checked_sub(1) {
+                let last = header.first_seq.plus(offset.into());
+                reading.place.after = reading.place.after.max(last);
             }
             at.offset = header.next_offset(at.offset);
             reading.place.log = Some((at, header.next_seq()));

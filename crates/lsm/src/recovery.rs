@@ -577,11 +577,11 @@ fn replay_log(
         check_keyspaces_known(options, state, batches.clone())?;
         let nobody = || Readers::At(&[]);
         let position = frame.position;
-        apply(keyspaces, batches, frame.first_seq, position.log, &nobody).map_err(|_| {
+        let applied = apply(keyspaces, batches, frame.first_seq, position.log, &nobody);
+        report.replayed += applied.map_err(|_| {
             Corruption::new(frame.file, frame.position.offset, CorruptionKind::Encoding)
         })?;
         segments.note_end(frame.end());
-        report.replayed += u64::from(frame.count);
         report.known_time = report.known_time.max(frame.time_ms);
         seal_full_memtables(keyspaces, allowance.memtable_len(options), budget);
         Ok(())

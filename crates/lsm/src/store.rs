@@ -365,14 +365,18 @@ impl CommitTarget for Store {
 
     fn apply(&self, frame: &Frame, first_seq: SeqNo) {
         let read_points = OnceCell::new();
-        apply(
-            &self.contents.keyspaces,
-            frame.batches(),
-            first_seq,
-            self.current_log(),
-            &|| Readers::At(read_points.get_or_init(|| self.read_points())),
-        )
-        .expect("the frame was encoded by this process");
+        let readers = || Readers::At(read_points.get_or_init(|| self.read_points()));
+        let (keyspaces, log) = (&self.contents.keyspaces, self.current_log());
+        let insert = |frame: &Frame, first_seq| {
+            apply(keyspaces, frame.batches(), first_seq, log, &readers)
+                .expect("the frame was encoded by this process")
+        };
+        let logged = insert(frame, first_seq);
+        if let Some(unlogged) = frame.unlogged() {
+            // These changes pin the segment too, so the size limit of the log also bounds their age.
+            let count = logged + insert(unlogged, first_seq.plus(logged));
+            self.log.note_unlogged(first_seq.plus(count - 1));
+        }
         self.counters.records_written.add(frame.count().into());
     }
 
@@ -391,7 +395,8 @@ impl CommitTarget for Store {
     }
 }
 
-/// Inserts encoded batches, which are stored in segment `log`, into the active memtables.
+/// Inserts encoded batches, which are stored in segment `log`, into the active memtables. Returns
+/// the number of their entries.
 ///
 /// Skips changes to dropped keyspaces and changes that are already in tables. For `readers`, see
 /// [`Memtable::insert_for`](crate::memtable::Memtable::insert_for).
@@ -401,17 +406,19 @@ pub(crate) fn apply<'r>(
     first_seq: SeqNo,
     log: FileNumber,
     readers: &dyn Fn() -> Readers<'r>,
-) -> Result<(), MalformedBatch> {
+) -> Result<u64, MalformedBatch> {
     let all = keyspaces.all();
     let mut target: Option<Target> = None;
-    for (entry, offset) in batches.zip(0..) {
+    let mut count = 0;
+    for entry in batches {
         let entry = entry?;
         // Consecutive entries usually share a keyspace, so reuse the previous lookup.
         let target = match &target {
             Some(target) if target.keyspace == entry.keyspace => target,
             _ => target.insert(Target::new(&all, entry.keyspace)),
         };
-        let seq = first_seq.plus(offset);
+        let seq = first_seq.plus(count);
+        count += 1;
         if let Some(memtable) = &target.memtable
             && seq > target.flushed
         {
@@ -421,7 +428,7 @@ pub(crate) fn apply<'r>(
             keyspaces.note_filled(memtable.table.filled());
         }
     }
-    Ok(())
+    Ok(count)
 }
 
 /// The memtable that receives a keyspace's changes.

@@ -352,7 +352,7 @@ impl<'a> Check<'a> {
                 let (at, kind) = (frame.position.offset, CorruptionKind::Encoding);
                 return Err(Corruption::new(frame.file, at, kind).into());
             }
-            report.log_entries += u64::from(frame.count);
+            report.log_entries += batches.clone().count() as u64;
             recovery::check_keyspaces_known(options, state, batches)
         });
         match read {

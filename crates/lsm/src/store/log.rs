@@ -32,6 +32,8 @@ pub(crate) struct Log {
     /// The number of the current segment, readable without locking the writer.
     current: AtomicU64,
     first_seq: SeqNo,
+    /// The sequence number of the last change that skipped the log, or 0.
+    last_unlogged: AtomicU64,
     /// Whether the current segment is full enough to prepare the next one.
     spare_due: AtomicBool,
     grew: AtomicBool,
@@ -47,6 +49,7 @@ impl Log {
         Self {
             current: AtomicU64::new(writer.number().get()),
             first_seq: writer.next_seq(),
+            last_unlogged: AtomicU64::new(0),
             writer: Mutex::new(writer),
             spare_due: AtomicBool::new(false),
             grew: AtomicBool::new(false),
@@ -59,6 +62,11 @@ impl Log {
     /// The number of the first change since the store was opened.
     pub(crate) fn first_seq(&self) -> SeqNo {
         self.first_seq
+    }
+
+    /// Records that the change `seq` is only in a memtable.
+    pub(super) fn note_unlogged(&self, seq: SeqNo) {
+        self.last_unlogged.store(seq.get(), Ordering::Relaxed);
     }
 
     /// Total size of all segments, including those retained for feeds or recycling.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::files::FileNumber;
+use crate::key::SeqNo;
 use crate::manifest::Version;
 use crate::memory::budget::MemoryBudget;
 use crate::memtable::Memtable;
@@ -64,6 +65,12 @@ impl View {
     /// All memtables, newest first.
     pub(crate) fn memtables(&self) -> impl Iterator<Item = &Arc<LoggedMemtable>> {
         std::iter::once(&self.active).chain(&self.sealed)
+    }
+
+    /// Whether all changes up to the published change `seq` are in tables.
+    pub(crate) fn is_flushed(&self, seq: SeqNo) -> bool {
+        let mut firsts = self.memtables().filter_map(|one| one.table.first_seq());
+        firsts.all(|first| first > seq)
     }
 
     /// Whether any memtable holds changes that are not in a table yet.

@@ -204,7 +204,7 @@ pub(crate) struct FrameHeader {
     pub(crate) log: FileNumber,
     /// The sequence number of the first entry.
     pub(crate) first_seq: SeqNo,
-    /// The number of entries. 0 for a marker, which has no payload.
+    /// The number of entries, including unlogged ones that the payload lacks. 0 for a marker.
     pub(crate) count: u32,
     pub(crate) time_ms: u64,
     /// The watermark: the end of the last frame that was known to be durable when this one was

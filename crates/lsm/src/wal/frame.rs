@@ -2,13 +2,16 @@
 //!
 //! The buffer is page-aligned and leaves space for the frame header before the payload, so direct
 //! I/O can write it without another copy.
+//!
+//! Unlogged changes wait in a second buffer. They get the last sequence numbers of the group. The frame's
+//! header counts them, so the numbers in the log have no gap, and none is issued again after a crash.
 
 use std::sync::Arc;
 
 use ringwood_env::encryption::TAG_LEN;
 
 use super::format::{FRAME_HEADER_LEN, FrameHeader, PAGE_LEN};
-use crate::batch::BatchReader;
+use crate::batch::{BatchReader, Changes};
 use crate::memory::budget::{Consumer, MemoryBudget, Reservation, allocated_len};
 
 /// The most memory that [`Frame::clear`] keeps for the next group.
@@ -26,6 +29,8 @@ pub(crate) struct Frame {
     reserved: Option<Reservation>,
     /// The buffer for the ciphertext. The plain text is still needed for the memtables.
     encrypted: Option<Box<Frame>>,
+    /// The buffer for the changes that only the memtables get.
+    unlogged: Option<Box<Frame>>,
 }
 
 impl Frame {
@@ -36,6 +41,7 @@ impl Frame {
             count: 0,
             reserved: None,
             encrypted: None,
+            unlogged: None,
         }
     }
 
@@ -55,23 +61,39 @@ impl Frame {
         self.count += count;
     }
 
-    /// The total size of the batches.
+    /// Adds changes that are not part of the payload.
+    pub(crate) fn push_unlogged(&mut self, changes: &Changes) {
+        let buffer = self.unlogged.take().unwrap_or_else(|| self.another());
+        (self.unlogged.insert(buffer)).push(&changes.bytes, changes.count);
+    }
+
+    /// The buffer of the unlogged changes, if there are any.
+    pub(crate) fn unlogged(&self) -> Option<&Self> {
+        self.unlogged.as_deref().filter(|buffer| buffer.count > 0)
+    }
+
+    /// The total size of the logged changes.
     pub(crate) fn payload_len(&self) -> usize {
         self.len - FRAME_HEADER_LEN
     }
 
-    /// The total number of entries.
+    /// The total number of entries, including unlogged ones.
     pub(crate) fn count(&self) -> u32 {
+        self.count + self.unlogged.as_ref().map_or(0, |buffer| buffer.count)
+    }
+
+    /// The number of entries in the payload.
+    pub(crate) fn logged_count(&self) -> u32 {
         self.count
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.count == 0
+        self.count() == 0
     }
 
     /// Whether the buffer is small enough to keep as a second spare.
     pub(crate) fn is_small(&self) -> bool {
-        self.memory.len() <= KEPT_LEN / 4
+        self.memory.len() <= KEPT_LEN / 4 && self.unlogged.as_deref().is_none_or(Self::is_small)
     }
 
     /// Removes the batches, and frees the memory that only a large group needed.
@@ -84,27 +106,25 @@ impl Frame {
         if let Some(encrypted) = &mut self.encrypted {
             encrypted.clear();
         }
+        if let Some(unlogged) = &mut self.unlogged {
+            unlogged.clear();
+        }
     }
 
     /// Returns a copy whose payload `seal` has encrypted in place, followed by the tag that it
     /// returns.
     pub(crate) fn encrypted(&mut self, seal: impl FnOnce(&mut [u8]) -> [u8; TAG_LEN]) -> &mut Self {
-        let mut copy = self.encrypted.take().unwrap_or_else(|| {
-            let mut copy = Box::new(Self::new());
-            let bytes = copy.memory.allocated();
-            copy.reserved = self.reserved.as_ref().map(|own| own.another(bytes));
-            copy
-        });
+        let mut copy = self.encrypted.take().unwrap_or_else(|| self.another());
         (copy.len, copy.count) = (FRAME_HEADER_LEN, 0);
         // Include the tag and the padding, so that a large buffer does not double for them.
         copy.reserve((self.len + TAG_LEN).next_multiple_of(PAGE_LEN));
-        copy.push(self.payload(), self.count);
+        copy.push(self.payload(), self.count());
         let tag = seal(&mut copy.memory.bytes_mut()[FRAME_HEADER_LEN..copy.len]);
         copy.push(&tag, 0);
         self.encrypted.insert(copy)
     }
 
-    /// The entries, in order.
+    /// The logged entries, in order.
     pub(crate) fn batches(&self) -> BatchReader<'_> {
         BatchReader::new(self.payload())
     }
@@ -122,6 +142,14 @@ impl Frame {
         bytes[..FRAME_HEADER_LEN].copy_from_slice(&header.encode(salt));
         bytes[self.len..padded_len].fill(0);
         &bytes[..padded_len]
+    }
+
+    /// Creates an empty frame that is charged to the same budget.
+    fn another(&self) -> Box<Self> {
+        let mut frame = Box::new(Self::new());
+        let bytes = frame.memory.allocated();
+        frame.reserved = self.reserved.as_ref().map(|own| own.another(bytes));
+        frame
     }
 
     fn reserve(&mut self, len: usize) {

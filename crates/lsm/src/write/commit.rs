@@ -22,6 +22,8 @@
 //! - commit-4: after a failed log write nothing more is written, and no write is acknowledged.
 //! - commit-5: user code runs only on a thread that is not the leader and holds no lock of the
 //!   store, including key locks. Writes continue while it runs.
+//! - commit-6: the batches that change a keyspace take effect in the order in which they were queued.
+//!   A group applies its unlogged changes last, so a logged change that follows one starts a new group.
 
 mod hold;
 
@@ -54,6 +56,8 @@ pub(crate) struct Group {
     pub(crate) frame: Frame,
     pub(crate) durability: Durability,
     members: u32,
+    /// The [keyspaces](crate::batch::Changes::keyspace_bits) with unlogged changes.
+    unlogged_bits: u32,
     outcome: Arc<GroupOutcome>,
 }
 
@@ -531,6 +535,7 @@ impl CommitQueue {
             durability,
             members,
             outcome,
+            ..
         } = group;
         // Complete the members' tickets even if the code below panics.
         let completion = CompletionGuard {
@@ -643,7 +648,11 @@ impl Queue {
             });
         }
         let full = self.groups.back().is_none_or(|group| {
-            group.frame.payload_len() + batch.encoded_len() > self.group_len_max
+            let unlogged_len = group.frame.unlogged().map_or(0, Frame::payload_len);
+            // INVARIANT commit-6
+            batch.logs_any_of(group.unlogged_bits)
+                || group.frame.payload_len() + unlogged_len + batch.encoded_len()
+                    > self.group_len_max
         });
         if full {
             self.unfinished.end += 1;
@@ -651,16 +660,21 @@ impl Queue {
                 frame: (self.spares.pop()).unwrap_or_else(|| Frame::within(budget)),
                 durability: Durability::Buffered,
                 members: 0,
+                unlogged_bits: 0,
                 outcome: Arc::default(),
             });
         }
         let group = self.groups.back_mut().expect("one was just made sure of");
         group.frame.push(batch.encoded(), batch.count());
+        if let Some(unlogged) = batch.unlogged() {
+            group.frame.push_unlogged(unlogged);
+            group.unlogged_bits |= unlogged.keyspace_bits;
+        }
         group.members += 1;
         if durability == Durability::Synced {
             group.durability = Durability::Synced;
         }
-        let offset = u64::from(group.frame.count()).saturating_sub(1);
+        let offset = u64::from(group.frame.logged_count()).saturating_sub(1);
         Ok(Ticket::new(Arc::clone(&group.outcome), offset))
     }
 }

@@ -5,6 +5,7 @@
 
 use crate::oracle::coverage::Coverage;
 use crate::oracle::schedule::Schedule;
+use crate::oracle::unlogged;
 
 /// A run with at least this many schedules must reach every rare state.
 const LONG_RUN: u64 = 5000;
@@ -44,6 +45,14 @@ fn random_schedules_keep_every_promise() {
     if count >= LONG_RUN {
         assert_eq!(coverage.missing(), [""; 0], "never reached");
     }
+}
+
+#[test]
+fn power_cuts_keep_a_prefix_of_the_unlogged_changes() {
+    let count = from_env("RINGWOOD_CRASH_SCHEDULES").unwrap_or(100);
+    let first = from_env("RINGWOOD_CRASH_FIRST").unwrap_or(0);
+    let losses: usize = (first..first + count).map(unlogged::run).sum();
+    assert!(count < 20 || losses > 0, "no unlogged change was ever lost");
 }
 
 #[test]

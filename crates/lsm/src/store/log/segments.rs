@@ -32,19 +32,22 @@ impl Store {
         keyspaces.values().any(|one| one.view().has_unflushed())
     }
 
-    /// Flushes before closing if the log would be slow to replay or takes much space. No writes or
-    /// jobs are running, so the caller acts as the commit leader.
+    /// Flushes before closing if the log lacks changes, would be slow to replay or takes much space.
+    /// No writes or jobs are running, so the caller acts as the commit leader.
     pub(super) fn flush_before_close(&self) {
         let roomy = self.live_log_len() > LOG_LEN_CLOSED_MAX;
-        if self.unflushed_len() < REPLAYED_LEN_MAX && !self.has_many_logs() && !roomy {
+        let keyspaces = self.contents.keyspaces.all();
+        let last_unlogged = SeqNo::new(self.log.last_unlogged.load(Ordering::Relaxed));
+        let is_logged = (keyspaces.values()).all(|one| one.view().is_flushed(last_unlogged));
+        if is_logged && self.unflushed_len() < REPLAYED_LEN_MAX && !self.has_many_logs() && !roomy {
             return;
         }
-        for keyspace in self.contents.keyspaces.all().values() {
+        for keyspace in keyspaces.values() {
             if !keyspace.view().active.table.is_empty() {
                 keyspace.seal(&self.new_memtable());
             }
             if let Err(error) = self.flush_keyspace(keyspace) {
-                tracing::warn!(%error, "flush before closing failed; the data remains in the log");
+                tracing::warn!(%error, "flush before closing failed; the logged changes remain in the log");
                 return;
             }
         }

@@ -13,6 +13,8 @@
 //!   fails.
 //! - E8: an encrypted store has the master key of its last acknowledged rotation, and no plain text
 //!   once its rewrite is complete.
+//! - E9: a keyspace keeps a prefix of its unlogged batches. The prefix includes all flushed batches, and
+//!   none whose logged changes are lost. `unlogged` checks this with schedules of its own.
 
 pub mod coverage;
 pub mod draw;
@@ -22,4 +24,5 @@ pub mod keys;
 pub mod model;
 pub mod schedule;
 pub mod steps;
+pub mod unlogged;
 pub mod world;
