@@ -49,7 +49,8 @@ pub(crate) enum NodeFormat {
     LargeValues = 6,
     /// The store belongs to a cluster that has recorded peer protocol 9. It needs release 0.10.0.
     WaitQueues = 7,
-    /// The store may have a dot journal, or log rows with several entries. It needs release 0.11.0.
+    /// The store may have a dot journal, log rows with several entries, or shards whose state skips
+    /// the write-ahead log. It needs release 0.11.0.
     Batches = 8,
 }
 

@@ -33,6 +33,7 @@ mod lag;
 mod lifecycle;
 mod message;
 mod reads;
+mod replay;
 mod replica;
 mod rest;
 mod steering;

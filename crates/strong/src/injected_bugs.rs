@@ -32,6 +32,10 @@ pub enum Plant {
     MissingChunkSkipped,
     /// The truncation of a log in the middle of a row also deletes the row's earlier entries.
     TruncationDropsWholeRow,
+    /// The mark of the state passes through the write-ahead log, so a restart replays no entries.
+    MarkOutlivesState,
+    /// The log deletes entries whose changes of the state are only in a memtable.
+    LogDroppedBeforeFlush,
 
     // Members
     /// A node that lost its disk votes as the member that it was before.

@@ -1,7 +1,8 @@
 //! The Raft logs of all groups on a node, stored in the engine.
 //!
 //! A log shares the engine's write-ahead log and its syncs with all other data. After an entry has
-//! been applied it stays as *history*, from which watches and lagging followers read.
+//! been applied it stays as *history*, from which watches and lagging followers read. The state skips
+//! the write-ahead log, so the entry also stays until its changes are flushed: see `unflushed`.
 //!
 //! # Format
 //! The keyspace [`LOG_KEYSPACE`] has three kinds of rows. Slots and indexes are big-endian.
@@ -14,14 +15,17 @@
 //!
 //! # Invariants
 //! - `log-1`: a slot stores each entry after its floor and up to its last position once, and
-//!   `floor <= applied <= last`. Only its first row may also have earlier entries.
+//!   `floor <= applied <= last`. Earlier entries stay only for `log-3`, or as part of the first row.
 //! - `log-2`: a batch that changes the entries or the state of a slot also writes its record. The
-//!   state and the applied position therefore always agree.
+//!   state and the applied position of a running copy therefore always agree.
+//! - `log-3`: a slot stores every applied entry whose changes of the state are not durable. A copy runs
+//!   only after it has replayed the entries whose changes a crash has lost.
 
 mod command;
 mod history;
 mod record;
 mod row;
+mod unflushed;
 mod writer;
 
 use std::ops::Bound;
@@ -41,14 +45,15 @@ use crate::shard::StateStore;
 pub(crate) use crate::format::Command;
 pub(crate) use command::{ENTRY_OVERHEAD, data_of, entry_len};
 pub(crate) use history::{History, Retention};
-pub use record::{Applied, CopyRecord, Member, Position};
+pub use record::{Applied, CopyRecord, Member, Position, Unflushed};
 pub(crate) use row::Row;
+pub(crate) use unflushed::FlushTracker;
 pub(crate) use writer::{Durable, LogWriter};
 
 /// The name of the keyspace that holds the logs of all shards.
 pub const LOG_KEYSPACE: &str = "strong-log";
 
-/// No copy has this slot. Its keys are the records of the other slots.
+/// No copy has this slot. Its keys are the records and the marks of the other slots.
 const RECORDS: Slot = Slot::new(0);
 const SEGMENTS_TAG: u8 = 0;
 const ENTRY_TAG: u8 = 1;
@@ -290,13 +295,14 @@ impl Store {
         deleted.expect("the key is short");
     }
 
-    /// Deletes the state, the log and the record of a slot.
+    /// Deletes the state, the mark, the log and the record of a slot.
     pub(crate) fn delete_slot(&self, batch: &mut Batch, slot: Slot) {
         let (start, end) = (slot.prefix(), slot.next().prefix());
         let deleted = (batch.delete_range(self.state.id(), &start, &end))
             .and_then(|()| batch.delete_range(self.log.id(), &start, &end))
             .and_then(|()| batch.delete(self.log.id(), &record_key(slot)));
         deleted.expect("the keys are short and in order");
+        self.delete_mark(batch, slot);
     }
 }
 
@@ -370,6 +376,6 @@ fn segments_key(slot: Slot) -> Vec<u8> {
     [&slot.prefix()[..], &[SEGMENTS_TAG]].concat()
 }
 
-fn record_key(slot: Slot) -> Vec<u8> {
-    [RECORDS.prefix(), slot.prefix()].concat()
+fn record_key(slot: Slot) -> [u8; 2 * Slot::LEN] {
+    (u128::from(RECORDS.get()) << u64::BITS | u128::from(slot.get())).to_be_bytes()
 }

@@ -1,8 +1,8 @@
 //! Reads a strong namespace from the stores of stopped nodes, without changing them.
 //!
 //! Each shard is read from the copy with the most recent log, as an election among the copies would
-//! choose it. Its unapplied entries are applied in memory, and its prepared transactions are resolved
-//! by the decisions in the other shards.
+//! choose it. The entries that its state lacks are applied in memory, and its prepared transactions are
+//! resolved by the decisions in the other shards.
 //!
 //! If the copies include a majority of each shard's last voters, the result has every acknowledged
 //! write and no partial transaction. An uncommitted decision is then safe to apply, because its
@@ -139,7 +139,9 @@ impl Replay {
             prepared: read_all(rows(Table::Prepared)?)?,
             decisions: read_all(rows(Table::Decisions)?)?,
         };
-        for entry in store.unapplied(copy)? {
+        // INVARIANT log-3
+        let lost = store.surviving_entries(copy, store.present_through(copy), usize::MAX)?;
+        for entry in lost.into_iter().chain(store.unapplied(copy)?) {
             if let Some(effects) = Command::effects_of(&entry)? {
                 replay.apply(decode("log entry", effects)?, revision(entry.index));
             }
@@ -318,6 +320,7 @@ mod tests {
                 changed: Index::ZERO,
             },
             last,
+            unflushed: None,
         };
         store.put_record(&mut batch, &record);
         store.db.write(&batch, Durability::Buffered).unwrap();

@@ -281,6 +281,11 @@ impl Shard {
         self.state.usage()
     }
 
+    /// Returns the amount of data in the state of the latest [`write`](Self::write).
+    pub(crate) const fn stored_usage(&self) -> Usage {
+        self.state.stored_usage()
+    }
+
     /// Returns the number of prepared transactions, which hold locks, at the applied revision.
     #[must_use]
     pub fn prepared(&self) -> usize {

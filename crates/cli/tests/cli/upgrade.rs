@@ -25,7 +25,8 @@
 //!
 //! `fixtures/make-journal.sh` wrote a seventh fixture with release 0.11.0. It has node format 8 and
 //! metadata format 9. All nodes were killed, with one fold of the dot journal behind them and later
-//! records still in it. `n3` missed the last 16 writes.
+//! records still in it. `n3` missed the last 16 writes. The state of two strong namespaces was not
+//! flushed, so only their Raft logs have it, partly in shared rows.
 
 use std::path::Path;
 use std::process::Command;
@@ -228,7 +229,7 @@ fn a_cluster_of_release_0_9_0_keeps_its_large_values_and_ships_its_queues() {
 }
 
 #[test]
-fn a_cluster_of_release_0_10_0_keeps_the_dots_of_its_journals() {
+fn a_cluster_of_release_0_11_0_keeps_its_journaled_dots_and_its_unflushed_shards() {
     let directory = tempfile::tempdir().unwrap();
     let nodes = start_fixture("journal-0.11.0.tar.gz", directory.path());
     // No node has a hint for `n3`, so only a comparison of the clocks finds the missed writes.
@@ -246,6 +247,21 @@ fn a_cluster_of_release_0_10_0_keeps_the_dots_of_its_journals() {
         let items = page["items"].as_array().unwrap().iter();
         let values: Vec<_> = items.map(|item| &item["value"]).collect();
         assert_eq!(values, expected);
+    }
+    let expected = [&["new"][..], &["old"; 18]].concat();
+    for namespace in ["bank", "brief"] {
+        // A follower read shows this node's own copy.
+        let path = format!("/v1/namespaces/{namespace}/kv?encoding=utf8&read=follower");
+        for node in &nodes {
+            wait_until("the shard has a leader", || {
+                node.run(&["get", "-n", namespace, "account/10"]).code == 0
+            });
+            let page = get_json(node, &path);
+            let items = page["items"].as_array().unwrap().iter();
+            let values: Vec<_> = items.map(|item| &item["value"]).collect();
+            assert_eq!(values, expected);
+        }
+        stdout(&nodes[1], &["put", "-n", namespace, "account/11", "again"]);
     }
     stdout(&nodes[2], &["put", "key/100", "newer"]);
     assert_eq!(stdout(&nodes[0], &["get", "key/100"]), "newer");

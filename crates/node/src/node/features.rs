@@ -56,6 +56,13 @@ impl NodeInner {
         }
     }
 
+    /// Durably raises the format of a standalone node to the one that its shards write. The node has no
+    /// use for the dot journal, so this does not enable it.
+    pub(super) fn upgrade_format_for_shards(&self) -> ringwood_lsm::Result<()> {
+        let (db, system) = (self.store.db(), self.store.system());
+        (self.format).raise(&self.identity, db, system, NodeFormat::Batches)
+    }
+
     /// Durably raises the format of the data directory to at least `format`.
     pub(crate) fn upgrade_format(&self, format: NodeFormat) -> ringwood_lsm::Result<()> {
         let (db, system) = (self.store.db(), self.store.system());

@@ -198,12 +198,14 @@ impl NamespaceAdmin<'_> {
     /// Upgrades the node format before a policy with newer fields is stored. An earlier release then
     /// reports a newer directory, instead of a damaged catalog.
     fn upgrade_format_for(self, policy: &Policy) -> Result<(), NodeError> {
+        if policy.is_strong() {
+            return Ok(self.shared.upgrade_format_for_shards()?);
+        }
         let format = match (policy.read_consistency, policy.write_consistency) {
             (Some(DefaultLevel::EachQuorum), _) | (_, Some(DefaultLevel::EachQuorum)) => {
                 NodeFormat::LargeValues
             }
             _ if policy.created_by.is_some() => NodeFormat::Programs,
-            _ if policy.is_strong() => NodeFormat::StrongNamespaces,
             (None, None) => return Ok(()),
             _ => NodeFormat::RecordedProtocol,
         };

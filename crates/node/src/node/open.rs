@@ -110,7 +110,8 @@ impl Node {
         let catalog = Catalog::load(&system)?;
         let tokens = TokenTable::load(&system, &catalog, is_standalone)?;
         tracing::info!(node = %identity.node, partitions = %identity.ring.partitions(), "node started");
-        Ok(Self {
+        let has_shards = (catalog.list().iter()).any(|one| one.policy().is_strong());
+        let node = Self {
             shared: Arc::new(NodeInner {
                 hints: HintStore::open(db.clone(), hints)?,
                 intents: IntentState::default(),
@@ -152,7 +153,16 @@ impl Node {
                 clock: config.engine.clock,
                 random: config.engine.random,
             }),
-        })
+        };
+        // A node must start on a full disk. Earlier releases cannot decode the record of a shard with
+        // unflushed state, so they never serve such state, whatever the node format.
+        if is_standalone
+            && has_shards
+            && let Err(error) = node.shared.upgrade_format_for_shards()
+        {
+            tracing::warn!(%error, "cannot upgrade the format of the data directory; retrying at the next start");
+        }
+        Ok(node)
     }
 }
 

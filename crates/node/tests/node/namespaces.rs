@@ -457,5 +457,13 @@ fn strong_namespace_raises_the_node_format_for_good() {
     let world = world.after_power_cut(0);
     let system = world.node().engine().keyspace("system").unwrap();
     let identity = system.get(b"identity").unwrap().unwrap();
-    assert!(identity.starts_with(br#"{"format":3,"#));
+    assert!(identity.starts_with(br#"{"format":8,"#));
+
+    // The directory of an earlier release gets the format when the node starts.
+    let earlier = String::from_utf8_lossy(&identity).replacen('8', "3", 1);
+    let synced = ringwood_lsm::Durability::Synced;
+    system.put(b"identity", earlier.as_bytes(), synced).unwrap();
+    let world = world.after_power_cut(0);
+    let system = world.node().engine().keyspace("system").unwrap();
+    assert_eq!(system.get(b"identity").unwrap().unwrap()[..], identity[..]);
 }

@@ -1,5 +1,5 @@
-//! Writes the record with which a copy starts: after its founding, a snapshot, or a jump of its
-//! revisions.
+//! Writes the record with which a copy starts: after its founding, a snapshot, a replay, or a jump of
+//! its revisions.
 //!
 //! A jump continues an existing copy at a far higher index, in a forced generation or after buffered
 //! entries may have been lost (`group-5`). The copy first applies its whole log, which can take
@@ -13,9 +13,10 @@ use ringwood_protocol::topology::{self, GroupMember};
 use ringwood_types::Epoch;
 
 use super::interface::Config;
+use super::replay::{Before, Replay, apply_some, open_shard};
 use crate::format::Slot;
 use crate::log::{self, Applied, CopyRecord, Entry, Member, Position, Store};
-use crate::model::{Error, ShardId};
+use crate::model::Error;
 use crate::shard::Shard;
 
 /// The number of revisions that a copy skips if it may have lost buffered entries.
@@ -28,6 +29,7 @@ pub(super) struct Start {
     /// The slot of the copy that this one replaces.
     replaces: Option<Slot>,
     jump: Option<Jump>,
+    replay: Option<Replay>,
     is_written: bool,
 }
 
@@ -56,8 +58,23 @@ impl Start {
             record,
             replaces,
             jump: None,
+            replay: None,
             is_written: false,
         }
+    }
+
+    /// Restores the state of a copy, if the next step needs that. The group then starts the copy again.
+    pub(super) fn replay(
+        store: &Store,
+        config: &Config,
+        record: &CopyRecord,
+        before: Before,
+    ) -> Result<Option<Self>, Error> {
+        let replay = Replay::start(store, config, record, before)?;
+        Ok(replay.map(|replay| Self {
+            replay: Some(replay),
+            ..Self::activate(record.clone(), None)
+        }))
     }
 
     /// Starts the generation of `config` with the copy of an earlier generation in `slot`.
@@ -92,8 +109,12 @@ impl Start {
         old: CopyRecord,
         record: CopyRecord,
     ) -> Result<Self, Error> {
+        // INVARIANT log-3: the jump drops the log.
+        if let Some(replay) = Self::replay(store, config, &old, Before::Jump)? {
+            return Ok(replay);
+        }
         let jump = Jump {
-            shard: open_shard(store, config, &old)?,
+            shard: open_shard(store, config, &old, old.applied.position.index)?,
             entries: store.unapplied(&old)?.into(),
             old,
         };
@@ -110,7 +131,8 @@ impl Start {
 
     /// Returns the record of the copy that is being continued, if any.
     pub(super) fn old_record(&self) -> Option<&CopyRecord> {
-        self.jump.as_ref().map(|jump| &jump.old)
+        let replayed = self.replay.as_ref().map(|_| &self.record);
+        replayed.or(self.jump.as_ref().map(|jump| &jump.old))
     }
 
     pub(super) const fn replaces(&self) -> Option<Slot> {
@@ -128,6 +150,11 @@ impl Start {
         len_max: usize,
     ) -> Result<(), Error> {
         if !log::fits(batch, len_max / 2, len_max) {
+            return Ok(());
+        }
+        if let Some(replay) = &mut self.replay {
+            self.is_written = replay.write(store, &mut self.record, batch, len_max / 2)?;
+            store.put_record(batch, &self.record);
             return Ok(());
         }
         if let Some(jump) = &mut self.jump {
@@ -163,36 +190,13 @@ impl Jump {
         batch: &mut Batch,
         len_max: usize,
     ) -> Result<(), Error> {
-        while let Some(entry) = self.entries.pop_front() {
-            self.shard
-                .apply(log::revision(entry.index), log::data_of(&entry))?;
-            self.old.applied.advance(&entry);
-            let next_len = self.entries.front().map_or(0, log::entry_len);
-            if self.shard.unwritten_len() + 2 * next_len > len_max {
-                break;
-            }
-        }
+        let advance = |entry: &Entry| self.old.applied.advance(entry);
+        apply_some(&mut self.shard, &mut self.entries, len_max, advance)?;
         let applied = self.shard.applied();
         (self.shard.write(batch, applied)).map_err(log::unreadable)?;
         store.put_record(batch, &self.old);
         Ok(())
     }
-}
-
-pub(super) fn open_shard(
-    store: &Store,
-    config: &Config,
-    record: &CopyRecord,
-) -> Result<Shard, Error> {
-    let id = ShardId::new(record.group.shard);
-    let applied = log::revision(record.applied.position.index);
-    Shard::open(
-        store.state_store(),
-        record.slot,
-        id,
-        config.sharding,
-        applied,
-    )
 }
 
 /// Returns the record with which a founder starts a generation. All founders start alike, even if
@@ -220,5 +224,6 @@ fn first_record(slot: Slot, group: &topology::Group, me: GroupMember) -> CopyRec
             changed: position.index,
         },
         last: position,
+        unflushed: None,
     }
 }

@@ -178,7 +178,7 @@ pub enum CopyState {
     /// The node has no copy.
     #[default]
     Missing,
-    /// The copy is being founded, or is being activated after a snapshot.
+    /// The copy is being founded, activated after a snapshot, or restored from its log after a crash.
     Starting,
     /// The copy takes part in the group.
     Running,

@@ -11,6 +11,7 @@ use ringwood_protocol::topology::GroupMember;
 use super::founding::Start;
 use super::interface::{Config, Output};
 use super::message::{Body, GroupMessage, Route};
+use super::replay::Before;
 use super::replica::Replica;
 use super::{Group, mix};
 use crate::format::Slot;
@@ -118,6 +119,9 @@ impl Group {
                 let record = store.record(record.slot, &ReadOptions::default())?;
                 if record.may_lose_entries {
                     starting(Start::skip(store, config, record)?)
+                } else if let Some(replay) = Start::replay(store, config, &record, Before::Opening)?
+                {
+                    starting(replay)
                 } else {
                     self.seed = mix(self.seed, 0);
                     let replica = Replica::open(&self.host, config, record, self.seed, now)?;
@@ -281,6 +285,7 @@ impl Group {
             floor: *floor,
             applied: applied.clone(),
             last: applied.position,
+            unflushed: None,
         };
         let store = &self.host.store;
         if !is_member || !self.needs(&record) || store.db.is_disk_full() {

@@ -19,16 +19,15 @@ use ringwood_protocol::Time;
 use ringwood_protocol::raft::{
     Effect, HardState, Index, Input, Outcome, RaftNode, Role, Snapshot, Stored,
 };
-use ringwood_protocol::topology::Feature;
 use ringwood_types::NodeId;
 
 use super::barriers::Barriers;
 use super::direct::Offer;
-use super::founding::open_shard;
 use super::interface::{Config, Host, Output};
 use super::job::{Done, Job, JobResult};
 use super::lag::Lag;
 use super::reads::Reads;
+use super::replay::open_shard;
 use super::rest::RaftClock;
 use super::watchers::Watchers;
 use super::{earliest, mix};
@@ -132,7 +131,7 @@ impl Replica {
         {
             clock.advance(election.since(time).saturating_sub(FIRST_ELECTION_DELAY));
         }
-        let shard = open_shard(&host.store, config, &record)?;
+        let shard = open_shard(&host.store, config, &record, applied.index)?;
         Ok(Self {
             storage: Storage::open(host, record, rows, shard, now)?,
             host: Arc::clone(host),
@@ -244,9 +243,9 @@ impl Replica {
             true if turn.config.history.is_zero() && !is_watched => Logging::Omitted,
             true => Logging::Local,
         };
-        // A standalone node keeps the format of its data directory, so a sole member shares no rows.
-        let shares_rows = self.host.supports(Feature::BatchedLog) && !self.is_alone();
-        let written = self.storage.write(turn.time(), batch, logging, shares_rows);
+        // Unflushed state would keep a sole member without history from omitting its later entries.
+        let logs_state = turn.config.history.is_zero() && self.is_alone();
+        let written = self.storage.write(turn.time(), batch, logging, logs_state);
         self.check(written).unwrap_or(Durability::Synced)
     }
 

@@ -9,6 +9,7 @@ mod injected_bugs;
 mod limits;
 mod members;
 mod programs;
+mod replay;
 mod replication;
 mod rows;
 mod sole;

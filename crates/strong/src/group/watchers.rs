@@ -78,20 +78,23 @@ impl Collector {
         slot: Slot,
         last: Revision,
     ) -> Result<Backlog, Error> {
-        let options = ringwood_lsm::ReadOptions::default();
-        let range = (log::index(self.through), log::index(last));
-        let Some(entries) = store.entries(slot, range, SCAN_LEN_MAX, &options)? else {
-            let floor = log::revision(store.record(slot, &options)?.floor.index);
-            if floor <= self.through {
-                return Err(log::unreadable("the log has a gap"));
-            }
+        let snapshot = store.db.snapshot();
+        let options = ringwood_lsm::ReadOptions {
+            snapshot: Some(&snapshot),
+            ..Default::default()
+        };
+        // The log may keep earlier entries for a replay, but the history ends at the floor.
+        let floor = log::revision(store.record(slot, &options)?.floor.index);
+        if self.through < floor.min(last) {
             if is_planted(Plant::EventLostAtFloor) {
                 self.through = floor.min(last);
                 return Ok(Backlog(self));
             }
             return Err(Error::HistoryCompacted { floor });
-        };
-        for entry in &entries {
+        }
+        let range = (log::index(self.through), log::index(last));
+        let entries = store.entries(slot, range, SCAN_LEN_MAX, &options)?;
+        for entry in &entries.ok_or_else(|| log::unreadable("the log has a gap"))? {
             if !self.is_full() {
                 let floor = log::revision(entry.index);
                 let events = events_of(entry)?.ok_or(Error::HistoryCompacted { floor })?;

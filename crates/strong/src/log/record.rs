@@ -7,9 +7,12 @@ use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 
 use super::Entry;
 use crate::format::{Command, Slot};
+use crate::model::Usage;
 
 /// The format of a [`CopyRecord`].
 const FORMAT: u8 = 1;
+/// The format of a [`CopyRecord`] that ends with [`Unflushed`]. It needs release 0.11.0.
+const UNFLUSHED_FORMAT: u8 = 2;
 
 /// A member of a Raft group: one copy of the shard, from its creation to its deletion.
 ///
@@ -96,6 +99,17 @@ impl Applied {
     }
 }
 
+/// Describes the applied entries whose changes of the state a crash can lose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unflushed {
+    /// The changes of all entries up to this index are durable.
+    pub after: Index,
+    /// The usage at the applied position. Entries have only its changes, which a replay could add twice.
+    pub usage: Usage,
+}
+
+encoded_fields!(Unflushed { after, usage });
+
 /// The stored description of the copy in one slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyRecord {
@@ -115,15 +129,23 @@ pub struct CopyRecord {
     pub term: Term,
     /// The member's vote in that term.
     pub vote: Option<Member>,
-    /// The last entry that the log has dropped.
+    /// The last entry that the history has dropped.
     pub floor: Position,
     /// The entries that the stored state includes.
     pub applied: Applied,
     /// The last entry of the log.
     pub last: Position,
+    /// `None` if the whole stored state is durable.
+    pub unflushed: Option<Unflushed>,
 }
 
 impl CopyRecord {
+    /// INVARIANT log-3: returns the last entry that neither the history nor a replay needs.
+    pub(crate) fn last_unneeded(&self) -> Index {
+        let floor = self.floor.index;
+        self.unflushed.map_or(floor, |one| one.after.min(floor))
+    }
+
     /// Returns whether the copy was the only member of its group at its applied position.
     pub(crate) fn is_alone(&self) -> bool {
         self.applied.members.all() == [self.member]
@@ -133,7 +155,7 @@ impl CopyRecord {
 impl Encoded for CopyRecord {
     fn write(&self, to: &mut Writer) {
         to.reserve(256);
-        to.u8(FORMAT);
+        to.u8(self.unflushed.map_or(FORMAT, |_| UNFLUSHED_FORMAT));
         self.slot.write(to);
         self.group.write(to);
         self.generation.write(to);
@@ -145,10 +167,13 @@ impl Encoded for CopyRecord {
         self.floor.write(to);
         self.applied.write(to);
         self.last.write(to);
+        if let Some(unflushed) = &self.unflushed {
+            unflushed.write(to);
+        }
     }
 
     fn read(from: &mut Reader<'_>) -> Option<Self> {
-        from.u8().filter(|&format| format == FORMAT)?;
+        let format = from.u8()?;
         Some(Self {
             slot: Encoded::read(from)?,
             group: Encoded::read(from)?,
@@ -161,6 +186,11 @@ impl Encoded for CopyRecord {
             floor: Encoded::read(from)?,
             applied: Encoded::read(from)?,
             last: Encoded::read(from)?,
+            unflushed: match format {
+                FORMAT => None,
+                UNFLUSHED_FORMAT => Some(Encoded::read(from)?),
+                _ => return None,
+            },
         })
     }
 }

@@ -14,7 +14,7 @@ use ringwood_protocol::raft::{Index, Message, Persist};
 use ringwood_wire::Writer;
 
 use super::command::entry_len;
-use super::record::{Applied, CopyRecord, Member, Position};
+use super::record::{Applied, CopyRecord, Member, Position, Unflushed};
 use super::row::{self, Row};
 use super::{Entry, Store};
 use crate::injected_bugs::{Plant, is_planted};
@@ -29,8 +29,8 @@ pub(crate) struct LogWriter {
     /// The record as the next batch will store it.
     record: CopyRecord,
     is_changed: bool,
-    /// The floor up to which entries have been deleted.
-    deleted: Position,
+    /// The index up to which entries have been deleted.
+    deleted: Index,
     queue: VecDeque<Persist<Member>>,
     /// The rows of several entries whose last entry is not applied, in order.
     unapplied: VecDeque<Row>,
@@ -62,7 +62,7 @@ impl LogWriter {
     pub(crate) fn new(record: CopyRecord, mut unapplied: Vec<Row>) -> Self {
         unapplied.retain(|row| row.len() > 1);
         Self {
-            deleted: record.floor,
+            deleted: record.last_unneeded(),
             record,
             is_changed: false,
             queue: VecDeque::new(),
@@ -171,13 +171,12 @@ impl LogWriter {
 
     /// Deletes the entries from `from` on.
     fn truncate(&mut self, store: &Store, batch: &mut Batch, from: Index) -> Result<(), Error> {
-        let CopyRecord {
-            slot, floor, last, ..
-        } = self.record;
+        let CopyRecord { slot, last, .. } = self.record;
+        let unneeded = self.record.last_unneeded();
         store.delete_entries(batch, slot, from.previous(), last.index);
         while let Some(mut row) = self.unapplied.pop_back_if(|row| row::last(row) >= from) {
             // INVARIANT log-1
-            row.retain(|entry| floor.index < entry.index && entry.index < from);
+            row.retain(|entry| unneeded < entry.index && entry.index < from);
             if !is_planted(Plant::TruncationDropsWholeRow) {
                 self.put_row(store, batch, &mut row)?;
             }
@@ -186,12 +185,12 @@ impl LogWriter {
     }
 
     /// Completes all queued requests without storing their entries, and drops the history. The batch
-    /// must contain the state that results from them, and no other member may need them.
+    /// must log the state that results from them, and neither another member nor a replay may need them.
     pub(crate) fn omit_entries(&mut self, store: &Store, batch: &mut Batch) {
         let record = &mut self.record;
-        store.delete_entries(batch, record.slot, self.deleted.index, record.last.index);
+        store.delete_entries(batch, record.slot, self.deleted, record.last.index);
         let applied = record.applied.position;
-        (record.floor, record.last, self.deleted) = (applied, applied, applied);
+        (record.floor, record.last, self.deleted) = (applied, applied, applied.index);
         self.queued_len = 0;
         while !self.queue.is_empty() {
             self.complete_front();
@@ -211,7 +210,14 @@ impl LogWriter {
         self.is_changed = true;
     }
 
-    /// Drops the entries up to `floor` with the next batch.
+    /// Records which changes of the state are not durable. This waits for a batch with another purpose,
+    /// unless it allows the log to delete entries.
+    pub(crate) fn set_unflushed(&mut self, unflushed: Option<Unflushed>) {
+        self.record.unflushed = unflushed;
+        self.is_changed |= self.deleted < self.record.last_unneeded();
+    }
+
+    /// Drops the history up to `floor` with the next batch.
     pub(crate) const fn set_floor(&mut self, floor: Position) {
         self.record.floor = floor;
         self.is_changed = true;
@@ -227,8 +233,8 @@ impl LogWriter {
         if !mem::take(&mut self.is_changed) {
             return false;
         }
-        let deleted = mem::replace(&mut self.deleted, self.record.floor);
-        store.delete_entries(batch, self.record.slot, deleted.index, self.deleted.index);
+        let deleted = mem::replace(&mut self.deleted, self.record.last_unneeded());
+        store.delete_entries(batch, self.record.slot, deleted, self.deleted);
         // INVARIANT log-2
         store.put_record(batch, &self.record);
         true

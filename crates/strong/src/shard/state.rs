@@ -104,6 +104,10 @@ impl State {
         self.usage
     }
 
+    pub(super) const fn stored_usage(&self) -> Usage {
+        self.stored_usage
+    }
+
     pub(super) fn unwritten_len(&self) -> usize {
         self.unwritten.size()
     }

@@ -73,6 +73,7 @@ impl Outgoing {
             number: 0,
             len_max,
             applied: Index::ZERO,
+            floor: Index::ZERO,
             next: Next::Offer,
             _permit: permit,
         };
@@ -192,6 +193,8 @@ pub(crate) struct Cursor {
     len_max: usize,
     /// The applied index of the snapshot. Later entries may be uncommitted, and are not sent.
     applied: Index,
+    /// The floor of the snapshot. Rows up to it serve only a replay on this node, and are not sent.
+    floor: Index,
     next: Next,
     _permit: Permit,
 }
@@ -236,7 +239,7 @@ impl Cursor {
             Next::Offer => {
                 let record = self.store.record(self.slot, &self.options())?;
                 let (applied, floor) = (record.applied, record.floor);
-                self.applied = applied.position.index;
+                (self.applied, self.floor) = (applied.position.index, floor.index);
                 (Content::Offer { applied, floor }, Next::State(first_key))
             }
             Next::State(start) => {
@@ -247,7 +250,14 @@ impl Cursor {
             }
             Next::Log(start) => {
                 let end = entry_key(self.slot, self.applied.next());
-                let (mut rows, rest) = self.read_rows(&self.store.log, start, &end)?;
+                let history = entry_key(self.slot, self.floor.next());
+                let from = start.as_slice().max(&history);
+                let (mut rows, rest) = self.read_rows(&self.store.log, from, &end)?;
+                if *start == first_key {
+                    // The list of segments precedes the entries.
+                    let entries = entry_key(self.slot, Index::ZERO);
+                    rows.splice(..0, self.read_rows(&self.store.log, start, &entries)?.0);
+                }
                 let is_last = rest.is_none();
                 if is_last {
                     rows.extend(self.cut_row()?);
@@ -279,7 +289,7 @@ impl Cursor {
     fn cut_row(&self) -> Result<Option<(Bytes, Bytes)>, Error> {
         let options = self.options();
         // No later trim would delete a row that ends at the floor.
-        if self.store.record(self.slot, &options)?.floor.index == self.applied {
+        if self.floor == self.applied {
             return Ok(None);
         }
         let key = Bytes::copy_from_slice(&entry_key(self.slot, self.applied)[Slot::LEN..]);

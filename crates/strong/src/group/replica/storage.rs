@@ -2,7 +2,7 @@
 //!
 //! An entry is written to the log at once. Its changes of the state follow in a later batch, merged
 //! with those of other entries. A sole member writes both together, because storing an entry commits
-//! it.
+//! it. The state skips the engine's write-ahead log, so a value passes through that log once.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -13,11 +13,15 @@ use std::time::Duration;
 use ringwood_lsm::{Batch, Durability};
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::Index;
+use ringwood_protocol::topology::Feature;
 
 use super::super::earliest;
 use super::super::interface::Host;
 use crate::injected_bugs::{Plant, is_planted};
-use crate::log::{self, Applied, CopyRecord, Entry, History, LogWriter, Position, Retention};
+use crate::log::{
+    self, Applied, CopyRecord, Entry, FlushTracker, History, LogWriter, Position, Retention,
+    Unflushed,
+};
 use crate::model::{Error, Now};
 use crate::shard::Shard;
 
@@ -62,6 +66,9 @@ pub(super) struct Storage {
     stored: Index,
     /// The position of the state in the batch in flight, if that batch has any.
     writing: Option<Applied>,
+    /// No entry after this index has changes that skipped the write-ahead log.
+    last_unlogged: Index,
+    flushes: FlushTracker,
 
     /// All entries after this index may be acknowledged without a sync.
     buffered_after: Option<Index>,
@@ -85,13 +92,16 @@ impl Storage {
         now: Now,
     ) -> Result<Self, Error> {
         let history = History::open(&host.store, &record, now.latest())?;
+        let needs_trim = !history.is_empty() || record.unflushed.is_some();
         Ok(Self {
             host: Arc::clone(host),
             applied: record.applied.clone(),
             stored: record.applied.position.index,
+            last_unlogged: record.applied.position.index,
+            flushes: FlushTracker::default(),
             log: LogWriter::new(record, unapplied),
             shard,
-            trim_at: (!history.is_empty()).then(|| now.monotonic.after(TRIM_INTERVAL_MIN)),
+            trim_at: needs_trim.then(|| now.monotonic.after(TRIM_INTERVAL_MIN)),
             history,
             committed: VecDeque::new(),
             committed_len: 0,
@@ -163,8 +173,11 @@ impl Storage {
             .apply(log::revision(entry.index), log::data_of(&entry))?;
         self.applied.advance(&entry);
         if entry.index > record.floor.index {
+            if self.history.is_empty() {
+                let due = now.monotonic.after(TRIM_INTERVAL_MIN);
+                self.trim_at = earliest([self.trim_at, Some(due)]);
+            }
             self.history.push(Position::of(&entry), len, now.latest());
-            (self.trim_at).get_or_insert(now.monotonic.after(TRIM_INTERVAL_MIN));
         }
         if entry.index > stored {
             // A snapshot for a new member can start only once the stored state includes the member.
@@ -200,7 +213,26 @@ impl Storage {
             self.log.set_floor(floor);
         }
         let interval = (retention.time / 16).clamp(TRIM_INTERVAL_MIN, TRIM_INTERVAL_MAX);
-        self.trim_at = (!self.history.is_empty()).then(|| now.monotonic.after(interval));
+        self.note_flushes();
+        let record = self.log.record();
+        let interval = match self.history.is_empty() {
+            false => Some(interval),
+            true if record.unflushed.is_none() => None,
+            // The log waits only for a flush. The engine starts one at once if its disk is full.
+            true if self.host.store.db.is_disk_full() => Some(TRIM_INTERVAL_MIN),
+            true => Some(TRIM_INTERVAL_MAX),
+        };
+        self.trim_at = interval.map(|interval| now.monotonic.after(interval));
+    }
+
+    /// INVARIANT log-3: releases the entries whose changes of the state have become durable.
+    fn note_flushes(&mut self) {
+        if let Some(Unflushed { usage, .. }) = self.log.record().unflushed
+            && let Some(after) = self.flushes.poll(&self.host.store, self.stored)
+        {
+            let rest = (after < self.last_unlogged).then_some(Unflushed { after, usage });
+            self.log.set_unflushed(rest);
+        }
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
@@ -217,15 +249,19 @@ impl Storage {
     }
 
     /// Adds the pending changes to `batch`, and returns the durability that they need.
+    /// `logs_state` keeps the state in the write-ahead log, which [`Logging::Omitted`] requires.
     pub(super) fn write(
         &mut self,
         now: Time,
         batch: &mut Batch,
         logging: Logging,
-        shares_rows: bool,
+        logs_state: bool,
     ) -> Result<Durability, Error> {
         let host = Arc::clone(&self.host);
         let (store, len_max) = (&host.store, host.settings.batch_len_max);
+        // Earlier releases can neither read shared rows nor replay entries.
+        let is_upgraded = host.supports(Feature::BatchedLog);
+        let logs_state = logs_state || !is_upgraded;
         let durability = self.choose_durability(now, logging);
         let unwritten_len = self.shard.unwritten_len();
         // The rows of an entry can be larger than the entry.
@@ -237,15 +273,17 @@ impl Storage {
         if is_joint {
             let mut applied = self.applied.clone();
             self.log.queued().for_each(|entry| applied.advance(entry));
-            self.write_state(batch, applied)?;
+            self.write_state(batch, applied, logs_state)?;
         } else if self.state == StateWrite::Due && log::fits(batch, unwritten_len, len_max) {
-            self.write_state(batch, self.applied.clone())?;
+            self.write_state(batch, self.applied.clone(), logs_state)?;
         }
-        if is_joint && logging == Logging::Omitted && !is_planted(Plant::AppliedIndexSeparate) {
+        // INVARIANT log-3: a replay needs all entries after the first one with unflushed changes.
+        let may_omit = logging == Logging::Omitted && self.log.record().unflushed.is_none();
+        if is_joint && may_omit && !is_planted(Plant::AppliedIndexSeparate) {
             self.log.omit_entries(store, batch);
             self.history.clear();
         } else {
-            let row_len_max = usize::from(shares_rows) * ROW_LEN_MAX.min(len_max / 4);
+            let row_len_max = usize::from(is_upgraded) * ROW_LEN_MAX.min(len_max / 4);
             // With the state in the batch, the entries must follow whatever their size.
             let len_max = if is_joint { usize::MAX } else { len_max };
             self.log.write_entries(store, batch, len_max, row_len_max)?;
@@ -277,9 +315,27 @@ impl Storage {
         }
     }
 
-    fn write_state(&mut self, batch: &mut Batch, applied: Applied) -> Result<(), Error> {
-        let up_to = log::revision(applied.position.index);
-        self.shard.write(batch, up_to).map_err(log::unreadable)?;
+    fn write_state(
+        &mut self,
+        batch: &mut Batch,
+        applied: Applied,
+        is_logged: bool,
+    ) -> Result<(), Error> {
+        let (record, index) = (self.log.record(), applied.position.index);
+        let mut unflushed_after = record.unflushed.map(|unflushed| unflushed.after);
+        let mut write = |batch: &mut Batch| self.shard.write(batch, log::revision(index));
+        if is_logged {
+            write(batch).map_err(log::unreadable)?;
+        } else {
+            batch.without_log(write).map_err(log::unreadable)?;
+            unflushed_after.get_or_insert(record.applied.position.index);
+            self.last_unlogged = index;
+        }
+        if let Some(after) = unflushed_after {
+            self.host.store.put_mark(batch, record.slot, index);
+            let usage = self.shard.stored_usage();
+            self.log.set_unflushed(Some(Unflushed { after, usage }));
+        }
         self.state = StateWrite::Unneeded;
         // INVARIANT log-2
         let stored = match is_planted(Plant::AppliedIndexSeparate) {

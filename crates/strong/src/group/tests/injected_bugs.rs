@@ -3,7 +3,7 @@
 
 use std::panic;
 
-use super::{members, replication, rows};
+use super::{members, replay, replication, rows};
 use crate::injected_bugs::{Plant, plant};
 
 #[track_caller]
@@ -54,4 +54,16 @@ fn truncation_drops_whole_row_is_detected() {
 fn missing_chunk_skipped_is_detected() {
     let test = members::snapshot_1_chunks_in_flight_are_stored_in_order_despite_a_loss;
     assert_fails(Plant::MissingChunkSkipped, test);
+}
+
+#[test]
+fn log_dropped_before_flush_is_detected() {
+    let test = replay::log_3_entries_outlive_the_history_until_the_state_is_flushed;
+    assert_fails(Plant::LogDroppedBeforeFlush, test);
+}
+
+#[test]
+fn mark_outlives_state_is_detected() {
+    let test = replay::log_3_random_power_cuts_and_flushes_lose_no_write;
+    assert_fails(Plant::MarkOutlivesState, test);
 }

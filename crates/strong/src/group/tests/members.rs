@@ -171,6 +171,7 @@ fn a_copy_with_a_gap_in_its_log_is_replaced() {
     let key = log::entry_key(record.slot, record.last.index);
     store.log.delete(&key, Durability::Synced).unwrap();
     cluster.step();
+    cluster.run_until(|cluster| cluster.status(2).state != CopyState::Starting);
     assert!(matches!(cluster.status(2).state, CopyState::Damaged { .. }));
     cluster.run_until(|cluster| cluster.status(2).state == CopyState::Running);
     cluster.run_until(|cluster| cluster.status(2).learners.is_empty());
@@ -223,7 +224,7 @@ fn chunks_in_flight(cluster: &Cluster) -> Vec<usize> {
 
 #[test]
 pub(super) fn snapshot_1_chunks_in_flight_are_stored_in_order_despite_a_loss() {
-    let mut cluster = sending_snapshot(9);
+    let mut cluster = sending_snapshot(10);
     cluster.run_until(|cluster| chunks_in_flight(cluster).len() == 4);
     cluster.network.remove(chunks_in_flight(&cluster)[0]);
     cluster.converge();
@@ -231,7 +232,7 @@ pub(super) fn snapshot_1_chunks_in_flight_are_stored_in_order_despite_a_loss() {
 
 #[test]
 fn snapshot_has_one_chunk_in_flight_until_every_member_accepts_more() {
-    sending_snapshot(8).run_until(|cluster| {
+    sending_snapshot(9).run_until(|cluster| {
         assert!(chunks_in_flight(cluster).len() <= 1);
         cluster.status(3).state == CopyState::Running
     });
@@ -239,7 +240,7 @@ fn snapshot_has_one_chunk_in_flight_until_every_member_accepts_more() {
 
 #[test]
 fn snapshot_needs_one_timeout_after_the_loss_of_all_chunks_in_flight() {
-    let mut cluster = sending_snapshot(9);
+    let mut cluster = sending_snapshot(10);
     cluster.run_until(|cluster| chunks_in_flight(cluster).len() == 4);
     cluster.network.clear();
     cluster.run_for(7 * SECOND / 2);

@@ -11,7 +11,7 @@ use crate::log::{self, CopyRecord, Entry, LogWriter, Position, Store};
 use crate::snapshot::{Incoming, Outgoing, Permits, Step};
 
 /// Returns the number of the rows of `slot` that end within `first..=last`.
-fn count_rows(store: &Store, slot: Slot, first: Index, last: Index) -> usize {
+pub(super) fn count_rows(store: &Store, slot: Slot, first: Index, last: Index) -> usize {
     let (start, end) = (
         log::entry_key(slot, first),
         log::entry_key(slot, last.next()),
@@ -72,6 +72,7 @@ pub(super) fn log_1_rows_survive_truncations_trims_restarts_and_snapshots() {
     let mut record = store.copies().unwrap().remove(0);
     (record.slot, record.last, record.applied.position) =
         (store.allocate(), record.floor, record.floor);
+    record.unflushed = None;
     let mut writer = LogWriter::new(record, Vec::new());
     // The entries after the floor, and the number of applied ones among them.
     let (mut log, mut applied) = (Vec::<Entry>::new(), 0);
@@ -139,15 +140,15 @@ pub(super) fn log_1_rows_survive_truncations_trims_restarts_and_snapshots() {
 
 #[test]
 fn entries_of_a_turn_share_a_row_once_every_member_supports_it() {
-    for (protocol, expected) in [(8, 10), (9, 1)] {
-        let mut cluster = Cluster::new(1, 3, 3);
-        (0..3).for_each(|node| cluster.process(node).host.set_protocol(protocol));
+    for (nodes, protocol, expected) in [(3, 9, 10), (3, 10, 1), (1, 9, 10), (1, 10, 1)] {
+        let mut cluster = Cluster::new(1, nodes, nodes);
+        (0..nodes).for_each(|node| cluster.process(node).host.set_protocol(protocol));
         cluster.converge();
         cluster.run_for(2 * SECOND);
         let writes = [(); 10].map(|()| cluster.send(0, put("a", "1")));
         let [first, .., last] = writes.map(|id| log::index(revision_of(cluster.wait_for(id))));
         cluster.converge();
-        for store in (0..3).map(|node| &cluster.process(node).store) {
+        for store in (0..nodes).map(|node| &cluster.process(node).store) {
             let slot = store.copies().unwrap()[0].slot;
             assert_eq!(count_rows(store, slot, first, last), expected);
         }

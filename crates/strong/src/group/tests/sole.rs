@@ -31,6 +31,9 @@ fn an_idle_group_ends_up_without_history_or_timers() {
     cluster.run_for(3 * SECOND);
     let compacted = Err(Error::HistoryCompacted { floor: revision });
     assert_eq!(cluster.call(0, events_after(Revision::NONE, 0)), compacted);
+    // The last timer waits for the flush after which the log can delete its rows.
+    cluster.process(0).store.db.flush().unwrap();
+    cluster.run_for(11 * SECOND);
     assert_eq!(cluster.process(0).group.next_deadline(), None);
 }
 
