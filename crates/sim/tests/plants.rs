@@ -170,6 +170,7 @@ fn bugs_in_strong_namespaces_are_detected() {
         (Strong::ReadIgnoresLock, &[17], 30, 1),
         (Strong::AppliedIndexSeparate, &[30], 30, 0),
         (Strong::SoleVoterAnswersEarly, &[17, 31], 30, 0),
+        (Strong::MarkOutlivesState, &[17, 30], 30, 0),
         (Strong::StalledLeaderStays, &[27], 30, 0),
         (Strong::NoSharedLocks, &[17], 30, 0),
         (Strong::CutAtDifferentPoints, &[17], 30, 0),

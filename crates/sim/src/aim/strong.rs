@@ -48,7 +48,7 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
         Bug::ReadIgnoresLock | Bug::NoSharedLocks | Bug::CutAtDifferentPoints => {
             (strong.shards, strong.keys, strong.transactors) = (4, 3, 6);
         }
-        Bug::AppliedIndexSeparate | Bug::SoleVoterAnswersEarly => {
+        Bug::AppliedIndexSeparate | Bug::SoleVoterAnswersEarly | Bug::MarkOutlivesState => {
             (mix.members, strong.compares_every_turn) = (1, true);
             // After each restart, the node waits three seconds for peers.
             mix.faults_for = 20 * SECOND;

@@ -9,6 +9,7 @@ use ringwood_node::large::{Manifest, UploadId, chunk_key};
 use ringwood_node::{Namespace, Node};
 use ringwood_protocol::topology::{GroupMember, Topology};
 use ringwood_strong::format::{STATE_KEYSPACE, Slot, Table, decode_record};
+use ringwood_strong::log::{LOG_KEYSPACE, Store};
 use ringwood_types::{Kind, Object};
 
 use super::{LargeValues, data_sites, violate_large};
@@ -194,11 +195,17 @@ impl Stored {
         ) else {
             return Ok(());
         };
+        let Some(replaying) = replaying_slots(node) else {
+            return Ok(());
+        };
         for row in state
             .range((Unbounded, Unbounded), &ReadOptions::default())?
             .entries()
         {
             let (key, value) = row?;
+            if replaying.iter().any(|slot| key.starts_with(&slot.prefix())) {
+                continue;
+            }
             let Some(key) = key[Slot::LEN..].strip_prefix(&[Table::Keys as u8]) else {
                 continue;
             };
@@ -218,4 +225,14 @@ impl Stored {
         let manifest = Manifest::of(content_type, value).expect("an intact manifest");
         self.manifests.extend(manifest);
     }
+}
+
+/// Returns the copies that have lost unflushed state in a crash. They serve none of their rows before
+/// they have replayed their logs. Returns `None` if the records cannot be read.
+fn replaying_slots(node: &Node) -> Option<Vec<Slot>> {
+    let [state, log] = [STATE_KEYSPACE, LOG_KEYSPACE].map(|name| node.engine().keyspace(name).ok());
+    let store = Store::open(node.engine().clone(), state?, log?).ok()?;
+    let mut copies = store.copies().ok()?;
+    copies.retain(|copy| store.present_through(copy) < copy.applied.position.index);
+    Some(copies.iter().map(|copy| copy.slot).collect())
 }

@@ -4,7 +4,7 @@
 //! check therefore recomputes both from the rows. It runs when no snapshot is in transfer.
 
 use std::collections::BTreeMap;
-use std::ops::Bound::Unbounded;
+use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
 use ringwood_lsm::ReadOptions;
@@ -48,7 +48,9 @@ fn totals(node: &Node) -> ringwood_lsm::Result<BTreeMap<Slot, Totals>> {
     let Ok(state) = node.engine().keyspace(STATE_KEYSPACE) else {
         return Ok(copies);
     };
-    let rows = state.range((Unbounded, Unbounded), &ReadOptions::default())?;
+    // Slot 0 has the marks of the copies, and no rows.
+    let first = Slot::new(1).prefix();
+    let rows = state.range((Included(&first[..]), Unbounded), &ReadOptions::default())?;
     for row in rows.entries() {
         let (key, value) = row?;
         let mut key = Reader(&key);
