@@ -141,4 +141,4 @@ pub use ringwood_types::{PartitionCount, Routing};
 pub use storage::catalog::DEFAULT_NAMESPACE;
 pub use storage::hint_store::HintBacklog;
 pub use storage::{Draft, Entry, MajorityTime, PartitionKey, PurgeProgress, StableClocks};
-pub use strong::Strong;
+pub use strong::{Strong, StrongReceiver};

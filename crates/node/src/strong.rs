@@ -16,11 +16,13 @@
 //! keyspace `system`, key "strong-directory": directory id u64
 //! ```
 
+mod frames;
 mod report;
 mod request;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::num::NonZeroUsize;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ringwood_lsm::Durability;
@@ -29,25 +31,23 @@ use ringwood_protocol::region::RegionId;
 use ringwood_protocol::topology::View;
 use ringwood_strong::driver::{Configuration, Driver, Effect, Input, NamespaceOptions, Settings};
 use ringwood_strong::group::DirectReads;
-use ringwood_strong::message::{Envelope, Frame};
+use ringwood_strong::message::Frame;
 use ringwood_strong::model::Now;
 use ringwood_types::NodeId;
-use ringwood_wire::Reader;
 use ringwood_wire::Versions;
 
 use crate::identity::DIRECTORY_KEY;
-use crate::identity::watermark::DurableWatermark;
 use crate::namespace::Namespace;
 use crate::node::Node;
 
-/// The size of the watermark at the end of a frame, in bytes.
-const WATERMARK_LEN: usize = 16;
+pub use frames::StrongReceiver;
+
 /// How often a busy driver checks whether a namespace has reached or left its quota.
 const QUOTA_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause before a failed configuration is tried again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// The driver of a node's strong namespaces. A node must have at most one.
+/// One lane of a node's strong namespaces. A node must have at most one set of lanes.
 ///
 /// This is a sans-I/O state machine. Its owner runs a *turn* when inputs arrive, when the view or the
 /// namespaces change, and at [`next_deadline`](Self::next_deadline):
@@ -67,8 +67,9 @@ pub struct Strong {
     quotas: Vec<(Arc<Namespace>, bool)>,
     next_quota_check: Time,
     retry_at: Option<Time>,
-    /// Whether the data directory has yet to be compared with the recorded one.
-    checks_directory: bool,
+    /// Whether the data directory has yet to be compared with the recorded one. A lane holds this lock
+    /// while it reconfigures, so that the state which the lanes share never returns to an older view.
+    checks_directory: Arc<Mutex<bool>>,
 }
 
 /// The relation of the data directory to the recorded one.
@@ -82,30 +83,46 @@ enum Directory {
 }
 
 impl Strong {
-    /// Creates a driver that hosts nothing yet. This does not touch the disk.
+    /// Creates a single lane for all groups. It hosts nothing yet. This does not touch the disk.
     #[must_use]
-    pub fn new(node: &Node, mut settings: Settings) -> Self {
+    pub fn new(node: &Node, settings: Settings) -> Self {
+        Self::new_lanes(node, settings, NonZeroUsize::MIN).swap_remove(0)
+    }
+
+    /// Like [`new`](Self::new), but divides the groups among `count` lanes.
+    #[must_use]
+    pub fn new_lanes(node: &Node, mut settings: Settings, count: NonZeroUsize) -> Vec<Self> {
         let shared = &node.shared;
         let group = &mut settings.group;
         let engine_limit = shared.limits.batch_len_max;
         group.batch_len_max = group.batch_len_max.min(engine_limit / 2);
         group.entry_len_max = group.entry_len_max.min(engine_limit);
-        let (db, boot) = (node.engine().clone(), shared.random.next_u64());
-        Self {
-            driver: Driver::new(
-                db,
-                shared.data_options.clone(),
-                shared.identity.node,
-                boot,
-                settings,
-            ),
+        let (db, me, boot) = (
+            node.engine(),
+            shared.identity.node,
+            shared.random.next_u64(),
+        );
+        let drivers = Driver::new_lanes(db, &shared.data_options, me, boot, settings, count);
+        let checks_directory = Arc::new(Mutex::new(true));
+        let bind = |driver| Self {
+            driver,
             node: node.clone(),
             in_transit: VecDeque::new(),
             source: None,
             quotas: Vec::new(),
             next_quota_check: Time::ZERO,
             retry_at: None,
-            checks_directory: true,
+            checks_directory: Arc::clone(&checks_directory),
+        };
+        drivers.into_iter().map(bind).collect()
+    }
+
+    /// Returns the handle through which the frames of peers reach all lanes.
+    #[must_use]
+    pub fn receiver(&self) -> StrongReceiver {
+        StrongReceiver {
+            node: self.node.clone(),
+            lanes: Arc::clone(self.driver.lanes()),
         }
     }
 
@@ -155,6 +172,8 @@ impl Strong {
     /// disk.
     pub fn reconfigure(&mut self, now: Time) {
         let shared = &self.node.shared;
+        let locked = self.checks_directory.lock();
+        let mut checks_directory = locked.unwrap_or_else(PoisonError::into_inner);
         // ORDER: a change after this line is noticed by the next turn.
         self.source = Some((self.node.view(), shared.catalog.changes()));
         self.retry_at = None;
@@ -179,8 +198,7 @@ impl Strong {
             (namespace.id(), options)
         };
         let namespaces: BTreeMap<_, _> = namespaces.iter().map(options).collect();
-        let directory =
-            (self.checks_directory && !view.groups.is_empty()).then(|| self.directory());
+        let directory = (*checks_directory && !view.groups.is_empty()).then(|| self.directory());
         let configuration = Configuration {
             view,
             namespaces,
@@ -194,7 +212,7 @@ impl Strong {
             self.retry_at = Some(now.after(RETRY_PAUSE));
         } else if let Some(directory) = directory {
             // ORDER: the groups have stored that they must skip revisions.
-            self.checks_directory = false;
+            *checks_directory = false;
             if directory != Directory::Recorded {
                 self.record_directory();
             }
@@ -202,44 +220,46 @@ impl Strong {
     }
 
     /// Handles one input. Its effects appear after [`turn`](Self::turn).
-    pub fn handle(&mut self, now: Now, mut input: Input) {
-        if let Input::Frame {
-            from,
-            kind,
-            payload,
-        } = &mut input
-        {
-            let me = self.node.shared.identity.node;
-            let (origin, to) =
-                Envelope::open(payload).map_or((*from, me), |(one, _)| (one.from, one.to));
-            // INVARIANT sole-voter-1
-            let is_admitted = |node| node == *from || node == me || self.node.admits_peer(node);
-            if !(self.node.admits_peer(*from) && is_admitted(origin) && is_admitted(to)) {
-                return;
+    pub fn handle(&mut self, now: Now, input: Input) {
+        match input {
+            Input::Frame {
+                from,
+                kind,
+                payload,
+            } => {
+                let in_transit = self.receiver().receive(from, kind, payload);
+                self.in_transit.extend(in_transit);
             }
-            if to != me {
-                // INVARIANT strong-1
-                if origin == *from && self.node.view().is_some() {
-                    let (kind, payload) = (*kind, std::mem::take(payload));
-                    self.in_transit.push_back(Frame { to, kind, payload });
-                }
-                return;
-            }
-            let Some(watermark) = take_watermark(payload) else {
-                return tracing::warn!(%from, "dropping a truncated frame of strong namespaces");
-            };
-            // INVARIANT strong-2
-            self.node.shared.disk_marks.record(watermark);
+            input => self.driver.handle(now, input),
         }
-        self.driver.handle(now, input);
     }
 
-    /// Runs the timers that are due, and completes the work of the inputs since the last turn.
+    /// Runs the timers that are due, and completes the work of the inputs since the last turn. See
+    /// [`Driver::turn`] for lanes that run in parallel.
     pub fn turn(&mut self, now: Now) {
-        let store = &self.node.shared.store;
-        let is_suspect = now.uncertainty_ms > 0 && store.peer_time().is_skewed(store.own_time());
-        self.driver.set_clock_suspect(is_suspect);
+        self.check_clock(now);
         self.driver.turn(now);
+    }
+
+    /// See [`Driver::collect`].
+    #[inline]
+    pub fn collect(&mut self) {
+        self.driver.collect();
+    }
+
+    /// See [`Driver::advance`].
+    pub fn advance(&mut self, now: Now) {
+        self.check_clock(now);
+        self.driver.advance(now);
+    }
+
+    /// See [`Driver::send_frames`].
+    pub fn send_frames(&mut self, mut send: impl FnMut(Frame)) {
+        self.driver.send_frames(|frame| {
+            if let Some(frame) = frames::finish(&self.node, frame) {
+                send(frame);
+            }
+        });
     }
 
     /// Returns the next effect to perform.
@@ -247,21 +267,16 @@ impl Strong {
         if let Some(frame) = self.in_transit.pop_front() {
             return Some(Effect::Send(frame));
         }
-        let is_admitted = |effect: &Effect| match effect {
-            Effect::Send(frame) => {
-                self.node.admits_peer(frame.to)
-                    && Envelope::open(&frame.payload)
-                        .is_none_or(|(one, _)| self.node.admits_peer(one.to))
+        loop {
+            match self.driver.poll_effect() {
+                Some(Effect::Send(frame)) => {
+                    if let Some(frame) = frames::finish(&self.node, frame) {
+                        return Some(Effect::Send(frame));
+                    }
+                }
+                effect => return effect,
             }
-            _ => true,
-        };
-        let mut effect = std::iter::from_fn(|| self.driver.poll_effect()).find(is_admitted)?;
-        if let Effect::Send(frame) = &mut effect {
-            let DurableWatermark { disk, change } = self.node.replica().watermark();
-            frame.payload.extend(disk.to_le_bytes());
-            frame.payload.extend(change.to_le_bytes());
         }
-        Some(effect)
     }
 
     /// Returns the time of the next turn if no input arrives, or `None` if no timer runs.
@@ -269,6 +284,12 @@ impl Strong {
     pub fn next_deadline(&self) -> Option<Time> {
         let deadlines = self.driver.next_deadline().into_iter();
         deadlines.chain(self.retry_at).min()
+    }
+
+    fn check_clock(&mut self, now: Now) {
+        let store = &self.node.shared.store;
+        let is_suspect = now.uncertainty_ms > 0 && store.peer_time().is_skewed(store.own_time());
+        self.driver.set_clock_suspect(is_suspect);
     }
 
     fn active_nodes(&self) -> Vec<NodeId> {
@@ -318,13 +339,4 @@ impl Strong {
 fn is_quota_reached(namespace: &Namespace) -> bool {
     let limit = namespace.policy().bytes_max;
     limit.is_some_and(|limit| namespace.quota_bytes() >= limit)
-}
-
-/// Removes the watermark from the end of a frame.
-fn take_watermark(payload: &mut Vec<u8>) -> Option<DurableWatermark> {
-    let start = payload.len().checked_sub(WATERMARK_LEN)?;
-    let mut reader = Reader(&payload[start..]);
-    let (disk, change) = (reader.u64()?, reader.u64()?);
-    payload.truncate(start);
-    Some(DurableWatermark { disk, change })
 }

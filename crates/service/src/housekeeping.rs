@@ -35,12 +35,12 @@ pub(crate) async fn run(backend: &Backend) {
     }
 }
 
-/// A read that hangs can block the driver of strong namespaces, although the log still works.
+/// A read that hangs can block a lane of strong namespaces, although the log still works.
 async fn probe_driver(backend: &Backend) {
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let answer = backend.replication.strong.inspect(|_| ()).await;
-        backend.is_driver_blocked.store(answer.is_none(), Relaxed);
+        let is_blocked = backend.replication.strong.has_blocked_lane().await;
+        backend.is_driver_blocked.store(is_blocked, Relaxed);
     }
 }
 

@@ -21,7 +21,6 @@ mod watch;
 
 use ringwood_protocol::Time;
 
-use crate::commit::home_shard;
 use crate::model::{Error, ShardId};
 use crate::shard::{ShardRequest, ShardResponse};
 
@@ -75,34 +74,47 @@ impl Client {
         has_queues: bool,
         calls: &mut Vec<Call>,
     ) -> Result<Self, Error> {
+        let home = layout.home_of(&request);
+        Self::start_at(home, now, layout, request, deadline, has_queues, calls)
+    }
+
+    /// Like [`start`](Self::start), for a caller that knows the [home](Layout::home_of) of the request.
+    pub(crate) fn start_at(
+        home: ShardId,
+        now: Time,
+        layout: &Layout,
+        request: Request,
+        deadline: Time,
+        has_queues: bool,
+        calls: &mut Vec<Call>,
+    ) -> Result<Self, Error> {
         let sharding = &layout.sharding;
-        let mut forward = |shard, request| {
-            calls.push(Call { shard, request });
+        let mut forward = |request| {
+            calls.push(Call {
+                shard: home,
+                request,
+            });
             State::Forward
         };
         let state = match request {
-            Request::Get { key, mode } => {
-                forward(sharding.of_key(&key), ShardRequest::Get { key, mode })
-            }
+            Request::Get { key, mode } => forward(ShardRequest::Get { key, mode }),
             Request::Lease { lease, keep_alive } => {
-                let request = ShardRequest::Lease { lease, keep_alive };
-                forward(sharding.of_lease(lease), request)
+                forward(ShardRequest::Lease { lease, keep_alive })
             }
             Request::Pinned { cut, shard, read } => {
                 let revision = cut.select(layout, &[shard])?[&shard];
-                forward(shard, ShardRequest::ReadPinned { read, revision })
+                forward(ShardRequest::ReadPinned { read, revision })
             }
-            Request::Queue { shard, request } => {
+            Request::Queue { request, .. } => {
                 request.validate()?;
-                forward(shard, ShardRequest::Queue { request })
+                forward(ShardRequest::Queue { request })
             }
             Request::Transact(transaction) => {
                 transaction.validate(sharding)?;
                 if Batch::applies_to(&transaction, sharding) {
                     State::Batch(Box::new(Batch::start(transaction, sharding, calls)?))
                 } else {
-                    let home = home_shard(&transaction, sharding);
-                    forward(home, ShardRequest::Transact { transaction })
+                    forward(ShardRequest::Transact { transaction })
                 }
             }
             Request::Scan(scan) => State::Scan(Box::new(MergedScan::start(layout, scan, calls)?)),

@@ -1,27 +1,33 @@
-//! The driver: one sans-I/O state machine that hosts all groups and all requests of a node.
+//! The driver: a sans-I/O state machine that hosts the groups and the requests of one lane.
 //!
 //! A node may have thousands of groups, and a sync or a network write for each would dominate the
 //! cost of a request. The driver therefore works in *turns*. Its owner passes in all inputs that are
 //! ready and then calls [`Driver::turn`], which yields at most one engine batch, and usually one
-//! frame for each peer. The driver has a single owner, so nothing below it needs a lock.
+//! frame for each peer. The driver has a single owner, so groups and requests need no lock.
+//!
+//! A node divides its groups among several drivers, its *lanes*, which can run in parallel. They share
+//! the links to the peers, and reach each other through mailboxes.
 //!
 //! A request becomes a [`Client`](crate::client::Client), whose calls the driver routes to a replica
 //! of each shard, on this node or on another.
 //!
 //! | Module | Contents |
 //! |---|---|
+//! | `lanes`, `mail`, `budget` | The division of the groups, the mailboxes, and the node-wide limits |
 //! | `clients`, `calls` | This node's requests, and their calls to shards |
 //! | `routes`, `dispatch` | The choice of a replica, and the sending of calls and commit messages |
-//! | `receive`, `served` | Incoming frames, and the requests that other nodes have forwarded |
+//! | `receive`, `served` | Incoming mail, and the requests that other nodes have forwarded |
 //! | `hosted` | The groups that have a copy on this node |
 //! | `writer` | The shared engine batch |
-//! | `peers`, `window` | Outgoing frames, heartbeats and the detection of repeated frames |
+//! | `links`, `outbox` | The node's incoming frames and its tick, and a lane's outgoing frames |
+//! | `peers`, `window` | Sessions, heartbeats and the detection of repeated frames |
 //! | `detours` | The path through a third node when a link is cut |
 //! | `disk`, `latency` | The reactions to a slow or hung disk, and its comparison with the peers' disks |
 //! | `relay` | The single path of entries to the learners in another region |
 //! | `balance` | The spreading of leaders over the nodes |
 
 mod balance;
+mod budget;
 mod calls;
 mod clients;
 mod detours;
@@ -30,7 +36,11 @@ mod dispatch;
 mod hosted;
 mod id_map;
 mod interface;
+mod lanes;
 mod latency;
+mod links;
+mod mail;
+mod outbox;
 mod peers;
 mod receive;
 mod relay;
@@ -40,6 +50,10 @@ mod window;
 mod writer;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::Waker;
 
 use ringwood_lsm::{Db, KeyspaceOptions};
 use ringwood_protocol::Time;
@@ -48,17 +62,17 @@ use ringwood_types::NodeId;
 
 use crate::group::{DirectReads, Group};
 use crate::injected_bugs::{Plant, is_planted};
+use crate::message::Frame;
 use crate::model::{Error, Now};
 use crate::shard::RequestId;
 
 use balance::Balancer;
 use calls::{CallKey, Calls};
 use clients::Clients;
-use detours::Detours;
 use hosted::Hosted;
-use latency::Latencies;
-use peers::Peers;
-use relay::Relays;
+use lanes::{Lane, lock};
+use mail::Mail;
+use outbox::Outbox;
 use routes::Routes;
 use served::Served;
 use writer::{BatchWriter, Progress};
@@ -68,12 +82,13 @@ pub use interface::{
     ClientId, ClientRequest, Configuration, Effect, Input, Job, JobResult, NamespaceOptions,
     Settings,
 };
+pub use lanes::{Lanes, lane_of};
 
-/// Hosts the groups and the requests of one node.
+/// Hosts the groups and the requests of one lane.
 #[derive(Debug)]
 pub struct Driver {
     me: NodeId,
-    boot: u64,
+    lane: Lane,
     db: Db,
     settings: Settings,
     /// The time of the current input or turn.
@@ -84,17 +99,15 @@ pub struct Driver {
     served: Served,
     hosted: Hosted,
     writer: BatchWriter,
-    latencies: Latencies,
-    peers: Peers,
-    detours: Detours,
+    /// The mail of the next turn.
+    inbox: Vec<Mail>,
+    outbox: Outbox,
     /// Whether every node understands envelopes and reports its write latency.
     handles_partial_failures: bool,
     balancer: Balancer,
-    relays: Relays,
     /// The id of the latest attempt or forwarded request.
     last_request: RequestId,
     next_tick: Time,
-    is_draining: bool,
     is_clock_suspect: bool,
     /// The calls being dispatched. The list is kept to reuse its memory.
     dispatching: Vec<CallKey>,
@@ -102,7 +115,7 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// Creates the driver of the node `me`. It hosts nothing and ignores all frames until it is
+    /// Creates the only lane of the node `me`. It hosts nothing and ignores all frames until it is
     /// [configured](Self::configure). `boot` is a random number. If the driver creates the keyspace
     /// for the state of shards, it does so with `state_options`.
     #[must_use]
@@ -113,31 +126,74 @@ impl Driver {
         boot: u64,
         settings: Settings,
     ) -> Self {
+        let all = Arc::new(Lanes::new(me, boot, settings, NonZeroUsize::MIN));
+        Self::of_lane(db, state_options, Lane { index: 0, all })
+    }
+
+    /// Like [`new`](Self::new), but creates `count` lanes. Every lane must be configured, and no lane
+    /// with an older configuration than another lane already has.
+    #[must_use]
+    pub fn new_lanes(
+        db: &Db,
+        state_options: &KeyspaceOptions,
+        me: NodeId,
+        boot: u64,
+        settings: Settings,
+        count: NonZeroUsize,
+    ) -> Vec<Self> {
+        let all = Arc::new(Lanes::new(me, boot, settings, count));
+        let create = |index| {
+            let all = Arc::clone(&all);
+            Self::of_lane(db.clone(), state_options.clone(), Lane { index, all })
+        };
+        (0..count.get()).map(create).collect()
+    }
+
+    fn of_lane(db: Db, state_options: KeyspaceOptions, lane: Lane) -> Self {
         Self {
-            me,
-            boot,
-            hosted: Hosted::new(db.clone(), state_options, me, boot, settings),
+            me: lane.all.me,
+            hosted: Hosted::new(db.clone(), state_options, lane.clone()),
             db,
-            settings,
+            settings: lane.all.settings,
             now: Time::ZERO,
-            clients: Clients::default(),
-            calls: Calls::default(),
+            clients: Clients::new(lane.clone()),
+            calls: Calls::new(Arc::clone(&lane.all.forwarded)),
             routes: Routes::default(),
-            served: Served::default(),
+            served: Served::new(lane.all.served.share()),
             writer: BatchWriter::new(),
-            peers: Peers::new(boot, settings.ticks(settings.silence)),
-            latencies: Latencies::default(),
-            detours: Detours::new(me, settings.ticks(settings.silence)),
+            inbox: Vec::new(),
+            outbox: Outbox::default(),
             handles_partial_failures: false,
             balancer: Balancer::default(),
-            relays: Relays::default(),
-            last_request: 0,
+            last_request: match is_planted(Plant::LanesShareRequestIds) {
+                true => 0,
+                false => lane.index as u64,
+            },
             next_tick: Time::ZERO,
-            is_draining: false,
             is_clock_suspect: false,
             dispatching: Vec::new(),
             effects: VecDeque::new(),
+            lane,
         }
+    }
+
+    /// Returns the state that the lanes of this node share.
+    #[must_use]
+    #[inline]
+    pub const fn lanes(&self) -> &Arc<Lanes> {
+        &self.lane.all
+    }
+
+    /// Sets the waker that is called when [`has_mail`](Self::has_mail) becomes true.
+    pub fn set_waker(&self, waker: Waker) {
+        self.lane.all.mail.set_waker(self.lane.index, waker);
+    }
+
+    /// Returns whether this lane needs a turn because of a frame or of another lane.
+    #[must_use]
+    #[inline]
+    pub fn has_mail(&self) -> bool {
+        self.lane.all.mail.has_mail(self.lane.index)
     }
 
     /// Makes the sole members on this node offer their rows to `reads`. Call this before the first
@@ -172,15 +228,26 @@ impl Driver {
         let shared = groups.iter().filter(|one| one.hosts.contains(&self.me));
         let mut sharing: BTreeSet<_> = shared.flat_map(|one| &one.hosts).copied().collect();
         sharing.remove(&self.me);
-        self.peers.set_sharing(&sharing);
+        let mut links = lock(&self.lane.all.links);
+        links.is_configured = true;
+        links.peers.set_sharing(&sharing);
         self.handles_partial_failures =
             configuration.protocol >= Feature::PartialFailures.protocol();
         if self.handles_partial_failures && !is_planted(Plant::CutLinkNotBypassed) {
-            (self.detours).configure(&configuration.nodes, &configuration.regions);
+            (links.detours).configure(&configuration.nodes, &configuration.regions);
         }
+        let lost = links.peers.lost();
+        self.lane.all.start_ticks(&links);
+        drop(links);
+        self.outbox.is_pending = true;
 
         self.calls.retry_parked();
-        (self.hosted).configure(configuration, |node| self.peers.is_lost(node))
+        let configured = (self.hosted).configure(configuration, |node| lost.contains(&node));
+        if self.lane.is_first() {
+            // The owners of idle lanes notice the new configuration when they wake.
+            self.lane.all.mail.broadcast(Some(0), || Mail::Tick);
+        }
+        configured
     }
 
     /// Handles one input. Call [`turn`](Self::turn) after the last input that is ready.
@@ -193,26 +260,47 @@ impl Driver {
                 from,
                 kind,
                 payload,
-            } => self.receive(from, kind, &payload),
-            Input::Disconnected(node) => self.peers.suspect(node),
+            } => self.lane.all.receive(from, kind, &payload),
+            Input::Disconnected(node) => self.lane.all.disconnected(node),
             Input::Written(result) => {
                 if self.writer.is_syncing() && result.is_ok() {
-                    (self.latencies).record(self.now, self.writer.pending_for(self.now));
+                    let latencies = &mut lock(&self.lane.all.links).latencies;
+                    latencies.record(self.now, self.writer.pending_for(self.now));
                 }
                 let progress = self.writer.finish(self.now, &self.db, result);
                 self.on_write_progress(progress);
             }
             Input::JobDone(result) => self.hosted.job_done(result),
-            Input::Drain => {
-                self.is_draining = true;
-                self.next_tick = self.now;
-            }
+            Input::Drain => self.lane.all.drain(),
         }
     }
 
     /// Runs the timers that are due, and turns the inputs since the last turn into effects.
+    ///
+    /// This suits an owner that runs the whole node on one thread. Other owners call the three steps:
+    /// [`collect`](Self::collect), [`advance`](Self::advance) and [`send_frames`](Self::send_frames).
     pub fn turn(&mut self, now: Now) {
+        self.collect();
+        self.advance(now);
+        let send = &mut |frame| self.effects.push_back(Effect::Send(frame));
+        self.outbox.send(&self.lane.all, send);
+    }
+
+    /// Takes the mail for the next turn. Read the turn's time afterwards: a lease that was renewed at a
+    /// time before the arrival of its request would end too early.
+    #[inline]
+    pub fn collect(&mut self) {
+        if self.has_mail() {
+            self.lane.all.mail.collect(self.lane.index, &mut self.inbox);
+        }
+    }
+
+    /// Handles the collected mail and the timers that are due, and produces all effects but frames.
+    pub fn advance(&mut self, now: Now) {
         self.begin(now);
+        if !self.inbox.is_empty() {
+            self.receive_mail();
+        }
         self.run_timers();
         loop {
             self.settle();
@@ -220,13 +308,22 @@ impl Driver {
                 break;
             }
         }
-        // Other nodes start on their part before this node's callers are woken.
-        let frames = self.peers.take_frames().map(|one| self.detours.route(one));
-        self.effects.extend(frames.map(Effect::Send));
-        self.effects
-            .extend(self.hosted.take_jobs().map(Effect::Run));
+        if !self.clients.mail.is_empty() {
+            self.post_mail();
+        }
+        if self.hosted.has_queued_jobs() {
+            (self.effects).extend(self.hosted.take_jobs().map(Effect::Run));
+        }
+        self.served.publish();
         let replies = self.clients.outcomes.drain(..);
         (self.effects).extend(replies.map(|(id, outcome)| Effect::Reply { id, outcome }));
+    }
+
+    /// Passes the frames of the turn to `send`, which must only queue them. Other lanes may wait for it.
+    pub fn send_frames(&mut self, mut send: impl FnMut(Frame)) {
+        if self.outbox.is_pending {
+            self.outbox.send(&self.lane.all, &mut send);
+        }
     }
 
     /// Returns the next effect to perform.
@@ -237,8 +334,11 @@ impl Driver {
     /// Returns the time of the next turn if no input arrives, or `None` if no timer runs.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
+        if self.has_mail() {
+            return Some(self.now);
+        }
         let deadlines = [
-            self.needs_ticks().then_some(self.next_tick),
+            self.tick_deadline(),
             self.hosted.next_deadline(),
             self.writer.next_deadline(),
             self.writer
@@ -250,7 +350,7 @@ impl Driver {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Returns the groups that have a copy on this node, in id order.
+    /// Returns the lane's groups that have a copy on this node, in id order.
     pub fn groups(&self) -> impl Iterator<Item = &Group> {
         self.hosted.iter()
     }
@@ -262,20 +362,32 @@ impl Driver {
         self.hosted.problem().is_none()
     }
 
-    /// Returns whether this node leads a group that another node could take over.
+    /// Returns whether this lane leads a group that another node could take over.
     #[must_use]
     pub fn can_hand_over(&self) -> bool {
+        let health = lock(&self.lane.all.links).health();
         let mut led = self.hosted.led();
-        led.any(|group| self.successors(group.id(), 1).next().is_some())
+        led.any(|group| self.successors(&health, group.id(), 1).next().is_some())
     }
 
     /// Returns the peers whose frames reach this node only through a third node.
     pub fn cut_links(&self) -> impl Iterator<Item = NodeId> {
-        self.detours.bypassed()
+        Vec::from_iter(lock(&self.lane.all.links).detours.bypassed()).into_iter()
     }
 
     fn needs_ticks(&self) -> bool {
-        self.peers.is_active() || self.detours.is_active()
+        self.lane.all.needs_ticks.load(Relaxed)
+    }
+
+    /// The first lane wakes for every tick. Another lane wakes only to watch the disk or to balance.
+    fn tick_deadline(&self) -> Option<Time> {
+        if !self.needs_ticks() {
+            None
+        } else if self.lane.is_first() || !self.writer.is_idle() || self.hosted.has_running_jobs() {
+            Some(self.next_tick)
+        } else {
+            Some(self.balancer.next_deadline()?.max(self.next_tick))
+        }
     }
 
     fn begin(&mut self, now: Now) {
@@ -285,7 +397,6 @@ impl Driver {
 
     fn run_timers(&mut self) {
         if self.needs_ticks() && self.next_tick <= self.now {
-            self.next_tick = self.now.after(self.settings.tick);
             self.tick();
         }
         self.hosted.wake();
@@ -298,26 +409,25 @@ impl Driver {
 
     /// Checks the health of this node and of its peers.
     fn tick(&mut self) {
-        self.relays.expire(self.now);
+        lock(&self.lane.all.relays).expire(self.now);
         // A write to another keyspace may have met the failure first, while all groups rest.
         if self.writer.is_idle()
-            && self.hosted.iter().next().is_some()
+            && self.hosted.store().is_some()
             && let Some(error) = self.db.failure()
         {
-            self.on_write_progress(Progress::Failed(error));
+            self.fail(&error);
         }
         let is_stalled = self.check_disk();
         let is_unfit =
             self.db.is_disk_full() || self.hosted.problem().is_some() || self.is_clock_suspect;
-        self.peers.can_lead = !(is_stalled || is_unfit || self.is_draining);
-        for node in self.peers.tick() {
-            self.interrupt(node);
-            self.hosted.with_each_on(node, Group::peer_lost);
-        }
-        let frames = self.detours.tick(&self.peers.watched());
-        self.effects.extend(frames.into_iter().map(Effect::Send));
-        self.report_latency();
-        self.balance();
+        let mut links = lock(&self.lane.all.links);
+        links.set_unfit(self.lane.index, is_stalled || is_unfit);
+        self.lane.all.tick(&mut links, self.now, self.lane.index);
+        (self.next_tick, self.outbox.is_pending) = (links.next_tick, true);
+        let health = links.health();
+        drop(links);
+        self.report_latency(&health);
+        self.balance(&health);
     }
 
     /// Passes calls, results and messages between the clients and the groups until none is left.
@@ -331,6 +441,7 @@ impl Driver {
             if !self.hosted.flush() {
                 return;
             }
+            self.balancer.may_have_work = true;
         }
     }
 
@@ -354,21 +465,21 @@ impl Driver {
             Progress::Submitted(ticket) => self.effects.push_back(Effect::Write(ticket)),
             Progress::Stored => self.hosted.written(),
             Progress::Refused => {}
-            Progress::Failed(error) => {
-                if !matches!(error, ringwood_lsm::Error::Closed) {
-                    tracing::error!(
-                        %error,
-                        "cannot write the shards of strong namespaces; this node hosts none until \
-                         it is restarted"
-                    );
-                }
-                let closed = self.hosted.fail(&error);
-                self.abandon_groups(&closed);
-                self.peers.can_lead = false;
-                for node in self.peers.announce_restart() {
-                    self.interrupt(node);
-                }
-            }
+            Progress::Failed(error) => self.fail(&error),
         }
+    }
+
+    /// Closes the groups, because the engine accepts no more writes.
+    fn fail(&mut self, error: &ringwood_lsm::Error) {
+        if let Some(closed) = self.hosted.fail(error) {
+            self.abandon_groups(&closed);
+            self.lane.all.on_lane_failed(self.lane.index, error);
+        }
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        self.lane.all.mail.close();
     }
 }

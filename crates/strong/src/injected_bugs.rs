@@ -67,6 +67,14 @@ pub enum Plant {
     /// A read fails because one replica lacks the data, although another one has it.
     ReadNotRetriedElsewhere,
 
+    // Lanes
+    /// The lane that opens the storage keeps all stored copies, so their own lanes start without them.
+    CopyInWrongLane,
+    /// All lanes issue the same request ids, so a response reaches the call of another lane.
+    LanesShareRequestIds,
+    /// A node keeps sending heartbeats although one of its lanes is blocked.
+    BlockedLaneIgnored,
+
     // Home regions
     /// A leader promotes the learners outside the home region, so writes wait for the WAN.
     RemoteLearnerVotes,

@@ -5,7 +5,7 @@
 //!
 //! | Module | Contents |
 //! |---|---|
-//! | [`driver`] | Hosts all groups and requests of a node, routes calls, and batches writes and frames |
+//! | [`driver`] | Divides a node's groups and requests among lanes, routes calls, and batches writes and frames |
 //! | [`client`] | Turns a request into calls to shards: batches, merged scans, watches, lock waits |
 //! | [`message`] | The frames between the drivers of two nodes |
 //! | [`group`] | One Raft group on one node: elections, reads, resting, changes of members |

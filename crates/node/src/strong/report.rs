@@ -8,8 +8,8 @@ use super::Strong;
 use crate::cluster::{CopyCondition, CopyReport, ShardsReport};
 
 impl Strong {
-    /// Returns the state of every copy, or `None` if the copies are not open. An empty report
-    /// would then hide a copy that may be the best one of its shard.
+    /// Returns the state of every copy in this lane, or `None` if the copies are not open. An empty
+    /// report would then hide a copy that may be the best one of its shard.
     #[must_use]
     pub fn report(&self) -> Option<ShardsReport> {
         let are_open = self.retry_at.is_none() && self.driver.can_host();
@@ -18,6 +18,18 @@ impl Strong {
         (view.is_some() || self.node.shared.is_standalone()).then(|| ShardsReport {
             copies: copies.collect(),
         })
+    }
+
+    /// Combines the [reports](Self::report) of all lanes. Returns `None` if any lane has none.
+    pub fn merge_reports(
+        reports: impl IntoIterator<Item = Option<ShardsReport>>,
+    ) -> Option<ShardsReport> {
+        let mut copies = Vec::new();
+        for report in reports {
+            copies.extend(report?.copies);
+        }
+        copies.sort_unstable_by_key(|copy| copy.group);
+        Some(ShardsReport { copies })
     }
 }
 

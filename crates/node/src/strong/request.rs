@@ -142,9 +142,11 @@ impl Node {
             }
             _ => {}
         }
+        let layout = self.strong_layout(namespace);
         Ok(ClientRequest {
             id,
-            layout: self.strong_layout(namespace),
+            layout,
+            home: layout.home_of(&request),
             request,
             durability: durability.unwrap_or(namespace.policy().durability),
             deadline,

@@ -1,6 +1,7 @@
 //! Tests of the driver of strong namespaces: batching, routing, resting, failover and leader balance.
 //! All times are simulated.
 
+mod lanes;
 mod sick;
 mod world;
 mod wrong_clock;
@@ -11,7 +12,7 @@ use ringwood_env::faulty::{Class, Failure, Fault, FaultPlan};
 use ringwood_node::{Consistency, Durability, NodeError};
 use ringwood_protocol::topology::Command;
 use ringwood_strong::client::{Request, ScanRequest};
-use ringwood_strong::driver::Input;
+use ringwood_strong::driver::{Driver, Input};
 use ringwood_strong::model::{Error, Expiry, KeyRange, Operation, ReadMode, Scan, Transaction};
 
 use world::{Host, NAMESPACE, StrongWorld, get, put, unrelated_batch, value};
@@ -32,16 +33,13 @@ fn resting_shard() -> (StrongWorld, usize) {
 
 fn has_preferred_leaders(world: &StrongWorld) -> bool {
     let groups = world.node(0).groups().unwrap().groups;
-    let mut copies = world
-        .hosts
-        .iter()
-        .flat_map(|one| one.strong.driver().groups());
+    let mut copies = world.hosts.iter().flat_map(Host::groups);
     copies.all(|copy| copy.leader() == Some(groups.get(copy.id()).unwrap().target[0].node))
 }
 
 #[test]
 fn writes_to_many_shards_share_batches_and_frames() {
-    let mut world = StrongWorld::new(3, 8);
+    let mut world = StrongWorld::with_lanes(&[1; 3], 8);
     world.run_until(|world| has_preferred_leaders(world) && all_rest(world));
     let before = (world.hosts.iter()).map(|host| (host.batches, host.frames));
     let before: Vec<_> = before.collect();
@@ -246,7 +244,7 @@ fn draining_node_hands_over_all_its_groups_at_once() {
     world.input(leader, Input::Drain);
     let took = world.run_until(|world| world.hosts[leader].leads() == 0);
     assert!(took < Duration::from_millis(500), "{took:?}");
-    assert!(!world.hosts[leader].strong.driver().can_hand_over());
+    assert!(!world.hosts[leader].drivers().any(Driver::can_hand_over));
     world.run_for(6000);
     assert_eq!(world.hosts[leader].leads(), 0);
     assert_eq!(world.hosts.iter().map(Host::leads).sum::<usize>(), 8);
@@ -258,7 +256,7 @@ fn dropped_namespace_loses_its_groups_and_all_timers() {
     let id = world.node(0).namespace(NAMESPACE).unwrap().id();
     let drop = Command::DropNamespace { id };
     world.cluster.propose(0, drop).unwrap().unwrap();
-    let is_idle = |host: &Host| host.statuses().is_empty() && host.strong.next_deadline().is_none();
+    let is_idle = |host: &Host| host.statuses().is_empty() && !host.has_timer();
     world.run_until(|world| world.hosts.iter().all(is_idle));
     for keyspace in ["strong", "strong-log"] {
         let keyspace = world.node(0).engine().keyspace(keyspace).unwrap();

@@ -136,11 +136,14 @@ pub(super) async fn render(backend: &Backend, topology: &Topology, page: &mut Pa
         "Shards whose voters are being changed to match the replicas of their home partition.",
         groups().filter(|group| !group.is_settled()).count(),
     );
-    let totals = match topology.groups().is_empty() {
+    let lanes = match topology.groups().is_empty() {
         true => None,
-        false => backend.replication.strong.inspect(sum_by_namespace).await,
+        false => backend.replication.strong.inspect_all(statuses).await,
     };
-    let totals = totals.unwrap_or_default();
+    let mut totals = BTreeMap::<NamespaceId, Totals>::new();
+    for (namespace, status) in lanes.iter().flatten().flatten() {
+        totals.entry(*namespace).or_default().add(status);
+    }
     let is_strong = |id| topology.groups().of(id).next().is_some();
     let namespaces = topology.namespaces().filter(|one| is_strong(one.id));
     let namespaces = Vec::from_iter(namespaces.map(|one| {
@@ -155,10 +158,7 @@ pub(super) async fn render(backend: &Backend, topology: &Topology, page: &mut Pa
     }
 }
 
-fn sum_by_namespace(strong: &Strong) -> BTreeMap<NamespaceId, Totals> {
-    let mut totals = BTreeMap::<NamespaceId, Totals>::new();
-    for group in strong.driver().groups() {
-        (totals.entry(group.id().namespace).or_default()).add(&group.status());
-    }
-    totals
+fn statuses(strong: &Strong) -> Vec<(NamespaceId, Status)> {
+    let groups = strong.driver().groups();
+    Vec::from_iter(groups.map(|group| (group.id().namespace, group.status())))
 }

@@ -1,12 +1,12 @@
-//! Runs the driver of strong namespaces on one Tokio task.
+//! Runs the lanes of strong namespaces, each on its own Tokio task.
 //!
-//! The task owns the [`Strong`] state machine, so groups and requests need no locks. Other tasks
-//! send it commands through one queue, and it handles all queued commands in one turn. A request
-//! thus costs one queue entry and one reply channel. Its engine batch, its frames and its timer are
-//! shared with the other requests of the turn. A read on a sole voter usually does
-//! not reach the task at all.
+//! A task owns one [`Strong`] state machine, so groups and requests need no locks. A request goes
+//! straight into the queue of its group's lane, which handles all queued requests in one turn. A
+//! request thus costs one queue entry and one reply channel. Its engine batch, its frames and its timer
+//! are shared with the other requests of the turn. A read on a sole voter usually reaches no lane.
 
 mod queue;
+mod supervisor;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -20,18 +20,18 @@ use ringwood_node::{Durability, Namespace, Node, NodeError, ShardsReport, Strong
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Command, Feature, GroupId};
 use ringwood_strong::client::{Outcome, Request, Response};
-use ringwood_strong::driver::{ClientId, ClientRequest, Input};
+use ringwood_strong::driver::{ClientId, ClientRequest, Input, lane_of};
 use ringwood_strong::group::DirectReads;
 use ringwood_strong::model::{Error, OpResult, Operation, Verdict, limits};
 use ringwood_types::NodeId;
 use ringwood_wire::Kind;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::admission::Deadline;
 use crate::peer::Peers;
-use queue::Message;
-use task::Task;
+use queue::{Message, Sender};
+use supervisor::LaneHandles;
 
 /// The driver gives up this long before the caller does, because it knows the true outcome.
 const DEADLINE_MARGIN: Duration = Duration::from_millis(25);
@@ -45,10 +45,10 @@ const HANDOVER_LINGER: Duration = Duration::from_millis(100);
 /// How long a status request waits for a task that the disk holds up.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The handle to the driver's task. The task starts on first use, and ends with the handle.
+/// The handle to the tasks of the lanes. They start on first use, and end with the handle.
 pub struct StrongRuntime {
     node: Node,
-    messages: OnceLock<queue::Sender>,
+    lanes: OnceLock<LaneHandles>,
     cluster: Arc<OnceLock<ClusterLink>>,
     direct_reads: DirectReads,
     last_id: AtomicU64,
@@ -67,7 +67,7 @@ impl StrongRuntime {
     pub(super) fn new(node: Node) -> Self {
         Self {
             node,
-            messages: OnceLock::new(),
+            lanes: OnceLock::new(),
             cluster: Arc::default(),
             direct_reads: DirectReads::default(),
             last_id: AtomicU64::new(0),
@@ -127,10 +127,11 @@ impl StrongRuntime {
         }
         let is_write = request.is_write();
         let (reply, replied) = oneshot::channel();
-        if !self.send(Message::Request(request, reply)) {
+        let queue = self.queue_of(&request);
+        if !queue.send(Message::Request(request, reply)) {
             return Err(Error::Overloaded.into());
         }
-        let guard = CancelOnDrop(self, Some(id));
+        let guard = CancelOnDrop(queue, Some(id));
         Ok(Started::Queued {
             replied,
             guard,
@@ -178,37 +179,53 @@ impl StrongRuntime {
         let id = self.last_id.fetch_add(1, Relaxed);
         let until = Time::ZERO.after(self.started.elapsed() + DETACHED_TIMEOUT);
         if let Ok(request) = (self.node).prepare_strong(id, namespace, request, None, until) {
-            self.send(Message::Request(request, oneshot::channel().0));
+            let queue = self.queue_of(&request);
+            queue.send(Message::Request(request, oneshot::channel().0));
         }
     }
 
-    /// Runs a function on the driver's task, with read access to its state. Returns `None` if the
+    /// Runs a function on the first lane, with read access to its state. Returns `None` if the
     /// task does not respond within five seconds.
     pub async fn inspect<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Strong) -> T + Send + 'static,
     ) -> Option<T> {
-        let (answer, answered) = oneshot::channel();
-        self.send(Message::Inspect(Box::new(move |strong| {
-            // The caller may have stopped waiting.
-            let _ = answer.send(look(strong));
-        })));
-        timeout(INSPECT_TIMEOUT, answered).await.ok()?.ok()
+        let answer = ask(self.first_queue(), look);
+        timeout(INSPECT_TIMEOUT, answer).await.ok()?.ok()
+    }
+
+    /// Like [`inspect`](Self::inspect), but runs the function on every lane.
+    pub(crate) async fn inspect_all<T: Send + 'static>(
+        &self,
+        look: fn(&Strong) -> T,
+    ) -> Option<Vec<T>> {
+        let queues = self.lanes().queues.iter();
+        gather(queues.map(|queue| ask(queue, look)).collect()).await
+    }
+
+    /// Returns whether some lane does not respond within five seconds. This wakes no idle lane.
+    pub(crate) async fn has_blocked_lane(&self) -> bool {
+        let busy = self.lanes().queues.iter().filter(|queue| !queue.is_idle());
+        let answers = busy.map(|queue| ask(queue, |_| ())).collect();
+        gather(answers).await.is_none()
     }
 
     /// Describes this node's copies of shards. Returns `None` if they are not open.
     pub(crate) async fn report(&self) -> Option<ShardsReport> {
-        self.inspect(Strong::report).await.flatten()
+        Strong::merge_reports(self.inspect_all(Strong::report).await?)
     }
 
     /// Asks other nodes to take over the groups that this node leads, and waits briefly for that.
     /// A node that stops afterwards causes no election.
     pub async fn hand_over(&self) {
-        self.send(Message::Input(Input::Drain));
-        let is_busy = || self.inspect(|strong| strong.driver().can_hand_over());
+        // Each lane must see the drain before the first question.
+        for queue in &self.lanes().queues {
+            queue.send(Message::Input(Input::Drain));
+        }
+        let is_busy = || self.inspect_all(|strong| strong.driver().can_hand_over());
         let wait = async {
             let mut linger = Duration::ZERO;
-            while is_busy().await == Some(true) {
+            while is_busy().await.is_some_and(|lanes| lanes.contains(&true)) {
                 sleep(HANDOVER_POLL_INTERVAL).await;
                 linger = HANDOVER_LINGER;
             }
@@ -218,9 +235,9 @@ impl StrongRuntime {
         let _ = timeout(HANDOVER_TIMEOUT, wait).await;
     }
 
-    /// Makes the driver notice a change of the topology or of the namespaces.
+    /// Makes the first lane notice a change of the topology or of the namespaces. It wakes the others.
     pub(crate) fn refresh(&self) {
-        self.send(Message::Refresh);
+        self.first_queue().send(Message::Refresh);
     }
 
     /// Connects the driver to a cluster. Later calls have no effect.
@@ -228,18 +245,18 @@ impl StrongRuntime {
         let _ = self.cluster.set(cluster);
     }
 
-    /// Passes a peer's frame to the driver, or drops it if the queue is full.
+    /// Passes a peer's frame to the lanes of its items, or drops it if their mailboxes are full.
     pub(super) fn receive(&self, from: NodeId, kind: Kind, payload: Vec<u8>) {
-        self.send(Message::Input(Input::Frame {
-            from,
-            kind,
-            payload,
-        }));
+        if let Some(frame) = self.lanes().frames.load().receive(from, kind, payload)
+            && let Some(cluster) = self.cluster.get()
+        {
+            cluster.peers.send(frame.to, frame.kind, frame.payload);
+        }
     }
 
     /// Tells the driver that a connection from a peer has ended.
     pub(super) fn disconnected(&self, from: NodeId) {
-        self.send(Message::Input(Input::Disconnected(from)));
+        self.lanes().frames.load().disconnected(from);
     }
 
     /// Runs a get or one read-only program on this thread, if its shard allows that.
@@ -247,9 +264,7 @@ impl StrongRuntime {
         let (namespace, now) = (request.layout.namespace, || self.direct_time());
         let transaction = match &request.request {
             Request::Get { key, mode } => {
-                let shard = request.layout.sharding.of_key(key).get();
-                let group = GroupId { namespace, shard };
-                let (record, revision) = self.direct_reads.get(group, key, *mode, now)?;
+                let (record, revision) = self.direct_reads.get(request.group(), key, *mode, now)?;
                 let record = Some(record);
                 return Some(Response::Record { record, revision });
             }
@@ -275,17 +290,43 @@ impl StrongRuntime {
         }
     }
 
-    /// Queues a message. Returns `false` if the queue is full.
-    fn send(&self, message: Message) -> bool {
-        let messages = self.messages.get_or_init(|| {
-            let (sender, receiver) = queue::queue();
-            let cluster = Arc::clone(&self.cluster);
-            let task = Task::new(receiver, cluster, self.started);
-            tokio::spawn(task.run(self.node.clone(), self.direct_reads.clone()));
-            sender
-        });
-        messages.send(message)
+    fn queue_of(&self, request: &ClientRequest) -> &Sender {
+        let lanes = self.lanes();
+        &lanes.queues[lane_of(request.group(), lanes.count)]
     }
+
+    fn first_queue(&self) -> &Sender {
+        &self.lanes().queues[0]
+    }
+
+    fn lanes(&self) -> &LaneHandles {
+        self.lanes.get_or_init(|| {
+            let (node, direct_reads) = (self.node.clone(), self.direct_reads.clone());
+            supervisor::start(node, direct_reads, &self.cluster, self.started)
+        })
+    }
+}
+
+/// Queues a function for a lane, and returns the receiver of its result.
+fn ask<T: Send + 'static>(
+    queue: &Sender,
+    look: impl FnOnce(&Strong) -> T + Send + 'static,
+) -> oneshot::Receiver<T> {
+    let (answer, answered) = oneshot::channel();
+    queue.send(Message::Inspect(Box::new(move |strong| {
+        // The caller may have stopped waiting.
+        let _ = answer.send(look(strong));
+    })));
+    answered
+}
+
+/// Waits for the answers of several lanes. Returns `None` if one is missing after the timeout.
+async fn gather<T>(answers: Vec<oneshot::Receiver<T>>) -> Option<Vec<T>> {
+    let (until, mut results) = (Instant::now() + INSPECT_TIMEOUT, Vec::new());
+    for answer in answers {
+        results.push(timeout_at(until, answer).await.ok()?.ok()?);
+    }
+    Some(results)
 }
 
 /// The state of a request when [`StrongRuntime::execute`] returns.
@@ -299,7 +340,7 @@ enum Started<'a> {
 }
 
 /// Cancels a request whose caller has stopped waiting.
-struct CancelOnDrop<'a>(&'a StrongRuntime, Option<ClientId>);
+struct CancelOnDrop<'a>(&'a Sender, Option<ClientId>);
 
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {

@@ -2,7 +2,7 @@
 //!
 //! The target of a group lists its voters in the order of the home partition's replicas, which
 //! placement has already balanced. A leader hands over to the first of them that has been healthy
-//! for a while. A node starts one such transfer per tick, because a transfer pauses the group's
+//! for a while. A lane starts one such transfer per tick, because a transfer pauses the group's
 //! writes. A node that cannot lead, because its disk is full or stalled or it is stopping, hands over
 //! all its groups at once.
 //!
@@ -17,6 +17,7 @@ use ringwood_protocol::topology::GroupId;
 use ringwood_types::NodeId;
 
 use super::Driver;
+use super::links::Health;
 use crate::group::Group;
 use crate::injected_bugs::{Plant, is_planted};
 
@@ -31,12 +32,21 @@ pub(super) struct Balancer {
     /// The groups that have recently started a transfer, with the end of their pause.
     cooling: BTreeMap<GroupId, Time>,
     next_search: Time,
+    /// Whether the lane may lead a group that prefers another leader.
+    pub(super) may_have_work: bool,
+}
+
+impl Balancer {
+    /// Returns the time of the next search, if a healthy node needs one.
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        self.may_have_work.then_some(self.next_search)
+    }
 }
 
 impl Driver {
     /// Starts the leadership transfers of one tick.
-    pub(super) fn balance(&mut self) {
-        let (now, is_urgent) = (self.now, !self.peers.can_lead);
+    pub(super) fn balance(&mut self, health: &Health) {
+        let (now, is_urgent) = (self.now, !health.can_lead);
         if !is_urgent && now < self.balancer.next_search {
             return;
         }
@@ -48,11 +58,12 @@ impl Driver {
         let mut transfers = Vec::new();
         // A transfer releases the pinned snapshots, so a running backup would have to start again.
         // A slow leader accepts that: regular scans would otherwise keep it in place for ever.
-        let is_movable =
-            |one: &&Group| is_urgent || !one.has_pins() || self.is_slow(one.id(), healthy_ticks);
+        let is_movable = |one: &&Group| {
+            is_urgent || !one.has_pins() || self.is_slow(health, one.id(), healthy_ticks)
+        };
         for group in self.hosted.led().filter(is_movable).map(Group::id) {
             if !self.balancer.cooling.contains_key(&group) {
-                let successors = self.successors(group, healthy_ticks);
+                let successors = self.successors(health, group, healthy_ticks);
                 transfers.extend(successors.map(|to| (group, to)));
             }
         }
@@ -68,34 +79,37 @@ impl Driver {
                 }
             }
         }
+        let is_misplaced = |group: &Group| self.voters(group.id()).next() != Some(self.me);
+        self.balancer.may_have_work = self.hosted.led().any(is_misplaced);
         self.balancer.next_search = now.after(SEARCH_PAUSE);
     }
 
     /// Returns the nodes that should lead `group` rather than this one, the best first.
     pub(super) fn successors(
         &self,
+        health: &Health,
         group: GroupId,
         healthy_ticks: u32,
     ) -> impl Iterator<Item = NodeId> {
-        let is_healthy = move |node| self.peers.healthy_ticks(node) >= healthy_ticks;
-        let is_faster = move |node| is_healthy(node) && self.latencies.is_faster(self.now, node);
-        let is_slow = self.is_slow(group, healthy_ticks);
-        let can_lead = self.peers.can_lead && !self.is_draining;
+        let is_healthy = move |node| health.peers.get(&node) >= Some(&healthy_ticks);
+        let is_faster = move |node| is_healthy(node) && health.latencies.is_faster(self.now, node);
+        let is_slow = self.is_slow(health, group, healthy_ticks);
+        let can_lead = health.can_lead;
         self.voters(group)
             .take_while(move |&node| node != self.me || !can_lead || is_slow)
             .filter(move |&node| match (can_lead, is_slow) {
                 (_, true) => is_faster(node),
-                (true, false) => is_healthy(node) && !self.latencies.is_slower(node),
+                (true, false) => is_healthy(node) && !health.latencies.is_slower(node),
                 (false, false) => is_healthy(node),
             })
     }
 
     /// Returns whether a majority of the voters is healthy and has much faster disks. Without one,
     /// every commit and the election would wait for a slow disk after a handover too.
-    fn is_slow(&self, group: GroupId, healthy_ticks: u32) -> bool {
+    fn is_slow(&self, health: &Health, group: GroupId, healthy_ticks: u32) -> bool {
         let faster = self.voters(group).filter(|&node| {
-            self.peers.healthy_ticks(node) >= healthy_ticks
-                && self.latencies.is_faster(self.now, node)
+            health.peers.get(&node) >= Some(&healthy_ticks)
+                && health.latencies.is_faster(self.now, node)
         });
         self.handles_partial_failures
             && 2 * faster.count() > self.voters(group).count()

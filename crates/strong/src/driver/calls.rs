@@ -17,10 +17,11 @@
 #[cfg(test)]
 mod tests;
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::mem;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,6 +33,7 @@ use ringwood_wire::Writer;
 
 use super::id_map::IdMap;
 use super::interface::ClientId;
+use super::lanes::lock;
 use crate::group;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::message::{Item, RequestHead};
@@ -59,13 +61,15 @@ const FORWARDED_LEN_MAX: usize = 8 << 20;
 /// just forwarded has no shard in its key.
 pub(super) type CallKey = (ClientId, Option<ShardId>);
 
+/// The size of the large requests that each peer has not answered, in all lanes together.
+pub(super) type Forwarded = Arc<Mutex<BTreeMap<NodeId, usize>>>;
+
 /// The unfinished calls.
 #[derive(Debug, Default)]
 pub(super) struct Calls {
     calls: IdMap<CallKey, Call>,
     by_attempt: IdMap<RequestId, CallKey>,
-    /// The size of the large requests that each peer has not answered.
-    forwarded: BTreeMap<NodeId, usize>,
+    forwarded: Forwarded,
     /// The calls to dispatch in this turn.
     ready: Vec<CallKey>,
     /// The calls to dispatch at `retry_at`.
@@ -84,6 +88,8 @@ pub(super) struct Call {
     pub(super) group: GroupId,
     /// An attempt on this node shares the request.
     pub(super) request: Arc<ShardRequest>,
+    /// The size of the request, which only forwarding needs.
+    len: OnceCell<usize>,
     durability: Durability,
     deadline: Time,
     /// The number of attempts that have ended without a result.
@@ -111,7 +117,7 @@ pub(super) struct Attempt {
 impl Call {
     /// Returns the size of a large request, and otherwise 0.
     fn large_len(&self) -> usize {
-        let len = self.request.size();
+        let len = *self.len.get_or_init(|| self.request.size());
         if len >= LARGE_LEN { len } else { 0 }
     }
 
@@ -144,6 +150,13 @@ impl Call {
 }
 
 impl Calls {
+    pub(super) fn new(forwarded: Forwarded) -> Self {
+        Self {
+            forwarded,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn add(
         &mut self,
         key: CallKey,
@@ -155,6 +168,7 @@ impl Calls {
         let call = Call {
             group,
             request: Arc::new(request),
+            len: OnceCell::new(),
             durability,
             deadline,
             failures: 0,
@@ -185,8 +199,8 @@ impl Calls {
 
     /// Returns whether `call` may be sent to the peer `to` without overfilling the link.
     pub(super) fn may_forward(&self, call: &Call, to: NodeId) -> bool {
-        (self.forwarded.get(&to))
-            .is_none_or(|&len| len < FORWARDED_LEN_MAX || call.large_len() == 0)
+        call.large_len() == 0
+            || (lock(&self.forwarded).get(&to)).is_none_or(|&len| len < FORWARDED_LEN_MAX)
     }
 
     /// Gives a program that writes an idempotency key from `unique`, and returns the call. A program
@@ -223,7 +237,7 @@ impl Calls {
         let resend_at = is_resent.then(|| now.after(RESEND_PAUSE_MIN));
         let len = if may_be_lost { call.large_len() } else { 0 };
         if len > 0 {
-            *self.forwarded.entry(to).or_default() += len;
+            *lock(&self.forwarded).entry(to).or_default() += len;
         }
         call.attempt = Some(Attempt {
             id,
@@ -263,7 +277,7 @@ impl Calls {
     ) -> Option<GroupId> {
         let key = self.by_attempt.remove(&id)?;
         let call = self.calls.get_mut(&key)?;
-        release(&mut self.forwarded, call.attempt.take()?);
+        release(&self.forwarded, call.attempt.take()?);
         match result {
             Err(Error::NotLeader) => self.retry(now, key, from),
             Err(Error::OutcomeUnknown) if call.request.is_repeatable() => {
@@ -384,7 +398,7 @@ impl Calls {
         let call = self.calls.remove(&key)?;
         if let Some(attempt) = call.attempt {
             self.by_attempt.remove(&attempt.id);
-            release(&mut self.forwarded, attempt);
+            release(&self.forwarded, attempt);
             self.abandoned.push((call.group, attempt));
         }
         Some(call)
@@ -399,9 +413,9 @@ impl Calls {
 }
 
 /// Removes an attempt that has ended from the sizes of the unanswered requests.
-fn release(forwarded: &mut BTreeMap<NodeId, usize>, attempt: Attempt) {
+fn release(forwarded: &Forwarded, attempt: Attempt) {
     if attempt.len > 0
-        && let Entry::Occupied(mut len) = forwarded.entry(attempt.to)
+        && let Entry::Occupied(mut len) = lock(forwarded).entry(attempt.to)
     {
         *len.get_mut() -= attempt.len;
         if *len.get() == 0 {

@@ -2,6 +2,9 @@
 //!
 //! Most requests are just forwarded to one shard. Such a request has no state here: the result of its
 //! call is its outcome.
+//!
+//! A client that needs several shards sends each call to the lane of its group. That lane routes and
+//! repeats the call, and returns the result.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,14 +13,18 @@ use ringwood_protocol::Time;
 use ringwood_protocol::topology::GroupId;
 use ringwood_types::NamespaceId;
 
-use super::calls::Calls;
+use super::calls::{CallKey, Calls};
+use super::id_map::IdMap;
 use super::interface::{ClientId, ClientRequest};
+use super::lanes::Lane;
+use super::mail::{ForeignCall, Mail};
 use crate::client::{self, Call, Client, Outcome};
 use crate::model::ShardId;
 
 /// The unfinished requests.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Clients {
+    lane: Lane,
     running: BTreeMap<ClientId, Running>,
     timers: BTreeSet<(Time, ClientId)>,
     /// The calls of the latest step. The list is kept to reuse its memory.
@@ -26,6 +33,10 @@ pub(super) struct Clients {
     pub(super) has_queues: bool,
     /// The outcomes for the callers.
     pub(super) outcomes: Vec<(ClientId, Outcome)>,
+    /// The lane of the client, for each call that this lane runs for another one.
+    foreign: IdMap<CallKey, usize>,
+    /// The mail that other lanes get at the end of the turn.
+    pub(super) mail: Vec<(usize, Mail)>,
 }
 
 #[derive(Debug)]
@@ -40,23 +51,40 @@ struct Running {
 }
 
 impl Clients {
+    pub(super) fn new(lane: Lane) -> Self {
+        Self {
+            lane,
+            running: BTreeMap::new(),
+            timers: BTreeSet::new(),
+            new_calls: Vec::new(),
+            has_queues: false,
+            outcomes: Vec::new(),
+            foreign: IdMap::default(),
+            mail: Vec::new(),
+        }
+    }
+
     pub(super) fn start(&mut self, now: Time, request: ClientRequest, calls: &mut Calls) {
         let ClientRequest {
             id,
             layout,
+            home,
             request,
             durability,
             deadline,
         } = request;
         let (has_queues, new_calls) = (self.has_queues, &mut self.new_calls);
-        let client = match Client::start(now, &layout, request, deadline, has_queues, new_calls) {
+        let started =
+            Client::start_at(home, now, &layout, request, deadline, has_queues, new_calls);
+        let client = match started {
             Ok(client) => client,
             Err(error) => return self.outcomes.push((id, Err(error))),
         };
+        let group = group_of(layout.namespace, home);
         if client.only_forwards()
-            && let Some(Call { shard, request }) = self.new_calls.pop()
+            && self.lane.owns(group)
+            && let Some(Call { request, .. }) = self.new_calls.pop()
         {
-            let group = group_of(layout.namespace, shard);
             return calls.add((id, None), group, request, durability, deadline);
         }
         let running = Running {
@@ -71,14 +99,30 @@ impl Clients {
         self.step(id, calls, |_, _| None);
     }
 
+    /// Starts a call for a client in another lane.
+    pub(super) fn start_foreign(&mut self, call: ForeignCall, calls: &mut Calls) {
+        let (key, group) = (call.key, call.group);
+        self.foreign.insert(key, call.client_lane);
+        calls.add(key, group, call.request, call.durability, call.deadline);
+    }
+
+    pub(super) fn cancel_foreign(&mut self, key: CallKey, calls: &mut Calls) {
+        self.foreign.remove(&key);
+        calls.cancel(key);
+    }
+
     /// Passes the results of the finished calls to their clients.
     pub(super) fn take_results(&mut self, now: Time, calls: &mut Calls) {
         let mut results = std::mem::take(&mut calls.results);
-        for ((id, shard), result) in results.drain(..) {
+        for (key @ (id, shard), result) in results.drain(..) {
             let Some(shard) = shard else {
                 self.outcomes.push((id, result.and_then(client::forwarded)));
                 continue;
             };
+            if let Some(lane) = self.foreign.remove(&key) {
+                self.mail.push((lane, Mail::Result(key, Box::new(result))));
+                continue;
+            }
             if let Some(running) = self.running.get_mut(&id) {
                 running.called.remove(&shard);
             }
@@ -99,7 +143,11 @@ impl Clients {
             self.timers.remove(&(at, id));
         }
         for shard in running.called {
-            calls.cancel((id, Some(shard)));
+            let key = (id, Some(shard));
+            match self.lane.owner_of(group_of(running.namespace, shard)) {
+                lane if lane == self.lane.index => calls.cancel(key),
+                lane => self.mail.push((lane, Mail::Cancel(key))),
+            }
         }
     }
 
@@ -136,7 +184,22 @@ impl Clients {
         for Call { shard, request } in self.new_calls.drain(..) {
             running.called.insert(shard);
             let (key, group) = ((id, Some(shard)), group_of(running.namespace, shard));
-            calls.add(key, group, request, running.durability, running.deadline);
+            let (durability, deadline) = (running.durability, running.deadline);
+            let (client_lane, owner) = (self.lane.index, self.lane.owner_of(group));
+            // INVARIANT lanes-1
+            if owner == client_lane {
+                calls.add(key, group, request, durability, deadline);
+            } else {
+                let call = ForeignCall {
+                    client_lane,
+                    key,
+                    group,
+                    request,
+                    durability,
+                    deadline,
+                };
+                self.mail.push((owner, Mail::Call(Box::new(call))));
+            }
         }
         let timer = running.client.next_deadline();
         if timer != running.timer {

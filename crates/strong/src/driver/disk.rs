@@ -12,6 +12,8 @@ use std::time::Duration;
 use ringwood_lsm::Durability;
 
 use super::Driver;
+use super::lanes::lock;
+use super::links::Health;
 use crate::group::Group;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::message::Item;
@@ -28,11 +30,14 @@ impl Driver {
 
     /// Runs the checks of one tick. Returns whether the disk makes this node unfit to lead.
     pub(super) fn check_disk(&mut self) -> bool {
-        self.latencies.expire_reports(self.now);
         let pending = self.writer.pending_for(self.now);
+        let has_faster_peer = || {
+            let links = lock(&self.lane.all.links);
+            (links.peers.sharing()).any(|peer| links.latencies.of(peer) <= pending / 2)
+        };
         // If all disks stall, an election only lengthens the outage.
         let is_stalled = pending >= self.settings.stall
-            && (self.peers.sharing()).any(|peer| self.latencies.of(peer) <= pending / 2)
+            && has_faster_peer()
             && !is_planted(Plant::StalledLeaderStays);
         // A stalled leader would keep its followers quiet and never apply anything.
         if is_stalled && pending >= self.settings.stall + HANDOVER_WAIT {
@@ -49,17 +54,21 @@ impl Driver {
         is_stalled || has_stalled_job
     }
 
-    /// Reports a high write latency to the peers, and keeps the measurement current.
-    pub(super) fn report_latency(&mut self) {
-        let latency = self.latencies.report(self.writer.pending_for(self.now));
+    /// Reports a high write latency to the peers, and keeps the measurement current. The first lane
+    /// does that for the node. Another lane reports only a pending batch that is longer than the recent ones.
+    pub(super) fn report_latency(&mut self, health: &Health) {
+        let (pending, is_first) = (self.writer.pending_for(self.now), self.lane.is_first());
+        let latency = (health.latencies.report(pending)).filter(|&one| is_first || one == pending);
         let Some(latency) = latency.filter(|_| self.handles_partial_failures) else {
             return;
         };
         let millis = latency.as_millis().try_into().unwrap_or(u64::MAX);
-        for peer in self.peers.sharing().collect::<Vec<_>>() {
+        for &peer in health.peers.keys() {
             self.send(peer, &Item::WriteLatency { millis });
         }
-        if self.latencies.needs_probe(self.now)
+        if is_first
+            && !health.peers.is_empty()
+            && health.latencies.needs_probe(self.now)
             && !self.hosted.has_writes()
             && let Some(store) = self.hosted.store()
             && let Some(batch) = self.writer.open_batch()

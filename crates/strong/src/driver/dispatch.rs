@@ -5,12 +5,13 @@ use std::mem;
 
 use ringwood_protocol::topology::GroupId;
 use ringwood_types::NodeId;
-use ringwood_wire::{Encoded, Kind};
+use ringwood_wire::Encoded;
 
 use super::calls::{Attempt, CallKey};
 use super::hosted::Output;
+use super::mail::Mail;
 use super::{Driver, Effect};
-use crate::message::{Frame, Item};
+use crate::message::Item;
 use crate::model::Error;
 use crate::shard::{RequestId, ShardResponse};
 use crate::{commit, group};
@@ -36,9 +37,9 @@ impl Driver {
     pub(super) fn resend(&mut self, key: CallKey) {
         if let Some(call) = self.calls.get(key)
             && let Some(Attempt { id, to, .. }) = call.attempt
-            && self.peers.want(to)
+            && self.outbox.want(&self.lane.all, to)
         {
-            call.write(id, self.now, self.peers.frame_to(to));
+            call.write(id, self.now, self.outbox.frame_to(to));
         }
     }
 
@@ -47,15 +48,29 @@ impl Driver {
         while let Some(output) = self.hosted.poll_output() {
             match output {
                 Output::Send(group, message) if message.is_bulk() => {
-                    let (to, kind) = (message.to(), Kind::StrongBulk);
-                    let payload = Item::Group { group, message }.to_vec();
-                    let frame = self.detours.route(Frame { to, kind, payload });
-                    self.effects.push_back(Effect::Send(frame));
+                    let to = message.to();
+                    (self.outbox).push_bulk(to, Item::Group { group, message }.to_vec());
                 }
                 Output::Send(group, message) => self.send_to_member(group, message),
                 Output::Respond(id, result) => self.respond(id, result),
                 Output::Commit(to, message) => self.send_commit(to, message),
                 Output::Report(command) => self.effects.push_back(Effect::Propose(command)),
+            }
+        }
+    }
+
+    /// Posts the mail for other lanes. Like frames and replies, it must not leave before the groups have
+    /// ended their turn (`group-7`).
+    pub(super) fn post_mail(&mut self) {
+        let mailboxes = &self.lane.all.mail;
+        for (lane, mail) in self.clients.mail.drain(..) {
+            match mail {
+                Mail::Call(call) if mailboxes.is_full() => {
+                    let refusal = Mail::Result(call.key, Box::new(Err(Error::Overloaded)));
+                    mailboxes.post(call.client_lane, refusal);
+                }
+                Mail::Commit(..) if mailboxes.is_full() => {}
+                mail => mailboxes.post(lane, mail),
             }
         }
     }
@@ -98,6 +113,7 @@ impl Driver {
 
     /// Ends the requests between this node and `node`, whose responses may never arrive.
     pub(super) fn interrupt(&mut self, node: NodeId) {
+        self.outbox.next_epoch(node);
         self.calls.interrupt(self.now, |_, to| to == node);
         for id in self.served.ids_where(|_, from| from == node) {
             if let Some((_, group)) = self.served.remove(id) {
@@ -117,7 +133,7 @@ impl Driver {
     }
 
     pub(super) fn send(&mut self, to: NodeId, item: &Item) {
-        item.write(self.peers.frame_to(to));
+        item.write(self.outbox.frame_to(to));
     }
 
     /// Tells `node` which leader the local copy of `group` follows.
@@ -126,8 +142,9 @@ impl Driver {
         self.send(node, &Item::Leader { group, leader });
     }
 
-    pub(super) const fn next_request_id(&mut self) -> RequestId {
-        self.last_request += 1;
+    pub(super) fn next_request_id(&mut self) -> RequestId {
+        // INVARIANT lanes-2
+        self.last_request += self.lane.all.count.get() as u64;
         self.last_request
     }
 
@@ -137,7 +154,7 @@ impl Driver {
             return;
         };
         let (me, group) = (self.me, call.group);
-        let mut is_usable = |node| node == me || self.peers.want(node);
+        let mut is_usable = |node| node == me || self.outbox.want(&self.lane.all, node);
         let nearby = match call.failures == 0 && !call.request.needs_leader() {
             true if self.hosted.contains(group) => Some(me),
             true => self.routes.choose_nearby(group, me, &mut is_usable),
@@ -155,9 +172,9 @@ impl Driver {
             self.serve(group, request);
         } else if self.calls.may_forward(call, to) {
             // The first byte keeps this key apart from those of clients, which are text.
-            let unique = || (0_u8, (me, (self.boot, id))).to_vec().into();
+            let unique = || (0_u8, (me, (self.lane.all.boot, id))).to_vec().into();
             if let Some(call) = self.calls.make_repeatable(key, unique) {
-                call.write(id, self.now, self.peers.frame_to(to));
+                call.write(id, self.now, self.outbox.frame_to(to));
             }
             self.calls.begin(self.now, key, (id, to), true);
         } else {
@@ -166,7 +183,11 @@ impl Driver {
     }
 
     /// Sends a commit message towards the leader of `group`. The sender repeats a lost message.
-    fn send_commit(&mut self, group: GroupId, message: commit::Message) {
+    pub(super) fn send_commit(&mut self, group: GroupId, message: commit::Message) {
+        if !self.lane.owns(group) {
+            let mail = Mail::Commit(group, Box::new(message));
+            return self.clients.mail.push((self.lane.owner_of(group), mail));
+        }
         let (me, followed) = (self.me, self.hosted.leader(group));
         if followed == Some(me) {
             return self.hosted.deliver(group, message);
@@ -174,7 +195,7 @@ impl Driver {
         // Repetition is harmless, so a host that has not answered yet is worth a try.
         let to = (self.routes)
             .choose(group, followed, None, |node| {
-                node != me && self.peers.want(node)
+                node != me && self.outbox.want(&self.lane.all, node)
             })
             .or_else(|| self.routes.choose(group, None, None, |node| node != me));
         if let Some(to) = to {

@@ -1,4 +1,4 @@
-//! The groups that have a part on this node, with their timers, jobs and pending writes.
+//! A lane's groups that have a part on this node, with their timers, jobs and pending writes.
 //!
 //! A turn costs nothing for a group that has no input and no timer due. Each call to a group marks
 //! it as *touched*, and only touched groups are flushed and asked for their writes.
@@ -14,7 +14,9 @@ use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Command, GroupId};
 use ringwood_types::NodeId;
 
+use super::budget::Budget;
 use super::interface::{Configuration, Job, JobResult, Settings};
+use super::lanes::Lane;
 use crate::commit;
 use crate::group::{self, DirectReads, Group, GroupMessage, Host};
 use crate::injected_bugs::{Plant, is_planted};
@@ -22,9 +24,12 @@ use crate::log::Store;
 use crate::model::{Error, Now};
 use crate::shard::{RequestId, ShardResponse};
 
-/// The local groups.
+pub(super) use lifecycle::Opened;
+
+/// The local groups of a lane.
 #[derive(Debug)]
 pub(super) struct Hosted {
+    lane: Lane,
     me: NodeId,
     db: Db,
     state_options: KeyspaceOptions,
@@ -57,6 +62,7 @@ pub(super) struct Hosted {
     jobs: VecDeque<Job>,
     /// The start times of the running jobs, the oldest first.
     jobs_running: VecDeque<Time>,
+    job_budget: Budget,
 }
 
 #[derive(Debug)]
@@ -81,23 +87,17 @@ pub(super) enum Output {
 }
 
 impl Hosted {
-    pub(super) fn new(
-        db: Db,
-        state_options: KeyspaceOptions,
-        me: NodeId,
-        seed: u64,
-        settings: Settings,
-    ) -> Self {
+    pub(super) fn new(db: Db, state_options: KeyspaceOptions, lane: Lane) -> Self {
         Self {
-            me,
+            me: lane.all.me,
             db,
             state_options,
-            settings,
+            settings: lane.all.settings,
             host: None,
             direct_reads: DirectReads::default(),
             problem: None,
             has_failed: false,
-            last_seed: seed,
+            last_seed: lane.all.boot,
             configuration: None,
             now: Now::default(),
             groups: BTreeMap::new(),
@@ -109,6 +109,8 @@ impl Hosted {
             output: VecDeque::new(),
             jobs: VecDeque::new(),
             jobs_running: VecDeque::new(),
+            job_budget: lane.all.jobs.share(),
+            lane,
         }
     }
 
@@ -144,9 +146,9 @@ impl Hosted {
         self.problem.as_ref()
     }
 
-    /// Returns the storage of the groups, if this node has any groups.
+    /// Returns the storage of the groups, if it is open and has not failed.
     pub(super) fn store(&self) -> Option<&Store> {
-        let host = self.host.as_ref().filter(|_| !self.groups.is_empty());
+        let host = self.host.as_ref().filter(|_| !self.has_failed);
         host.map(|host| &host.store)
     }
 
@@ -266,15 +268,25 @@ impl Hosted {
         self.output.pop_front()
     }
 
+    pub(super) fn has_queued_jobs(&self) -> bool {
+        !self.jobs.is_empty()
+    }
+
+    pub(super) fn has_running_jobs(&self) -> bool {
+        !self.jobs_running.is_empty()
+    }
+
     /// Returns the jobs that may start.
     pub(super) fn take_jobs(&mut self) -> impl Iterator<Item = Job> {
-        let free = self
-            .settings
-            .jobs_max
-            .saturating_sub(self.jobs_running.len());
+        // The guaranteed part keeps a lane from waiting for jobs whose end would not wake it.
+        let jobs_max = self.settings.jobs_max;
+        let guaranteed = jobs_max.div_ceil(self.lane.all.count.get());
+        let allowed = guaranteed.max(jobs_max.saturating_sub(self.job_budget.used_by_others()));
+        let free = allowed.saturating_sub(self.jobs_running.len());
         let count = free.min(self.jobs.len());
         let since = self.now.monotonic;
         self.jobs_running.extend(std::iter::repeat_n(since, count));
+        self.job_budget.publish(self.jobs_running.len());
         self.jobs
             .drain(..count)
             .map(move |job| Job { since, ..job })
@@ -296,6 +308,7 @@ impl Hosted {
     pub(super) fn job_done(&mut self, done: JobResult) {
         if let Ok(at) = self.jobs_running.binary_search(&done.started) {
             self.jobs_running.remove(at);
+            self.job_budget.publish(self.jobs_running.len());
         }
         self.with(done.group, |one, now, out| {
             one.job_done(now, done.result, out)

@@ -13,9 +13,9 @@ use ringwood_wire::Kind;
 use crate::client::{Layout, Outcome, Request};
 use crate::group;
 use crate::message::Frame;
-use crate::model::Sharding;
+use crate::model::{ShardId, Sharding};
 
-/// The number that the caller gave a request. The caller never reuses one.
+/// The number that the caller gave a request. The caller never reuses one, in any lane.
 pub type ClientId = u64;
 
 /// A validated request of a client of this node.
@@ -25,6 +25,8 @@ pub struct ClientRequest {
     pub id: ClientId,
     /// The namespace.
     pub layout: Layout,
+    /// The result of [`Layout::home_of`] for the request.
+    pub home: ShardId,
     /// The request.
     pub request: Request,
     /// The durability of a write. Only a group with a single member honours a buffered one.
@@ -34,6 +36,17 @@ pub struct ClientRequest {
 }
 
 impl ClientRequest {
+    /// Returns the group in whose [lane](super::lane_of) the request should start. Any other lane has
+    /// to pass it on.
+    #[must_use]
+    #[inline]
+    pub const fn group(&self) -> GroupId {
+        GroupId {
+            namespace: self.layout.namespace,
+            shard: self.home.get(),
+        }
+    }
+
     /// Returns whether the request can change keys or leases.
     #[must_use]
     pub fn is_write(&self) -> bool {
@@ -57,7 +70,8 @@ impl ClientRequest {
     }
 }
 
-/// An event for the driver.
+/// An event for the driver. `Frame`, `Disconnected` and `Drain` concern the whole node, and go to any
+/// one lane.
 #[derive(Debug)]
 pub enum Input {
     /// Run a request. Answered by one [`Effect::Reply`], unless it is cancelled first.
@@ -123,6 +137,14 @@ pub struct JobResult {
     pub(super) started: Time,
 }
 
+impl JobResult {
+    /// Returns the group that has started the job.
+    #[must_use]
+    pub const fn group(&self) -> GroupId {
+        self.group
+    }
+}
+
 impl Job {
     /// Performs the read.
     #[must_use]
@@ -177,7 +199,8 @@ pub struct Settings {
     pub stall: Duration,
     /// How long a preferred leader must be healthy before it gets its groups back. Default: 3 s.
     pub balance_delay: Duration,
-    /// The maximum number of running jobs. Default: 32.
+    /// The number of jobs that a node runs at once. Each lane may run an equal part of this number even
+    /// if other lanes use all of it. Default: 32.
     pub jobs_max: usize,
     /// The settings of each group.
     pub group: group::Settings,

@@ -26,7 +26,7 @@ const REPORT_LIFE: Duration = Duration::from_secs(3);
 const PROBE_PAUSE: Duration = Duration::from_secs(2);
 
 /// The recent durations of synced batches, on this node and on its peers.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Latencies {
     /// This node's latest batches, the newest first.
     own: [Duration; 3],
@@ -39,9 +39,19 @@ pub(super) struct Latencies {
 impl Latencies {
     /// Records the duration of a synced batch.
     pub(super) fn record(&mut self, now: Time, took: Duration) {
-        (self.own, self.measured_at) = ([took, self.own[0], self.own[1]], now);
+        // The batches of several lanes share a sync, which must count only once.
+        if took > now.since(self.measured_at) {
+            self.own[0] = self.own[0].max(took);
+        } else {
+            (self.own, self.measured_at) = ([took, self.own[0], self.own[1]], now);
+        }
         let is_slow = self.shortest() >= FLOOR * LEAVE_RATIO;
         self.slow_since = is_slow.then(|| self.slow_since.unwrap_or(now));
+    }
+
+    /// Returns whether the recent batches are all long enough for a handover.
+    pub(super) const fn is_slow(&self) -> bool {
+        self.slow_since.is_some()
     }
 
     /// Returns the latency to report, if any. `pending` is the age of the batch in flight.

@@ -1,4 +1,4 @@
-//! The driver's links to other nodes: outgoing frames, heartbeats and sessions.
+//! The heartbeats and the sessions between this node and its peers.
 //!
 //! Resting groups send no Raft heartbeats. Instead, two nodes that share groups send each other at
 //! least one frame per tick. Silence is counted in ticks and not in elapsed time, so a node that was
@@ -18,17 +18,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use ringwood_types::NodeId;
-use ringwood_wire::{Encoded, Kind, Writer};
 
 use super::window::{Arrival, Window};
-use crate::message::{Frame, Header};
+use crate::message::Header;
 
-/// A frame takes no more items once it has this many bytes.
-const FRAME_LEN: usize = 256 << 10;
-/// Space that a new frame reserves beyond the size of the recent ones, in bytes.
-const FRAME_SLACK: usize = 64;
-/// The memory that a finished frame may have beyond twice its size, in bytes.
-const SPARE_LEN_MAX: usize = 16 << 10;
 /// No request is forwarded to a peer that has been silent for more ticks than this.
 const FRESH_TICKS: u32 = 3;
 /// For how many ticks this node asks a peer for heartbeats after it last had a request for the peer.
@@ -47,8 +40,8 @@ pub(super) struct Peers {
     pub(super) can_lead: bool,
     /// Whether any link needs ticks.
     is_active: bool,
-    /// The frames that take no more items.
-    sealed: Vec<Frame>,
+    /// Whether any link may need a frame.
+    needs_frames: bool,
 }
 
 #[derive(Debug, Default)]
@@ -76,8 +69,10 @@ struct Link {
 
     last_sequence: u64,
     has_sent_since_tick: bool,
-    frame: Writer,
-    recent_frame_len: usize,
+    /// Whether the peer must get a frame, even one without items.
+    needs_frame: bool,
+    /// The number of times that the requests in flight have been interrupted.
+    epoch: u64,
 }
 
 /// The consequences of a frame's header.
@@ -93,6 +88,8 @@ pub(super) struct Contact {
     pub(super) became_reachable: bool,
     /// The frame's requests and responses may be used (INVARIANT link-1).
     pub(super) is_in_session: bool,
+    /// The session has changed, and the peer should learn that without delay.
+    pub(super) needs_reply: bool,
 }
 
 impl Peers {
@@ -105,7 +102,7 @@ impl Peers {
             silence_ticks,
             can_lead: true,
             is_active: false,
-            sealed: Vec::new(),
+            needs_frames: false,
         }
     }
 
@@ -114,9 +111,10 @@ impl Peers {
         self.is_active
     }
 
-    /// Returns whether `node` has been silent for too long.
-    pub(super) fn is_lost(&self, node: NodeId) -> bool {
-        self.links.get(&node).is_some_and(|link| link.is_lost)
+    /// Returns the nodes that have been silent for too long.
+    pub(super) fn lost(&self) -> BTreeSet<NodeId> {
+        let lost = self.links.iter().filter(|(_, link)| link.is_lost);
+        lost.map(|(&node, _)| node).collect()
     }
 
     /// Returns for how many ticks `node` has been reachable and able to lead.
@@ -148,11 +146,18 @@ impl Peers {
     }
 
     /// Asks `node` for heartbeats, because this node has a request that `node` may serve. Returns
-    /// whether the request may be forwarded at once (INVARIANT link-2).
-    pub(super) fn want(&mut self, node: NodeId) -> bool {
+    /// whether a lane in `epoch` may forward the request at once (INVARIANT link-2).
+    pub(super) fn want(&mut self, node: NodeId, epoch: u64) -> bool {
         let link = self.watch(node);
         link.interest_ticks = INTEREST_TICKS;
-        link.is_reachable()
+        link.is_reachable() && link.epoch == epoch
+    }
+
+    /// Counts an interruption of the link to `node`. Every lane must count it too.
+    pub(super) fn next_epoch(&mut self, node: NodeId) {
+        if let Some(link) = self.links.get_mut(&node) {
+            link.epoch += 1;
+        }
     }
 
     /// Makes `node` unreachable until its next frame, as if it had been silent for a while.
@@ -166,28 +171,20 @@ impl Peers {
     /// This ends all sessions. Returns the peers, which will not answer the requests in flight.
     pub(super) fn announce_restart(&mut self) -> Vec<NodeId> {
         self.boot = self.boot.checked_add(1).unwrap_or(1);
-        for (&node, link) in &mut self.links {
-            if !link.frame.is_empty() {
-                self.sealed.push(link.seal(node));
-            }
+        self.needs_frames = true;
+        for link in self.links.values_mut() {
             // A peer that echoes the new session has noticed the restart (INVARIANT link-2).
             (link.session, link.is_connected) = (next_session(&mut self.last_session), false);
-            link.open_frame(self.boot, self.can_lead);
+            link.greet();
         }
         self.links.keys().copied().collect()
     }
 
-    /// Returns the open frame for `node`, to which the caller appends one item.
-    pub(super) fn frame_to(&mut self, node: NodeId) -> &mut Writer {
+    /// Returns the header of the next frame for `node`, or `None` if `epoch` has ended.
+    pub(super) fn header(&mut self, node: NodeId, epoch: u64) -> Option<Header> {
         let new = || Link::new(&mut self.last_session);
         let link = self.links.entry(node).or_insert_with(new);
-        if link.frame.len() >= FRAME_LEN {
-            self.sealed.push(link.seal(node));
-        }
-        if link.frame.is_empty() {
-            link.open_frame(self.boot, self.can_lead);
-        }
-        &mut link.frame
+        (link.epoch == epoch).then(|| link.next_header(self.boot, self.can_lead))
     }
 
     /// Records the header of a frame from `node`.
@@ -221,16 +218,13 @@ impl Peers {
         contact.is_interrupted = was_connected && (!link.is_connected || link.echo != echo);
         contact.became_reachable = !was_reachable && link.is_reachable();
         if link.echo != echo || contact.has_restarted {
-            // The open frame names the old session. Tell the peer the new one without delay.
-            if !link.frame.is_empty() {
-                self.sealed.push(link.seal(node));
-            }
-            link.open_frame(self.boot, self.can_lead);
+            (contact.needs_reply, self.needs_frames) = (true, true);
+            link.greet();
         }
         contact
     }
 
-    /// Sends the heartbeats that are due, and returns the peers that have just been lost.
+    /// Marks the heartbeats that are due, and returns the peers that have just been lost.
     pub(super) fn tick(&mut self) -> Vec<NodeId> {
         let mut lost = Vec::new();
         self.is_active = false;
@@ -246,9 +240,8 @@ impl Peers {
                 lost.push(node);
             }
             let is_due = link.is_watched() || link.owed_ticks > 0;
-            if is_due && !link.has_sent_since_tick && link.frame.is_empty() {
-                link.open_frame(self.boot, self.can_lead);
-            }
+            link.needs_frame |= is_due && !link.has_sent_since_tick;
+            self.needs_frames |= link.needs_frame;
             link.has_sent_since_tick = false;
             link.interest_ticks = link.interest_ticks.saturating_sub(1);
             link.owed_ticks = link.owed_ticks.saturating_sub(1);
@@ -257,10 +250,13 @@ impl Peers {
         lost
     }
 
-    /// Ends the turn, and returns its frames.
-    pub(super) fn take_frames(&mut self) -> impl Iterator<Item = Frame> {
-        let open = (self.links.iter_mut()).filter(|(_, link)| !link.frame.is_empty());
-        (self.sealed.drain(..)).chain(open.map(|(&node, link)| link.seal(node)))
+    /// Passes a header to `send` for each peer that still needs a frame.
+    pub(super) fn take_heartbeats(&mut self, mut send: impl FnMut(NodeId, Header)) {
+        if mem::take(&mut self.needs_frames) {
+            for (&node, link) in self.links.iter_mut().filter(|(_, link)| link.needs_frame) {
+                send(node, link.next_header(self.boot, self.can_lead));
+            }
+        }
     }
 
     /// Returns the link to `node`, and greets the peer if it has not been asked for heartbeats.
@@ -274,9 +270,8 @@ impl Peers {
             if link.is_lost {
                 (link.is_lost, link.silent_ticks) = (false, 0);
             }
-            if link.frame.is_empty() {
-                link.open_frame(self.boot, self.can_lead);
-            }
+            self.needs_frames = true;
+            link.greet();
         }
         link
     }
@@ -298,33 +293,22 @@ impl Link {
         self.shares_groups || self.interest_ticks > 0
     }
 
-    fn open_frame(&mut self, boot: u64, can_lead: bool) {
+    /// Asks for a frame at once, which replaces the heartbeat of the next tick.
+    const fn greet(&mut self) {
+        (self.needs_frame, self.has_sent_since_tick) = (true, true);
+    }
+
+    fn next_header(&mut self, boot: u64, can_lead: bool) -> Header {
         self.last_sequence += 1;
-        self.has_sent_since_tick = true;
-        let header = Header {
+        // The heartbeat of one tick does not replace that of the next.
+        self.has_sent_since_tick |= !mem::take(&mut self.needs_frame);
+        Header {
             boot,
             session: self.session,
             echo: self.echo,
             sequence: self.last_sequence,
             can_lead,
             wants_heartbeats: self.is_watched(),
-        };
-        self.frame.reserve(self.recent_frame_len + FRAME_SLACK);
-        header.write(&mut self.frame);
-    }
-
-    fn seal(&mut self, to: NodeId) -> Frame {
-        // Large and small frames alternate, and a frame that outgrows its memory is copied.
-        self.recent_frame_len = (self.frame.len()).clamp(self.recent_frame_len / 8 * 7, FRAME_LEN);
-        let mut payload = mem::take(&mut self.frame).into_vec();
-        // The queue of a link counts only the length of a frame.
-        if payload.capacity() > SPARE_LEN_MAX + 2 * payload.len() {
-            payload.shrink_to(payload.len() + FRAME_SLACK);
-        }
-        Frame {
-            to,
-            kind: Kind::Strong,
-            payload,
         }
     }
 }
@@ -343,8 +327,9 @@ mod tests {
     const B: NodeId = NodeId::new(2);
 
     fn headers(from: &mut Peers) -> Vec<Header> {
-        let header = |frame: Frame| Header::decode(&frame.payload).unwrap();
-        from.take_frames().map(header).collect()
+        let mut headers = Vec::new();
+        from.take_heartbeats(|_, header| headers.push(header));
+        headers
     }
 
     fn deliver(from: &mut Peers, sender: NodeId, to: &mut Peers) -> Vec<Contact> {
@@ -354,19 +339,18 @@ mod tests {
 
     fn connected() -> (Peers, Peers) {
         let (mut a, mut b) = (Peers::new(1000, 10), Peers::new(2000, 10));
-        assert!(!a.want(B));
+        assert!(!a.want(B, 0));
         deliver(&mut a, A, &mut b);
         assert!(deliver(&mut b, B, &mut a)[0].became_reachable);
         deliver(&mut a, A, &mut b);
-        assert!(a.want(B) && b.links[&A].is_reachable());
+        assert!(a.want(B, 0) && b.links[&A].is_reachable());
         (a, b)
     }
 
     #[test]
     fn link_1_repeated_frame_is_never_in_session() {
         let (mut a, mut b) = connected();
-        a.frame_to(B);
-        let header = headers(&mut a)[0];
+        let header = a.header(B, 0).unwrap();
         assert!(b.receive(A, &header).is_in_session);
         assert!(!b.receive(A, &header).is_in_session);
 
@@ -394,7 +378,7 @@ mod tests {
             interruptions += contacts.iter().filter(|one| one.is_interrupted).count();
         }
         assert_eq!((lost, interruptions), (vec![A], 1));
-        assert!(!a.want(B));
+        assert!(!a.want(B, 0));
 
         a.tick();
         assert!(deliver(&mut a, A, &mut b)[0].is_back);

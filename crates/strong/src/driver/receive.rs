@@ -1,48 +1,49 @@
-//! Handles the frames of other nodes.
+//! Handles a lane's mail: the items from other nodes, the events of links, and the work of other lanes.
 
 use std::time::Duration;
 
 use ringwood_lsm::Durability;
 use ringwood_protocol::topology::GroupId;
 use ringwood_types::NodeId;
-use ringwood_wire::Kind;
 
 use super::Driver;
+use super::lanes::lock;
+use super::mail::{LinkEvent, Mail};
 use crate::commit;
 use crate::group::{self, Group};
-use crate::injected_bugs::{Plant, is_planted};
-use crate::message::{self, Content, Envelope, Header, Item, RequestHead};
+use crate::message::{Item, RequestHead};
 use crate::model::Error;
 use crate::shard::ShardRequest;
 
 impl Driver {
-    pub(super) fn receive(&mut self, sender: NodeId, kind: Kind, payload: &[u8]) {
-        if self.routes.groups().is_none() || sender == self.me {
-            return;
-        }
-        // Bulk frames have their own connection, which may work while the other one does not.
-        if kind == Kind::Strong {
-            self.detours.on_direct(sender);
-        }
-        let Some((envelope, frame)) = Envelope::open(payload) else {
-            return self.receive_frame(sender, kind, payload, false);
-        };
-        if envelope.to == self.me && envelope.from != self.me {
-            self.detours.on_envelope(sender, envelope);
-            if envelope.content == Content::Frame {
-                self.receive_frame(envelope.from, kind, frame, true);
+    pub(super) fn receive_mail(&mut self) {
+        let mut inbox = std::mem::take(&mut self.inbox);
+        for mail in inbox.drain(..) {
+            match mail {
+                Mail::Items {
+                    from,
+                    is_in_session,
+                    items,
+                    ..
+                } => self.receive_items(from, is_in_session, items),
+                Mail::Link(node, event) => match event {
+                    LinkEvent::Interrupted => self.interrupt(node),
+                    LinkEvent::Lost => self.hosted.with_each_on(node, Group::peer_lost),
+                    LinkEvent::Back => self.hosted.with_each_on(node, Group::peer_back),
+                    LinkEvent::Reachable => self.calls.retry_parked(),
+                },
+                Mail::Call(call) => self.clients.start_foreign(*call, &mut self.calls),
+                Mail::Cancel(key) => self.clients.cancel_foreign(key, &mut self.calls),
+                Mail::Result(key, result) => self.calls.results.push((key, *result)),
+                Mail::Commit(group, message) => self.send_commit(group, *message),
+                Mail::Failed(error) => self.fail(&error),
+                Mail::Tick => self.next_tick = self.now,
             }
         }
+        self.inbox = inbox;
     }
 
-    fn receive_frame(&mut self, from: NodeId, kind: Kind, payload: &[u8], is_relayed: bool) {
-        let Some((header, items)) = message::decode(kind, payload) else {
-            return tracing::warn!(%from, %kind, "dropping a malformed frame of strong namespaces");
-        };
-        if is_relayed && header.is_some_and(|header| header.wants_heartbeats) {
-            self.detours.expect(from);
-        }
-        let is_in_session = header.is_some_and(|header| self.receive_header(from, &header));
+    fn receive_items(&mut self, from: NodeId, is_in_session: bool, items: Vec<Item>) {
         for item in items {
             match item {
                 Item::Group { group, message } => {
@@ -62,7 +63,8 @@ impl Driver {
                 Item::Relayed { group, message } => self.receive_relayed(group, message),
                 Item::Leader { group, leader } => self.routes.set_hint(group, leader),
                 Item::WriteLatency { millis } => {
-                    (self.latencies).on_report(self.now, from, Duration::from_millis(millis));
+                    let latencies = &mut lock(&self.lane.all.links).latencies;
+                    latencies.on_report(self.now, from, Duration::from_millis(millis));
                 }
                 // INVARIANT link-1
                 _ if !is_in_session => {}
@@ -81,24 +83,6 @@ impl Driver {
                 }
             }
         }
-    }
-
-    /// Returns whether the requests and responses of the frame may be used.
-    fn receive_header(&mut self, from: NodeId, header: &Header) -> bool {
-        let contact = self.peers.receive(from, header);
-        if contact.is_interrupted || contact.has_restarted {
-            self.interrupt(from);
-        }
-        if contact.has_restarted && !is_planted(Plant::RestsThroughRestart) {
-            self.hosted.with_each_on(from, Group::peer_lost);
-        }
-        if contact.is_back && !(contact.has_restarted && is_planted(Plant::RestsThroughRestart)) {
-            self.hosted.with_each_on(from, Group::peer_back);
-        }
-        if contact.became_reachable {
-            self.calls.retry_parked();
-        }
-        contact.is_in_session
     }
 
     fn receive_request(&mut self, from: NodeId, head: RequestHead, body: ShardRequest) {

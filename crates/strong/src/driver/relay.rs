@@ -22,6 +22,7 @@ use ringwood_protocol::topology::GroupId;
 use ringwood_types::NodeId;
 
 use super::Driver;
+use super::lanes::lock;
 use crate::group::GroupMessage;
 use crate::log::{Entry, entry_len};
 use crate::message::{Item, RelayEntry};
@@ -60,7 +61,7 @@ impl Driver {
             return self.send(to, &Item::Group { group, message });
         };
         let entries = message.entries_mut().map(mem::take).unwrap_or_default();
-        let entries = self.relays.pack(self.now, group, (relay, to), entries);
+        let entries = lock(&self.lane.all.relays).pack(self.now, group, (relay, to), entries);
         let item = Item::Relay {
             group,
             message,
@@ -76,7 +77,7 @@ impl Driver {
         mut message: GroupMessage,
         entries: Vec<RelayEntry>,
     ) {
-        let Some(entries) = self.relays.unpack(self.now, group, entries) else {
+        let Some(entries) = lock(&self.lane.all.relays).unpack(self.now, group, entries) else {
             return;
         };
         if let Some(place) = message.entries_mut() {

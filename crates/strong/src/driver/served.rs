@@ -5,25 +5,40 @@
 use ringwood_protocol::topology::GroupId;
 use ringwood_types::NodeId;
 
+use super::budget::Budget;
 use super::id_map::IdMap;
 use crate::shard::RequestId;
 
-/// The maximum number of unanswered requests from other nodes.
+/// The maximum number of unanswered requests from other nodes, in all lanes together.
 const REQUESTS_MAX: usize = 1 << 16;
 
 /// A node, and the id that it gave a request.
 pub(super) type Origin = (NodeId, RequestId);
 
 /// The unanswered requests.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Served {
     by_local_id: IdMap<RequestId, (Origin, GroupId)>,
     by_origin: IdMap<Origin, RequestId>,
+    budget: Budget,
 }
 
 impl Served {
+    pub(super) fn new(budget: Budget) -> Self {
+        Self {
+            by_local_id: IdMap::default(),
+            by_origin: IdMap::default(),
+            budget,
+        }
+    }
+
+    /// Lets the other lanes see the number of requests.
+    pub(super) fn publish(&mut self) {
+        self.budget.publish(self.by_origin.len());
+    }
+
     pub(super) fn is_full(&self) -> bool {
-        self.by_origin.len() >= REQUESTS_MAX
+        self.by_origin.len() + self.budget.used_by_others() >= REQUESTS_MAX
     }
 
     pub(super) fn local_id(&self, origin: Origin) -> Option<RequestId> {

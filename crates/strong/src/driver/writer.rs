@@ -1,4 +1,4 @@
-//! The one engine batch that all groups of a node share.
+//! The one engine batch that all groups of a lane share.
 //!
 //! Only one batch is in flight, and the groups collect their next writes meanwhile. The engine can
 //! refuse a batch and accept the next one, which would leave a gap in a log. A refused batch is

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringwood_strong::client::{Request, Response, WatchCursor, WatchPage, WatchRequest};
-use ringwood_strong::driver::{ClientId, Input};
+use ringwood_strong::driver::{ClientId, Driver, Input};
 use ringwood_strong::model::{KeyRange, NewLease, Operation, ReadMode, Transaction};
 
 use super::world::{Host, StrongWorld, get, put, value};
@@ -62,7 +62,7 @@ fn write_for(world: &mut StrongWorld, seconds: u32) {
 }
 
 fn cut_links(world: &StrongWorld) -> usize {
-    let drivers = world.hosts.iter().map(|host| host.strong.driver());
+    let drivers = world.hosts.iter().flat_map(|host| host.drivers().next());
     drivers.map(|driver| driver.cut_links().count()).sum()
 }
 
@@ -125,7 +125,7 @@ fn requests_leave_a_replica_whose_reads_hang() {
             assert_ends_within(&mut world, id, millis);
             assert_eq!(page(&mut world, id).events.len(), 1);
         }
-        assert!(world.hosts[sick].strong.driver().has_stalled_disk());
+        assert!(world.hosts[sick].drivers().any(Driver::has_stalled_disk));
     }
 }
 
@@ -180,7 +180,7 @@ fn follower_and_node_without_a_copy_reach_the_leader_around_a_cut_link() {
             assert_eq!(cut_links(&world), 0);
             // A node without a copy loses interest in the leader, so the next case starts cold.
             world.run_for(13_000);
-            assert_eq!(world.hosts[node].strong.next_deadline().is_some(), has_copy);
+            assert_eq!(world.hosts[node].has_timer(), has_copy);
         }
     }
     assert_eq!(elections(&world), before);

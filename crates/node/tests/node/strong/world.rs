@@ -10,8 +10,8 @@ use ringwood_protocol::Time;
 use ringwood_protocol::raft::Role;
 use ringwood_protocol::topology::AutoRebalance;
 use ringwood_strong::client::{Outcome, Request, Response};
-use ringwood_strong::driver::{ClientId, Effect, Input, Job, Settings};
-use ringwood_strong::group::Status;
+use ringwood_strong::driver::{ClientId, Driver, Effect, Input, Job, Settings, lane_of};
+use ringwood_strong::group::{Group, Status};
 use ringwood_strong::message::Frame;
 use ringwood_strong::model::{Operation, ReadMode, Transaction};
 
@@ -19,19 +19,29 @@ use crate::cluster_world::World;
 
 pub(super) const NAMESPACE: &str = "locks";
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The number of lanes with which each machine starts.
+const LANES: [usize; 5] = [3, 2, 4, 1, 2];
 
-/// The driver of one machine.
-pub(super) struct Host {
+/// One driver of a machine.
+pub(super) struct Lane {
     pub(super) strong: Strong,
     ticket: Option<Ticket>,
     /// The earliest time at which the driver gets the result of `ticket`.
     synced_at: Time,
+    inputs: Vec<Input>,
+    /// Whether the lane gets no turns.
+    pub(super) is_blocked: bool,
+    pub(super) turns: usize,
+}
+
+/// The lanes of one machine.
+pub(super) struct Host {
+    pub(super) lanes: Vec<Lane>,
     /// The least time that a batch takes.
     pub(super) sync_time: Duration,
-    inputs: Vec<Input>,
     /// Whether the engine's results are withheld from the driver.
     pub(super) is_stalled: bool,
-    /// Whether the engine refuses the batch of the next turn.
+    /// Whether the engine refuses the batch of the next request.
     pub(super) is_congested: bool,
     /// The jobs that have not run. With `None`, every job runs at once.
     pub(super) held_jobs: Option<Vec<Job>>,
@@ -50,6 +60,8 @@ pub(super) struct StrongWorld {
     /// How many times each frame is delivered.
     pub(super) copies: usize,
     pub(super) outcomes: BTreeMap<ClientId, Outcome>,
+    /// The frames that third nodes pass on in the next step.
+    in_transit: Vec<(usize, Frame)>,
     last_id: ClientId,
 }
 
@@ -95,13 +107,19 @@ fn congest(node: &Node) {
 }
 
 impl Host {
-    fn new(node: &Node) -> Self {
-        Self {
-            strong: Strong::new(node, Settings::default()),
+    fn new(node: &Node, lanes: usize) -> Self {
+        let lane = |strong| Lane {
+            strong,
             ticket: None,
             synced_at: Time::ZERO,
-            sync_time: Duration::ZERO,
             inputs: Vec::new(),
+            is_blocked: false,
+            turns: 0,
+        };
+        let lanes = Strong::new_lanes(node, Settings::default(), lanes.try_into().unwrap());
+        Self {
+            lanes: lanes.into_iter().map(lane).collect(),
+            sync_time: Duration::ZERO,
             is_stalled: false,
             is_congested: false,
             held_jobs: None,
@@ -111,9 +129,20 @@ impl Host {
         }
     }
 
+    pub(super) fn drivers(&self) -> impl Iterator<Item = &Driver> {
+        self.lanes.iter().map(|lane| lane.strong.driver())
+    }
+
+    pub(super) fn groups(&self) -> impl Iterator<Item = &Group> {
+        self.drivers().flat_map(Driver::groups)
+    }
+
+    pub(super) fn has_timer(&self) -> bool {
+        (self.lanes.iter()).any(|lane| lane.strong.next_deadline().is_some())
+    }
+
     pub(super) fn statuses(&self) -> Vec<Status> {
-        let groups = self.strong.driver().groups();
-        groups.map(|group| group.status()).collect()
+        self.groups().map(Group::status).collect()
     }
 
     pub(super) fn leads(&self) -> usize {
@@ -125,6 +154,12 @@ impl Host {
 impl StrongWorld {
     /// Creates a balanced cluster with a strong namespace whose shards all have a leader.
     pub(super) fn new(nodes: usize, shards: u32) -> Self {
+        Self::with_lanes(&LANES[..nodes], shards)
+    }
+
+    /// Like `new`, with the number of lanes of each node.
+    pub(super) fn with_lanes(lanes: &[usize], shards: u32) -> Self {
+        let nodes = lanes.len();
         let mut cluster = World::with_partitions(1, 8);
         cluster.grow(nodes);
         cluster.steps(8000, |world| {
@@ -134,14 +169,18 @@ impl StrongWorld {
         let (_, first) = cluster.machines[0].up.as_ref().unwrap();
         let create = first.create_namespace(NAMESPACE, &policy(shards)).unwrap();
         cluster.propose(0, create).unwrap().unwrap();
-        let machines = cluster.machines.iter();
+        let machines = cluster.machines.iter().map(|one| one.up.as_ref().unwrap());
+        let hosts = machines
+            .zip(lanes)
+            .map(|(up, &lanes)| Host::new(&up.0, lanes));
         let mut world = Self {
-            hosts: (machines.map(|one| Host::new(&one.up.as_ref().unwrap().0))).collect(),
+            hosts: hosts.collect(),
             cluster,
             isolated: BTreeSet::new(),
             cut: BTreeSet::new(),
             copies: 1,
             outcomes: BTreeMap::new(),
+            in_transit: Vec::new(),
             last_id: 0,
         };
         world.run_until(|world| {
@@ -159,10 +198,15 @@ impl StrongWorld {
         self.hosts.iter().position(|one| one.leads() > 0).unwrap()
     }
 
+    /// Restarts a machine with another number of lanes.
     pub(super) fn restart(&mut self, at: usize) {
+        self.restart_with(at, self.hosts[at].lanes.len() % 4 + 1);
+    }
+
+    pub(super) fn restart_with(&mut self, at: usize, lanes: usize) {
         self.hosts.remove(at);
         self.cluster.restart(at);
-        self.hosts.insert(at, Host::new(self.node(at)));
+        self.hosts.insert(at, Host::new(self.node(at), lanes));
     }
 
     /// Writes to a small disk until the engine reports that it is full.
@@ -181,7 +225,14 @@ impl StrongWorld {
     }
 
     pub(super) fn input(&mut self, at: usize, input: Input) {
-        self.hosts[at].inputs.push(input);
+        let lanes = &mut self.hosts[at].lanes;
+        let count = lanes.len().try_into().unwrap();
+        let lane = match &input {
+            Input::Request(request) => lane_of(request.group(), count),
+            Input::JobDone(result) => lane_of(result.group(), count),
+            _ => 0,
+        };
+        lanes[lane].inputs.push(input);
     }
 
     pub(super) fn start(&mut self, at: usize, request: Request) -> ClientId {
@@ -220,10 +271,12 @@ impl StrongWorld {
 
     fn step(&mut self) {
         self.cluster.step();
-        let mut frames = Vec::new();
+        let mut frames = std::mem::take(&mut self.in_transit);
         for at in 0..self.hosts.len() {
             if self.cluster.machines[at].up.is_some() {
-                self.turn(at, &mut frames);
+                for lane in 0..self.hosts[at].lanes.len() {
+                    self.turn(at, lane, &mut frames);
+                }
             }
         }
         frames.retain(|(_, frame)| self.cluster.node_of(frame.to).is_some());
@@ -233,39 +286,41 @@ impl StrongWorld {
                 || self.isolated.contains(&to)
                 || self.cut.contains(&(sender, to));
             for _ in 0..if is_lost { 0 } else { self.copies } {
-                let payload = payload.clone();
-                let frame = Input::Frame {
-                    from,
-                    kind,
-                    payload,
-                };
-                self.input(to, frame);
+                let receiver = self.hosts[to].lanes[0].strong.receiver();
+                let passed = receiver.receive(from, kind, payload.clone());
+                self.in_transit.extend(passed.map(|frame| (to, frame)));
             }
         }
     }
 
     /// Runs one turn of a driver, if it has a reason for one.
-    fn turn(&mut self, at: usize, frames: &mut Vec<(usize, Frame)>) {
+    fn turn(&mut self, at: usize, lane: usize, frames: &mut Vec<(usize, Frame)>) {
         let (host, time) = (&mut self.hosts[at], self.cluster.now);
-        let is_synced = !host.is_stalled && host.synced_at <= time;
-        if let Some(ticket) = host.ticket.take_if(|one| one.is_done() && is_synced) {
-            host.inputs.push(Input::Written(ticket.wait().map(drop)));
-        }
-        let is_due = host.strong.next_deadline().is_some_and(|due| due <= time);
-        if host.strong.is_outdated(time) {
-            host.strong.reconfigure(time);
-        } else if host.inputs.is_empty() && !is_due {
+        let lane = &mut host.lanes[lane];
+        if lane.is_blocked {
             return;
         }
-        let now = host.strong.now(time);
-        for input in host.inputs.drain(..) {
-            host.strong.handle(now, input);
+        let is_synced = !host.is_stalled && lane.synced_at <= time;
+        if let Some(ticket) = lane.ticket.take_if(|one| one.is_done() && is_synced) {
+            lane.inputs.push(Input::Written(ticket.wait().map(drop)));
         }
-        if std::mem::take(&mut host.is_congested) {
+        let is_due = lane.strong.next_deadline().is_some_and(|due| due <= time);
+        if lane.strong.is_outdated(time) {
+            lane.strong.reconfigure(time);
+        } else if lane.inputs.is_empty() && !is_due {
+            return;
+        }
+        lane.turns += 1;
+        let has_request = (lane.inputs.iter()).any(|one| matches!(one, Input::Request(_)));
+        let now = lane.strong.now(time);
+        for input in lane.inputs.drain(..) {
+            lane.strong.handle(now, input);
+        }
+        if has_request && std::mem::take(&mut host.is_congested) {
             congest(&self.cluster.machines[at].up.as_ref().unwrap().0);
         }
-        host.strong.turn(now);
-        while let Some(effect) = host.strong.poll_effect() {
+        lane.strong.turn(now);
+        while let Some(effect) = lane.strong.poll_effect() {
             match effect {
                 Effect::Reply { id, outcome } => {
                     assert!(self.outcomes.insert(id, outcome).is_none())
@@ -277,12 +332,12 @@ impl StrongWorld {
                 }
                 Effect::Write(ticket) => {
                     host.batches += 1;
-                    host.synced_at = time.after(host.sync_time);
-                    assert!(host.ticket.replace(ticket).is_none(), "writer-1");
+                    lane.synced_at = time.after(host.sync_time);
+                    assert!(lane.ticket.replace(ticket).is_none(), "writer-1");
                 }
                 Effect::Run(job) => match &mut host.held_jobs {
                     Some(held) => held.push(job),
-                    None => host.inputs.push(Input::JobDone(job.run())),
+                    None => lane.inputs.push(Input::JobDone(job.run())),
                 },
                 Effect::Propose(command) => {
                     let (tag, until) = (0, time.after(TIMEOUT));

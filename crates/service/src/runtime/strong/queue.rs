@@ -1,11 +1,10 @@
-//! The queue from which the driver's task takes its messages.
+//! The queues from which the tasks of the lanes take their requests.
 //!
-//! Senders never wait, and the task can be held up by a slow disk. Peers keep sending frames
-//! meanwhile, and clients that time out send new requests. The queue therefore refuses messages
-//! once it holds [`LEN_MAX`] bytes.
+//! Senders never wait, and a task can be held up by a slow disk. Clients that time out send new
+//! requests meanwhile. The queues therefore refuse messages once they hold [`LEN_MAX`] bytes together.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::task::{Context, Poll};
 
 use ringwood_node::Strong;
@@ -13,7 +12,7 @@ use ringwood_strong::client::Outcome;
 use ringwood_strong::driver::{ClientRequest, Input};
 use tokio::sync::{mpsc, oneshot};
 
-/// The size at which the queue is full, in bytes.
+/// The size at which the queues are full, in bytes.
 const LEN_MAX: usize = 128 << 20;
 /// The estimated memory of a message without its payload, in bytes.
 const MESSAGE_OVERHEAD: usize = 1 << 10;
@@ -34,7 +33,6 @@ impl Message {
     fn size(&self) -> usize {
         match self {
             Self::Request(request, _) => MESSAGE_OVERHEAD + request.size(),
-            Self::Input(Input::Frame { payload, .. }) => MESSAGE_OVERHEAD + payload.len(),
             Self::Input(Input::Cancel(_) | Input::Drain) => 0,
             _ => MESSAGE_OVERHEAD,
         }
@@ -44,24 +42,43 @@ impl Message {
 pub(super) struct Sender {
     messages: mpsc::UnboundedSender<Message>,
     len: Arc<AtomicUsize>,
+    is_idle: Arc<AtomicBool>,
 }
 
 pub(super) struct Receiver {
     messages: mpsc::UnboundedReceiver<Message>,
     len: Arc<AtomicUsize>,
+    is_idle: Arc<AtomicBool>,
 }
 
-pub(super) fn queue() -> (Sender, Receiver) {
-    let ((sender, receiver), len) = (mpsc::unbounded_channel(), Arc::default());
-    let sender = Sender {
-        messages: sender,
-        len: Arc::clone(&len),
+pub(super) fn queues(count: usize) -> (Vec<Sender>, Vec<Receiver>) {
+    let len = Arc::default();
+    let queue = |_| {
+        let ((sender, messages), is_idle) = (mpsc::unbounded_channel(), Arc::default());
+        let sender = Sender {
+            messages: sender,
+            len: Arc::clone(&len),
+            is_idle: Arc::clone(&is_idle),
+        };
+        let len = Arc::clone(&len);
+        (
+            sender,
+            Receiver {
+                messages,
+                len,
+                is_idle,
+            },
+        )
     };
-    let messages = receiver;
-    (sender, Receiver { messages, len })
+    (0..count).map(queue).unzip()
 }
 
 impl Sender {
+    /// Returns whether the task waits for its next event.
+    pub(super) fn is_idle(&self) -> bool {
+        self.is_idle.load(Relaxed)
+    }
+
     /// Queues a message. Returns `false` if the queue is full, or the program is shutting down.
     pub(super) fn send(&self, message: Message) -> bool {
         let size = message.size();
@@ -74,6 +91,10 @@ impl Sender {
 }
 
 impl Receiver {
+    pub(super) fn set_idle(&self, is_idle: bool) {
+        self.is_idle.store(is_idle, Relaxed);
+    }
+
     /// Adds queued messages to `turn`. Yields `false` if the sender is gone.
     pub(super) fn poll_take(
         &mut self,
@@ -94,27 +115,19 @@ impl Receiver {
 mod tests {
     use std::task::Waker;
 
-    use ringwood_types::NodeId;
-    use ringwood_wire::Kind;
-
     use super::*;
 
     #[test]
-    fn full_queue_refuses_frames_but_takes_cancellations() {
-        let frame = || {
-            Message::Input(Input::Frame {
-                from: NodeId::new(1),
-                kind: Kind::Strong,
-                payload: vec![0; LEN_MAX / 2],
-            })
-        };
-        let (sender, mut receiver) = queue();
-        assert_eq!([(); 3].map(|()| sender.send(frame())), [true, true, false]);
-        assert!(sender.send(Message::Input(Input::Cancel(1))));
+    fn full_queues_take_only_cancellations() {
+        let (senders, mut receivers) = queues(2);
+        assert!((0..LEN_MAX / MESSAGE_OVERHEAD).all(|_| senders[0].send(Message::Refresh)));
+        assert!(!senders[1].send(Message::Refresh));
+        assert!(senders[1].send(Message::Input(Input::Cancel(1))));
 
         let (mut context, mut turn) = (Context::from_waker(Waker::noop()), Vec::new());
-        let taken = receiver.poll_take(&mut context, &mut turn);
-        assert_eq!((taken, turn.len()), (Poll::Ready(true), 3));
-        assert_eq!(receiver.len.load(Relaxed), 0);
+        while receivers[0].poll_take(&mut context, &mut turn).is_ready() {
+            assert_eq!(turn.drain(..).count(), TURN_MESSAGES_MAX);
+        }
+        assert_eq!(receivers[1].len.load(Relaxed), 0);
     }
 }

@@ -1,7 +1,4 @@
-//! The event loop of the task that owns the driver of strong namespaces.
-//!
-//! A panic in the driver or in one of its jobs does not affect eventual namespaces. The task drops
-//! the driver and starts a new one from the disk, which to the groups is a crash of this node.
+//! The event loop of the task that owns one lane of strong namespaces.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -9,38 +6,34 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use ringwood_lsm::Ticket;
-use ringwood_node::{Node, Strong};
+use ringwood_node::Strong;
 use ringwood_protocol::Time;
-use ringwood_redis::interpreter::Redis;
 use ringwood_strong::client::Outcome;
-use ringwood_strong::driver::{ClientId, Effect, IdMap, Input, JobResult, Settings};
-use ringwood_strong::group::DirectReads;
+use ringwood_strong::driver::{ClientId, Effect, IdMap, Input, JobResult};
+use ringwood_strong::message::Frame;
 use tokio::sync::oneshot;
+use tokio::task::coop::consume_budget;
 use tokio::task::{JoinError, JoinSet, spawn_blocking, yield_now};
-use tokio::time::{Instant, Sleep, sleep, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::ClusterLink;
 use super::queue::{Message, Receiver};
 
-/// The bounds of the pause between a panic and the start of a new driver.
-const RESTART_PAUSE_MIN: Duration = Duration::from_millis(250);
-const RESTART_PAUSE_MAX: Duration = Duration::from_secs(30);
-
 /// The reason why a driver has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
+pub(super) enum End {
     /// The handle was dropped, or the program is shutting down.
     Closed,
-    Panicked,
+    /// This lane has panicked, or another lane has ended.
+    Failed,
 }
 
 impl From<JoinError> for End {
     fn from(error: JoinError) -> Self {
         match error.is_panic() {
-            true => Self::Panicked,
+            true => Self::Failed,
             false => Self::Closed,
         }
     }
@@ -76,43 +69,32 @@ impl Task {
         }
     }
 
-    /// Runs a driver until the handle is dropped, and replaces it after a panic.
-    pub(super) async fn run(mut self, node: Node, direct_reads: DirectReads) {
-        let mut pause = RESTART_PAUSE_MIN;
-        loop {
-            let began = Instant::now();
-            let mut settings = Settings::default();
-            settings.group.interpreter = &Redis;
-            let mut strong = Strong::new(&node, settings);
-            strong.offer_reads(direct_reads.clone());
-            let Err(end) = self.drive(strong).await;
-            if end == End::Closed {
-                return;
-            }
-            if began.elapsed() > RESTART_PAUSE_MAX {
-                pause = RESTART_PAUSE_MIN;
-            }
-            tracing::error!(
-                ?pause,
-                "the driver of strong namespaces has panicked; this node opens its shards again \
-                 after a pause. Please report this bug"
-            );
-            // The callers of these requests report an unknown outcome.
-            self.replies.clear();
-            self.received.clear();
-            self.jobs = JoinSet::new();
-            // ORDER: the new driver reads the disk, which must have all writes of the old one.
-            if let Some(ticket) = self.ticket.take() {
-                let _ = ticket.await;
-            }
-            sleep(pause).await;
-            pause = (2 * pause).min(RESTART_PAUSE_MAX);
+    /// Runs a lane until it ends and the engine has finished its last batch.
+    pub(super) async fn run(mut self, strong: Strong) -> (Self, End) {
+        let Err(end) = self.drive(strong).await;
+        self.messages.set_idle(false);
+        // The callers of these requests report an unknown outcome.
+        self.replies.clear();
+        self.jobs = JoinSet::new();
+        // The next driver can still take the requests that this one has not seen.
+        (self.received)
+            .retain(|one| !matches!(one, Message::Input(Input::Written(_) | Input::JobDone(_))));
+        if let Some(ticket) = self.ticket.take() {
+            let _ = ticket.await;
         }
+        (self, end)
     }
 
     async fn drive(&mut self, mut strong: Strong) -> Result<Infallible, End> {
         let mut timer = pin!(sleep_until(self.started));
+        let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
+        strong.driver().set_waker(waker);
         loop {
+            // ORDER: the time and the view of a turn are no older than its mail.
+            strong.collect();
+            if strong.driver().lanes().is_closed() {
+                return Err(End::Failed);
+            }
             let mut now = self.now();
             if strong.is_outdated(now) {
                 let reconfigure = move || {
@@ -128,13 +110,16 @@ impl Task {
                     self.perform(effect);
                 }
             }
-            let due = turn.map_err(|_| End::Panicked)?;
-            poll_fn(|context| self.poll_events(context, timer.as_mut(), due)).await?;
+            let due = turn.map_err(|_| End::Failed)?;
+            self.messages.set_idle(true);
+            poll_fn(|context| self.poll_events(context, timer.as_mut(), due, &mut strong)).await?;
             // Tokio runs a newly woken task next. Let the other ready requests join this turn.
-            if matches!(self.received[..], [Message::Request(..)]) {
+            if matches!(self.received[..], [Message::Request(..)]) && !strong.driver().has_mail() {
                 yield_now().await;
-                poll_fn(|context| self.poll_events(context, timer.as_mut(), due)).await?;
+                poll_fn(|context| self.poll_events(context, timer.as_mut(), due, &mut strong))
+                    .await?;
             }
+            self.messages.set_idle(false);
         }
     }
 
@@ -148,6 +133,7 @@ impl Task {
         context: &mut Context<'_>,
         mut timer: Pin<&mut Sleep>,
         due: Option<Instant>,
+        strong: &mut Strong,
     ) -> Poll<Result<(), End>> {
         if let Some(ticket) = &mut self.ticket
             && let Poll::Ready(result) = Pin::new(ticket).poll(context)
@@ -164,6 +150,10 @@ impl Task {
         }
         if !self.received.is_empty() {
             return Poll::Ready(Ok(()));
+        }
+        if strong.driver().has_mail() {
+            // Endless mail must not keep the other tasks of this thread, or the queue, from their turn.
+            return pin!(consume_budget()).poll(context).map(Ok);
         }
         let Some(due) = due else {
             return Poll::Pending;
@@ -194,8 +184,16 @@ impl Task {
                 Message::Refresh => {}
             }
         }
-        strong.turn(now);
+        strong.advance(now);
+        // Other nodes start on their part before this node's callers are woken.
+        strong.send_frames(|frame| self.send(frame));
         Some(self.started + strong.next_deadline()?.since(Time::ZERO))
+    }
+
+    fn send(&self, frame: Frame) {
+        if let Some(cluster) = self.cluster.get() {
+            cluster.peers.send(frame.to, frame.kind, frame.payload);
+        }
     }
 
     fn perform(&mut self, effect: Effect) {
@@ -206,11 +204,7 @@ impl Task {
                     let _ = reply.send(outcome);
                 }
             }
-            Effect::Send(frame) => {
-                if let Some(cluster) = self.cluster.get() {
-                    cluster.peers.send(frame.to, frame.kind, frame.payload);
-                }
-            }
+            Effect::Send(frame) => self.send(frame),
             Effect::Write(ticket) => self.ticket = Some(ticket),
             Effect::Run(job) => drop(self.jobs.spawn_blocking(move || job.run())),
             Effect::Propose(command) => {

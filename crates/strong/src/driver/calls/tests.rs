@@ -82,7 +82,7 @@ fn large_request_waits_until_its_peer_has_answered_earlier_ones() {
     assert_eq!(may_forward(&calls), [true, true]);
     calls.begin(Time::ZERO, KEY, (2, PEER), true);
     calls.cancel(KEY);
-    assert!(calls.forwarded.is_empty());
+    assert!(lock(&calls.forwarded).is_empty());
 }
 
 #[test]

@@ -9,10 +9,20 @@ use ringwood_types::NodeId;
 
 use super::{Entry, Hosted};
 use crate::driver::interface::{Configuration, NamespaceOptions};
+use crate::driver::lanes::lock;
 use crate::format::STATE_KEYSPACE;
 use crate::group::{Config, Group, Host};
+use crate::injected_bugs::{Plant, is_planted};
 use crate::log::{self, CopyRecord, LOG_KEYSPACE, Store, unreadable};
 use crate::model::Error;
+
+/// The storage of a node's groups. The first lane that needs it opens it for all lanes.
+#[derive(Debug)]
+pub(in crate::driver) struct Opened {
+    host: Arc<Host>,
+    /// The stored groups that their lanes have not taken yet.
+    groups: Vec<Group>,
+}
 
 impl Hosted {
     /// Makes the local groups match `configuration`. `is_lost` tells which peers are silent.
@@ -39,7 +49,7 @@ impl Hosted {
             Some(host) => Arc::clone(host),
             None if !is_needed() => return Ok(()),
             None => {
-                let opened = self.open(configuration.is_rolled_back);
+                let opened = self.take_stored(configuration.is_rolled_back);
                 self.problem = opened.as_ref().err().cloned();
                 opened?
             }
@@ -49,7 +59,9 @@ impl Hosted {
         for id in dropped.copied().collect::<Vec<_>>() {
             self.with(id, Group::destroy);
         }
-        for described in groups.iter() {
+        // INVARIANT lanes-1
+        let lane = self.lane.clone();
+        for described in groups.iter().filter(|one| lane.owns(one.id)) {
             let Some(options) = configuration.namespaces.get(&described.id.namespace) else {
                 continue;
             };
@@ -63,17 +75,41 @@ impl Hosted {
         Ok(())
     }
 
-    /// Drops all groups, because the engine accepts no more writes. Returns their ids.
-    pub(in crate::driver) fn fail(&mut self, cause: &ringwood_lsm::Error) -> BTreeSet<GroupId> {
+    /// Drops all groups, because the engine accepts no more writes. Returns their ids, or `None` if
+    /// that has already happened.
+    pub(in crate::driver) fn fail(
+        &mut self,
+        cause: &ringwood_lsm::Error,
+    ) -> Option<BTreeSet<GroupId>> {
+        if self.has_failed {
+            return None;
+        }
         (self.problem, self.has_failed) = (Some(unreadable(cause)), true);
         self.timers.clear();
         self.waiting.clear();
         self.in_batch.clear();
-        std::mem::take(&mut self.groups).into_keys().collect()
+        Some(std::mem::take(&mut self.groups).into_keys().collect())
+    }
+
+    /// Takes this lane's part of the stored groups.
+    fn take_stored(&mut self, is_rolled_back: bool) -> Result<Arc<Host>, Error> {
+        let lane = self.lane.clone();
+        let mut opened = lock(&lane.all.opened);
+        let Opened { host, groups } = match &mut *opened {
+            Some(opened) => opened,
+            none => none.insert(self.open(is_rolled_back)?),
+        };
+        let is_own = |one: &mut Group| lane.owns(one.id()) || is_planted(Plant::CopyInWrongLane);
+        for group in groups.extract_if(.., is_own) {
+            self.insert(group);
+        }
+        groups.shrink_to_fit();
+        self.host = Some(Arc::clone(host));
+        Ok(Arc::clone(host))
     }
 
     /// Opens the keyspaces, and the groups that have data in them.
-    fn open(&mut self, is_rolled_back: bool) -> Result<Arc<Host>, Error> {
+    fn open(&mut self, is_rolled_back: bool) -> Result<Opened, Error> {
         let state = keyspace(&self.db, STATE_KEYSPACE, self.state_options.clone())?;
         let log = keyspace(&self.db, LOG_KEYSPACE, log::keyspace_options())?;
         let store = Store::open(self.db.clone(), state, log)?;
@@ -81,11 +117,8 @@ impl Hosted {
             mark_rolled_back(&store)?;
         }
         let host = Host::new(store, self.settings.group, self.direct_reads.clone());
-        for group in Group::stored(&host, self.next_seed())? {
-            self.insert(group);
-        }
-        self.host = Some(Arc::clone(&host));
-        Ok(host)
+        let groups = Group::stored(&host, self.next_seed())?;
+        Ok(Opened { host, groups })
     }
 
     fn configure_group(

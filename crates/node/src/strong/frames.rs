@@ -1,0 +1,72 @@
+//! Checks the peers of the frames that enter and leave a node, and handles their watermarks.
+
+use std::sync::Arc;
+
+use ringwood_strong::driver::Lanes;
+use ringwood_strong::message::{Envelope, Frame};
+use ringwood_types::NodeId;
+use ringwood_wire::{Kind, Reader};
+
+use crate::identity::watermark::DurableWatermark;
+use crate::node::Node;
+
+/// The size of the watermark at the end of a frame, in bytes.
+const WATERMARK_LEN: usize = 16;
+
+/// Passes the frames of peers to the lanes of a node, from any thread.
+#[derive(Clone, Debug)]
+pub struct StrongReceiver {
+    pub(super) node: Node,
+    pub(super) lanes: Arc<Lanes>,
+}
+
+impl StrongReceiver {
+    /// Handles a frame from the authenticated peer `from`. Returns the frame if this node must pass it
+    /// on, unchanged, between two peers whose link is cut.
+    #[must_use]
+    pub fn receive(&self, from: NodeId, kind: Kind, payload: Vec<u8>) -> Option<Frame> {
+        let me = self.node.shared.identity.node;
+        let (origin, to) =
+            Envelope::open(&payload).map_or((from, me), |(one, _)| (one.from, one.to));
+        // INVARIANT sole-voter-1
+        let is_admitted = |node| node == from || node == me || self.node.admits_peer(node);
+        if !(self.node.admits_peer(from) && is_admitted(origin) && is_admitted(to)) {
+            return None;
+        }
+        if to != me {
+            // INVARIANT strong-1
+            let may_pass = origin == from && self.node.view().is_some();
+            return may_pass.then_some(Frame { to, kind, payload });
+        }
+        let Some((frame, watermark)) = split_watermark(&payload) else {
+            tracing::warn!(%from, "dropping a truncated frame of strong namespaces");
+            return None;
+        };
+        // INVARIANT strong-2
+        self.node.shared.disk_marks.record(watermark);
+        self.lanes.receive(from, kind, frame);
+        None
+    }
+
+    /// Records that a connection from `peer` has ended. Requests for it wait until its next frame.
+    pub fn disconnected(&self, peer: NodeId) {
+        self.lanes.disconnected(peer);
+    }
+}
+
+/// Appends the node's watermark to a frame. Returns `None` if the node must not send the frame.
+pub(super) fn finish(node: &Node, mut frame: Frame) -> Option<Frame> {
+    let is_admitted = node.admits_peer(frame.to)
+        && Envelope::open(&frame.payload).is_none_or(|(one, _)| node.admits_peer(one.to));
+    let DurableWatermark { disk, change } = node.replica().watermark();
+    frame.payload.extend(disk.to_le_bytes());
+    frame.payload.extend(change.to_le_bytes());
+    is_admitted.then_some(frame)
+}
+
+fn split_watermark(payload: &[u8]) -> Option<(&[u8], DurableWatermark)> {
+    let (frame, watermark) = payload.split_last_chunk::<WATERMARK_LEN>()?;
+    let mut reader = Reader(watermark);
+    let (disk, change) = (reader.u64()?, reader.u64()?);
+    Some((frame, DurableWatermark { disk, change }))
+}

@@ -1,0 +1,96 @@
+//! Starts the tasks of the lanes, and restarts them after a panic.
+//!
+//! A panic in a driver or in one of its jobs does not affect eventual namespaces. All lanes stop, and
+//! new ones start from the disk. To the groups, that is a crash of this node.
+
+use std::num::NonZeroUsize;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use ringwood_node::{Node, Strong, StrongReceiver};
+use ringwood_redis::interpreter::Redis;
+use ringwood_strong::driver::Settings;
+use ringwood_strong::group::DirectReads;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep};
+
+use super::ClusterLink;
+use super::queue::{self, Sender};
+use super::task::{End, Task};
+
+/// More lanes would only make the batches and the frames smaller.
+const LANES_MAX: usize = 16;
+/// The bounds of the pause between a panic and the start of new lanes.
+const RESTART_PAUSE_MIN: Duration = Duration::from_millis(250);
+const RESTART_PAUSE_MAX: Duration = Duration::from_secs(30);
+
+/// The ways into the running lanes. Dropping this ends their tasks.
+pub(super) struct LaneHandles {
+    pub(super) count: NonZeroUsize,
+    pub(super) queues: Vec<Sender>,
+    pub(super) frames: Arc<ArcSwap<StrongReceiver>>,
+}
+
+/// Starts one lane for each worker thread of the current runtime.
+pub(super) fn start(
+    node: Node,
+    direct_reads: DirectReads,
+    cluster: &Arc<OnceLock<ClusterLink>>,
+    started: Instant,
+) -> LaneHandles {
+    let workers = Handle::current().metrics().num_workers();
+    let count = NonZeroUsize::new(workers.min(LANES_MAX)).unwrap_or(NonZeroUsize::MIN);
+    let create = move || {
+        let mut settings = Settings::default();
+        settings.group.interpreter = &Redis;
+        let mut lanes = Strong::new_lanes(&node, settings, count);
+        for lane in &mut lanes {
+            lane.offer_reads(direct_reads.clone());
+        }
+        lanes
+    };
+    let (queues, receivers) = queue::queues(count.get());
+    let task = |receiver| Task::new(receiver, Arc::clone(cluster), started);
+    let (tasks, lanes) = (receivers.into_iter().map(task).collect(), create());
+    let frames = Arc::new(ArcSwap::from_pointee(lanes[0].receiver()));
+    tokio::spawn(supervise(tasks, lanes, create, Arc::clone(&frames)));
+    LaneHandles {
+        count,
+        queues,
+        frames,
+    }
+}
+
+async fn supervise(
+    mut tasks: Vec<Task>,
+    mut lanes: Vec<Strong>,
+    create: impl Fn() -> Vec<Strong>,
+    frames: Arc<ArcSwap<StrongReceiver>>,
+) {
+    let mut pause = RESTART_PAUSE_MIN;
+    loop {
+        let began = Instant::now();
+        let pairs = tasks.drain(..).zip(lanes);
+        let running = Vec::from_iter(pairs.map(|(task, lane)| tokio::spawn(task.run(lane))));
+        // ORDER: the new lanes read the disk, which must have all writes of the old ones.
+        for lane in running {
+            match lane.await {
+                Ok((task, End::Failed)) => tasks.push(task),
+                _ => return,
+            }
+        }
+        if began.elapsed() > RESTART_PAUSE_MAX {
+            pause = RESTART_PAUSE_MIN;
+        }
+        tracing::error!(
+            ?pause,
+            "the driver of strong namespaces has panicked; this node opens its shards again after a \
+             pause. Please report this bug"
+        );
+        sleep(pause).await;
+        pause = (2 * pause).min(RESTART_PAUSE_MAX);
+        lanes = create();
+        frames.store(Arc::new(lanes[0].receiver()));
+    }
+}
