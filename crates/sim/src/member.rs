@@ -1,5 +1,7 @@
 //! A simulated machine: its disk, its clock and, while it is up, its `Node` and `Cluster`.
 
+mod strong;
+
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -9,7 +11,7 @@ use ringwood_env::{Clock, ManualClock, SeededRandom, UnixMillis};
 use ringwood_lsm::{Batch, Durability, Ticket};
 use ringwood_node::{
     Cluster, ClusterParams, Deferred, Node, NodeConfig, NodeError, NodeInfo, OfflineMember,
-    OpenError, PeerReply, ReplicaStatus, Strong, reset_clock,
+    OpenError, PeerReply, ReplicaStatus, reset_clock,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Namespace, NewNode, NodeRole, View};
@@ -17,6 +19,8 @@ use ringwood_strong::driver;
 use ringwood_types::{Hlc, NodeId, PartitionCount, PartitionId, Version};
 
 use crate::queue::{MILLI, Moment};
+
+pub(crate) use strong::StrongHost;
 
 const WALL_START: UnixMillis = 1_750_000_000_000;
 const PARTITIONS: u32 = 4;
@@ -122,20 +126,6 @@ pub(crate) struct Up {
     pub(crate) strong: Option<StrongHost>,
 }
 
-/// A node's driver of strong namespaces, and the work that waits for it.
-pub(crate) struct StrongHost {
-    pub(crate) strong: Strong,
-    /// The inputs of the next turn.
-    pub(crate) inputs: Vec<driver::Input>,
-    pub(crate) next_turn: Option<Moment>,
-    /// The number of consecutive turns after which a timer was still due.
-    pub(crate) spins: u32,
-    /// The jobs that have not run yet.
-    pub(crate) jobs: Vec<driver::Job>,
-    /// When the driver submitted the batch that it waits for.
-    pub(crate) writing_since: Option<Moment>,
-}
-
 /// Committed cluster state that waits to be applied. Only the latest view is needed.
 #[derive(Default)]
 pub(crate) struct News {
@@ -162,8 +152,8 @@ pub(crate) enum Waiting {
     Lane(usize),
     /// Report the write with this number to the cluster state machine.
     Cluster(u64),
-    /// Report the write to the driver of strong namespaces.
-    Strong,
+    /// Report the write to this lane of strong namespaces.
+    Strong(usize),
 }
 
 impl Member {
@@ -254,14 +244,9 @@ impl Member {
         };
         self.was_off_time |= self.generations.last() >= Some(&(self.clock.wall() / 1000));
         self.generations.push(cluster.generation());
-        let strong = self.strong_settings.map(|settings| StrongHost {
-            strong: Strong::new(&node, settings),
-            inputs: Vec::new(),
-            next_turn: None,
-            spins: 0,
-            jobs: Vec::new(),
-            writing_since: None,
-        });
+        let random = &self.config.engine.random;
+        let strong = (self.strong_settings)
+            .map(|settings| StrongHost::new(&node, settings, random.next_u64()));
         self.up = Some(Up {
             node,
             cluster,

@@ -511,7 +511,7 @@ impl World {
                 }
                 Waiting::Batch(number) => data.finish_batch(sim, at, number),
                 Waiting::Lane(lane) => data.schedule_lane(sim, (at, lane), now),
-                Waiting::Strong => on_strong_written(sim, at, written),
+                Waiting::Strong(lane) => on_strong_written(sim, at, lane, written),
                 Waiting::Cluster(number) => {
                     let result = written;
                     control.input(sim, at, ClusterInput::Written { number, result });

@@ -192,6 +192,15 @@ fn bugs_in_strong_namespaces_are_detected() {
 }
 
 #[test]
+fn bugs_in_strong_lanes_are_detected() {
+    let cases: &[Case<_>] = &[
+        (Strong::CopyInWrongLane, ANY, 30, 0),
+        (Strong::LanesShareRequestIds, ANY, 30, 0),
+    ];
+    assert_detected(Plant::Strong, cases);
+}
+
+#[test]
 fn bugs_under_partial_faults_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::LaggingFollowerKeepsWatches, &[37], 30, 0),

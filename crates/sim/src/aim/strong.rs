@@ -54,6 +54,11 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
             mix.faults_for = 20 * SECOND;
             strike(&mut strong, LeaderFault::Restart);
         }
+        Bug::LanesShareRequestIds => (strong.shards, strong.keys, strong.transactors) = (4, 8, 16),
+        Bug::CopyInWrongLane => {
+            (mix.members, strong.shards, strong.keys) = (1, 4, 8);
+            strike(&mut strong, LeaderFault::Restart);
+        }
         Bug::StalledLeaderStays => strike(&mut strong, LeaderFault::StallDisk),
         Bug::NoDeduplication | Bug::FailureNotRecorded => strong.idempotent = 1.0,
         Bug::FollowerExpiresKey => {

@@ -1,4 +1,4 @@
-//! Runs each node's driver of strong namespaces, as the server's runtime does.
+//! Runs each node's lanes of strong namespaces, as the server's runtime does.
 //!
 //! Inputs wait for the node's next turn, which follows after a short random delay. One turn thus
 //! often handles several inputs, and a paused node handles all that arrived during its pause.
@@ -19,6 +19,8 @@ use crate::world::{Event, Message, World};
 
 /// The longest time for which an input waits for its turn.
 const TURN_DELAY_MAX: Moment = 300;
+/// The longest time between the turns of two lanes that both have work.
+const LANE_DELAY_MAX: Moment = 50;
 /// The number of consecutive turns after which a driver that is still due counts as spinning.
 const SPINS_MAX: u32 = 1000;
 
@@ -26,7 +28,7 @@ impl Sim {
     /// Gives an input to a node's driver, if the node is running.
     pub(crate) fn driver_input(&mut self, member: usize, input: Input) {
         if let Some(host) = self.nodes.host(member) {
-            host.inputs.push(input);
+            host.push(input);
             self.request_turn(member);
         }
     }
@@ -64,28 +66,18 @@ impl World {
             return self.sim.schedule_turn(member, paused_until);
         }
         self.sim.nodes[member].show(now);
-        let StrongHost { strong, inputs, .. } = self.sim.nodes.host(member).expect("it is running");
-        if strong.is_outdated(time) {
-            strong.reconfigure(time);
-        }
-        let clocks = strong.now(time);
-        inputs
-            .drain(..)
-            .for_each(|input| strong.handle(clocks, input));
-        strong.turn(clocks);
-        while let Some(effect) = self
-            .sim
-            .nodes
-            .host(member)
-            .and_then(|host| host.strong.poll_effect())
-        {
-            self.perform_strong(member, effect);
+        let host = self.sim.nodes.host(member).expect("it is running");
+        let (lane, effects) = host.step(time);
+        for effect in effects {
+            if self.sim.nodes.host(member).is_some() {
+                self.perform_strong(member, lane, effect);
+            }
         }
         self.strong.after_turn(&self.sim, member);
         schedule_timer(&mut self.sim, member);
     }
 
-    fn perform_strong(&mut self, member: usize, effect: Effect) {
+    fn perform_strong(&mut self, member: usize, lane: usize, effect: Effect) {
         let (sim, control) = (&mut self.sim, &mut self.control);
         match effect {
             Effect::Reply { id, outcome } if sim.mix.large => {
@@ -93,11 +85,7 @@ impl World {
             }
             Effect::Reply { id, outcome } => self.strong.respond(sim, id, outcome),
             Effect::Send(frame) => send_frame(sim, member, frame),
-            Effect::Write(ticket) => {
-                let now = sim.now;
-                sim.nodes.host(member).expect("it is running").writing_since = Some(now);
-                sim.persist(member, ticket, Waiting::Strong);
-            }
+            Effect::Write(ticket) => sim.persist(member, ticket, Waiting::Strong(lane)),
             Effect::Run(job) => {
                 sim.nodes
                     .host(member)
@@ -143,11 +131,16 @@ pub(super) fn finish_job(sim: &mut Sim, member: usize, life: u64, result: JobRes
     }
 }
 
-pub(crate) fn on_strong_written(sim: &mut Sim, member: usize, result: ringwood_lsm::Result<()>) {
+pub(crate) fn on_strong_written(
+    sim: &mut Sim,
+    member: usize,
+    lane: usize,
+    result: ringwood_lsm::Result<()>,
+) {
     if let Some(host) = sim.nodes.host(member) {
-        host.writing_since = None;
+        host.written(lane, result);
     }
-    sim.driver_input(member, Input::Written(result));
+    sim.request_turn(member);
 }
 
 fn send_frame(sim: &mut Sim, member: usize, frame: Frame) {
@@ -162,17 +155,13 @@ fn schedule_timer(sim: &mut Sim, member: usize) {
     let Some(host) = sim.nodes.host(member) else {
         return;
     };
-    let deadline = host.strong.next_deadline().map(|time| time.micros());
-    host.spins = if deadline.is_some_and(|due| due <= now) {
-        host.spins + 1
-    } else {
-        0
-    };
-    if host.spins > SPINS_MAX {
+    let deadline = host.next_deadline().map(|time| time.micros());
+    if host.spins() > SPINS_MAX {
         let what = format!("the driver of n{member} is always due, at {deadline:?}");
         sim.violate(LIVENESS, what);
     } else if let Some(deadline) = deadline {
-        sim.schedule_turn(member, deadline.max(now + 1));
+        let earliest = now + 1 + sim.random.below(LANE_DELAY_MAX);
+        sim.schedule_turn(member, deadline.max(earliest));
     }
 }
 

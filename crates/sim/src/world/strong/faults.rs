@@ -160,7 +160,7 @@ fn forced_groups(sim: &Sim) -> Option<Vec<(usize, Command)>> {
         }
         let up = member.in_cluster()?;
         let node = topology.node(up.cluster.id())?;
-        let report = up.strong.as_ref()?.strong.report()?;
+        let report = up.strong.as_ref()?.report()?;
         let is_damaged = |copy: &CopyReport| copy.condition == CopyCondition::Damaged;
         if !node.state.is_active() || report.copies.iter().any(is_damaged) {
             return None;

@@ -121,7 +121,7 @@ fn request_home(
     let is_linked = |at| sim.network.connects(asked, at);
     let report = |at: usize| {
         let up = sim.nodes[at].in_cluster().filter(|_| is_linked(at))?;
-        Some((up.cluster.id(), up.strong.as_ref()?.strong.report()?))
+        Some((up.cluster.id(), up.strong.as_ref()?.report()?))
     };
     let reports: BTreeMap<_, _> = serving.into_iter().filter_map(report).collect();
     let topology = sim.nodes[asked].in_cluster()?.cluster.topology()?;

@@ -86,9 +86,7 @@ impl Nodes {
 
     fn copies_on(&self, member: usize) -> impl Iterator<Item = Replica<'_>> {
         let hosts = self[member].in_cluster().and_then(|up| up.strong.as_ref());
-        let groups = hosts
-            .into_iter()
-            .flat_map(|host| host.strong.driver().groups());
+        let groups = hosts.into_iter().flat_map(|host| host.groups());
         let copies = groups.map(move |group| Replica {
             member,
             id: group.id(),
@@ -212,7 +210,12 @@ fn compare(sim: &Sim, copy: &Replica<'_>, observations: &mut Observations) -> Op
 
 fn stalled_leader(sim: &Sim, copy: &Replica<'_>) -> Option<String> {
     let member = &sim.nodes[copy.member];
-    let writing_since = member.up.as_ref()?.strong.as_ref()?.writing_since?;
+    let writing_since = member
+        .up
+        .as_ref()?
+        .strong
+        .as_ref()?
+        .writing_since(copy.id)?;
     let is_stalled = writing_since.max(member.paused_until) + STALL_MAX < sim.now;
     let leads_others = copy.status.role == Some(Role::Leader) && copy.status.voters.len() > 1;
     (is_stalled && leads_others && !sim.healing).then(|| {
