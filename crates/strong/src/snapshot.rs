@@ -131,8 +131,9 @@ impl Permits {
     /// transfers leave the last permit to the members that are meant to vote.
     pub(crate) fn acquire(&self, group: &Group, to: GroupMember) -> Option<Permit> {
         let reserved = usize::from(self.count > 1 && group.learners.contains(&to));
-        (Arc::strong_count(&self.holders) + reserved <= self.count).then(|| Permit {
-            _holder: Arc::clone(&self.holders),
-        })
+        // Count after the clone, so that two lanes cannot both take the last permit.
+        let holder = Arc::clone(&self.holders);
+        let taken = Arc::strong_count(&holder) - 1;
+        (taken + reserved <= self.count).then_some(Permit { _holder: holder })
     }
 }
