@@ -45,7 +45,7 @@ struct Arguments {
 enum What {
     /// The performance targets: CPU time, throughput and latency, beside other builds, etcd and Valkey.
     Targets(targets::Arguments),
-    /// The targets of the client protocols: Redis beside Valkey and Kvrocks, gRPC beside HTTP, and the SDK's routing.
+    /// The client protocols: gRPC beside HTTP, and the SDK's routing.
     Clients(targets::clients::Arguments),
     /// The cost of TLS, encryption, the audit log and scoped tokens, each beside a node without it.
     Security(targets::security::Arguments),

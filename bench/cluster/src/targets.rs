@@ -1,63 +1,60 @@
-//! Measures the performance targets of a cluster, for builds of Ringwood beside etcd and Valkey.
+//! Measures CPU time, throughput and latency, for builds of Ringwood beside etcd and Valkey.
 //!
-//! All clusters run for the whole benchmark, but only one is under load at a time. Each round runs
+//! All clusters run side by side, but only one is under load at a time. Each round runs
 //! every load on every cluster, and rotates the order of the clusters. A change in the machine's
 //! speed therefore affects all systems alike.
 //!
 //! `system` prepares a cluster, `requests` generates a load, and `generator` sends it over
 //! `connection`s. `swap` encodes the compare-and-set load. `clients` uses the same parts to compare
-//! client protocols. The targets themselves are in `ringwood_bench_report::cluster`.
+//! client protocols. `redis` runs the Redis loads on single servers, after the clusters have stopped.
 
 pub(crate) mod clients;
 mod connection;
 mod generator;
+mod redis;
 mod requests;
+mod rounds;
 pub(crate) mod security;
 mod swap;
 mod system;
 mod tls;
 
 use std::collections::BTreeMap;
-use std::num::{NonZeroU64, NonZeroUsize};
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use ringwood_bench_report::cluster::{ETCD, RINGWOOD, Row, Run, Sample, StrongRun, VALKEY};
-use ringwood_bench_report::{Results, keep, machine};
 
 use self::generator::Pace;
 use self::requests::{BATCH_KEYS, Operation, Requests};
+use self::rounds::Rounds;
 use self::system::System;
 use crate::cluster::Program;
 
-/// The size of the clusters of etcd and Valkey, and of the cluster that most targets refer to.
+/// The size of the clusters of etcd and Valkey, and by default of Ringwood's.
 const MAIN_NODES: usize = 3;
 const PAGE_CONNECTIONS: usize = 6;
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Another build of Ringwood to measure. May be repeated; relative targets use the first.
+    /// Another build of Ringwood to measure. May be repeated.
     #[arg(long)]
     baseline: Vec<PathBuf>,
-    /// The loads to run.
+    /// The loads to run. By default, all but `hot-put` and `hot-get` run.
     #[arg(long, value_delimiter = ',')]
-    #[arg(default_value = "put,get,half-put,half-get,batch,page,group-page")]
     loads: Vec<Load>,
-    /// Run every load on Ringwood clusters of these sizes. By default, `put` and `get` run on 1, 3
-    /// and 6 nodes, `strong-put` on 1 and 3, and the other loads on 3.
+    /// Run every load on Ringwood clusters of these sizes. By default, loads run on 3 nodes, `mix`
+    /// also on 1, and baselines run only puts and gets.
     #[arg(long, value_delimiter = ',')]
     nodes: Vec<NonZeroUsize>,
     /// Measure neither etcd nor Valkey.
     #[arg(long)]
     only_ringwood: bool,
-    /// The number of rounds. Each round runs every load on every cluster.
-    #[arg(long, default_value = "3")]
-    rounds: NonZeroUsize,
-    /// The duration of one load on one cluster.
-    #[arg(long, default_value = "3")]
-    seconds: NonZeroU64,
+    #[command(flatten)]
+    rounds: Rounds,
     /// The number of connections for puts and gets, over all nodes.
     #[arg(long, default_value = "60")]
     connections: NonZeroUsize,
@@ -73,9 +70,12 @@ pub(crate) struct Arguments {
     /// The Valkey program.
     #[arg(long, default_value = "valkey-server")]
     valkey: PathBuf,
-    /// Record the results in `benchmarks/` below this directory. By default they are only printed.
+    /// Valkey's load generator.
+    #[arg(long, default_value = "valkey-benchmark")]
+    valkey_benchmark: PathBuf,
+    /// A Kvrocks server to include in the Redis loads.
     #[arg(long)]
-    docs: Option<PathBuf>,
+    kvrocks: Option<PathBuf>,
 }
 
 /// The loads, in the order in which a round runs them.
@@ -89,6 +89,12 @@ enum Load {
     HalfPut,
     /// Gets in an open loop, at half the rate that `get` reached in the same round.
     HalfGet,
+    /// Puts, one at a time.
+    LonePut,
+    /// Gets, one at a time.
+    LoneGet,
+    /// 80 % gets and 20 % puts, at saturation. Also measures the engine's commit thread.
+    Mix,
     /// Puts of a single key, at saturation.
     HotPut,
     /// Gets of a single key, at saturation.
@@ -105,6 +111,12 @@ enum Load {
     StrongGet,
     /// Conditional puts in a strong namespace, at saturation. Each connection has its own key.
     CompareAndSet,
+    /// Puts in a strong namespace, one at a time.
+    LoneStrongPut,
+    /// Linearizable gets, one at a time.
+    LoneStrongGet,
+    /// `SET` and `GET` on one node under `valkey-benchmark`, singly and in pipelines of 16.
+    Redis,
 }
 
 impl Load {
@@ -115,13 +127,13 @@ impl Load {
 
     fn operation(self) -> Operation {
         match self {
-            Self::Put | Self::HalfPut | Self::HotPut => Operation::Put,
-            Self::Get | Self::HalfGet | Self::HotGet => Operation::Get,
+            Self::Put | Self::HalfPut | Self::HotPut | Self::LonePut => Operation::Put,
+            Self::Get | Self::HalfGet | Self::HotGet | Self::LoneGet | Self::Mix => Operation::Get,
             Self::Batch => Operation::Batch,
             Self::Page => Operation::Page,
             Self::GroupPage => Operation::GroupPage,
-            Self::StrongPut => Operation::StrongPut,
-            Self::StrongGet => Operation::StrongGet,
+            Self::StrongPut | Self::LoneStrongPut | Self::Redis => Operation::StrongPut,
+            Self::StrongGet | Self::LoneStrongGet => Operation::StrongGet,
             Self::CompareAndSet => Operation::CompareAndSet,
         }
     }
@@ -148,42 +160,28 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
         );
         builds.push((name, baseline));
     }
-    let systems = arguments.start(&builds, directory)?;
-    let mut samples = BTreeMap::<(Load, usize), Vec<Sample>>::new();
-    for round in 0..arguments.rounds.get() {
-        for load in arguments.loads() {
-            for turn in 0..systems.len() {
-                let at = (round + turn) % systems.len();
-                let system = &systems[at];
-                if arguments.runs(load, system.cluster.program(), system.nodes) {
-                    let saturated = load.saturating().map(|load| samples[&(load, at)][round]);
-                    let sample = arguments.sample(system, load, round, saturated);
-                    let sample = sample.with_context(|| format!("{} on {system}", load.name()))?;
-                    samples.entry((load, at)).or_default().push(sample);
-                }
-            }
+    let versions = arguments.versions(&builds);
+    let (mut eventual, mut strong) = (Vec::new(), Vec::new());
+    for (load, row) in arguments.compare(&arguments.start(&builds, directory)?)? {
+        if load.operation().is_strong() {
+            strong.push(row);
+        } else {
+            eventual.push(row);
         }
     }
-    let row = |((load, at), rounds): ((Load, usize), _)| Row {
-        load: load.name(),
-        system: systems[at].name.clone(),
-        nodes: systems[at].nodes,
-        rounds,
-    };
-    let run = Run {
-        machine: machine(),
-        rounds: arguments.rounds.get(),
-        seconds: arguments.seconds.get(),
-        connections: arguments.connections.get(),
-        keys: arguments.keys,
-        builds: builds.into_iter().map(|(name, _)| name).collect(),
-        rows: samples.into_iter().map(row).collect(),
-    };
-    let is_strong = arguments.loads().any(|load| load.operation().is_strong());
-    match &arguments.docs {
-        Some(docs) if is_strong => keep(docs, &StrongRun(run))?,
-        Some(docs) => keep(docs, &run)?,
-        None => println!("{}", run.page()),
+    if arguments.loads().any(|load| load == Load::Redis) {
+        strong.extend(redis::measure(arguments, &builds, directory)?);
+    }
+    let rounds = &arguments.rounds;
+    let [eventual, strong] = [eventual, strong].map(|rows| Run {
+        versions: versions.clone(),
+        ..rounds.results(arguments.connections.get(), arguments.keys, rows)
+    });
+    if !eventual.rows.is_empty() {
+        rounds.report(&eventual)?;
+    }
+    if !strong.rows.is_empty() {
+        rounds.report(&StrongRun(strong))?;
     }
     Ok(())
 }
@@ -193,31 +191,79 @@ impl Arguments {
     fn loads(&self) -> impl Iterator<Item = Load> {
         Load::value_variants().iter().copied().filter(|&load| {
             let needs = |&selected: &Load| selected == load || selected.saturating() == Some(load);
-            self.loads.iter().any(needs)
+            let is_default = !matches!(load, Load::HotPut | Load::HotGet);
+            self.loads.iter().any(needs) || self.loads.is_empty() && is_default
         })
     }
 
-    fn runs(&self, load: Load, program: Program, nodes: usize) -> bool {
-        let operation = load.operation();
-        if program == Program::Ringwood {
-            let is_default = match load {
-                Load::Put | Load::Get => true,
-                Load::StrongPut => nodes <= MAIN_NODES,
-                _ => nodes == MAIN_NODES,
-            };
-            is_default || !self.nodes.is_empty()
-        } else {
-            let is_supported = matches!(operation, Operation::Put | Operation::Get)
-                || program == Program::Etcd && operation.is_strong();
-            is_supported && !self.only_ringwood
+    /// Whether a load runs on the cluster with this name and size.
+    fn runs(&self, load: Load, name: &str, nodes: usize) -> bool {
+        match (name, load) {
+            (_, Load::Redis) => false,
+            (ETCD | VALKEY, Load::Put | Load::Get | Load::HotPut | Load::HotGet)
+            | (ETCD, Load::StrongPut | Load::StrongGet | Load::CompareAndSet) => {
+                !self.only_ringwood
+            }
+            (ETCD | VALKEY, _) => false,
+            _ if !self.nodes.is_empty() => true,
+            (_, Load::Mix) => name == RINGWOOD,
+            _ if nodes != MAIN_NODES => false,
+            (_, Load::Batch | Load::Page | Load::GroupPage | Load::CompareAndSet) => {
+                name == RINGWOOD
+            }
+            _ => true,
         }
+    }
+
+    /// Returns the name and version of each program that is installed.
+    fn versions(&self, builds: &[(String, &Path)]) -> Vec<String> {
+        let version = |program: &Path| {
+            let output = Command::new(program).arg("--version").output().ok()?;
+            let text = String::from_utf8(output.stdout).ok()?;
+            let mut words = text.split([' ', '=', '\n']);
+            let name = words.next()?;
+            Some(format!("{name} {}", words.find(|word| word.contains('.'))?))
+        };
+        let peers = [&self.etcd, &self.valkey].into_iter().chain(&self.kvrocks);
+        let programs = builds
+            .iter()
+            .map(|build| build.1)
+            .chain(peers.map(PathBuf::as_path));
+        programs.filter_map(version).collect()
+    }
+
+    /// Runs all rounds on the clusters.
+    fn compare(&self, systems: &[System]) -> Result<Vec<(Load, Row)>> {
+        let mut samples = BTreeMap::<(Load, usize), Vec<Sample>>::new();
+        for round in 0..self.rounds.count.get() {
+            for load in self.loads() {
+                let mut turns: Vec<_> = systems.iter().enumerate().collect();
+                turns.retain(|(_, system)| self.runs(load, &system.name, system.nodes));
+                for &(at, system) in turns.iter().cycle().skip(round).take(turns.len()) {
+                    let saturated = load.saturating().map(|load| samples[&(load, at)][round]);
+                    let sample = self.sample(system, load, round, saturated);
+                    let sample = sample.with_context(|| format!("{} on {system}", load.name()))?;
+                    samples.entry((load, at)).or_default().push(sample);
+                }
+            }
+        }
+        let row = |((load, at), rounds): ((Load, usize), _)| {
+            let row = Row {
+                load: load.name(),
+                system: systems[at].name.clone(),
+                nodes: systems[at].nodes,
+                rounds,
+            };
+            (load, row)
+        };
+        Ok(samples.into_iter().map(row).collect())
     }
 
     /// Starts and fills every cluster on which a load will run.
     fn start(&self, builds: &[(String, &Path)], directory: &Path) -> Result<Vec<System>> {
         let mut sizes: Vec<_> = self.nodes.iter().map(|nodes| nodes.get()).collect();
         if sizes.is_empty() {
-            sizes = vec![1, MAIN_NODES, 6];
+            sizes = vec![1, MAIN_NODES];
         }
         let mut clusters = Vec::new();
         for nodes in sizes {
@@ -230,7 +276,7 @@ impl Arguments {
 
         let mut systems = Vec::new();
         for (name, program, binary, nodes) in clusters {
-            let loads = self.loads().filter(|&load| self.runs(load, program, nodes));
+            let loads = self.loads().filter(|&load| self.runs(load, name, nodes));
             let loads: Vec<_> = loads.collect();
             if loads.is_empty() {
                 continue;
@@ -258,22 +304,38 @@ impl Arguments {
         round: usize,
         saturated: Option<Sample>,
     ) -> Result<Sample> {
-        let duration = Duration::from_secs(self.seconds.get());
+        let duration = self.rounds.duration();
         let pace = saturated.map_or(Pace::Saturate(duration), |saturated| {
             Pace::Fixed(saturated.per_second / 2.0, duration)
         });
-        let (connections, keys) = match load {
-            Load::Batch => (1, self.keys),
-            Load::Page | Load::GroupPage => (PAGE_CONNECTIONS, self.keys),
-            Load::HotPut | Load::HotGet => (self.connections.get(), 1),
-            _ => (self.connections.get(), self.keys),
+        let (connections, keys, pace) = match load {
+            Load::Batch => (1, self.keys, pace),
+            Load::Page | Load::GroupPage => {
+                (PAGE_CONNECTIONS, self.keys, Pace::Saturate(duration / 2))
+            }
+            Load::HotPut | Load::HotGet => (self.connections.get(), 1, pace),
+            // The nodes take turns, so that the result does not depend on which node is the leader.
+            Load::LonePut | Load::LoneGet | Load::LoneStrongPut | Load::LoneStrongGet => {
+                (system.nodes, self.keys, Pace::Lone(duration / 4))
+            }
+            _ => (self.connections.get(), self.keys, pace),
         };
-        let requests =
-            Requests::random(load.operation(), keys, ((round as u64) << 8) | load as u64);
+        let seed = ((round as u64) << 8) | load as u64;
+        let mut requests = Requests::random(load.operation(), keys, seed);
+        requests.is_mix = load == Load::Mix;
 
         eprint!("round {}, {}, ", round + 1, load.name());
-        system.sample(load.operation().weight(), || {
-            generator::run(&system.cluster, connections, requests, pace)
-        })
+        let mut commit_thread_us = None;
+        let mut sample = system.sample(load.operation().weight(), || {
+            let before = requests.is_mix.then(|| system.commit_thread_time());
+            let tally = generator::run(&system.cluster, connections, requests, pace)?;
+            if let Some(before) = before {
+                let used = system.commit_thread_time()? - before?;
+                commit_thread_us = Some(used.as_secs_f64() * 1e6 / tally.latencies.len() as f64);
+            }
+            Ok(tally)
+        })?;
+        sample.commit_thread_us = commit_thread_us;
+        Ok(sample)
     }
 }

@@ -14,8 +14,6 @@ use crate::{Arguments, pages};
 struct Load {
     name: &'static str,
     connections: u32,
-    /// The least share of the bare handler's requests per second; none where the row informs only.
-    least_ratio: Option<f64>,
     script: Script,
 }
 
@@ -31,31 +29,26 @@ const LOADS: [Load; 5] = [
     Load {
         name: "get, 1 connection",
         connections: 1,
-        least_ratio: Some(0.80),
         script: Script::GetOne,
     },
     Load {
         name: "get, 50 connections",
         connections: 50,
-        least_ratio: Some(0.80),
         script: Script::GetOne,
     },
     Load {
         name: "get of many keys, 50 connections",
         connections: 50,
-        least_ratio: Some(0.80),
         script: Script::GetMany,
     },
     Load {
         name: "durable put, 1 connection",
         connections: 1,
-        least_ratio: None,
         script: Script::Put,
     },
     Load {
         name: "durable put, 64 connections",
         connections: 64,
-        least_ratio: Some(0.50),
         script: Script::Put,
     },
 ];
@@ -74,7 +67,7 @@ pub(crate) fn measure(pair: &Pair, arguments: &Arguments) -> Result<Vec<Row>> {
         client.get(&format!("/kv/hot/{n:06}"))?;
     }
     drop(client);
-    let row = |load: &Load| Row::new(load.name, load.connections, load.least_ratio);
+    let row = |load: &Load| Row::new(load.name, load.connections);
     let mut rows = Vec::from(LOADS.each_ref().map(row));
     for round in 0..arguments.rounds {
         for (load, row) in LOADS.iter().zip(&mut rows) {

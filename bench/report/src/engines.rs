@@ -5,7 +5,8 @@ use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Results, machine, median, number};
+use crate::readme::Comparison;
+use crate::{Results, chart, commit, machine, median, number};
 
 /// What the table compares, in its order; others may stand in the figures.
 const RINGWOOD: &str = "ringwood";
@@ -38,6 +39,8 @@ pub struct Run {
 pub struct Table {
     name: String,
     setup: String,
+    #[serde(default)]
+    commit: String,
     machine: String,
     rounds: usize,
     rows: Vec<RowResult>,
@@ -51,6 +54,17 @@ struct RowResult {
 }
 
 impl Run {
+    /// Compares one row of a table with RocksDB.
+    pub(crate) fn compare(&self, table: &str, row: &str) -> Option<Comparison<'_>> {
+        let table = self.tables.iter().find(|one| one.name == table)?;
+        Some(Comparison {
+            ours: table.row(row)?.median(RINGWOOD)?,
+            theirs: table.row(row)?.median(ROCKSDB)?,
+            commit: &table.commit,
+            machine: &table.machine,
+        })
+    }
+
     /// Adds a table, in the place of one with its name.
     pub fn put(&mut self, table: Table) {
         match self.tables.iter_mut().find(|old| old.name == table.name) {
@@ -65,6 +79,7 @@ impl Table {
         Self {
             name: name.to_owned(),
             setup,
+            commit: commit(),
             machine: machine(),
             rounds,
             rows: Vec::new(),
@@ -87,6 +102,15 @@ impl Table {
             .push(figure);
     }
 
+    fn row(&self, name: &str) -> Option<&RowResult> {
+        self.rows.iter().find(|row| row.about.name == name)
+    }
+
+    fn conditions(&self) -> String {
+        let (setup, machine, commit) = (&self.setup, &self.machine, &self.commit);
+        format!("{setup}; rounds: {}; {machine}; {commit}.", self.rounds)
+    }
+
     fn page(&self) -> String {
         let has_run = |engine: &str| self.rows.iter().any(|row| row.rounds.contains_key(engine));
         let (engines, titles): (Vec<_>, Vec<_>) = COLUMNS
@@ -94,11 +118,9 @@ impl Table {
             .filter(|(engine, _)| has_run(engine))
             .unzip();
         let mut page = format!(
-            "\n## {}\n\n{}; medians, rounds: {}; {}.\n\n| row | unit | {} | Ringwood / RocksDB |\n|{}\n",
+            "\n## {}\n\n{}\n\n| row | unit | {} | Ringwood / RocksDB |\n|{}\n",
             self.name,
-            self.setup,
-            self.rounds,
-            self.machine,
+            self.conditions(),
             titles.join(" | "),
             "---|".repeat(titles.len() + 3),
         );
@@ -108,17 +130,8 @@ impl Table {
             let ratio = row
                 .ratio()
                 .map_or("–".to_owned(), |ratio| format!("{ratio:.2}"));
-            let About {
-                name,
-                unit,
-                more_is_better,
-            } = &row.about;
-            let note = if *more_is_better {
-                ""
-            } else {
-                " (less is better)"
-            };
-            let _ = writeln!(page, "| {name} | {unit}{note} | {cells} | **{ratio}** |");
+            let (name, unit) = (row.label(), &row.about.unit);
+            let _ = writeln!(page, "| {name} | {unit} | {cells} | **{ratio}** |");
         }
         page
     }
@@ -128,10 +141,31 @@ impl Results for Run {
     const NAME: &'static str = "engines";
 
     fn page(&self) -> String {
-        let tables: String = self.tables.iter().map(Table::page).collect();
-        format!(
-            "# Engines\n\n![Ringwood against RocksDB, in the first table](engines.svg)\n{tables}"
-        )
+        let mut page = String::from(
+            "# Engines\n\nAll figures are medians. In rows marked ↓, less is better.\n\n\
+             ![Ringwood against RocksDB, in the first table](engines.svg)\n",
+        );
+        page.extend(self.tables.first().map(Table::page));
+        let others = self.tables.get(1..).unwrap_or_default();
+        let Some(longest) = others.iter().max_by_key(|table| table.rows.len()) else {
+            return page;
+        };
+        page.push_str("\n## Ringwood / RocksDB on other data\n\n");
+        let mut heading = String::from("| row |");
+        for table in others {
+            let _ = writeln!(page, "- `{}`: {}", table.name, table.conditions());
+            let _ = write!(heading, " {} |", table.name);
+        }
+        let _ = writeln!(page, "\n{heading}\n|---|{}", "--:|".repeat(others.len()));
+        for row in &longest.rows {
+            let cell = |table: &Table| Some(format!("{:.2}", table.row(&row.about.name)?.ratio()?));
+            let cells: Vec<_> = others
+                .iter()
+                .map(|table| cell(table).unwrap_or_default())
+                .collect();
+            let _ = writeln!(page, "| {} | {} |", row.label(), cells.join(" | "));
+        }
+        page
     }
 
     /// Bars of the ratio to RocksDB, so that longer is always better.
@@ -148,38 +182,23 @@ impl Results for Run {
                 } else {
                     1.0 / ratio
                 };
-                Some((&row.about.name, longer_is_better))
+                Some((row.about.name.clone(), longer_is_better))
             })
             .collect();
-        let height = 24 * ratios.len() + 40;
-        let mut svg = format!(
-            "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"720\" height=\"{height}\" \
-             font-family=\"sans-serif\" font-size=\"12\">\n<rect width=\"720\" height=\"{height}\" \
-             fill=\"white\"/>\n<text x=\"10\" y=\"18\">Ringwood against RocksDB (line: equal; longer is better)</text>\n"
-        );
-        for (i, (name, ratio)) in ratios.iter().enumerate() {
-            let y = 30 + 24 * i;
-            let width = (ratio * 120.0).min(480.0);
-            let colour = if *ratio >= 1.0 { "#2a7f4f" } else { "#b5651d" };
-            let _ = writeln!(
-                svg,
-                "<text x=\"10\" y=\"{}\">{name}</text><rect x=\"170\" y=\"{y}\" width=\"{width:.0}\" \
-                 height=\"16\" fill=\"{colour}\"/><text x=\"{:.0}\" y=\"{}\">{ratio:.2}</text>",
-                y + 13,
-                176.0 + width,
-                y + 13
-            );
-        }
-        let _ = writeln!(
-            svg,
-            "<line x1=\"290\" x2=\"290\" y1=\"26\" y2=\"{}\" stroke=\"black\" stroke-dasharray=\"3\"/>\n</svg>",
-            height - 8
-        );
-        Some(svg)
+        Some(chart::ratios("Ringwood against RocksDB", &ratios))
     }
 }
 
 impl RowResult {
+    fn label(&self) -> String {
+        let mark = if self.about.more_is_better {
+            ""
+        } else {
+            " ↓"
+        };
+        format!("{}{mark}", self.about.name)
+    }
+
     fn median(&self, engine: &str) -> Option<f64> {
         let rounds = self.rounds.get(engine)?;
         Some(median(rounds.clone()))

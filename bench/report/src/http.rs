@@ -4,10 +4,7 @@ use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Results, machine, median, number};
-
-/// What a hot page may take, in microseconds (p99): the first, and the one that follows.
-const PAGE_MOST_US: [f64; 2] = [2000.0, 500.0];
+use crate::{Results, commit, machine, median, number};
 
 /// What `wrk` says of one run.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
@@ -30,8 +27,6 @@ impl Wrk {
 pub struct Row {
     pub name: String,
     pub connections: u32,
-    /// The least share of the bare handler's requests per second; none where the row informs only.
-    pub least_ratio: Option<f64>,
     pub ringwood: Vec<Wrk>,
     pub bare: Vec<Wrk>,
     /// Requests per second.
@@ -42,11 +37,10 @@ pub struct Row {
 }
 
 impl Row {
-    pub fn new(name: &str, connections: u32, least_ratio: Option<f64>) -> Self {
+    pub fn new(name: &str, connections: u32) -> Self {
         Self {
             name: name.to_owned(),
             connections,
-            least_ratio,
             ringwood: Vec::new(),
             bare: Vec::new(),
             ringwood_median: f64::NAN,
@@ -98,11 +92,11 @@ pub struct Pages {
 /// Everything that was measured.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Run {
+    commit: String,
     machine: String,
     rounds: usize,
     seconds: u64,
     rows: Vec<Row>,
-    pages_most_us: [f64; 2],
     pages: Vec<Pages>,
 }
 
@@ -110,11 +104,11 @@ impl Run {
     pub fn new(rounds: usize, seconds: u64, mut rows: Vec<Row>, pages: Vec<Pages>) -> Self {
         rows.iter_mut().for_each(Row::conclude);
         Self {
+            commit: commit(),
             machine: machine(),
             rounds,
             seconds,
             rows,
-            pages_most_us: PAGE_MOST_US,
             pages,
         }
     }
@@ -125,16 +119,14 @@ impl Results for Run {
 
     fn page(&self) -> String {
         let mut text = format!(
-            "# HTTP\n\n{} rounds of {} s, medians; {}.\n\n\
+            "# HTTP\n\n{} rounds of {} s, medians; {}; {}.\n\n\
              | load | Ringwood | bare handler | ratio |\n|---|---|---|---|\n",
-            self.rounds, self.seconds, self.machine
+            self.rounds, self.seconds, self.machine, self.commit
         );
         for row in &self.rows {
-            let wanted = row.least_ratio;
-            let wanted = wanted.map_or(String::new(), |least| format!(" (at least {least})"));
             let _ = writeln!(
                 text,
-                "| {} | {}/s | {}/s | **{:.2}**{wanted} |",
+                "| {} | {}/s | {}/s | **{:.2}** |",
                 row.name,
                 number(row.ringwood_median),
                 number(row.bare_median),
@@ -148,14 +140,10 @@ impl Results for Run {
             } else {
                 "1 KiB values"
             };
-            let [first_most, following_most] = self.pages_most_us;
-            for (which, latencies, most) in [
-                ("first", &pages.first, first_most),
-                ("following", &pages.following, following_most),
-            ] {
+            for (which, latencies) in [("first", &pages.first), ("following", &pages.following)] {
                 let _ = writeln!(
                     text,
-                    "| {which} page, {kind} | {:.0} µs | {:.0} µs (at most {most:.0}) |",
+                    "| {which} page, {kind} | {:.0} µs | {:.0} µs |",
                     latencies.p50_us, latencies.p99_us
                 );
             }

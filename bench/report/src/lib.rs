@@ -4,13 +4,16 @@
 //! One module for each kind of result: `engines`, `http`, `counts` and `cluster`. `cargo xtask tidy`
 //! checks that every rendered file is what its JSON renders to ([`rendered`]).
 
+mod chart;
 pub mod cluster;
 pub mod counts;
 pub mod engines;
 pub mod http;
+pub mod readme;
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, Result};
 use serde::Serialize;
@@ -27,7 +30,7 @@ pub const NAMES: [&str; 7] = [
     cluster::Run::NAME,
     cluster::StrongRun::NAME,
     cluster::ClientsRun::NAME,
-    cluster::security::SecurityRun::NAME,
+    cluster::SecurityRun::NAME,
 ];
 
 /// A kind of result.
@@ -81,7 +84,7 @@ pub fn rendered(name: &str, json: &str) -> Result<Vec<Rendered>> {
         cluster::Run::NAME => rendered_of::<cluster::Run>(json),
         cluster::StrongRun::NAME => rendered_of::<cluster::StrongRun>(json),
         cluster::ClientsRun::NAME => rendered_of::<cluster::ClientsRun>(json),
-        cluster::security::SecurityRun::NAME => rendered_of::<cluster::security::SecurityRun>(json),
+        cluster::SecurityRun::NAME => rendered_of::<cluster::SecurityRun>(json),
         _ => panic!("{name} is no kind of result"),
     }
 }
@@ -119,6 +122,20 @@ pub fn number(figure: f64) -> String {
         f if f >= 10_000.0 => format!("{:.1}k", f / 1e3),
         f if f >= 100.0 => format!("{f:.0}"),
         f => format!("{f:.2}"),
+    }
+}
+
+/// Names the commit that is checked out in the current directory, as `measured at COMMIT`.
+///
+/// Results whose measured commit is unknown have `recorded in COMMIT` instead.
+pub fn commit() -> String {
+    let describe = ["describe", "--always", "--dirty", "--exclude=*"];
+    match Command::new("git").args(describe).output() {
+        Ok(git) if git.status.success() => {
+            let commit = String::from_utf8_lossy(&git.stdout);
+            format!("measured at {}", commit.trim())
+        }
+        _ => "measured outside a checkout".into(),
     }
 }
 

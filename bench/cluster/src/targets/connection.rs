@@ -78,6 +78,7 @@ impl Connection {
 
     /// Sends the next request. Blocks only if the request exceeds the socket's send buffer.
     pub(super) fn send(&mut self, requests: &mut Requests) -> Result<()> {
+        self.operation = requests.next_operation();
         self.output.clear();
         let (call, out) = (self.next_call, &mut self.output);
         match (self.protocol, &mut self.swap) {

@@ -27,6 +27,8 @@ pub(super) enum Pace {
     Count(u64),
     /// A closed loop that runs for this long.
     Saturate(Duration),
+    /// A closed loop that runs for this long, with one request in flight over all connections.
+    Lone(Duration),
     /// An open loop that sends this many requests per second for this long.
     Fixed(f64, Duration),
 }
@@ -37,7 +39,7 @@ impl Pace {
     fn due(self, number: u64, now: Duration) -> Option<Duration> {
         match self {
             Self::Count(count) => (number < count).then_some(now),
-            Self::Saturate(duration) => (now < duration).then_some(now),
+            Self::Saturate(duration) | Self::Lone(duration) => (now < duration).then_some(now),
             Self::Fixed(rate, duration) => {
                 Some(Duration::from_secs_f64(number as f64 / rate)).filter(|&due| due < duration)
             }
@@ -97,6 +99,7 @@ pub(super) fn run_with(
     loop {
         let now = start.elapsed();
         let until_due = match (pace.due(sent, now), idle.front()) {
+            _ if matches!(pace, Pace::Lone(_)) && idle.len() < connections => None,
             (Some(due), Some(&number)) if due <= now => {
                 idle.pop_front();
                 slots[number].0.send(&mut requests)?;

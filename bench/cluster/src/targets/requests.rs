@@ -86,9 +86,11 @@ impl Operation {
     }
 }
 
-/// An endless sequence of requests of one kind.
+/// An endless sequence of requests.
 pub(super) struct Requests {
     pub(super) operation: Operation,
+    /// Whether each request is drawn from 80 % gets and 20 % puts.
+    pub(super) is_mix: bool,
     keys: u64,
     /// The next key, if keys are used in order and not at random.
     next_key: Option<u64>,
@@ -105,6 +107,7 @@ impl Requests {
         LazyLock::force(&TEXT);
         Self {
             operation,
+            is_mix: false,
             keys,
             next_key: None,
             random: seed,
@@ -128,6 +131,17 @@ impl Requests {
             authorization: line.unwrap_or_default(),
             ..self
         }
+    }
+
+    /// Chooses the kind of the next request.
+    pub(super) fn next_operation(&mut self) -> Operation {
+        if self.is_mix {
+            self.operation = match self.draw() % 5 {
+                0 => Operation::Put,
+                _ => Operation::Get,
+            };
+        }
+        self.operation
     }
 
     /// Appends the next request for Ringwood to `out`.

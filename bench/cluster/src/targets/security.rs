@@ -4,24 +4,21 @@
 //! an order that rotates, so a change in the speed of the machine affects all of them alike.
 
 use std::fs;
-use std::num::{NonZeroU64, NonZeroUsize};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use ringwood_bench_report::cluster::security::{
-    AUDIT_LOG, ENCRYPTION, FILE_TOKEN, PLAIN, SCOPED_TOKEN, SecurityRun, TLS,
-};
-use ringwood_bench_report::cluster::{RINGWOOD, Row, Run};
-use ringwood_bench_report::{Results, keep, machine};
+use ringwood_bench_report::cluster::{Row, SecurityRun};
 
 use super::generator::{self, Pace, Tally};
 use super::requests::{Operation, Requests};
+use super::rounds::Rounds;
 use super::system::System;
 use super::tls::Connector;
 use crate::cluster::Program;
 
+const AUDIT_LOG: &str = "audit log";
 const CONNECTIONS: usize = 50;
 const KEYS: u64 = 50_000;
 /// The time for which one node is loaded. The speed of a shared machine changes from second to
@@ -32,15 +29,8 @@ const ADMIN_TOKEN: &str = "a-token-that-only-this-benchmark-uses";
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// The number of rounds.
-    #[arg(long, default_value = "3")]
-    rounds: NonZeroUsize,
-    /// The total duration of one load on one node in a round.
-    #[arg(long, default_value = "3")]
-    seconds: NonZeroU64,
-    /// Record the results in `benchmarks/` below this directory. By default they are only printed.
-    #[arg(long)]
-    docs: Option<PathBuf>,
+    #[command(flatten)]
+    rounds: Rounds,
 }
 
 /// A node with one feature, and the means to use it.
@@ -67,20 +57,8 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
             && cluster.count("ringwood_audit_log_dropped_total")? == 0.0,
         "the audit log did not record every request"
     );
-    let run = SecurityRun(Run {
-        machine: machine(),
-        rounds: arguments.rounds.get(),
-        seconds: arguments.seconds.get(),
-        connections: CONNECTIONS,
-        keys: KEYS,
-        builds: vec![RINGWOOD.into()],
-        rows,
-    });
-    match &arguments.docs {
-        Some(docs) => keep(docs, &run)?,
-        None => println!("{}", run.page()),
-    }
-    Ok(())
+    let run = arguments.rounds.results(CONNECTIONS, KEYS, rows);
+    arguments.rounds.report(&SecurityRun(run))
 }
 
 /// Creates the keys and certificates in `directory`, and starts a node for each feature.
@@ -107,16 +85,16 @@ fn start(binary: &Path, directory: &Path) -> Result<Vec<Contender>> {
         &cert_key,
         "--tls-mode=optional",
     ];
-    let mut tls = node(TLS, &flags)?;
+    let mut tls = node("TLS", &flags)?;
     tls.tls = Some(Connector::new(&directory.join("certs/ca.crt"))?);
-    let mut file_token = node(FILE_TOKEN, &["--token-file", &tokens])?;
+    let mut file_token = node("file token", &["--token-file", &tokens])?;
     file_token.token = Some(ADMIN_TOKEN.into());
-    let mut scoped_token = node(SCOPED_TOKEN, &["--token-file", &tokens])?;
+    let mut scoped_token = node("scoped token", &["--token-file", &tokens])?;
     scoped_token.token = Some(issue_token(binary, &scoped_token.system, &tokens)?);
     Ok(vec![
-        node(PLAIN, &[])?,
+        node("plain", &[])?,
         tls,
-        node(ENCRYPTION, &["--encryption-key-file", &key])?,
+        node("encryption", &["--encryption-key-file", &key])?,
         node(AUDIT_LOG, &["--audit-log", &path("audit.log")])?,
         file_token,
         scoped_token,
@@ -162,7 +140,7 @@ impl Arguments {
             rounds: Vec::new(),
         };
         let mut rows: Vec<_> = contenders.iter().map(row).collect();
-        for round in 0..self.rounds.get() {
+        for round in 0..self.rounds.count.get() {
             let at_rest = |contender: &Contender| contender.system.cpu_time_at_rest();
             let cpu_before = contenders.iter().map(at_rest).collect::<Result<Vec<_>>>()?;
             let tallies = self.run_round(contenders, kind, round)?;
@@ -182,7 +160,7 @@ impl Arguments {
     /// Gives the contenders short turns, and returns the total of each.
     fn run_round(&self, all: &[Contender], kind: Operation, round: usize) -> Result<Vec<Tally>> {
         let mut totals: Vec<_> = all.iter().map(|_| Tally::default()).collect();
-        let turns = Duration::from_secs(self.seconds.get()).div_duration_f64(TURN) as usize;
+        let turns = self.rounds.duration().div_duration_f64(TURN) as usize;
         for turn in round * turns..(round + 1) * turns {
             for at in (0..all.len()).map(|offset| (turn + offset) % all.len()) {
                 let requests = Requests::random(kind, KEYS, turn as u64 + 1);

@@ -1,5 +1,6 @@
 //! A running cluster that is ready to be measured: balanced, and filled with keys.
 
+use std::fs;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -98,6 +99,7 @@ impl System {
             let sample = Sample {
                 per_second: operations as f64 / tally.elapsed.as_secs_f64(),
                 cpu_us: 0.0,
+                commit_thread_us: None,
                 p50_ms: percentile(50),
                 p99_ms: percentile(99),
                 failed: tally.failed,
@@ -137,6 +139,25 @@ impl System {
                 "{self} stays busy without a load"
             );
         }
+    }
+
+    /// Returns the CPU time that the engines' commit threads have used, over all nodes.
+    pub(super) fn commit_thread_time(&self) -> Result<Duration> {
+        let mut times = Vec::new();
+        for node in 0..self.nodes {
+            for thread in fs::read_dir(format!("/proc/{}/task", self.cluster.pid(node)))? {
+                // Other threads may end while the list is read.
+                let status = fs::read_to_string(thread?.path().join("stat")).unwrap_or_default();
+                if let Some((_, fields)) = status.split_once("(ringwood-log) ") {
+                    // The user time and the system time, in ticks of 10 ms.
+                    for ticks in fields.split(' ').skip(11).take(2) {
+                        times.push(Duration::from_millis(10) * ticks.parse::<u32>()?);
+                    }
+                }
+            }
+        }
+        ensure!(!times.is_empty(), "{self} has no commit thread");
+        Ok(times.iter().sum())
     }
 
     /// Creates a namespace, and waits until every node knows it.

@@ -11,7 +11,7 @@ use ringwood_client::{Client, Consistency, Namespace, Routing};
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 
-use super::{Arguments, CONNECTIONS, Contender, KEYS};
+use super::{CONNECTIONS, Contender, KEYS, Rounds};
 use crate::cluster::Program;
 use crate::load::PATIENCE;
 use crate::targets::generator::Tally;
@@ -20,7 +20,7 @@ use crate::targets::system::System;
 
 const NODES: usize = 6;
 
-pub(super) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) -> Result<Vec<Row>> {
+pub(super) fn measure(rounds: &Rounds, binary: &Path, directory: &Path) -> Result<Vec<Row>> {
     let system = &System::start(RINGWOOD, Program::Ringwood, binary, NODES, directory, &[])?;
     system.fill(KEYS)?;
     let runtime = &Builder::new_current_thread().enable_all().build()?;
@@ -41,7 +41,7 @@ pub(super) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
         };
         let clients = [("routed", &routed), ("unrouted", &unrouted)];
         let clients = clients.map(|(routing, one)| (routing, one.clone().with_consistency(level)));
-        rows.extend(arguments.compare(&clients.map(contender))?);
+        rows.extend(rounds.compare(&clients.map(contender))?);
     }
     Ok(rows)
 }

@@ -2,61 +2,54 @@
 
 use std::cell::Cell;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use ringwood_bench_report::cluster::{KVROCKS, RINGWOOD, Row, Sample, VALKEY};
+use ringwood_bench_report::cluster::{KVROCKS, Row, Sample, VALKEY};
 
-use super::{Arguments, CONNECTIONS, Contender, KEYS};
+use super::Arguments;
+use super::requests::VALUE_LEN;
+use super::rounds::Contender;
+use super::system::System;
 use crate::cluster::{Program, free_addresses};
 use crate::load::PATIENCE;
-use crate::targets::requests::VALUE_LEN;
-use crate::targets::system::System;
 use crate::valkey::Valkey;
 
+/// The default of `valkey-benchmark`.
+const CONNECTIONS: usize = 50;
 /// The number of requests from which the rate of a load is estimated before its first round.
 const TRIAL_REQUESTS: u64 = 20_000;
-
-#[derive(clap::Args)]
-pub(super) struct Programs {
-    /// The Valkey server.
-    #[arg(long, default_value = "valkey-server")]
-    valkey: PathBuf,
-    /// The Kvrocks server.
-    #[arg(long, default_value = "kvrocks")]
-    kvrocks: PathBuf,
-    /// Valkey's load generator.
-    #[arg(long, default_value = "valkey-benchmark")]
-    valkey_benchmark: PathBuf,
-}
 
 /// A command of `valkey-benchmark`, and the depth of its pipelines.
 #[derive(Clone, Copy)]
 struct Load(&'static str, usize);
 
-pub(super) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) -> Result<Vec<Row>> {
-    let programs = &arguments.programs;
-    let listener = free_addresses(1)?[0];
-    let flags = ["--resp-listen", &listener.to_string()];
-    let ringwood = System::start(RINGWOOD, Program::Single, binary, 1, directory, &flags)?;
-    let valkey = System::start(VALKEY, Program::Valkey, &programs.valkey, 1, directory, &[])?;
-    let kvrocks = System::start(
-        KVROCKS,
-        Program::Kvrocks,
-        &programs.kvrocks,
-        1,
-        directory,
-        &[],
-    )?;
-    let servers = [
-        (&ringwood, listener),
-        (&valkey, valkey.cluster.address(0)),
-        (&kvrocks, kvrocks.cluster.address(0)),
-    ];
-    for (_, address) in servers {
-        fill(address)?;
+pub(super) fn measure(
+    arguments: &Arguments,
+    builds: &[(String, &Path)],
+    directory: &Path,
+) -> Result<Vec<Row>> {
+    let mut servers = Vec::new();
+    for (name, binary) in builds {
+        let address = free_addresses(1)?[0];
+        let flags = ["--resp-listen", &address.to_string()];
+        let system = System::start(name, Program::Single, binary, 1, directory, &flags)?;
+        servers.push((system, address));
+    }
+    for (name, program, binary) in [
+        (VALKEY, Program::Valkey, Some(&arguments.valkey)),
+        (KVROCKS, Program::Kvrocks, arguments.kvrocks.as_ref()),
+    ] {
+        if let Some(binary) = binary.filter(|_| !arguments.only_ringwood) {
+            let system = System::start(name, program, binary, 1, directory, &[])?;
+            let address = system.cluster.address(0);
+            servers.push((system, address));
+        }
+    }
+    for (_, address) in &servers {
+        fill(*address, arguments.keys)?;
     }
     let mut rows = Vec::new();
     for load in [
@@ -65,17 +58,19 @@ pub(super) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
         Load("set", 16),
         Load("get", 16),
     ] {
-        let contenders = servers.map(|(system, address)| programs.contender(load, system, address));
-        rows.extend(arguments.compare(&contenders)?);
+        let contenders = servers
+            .iter()
+            .map(|(system, at)| arguments.contender(load, system, *at));
+        rows.extend(arguments.rounds.compare(&contenders.collect::<Vec<_>>())?);
     }
     Ok(rows)
 }
 
 /// Stores every key that `valkey-benchmark` can draw, so that no `GET` misses.
-fn fill(server: SocketAddr) -> Result<()> {
+fn fill(server: SocketAddr, keys: u64) -> Result<()> {
     const KEYS_PER_COMMAND: usize = 500;
     let mut connection = Valkey::connect(server, PATIENCE)?;
-    let keys: Vec<_> = (0..KEYS).map(|key| format!("key:{key:012}")).collect();
+    let keys: Vec<_> = (0..keys).map(|key| format!("key:{key:012}")).collect();
     let value = [b'x'; VALUE_LEN];
     for keys in keys.chunks(KEYS_PER_COMMAND) {
         let mut words: Vec<&[u8]> = vec![b"MSET"];
@@ -85,7 +80,7 @@ fn fill(server: SocketAddr) -> Result<()> {
     Ok(())
 }
 
-impl Programs {
+impl Arguments {
     /// `valkey-benchmark` takes a number of requests, so each round uses the rate of the last.
     fn contender<'a>(&'a self, load: Load, system: &'a System, at: SocketAddr) -> Contender<'a> {
         let last_rate = Cell::new(None);
@@ -116,7 +111,7 @@ impl Programs {
             .args(["-h", &server.ip().to_string()])
             .args(["-p", &server.port().to_string()])
             .args(["-c", &CONNECTIONS.to_string(), "-n", &requests.to_string()])
-            .args(["-r", &KEYS.to_string(), "-d", &VALUE_LEN.to_string()])
+            .args(["-r", &self.keys.to_string(), "-d", &VALUE_LEN.to_string()])
             .output()
             .with_context(|| format!("{} does not start", self.valkey_benchmark.display()))?;
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -130,10 +125,9 @@ impl Programs {
         };
         Ok(Sample {
             per_second,
-            cpu_us: 0.0,
             p50_ms,
             p99_ms,
-            failed: 0,
+            ..Sample::default()
         })
     }
 }
