@@ -13,3 +13,10 @@ pub(crate) mod progress;
 pub(crate) mod scheduler;
 pub(crate) mod scrub;
 pub(crate) mod streaming;
+
+pub use progress::{InboundStream, RepairBacklog, StreamTotals};
+pub use scrub::{Scrub, ScrubOutcome, ScrubRequest, ScrubResponse, ScrubSession, ScrubStep};
+pub use streaming::{
+    Fingerprints, PullRequest, PullResponse, PulledChunk, ReplicaStatus, StatusRequest,
+    StatusResponse, StreamEntry, Streaming,
+};

@@ -13,28 +13,28 @@
 //! | Module | Contents |
 //! |---|---|
 //! | `node` | The [`Node`] handle, replica placement, namespace administration, tokens, maintenance |
-//! | `request`, `validate` | The client API, and the checks that all paths share |
+//! | [`request`], `validate` | The client API, and the checks that all paths share |
 //! | `dispatch` | Chooses the standalone or the eventually consistent path for a request |
 //! | `local` | The standalone path, for a node that is the only replica |
-//! | `eventual` | Quorum coordinators, read repair, replica handlers, hinted handoff, shipping to other regions |
+//! | `eventual`, exported as [`replication`] | Quorum coordinators, read repair, replica handlers, hinted handoff, shipping to other regions |
 //! | `strong` | Strong namespaces: binds the driver of their Raft groups to the node |
 //! | [`large`] | Large values: uploads, reads of chunks, and their reclamation |
-//! | `anti_entropy` | Partition streaming, repair, Merkle tree scrub, tombstone GC |
-//! | `cluster` | The control plane: bootstrap, admission, voters, partition moves, health |
+//! | [`anti_entropy`] | Partition streaming, repair, Merkle tree scrub, tombstone GC |
+//! | [`cluster`] | The control plane: bootstrap, admission, voters, partition moves, health |
 //! | `metadata` | The Raft group that commits the topology |
 //! | `storage` | Key layout, versions, seen-clocks, the catalog and the hint store |
 //! | `namespace` | Namespace policies, rate limits and storage quotas |
 //! | `scan`, `cursor` | The ordered merge of partitions, and signed scan cursors |
 //! | `identity` | The node's identity, boot ids and durability watermarks |
-//! | `offline` | Tools for the directory of a stopped node |
+//! | [`offline`] | Tools for the directory of a stopped node |
 
 #[cfg(fuzzing)]
 #[doc(hidden)]
 pub mod fuzz;
 
-mod anti_entropy;
+pub mod anti_entropy;
 mod bootstrap_state;
-mod cluster;
+pub mod cluster;
 mod config;
 mod coverage;
 mod cursor;
@@ -48,9 +48,10 @@ mod local;
 mod metadata;
 mod namespace;
 mod node;
-mod offline;
+pub mod offline;
 mod replica_acks;
-mod request;
+pub mod replication;
+pub mod request;
 mod scan;
 mod storage;
 mod strong;
@@ -64,49 +65,13 @@ pub mod plant {
 
 mod deprecated;
 
-pub use anti_entropy::progress::{InboundStream, RepairBacklog, StreamTotals};
-pub use anti_entropy::scrub::{
-    Scrub, ScrubOutcome, ScrubRequest, ScrubResponse, ScrubSession, ScrubStep,
-};
-pub use anti_entropy::streaming::{
-    Fingerprints, PullRequest, PullResponse, PulledChunk, ReplicaStatus, StatusRequest,
-    StatusResponse, StreamEntry, Streaming,
-};
 pub use bootstrap_state::BootstrapState;
-pub use cluster::{
-    Cluster, ClusterQuotas, CopyCondition, CopyReport, Effect as ClusterEffect, GroupSurvey,
-    HomeChange, HomeObstacle, Input as ClusterInput, JoinRequest, JoinResponse,
-    Message as ClusterMessage, NodeInfo, NodeReport, ProposeRequest, ProposeResponse,
-    ReportRequest, ShardsReport, ShardsRequest, StartupBlocker, StopReason, Usage, VersionReport,
-    VersionRequest,
-};
 pub use config::{ClusterParams, NodeConfig};
 pub use coverage::CoverageProbe;
 pub use cursor::CursorError;
 pub use deprecated::*;
-pub use dispatch::coalesce::{ReadyOp, RoundCoordinator, Turn, WaitingRead};
 pub use dispatch::{Blocking, Execution};
 pub use error::{NodeError, OpenError, Outcome, QuorumError, QuorumFailure};
-pub use eventual::coordinator::{
-    BatchCoordinator, Coordinator, CoverageGap, Effect, IntentTask, KeyCoordinator, KeyLocation,
-    KeyState, PreparedBatch, PreparedKeyOp, PreparedScan, QuorumRead, QuorumScan, QuorumWrite,
-    RangeOutcome, RangeQuery, ScanCoordinator, Tag,
-};
-pub use eventual::handoff::{HintDelivery, HintDeliveryResponse, HintPage, HintedHandoff};
-pub use eventual::intents::{IntentBacklog, Intents};
-pub use eventual::lane::{Lane, LaneInput, LaneIo, LaneRequest, ReplicaCall};
-pub use eventual::replica::stream::{
-    BatchExecution, Delivery, ReplyBatch, RequestBatch, RequestStream, SentBatch, StreamTuning,
-};
-pub use eventual::replica::{
-    CancelReads, Deferred, GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, RangePart,
-    RangeRequest, ReplicaExecution, ReplicaHandler, ReplicaRecord, ReplicaRequest, ReplyEnvelope,
-    RequestTerms, StoreHint, TimedBatch, TimedRequest, WriteGroup,
-};
-pub use eventual::shipping::{
-    LagRequest, RegionShipping, Relay, Served, Shipper, ShipperCall, Shipping, ShippingReport,
-    ShippingRequest, ShippingResponse,
-};
 pub use identity::Identity;
 pub use identity::watermark::DurableWatermark;
 pub use local::PendingWrite;
@@ -124,21 +89,22 @@ pub use node::slow_peers::OpClass;
 pub use node::statistics::NodeStatistics;
 pub use node::tokens::{TokenRegistry, hash_token};
 pub use node::traffic::{HotKey, HotKeysReport, HotKeysRequest, KeyRate, Routed, merge_hot_keys};
-pub use offline::force_new_cluster::{OfflineMember, mark_lost_revisions};
-pub use offline::region_recovery::{RecoveryError, RecoveryPlan};
-pub use offline::reset_clock::{expiry_filters, reset_clock};
-pub use offline::stopped_cluster::{Copies, StoppedCluster, StoppedClusterError};
-pub use offline::time_in_use::TimeInUse;
-pub use offline::user_key::{UserKey, UserKeys};
 pub use replica_acks::ReplicaAcks;
-pub use request::limits::KEY_LEN_MAX;
-pub use request::{
-    BatchItem, Consistency, KeyReply, NamespacePage, Page, PageEntry, Put, Reply, Request, Scan,
-    Ttl,
-};
 pub use ringwood_lsm::Durability;
 pub use ringwood_types::{PartitionCount, Routing};
 pub use storage::catalog::DEFAULT_NAMESPACE;
 pub use storage::hint_store::HintBacklog;
 pub use storage::{Draft, Entry, MajorityTime, PartitionKey, PurgeProgress, StableClocks};
 pub use strong::{Strong, StrongReceiver};
+
+// Released code imports the contents of the public modules from the root.
+#[doc(hidden)]
+pub use cluster::{
+    Cluster, ClusterQuotas, CopyCondition, CopyReport, Effect as ClusterEffect, GroupSurvey,
+    HomeChange, HomeObstacle, Input as ClusterInput, JoinRequest, JoinResponse,
+    Message as ClusterMessage, NodeInfo, NodeReport, ProposeRequest, ProposeResponse,
+    ReportRequest, ShardsReport, ShardsRequest, StartupBlocker, StopReason, Usage, VersionReport,
+    VersionRequest,
+};
+#[doc(hidden)]
+pub use {anti_entropy::*, offline::*, replication::*, request::*};

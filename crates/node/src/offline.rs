@@ -7,3 +7,10 @@ pub(crate) mod reset_clock;
 pub(crate) mod stopped_cluster;
 pub(crate) mod time_in_use;
 pub(crate) mod user_key;
+
+pub use force_new_cluster::{OfflineMember, mark_lost_revisions};
+pub use region_recovery::{RecoveryError, RecoveryPlan};
+pub use reset_clock::{expiry_filters, reset_clock};
+pub use stopped_cluster::{Copies, StoppedCluster, StoppedClusterError};
+pub use time_in_use::TimeInUse;
+pub use user_key::{UserKey, UserKeys};

@@ -23,6 +23,7 @@ use crate::namespace::Namespace;
 use crate::replica_acks::ReplicaAcks;
 use crate::storage::{Entry, Written};
 
+pub use limits::KEY_LEN_MAX;
 pub use page_entry::PageEntry;
 
 /// A client request, executed by [`Node::execute`](crate::Node::execute).
