@@ -4,9 +4,9 @@
 //! retries. It uses the servers of `--url` in order, and fails over where that is safe. A command
 //! that waits for a server does so through its own `--give-up-after`.
 //!
-//! JSON output repeats the server's response, so administration, scans and batches use the SDK's raw
-//! requests with the types of `ringwood_api`. `reply` keeps the received JSON, `scan` and `batch`
-//! build those requests, and `error` gives each error its exit code and help text.
+//! JSON output repeats the server's response, so the commands use the types of `ringwood_api`:
+//! through [`Admin`] for administration, and through raw requests in `scan` and `batch`. `reply`
+//! prepares entries for output, and `error` gives each error its exit code and help text.
 
 mod batch;
 mod error;
@@ -19,17 +19,17 @@ use std::time::Duration;
 use std::{fmt, thread};
 
 use clap::ValueEnum;
-use ringwood_api::json::NamespaceReply;
 use ringwood_client::admin::Limits;
 use ringwood_client::blocking::Wait;
+use ringwood_client::unstable_admin::Admin;
 use ringwood_client::{Consistency, Method, Namespace, Routing};
 use ringwood_node::DEFAULT_NAMESPACE;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub(crate) use batch::{batch_capacity, len_in_batch};
 pub(crate) use error::{ErrorExt, missing_key};
-pub(crate) use reply::{Reply, keep_stored_fields, split_siblings};
+pub(crate) use reply::{keep_stored_fields, split_siblings};
+pub(crate) use ringwood_client::unstable_admin::{Call, Reply};
 pub(crate) use ringwood_client::{Error as ClientError, Result};
 pub(crate) use scan::Range;
 
@@ -173,17 +173,17 @@ impl Client {
         })
     }
 
-    /// Sends a `GET` request to all servers at once, so that a frozen one delays no other. The
+    /// Sends a request to all servers at once, so that a frozen one delays no other. The
     /// responses arrive with the client of their server.
     pub(crate) fn get_from_each<T: DeserializeOwned + Send + 'static>(
         &self,
-        path: &'static str,
+        call: fn(Admin<'_>) -> Call<T>,
     ) -> Receiver<(Self, Result<T>)> {
         let (sender, responses) = mpsc::channel();
         for server in self.each() {
             let sender = sender.clone();
             thread::spawn(move || {
-                let response = server.get_json(path);
+                let response = call(server.admin()).wait();
                 // The caller may not need further responses.
                 let _ = sender.send((server, response));
             });
@@ -232,46 +232,19 @@ impl Client {
 
     /// Returns whether the selected namespace is strong.
     pub(crate) fn is_strong(&self) -> Result<bool> {
-        let namespace: NamespaceReply = self.get_json(&namespace_path(self.namespace()))?;
+        let namespace = self.admin().namespace(self.namespace()).wait()?;
         Ok(namespace.policy.mode == "strong")
     }
 
-    /// Sends a `GET` request and decodes the JSON response.
-    pub(crate) fn get_json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        self.fetch_json(path).wait()
-    }
-
-    /// The asynchronous form of [`Self::get_json`].
-    pub(crate) async fn fetch_json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        self.sdk.request(Method::Get, path).await?.json()
+    /// Returns the SDK's administrative calls.
+    pub(crate) const fn admin(&self) -> Admin<'_> {
+        Admin(&self.sdk)
     }
 
     /// Sends a `GET` request and returns the response as text.
     pub(crate) async fn get_text(&self, path: &str) -> Result<String> {
         let response = self.sdk.request(Method::Get, path).text().await?;
         Ok(String::from_utf8_lossy(response.body()).into_owned())
-    }
-
-    /// Sends a JSON body with `POST` and decodes the JSON response. The required fields of `T` are
-    /// the evidence that Ringwood made the change, so `T` must have some.
-    pub(crate) fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T> {
-        let request = self.sdk.request(Method::Post, path);
-        request.json(body).wait()?.json()
-    }
-
-    /// Like [`Self::post`], with `PUT`.
-    pub(crate) fn put_json<T: DeserializeOwned>(
-        &self,
-        path: &str,
-        body: &impl Serialize,
-    ) -> Result<T> {
-        let request = self.sdk.request(Method::Put, path);
-        request.json(body).wait()?.json()
-    }
-
-    /// Like [`Self::post`], with `DELETE` and without a body.
-    pub(crate) fn delete_json<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        self.sdk.request(Method::Delete, path).wait()?.json()
     }
 }
 
@@ -281,12 +254,6 @@ pub(crate) fn url_like(other: &str, address: &str) -> String {
         true => format!("https://{address}"),
         false => address.to_owned(),
     }
-}
-
-/// Returns the path that describes a namespace.
-pub(crate) fn namespace_path(name: &str) -> String {
-    let name = percent_encoding::utf8_percent_encode(name, percent_encoding::NON_ALPHANUMERIC);
-    format!("/v1/namespaces/{name}")
 }
 
 // The options contain the token.

@@ -68,6 +68,8 @@ mod scope;
 mod tests;
 mod time;
 mod transport;
+#[cfg(feature = "unstable-admin")]
+pub mod unstable_admin;
 
 pub use bytes::Bytes;
 // `Code` is non-exhaustive, and `Outcome` is complete by its definition.

@@ -6,8 +6,6 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use ringwood_api::json::RingReply;
-
 use super::{CONNECT_TIMEOUT, Client, Options};
 use crate::outcome::UsageError;
 
@@ -30,7 +28,7 @@ impl Client {
 
     /// Returns the region of each server that responds in time.
     fn regions(&self) -> Vec<Option<String>> {
-        let responses = self.get_from_each::<RingReply>("/v1/cluster/ring");
+        let responses = self.get_from_each(|admin| admin.ring());
         let (mut regions, mut until) = (HashMap::new(), Instant::now() + CONNECT_TIMEOUT);
         while let Ok((server, ring)) = responses.recv_timeout(until - Instant::now()) {
             if let Ok(ring) = ring {

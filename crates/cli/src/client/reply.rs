@@ -1,41 +1,6 @@
 //! Prepares the server's JSON responses for output.
 
-use std::ops::Deref;
-
 use ringwood_api::json::EntryReply;
-use serde::de::{DeserializeOwned, Error as _};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-/// A response that dereferences to its typed body and serializes as the JSON that was received.
-///
-/// JSON output therefore includes the fields of a newer server that `T` does not have.
-#[derive(Debug)]
-pub(crate) struct Reply<T> {
-    body: T,
-    pub(crate) json: serde_json::Value,
-}
-
-impl<T> Deref for Reply<T> {
-    type Target = T;
-
-    fn deref(&self) -> &T {
-        &self.body
-    }
-}
-
-impl<'de, T: DeserializeOwned> Deserialize<'de> for Reply<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let json = serde_json::Value::deserialize(deserializer)?;
-        let body = T::deserialize(&json).map_err(D::Error::custom)?;
-        Ok(Self { body, json })
-    }
-}
-
-impl<T> Serialize for Reply<T> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.json.serialize(serializer)
-    }
-}
 
 /// Returns one entry for each sibling, or the entry itself if it has no siblings.
 pub(crate) fn split_siblings(mut entry: EntryReply) -> Vec<EntryReply> {
@@ -67,6 +32,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::client::Reply;
 
     #[test]
     fn items_hold_any_bytes() {

@@ -7,8 +7,8 @@ use ringwood_client::Method;
 use ringwood_client::blocking::Wait;
 use serde::Deserialize;
 
-use super::reply::{Reply, keep_stored_fields};
-use super::{Client, Result};
+use super::reply::keep_stored_fields;
+use super::{Client, Reply, Result};
 
 /// Page size for listing namespaces.
 const NAMESPACES_PAGE: usize = 1000;
@@ -86,14 +86,14 @@ impl Client {
         }
         let mut all = Vec::new();
         let limit = NAMESPACES_PAGE.min(self.limits()?.page_items);
-        let mut path = format!("/v1/namespaces?limit={limit}");
+        let mut call = self.admin().namespaces(limit);
         loop {
-            let page: List = self.get_json(&path)?;
+            let page: List = call.decode_as().wait()?;
             all.extend(page.namespaces);
             let Some(cursor) = page.cursor.filter(|_| all.len() < wanted) else {
                 return Ok(all);
             };
-            path = format!("/v1/namespaces?limit={limit}&cursor={cursor}");
+            call = self.admin().namespaces_at(&cursor, limit);
         }
     }
 }

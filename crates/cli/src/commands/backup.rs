@@ -16,11 +16,9 @@ mod schedule;
 
 use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use ringwood_api::json::{BackupBody, BackupList, JobReply, PruneBody, VerifyBackupBody};
-use serde_json::json;
+use ringwood_api::json::{BackupBody, PruneBody, VerifyBackupBody};
 
-use crate::client::{Client, Reply};
+use crate::client::Client;
 use crate::config::target::Target;
 use crate::config::units::Seconds;
 use crate::outcome::Outcome;
@@ -143,7 +141,7 @@ impl Create {
             full: self.full,
             rate: self.throttle.bytes_per_second(),
         };
-        job::run(client, "/v1/backups", &body, self.detach, format)
+        job::run(client, client.admin().back_up(&body), self.detach, format)
     }
 }
 
@@ -154,7 +152,8 @@ impl Verify {
             id: self.id,
             rate: self.throttle.bytes_per_second(),
         };
-        job::run(client, "/v1/backups/verify", &body, self.detach, format)
+        let start = client.admin().verify_backup(&body);
+        job::run(client, start, self.detach, format)
     }
 }
 
@@ -166,15 +165,12 @@ impl Prune {
             keep_within: self.keep_within.map(|Seconds(seconds)| seconds),
             ids: self.ids,
         };
-        job::run(client, "/v1/backups/prune", &body, self.detach, format)
+        job::run(client, client.admin().prune(&body), self.detach, format)
     }
 }
 
 fn list(client: &Client, url: &str, format: Format) -> Result<()> {
-    let url = utf8_percent_encode(url, NON_ALPHANUMERIC);
-    let list: Reply<BackupList> = client
-        .get_json(&format!("/v1/backups?url={url}"))
-        .map_err(job::explain)?;
+    let list = job::send(client.admin().backups(url))?;
     if list.backups.is_empty() && format == Format::Table {
         output::note(format, "the target holds no backups");
         return Ok(());
@@ -203,9 +199,7 @@ fn status(client: &Client, wait: bool, format: Format) -> Result<()> {
 }
 
 fn cancel(client: &Client, format: Format) -> Result<()> {
-    let job: Reply<JobReply> = client
-        .post("/v1/backups/cancel", &json!({}))
-        .map_err(job::explain)?;
+    let job = job::send(client.admin().cancel_job())?;
     let text = format!("{}. {}", describe::job(&job), describe::consequence(&job));
     job::print(format, &job, &text)
 }

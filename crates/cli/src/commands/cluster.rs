@@ -16,16 +16,11 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, ensure};
 use clap::{Args, Subcommand};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use ringwood_api::json::{
-    ChangeReply, ClusterReply, NodeBody, NodeReply, NodeRow, NodesReply, PlanReply, RepairReply,
-    ReplaceBody, ShardsReply, WhereReply,
-};
-use serde::Serialize;
-use serde_json::json;
+use ringwood_api::json::{ChangeReply, ClusterReply, NodeBody, NodeRow, NodesReply, ReplaceBody};
+use ringwood_client::blocking::Wait as _;
 
 use super::status::Status;
-use crate::client::{Client, Reply};
+use crate::client::{Call, Client};
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::confirm;
 use crate::ui::output::{self, Format};
@@ -131,46 +126,48 @@ pub(crate) struct Departure {
 impl Cluster {
     /// Runs the subcommand.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let change = |action, wait| Change {
-            action,
+        let change = |call, wait| Change {
+            call,
             wait,
             departing: None,
         };
-        let empty = json!({});
+        let admin = client.admin();
         match self {
             Self::Status(status) => return status.run(client, format),
             Self::Nodes => {
-                let nodes: Reply<NodesReply> = client.get_json("/v1/cluster/nodes")?;
+                let nodes = client.admin().nodes().with_json().wait()?;
                 output::show(format, &nodes, |reply| rows::nodes(&reply.nodes))?;
             }
             Self::Regions => regions::list(client, format)?,
             Self::Region(region) => return region.run(client, format),
             Self::Shards => {
-                let shards: Reply<ShardsReply> = client.get_json("/v1/cluster/shards")?;
+                let shards = client.admin().shards().with_json().wait()?;
                 output::show(format, &shards, |reply| rows::shards(&reply.shards))?;
             }
             Self::Plan => plan(client, format)?,
-            Self::Apply(Wait { wait }) => change("apply", wait).run(client, &empty, format)?,
+            Self::Apply(Wait { wait }) => change(admin.apply(), wait).run(client, format)?,
             Self::Rebalance(Wait { wait }) => {
-                change("rebalance", wait).run(client, &empty, format)?
+                change(admin.rebalance(), wait).run(client, format)?
             }
-            Self::Cancel(Wait { wait }) => change("cancel", wait).run(client, &empty, format)?,
+            Self::Cancel(Wait { wait }) => {
+                change(admin.cancel_moves(), wait).run(client, format)?
+            }
             Self::Leave(Departure { node, fewer, wait }) => {
-                let change = change("leave", wait.wait).departing(&node);
-                change.run(client, &NodeBody { node, fewer }, format)?;
+                let body = NodeBody { node, fewer };
+                let change = change(admin.leave(&body), wait.wait).departing(&body.node);
+                change.run(client, format)?;
             }
-            Self::Stay { node } => {
-                change("stay", false).run(client, &json!({ "node": node }), format)?;
-            }
+            Self::Stay { node } => change(admin.stay(&node), false).run(client, format)?,
             Self::Remove(Departure { node, fewer, wait }) => {
-                change("remove", wait.wait).run(client, &NodeBody { node, fewer }, format)?;
+                change(admin.remove(&NodeBody { node, fewer }), wait.wait).run(client, format)?;
             }
             Self::Replace { old, new, wait } => {
-                let change = change("replace", wait.wait).departing(&old);
-                change.run(client, &ReplaceBody { old, new }, format)?;
+                let body = ReplaceBody { old, new };
+                let change = change(admin.replace(&body), wait.wait).departing(&body.old);
+                change.run(client, format)?;
             }
             Self::AcceptLoss { yes, wait } => {
-                let cluster: ClusterReply = client.get_json("/v1/cluster")?;
+                let cluster = client.admin().cluster().wait()?;
                 if cluster.partitions_stuck + cluster.shards.stuck == 0 {
                     output::error(format, &anyhow!(NOTHING_STUCK));
                     return Ok(Outcome::Precondition);
@@ -180,12 +177,12 @@ impl Cluster {
                     return Ok(Outcome::Error);
                 }
                 if cluster.shards.stuck > 0 {
-                    let listed: ShardsReply = client.get_json("/v1/cluster/shards")?;
+                    let listed = client.admin().shards().wait()?;
                     if let Some(warning) = rows::lost_shards(&listed.shards) {
                         output::warn(format, &warning);
                     }
                 }
-                change("accept-loss", wait.wait).run(client, &empty, format)?;
+                change(admin.accept_loss(), wait.wait).run(client, format)?;
             }
             Self::Repair => repair(client, format)?,
             Self::Where { key } => locate(client, &key, format)?,
@@ -197,7 +194,7 @@ impl Cluster {
 }
 
 fn plan(client: &Client, format: Format) -> Result<()> {
-    let plan: Reply<PlanReply> = client.post("/v1/cluster/plan", &json!({}))?;
+    let plan = client.admin().plan().with_json().wait()?;
     output::show(format, &plan, |plan| rows::plan(plan))?;
     for line in rows::about_plan(&plan) {
         output::info(format, line);
@@ -206,7 +203,7 @@ fn plan(client: &Client, format: Format) -> Result<()> {
 }
 
 fn repair(client: &Client, format: Format) -> Result<()> {
-    let reply: Reply<RepairReply> = client.post("/v1/cluster/repair", &json!({}))?;
+    let reply = client.admin().repair().with_json().wait()?;
     if format == Format::Json {
         output::json(&mut io::stdout(), &reply)?;
     }
@@ -219,10 +216,8 @@ fn repair(client: &Client, format: Format) -> Result<()> {
 }
 
 fn locate(client: &Client, key: &str, format: Format) -> Result<()> {
-    let key = utf8_percent_encode(key, NON_ALPHANUMERIC);
-    let namespace = utf8_percent_encode(client.namespace(), NON_ALPHANUMERIC);
-    let path = format!("/v1/cluster/where?key={key}&namespace={namespace}&versions=true");
-    let found: Reply<WhereReply> = client.get_json(&path)?;
+    let call = client.admin().locate(client.namespace(), key);
+    let found = call.with_json().wait()?;
     Ok(output::show(format, &found, |found| rows::holders(found))?)
 }
 
@@ -243,8 +238,7 @@ fn confirm_loss(cluster: &ClusterReply) -> Result<bool> {
 
 /// A request to change the topology.
 struct Change {
-    /// The last segment of the route.
-    action: &'static str,
+    call: Call<ChangeReply>,
     wait: bool,
     /// A node that must have left before the wait ends.
     departing: Option<String>,
@@ -257,12 +251,11 @@ impl Change {
     }
 
     /// Sends the request, waits for the change if asked to, and prints the result.
-    fn run(self, client: &Client, body: &impl Serialize, format: Format) -> Result<()> {
+    fn run(self, client: &Client, format: Format) -> Result<()> {
         if let Some(node) = &self.departing {
             ensure_not_connected_node(client, node)?;
         }
-        let path = format!("/v1/cluster/{}", self.action);
-        let mut reply: Reply<ChangeReply> = client.post(&path, body)?;
+        let mut reply = self.call.with_json().wait()?;
         let mut moves = reply.moves;
         while self.wait && moves > 0 {
             output::note(format, format_args!("{} to move", rows::partitions(moves)));
@@ -293,8 +286,8 @@ impl Change {
 /// Fails if the only configured server is the departing node. That node stops once it has left, so
 /// it could never report completion.
 fn ensure_not_connected_node(client: &Client, name: &str) -> Result<()> {
-    let connected: NodeReply = client.get_json("/v1/cluster/nodes/self")?;
-    let NodesReply { nodes } = client.get_json("/v1/cluster/nodes")?;
+    let connected = client.admin().node().wait()?;
+    let NodesReply { nodes } = client.admin().nodes().wait()?;
     let departing = nodes.iter().find(|node| is_named(node, name));
     if client.bases().len() > 1 || departing.is_none_or(|node| node.id != connected.node) {
         return Ok(());
@@ -319,7 +312,7 @@ fn ensure_not_connected_node(client: &Client, name: &str) -> Result<()> {
 fn wait_until_gone(client: &Client, name: &str, format: Format) -> Result<()> {
     let mut last_reported = "";
     loop {
-        let NodesReply { nodes } = client.get_json("/v1/cluster/nodes")?;
+        let NodesReply { nodes } = client.admin().nodes().wait()?;
         let is_up = |node: &NodeRow| matches!(&*node.state, "healthy" | "suspicious");
         let Some(node) = nodes
             .iter()
@@ -345,7 +338,7 @@ fn wait_until_gone(client: &Client, name: &str, format: Format) -> Result<()> {
 fn wait_for_progress(client: &Client, moves: usize) -> Result<usize> {
     loop {
         thread::sleep(POLL_INTERVAL);
-        let cluster: ClusterReply = client.get_json("/v1/cluster")?;
+        let cluster = client.admin().cluster().wait()?;
         if cluster.moves != moves {
             return Ok(cluster.moves);
         }

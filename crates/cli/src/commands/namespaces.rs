@@ -6,11 +6,12 @@ use std::str::FromStr;
 
 use anyhow::Result;
 use clap::{Args, Subcommand, ValueEnum};
-use ringwood_api::json::{DropReply, HomeBody, HomeReply, NamespaceReply, PolicyChange};
+use ringwood_api::json::{HomeBody, NamespaceReply, PolicyChange};
+use ringwood_client::blocking::Wait as _;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::client::{Client, Level, Reply, namespace_path};
+use crate::client::{Client, Level, Reply};
 use crate::config::units::{Bytes, Rate, Seconds, Span};
 use crate::outcome::Outcome;
 use crate::ui::confirm;
@@ -247,11 +248,12 @@ impl Namespace {
                 if let Some(home) = new.home {
                     body["home"] = json!(home);
                 }
-                report(&client.post("/v1/namespaces", &body)?, "created", format)?;
+                let call = client.admin().create_namespace(&body);
+                report(&call.with_json().wait()?, "created", format)?;
             }
             Self::Set(Named { name, policy }) => {
-                let now = client.put_json(&namespace_path(&name), &policy.change())?;
-                report(&now, "changed", format)?;
+                let call = client.admin().alter_namespace(&name, &policy.change());
+                report(&call.with_json().wait()?, "changed", format)?;
             }
             Self::Home(home) => return home.run(client, format),
             Self::Drop { name, yes } => {
@@ -263,7 +265,7 @@ impl Namespace {
                     output::info(format, "nothing was dropped");
                     return Ok(Outcome::Error);
                 }
-                client.delete_json::<DropReply>(&namespace_path(&name))?;
+                client.admin().drop_namespace(&name).wait()?;
                 match format {
                     Format::Json => {
                         let dropped = json!({ "name": name, "status": "dropped" });
@@ -299,12 +301,11 @@ impl NewHome {
             output::info(format, "nothing was changed");
             return Ok(Outcome::Error);
         }
-        let path = format!("{}/home", namespace_path(&name));
         let body = HomeBody {
             region,
             accept_loss,
         };
-        let reply: Reply<HomeReply> = client.post(&path, &body)?;
+        let reply = client.admin().set_home(&name, &body).with_json().wait()?;
         let loss = match &reply.forced_shards[..] {
             // An earlier failover may have lost writes, even one whose response never arrived.
             [] => ", and this command has lost no write",

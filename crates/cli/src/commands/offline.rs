@@ -16,13 +16,14 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use indicatif::{ProgressBar, ProgressStyle};
-use ringwood_api::json::{CheckpointReply, EntryReply, KeyText, NodeReply, VerifyReply};
+use ringwood_api::json::{EntryReply, KeyText, NodeReply};
+use ringwood_client::blocking::Wait as _;
 use ringwood_lsm::{Db, Error, KeyRange, Loss, Options, RepairReport};
 use ringwood_node::{OfflineMember, OpenError, UserKey, UserKeys};
 use ringwood_service::admin::verify_reply;
 use serde_json::{Value, json};
 
-use crate::client::{Client, Reply};
+use crate::client::Client;
 use crate::config::encryption::KeyOption;
 use crate::config::paths;
 use crate::config::target::Target;
@@ -156,7 +157,7 @@ fn server_of(data_dir: &Path, target: &Target) -> Result<Client> {
     let used = format!("{} is in use by another process", data_dir.display());
     let mut others = Vec::new();
     let mut unreachable = None;
-    for (client, node) in target.client()?.get_from_each("/v1/cluster/nodes/self") {
+    for (client, node) in target.client()?.get_from_each(|admin| admin.node()) {
         let node: NodeReply = match node {
             Ok(node) => node,
             Err(error) => {
@@ -195,9 +196,8 @@ impl Verify {
         let report = match ringwood_lsm::verify(&options) {
             Ok(report) => serde_json::to_value(verify_reply(&report))?,
             Err(Error::Locked { .. }) => {
-                server_of(&self.data_dir, target)?
-                    .post::<Reply<VerifyReply>>("/v1/cluster/nodes/self/verify", &json!({}))?
-                    .json
+                let server = server_of(&self.data_dir, target)?;
+                server.admin().verify().with_json().wait()?.json
             }
             Err(error) => {
                 return Err(error)
@@ -609,17 +609,17 @@ fn request_checkpoint(server: &Client, target: &Target, to: &Path) -> Result<()>
                 if let Ok(NodeReply {
                     checkpoint: Some(state),
                     ..
-                }) = watcher.get_json("/v1/cluster/nodes/self")
+                }) = watcher.admin().node().wait()
                 {
                     show_progress(&shown, state.bytes_done, state.bytes);
                 }
             }
             shown.finish_and_clear();
         });
-        let made = server.post("/v1/cluster/nodes/self/checkpoint", &json!({ "to": to }));
+        let made = server.admin().checkpoint(to).wait();
         done.store(true, Ordering::Release);
         watched.thread().unpark();
-        let _: CheckpointReply = made?;
+        made?;
         Ok(())
     })
 }

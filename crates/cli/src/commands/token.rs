@@ -6,11 +6,8 @@ use std::str::FromStr;
 use anyhow::{Result, anyhow};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use ringwood_api::json::{
-    self, IdentityKind, NewTokenReply, RevokeTokenReply, SECRET_PREFIX, TokenBody, TokenRow,
-    WhoAmIReply,
-};
+use ringwood_api::json::{self, IdentityKind, NewTokenReply, SECRET_PREFIX, TokenBody, TokenRow};
+use ringwood_client::blocking::Wait as _;
 use serde::{Deserialize, Serialize};
 
 use crate::client::{Client, Reply};
@@ -130,7 +127,7 @@ impl Create {
             prefix: self.prefix,
             expires_in: self.expires.map(|lifetime| lifetime.seconds),
         };
-        let created: Reply<NewTokenReply> = client.post("/v1/tokens", &body)?;
+        let created = client.admin().create_token(&body).with_json().wait()?;
         let printed = match format {
             Format::Json => output::json(&mut io::stdout(), &created),
             Format::Table => {
@@ -170,7 +167,7 @@ impl From<Role> for json::Role {
 impl WhoAmI {
     /// Runs the command.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let me: Reply<WhoAmIReply> = client.get_json("/v1/whoami")?;
+        let me = client.admin().whoami().with_json().wait()?;
         output::show(format, &me, |me| {
             let source = match me.kind {
                 IdentityKind::Anonymous => "none; this node accepts every client",
@@ -218,7 +215,7 @@ fn confirm_creation(created: &NewTokenReply, format: Format) {
 }
 
 fn list(client: &Client, namespace: Option<&str>, format: Format) -> Result<()> {
-    let mut list: List = client.get_json("/v1/tokens")?;
+    let mut list: List = client.admin().tokens().decode_as().wait()?;
     (list.tokens).retain(|one| namespace.is_none() || one.namespace.as_deref() == namespace);
     if list.tokens.is_empty() && format == Format::Table {
         output::note(format, "there are no issued tokens");
@@ -242,8 +239,7 @@ fn revoke(client: &Client, name: &str, format: Format) -> Result<()> {
         let help = "`ringwood whoami --token-file FILE` shows the name of the token in FILE";
         return Err(error.with_help(help).into());
     }
-    let path = format!("/v1/tokens/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
-    let revoked: Reply<RevokeTokenReply> = client.delete_json(&path)?;
+    let revoked = client.admin().revoke_token(name).with_json().wait()?;
     match format {
         Format::Json => output::json(&mut io::stdout(), &revoked)?,
         Format::Table => output::note(format, format_args!("revoked token {name}")),

@@ -9,12 +9,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use ringwood_api::error::Code;
-use ringwood_api::json::{BackupStatus, JobReply, NodeReply};
+use ringwood_api::json::{BackupStatus, JobReply};
+use ringwood_client::blocking::Wait as _;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::describe;
 use super::progress::Progress;
-use crate::client::{Client, ClientError, ErrorExt, Reply};
+use crate::client::{Call, Client, ClientError, ErrorExt, Reply};
 use crate::config::units::ByteRate;
 use crate::interrupt::Interrupts;
 use crate::ui::output::{self, Format};
@@ -27,7 +29,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long polling continues while no server reports the job. It covers a restart.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
-const STATUS_PATH: &str = "/v1/backups/status";
 const HOW_TO_FOLLOW: &str =
     "Follow it with `ringwood backup status --wait`, or stop it with `ringwood backup cancel`";
 
@@ -89,11 +90,10 @@ pub(super) fn with_patience(client: &Client) -> Client {
     client.with_timeout(START_TIMEOUT)
 }
 
-/// Starts a job with a `POST` request, follows it unless `detach` is set, and prints the result.
+/// Starts a job, follows it unless `detach` is set, and prints the result.
 pub(super) fn run(
     client: &Client,
-    path: &str,
-    body: &impl Serialize,
+    start: Call<JobReply>,
     Detach { detach }: Detach,
     format: Format,
 ) -> Result<()> {
@@ -101,7 +101,7 @@ pub(super) fn run(
         true => explain(error),
         false => explain(error).context("the job may have started (see `ringwood backup status`)"),
     };
-    let started: Reply<JobReply> = client.post(path, body).map_err(not_started)?;
+    let started = start.with_json().wait().map_err(not_started)?;
     warn_if_plain(client, &started, format);
     if detach {
         let text = format!("{} has started. {HOW_TO_FOLLOW}.", describe::name(&started));
@@ -118,7 +118,7 @@ pub(super) fn run(
 
 /// Warns if `job` writes a plain backup although the server is encrypted.
 pub(super) fn warn_if_plain(client: &Client, job: &JobReply, format: Format) {
-    let node = || client.get_json::<NodeReply>("/v1/cluster/nodes/self");
+    let node = || client.admin().node().wait();
     if describe::wrote_plain_backup(job) && node().is_ok_and(|node| node.encryption.is_some()) {
         warn_of_plain_backup(format);
     }
@@ -132,7 +132,12 @@ pub(super) fn warn_of_plain_backup(format: Format) {
 
 /// Fetches the jobs and the schedule.
 pub(super) fn status(client: &Client) -> Result<Status> {
-    client.get_json(STATUS_PATH).map_err(explain)
+    send(client.admin().backup_status())
+}
+
+/// Sends a request about backups, and explains its error.
+pub(super) fn send<T: DeserializeOwned + 'static>(call: Call<T>) -> Result<Reply<T>> {
+    call.with_json().wait().map_err(explain)
 }
 
 /// Displays the progress of a job until it has ended.
@@ -147,7 +152,7 @@ pub(super) fn follow(client: &Client, job: &JobReply, format: Format) -> Result<
     let mut progress = Progress::new(format);
     let mut last_seen = Instant::now();
     loop {
-        let missing = match client.get_json::<Status>(STATUS_PATH) {
+        let missing = match client.admin().backup_status().with_json().wait() {
             Ok(status) => match status.jobs.iter().position(is_job) {
                 Some(index) if !describe::is_running(&status.jobs[index]) => {
                     return Ok(Ended { status, index });
@@ -182,7 +187,7 @@ fn lost_track(error: anyhow::Error, name: &str) -> anyhow::Error {
 }
 
 /// Adds the meaning that the failure of a request has for a backup command.
-pub(super) fn explain(error: ClientError) -> anyhow::Error {
+fn explain(error: ClientError) -> anyhow::Error {
     if error.is(Code::RouteNotFound) {
         return anyhow!("this server's version has no cluster backup; upgrade all nodes first");
     }

@@ -3,16 +3,14 @@
 use anyhow::Result;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use ringwood_api::json::{JobReply, RestoreBody};
+use ringwood_api::json::RestoreBody;
 
 use super::describe;
 use super::job::{self, Detach, Throttle};
-use crate::client::{Client, Reply};
+use crate::client::Client;
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::confirm;
 use crate::ui::output::{self, Format};
-
-const PATH: &str = "/v1/backups/restore";
 
 /// Restore a backup into the running cluster.
 ///
@@ -85,15 +83,16 @@ impl Restore {
             rate: self.throttle.bytes_per_second(),
         };
         let client = job::with_patience(client);
+        let call = client.admin().restore(&body);
         if self.abandon {
-            let ended: Reply<JobReply> = client.post(PATH, &body).map_err(job::explain)?;
+            let ended = job::send(call)?;
             job::print(
                 format,
                 &ended,
                 &format!("{} was abandoned", describe::name(&ended)),
             )?;
         } else {
-            job::run(&client, PATH, &body, self.detach, format)?;
+            job::run(&client, call, self.detach, format)?;
         }
         Ok(Outcome::Done)
     }

@@ -10,8 +10,6 @@ use crate::client::Client;
 use crate::config::units::Seconds;
 use crate::ui::output::{self, Format};
 
-const PATH: &str = "/v1/backups/schedule";
-
 /// Set, show or remove the schedule of regular backups.
 ///
 /// The cluster stores one schedule, and a new one replaces it. The first backup starts at once, and
@@ -46,7 +44,7 @@ impl Schedule {
         let show = |status: &Status| output::show(format, status, |status| rows::schedule(status));
         let (Some(url), Some(Seconds(every))) = (self.target, self.every) else {
             let status = match self.off {
-                true => client.delete_json(PATH).map_err(job::explain)?,
+                true => job::send(client.admin().unschedule())?,
                 false => job::status(client)?,
             };
             return Ok(show(&status)?);
@@ -57,7 +55,7 @@ impl Schedule {
             keep: self.keep,
             rate: self.throttle.bytes_per_second(),
         };
-        let status: Status = client.put_json(PATH, &body).map_err(job::explain)?;
+        let status = job::send(client.admin().schedule(&body))?;
         // If another job is running, the first backup waits for it, and there is nothing to follow.
         let first = status.jobs.first();
         let first = first.filter(|job| job.scheduled && describe::is_running(job));

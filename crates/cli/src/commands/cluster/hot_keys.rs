@@ -3,9 +3,10 @@
 use anyhow::{Result, bail};
 use clap::Args;
 use ringwood_api::error::Code;
-use ringwood_api::json::{HotKeyRow, HotKeysReply, base64_decode};
+use ringwood_api::json::{HotKeyRow, base64_decode};
+use ringwood_client::blocking::Wait as _;
 
-use crate::client::{Client, Reply};
+use crate::client::Client;
 use crate::ui::human;
 use crate::ui::output::{self, Format};
 
@@ -22,8 +23,8 @@ pub(crate) struct HotKeys {
 
 impl HotKeys {
     pub(super) fn run(self, client: &Client, format: Format) -> Result<()> {
-        let path = format!("/v1/cluster/hot-keys?limit={}", self.limit);
-        let reply: Reply<HotKeysReply> = match client.get_json(&path) {
+        let call = client.admin().hot_keys(self.limit.into());
+        let reply = match call.with_json().wait() {
             Err(error) if error.is(Code::RouteNotFound) => bail!(
                 "{} does not track hot keys; connect to a node that runs Ringwood 0.5.0 or later",
                 client.base()

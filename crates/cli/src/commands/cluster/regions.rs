@@ -5,19 +5,14 @@ use std::{io, thread};
 
 use anyhow::{Context, Result, ensure};
 use clap::Subcommand;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use ringwood_api::json::{
-    ChangeReply, ClusterReply, NodesReply, RegionRow, RegionsReply, SettingsBody, SettingsReply,
-};
-use serde_json::json;
+use ringwood_api::json::{NodesReply, RegionRow, RegionsReply, SettingsBody};
+use ringwood_client::blocking::Wait as _;
 
 use super::{POLL_INTERVAL, Wait, rows};
-use crate::client::{Client, Reply};
+use crate::client::Client;
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::output::{self, Format};
 use crate::ui::{confirm, human};
-
-const REGIONS: &str = "/v1/cluster/regions";
 
 /// List, add and remove regions.
 #[derive(Subcommand, Debug)]
@@ -69,7 +64,7 @@ impl Region {
 }
 
 pub(super) fn list(client: &Client, format: Format) -> Result<()> {
-    let regions: Reply<RegionsReply> = client.get_json(REGIONS)?;
+    let regions = client.admin().regions().with_json().wait()?;
     output::show(format, &regions, |reply| table(&reply.0))?;
     if regions.0.is_empty() {
         output::info(
@@ -81,7 +76,7 @@ pub(super) fn list(client: &Client, format: Format) -> Result<()> {
 }
 
 fn add(client: &Client, name: &str, replicas: u8, wait: Wait, format: Format) -> Result<()> {
-    let RegionsReply(regions) = client.get_json(REGIONS)?;
+    let RegionsReply(regions) = client.admin().regions().wait()?;
     let present = find(&regions, name)?.replicas;
     if present != 0 && present != replicas {
         let what = format!("the region {name} already has {present} replicas; nothing was changed");
@@ -92,10 +87,10 @@ fn add(client: &Client, name: &str, replicas: u8, wait: Wait, format: Format) ->
         region_replicas: Some(BTreeMap::from([(name.to_owned(), replicas)])),
         ..SettingsBody::default()
     };
-    let _: SettingsReply = client.put_json("/v1/cluster/settings", &body)?;
+    client.admin().change_settings(&body).wait()?;
     let mut last_reported = String::new();
     loop {
-        let cluster: ClusterReply = client.get_json("/v1/cluster")?;
+        let cluster = client.admin().cluster().wait()?;
         let region = cluster.regions.iter().find(|one| one.name == name);
         let region = region.with_context(|| format!("the region {name} has been removed"))?;
         let is_done = region.state == RegionRow::SERVING && region.partitions_incomplete == 0;
@@ -127,13 +122,13 @@ fn add(client: &Client, name: &str, replicas: u8, wait: Wait, format: Format) ->
 }
 
 fn count_data_nodes(client: &Client, region: &str) -> Result<usize> {
-    let NodesReply { mut nodes } = client.get_json("/v1/cluster/nodes")?;
+    let NodesReply { mut nodes } = client.admin().nodes().wait()?;
     nodes.retain(|one| one.region == region && one.role == "data" && one.state != "removed");
     Ok(nodes.len())
 }
 
 fn remove(client: &Client, name: &str, yes: bool, format: Format) -> Result<Outcome> {
-    let RegionsReply(regions) = client.get_json(REGIONS)?;
+    let RegionsReply(regions) = client.admin().regions().wait()?;
     let region = find(&regions, name)?;
     let loss = format!(
         "removing {name} removes its {} nodes for good, and loses the writes that they have \
@@ -145,9 +140,7 @@ fn remove(client: &Client, name: &str, yes: bool, format: Format) -> Result<Outc
         output::info(format, "nothing was changed");
         return Ok(Outcome::Error);
     }
-    let escaped = utf8_percent_encode(name, NON_ALPHANUMERIC);
-    let reply: Reply<ChangeReply> =
-        client.post(&format!("{REGIONS}/{escaped}/remove"), &json!({}))?;
+    let reply = client.admin().remove_region(name).with_json().wait()?;
     if format == Format::Json {
         output::json(&mut io::stdout(), &reply)?;
     }
@@ -203,7 +196,7 @@ pub(super) fn parse_replicas(text: &str) -> Result<(String, u8), String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::from_value;
+    use serde_json::{from_value, json};
 
     use super::*;
 

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::Result;
 use clap::Args;
 use clap::builder::BoolishValueParser;
-use ringwood_api::json::{SettingsBody, SettingsReply};
+use ringwood_api::json::SettingsBody;
+use ringwood_client::blocking::Wait as _;
 use serde_json::{Value, json};
 
 use super::regions::parse_replicas;
-use crate::client::{Client, Reply};
+use crate::client::Client;
 use crate::config::units::{ByteRate, Bytes, Span};
 use crate::outcome::UsageError;
 use crate::ui::human;
@@ -66,11 +67,11 @@ impl Settings {
     pub(super) fn run(&self, client: &Client, format: Format) -> Result<()> {
         check_distinct(self.region_replicas.as_deref().unwrap_or_default())?;
         let changes = self.changes();
-        let now: Reply<SettingsReply> = match json!(changes) == json!({}) {
-            true => client.get_json("/v1/cluster/settings")?,
-            false => client.put_json("/v1/cluster/settings", &changes)?,
+        let call = match json!(changes) == json!({}) {
+            true => client.admin().settings(),
+            false => client.admin().change_settings(&changes),
         };
-        output::show(format, &now.json, rows)?;
+        output::show(format, &call.with_json().wait()?.json, rows)?;
         Ok(())
     }
 

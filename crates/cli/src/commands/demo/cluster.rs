@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use ringwood_api::json::{NodeRow, NodesReply};
+use ringwood_client::blocking::Wait as _;
 use ringwood_service::peer::{BlockedRoutes, FaultProxy, Wan};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
@@ -478,9 +479,7 @@ impl Cluster {
                 continue;
             }
             let client = Client::for_server(member.node.url(), REPORT_TIMEOUT).ok()?;
-            let asked = tokio::task::spawn_blocking(move || {
-                client.get_json::<NodesReply>("/v1/cluster/nodes").ok()
-            });
+            let asked = tokio::task::spawn_blocking(move || client.admin().nodes().wait().ok());
             if let Ok(Some(NodesReply { mut nodes })) = asked.await {
                 // A new node may reuse the name of a removed one, so list removed nodes last.
                 nodes.sort_by_key(|seen| seen.state == "removed");

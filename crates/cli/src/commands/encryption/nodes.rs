@@ -8,7 +8,8 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use clap::Args;
 use ringwood_api::error::Code;
-use ringwood_api::json::{EncryptionState, NodeReply, NodesReply};
+use ringwood_api::json::{EncryptionState, NodesReply};
+use ringwood_client::blocking::Wait as _;
 use serde::Serialize;
 use serde_json::json;
 
@@ -19,7 +20,6 @@ use crate::interrupt::Interrupts;
 use crate::outcome::Outcome;
 use crate::ui::output::{self, Format};
 
-const NODE_PATH: &str = "/v1/cluster/nodes/self";
 const NOT_ENCRYPTED: &str = "the node is not encrypted; restart it with --encryption-key-file";
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time limit of each request. It exceeds the server's default, and bounds the delay of Ctrl-C.
@@ -96,7 +96,7 @@ impl Nodes {
             let named = client.each().map(|one| (one.base().to_owned(), one));
             return Ok(named.collect());
         }
-        let NodesReply { nodes, .. } = client.get_json("/v1/cluster/nodes")?;
+        let NodesReply { nodes, .. } = client.admin().nodes().wait()?;
         let members = nodes.into_iter().filter(|node| node.state != "removed");
         let members = members.map(|node| match node.client_address.is_empty() {
             // A standalone node reports no address.
@@ -109,13 +109,11 @@ impl Nodes {
 
 impl Request {
     fn send(self, client: &Client) -> Result<Option<EncryptionState>, ClientError> {
-        let route = match self {
-            Self::Status => return status(client),
-            Self::RotateMasterKey => "rotate-master-key",
-            Self::RotateDataKey => "rotate-data-key",
-        };
-        let path = format!("{NODE_PATH}/encryption/{route}");
-        client.post(&path, &json!({})).map(Some)
+        match self {
+            Self::Status => status(client),
+            Self::RotateMasterKey => client.admin().rotate_master_key().wait().map(Some),
+            Self::RotateDataKey => client.admin().rotate_data_key().wait().map(Some),
+        }
     }
 }
 
@@ -143,7 +141,7 @@ impl Node {
 }
 
 fn status(client: &Client) -> Result<Option<EncryptionState>, ClientError> {
-    let node: NodeReply = client.get_json(NODE_PATH)?;
+    let node = client.admin().node().wait()?;
     // The server omits the details of its store for other roles, so it would look like a plain node.
     if node.data_dir.as_os_str().is_empty() {
         let detail = "the state of the encryption needs the role admin or monitor";

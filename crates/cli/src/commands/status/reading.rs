@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::join;
-use ringwood_api::json::{
-    BackupStatus, ClusterReply, MovesReply, NodeReply, NodeRow, NodeState, NodesReply, Progress,
-};
+use ringwood_api::json::{BackupStatus, ClusterReply, NodeReply, NodeRow, NodeState, Progress};
 use ringwood_client::ErrorKind;
 use ringwood_client::blocking::Wait;
 use serde::Serialize;
@@ -138,7 +136,7 @@ pub(super) type Latencies = Vec<(f64, f64)>;
 impl Reading {
     /// Fetches a reading from the server.
     pub(super) fn take(client: &Client) -> Result<Self, ClientError> {
-        let node: NodeReply = client.get_json("/v1/cluster/nodes/self")?;
+        let node = client.admin().node().wait()?;
         let namespaces = match client.namespaces(NAMESPACES_MAX) {
             Ok(listed) => listed.iter().map(|one| one.name.clone()).collect(),
             // An overloaded server may reject the listing. The metrics show the overload.
@@ -146,7 +144,7 @@ impl Reading {
             Err(error) => return Err(error),
         };
         let (cluster, members) = fetch_cluster(client)?;
-        let backups = match client.get_json("/v1/backups/status") {
+        let backups = match client.admin().backup_status().wait() {
             // Releases up to 0.3.0 lack the route, and a joining node has no record of jobs yet.
             Err(error) if error.kind() == ErrorKind::Rejected => None,
             backups => Some(backups?),
@@ -177,7 +175,7 @@ impl Reading {
     pub(super) fn refresh_metrics(&mut self, client: &Client) -> Result<(), ClientError> {
         self.at = Instant::now();
         self.read_metrics(&client.get_text("/metrics").wait()?);
-        let node: NodeReply = client.get_json("/v1/cluster/nodes/self")?;
+        let node = client.admin().node().wait()?;
         // After a restart or a failover, the metrics do not belong to this reading.
         if node.started_at != self.node.started_at {
             *self = Self::take(client)?;
@@ -367,8 +365,8 @@ impl Reading {
 fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<NodeRow>), ClientError> {
     // The server waits for a frozen member in each of these requests, so they run concurrently.
     let (summary, nodes) = join(
-        client.fetch_json::<ClusterReply>("/v1/cluster"),
-        client.fetch_json::<NodesReply>("/v1/cluster/nodes"),
+        client.admin().cluster().into_future(),
+        client.admin().nodes().into_future(),
     )
     .wait();
     let summary = match summary {
@@ -389,7 +387,7 @@ fn fetch_cluster(client: &Client) -> Result<(Cluster, Vec<NodeRow>), ClientError
     };
     let progress = match summary.moves + summary.rebuilding {
         0 => None,
-        _ => client.get_json::<MovesReply>("/v1/cluster/moves")?.progress,
+        _ => client.admin().moves().wait()?.progress,
     };
     let cluster = Cluster {
         summary,

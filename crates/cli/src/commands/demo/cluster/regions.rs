@@ -180,7 +180,7 @@ impl Cluster {
 
 fn observe(url: String, from: &str) -> Option<Vec<Shipping>> {
     let client = Client::for_server(url, REQUEST_TIMEOUT).ok()?;
-    let RegionsReply(rows) = client.get_json("/v1/cluster/regions").ok()?;
+    let RegionsReply(rows) = client.admin().regions().wait().ok()?;
     // The node table already shows the failures that can make this write fail.
     let _ = client
         .data()

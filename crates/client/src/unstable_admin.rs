@@ -1,0 +1,211 @@
+//! Typed administrative calls with the server's own request and response bodies.
+//!
+//! This module needs the feature `unstable-admin`. The bodies in [`mod@json`] gain fields with the
+//! server, so any release may break code that uses them. The methods of [`Client`] are stable.
+
+use std::marker::PhantomData;
+use std::ops::Deref;
+use std::path::Path;
+
+use futures_util::future::BoxFuture;
+pub use ringwood_api::json;
+use ringwood_api::json::*;
+use serde::de::{DeserializeOwned, Error as _};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::error::Result;
+use crate::executor::{namespace_path, region_path, token_path};
+use crate::request::{Method, RawRequest};
+
+/// The administrative calls of a client. Use a [pinned](Client::pinned) client for the calls that
+/// concern one node. A server that predates a call returns `ROUTE_NOT_FOUND`.
+#[derive(Clone, Copy, Debug)]
+pub struct Admin<'a>(pub &'a Client);
+
+/// Defines one method per row: its signature, its route, and the options of its [`RawRequest`].
+macro_rules! calls {
+    ($($(#[$doc:meta])+ $name:ident($($argument:ident: $type:ty),*) -> $reply:ty
+        = $method:ident($path:expr) $(.$option:ident($($value:expr),*))*;)*) => {
+        impl Admin<'_> {$(
+            $(#[$doc])+
+            pub fn $name(self, $($argument: $type),*) -> Call<$reply> {
+                let mut request = self.0.request(Method::$method, $path);
+                if matches!(Method::$method, Method::Post) {
+                    request = request.json(&json!({}));
+                }
+                Call(request$(.$option($($value),*))*, PhantomData)
+            }
+        )*}
+    };
+}
+
+// The response of a write must have required fields. They are the evidence that Ringwood, and not
+// a proxy, has answered.
+calls! {
+    /// Summarizes the cluster.
+    cluster() -> ClusterReply = Get("/v1/cluster");
+    /// Lists the members.
+    nodes() -> NodesReply = Get("/v1/cluster/nodes");
+    /// Returns the routing table.
+    ring() -> RingReply = Get("/v1/cluster/ring");
+    /// Lists the shards of all strong namespaces.
+    shards() -> ShardsReply = Get("/v1/cluster/shards");
+    /// Lists the partition moves.
+    moves() -> MovesReply = Get("/v1/cluster/moves");
+    /// Lists the regions.
+    regions() -> RegionsReply = Get("/v1/cluster/regions");
+    /// Lists the most requested keys.
+    hot_keys(limit: usize) -> HotKeysReply
+        = Get("/v1/cluster/hot-keys").query("limit", limit.to_string());
+    /// Lists the replicas of a key with their stored versions.
+    locate(namespace: &str, key: impl AsRef<[u8]>) -> WhereReply = Get("/v1/cluster/where")
+        .query("key", key).query("namespace", namespace).query("versions", "true");
+    /// Returns the cluster's settings.
+    settings() -> SettingsReply = Get("/v1/cluster/settings");
+    /// Changes the settings that `body` sets.
+    change_settings(body: &SettingsBody) -> SettingsReply = Put("/v1/cluster/settings").json(body);
+    /// Starts an anti-entropy repair.
+    repair() -> RepairReply = Post("/v1/cluster/repair");
+
+    /// Plans a rebalance without starting it.
+    plan() -> PlanReply = Post("/v1/cluster/plan");
+    /// Starts the moves of the latest plan.
+    apply() -> ChangeReply = Post("/v1/cluster/apply");
+    /// Plans and starts a rebalance.
+    rebalance() -> ChangeReply = Post("/v1/cluster/rebalance");
+    /// Cancels the moves of a rebalance.
+    cancel_moves() -> ChangeReply = Post("/v1/cluster/cancel");
+    /// Decommissions a node.
+    leave(body: &NodeBody) -> ChangeReply = Post("/v1/cluster/leave").json(body);
+    /// Cancels a decommission.
+    stay(node: &str) -> ChangeReply = Post("/v1/cluster/stay").json(&json!({ "node": node }));
+    /// Removes a lost node.
+    remove(body: &NodeBody) -> ChangeReply = Post("/v1/cluster/remove").json(body);
+    /// Gives the partitions of one node to another.
+    replace(body: &ReplaceBody) -> ChangeReply = Post("/v1/cluster/replace").json(body);
+    /// Resumes stuck partitions and shards. **Writes that only lost disks held are discarded.**
+    accept_loss() -> ChangeReply = Post("/v1/cluster/accept-loss");
+    /// Removes a region. **Its unshipped writes are lost.**
+    remove_region(name: &str) -> ChangeReply = Post(&format!("{}/remove", region_path(name)));
+
+    /// Describes the node that gets the request.
+    node() -> NodeReply = Get("/v1/cluster/nodes/self");
+    /// Verifies every checksum of the node's store.
+    verify() -> VerifyReply = Post("/v1/cluster/nodes/self/verify");
+    /// Copies the node's store to a directory on its machine.
+    checkpoint(to: &Path) -> CheckpointReply
+        = Post("/v1/cluster/nodes/self/checkpoint").json(&CheckpointBody { to: to.into() });
+    /// Rotates the node's master key.
+    rotate_master_key() -> EncryptionState
+        = Post("/v1/cluster/nodes/self/encryption/rotate-master-key");
+    /// Rotates the node's data key.
+    rotate_data_key() -> EncryptionState
+        = Post("/v1/cluster/nodes/self/encryption/rotate-data-key");
+
+    /// Lists the backups in the target `url`.
+    backups(url: &str) -> BackupList = Get("/v1/backups").query("url", url);
+    /// Returns the recent jobs and the schedule.
+    backup_status() -> BackupStatus = Get("/v1/backups/status");
+    /// Starts a backup.
+    back_up(body: &BackupBody) -> JobReply = Post("/v1/backups").json(body);
+    /// Starts to verify a backup.
+    verify_backup(body: &VerifyBackupBody) -> JobReply = Post("/v1/backups/verify").json(body);
+    /// Starts to delete backups.
+    prune(body: &PruneBody) -> JobReply = Post("/v1/backups/prune").json(body);
+    /// Starts, resumes or abandons a restore.
+    restore(body: &RestoreBody) -> JobReply = Post("/v1/backups/restore").json(body);
+    /// Cancels the running job.
+    cancel_job() -> JobReply = Post("/v1/backups/cancel");
+    /// Sets the backup schedule.
+    schedule(body: &ScheduleBody) -> BackupStatus = Put("/v1/backups/schedule").json(body);
+    /// Removes the backup schedule.
+    unschedule() -> BackupStatus = Delete("/v1/backups/schedule");
+
+    /// Returns the first page of namespaces.
+    namespaces(limit: usize) -> NamespaceList
+        = Get("/v1/namespaces").query("limit", limit.to_string());
+    /// Returns the page of namespaces at `cursor`.
+    namespaces_at(cursor: &str, limit: usize) -> NamespaceList
+        = Get("/v1/namespaces").query("limit", limit.to_string()).query("cursor", cursor);
+    /// Describes a namespace.
+    namespace(name: &str) -> NamespaceReply = Get(&namespace_path(name));
+    /// Creates a namespace from a [`CreateBody`], or from the subset that an older server accepts.
+    create_namespace(body: &impl Serialize) -> NamespaceReply = Post("/v1/namespaces").json(body);
+    /// Changes the policy of a namespace.
+    alter_namespace(name: &str, body: &PolicyChange) -> NamespaceReply
+        = Put(&namespace_path(name)).json(body);
+    /// Moves the home of a strong namespace.
+    set_home(name: &str, body: &HomeBody) -> HomeReply
+        = Post(&format!("{}/home", namespace_path(name))).json(body);
+    /// Drops a namespace and all its keys.
+    drop_namespace(name: &str) -> DropReply = Delete(&namespace_path(name));
+
+    /// Lists the issued tokens.
+    tokens() -> TokenList = Get("/v1/tokens");
+    /// Issues a token.
+    create_token(body: &TokenBody) -> NewTokenReply = Post("/v1/tokens").json(body);
+    /// Revokes a token.
+    revoke_token(name: &str) -> RevokeTokenReply = Delete(&token_path(name));
+    /// Returns the identity and the rights of this client.
+    whoami() -> WhoAmIReply = Get("/v1/whoami");
+}
+
+/// A request whose response is decoded as `T`.
+#[derive(Debug)]
+#[must_use = "a request does nothing until it is awaited"]
+pub struct Call<T>(RawRequest, PhantomData<fn() -> T>);
+
+impl<T> Call<T> {
+    /// Also keeps the JSON of the response.
+    pub fn with_json(self) -> Call<Reply<T>> {
+        self.decode_as()
+    }
+
+    /// Decodes the response as another type.
+    pub fn decode_as<U>(self) -> Call<U> {
+        Call(self.0, PhantomData)
+    }
+}
+
+impl<T: DeserializeOwned + 'static> IntoFuture for Call<T> {
+    type Output = Result<T>;
+    type IntoFuture = BoxFuture<'static, Result<T>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { self.0.await?.json() })
+    }
+}
+
+/// A response that dereferences to its typed body and serializes as the JSON that was received.
+///
+/// JSON output therefore includes the fields of a newer server that `T` does not have.
+#[derive(Debug)]
+pub struct Reply<T> {
+    body: T,
+    /// The response as it was received.
+    pub json: Value,
+}
+
+impl<T> Deref for Reply<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.body
+    }
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Reply<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let json = Value::deserialize(deserializer)?;
+        let body = T::deserialize(&json).map_err(D::Error::custom)?;
+        Ok(Self { body, json })
+    }
+}
+
+impl<T> Serialize for Reply<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.json.serialize(serializer)
+    }
+}
