@@ -1,13 +1,13 @@
 //! Processes that are one store, ended with their handle.
 
-use std::fs::File;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command};
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::process::Command;
+use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
+pub(crate) use ringwood_testkit::ports::ephemeral_addresses as free_addresses;
+use ringwood_testkit::{Process, http, usage, wait};
 
 use crate::client::Client;
 use crate::http::Http;
@@ -32,7 +32,7 @@ pub(crate) enum Program {
 
 pub(crate) struct Cluster {
     program: Program,
-    nodes: Vec<Child>,
+    nodes: Vec<Process>,
     /// Where clients reach each.
     addresses: Vec<SocketAddr>,
 }
@@ -77,10 +77,8 @@ impl Cluster {
                 }
             }
             command.args(flags);
-            let log = File::create(directory.join(format!("{program:?}-{at}.log")))?;
-            let node = command.stdout(log.try_clone()?).stderr(log).spawn();
-            let node = node.with_context(|| format!("{} does not start", binary.display()))?;
-            cluster.nodes.push(node);
+            let log = directory.join(format!("{program:?}-{at}.log"));
+            cluster.nodes.push(Process::logged(&mut command, &log)?);
         }
         cluster.until_whole()?;
         Ok(cluster)
@@ -103,35 +101,22 @@ impl Cluster {
     }
 
     pub(crate) fn pid(&self, node: usize) -> u32 {
-        self.nodes[node].id()
+        self.nodes[node].child.id()
     }
 
     /// What all nodes have taken of the processors so far, in the kernel too.
     pub(crate) fn cpu_time(&self) -> Result<Duration> {
-        let mut ticks = 0;
-        for node in &self.nodes {
-            let status = std::fs::read_to_string(format!("/proc/{}/stat", node.id()))?;
-            let (_, behind_name) = status.rsplit_once(") ").context("a process has a name")?;
-            for field in behind_name.split(' ').skip(11).take(2) {
-                ticks += field.parse::<u64>()?;
-            }
-        }
-        Ok(Duration::from_millis(10 * ticks))
+        let of = |node: &Process| usage::processor_time(node.child.id());
+        self.nodes.iter().map(of).sum()
     }
 
     /// The sum of a metric over all nodes.
     pub(crate) fn count(&self, metric: &str) -> Result<f64> {
-        let of = |&address| -> Result<f64> {
-            let page = Http::connect(address, PATIENCE)?.ask("GET", "/metrics", b"")?;
-            let mut lines = str::from_utf8(&page)?.lines();
-            let count = lines.find_map(|line| line.strip_prefix(metric));
-            Ok(count.context("there is no such metric")?.trim().parse()?)
-        };
+        let of = |address| http::metric::<f64>(&format!("http://{address}"), metric);
         self.addresses.iter().map(of).sum()
     }
 
     fn until_whole(&self) -> Result<()> {
-        let begun = Instant::now();
         let works = |node| -> Result<()> {
             if self.program == Program::Single {
                 // The probe needs no token.
@@ -145,37 +130,10 @@ impl Cluster {
                 nodes => client.whole(nodes),
             }
         };
-        while let Some(error) = (0..self.nodes.len()).find_map(|node| works(node).err()) {
-            ensure!(
-                begun.elapsed() < PATIENCE,
-                "{:?} is not up: {error:#}",
-                self.program
-            );
-            sleep(Duration::from_millis(100));
-        }
-        Ok(())
+        let all_work = || (0..self.nodes.len()).try_for_each(works);
+        wait::retry(PATIENCE, Duration::from_millis(100), all_work)
+            .with_context(|| format!("{:?} is not up", self.program))
     }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        // They may have ended already: there is nothing to do about an error.
-        for node in &mut self.nodes {
-            let _ = node.kill();
-        }
-        for node in &mut self.nodes {
-            let _ = node.wait();
-        }
-    }
-}
-
-/// Addresses that nobody has at the moment.
-pub(crate) fn free_addresses(count: usize) -> Result<Vec<SocketAddr>> {
-    let listeners: Vec<TcpListener> = (0..count)
-        .map(|_| TcpListener::bind("127.0.0.1:0"))
-        .collect::<Result<_, _>>()?;
-    let addresses = listeners.iter().map(TcpListener::local_addr);
-    Ok(addresses.collect::<Result<_, _>>()?)
 }
 
 fn ringwood(

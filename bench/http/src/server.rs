@@ -1,11 +1,11 @@
 //! The two programs: built here, started on ports of their own, ended with their handle.
 
-use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
+use ringwood_testkit::Process;
 use serde_json::Value;
 
 /// What is measured.
@@ -46,7 +46,7 @@ pub(crate) fn build(program: Program) -> Result<PathBuf> {
 
 /// A running program; killed when it is dropped.
 pub(crate) struct Server {
-    process: Child,
+    _process: Process,
     address: SocketAddr,
 }
 
@@ -72,30 +72,16 @@ impl Server {
                 .arg(data.join("store")),
             Program::Bare => command.arg("0"),
         };
-        let mut process = command.args(flags).stdout(Stdio::piped()).spawn()?;
-        let stdout = process.stdout.take().context("it was asked for")?;
-        let mut line = String::new();
-        let read = BufReader::new(stdout).read_line(&mut line);
-        match read.map_err(Into::into).and_then(|_| address_in(&line)) {
-            Ok(address) => Ok(Self { process, address }),
-            Err(error) => {
-                process.kill()?;
-                process.wait()?;
-                Err(error.context(format!("{} did not start", path.display())))
-            }
-        }
+        let mut process = Process::spawn(command.args(flags).stdout(Stdio::piped()))?;
+        let address = address_in(&process.first_line()?);
+        Ok(Self {
+            _process: process,
+            address: address.with_context(|| format!("{} did not start", path.display()))?,
+        })
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // It has ended already, or ends now: there is nothing to do about an error.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 

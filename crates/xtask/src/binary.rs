@@ -6,6 +6,23 @@ use std::process::Stdio;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
+// The flags that select the binary under test. A doc comment would replace the task's help text.
+#[derive(clap::Args, Debug)]
+pub(crate) struct Choice {
+    /// The profile to build the binary with.
+    #[arg(long, default_value = "release")]
+    profile: String,
+    /// Use this `ringwood` binary instead of building one.
+    #[arg(long)]
+    binary: Option<PathBuf>,
+}
+
+impl Choice {
+    pub(crate) fn path(&self, root: &Path) -> Result<PathBuf> {
+        given_or_built(root, self.binary.as_deref(), &self.profile)
+    }
+}
+
 /// Builds the binary with `profile` and returns its path. The `test` profile reuses the binary of
 /// the workspace's tests, so it needs no extra build once they are built.
 pub(crate) fn build(root: &Path, profile: &str) -> Result<PathBuf> {

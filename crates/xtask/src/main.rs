@@ -11,7 +11,6 @@ mod consensus;
 mod count;
 mod draw;
 mod engine;
-mod http;
 mod lint_new;
 mod load;
 mod mutants;
@@ -35,6 +34,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
+use ringwood_testkit::http;
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Development tasks for Ringwood")]

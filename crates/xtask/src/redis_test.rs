@@ -12,11 +12,11 @@ mod unspecified;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use ringwood_testkit::{Process, ports, wait};
 use serde_json::json;
 
 use self::generate::Generator;
@@ -51,16 +51,9 @@ pub(crate) struct Arguments {
     /// The reference server: Valkey, or Redis 7.2.
     #[arg(long, default_value = "valkey-server")]
     valkey: PathBuf,
-    /// Test this binary instead of building one.
-    #[arg(long)]
-    binary: Option<PathBuf>,
-    /// Cargo profile of the binary.
-    #[arg(long, default_value = "release")]
-    profile: String,
+    #[command(flatten)]
+    binary: binary::Choice,
 }
-
-/// The reference server, which is killed when this is dropped.
-struct Reference(Child);
 
 /// The connections to both servers, and the commands that they have received.
 struct Comparison {
@@ -71,18 +64,18 @@ struct Comparison {
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
+    let binary = arguments.binary.path(root)?;
     let directory = tempfile::tempdir()?;
-    let (_reference, mut theirs) = Reference::start(&arguments.valkey, directory.path())?;
+    let (_reference, mut theirs) = start_reference(&arguments.valkey, directory.path())?;
     // The guards keep the processes running.
     let (_server, _nodes, url, address) = if arguments.nodes == 1 {
-        let address = process::free_address()?;
+        let address = ports::free_address()?;
         let settings = [format!("resp_listen={address}")];
         let server = Server::start_with(&binary, directory.path(), &settings)?;
         let url = server.url().to_owned();
         (Some(server), None, url, address)
     } else {
-        let nodes = Nodes::start_with(&binary, directory.path(), arguments.nodes, true)?;
+        let nodes = Nodes::start_demo(&binary, directory.path(), arguments.nodes, &["--resp"])?;
         let (url, address) = (nodes.urls().get().remove(0), nodes.resp_address());
         (None, Some(nodes), url, address)
     };
@@ -90,13 +83,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     if arguments.shards > 1 {
         let policy = json!({ "mode": "strong", "shards": arguments.shards });
         let namespace = json!({ "name": SHARDED, "policy": policy }).to_string();
-        let created = http::agent()
-            .post(format!("{url}/v1/namespaces"))
-            .send(namespace)?;
-        ensure!(
-            created.status().is_success(),
-            "cannot create the namespace: {created:?}"
-        );
+        http::call("POST", &url, "/v1/namespaces", &namespace)?;
         let selected = ours.call(&["select", SHARDED])?;
         ensure!(
             !selected.is_error(),
@@ -192,42 +179,20 @@ impl Comparison {
     }
 }
 
-impl Reference {
-    fn start(binary: &Path, directory: &Path) -> Result<(Self, Connection)> {
-        let address = process::free_address()?;
-        let child = Command::new(binary)
-            .args(["--bind", "127.0.0.1", "--port", &address.port().to_string()])
-            .args(["--save", "", "--dir"])
-            .arg(directory)
-            // `SORT ALPHA` follows the locale.
-            .env("LC_ALL", "C")
-            .stdout(Stdio::null())
-            .spawn();
-        let advice = || {
-            format!(
-                "cannot start {}; install Valkey or pass --valkey",
-                binary.display()
-            )
-        };
-        Ok((Self(child.with_context(advice)?), connect(address)?))
-    }
-}
-
-impl Drop for Reference {
-    fn drop(&mut self) {
-        // The process may already have exited, so ignore errors.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+fn start_reference(binary: &Path, directory: &Path) -> Result<(Process, Connection)> {
+    let address = ports::free_address()?;
+    let mut command = Command::new(binary);
+    command.args(["--bind", "127.0.0.1", "--port", &address.port().to_string()]);
+    command.args(["--save", "", "--dir"]).arg(directory);
+    // `SORT ALPHA` follows the locale.
+    command.env("LC_ALL", "C").stdout(Stdio::null());
+    let process = Process::spawn(&mut command).context("install Valkey or pass --valkey")?;
+    Ok((process, connect(address)?))
 }
 
 /// Connects to a server that may still be starting.
 fn connect(address: SocketAddr) -> Result<Connection> {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        match Connection::open(address) {
-            Err(_) if Instant::now() < deadline => thread::sleep(Duration::from_millis(20)),
-            result => return result.with_context(|| format!("no server listens on {address}")),
-        }
-    }
+    let (limit, pause) = (Duration::from_secs(60), Duration::from_millis(20));
+    wait::retry(limit, pause, || Connection::open(address))
+        .with_context(|| format!("no server listens on {address}"))
 }

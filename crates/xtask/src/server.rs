@@ -3,23 +3,18 @@
 pub(crate) mod resp;
 
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use serde_json::Value;
-
-use crate::process;
-
-/// The number of log lines to show when the server fails to start.
-const LINES_SHOWN: usize = 20;
+use ringwood_testkit::{Process, log_tail, ports};
 
 pub(crate) struct Server {
     program: Program,
     url: String,
-    child: Child,
+    process: Process,
     kills: usize,
     last_start: Duration,
     slowest_start: Duration,
@@ -57,15 +52,45 @@ impl Server {
             log: logs.join("server.log"),
             settings: settings.to_vec(),
         };
-        let (child, url, took) = program.spawn(&process::free_address()?.to_string())?;
+        let (process, url, took) = program.spawn(&ports::free_address()?.to_string())?;
         Ok(Self {
             program,
             url,
-            child,
+            process,
             kills: 0,
             last_start: took,
             slowest_start: took,
         })
+    }
+
+    /// Starts a cluster member in a new subdirectory `name`. If `seed` is empty, the member founds
+    /// the cluster and stores its peer address there. Otherwise it joins through `seed`.
+    pub(crate) fn member(
+        binary: &Path,
+        directory: &Path,
+        name: &str,
+        seed: &mut Option<SocketAddr>,
+        settings: &[String],
+    ) -> Result<Self> {
+        let (peer, mut settings) = (ports::free_address()?, settings.to_vec());
+        settings.push(format!("cluster.name={name}"));
+        settings.push(format!("cluster.peer_listen={peer}"));
+        settings.extend(seed.map(|seed| format!("cluster.join={seed}")));
+        seed.get_or_insert(peer);
+        fs::create_dir(directory.join(name))?;
+        Self::start_with(binary, &directory.join(name), &settings)
+    }
+
+    /// Starts a cluster of the members `n1` to `n{count}`.
+    pub(crate) fn cluster(
+        binary: &Path,
+        directory: &Path,
+        count: u16,
+        settings: &[String],
+    ) -> Result<Vec<Self>> {
+        let mut seed = None;
+        let start = |n| Self::member(binary, directory, &format!("n{n}"), &mut seed, settings);
+        (1..=count).map(start).collect()
     }
 
     pub(crate) fn url(&self) -> &str {
@@ -77,7 +102,7 @@ impl Server {
     }
 
     pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
+        self.process.child.id()
     }
 
     /// Returns the time that the last start took until the server was ready.
@@ -97,20 +122,11 @@ impl Server {
     /// Kills the server with SIGKILL. Fails if it has already exited.
     pub(crate) fn kill(&mut self) -> Result<()> {
         ensure!(
-            self.child.try_wait()?.is_none(),
+            self.process.child.try_wait()?.is_none(),
             "the server ended by itself; see server.log"
         );
-        self.child.kill()?;
-        self.child.wait()?;
+        self.process.kill()?;
         self.kills += 1;
-        Ok(())
-    }
-
-    /// Sends a signal by name, such as `STOP` to pause the server or `CONT` to resume it.
-    pub(crate) fn signal(&self, name: &str) -> Result<()> {
-        let (signal, pid) = (format!("-{name}"), self.child.id().to_string());
-        let sent = Command::new("kill").args([&signal, &pid]).status()?;
-        ensure!(sent.success(), "the server is gone");
         Ok(())
     }
 
@@ -137,16 +153,15 @@ impl Server {
     /// Restarts the server with the same address and data.
     pub(crate) fn restart(&mut self) -> Result<()> {
         let address = self.url.trim_start_matches("http://");
-        let (child, url, took) = self.program.spawn(address)?;
-        (self.child, self.url, self.last_start) = (child, url, took);
+        let (process, url, took) = self.program.spawn(address)?;
+        (self.process, self.url, self.last_start) = (process, url, took);
         self.slowest_start = self.slowest_start.max(took);
         Ok(())
     }
 
     /// Sends SIGTERM and waits for a clean shutdown.
     pub(crate) fn stop(&mut self) -> Result<()> {
-        self.signal("TERM")?;
-        let status = self.child.wait()?;
+        let status = self.process.stop()?;
         ensure!(
             status.success(),
             "the server did not stop in order ({status}); see server.log"
@@ -155,46 +170,18 @@ impl Server {
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        // The process may already have exited, so ignore errors.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
 impl Program {
-    fn spawn(&self, listen: &str) -> Result<(Child, String, Duration)> {
+    fn spawn(&self, listen: &str) -> Result<(Process, String, Duration)> {
         let started = Instant::now();
         let mut command = Command::new(&self.binary);
-        command.args(["--output", "json", "serve", "--listen", listen]);
+        command.arg("serve");
         for setting in &self.settings {
             command.args(["--set", setting]);
         }
-        let mut child = command
-            .arg("--data-dir")
-            .arg(&self.data_dir)
-            .stdout(Stdio::piped())
-            .stderr(File::options().create(true).append(true).open(&self.log)?)
-            .spawn()
-            .context("the server does not start")?;
-        let mut line = String::new();
-        let stdout = child.stdout.take().context("stdout is piped")?;
-        BufReader::new(stdout).read_line(&mut line)?;
-        let ready: Value = serde_json::from_str(&line).with_context(|| {
-            // Quote the log in the error, because the reader may not have access to the file.
-            let log = fs::read_to_string(&self.log).unwrap_or_default();
-            let lines: Vec<&str> = log.lines().collect();
-            let last = lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n");
-            format!(
-                "the server is not ready; {} ends so:\n{last}",
-                self.log.display()
-            )
-        })?;
-        let url = ready["url"]
-            .as_str()
-            .context("the server does not say where it is")?
-            .to_owned();
-        Ok((child, url, started.elapsed()))
+        command.stderr(File::options().create(true).append(true).open(&self.log)?);
+        let mut process = Process::node(&mut command, listen, &self.data_dir)?;
+        // Quote the log in the error, because the reader may not have access to the file.
+        let url = process.ready_url().with_context(|| log_tail(&self.log))?;
+        Ok((process, url, started.elapsed()))
     }
 }

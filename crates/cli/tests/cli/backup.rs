@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ringwood_testkit::http;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use ureq::Agent;
@@ -96,8 +97,7 @@ fn agent() -> Agent {
 
 /// Sends a `GET` request that must succeed.
 fn get(node: &Server, path: &str) -> Value {
-    let mut response = agent().get(format!("{}{path}", node.url)).call().unwrap();
-    serde_json::from_reader(response.body_mut().as_reader()).unwrap()
+    http::ask(&node.url, path).unwrap()
 }
 
 /// Returns the running job, or else the latest.

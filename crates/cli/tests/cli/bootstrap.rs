@@ -6,6 +6,7 @@ mod roles;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use ringwood_testkit::http;
 use serde_json::Value;
 
 use crate::cluster::{free_address, wait_until};
@@ -52,9 +53,7 @@ impl Trio {
 
 /// Returns the status code of a GET, or 0 if there is no response.
 fn code(node: &Server, path: &str) -> u16 {
-    let request = ureq::get(format!("{}{path}", node.url)).config();
-    let request = request.proxy(None).http_status_as_error(false).build();
-    request.call().map_or(0, |reply| reply.status().as_u16())
+    http::send("GET", &node.url, path, &[]).map_or(0, |(status, _)| status)
 }
 
 fn status(node: &Server) -> Value {

@@ -3,6 +3,8 @@
 use std::fs::File;
 use std::process::{Command, Stdio};
 
+use ringwood_testkit::Process;
+
 use crate::support::{Ran, Server, ringwood};
 
 /// Returns a pipe without a reader.
@@ -145,24 +147,13 @@ fn closed_stderr_does_not_change_the_exit_code() {
 #[test]
 fn server_survives_a_closed_stderr() {
     let directory = tempfile::tempdir().unwrap();
-    let mut command = ringwood(&["-o", "json", "dev", "--listen", "127.0.0.1:0"]);
-    let mut child = command
-        .args(["--set", "log.filter=trace", "--data-dir"])
-        .arg(directory.path().join("data"))
-        .stdout(Stdio::piped())
-        .stderr(closed())
-        .spawn()
-        .unwrap();
-    let mut line = String::new();
-    let mut out = std::io::BufReader::new(child.stdout.take().unwrap());
-    std::io::BufRead::read_line(&mut out, &mut line).unwrap();
-    let ready: serde_json::Value = serde_json::from_str(&line).unwrap();
-    let url = ready["url"].as_str().unwrap();
+    let mut command = ringwood(&["dev", "--set", "log.filter=trace"]);
+    let data = directory.path().join("data");
+    let mut server = Process::node(command.stderr(closed()), "127.0.0.1:0", &data).unwrap();
+    let url = &server.ready_url().unwrap();
     for _ in 0..3 {
         let ran = run(ringwood(&["--url", url, "put", "k", "v"]).stdout(Stdio::piped()));
         assert_eq!(ran.code, 0, "{ran:?}");
     }
-    let pid = child.id().to_string();
-    Command::new("kill").args(["-TERM", &pid]).status().unwrap();
-    assert_eq!(child.wait().unwrap().code(), Some(0));
+    assert_eq!(server.stop().unwrap().code(), Some(0));
 }

@@ -1,12 +1,11 @@
 //! Clusters of real processes under crashes, lost disks, copied directories and topology changes.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use crate::support::{Server, place_in_log, ringwood, run, spoil};
+use crate::support::{Server, must, place_in_log, ringwood, run, spoil};
+use ringwood_testkit::{http, ports, wait};
 use serde_json::{Value, json};
 
 /// A timeout that is generous even on a loaded machine.
@@ -14,19 +13,36 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns a loopback address that is currently unused.
 pub(crate) fn free_address() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
+    ports::ephemeral_addresses(1).unwrap()[0].to_string()
 }
 
 pub(crate) fn wait_until(description: &str, mut condition: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !condition() {
-        assert!(
-            begun.elapsed() < TIMEOUT,
-            "timed out waiting until {description}"
-        );
-        sleep(Duration::from_millis(50));
-    }
+    let pause = Duration::from_millis(50);
+    wait::until(TIMEOUT, pause, description, || Ok(condition())).unwrap();
+}
+
+/// Starts the nodes `n0`, `n1` and so on. The first founds a cluster, and the others join it.
+pub(crate) fn start_nodes<const N: usize>(
+    directory: &Path,
+    partitions: &str,
+    flags: &[&str],
+) -> [Server; N] {
+    let peers = [(); N].map(|()| free_address());
+    std::array::from_fn(|index| {
+        let name = format!("n{index}");
+        let own = ["--name", &name, "--peer-listen", &peers[index]];
+        let role = match index {
+            0 => ["--partitions", partitions],
+            _ => ["--join", &peers[0]],
+        };
+        Server::start_with(&directory.join(&name), &[&own, flags, &role].concat())
+    })
+}
+
+/// Whether `node` reports that every partition has its replicas and that none is moving.
+pub(crate) fn is_replicated(node: &Server) -> bool {
+    let now = summary(node);
+    now["partitions_under_replicated"] == 0 && now["moves"] == 0
 }
 
 /// Starts a node that joins through `join`, and returns it with its peer address.
@@ -74,21 +90,13 @@ fn three_node_cluster_survives_a_crash_and_a_decommission() {
     assert_eq!(metric(&first, "partitions_under_replicated"), 256.0);
     let epoch = metric(&first, "epoch");
     let mut nodes = [first, start("n2", join).0, start("n3", join).0];
-    wait_until("all have three replicas", || {
-        let now = summary(&nodes[0]);
-        now["partitions_under_replicated"] == 0 && now["moves"] == 0
-    });
+    wait_until("all have three replicas", || is_replicated(&nodes[0]));
     assert_eq!(metric(&nodes[0], "partitions_under_replicated"), 0.0);
     assert!(metric(&nodes[0], "epoch") > epoch);
     wait_until("all vote", || those(&nodes[0], "votes").len() == 3);
     for (replicas, status) in [(1, 422), (3, 201)] {
         let body = json!({ "name": "pets", "policy": { "replicas": replicas } });
-        let made = ureq::post(format!("{}/v1/namespaces", nodes[0].url));
-        let made = made
-            .config()
-            .proxy(None)
-            .http_status_as_error(false)
-            .build();
+        let made = http::agent().post(format!("{}/v1/namespaces", nodes[0].url));
         assert_eq!(made.send(body.to_string()).unwrap().status(), status);
     }
     let put = |node: &Server, key: &str| {
@@ -157,11 +165,6 @@ fn three_node_cluster_survives_a_crash_and_a_decommission() {
 fn moves_can_be_planned_watched_and_cancelled() {
     let directory = tempfile::tempdir().unwrap();
     let (first, peers) = start(directory.path(), "n1", None);
-    let must = |node: &Server, words: &str| {
-        let ran = node.run(&words.split(' ').collect::<Vec<_>>());
-        assert_eq!(ran.code, 0, "{ran:?}");
-        ran
-    };
     let refuses = |node: &Server, words: &str, code: &str| {
         let ran = node.run(&words.split(' ').collect::<Vec<_>>());
         assert!(
@@ -285,10 +288,7 @@ fn recover_creates_a_cluster_from_the_last_disk() {
     let (first, peers) = start("n1", None);
     let (second, to_second) = start("n2", Some(&peers));
     let (third, _) = start("n3", Some(&peers));
-    wait_until("all have three replicas", || {
-        let now = summary(&first);
-        now["partitions_under_replicated"] == 0 && now["moves"] == 0
-    });
+    wait_until("all have three replicas", || is_replicated(&first));
     let names: Vec<String> = (0..20).map(|number| format!("key/{number}")).collect();
     for name in &names {
         let put = first.run(&["put", name, name]);
@@ -325,10 +325,7 @@ fn recover_creates_a_cluster_from_the_last_disk() {
     assert_ne!(summary(&second)["cluster"], lost);
     let join = Some(&*to_second);
     let others = ["n1", "n3"].map(|name| start(name, join).0);
-    wait_until("all have three replicas again", || {
-        let now = summary(&second);
-        now["partitions_under_replicated"] == 0 && now["moves"] == 0
-    });
+    wait_until("all have three replicas again", || is_replicated(&second));
     second.kill();
     for name in &names {
         let got = others[0].run(&["get", name]);
@@ -389,10 +386,7 @@ fn copied_directory_serves_only_after_the_rollback_check() {
     let members = first.run(&["-o", "json", "status"]).json()["members"].take();
     assert_eq!(members.as_array().unwrap().len(), 3, "{members}");
 
-    wait_until("all have three replicas", || {
-        let now = summary(&first);
-        now["partitions_under_replicated"] == 0 && now["moves"] == 0
-    });
+    wait_until("all have three replicas", || is_replicated(&first));
     let (data, copy) = (directory.path().join("n3"), directory.path().join("copy"));
     let copy_to = |from: &Path, to: &Path| {
         let copied = Command::new("cp").arg("-a").args([from, to]).status();
@@ -454,10 +448,7 @@ fn relocated_nodes_find_each_other_through_join_addresses() {
     let (first, peers) = start(&old, "n1", None);
     let join = |name| start(&old, name, Some(&peers)).0;
     let nodes = [first, join("n2"), join("n3")];
-    wait_until("all have three replicas", || {
-        let now = summary(&nodes[0]);
-        now["partitions_under_replicated"] == 0 && now["moves"] == 0
-    });
+    wait_until("all have three replicas", || is_replicated(&nodes[0]));
     assert_eq!(nodes[0].run(&["put", "key", "value"]).code, 0);
     for node in nodes {
         node.stop();
@@ -549,10 +540,7 @@ fn scrub_quotas_and_failures_are_visible_across_nodes() {
     let arguments = ["--name=n1", "--partitions=16", "--peer-listen", &peers];
     let first = Server::start_with(&directory.path().join("n1"), &arguments);
     let _others = ["n2", "n3"].map(|name| start(name, Some(&peers)));
-    wait_until("all have three replicas", || {
-        let now = summary(&first);
-        now["partitions_under_replicated"] == 0 && now["moves"] == 0
-    });
+    wait_until("all have three replicas", || is_replicated(&first));
 
     // A coordinator stores no data, so it can learn the quota usage only from its peers.
     let address = free_address();

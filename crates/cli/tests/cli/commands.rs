@@ -1,10 +1,11 @@
 //! Client commands against a real server: results, exit codes, and the use of stdout and stderr.
 
 use std::fs;
-use std::net::TcpListener;
 use std::process::Command;
 
-use crate::support::{Server, ringwood, run};
+use ringwood_testkit::signal;
+
+use crate::support::{Server, ringwood, run, spawn_piped};
 
 #[test]
 fn values_go_in_and_out_byte_for_byte() {
@@ -68,17 +69,8 @@ fn errors_have_exit_codes_and_help() {
     assert_eq!(server.run(&["get", "a"]).code, 3, "another namespace");
     assert!(server.run(&["namespace", "list"]).out.contains("pets"));
 
-    let port = TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .port();
-    let away = run(&mut ringwood(&[
-        "--url",
-        &format!("http://127.0.0.1:{port}"),
-        "get",
-        "a",
-    ]));
+    let unused = format!("http://{}", crate::cluster::free_address());
+    let away = run(&mut ringwood(&["--url", &unused, "get", "a"]));
     assert_eq!(away.code, 5);
     assert!(
         away.err
@@ -275,22 +267,13 @@ fn interrupted_bench_deletes_its_records() {
             false,
         ),
     ] {
-        let bench = server
-            .command(&arguments)
-            .stdout(std::process::Stdio::piped())
-            .stderr(std::process::Stdio::piped())
-            .spawn()
-            .unwrap();
+        let bench = spawn_piped(&mut server.command(&arguments));
         // Wait for all records in the first case, and for the middle of the load in the second.
         let wanted = if wait { 300 } else { 50 };
         while server.run(&["scan", "--keys-only"]).out.lines().count() < wanted {
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
-        let pid = bench.id().to_string();
-        let killed = std::process::Command::new("kill")
-            .args(["-INT", &pid])
-            .status();
-        assert!(killed.unwrap().success());
+        signal(&bench, "INT").unwrap();
         let ended: crate::support::Ran = bench.wait_with_output().unwrap().into();
         assert_eq!(ended.code, 6, "{ended:?}");
         assert!(ended.err.contains("interrupted"), "{ended:?}");

@@ -3,17 +3,17 @@
 use std::fs;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use ringwood_testkit::{Process, signal};
 
 use crate::cluster::free_address;
 use crate::support::{Ran, Server, ringwood, run};
 
 /// A node whose notifications arrive at a socket of the test. It is killed on drop.
 struct Supervised {
-    child: Child,
+    process: Process,
     socket: UnixDatagram,
     url: String,
 }
@@ -24,15 +24,14 @@ impl Supervised {
         let socket = UnixDatagram::bind(&path).unwrap();
         let timeout = Some(Duration::from_secs(90));
         socket.set_read_timeout(timeout).unwrap();
-        let child = ringwood(&["serve", "--memory-budget=64MiB", "--listen", &url])
-            .args(flags)
-            .arg("--data-dir")
-            .arg(directory.join("data"))
-            .env("NOTIFY_SOCKET", path)
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap();
-        Self { child, socket, url }
+        let mut command = ringwood(&["serve", "--memory-budget=64MiB", "--listen", &url]);
+        command.arg("--data-dir").arg(directory.join("data"));
+        command.env("NOTIFY_SOCKET", path).stderr(Stdio::null());
+        Self {
+            process: Process::spawn(command.args(flags)).unwrap(),
+            socket,
+            url,
+        }
     }
 
     /// Returns all notifications up to the first that contains `wanted`.
@@ -47,13 +46,6 @@ impl Supervised {
 
     fn health(&self, flags: &[&str]) -> Ran {
         run(ringwood(&["health", "--timeout=90s", "--url", &self.url]).args(flags))
-    }
-}
-
-impl Drop for Supervised {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -89,9 +81,9 @@ fn member_is_ready_for_systemd_only_once_it_serves() {
     let ready = node.health(&["--output=json"]);
     assert_eq!(ready.json()["status"], "ready", "{ready:?}");
 
-    kill_process(Pid::from_child(&node.child), Signal::TERM).unwrap();
+    signal(&node.process.child, "TERM").unwrap();
     node.receive_until("STOPPING=1");
-    assert!(node.child.wait().unwrap().success());
+    assert!(node.process.child.wait().unwrap().success());
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use ringwood_testkit::Process;
+
 use crate::support::Server;
 
 #[test]
@@ -152,17 +154,13 @@ fn server_rejects_a_directory_with_unrelated_files() {
 fn serve_without_a_config_file_prints_its_defaults() {
     let directory = tempfile::tempdir().unwrap();
     let log = directory.path().join("log");
-    let mut server = crate::support::ringwood(&["serve", "--listen", "127.0.0.1:0"])
-        .current_dir(directory.path())
-        .stderr(fs::File::create(&log).unwrap())
-        .spawn()
-        .unwrap();
+    let mut command = crate::support::ringwood(&["serve", "--listen", "127.0.0.1:0"]);
+    command.stderr(fs::File::create(&log).unwrap());
+    let _server = Process::spawn(command.current_dir(directory.path())).unwrap();
     let reported = crate::support::wait_for(|| {
         let reported = fs::read_to_string(&log).unwrap();
         reported.contains("is ready").then_some(reported)
     });
-    server.kill().unwrap();
-    server.wait().unwrap();
     let data = directory
         .path()
         .canonicalize()

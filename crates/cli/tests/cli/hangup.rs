@@ -6,13 +6,13 @@ use std::io::Read;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use ringwood_testkit::Process;
+
 use crate::cluster::{free_address, wait_until};
 use crate::support::{Server, Terminal, ringwood, wait_for};
 
 fn send(signal: &str, child: &Child) {
-    let pid = child.id().to_string();
-    let sent = Command::new("kill").args([signal, &pid]).status().unwrap();
-    assert!(sent.success());
+    ringwood_testkit::signal(child, signal).unwrap();
 }
 
 fn ended(child: &mut Child) -> ExitStatus {
@@ -38,13 +38,13 @@ const BENCH: [&str; 5] = [
 fn bench_cleans_up_on_every_shutdown_signal() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
-    for signal in ["-HUP", "-TERM", "-INT"] {
+    for signal in ["HUP", "TERM", "INT"] {
         let terminal = Terminal::open();
         let mut child = terminal.spawn(server.command(&BENCH));
         wait_for(|| has_records(&server).then_some(()));
         // A signal that arrives before the handlers are installed would kill the process.
         std::thread::sleep(Duration::from_millis(100));
-        if signal == "-HUP" {
+        if signal == "HUP" {
             drop(terminal);
         }
         send(signal, &child);
@@ -69,10 +69,10 @@ fn ignored_sighup_stays_ignored() {
         .stdout(Stdio::null());
     let mut child = command.spawn().unwrap();
     wait_for(|| has_records(&server).then_some(()));
-    send("-HUP", &child);
+    send("HUP", &child);
     std::thread::sleep(Duration::from_millis(500));
     assert_eq!(child.try_wait().unwrap(), None, "it goes on");
-    send("-TERM", &child);
+    send("TERM", &child);
     assert_eq!(ended(&mut child).code(), Some(6));
 }
 
@@ -80,7 +80,7 @@ fn ignored_sighup_stays_ignored() {
 fn status_watch_restores_the_screen_on_a_signal() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
-    for signal in ["-HUP", "-TERM", "-INT"] {
+    for signal in ["HUP", "TERM", "INT"] {
         let terminal = Terminal::open();
         let mut command = server.command(&["status", "--watch", "--every", "100ms"]);
         command.env("TERM", "xterm");
@@ -103,18 +103,8 @@ fn status_watch_restores_the_screen_on_a_signal() {
     let mut child = terminal.spawn(server.command(&["status", "--watch", "--every", "100ms"]));
     std::thread::sleep(Duration::from_millis(500));
     drop(terminal);
-    send("-HUP", &child);
+    send("HUP", &child);
     assert_eq!(ended(&mut child).code(), Some(0), "the terminal is gone");
-}
-
-/// A process that is killed on drop.
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 #[test]
@@ -135,7 +125,8 @@ fn server_reloads_on_sighup_while_it_serves_and_while_it_waits_to_join() {
             .args(flags.split_whitespace())
             .current_dir(directory.path())
             .stderr(File::create(&log).unwrap());
-        let Running(server) = &mut Running(command.spawn().unwrap());
+        let mut process = Process::spawn(&mut command).unwrap();
+        let server = &mut process.child;
         let expect = |text| wait_until(text, || fs::read_to_string(&log).unwrap().contains(text));
         expect(started);
         // The last message is at level `info`, so it shows that the new filter applies.
@@ -144,13 +135,13 @@ fn server_reloads_on_sighup_while_it_serves_and_while_it_waits_to_join() {
             ("log.filter = 'info'", "SIGHUP: reloaded"),
         ] {
             write("config.toml", config);
-            send("-HUP", server);
+            send("HUP", server);
             expect(logged);
         }
         write("tokens", "");
-        send("-HUP", server);
+        send("HUP", server);
         expect("nothing was reloaded");
-        send("-TERM", server);
+        send("TERM", server);
         assert_eq!(ended(server).code(), Some(0));
     }
 }

@@ -8,11 +8,12 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use ringwood_testkit::http;
 use serde_json::{Value, json};
 use ureq::http::Response;
 use ureq::{Agent, Body};
 
-use crate::cluster::{free_address, wait_until};
+use crate::cluster::{is_replicated, start_nodes, wait_until};
 use crate::support::Server;
 
 /// The puts that each client makes even if the time is up, so that a slow machine has contention.
@@ -83,11 +84,8 @@ fn concurrent_puts_of_one_key_are_all_accepted_and_keep_their_order() {
     let until = Instant::now() + Duration::from_secs(setting("RINGWOOD_HOT_KEY_SECONDS", 1));
     thread::scope(|scope| {
         for number in 0..setting("RINGWOOD_HOT_KEY_CLIENTS", 24_usize) {
-            let config = Agent::config_builder()
-                .proxy(None)
-                .http_status_as_error(false);
             let client = Client {
-                agent: config.build().into(),
+                agent: http::agent(),
                 nodes: &nodes,
                 history: &history,
             };
@@ -111,24 +109,7 @@ fn concurrent_puts_of_one_key_are_all_accepted_and_keep_their_order() {
 }
 
 fn start_cluster(directory: &Path) -> [Server; 3] {
-    let peers = [(); 3].map(|()| free_address());
-    let nodes = [0, 1, 2].map(|index| {
-        let name = format!("n{index}");
-        let mut arguments = vec!["--name", &name, "--peer-listen", &peers[index]];
-        arguments.extend(["--set", "limits.request_timeout=20s"]);
-        arguments.extend(match index {
-            0 => ["--partitions", "4"],
-            _ => ["--join", &peers[0]],
-        });
-        Server::start_with(&directory.join(&name), &arguments)
-    });
-    let is_replicated = |node: &Server| {
-        let status = node.run(&["-o", "json", "status"]);
-        status.code == 0 && {
-            let cluster = &status.json()["cluster"];
-            cluster["partitions_under_replicated"] == 0 && cluster["moves"] == 0
-        }
-    };
+    let nodes = start_nodes(directory, "4", &["--set", "limits.request_timeout=20s"]);
     wait_until("every partition has three replicas", || {
         nodes.iter().all(is_replicated)
     });

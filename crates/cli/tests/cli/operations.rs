@@ -2,17 +2,11 @@
 
 use std::thread;
 
+use ringwood_testkit::http;
 use serde_json::Value;
 
 use crate::cluster::{free_address, wait_until};
-use crate::support::{Ran, Server};
-
-#[track_caller]
-fn must(node: &Server, words: &str) -> Ran {
-    let ran = node.run(&words.split(' ').collect::<Vec<_>>());
-    assert_eq!(ran.code, 0, "{ran:?}");
-    ran
-}
+use crate::support::{Server, must};
 
 fn member(node: &Server, name: &str) -> Value {
     let nodes = must(node, "-o json cluster nodes").json()["nodes"].take();
@@ -22,13 +16,8 @@ fn member(node: &Server, name: &str) -> Value {
 
 /// Sends a request and returns its status and body.
 fn send(node: &Server, method: &str, path: &str, body: &str) -> (u16, String) {
-    let config = ureq::Agent::config_builder().proxy(None);
-    let agent: ureq::Agent = config.http_status_as_error(false).build().into();
-    let request = ureq::http::Request::builder().method(method);
-    let request = request.uri(format!("{}{path}", node.url)).body(body);
-    let mut response = agent.run(request.unwrap()).unwrap();
-    let body = response.body_mut().read_to_string().unwrap();
-    (response.status().as_u16(), body)
+    let (status, body) = http::send(method, &node.url, path, body.as_bytes()).unwrap();
+    (status, String::from_utf8(body).unwrap())
 }
 
 /// One cluster serves all steps, because starting it takes most of the time.

@@ -1,6 +1,6 @@
 //! Sloppy writes on real servers while all replicas of their key are down.
 
-use crate::cluster::{free_address, wait_until};
+use crate::cluster::{start_nodes, wait_until};
 use crate::support::{Ran, Server};
 
 fn sloppy(node: &Server, command: &[&str]) -> Ran {
@@ -17,16 +17,7 @@ fn metric(node: &Server, name: &str) -> Option<f64> {
 #[test]
 fn last_node_accepts_writes_across_a_restart_and_delivers_them() {
     let directory = tempfile::tempdir().unwrap();
-    let peers = [(); 4].map(|()| free_address());
-    let mut nodes = [0, 1, 2, 3].map(|index| {
-        let name = format!("n{index}");
-        let mut arguments = vec!["--name", &name, "--peer-listen", &peers[index]];
-        match index {
-            0 => arguments.extend(["--partitions", "8"]),
-            _ => arguments.extend(["--join", &peers[0]]),
-        }
-        Server::start_with(&directory.path().join(&name), &arguments)
-    });
+    let mut nodes = start_nodes::<4>(directory.path(), "8", &[]);
     wait_until("every partition has three replicas", || {
         let is_zero = |name| metric(&nodes[0], name) == Some(0.0);
         is_zero("ringwood_cluster_partitions_under_replicated") && is_zero("ringwood_cluster_moves")

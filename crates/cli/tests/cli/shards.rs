@@ -6,15 +6,9 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::cluster::{free_address, wait_until};
-use crate::support::{Ran, Server, flip, ringwood, run};
+use crate::support::{Ran, Server, flip, must, ringwood, run};
 
 const KEYS: usize = 300;
-
-fn must(node: &Server, words: &str) -> Ran {
-    let ran = node.run(&words.split(' ').collect::<Vec<_>>());
-    assert_eq!(ran.code, 0, "{words}: {ran:?}");
-    ran
-}
 
 /// Starts a standalone node whose strong namespace `s` has [`KEYS`] keys in two shards.
 fn standalone(data: &Path) -> Server {

@@ -1,10 +1,9 @@
 //! The convenience commands: deleting by prefix, `count`, `ttl`, aliases, and `demo status` and
 //! `demo stop`.
 
-use std::net::TcpListener;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
-use rustix::process::{Pid, Signal, kill_process};
+use ringwood_testkit::{Process, ports};
 use serde_json::json;
 
 use crate::client::proxy::{JSON, Proxy, response};
@@ -162,31 +161,11 @@ fn set_element_stays_on_its_line() {
     assert_eq!(server.run(&["set", "get", "s"]).out, "a\\nb\nc\n");
 }
 
-/// A foreground `demo` process. On drop it gets SIGTERM, so that it stops its nodes.
-struct Demo(Child);
-
-impl Drop for Demo {
-    fn drop(&mut self) {
-        if matches!(self.0.try_wait(), Ok(None)) {
-            let _ = kill_process(Pid::from_child(&self.0), Signal::TERM);
-            let _ = self.0.wait();
-        }
-    }
-}
-
-/// Returns a base port at which the three ports of a demo's first node are free. The candidates are
-/// below the range from which other tests get their ports.
-fn free_base_port() -> String {
-    let is_free = |port: u32| TcpListener::bind(format!("127.0.0.1:{port}")).is_ok();
-    let mut candidates = 20_000 + std::process::id() % 10_000..32_000;
-    let base = candidates.find(|base| [1, 101, 201].iter().all(|offset| is_free(base + offset)));
-    base.unwrap().to_string()
-}
-
 #[test]
 fn demo_reports_its_status_and_its_nodes_stop_with_it() {
     let directory = tempfile::tempdir().unwrap();
-    let port = free_base_port();
+    // The first node listens 1, 101 and 201 ports above the base.
+    let port = ports::free_ports(202).unwrap().to_string();
     let demo = |arguments: &[&str]| {
         let mut command = ringwood(&["demo", "--base-port", &port]);
         command.args(arguments).env("TMPDIR", directory.path());
@@ -194,7 +173,7 @@ fn demo_reports_its_status_and_its_nodes_stop_with_it() {
     };
     let mut start = demo(&["--nodes", "1"]);
     let start = start.stdout(Stdio::null()).stderr(Stdio::null());
-    let mut foreground = Demo(start.spawn().unwrap());
+    let mut foreground = Process::spawn(start).unwrap().terminate_on_drop();
     wait_until("the demo shows its node", || {
         run(&mut demo(&["status"])).out.contains("n1 ")
     });
@@ -207,14 +186,14 @@ fn demo_reports_its_status_and_its_nodes_stop_with_it() {
     let data = std::path::Path::new(status["dir"].as_str().unwrap());
     assert!(!data.exists(), "the reply follows the cleanup");
     assert_eq!(run(&mut demo(&["status"])).code, 2);
-    assert!(foreground.0.wait().unwrap().success());
+    assert!(foreground.child.wait().unwrap().success());
 
     if cfg!(target_os = "linux") {
-        let mut killed = Demo(start.spawn().unwrap());
+        let mut killed = Process::spawn(start).unwrap().terminate_on_drop();
         let node = ("127.0.0.1", port.parse::<u16>().unwrap() + 1);
         let is_listening = || std::net::TcpStream::connect(node).is_ok();
         wait_until("the node listens", is_listening);
-        killed.0.kill().unwrap();
+        killed.kill().unwrap();
         wait_until("the node has ended", || !is_listening());
     }
 }

@@ -1,12 +1,13 @@
 //! Helpers that run the `ringwood` binary as a client, as a server, or on a pseudo-terminal.
 
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::thread;
 
+use ringwood_testkit::{Process, signal};
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use serde_json::Value;
 
@@ -48,6 +49,20 @@ impl Ran {
 
 pub(crate) fn run(command: &mut Command) -> Ran {
     command.stdin(Stdio::null()).output().unwrap().into()
+}
+
+/// Starts a command with pipes for its stdout and stderr.
+pub(crate) fn spawn_piped(command: &mut Command) -> Child {
+    let command = command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.spawn().unwrap()
+}
+
+/// Runs a client command that must succeed. Spaces separate its arguments.
+#[track_caller]
+pub(crate) fn must(node: &Server, words: &str) -> Ran {
+    let ran = node.run(&words.split(' ').collect::<Vec<_>>());
+    assert_eq!(ran.code, 0, "{words}: {ran:?}");
+    ran
 }
 
 /// The master side of a pseudo-terminal.
@@ -105,7 +120,7 @@ pub(crate) fn at_terminal(command: Command, typed: &str) -> (i32, String) {
 
 /// A `ringwood dev` process on a free loopback port. It is killed on drop.
 pub(crate) struct Server {
-    child: Child,
+    process: Process,
     pub(crate) url: String,
     data_dir: PathBuf,
     arguments: Vec<String>,
@@ -118,7 +133,7 @@ impl Server {
 
     pub(crate) fn start_with(data_dir: &Path, arguments: &[&str]) -> Self {
         let mut server = Self::begin_at(data_dir, "127.0.0.1:0", arguments);
-        server.url = url_of(&mut server.child);
+        server.url = server.wait_until_ready();
         server
     }
 
@@ -126,35 +141,38 @@ impl Server {
     pub(crate) fn begin_at(data_dir: &Path, listen: &str, arguments: &[&str]) -> Self {
         Self {
             url: format!("http://{listen}"),
-            child: begin(data_dir, listen, arguments),
+            process: begin(data_dir, listen, arguments),
             data_dir: data_dir.to_owned(),
             arguments: arguments.iter().map(ToString::to_string).collect(),
         }
     }
 
+    fn wait_until_ready(&mut self) -> String {
+        let url = self.process.ready_url();
+        url.unwrap_or_else(|error| panic!("{error}:\n{}", self.log()))
+    }
+
     /// Stops the process with SIGSTOP. Its kernel still accepts connections.
     pub(crate) fn freeze(&self) {
-        let id = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(id, rustix::process::Signal::STOP).unwrap();
+        signal(&self.process.child, "STOP").unwrap();
     }
 
     /// Kills the server with SIGKILL.
     pub(crate) fn kill(&mut self) {
-        self.child.kill().unwrap();
-        self.child.wait().unwrap();
+        self.process.kill().unwrap();
     }
 
     /// Restarts the server on the same address and waits until it is ready.
     pub(crate) fn restart(&mut self) {
         self.begin_restart();
-        url_of(&mut self.child);
+        self.wait_until_ready();
     }
 
     /// Like [`Self::restart`], without waiting.
     pub(crate) fn begin_restart(&mut self) {
         let arguments: Vec<&str> = self.arguments.iter().map(String::as_str).collect();
         let listen = self.url.trim_start_matches("http://");
-        self.child = begin(&self.data_dir, listen, &arguments);
+        self.process = begin(&self.data_dir, listen, &arguments);
     }
 
     /// Returns the server's stderr since its last start.
@@ -164,15 +182,7 @@ impl Server {
 
     /// Stops the server with SIGTERM and returns its exit code.
     pub(crate) fn stop(mut self) -> Option<i32> {
-        let pid = self.child.id().to_string();
-        assert!(
-            Command::new("kill")
-                .args(["-TERM", &pid])
-                .status()
-                .unwrap()
-                .success()
-        );
-        self.child.wait().unwrap().code()
+        self.process.stop().unwrap().code()
     }
 
     /// Builds a client command that addresses this server.
@@ -187,26 +197,13 @@ impl Server {
     }
 
     pub(crate) fn run_with(&self, arguments: &[&str], stdin: &[u8]) -> Ran {
-        let mut child = self
-            .command(arguments)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
+        let mut child = spawn_piped(self.command(arguments).stdin(Stdio::piped()));
         let mut pipe = child.stdin.take().unwrap();
         thread::scope(|scope| {
             // The write fails if the command exits without reading all of its input.
             scope.spawn(move || _ = pipe.write_all(stdin));
             child.wait_with_output().unwrap().into()
         })
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 
@@ -217,35 +214,11 @@ fn log_of(data_dir: &Path) -> PathBuf {
     name.into()
 }
 
-fn begin(data_dir: &Path, listen: &str, arguments: &[&str]) -> Child {
-    ringwood(&[
-        "-o",
-        "json",
-        "dev",
-        "--listen",
-        listen,
-        "--memory-budget",
-        "64MiB",
-    ])
-    .arg("--set")
-    .arg("storage.log_segment_len=4MiB")
-    .args(arguments)
-    .arg("--data-dir")
-    .arg(data_dir)
-    .stdout(Stdio::piped())
-    .stderr(File::create(log_of(data_dir)).unwrap())
-    .spawn()
-    .unwrap()
-}
-
-/// Waits until a server is ready and returns its URL.
-fn url_of(child: &mut Child) -> String {
-    let mut line = String::new();
-    BufReader::new(child.stdout.take().unwrap())
-        .read_line(&mut line)
-        .unwrap();
-    let ready: Value = serde_json::from_str(&line).expect("the server did not become ready");
-    ready["url"].as_str().unwrap().to_owned()
+fn begin(data_dir: &Path, listen: &str, arguments: &[&str]) -> Process {
+    let mut command = ringwood(&["dev", "--memory-budget", "64MiB"]);
+    command.args(["--set", "storage.log_segment_len=4MiB"]);
+    command.stderr(File::create(log_of(data_dir)).unwrap());
+    Process::node(command.args(arguments), listen, data_dir).unwrap()
 }
 
 pub(crate) fn flip(path: &Path, offset: usize) {

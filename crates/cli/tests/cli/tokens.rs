@@ -1,13 +1,14 @@
 //! Token authentication, and the checks on ports that are reachable beyond loopback.
 
 use std::fs::{self, Permissions};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 
 use crate::support::{Ran, Server, ringwood, run, wait_for};
+use ringwood_testkit::Process;
 use serde_json::Value;
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
@@ -118,36 +119,25 @@ fn tokens_rotate_without_a_restart() {
 
 /// A running `ringwood serve`.
 struct Serve {
-    child: Child,
+    process: Process,
     address: String,
 }
 
 impl Serve {
     fn start(arguments: &[&str]) -> Self {
-        let mut child = ringwood(&["-o", "json", "serve", "--memory-budget", "64MiB"])
-            .args(arguments)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut line = String::new();
-        let out = child.stdout.take().unwrap();
-        BufReader::new(out).read_line(&mut line).unwrap();
-        let ready: Value = serde_json::from_str(&line).expect("the server did not become ready");
-        let url = ready["url"].as_str().unwrap();
+        let mut command = ringwood(&["-o", "json", "serve", "--memory-budget", "64MiB"]);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut process = Process::spawn(command.args(arguments)).unwrap();
+        let url = process.ready_url().unwrap();
         let port = url.rsplit(':').next().unwrap();
         let address = format!("127.0.0.1:{port}");
-        Self { child, address }
+        Self { process, address }
     }
 
     /// Kills the server and returns its stderr.
     fn stop(mut self) -> String {
-        self.child.kill().unwrap();
-        let mut reported = String::new();
-        let mut stderr = self.child.stderr.take().unwrap();
-        stderr.read_to_string(&mut reported).unwrap();
-        self.child.wait().unwrap();
-        reported
+        self.process.kill().unwrap();
+        std::io::read_to_string(self.process.child.stderr.take().unwrap()).unwrap()
     }
 }
 

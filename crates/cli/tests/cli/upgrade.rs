@@ -31,6 +31,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use ringwood_testkit::http;
 use serde_json::{Value, json};
 
 use super::cluster::{free_address, wait_until};
@@ -337,7 +338,5 @@ fn stdout(node: &Server, arguments: &[&str]) -> String {
 }
 
 fn get_json(node: &Server, path: &str) -> Value {
-    let request = ureq::get(format!("{}{path}", node.url));
-    let mut response = request.config().proxy(None).build().call().unwrap();
-    serde_json::from_str(&response.body_mut().read_to_string().unwrap()).unwrap()
+    http::ask(&node.url, path).unwrap()
 }

@@ -13,13 +13,14 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::ports;
 use serde_json::json;
 
 use super::callgrind::{self, Totals};
 use super::clients::{self, KEYS, Operation, Protocol};
 use crate::server::Server;
 use crate::system::ring_test::Urls;
-use crate::{binary, http, process};
+use crate::{binary, http};
 
 const REQUESTS: u64 = 10_000;
 const RECORDS_METRIC: &str = "ringwood_engine_records_written_total ";
@@ -162,14 +163,14 @@ impl Nodes {
 
         let (mut servers, mut addresses, mut seed) = (Vec::new(), Vec::new(), None);
         for index in 0..workload.nodes {
-            let redis = process::free_address()?;
+            let redis = ports::free_address()?;
             let mut settings = vec![
                 format!("cluster.name=n{index}"),
                 format!("resp_listen={redis}"),
                 "storage.memory_budget=1GiB".to_owned(),
             ];
             if workload.nodes > 1 {
-                let peer = process::free_address()?;
+                let peer = ports::free_address()?;
                 settings.push(format!("cluster.peer_listen={peer}"));
                 settings.extend(seed.map(|seed| format!("cluster.join={seed}")));
                 seed = seed.or(Some(peer));
@@ -260,10 +261,7 @@ impl Nodes {
     /// Returns the number of records that the engines have written so far.
     fn records(&self) -> Result<Option<u64>> {
         let of_node = |server: &Server| {
-            let mut response = http::agent()
-                .get(format!("{}/metrics", server.url()))
-                .call()?;
-            let page = response.body_mut().read_to_string()?;
+            let page = http::call("GET", server.url(), "/metrics", "")?;
             let count = page
                 .lines()
                 .find_map(|line| line.strip_prefix(RECORDS_METRIC));

@@ -11,9 +11,9 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use ringwood_testkit::usage;
 
 use super::copy::Binaries;
-use crate::process;
 
 /// A test counts as hung after `PATIENCE` times its normal duration plus `MORE`.
 const PATIENCE: u32 = 5;
@@ -123,16 +123,16 @@ fn watch(mut child: Child, limit: Duration) -> Result<Option<Duration>> {
     let (mut slept, mut pause) = (Duration::ZERO, Duration::from_millis(1));
     loop {
         thread::sleep(pause);
-        let took = process::processor_time(child.id())? + slept;
+        let took = usage::processor_time(child.id())? + slept;
         if let Some(status) = child.try_wait()? {
             return Ok(status.success().then_some(took));
         }
-        if took > limit || process::rss_kib(child.id()).is_ok_and(|kib| kib > MEMORY_KIB_MAX) {
+        if took > limit || usage::rss_kib(child.id()).is_ok_and(|kib| kib > MEMORY_KIB_MAX) {
             child.kill()?;
             child.wait()?;
             return Ok(None);
         }
-        if process::is_asleep(child.id()) {
+        if usage::is_asleep(child.id()) {
             slept += pause;
         }
         pause = (pause + pause / 8).min(Duration::from_millis(20));

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use ringwood_testkit::ports;
 use serde_json::Value;
 
 use super::Surface;
@@ -25,17 +26,15 @@ pub(super) fn surface(binary: &Path, error_reference: &str) -> Result<Surface> {
     }
 
     let directory = tempfile::tempdir()?;
-    let redis = process::free_address()?;
+    let redis = ports::free_address()?;
     let member = [
-        format!("cluster.peer_listen={}", process::free_address()?),
+        format!("cluster.peer_listen={}", ports::free_address()?),
         format!("resp_listen={redis}"),
     ];
     let mut server = Server::start_with(binary, directory.path(), &member)?;
     add_routes(&mut surface, &http::ask(server.url(), "/openapi.json")?);
-    let mut metrics = http::agent()
-        .get(format!("{}/metrics", server.url()))
-        .call()?;
-    add_metrics(&mut surface, &metrics.body_mut().read_to_string()?);
+    let metrics = http::call("GET", server.url(), "/metrics", "")?;
+    add_metrics(&mut surface, &metrics);
     for command in Connection::open(redis)?.call(&["COMMAND"])?.items() {
         let name = command.items().first().context("a command has no name")?;
         surface.add(&format!("redis {}", name.text()), "command");

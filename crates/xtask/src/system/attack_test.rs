@@ -13,11 +13,12 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use ringwood_testkit::usage;
 use serde_json::{Value, json};
 use ureq::Agent;
 
+use crate::binary;
 use crate::server::Server;
-use crate::{binary, process};
 
 /// The number of rows in a scan page, and the size of each in bytes.
 const PAGE_ROWS: usize = 100;
@@ -64,7 +65,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let others = Others::new(server.url());
     others.fill_pages()?;
     let time = Duration::from_secs(arguments.seconds);
-    let (alone, rest_kib) = (others.p99(time)?, process::rss_kib(server.pid())?);
+    let (alone, rest_kib) = (others.p99(time)?, usage::rss_kib(server.pid())?);
     let mut figures = vec![json!({
         "attack": "none",
         "others_p99_ms": alone.as_secs_f64() * 1000.0,
@@ -265,7 +266,7 @@ impl Peak {
         let (is_stopped, seen) = (Arc::clone(&stopped), Arc::clone(&most));
         let thread = thread::spawn(move || {
             while !is_stopped.load(Ordering::Relaxed) {
-                seen.fetch_max(process::rss_kib(pid)?, Ordering::Relaxed);
+                seen.fetch_max(usage::rss_kib(pid)?, Ordering::Relaxed);
                 thread::sleep(Duration::from_millis(50));
             }
             Ok(())

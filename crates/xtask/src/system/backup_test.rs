@@ -4,13 +4,13 @@
 //! It prints the figures and sets no performance targets. It fails if a job fails. The target is a
 //! directory on the same disk as the nodes.
 
-use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::usage;
 use serde_json::{Value, json};
 
 use crate::http::{self, ask};
@@ -130,13 +130,8 @@ fn hash(value: impl Hash) -> u64 {
 /// Runs a job to its end, and returns its figures.
 fn job(nodes: &Nodes, route: &str, body: &Value) -> Result<Value> {
     let (urls, began) = (nodes.urls().get(), Instant::now());
-    let request = http::agent().post(format!("{}/v1/backups{route}", urls[0]));
-    let mut response = request.send(body.to_string())?;
-    let text = response.body_mut().read_to_string()?;
-    ensure!(
-        response.status().is_success(),
-        "the job does not start: {text}"
-    );
+    let path = format!("/v1/backups{route}");
+    http::call("POST", &urls[0], &path, &body.to_string())?;
     let mut memory = Vec::new();
     let job = loop {
         thread::sleep(POLL);
@@ -162,11 +157,7 @@ fn job(nodes: &Nodes, route: &str, body: &Value) -> Result<Value> {
 
 /// Returns the anonymous memory of the largest node, in megabytes.
 fn largest_node(nodes: &Nodes) -> u64 {
-    let kilobytes = |pid: u32| {
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        let line = status.lines().find(|line| line.starts_with("RssAnon:"))?;
-        line.split_whitespace().nth(1)?.parse::<u64>().ok()
-    };
+    let kilobytes = |pid| usage::status_kib(pid, "RssAnon:").ok();
     let largest = nodes.pids().into_iter().filter_map(kilobytes).max();
     largest.unwrap_or(0) / 1000
 }

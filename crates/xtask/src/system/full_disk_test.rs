@@ -54,12 +54,8 @@ pub(crate) struct Arguments {
     /// Encryption at rest. By default, the seed chooses a mode.
     #[arg(long, value_enum)]
     encryption: Option<Mode>,
-    /// Use this `ringwood` binary instead of building one.
-    #[arg(long)]
-    binary: Option<PathBuf>,
-    /// The profile to build the binary with.
-    #[arg(long, default_value = "release")]
-    profile: String,
+    #[command(flatten)]
+    binary: binary::Choice,
 }
 
 /// Runs the test, and prints its figures as JSON.
@@ -67,7 +63,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     if env::var_os(INSIDE).is_none() {
         return enter_namespace();
     }
-    let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
+    let binary = arguments.binary.path(root)?;
     let directory = tempfile::tempdir()?;
     let mut figures = Vec::new();
     let seed = (arguments.seed).unwrap_or_else(|| u64::from(std::process::id()));

@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use ringwood_testkit::wait;
 use serde_json::{Value, json};
 
 use crate::http::{self, ask};
@@ -112,12 +113,7 @@ impl Trial {
     fn keys_repaired(&self) -> Result<u64> {
         let url = url_of(&self.nodes, "n2")?;
         until(|| Ok(ask(&url, "/v1/cluster").is_ok_and(|all| all["repair_age_seconds"].is_u64())))?;
-        let mut page = http::agent().get(url + "/metrics").call()?;
-        let page = page.body_mut().read_to_string()?;
-        let repaired = page
-            .lines()
-            .find_map(|line| line.strip_prefix("ringwood_cluster_keys_repaired_total "));
-        Ok(repaired.context("repairs are counted")?.parse()?)
+        http::metric(&url, "ringwood_cluster_keys_repaired_total")
     }
 
     fn wiped(&self, megabytes: u64) -> Result<Value> {
@@ -188,10 +184,5 @@ fn held(table: &[Vec<String>], name: &str) -> usize {
 
 /// Waits until `is_so` returns true, and returns the seconds taken.
 fn until(is_so: impl Fn() -> Result<bool>) -> Result<f64> {
-    let began = Instant::now();
-    while !is_so()? {
-        ensure!(began.elapsed() < PATIENCE, "the cluster does not heal");
-        thread::sleep(POLL);
-    }
-    Ok(began.elapsed().as_secs_f64())
+    Ok(wait::until(PATIENCE, POLL, "the cluster has healed", is_so)?.as_secs_f64())
 }

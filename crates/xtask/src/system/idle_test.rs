@@ -9,11 +9,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use ringwood_testkit::usage;
 use serde_json::{Value, json};
 use ureq::Agent;
 
 use crate::server::Server;
-use crate::{binary, load, process};
+use crate::{binary, load};
 
 /// The number of puts, and of gets, whose latency is measured.
 const REQUESTS: usize = 2000;
@@ -61,7 +62,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
             arguments.megabytes * 1_000_000,
             load::VALUE_LEN,
         )?;
-        let at_once = process::rss_kib(server.pid())?;
+        let at_once = usage::rss_kib(server.pid())?;
         thread::sleep(RESTED_AFTER);
         let mut figures = resting(&server, rest)?;
         figures["rss_kib_at_once"] = at_once.into();
@@ -89,8 +90,8 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
 }
 
 fn resting(server: &Server, time: Duration) -> Result<Value> {
-    let cpu = process::cpu_percent(server.pid(), time)?;
-    Ok(json!({ "cpu_percent": cpu, "rss_kib": process::rss_kib(server.pid())? }))
+    let cpu = usage::cpu_percent(server.pid(), time)?;
+    Ok(json!({ "cpu_percent": cpu, "rss_kib": usage::rss_kib(server.pid())? }))
 }
 
 /// Opens `count` idle connections, and measures their memory use and the latency on another
@@ -98,12 +99,12 @@ fn resting(server: &Server, time: Duration) -> Result<Value> {
 fn with_connections(server: &Server, count: usize) -> Result<Value> {
     let client = Client::new(server.url());
     let alone = client.latencies()?;
-    let before = process::rss_kib(server.pid())?;
+    let before = usage::rss_kib(server.pid())?;
     let address = server.url().trim_start_matches("http://");
     let open = |at| TcpStream::connect(address).with_context(|| format!("connection {at}"));
     let idle = (0..count).map(open).collect::<Result<Vec<_>>>()?;
     let among = client.latencies()?;
-    let with = process::rss_kib(server.pid())?;
+    let with = usage::rss_kib(server.pid())?;
     refused(address)?;
     drop(idle);
     // Give the server time to notice that the connections are closed.
@@ -113,7 +114,7 @@ fn with_connections(server: &Server, count: usize) -> Result<Value> {
         "count": count,
         "rss_kib_before": before,
         "rss_kib_with": with,
-        "rss_kib_after": process::rss_kib(server.pid())?,
+        "rss_kib_after": usage::rss_kib(server.pid())?,
         "bytes_each": (with.saturating_sub(before) << 10) / count.max(1) as u64,
         "latency_alone": alone,
         "latency_among": among,

@@ -58,12 +58,8 @@ pub(crate) struct Arguments {
     /// Encryption at rest. By default, the seed chooses a mode.
     #[arg(long, value_enum)]
     encryption: Option<Mode>,
-    /// Use this `ringwood` binary instead of building one.
-    #[arg(long)]
-    binary: Option<PathBuf>,
-    /// The profile to build the binary with.
-    #[arg(long, default_value = "release")]
-    profile: String,
+    #[command(flatten)]
+    binary: binary::Choice,
     /// Work in this empty directory and keep it, instead of using a temporary one.
     #[arg(long)]
     work_dir: Option<PathBuf>,
@@ -82,7 +78,7 @@ struct Run<'a> {
 
 /// Runs the test, and prints its figures as JSON.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
+    let binary = arguments.binary.path(root)?;
     let temporary = tempfile::tempdir()?;
     let directory = arguments
         .work_dir

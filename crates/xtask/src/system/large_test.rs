@@ -17,6 +17,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use ringwood_testkit::wait;
 use serde_json::{Value, json};
 
 use crate::{binary, http, process};
@@ -108,15 +109,9 @@ fn fail_uploads(cluster: &Cluster) -> Result<()> {
 /// Waits until the cluster has reclaimed more than `earlier` uploads. The uploading node or a replica
 /// may be the first to do it.
 fn wait_for_reclamation(cluster: &Cluster, earlier: u64) -> Result<()> {
-    let began = Instant::now();
-    while cluster.sum_of(UPLOADS_RECLAIMED)? <= earlier {
-        ensure!(
-            began.elapsed() < Duration::from_secs(60),
-            "the chunks of a failed upload were not deleted"
-        );
-        thread::sleep(Duration::from_millis(250));
-    }
-    Ok(())
+    let (limit, pause) = (Duration::from_secs(60), Duration::from_millis(250));
+    let is_reclaimed = || Ok(cluster.sum_of(UPLOADS_RECLAIMED)? > earlier);
+    wait::until(limit, pause, "a failed upload is reclaimed", is_reclaimed).map(drop)
 }
 
 /// Waits until the data directories are smaller than a tenth of the chunks of the failed uploads.

@@ -11,6 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use ringwood_testkit::{ports, usage};
 use serde_json::{Value, json};
 
 use crate::http::ask;
@@ -61,7 +62,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         directory: directory.path(),
         arguments,
     };
-    let addresses = (0..=FOUNDERS).map(|_| Ok(process::free_address()?.to_string()));
+    let addresses = (0..=FOUNDERS).map(|_| Ok(ports::free_address()?.to_string()));
     let addresses = addresses.collect::<Result<Vec<_>>>()?;
     let mut nodes = timed("found", || trial.found(&addresses[..FOUNDERS]))?;
     let bytes = arguments.keys * load::VALUE_LEN;
@@ -140,8 +141,8 @@ impl Trial<'_> {
 /// Measures the CPU use of all nodes during the same period without requests.
 fn idle(nodes: &[Server], rest: Duration) -> Result<()> {
     let pids: Vec<_> = nodes.iter().map(Server::pid).collect();
-    let cpu = process::cpu_percent_of_each(&pids, rest)?;
-    let rss = nodes.iter().map(|node| process::rss_kib(node.pid()));
+    let cpu = usage::cpu_percent_of_each(&pids, rest)?;
+    let rss = nodes.iter().map(|node| usage::rss_kib(node.pid()));
     let rss = rss.collect::<Result<Vec<_>>>()?;
     let figures = json!({ "step": "idle", "cpu_percent": cpu, "rss_kib": rss });
     println!("{figures}");

@@ -16,7 +16,7 @@ pub(crate) mod bench;
 mod client;
 mod conflicts;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -46,12 +46,8 @@ pub(crate) struct Arguments {
     /// Number of partitions. The time to fill the second region grows with it.
     #[arg(long, default_value_t = 256)]
     partitions: u32,
-    /// The profile to build the binary with.
-    #[arg(long, default_value = "release")]
-    profile: String,
-    /// Use this `ringwood` binary instead of building one.
-    #[arg(long)]
-    binary: Option<PathBuf>,
+    #[command(flatten)]
+    binary: binary::Choice,
 }
 
 /// The client URLs of the nodes of one region.
@@ -63,7 +59,7 @@ struct Region {
 
 /// Runs the test, and prints a line of JSON for each step.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
+    let binary = arguments.binary.path(root)?;
     let directory = tempfile::Builder::new().disable_cleanup(true).tempdir()?;
     eprintln!("region test: in {}", directory.path().display());
     let partitions = format!("--partitions={}", arguments.partitions);

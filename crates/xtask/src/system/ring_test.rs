@@ -27,7 +27,7 @@ mod sum;
 pub(crate) mod upgrade;
 mod walk;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -60,17 +60,13 @@ pub(crate) struct Arguments {
     /// Seed for the choice of faults and requests. Their timing is not reproducible.
     #[arg(long)]
     seed: Option<u64>,
-    /// The profile to build the binary with.
-    #[arg(long, default_value = "release")]
-    profile: String,
-    /// Use this `ringwood` binary instead of building one.
-    #[arg(long)]
-    binary: Option<PathBuf>,
+    #[command(flatten)]
+    binary: binary::Choice,
 }
 
 /// Runs the test, and prints its figures as JSON.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
+    let binary = arguments.binary.path(root)?;
     let directory = tempfile::Builder::new().disable_cleanup(true).tempdir()?;
     let seed = arguments
         .seed

@@ -14,6 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use ringwood_testkit::{usage, wait};
 use serde_json::{Value, json};
 
 use crate::draw::Draw;
@@ -57,7 +58,7 @@ struct Trial<'a> {
     directory: &'a Path,
     arguments: &'a Arguments,
     /// The peer address of the first node, through which the others join.
-    seed: String,
+    seed: Option<std::net::SocketAddr>,
     nodes: Vec<Server>,
 }
 
@@ -69,7 +70,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         binary: binary::given_or_built(root, arguments.binary.as_deref(), "release")?,
         directory: directory.path(),
         arguments,
-        seed: process::free_address()?.to_string(),
+        seed: None,
         nodes: Vec::new(),
     };
     (0..FOUNDERS).try_for_each(|_| trial.add_node())?;
@@ -178,25 +179,15 @@ impl Trial<'_> {
         let rest = Duration::from_secs(self.arguments.rest);
         thread::sleep(rest);
         let pids: Vec<_> = self.nodes.iter().map(Server::pid).collect();
-        process::cpu_percent_of_each(&pids, rest)
+        usage::cpu_percent_of_each(&pids, rest)
     }
 
     fn add_node(&mut self) -> Result<()> {
         let name = format!("n{}", self.nodes.len());
-        let mut settings = vec![
-            format!("cluster.name={name}"),
-            format!("storage.memory_budget={}MiB", self.arguments.budget_mib),
-        ];
-        if self.nodes.is_empty() {
-            settings.push(format!("cluster.peer_listen={}", self.seed));
-        } else {
-            settings.push(format!("cluster.peer_listen={}", process::free_address()?));
-            settings.push(format!("cluster.join={}", self.seed));
-        }
-        let directory = self.directory.join(name);
-        fs::create_dir(&directory)?;
-        self.nodes
-            .push(Server::start_with(&self.binary, &directory, &settings)?);
+        let budget = format!("storage.memory_budget={}MiB", self.arguments.budget_mib);
+        let seed = &mut self.seed;
+        let node = Server::member(&self.binary, self.directory, &name, seed, &[budget])?;
+        self.nodes.push(node);
         Ok(())
     }
 
@@ -228,7 +219,7 @@ impl Trial<'_> {
     }
 
     fn resident_mib(&self) -> Result<Vec<u64>> {
-        let resident = |node: &Server| Ok(process::rss_kib(node.pid())? >> 10);
+        let resident = |node: &Server| Ok(usage::rss_kib(node.pid())? >> 10);
         self.nodes.iter().map(resident).collect()
     }
 
@@ -284,13 +275,7 @@ fn value(key: u64) -> Vec<u8> {
 
 /// Repeats `attempt` until it succeeds. Returns its last error after [`PATIENCE`].
 fn until(attempt: impl Fn() -> Result<()>) -> Result<()> {
-    let began = Instant::now();
-    loop {
-        match attempt() {
-            Err(_) if began.elapsed() < PATIENCE => thread::sleep(POLL),
-            result => return result,
-        }
-    }
+    wait::retry(PATIENCE, POLL, attempt)
 }
 
 fn print(part: &str, figures: Value) {

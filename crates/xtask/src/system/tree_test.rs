@@ -32,17 +32,13 @@ pub(crate) struct Arguments {
     /// Number of files to import.
     #[arg(long, default_value_t = 50_000)]
     files: usize,
-    /// The profile to build the binary with.
-    #[arg(long, default_value = "release")]
-    profile: String,
-    /// Use this `ringwood` binary instead of building one.
-    #[arg(long)]
-    binary: Option<PathBuf>,
+    #[command(flatten)]
+    binary: binary::Choice,
 }
 
 /// Runs the test, and prints its figures as JSON.
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let binary = binary::given_or_built(root, arguments.binary.as_deref(), &arguments.profile)?;
+    let binary = arguments.binary.path(root)?;
     let directory = tempfile::Builder::new().disable_cleanup(true).tempdir()?;
     let path = directory.path();
     let files = Files::gather(

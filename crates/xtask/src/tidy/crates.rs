@@ -112,14 +112,15 @@ const MAY_USE: &[(&str, &[&str])] = &[
             "ringwood-types",
         ],
     ),
-    ("xtask", &[]),
+    ("ringwood-testkit", &[]),
+    ("xtask", &["ringwood-testkit"]),
 ];
 
 /// External libraries that only certain crates may use, with the reason.
 const ONLY_IN: &[(&str, &[&str], &str)] = &[
     (
         "anyhow",
-        &["ringwood", "xtask"],
+        &["ringwood", "ringwood-testkit", "xtask"],
         "libraries have typed errors",
     ),
     (

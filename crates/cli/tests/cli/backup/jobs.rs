@@ -1,11 +1,12 @@
 //! Jobs that are interrupted, cancelled, resumed and scheduled.
 
 use std::fs;
-use std::process::{Command, Stdio};
+
+use ringwood_testkit::signal;
 
 use super::{Site, contents, latest_job, put_keys, status_page};
 use crate::cluster::wait_until;
-use crate::support::{Ran, Server};
+use crate::support::{Ran, Server, spawn_piped};
 
 /// Starts a node with enough data to keep a job at the lowest rate busy for half a minute.
 pub(super) fn node_with_data(site: &Site) -> Server {
@@ -15,9 +16,7 @@ pub(super) fn node_with_data(site: &Site) -> Server {
 }
 
 fn spawn(site: &Site, node: &Server, command: &str) -> std::process::Child {
-    let mut command = node.command(&site.words(command));
-    let command = command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    command.spawn().unwrap()
+    spawn_piped(&mut node.command(&site.words(command)))
 }
 
 fn wait_for_progress(node: &Server) {
@@ -36,14 +35,7 @@ fn job_outlives_its_command_and_excludes_other_jobs() {
     let page = status_page(&site, &node);
     let is_shown = page.contains("job 1 (backup) is uploading") && page.contains(" left");
     assert!(is_shown, "{page}");
-    let pid = create.id().to_string();
-    assert!(
-        Command::new("kill")
-            .args(["-INT", &pid])
-            .status()
-            .unwrap()
-            .success()
-    );
+    signal(&create, "INT").unwrap();
     let create = Ran::from(create.wait_with_output().unwrap());
     assert!(
         create.code == 1 && create.err.contains("continues"),

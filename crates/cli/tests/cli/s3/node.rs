@@ -1,16 +1,13 @@
 //! A `ringwood` process that can reach only the test's store, and a client for its HTTP routes.
 
-use std::fs::{self, File};
-use std::io::Read;
+use std::fs;
 use std::path::PathBuf;
-use std::process::{Child, Stdio};
 use std::{array, thread};
 
+use ringwood_testkit::{Process, http, log_tail};
 use serde_json::Value;
-use ureq::Agent;
-use ureq::http::Request;
 
-use super::store::{SECRET_MARK, Store, URL, Variables, print_tail};
+use super::store::{SECRET_MARK, Store, URL, Variables};
 use crate::cluster::{free_address, wait_until};
 use crate::support::ringwood;
 
@@ -23,10 +20,9 @@ const SETTINGS: [&str; 4] = [
 
 /// A node. On drop, it is killed and its log is searched for credentials.
 pub(super) struct Node {
-    child: Child,
+    process: Process,
     url: String,
     log: PathBuf,
-    agent: Agent,
 }
 
 impl Node {
@@ -79,21 +75,16 @@ impl Node {
         command.env("AWS_ENDPOINT_URL", &endpoint);
         // Even a node that overlooks its credentials must not contact a cloud's metadata address.
         command.env("AWS_METADATA_ENDPOINT", &endpoint);
-        command
-            .stdout(Stdio::null())
-            .stderr(File::create(&log).unwrap());
         Self {
-            child: command.spawn().unwrap(),
+            process: Process::logged(&mut command, &log).unwrap(),
             url: format!("http://{listen}"),
-            agent: store.agent.clone(),
             log,
         }
     }
 
     fn wait_until_ready(&self) {
         wait_until("the node is ready", || {
-            let response = self.agent.get(format!("{}/readyz", self.url)).call();
-            response.is_ok_and(|one| one.status() == 200)
+            matches!(http::send("GET", &self.url, "/readyz", &[]), Ok((200, _)))
         });
     }
 
@@ -103,19 +94,7 @@ impl Node {
 
     /// Sends a request, and returns the status and the body.
     fn send(&self, method: &str, path: &str, body: &[u8]) -> (u16, Vec<u8>) {
-        let request = Request::builder().method(method);
-        let request = request.uri(format!("{}{path}", self.url));
-        let response = match body {
-            [] => self.agent.run(request.body(()).unwrap()),
-            _ => self.agent.run(request.body(body).unwrap()),
-        };
-        let (mut response, mut body) = (response.unwrap(), Vec::new());
-        response
-            .body_mut()
-            .as_reader()
-            .read_to_end(&mut body)
-            .unwrap();
-        (response.status().as_u16(), body)
+        http::send(method, &self.url, path, body).unwrap()
     }
 
     /// Like [`Self::send`], but repeats the request if a loaded machine has missed a deadline.
@@ -198,10 +177,9 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let _ = self.process.kill();
         match thread::panicking() {
-            true => print_tail(&self.log),
+            true => eprintln!("{}", log_tail(&self.log)),
             false => assert_no_secret(&self.log()),
         }
     }

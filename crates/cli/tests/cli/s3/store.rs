@@ -1,15 +1,14 @@
 //! A SeaweedFS process on loopback, with one bucket and one set of credentials.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
-use std::time::Duration;
+use std::path::PathBuf;
+use std::process::Command;
 use std::{env, thread};
 
+use ringwood_testkit::{Process, http, log_tail};
 use serde_json::json;
 use tempfile::TempDir;
-use ureq::Agent;
 
 use super::proxy::Proxy;
 use crate::cluster::wait_until;
@@ -40,8 +39,7 @@ pub(super) type Variables<'a> = &'a [(&'a str, &'a str)];
 /// The store, its proxy, and a directory for the files of the test. It is killed on drop.
 pub(super) struct Store {
     pub(super) proxy: Proxy,
-    pub(super) agent: Agent,
-    child: Child,
+    process: Process,
     /// The HTTP and gRPC ports of `SERVERS`.
     ports: [[u16; 2]; 4],
     directory: TempDir,
@@ -56,21 +54,17 @@ impl Store {
         let ports = listeners.each_ref().map(|pair| pair.each_ref().map(port));
         let proxy = Proxy::start(ports[3][0]);
         drop(listeners);
-        let config = Agent::config_builder().proxy(None);
-        let config = config.http_status_as_error(false);
-        let config = config.timeout_global(Some(Duration::from_secs(60)));
         let store = Self {
-            child: spawn(&directory, ports),
-            agent: config.build().into(),
+            process: spawn(&directory, ports),
             proxy,
             ports,
             directory,
         };
         wait_until("the store rejects anonymous requests", || {
-            let response = store.agent.get(format!("http://127.0.0.1:{}", ports[3][0]));
+            let response = http::agent().get(format!("http://127.0.0.1:{}", ports[3][0]));
             response.call().is_ok_and(|one| one.status() == 403)
         });
-        let created = store.agent.post(store.filer_url("")).send_empty();
+        let created = http::agent().post(store.filer_url("")).send_empty();
         assert_eq!(created.unwrap().status(), 201);
         store
     }
@@ -81,7 +75,7 @@ impl Store {
 
     /// Creates an empty object below [`URL`].
     pub(super) fn create_empty(&self, name: &str) {
-        let request = self.agent.put(self.filer_url(&format!("site/{name}")));
+        let request = http::agent().put(self.filer_url(&format!("site/{name}")));
         let mut response = request.send_empty().unwrap();
         let body = response.body_mut().read_to_string().unwrap();
         assert_eq!(response.status(), 201, "{body}");
@@ -96,30 +90,18 @@ impl Store {
 
 impl Drop for Store {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let _ = self.process.kill();
         // SeaweedFS has no option for the place of these sockets.
         for (server, [_, grpc]) in SERVERS.iter().zip(self.ports) {
             let _ = fs::remove_file(format!("/tmp/seaweedfs-{server}-grpc-{grpc}.sock"));
         }
         if thread::panicking() {
-            print_tail(&self.path("weed.log"));
+            eprintln!("{}", log_tail(&self.path("weed.log")));
         }
     }
 }
 
-/// Prints the end of a log, to explain a failed test.
-pub(super) fn print_tail(log: &Path) {
-    let text = fs::read_to_string(log).unwrap_or_default();
-    let lines = text
-        .lines()
-        .filter(|line| !line.contains("TRACE") && !line.contains("DEBUG"));
-    let lines: Vec<&str> = lines.collect();
-    let tail = lines[lines.len().saturating_sub(10)..].join("\n");
-    eprintln!("The end of {}:\n{tail}", log.display());
-}
-
-fn spawn(directory: &TempDir, ports: [[u16; 2]; 4]) -> Child {
+fn spawn(directory: &TempDir, ports: [[u16; 2]; 4]) -> Process {
     let weed = env::var_os("RINGWOOD_TEST_WEED").expect("RINGWOOD_TEST_WEED must name `weed`");
     let home = directory.path().join("weed");
     fs::create_dir(&home).unwrap();
@@ -154,7 +136,5 @@ fn spawn(directory: &TempDir, ports: [[u16; 2]; 4]) -> Child {
         command.arg(format!("-{server}.port={http}"));
         command.arg(format!("-{server}.port.grpc={grpc}"));
     }
-    let log = File::create(directory.path().join("weed.log")).unwrap();
-    command.stdout(log.try_clone().unwrap()).stderr(log);
-    command.spawn().unwrap()
+    Process::logged(&mut command, &directory.path().join("weed.log")).unwrap()
 }

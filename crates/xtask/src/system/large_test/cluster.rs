@@ -5,7 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
+use ringwood_testkit::usage;
 
 use super::transfer::MIB;
 use crate::server::Server;
@@ -33,25 +34,12 @@ impl Cluster {
         let key_file = directory.join("master.key");
         fs::write(&key_file, "5c".repeat(32))?;
         fs::set_permissions(&key_file, fs::Permissions::from_mode(0o600))?;
-        let first_peer = process::free_address()?;
-        let start_node = |number: u16| {
-            let mut settings = vec![
-                format!("cluster.name=n{number}"),
-                "storage.chunk_reclaim_delay=1s".to_owned(),
-                format!("storage.memory_budget={}MiB", MEMORY_BUDGET / MIB),
-            ];
-            settings.extend(encrypt.then(|| format!("encryption_key_file={}", key_file.display())));
-            if number == 1 {
-                settings.push(format!("cluster.peer_listen={first_peer}"));
-            } else {
-                settings.push(format!("cluster.peer_listen={}", process::free_address()?));
-                settings.push(format!("cluster.join={first_peer}"));
-            }
-            let directory = directory.join(format!("n{number}"));
-            fs::create_dir(&directory)?;
-            Server::start_with(binary, &directory, &settings)
-        };
-        let nodes = (1..=count).map(start_node).collect::<Result<Vec<_>>>()?;
+        let mut settings = vec![
+            "storage.chunk_reclaim_delay=1s".to_owned(),
+            format!("storage.memory_budget={}MiB", MEMORY_BUDGET / MIB),
+        ];
+        settings.extend(encrypt.then(|| format!("encryption_key_file={}", key_file.display())));
+        let nodes = Server::cluster(binary, directory, count, &settings)?;
         let urls = Urls::default();
         urls.set(nodes.iter().map(|node| node.url().to_owned()).collect());
         urls.until_whole()?;
@@ -82,14 +70,7 @@ impl Cluster {
 
     /// Returns the sum over all nodes of a counter without labels.
     pub(super) fn sum_of(&self, counter: &str) -> Result<u64> {
-        let read = |node: &Server| {
-            let mut response = http::agent()
-                .get(format!("{}/metrics", node.url()))
-                .call()?;
-            let page = response.body_mut().read_to_string()?;
-            let value = |line: &str| line.strip_prefix(counter)?.trim().parse::<u64>().ok();
-            (page.lines().find_map(value)).with_context(|| format!("{counter} is missing"))
-        };
+        let read = |node: &Server| http::metric::<u64>(node.url(), counter);
         self.nodes.iter().map(read).sum()
     }
 
@@ -109,7 +90,7 @@ impl Cluster {
     }
 
     fn record_peak(&mut self, index: usize) -> Result<()> {
-        let peak = process::peak_rss_kib(self.nodes[index].pid())? << 10;
+        let peak = usage::peak_rss_kib(self.nodes[index].pid())? << 10;
         self.peak = self.peak.max(peak);
         Ok(())
     }

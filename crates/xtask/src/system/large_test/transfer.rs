@@ -87,9 +87,7 @@ impl<R: Read, F: FnOnce() -> Result<()>> Read for Observed<R, F> {
 
 /// Returns a client that allows a transfer half an hour.
 pub(super) fn agent() -> Agent {
-    let config = Agent::config_builder().http_status_as_error(false);
-    let timeout = Some(Duration::from_secs(1800));
-    config.proxy(None).timeout_global(timeout).build().into()
+    crate::http::agent_with(Duration::from_secs(1800))
 }
 
 /// Stores `content`, and runs `fault` after a third of it. Returns its SHA-256.

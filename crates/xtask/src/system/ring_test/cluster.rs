@@ -5,6 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use ringwood_testkit::wait;
 use serde_json::{Value, json};
 
 use super::clock::{Millis, now};
@@ -37,14 +38,8 @@ impl Urls {
     }
 
     pub(crate) fn create_namespace(&self, name: &str, policy: &Value) -> Result<()> {
-        let namespace = json!({ "name": name, "policy": policy });
-        let url = format!("{}/v1/namespaces", self.get()[0]);
-        let made = http::agent().post(url).send(namespace.to_string())?;
-        ensure!(
-            made.status().is_success(),
-            "cannot create the namespace: {made:?}"
-        );
-        Ok(())
+        let namespace = json!({ "name": name, "policy": policy }).to_string();
+        http::call("POST", &self.get()[0], "/v1/namespaces", &namespace).map(drop)
     }
 
     /// Whether every node reports full replication, and no rebuild, move or hint is pending.
@@ -65,15 +60,8 @@ impl Urls {
 
     /// Waits until the cluster has healed, and returns the time that took.
     pub(crate) fn until_whole(&self) -> Result<Duration> {
-        let began = Instant::now();
-        while !self.is_whole() {
-            ensure!(
-                began.elapsed() < PATIENCE,
-                "not every partition has its replicas {PATIENCE:?} after the last fault"
-            );
-            thread::sleep(POLL);
-        }
-        Ok(began.elapsed())
+        let goal = "every partition has its replicas";
+        wait::until(PATIENCE, POLL, goal, || Ok(self.is_whole()))
     }
 
     /// Waits until all replicas of a key hold the same versions.

@@ -2,26 +2,24 @@
 //!
 //! The demo can already kill nodes and partition the network. Using it also tests its commands.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::thread;
-use std::time::Instant;
+use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use ringwood_testkit::{Process, ports, wait};
 use serde_json::Value;
 
 use super::cluster::{PATIENCE, POLL, Urls};
 use crate::http::ask;
-use crate::process;
 
 /// The number of consecutive ports that a demo cluster uses.
 const PORTS: u16 = 300;
 pub(crate) struct Nodes {
     binary: PathBuf,
     base_port: u16,
-    demo: Child,
+    demo: Process,
     names: Vec<String>,
     urls: Urls,
 }
@@ -29,22 +27,7 @@ pub(crate) struct Nodes {
 impl Nodes {
     /// Starts a cluster of `count` nodes.
     pub(crate) fn start(binary: &Path, directory: &Path, count: u16) -> Result<Self> {
-        Self::start_with(binary, directory, count, false)
-    }
-
-    /// Like [`Self::start`], optionally with Redis listeners.
-    pub(crate) fn start_with(
-        binary: &Path,
-        directory: &Path,
-        count: u16,
-        has_resp: bool,
-    ) -> Result<Self> {
-        Self::start_demo(
-            binary,
-            directory,
-            count,
-            has_resp.then_some("--resp").as_slice(),
-        )
+        Self::start_demo(binary, directory, count, &[])
     }
 
     /// Like [`Self::start`], with further options of `ringwood demo`.
@@ -55,18 +38,12 @@ impl Nodes {
         options: &[&str],
     ) -> Result<Self> {
         let has_resp = options.contains(&"--resp");
-        let base_port = process::free_ports(PORTS + if has_resp { count + 1 } else { 0 })?;
-        let log = File::create(directory.join("demo.log"))?;
-        let demo = Command::new(binary)
-            .args(["demo", "--nodes", &count.to_string()])
-            .args(["--base-port", &base_port.to_string()])
-            .args(options)
-            .arg("--dir")
-            .arg(directory)
-            .stdout(log.try_clone()?)
-            .stderr(log)
-            .spawn()
-            .context("the cluster does not start")?;
+        let base_port = ports::free_ports(PORTS + if has_resp { count + 1 } else { 0 })?;
+        let mut command = Command::new(binary);
+        command.args(["demo", "--nodes", &count.to_string()]);
+        command.args(["--base-port", &base_port.to_string()]);
+        command.args(options).arg("--dir").arg(directory);
+        let demo = Process::logged(&mut command, &directory.join("demo.log"))?.terminate_on_drop();
         let mut nodes = Self {
             binary: binary.to_owned(),
             base_port,
@@ -78,13 +55,11 @@ impl Nodes {
         nodes
             .urls
             .set(vec![format!("http://127.0.0.1:{}", base_port + 1)]);
-        let begun = Instant::now();
-        while nodes.order(&["heal"]).is_err() {
-            let ended = nodes.demo.try_wait()?;
+        wait::until(PATIENCE, POLL, "the cluster has started", || {
+            let ended = nodes.demo.child.try_wait()?;
             ensure!(ended.is_none(), "the cluster ended; see demo.log");
-            ensure!(begun.elapsed() < PATIENCE, "the cluster does not start");
-            thread::sleep(POLL);
-        }
+            Ok(nodes.order(&["heal"]).is_ok())
+        })?;
         nodes.find()?;
         nodes.urls.create_siblings_namespace()?;
         Ok(nodes)
@@ -105,7 +80,7 @@ impl Nodes {
 
     /// Returns the process ids of the running nodes.
     pub(crate) fn pids(&self) -> Vec<u32> {
-        let parent = format!("\nPPid:\t{}\n", self.demo.id());
+        let parent = format!("\nPPid:\t{}\n", self.demo.child.id());
         let child = |entry: fs::DirEntry| {
             let pid = entry.file_name().to_str()?.parse().ok()?;
             let status = fs::read_to_string(entry.path().join("status")).ok()?;
@@ -178,29 +153,11 @@ impl Nodes {
     }
 
     pub(crate) fn stop(mut self) -> Result<()> {
-        terminate(&self.demo)?;
-        let status = self.demo.wait()?;
+        let status = self.demo.stop()?;
         ensure!(
             status.success(),
             "the cluster did not stop in order; see demo.log"
         );
         Ok(())
     }
-}
-
-impl Drop for Nodes {
-    fn drop(&mut self) {
-        // Use SIGTERM. After SIGKILL the demo would leave its nodes running.
-        if matches!(self.demo.try_wait(), Ok(None)) && terminate(&self.demo).is_ok() {
-            let _ = self.demo.wait();
-        }
-    }
-}
-
-fn terminate(process: &Child) -> Result<()> {
-    let told = Command::new("kill")
-        .arg(process.id().to_string())
-        .status()?;
-    ensure!(told.success(), "the cluster is gone");
-    Ok(())
 }

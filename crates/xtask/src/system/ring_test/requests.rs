@@ -112,13 +112,8 @@ pub(super) struct Counts {
 
 impl Requests {
     pub(super) fn new(urls: Urls, draw: Draw) -> Self {
-        let agent = Agent::config_builder()
-            .http_status_as_error(false)
-            .proxy(None)
-            .timeout_global(Some(PATIENCE))
-            .build();
         Self {
-            agent: agent.into(),
+            agent: crate::http::agent_with(PATIENCE),
             urls,
             draw,
             counts: Counts::default(),

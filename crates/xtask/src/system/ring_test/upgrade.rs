@@ -19,7 +19,7 @@ use super::cluster::Urls;
 use super::shared::Shared;
 use super::{check_replicas, total_counts, under_load};
 use crate::server::Server;
-use crate::{binary, process, release};
+use crate::{binary, release};
 
 const CLIENTS: u64 = 4;
 
@@ -60,7 +60,8 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let seed = u64::from(std::process::id());
     eprintln!("upgrade test: in {}", directory.path().display());
 
-    let mut nodes = start(&old, directory.path(), arguments.nodes)?;
+    let settings = ["storage.memory_budget=128MiB".to_owned()];
+    let mut nodes = Server::cluster(&old, directory.path(), arguments.nodes, &settings)?;
     let urls = Urls::default();
     urls.set(nodes.iter().map(|node| node.url().to_owned()).collect());
     urls.until_whole()?;
@@ -90,26 +91,6 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     );
     std::fs::remove_dir_all(directory.path())?;
     Ok(())
-}
-
-fn start(binary: &Path, directory: &Path, count: u16) -> Result<Vec<Server>> {
-    let first_peer = process::free_address()?;
-    let start_node = |number: u16| {
-        let mut settings = vec![
-            format!("cluster.name=n{number}"),
-            "storage.memory_budget=128MiB".to_owned(),
-        ];
-        if number == 1 {
-            settings.push(format!("cluster.peer_listen={first_peer}"));
-        } else {
-            settings.push(format!("cluster.peer_listen={}", process::free_address()?));
-            settings.push(format!("cluster.join={first_peer}"));
-        }
-        let directory = directory.join(format!("n{number}"));
-        std::fs::create_dir(&directory)?;
-        Server::start_with(binary, &directory, &settings)
-    };
-    (1..=count).map(start_node).collect()
 }
 
 /// Upgrades one node as the manual describes, then crashes it and its neighbour in turn.

@@ -1,0 +1,13 @@
+//! The process harness of the CLI tests, the system tests and the benchmarks.
+//!
+//! It shares no code with the binary under test, so it also runs other releases and other stores.
+// The harness uses real files and real time. Callers only report its errors.
+#![allow(clippy::disallowed_methods, clippy::missing_errors_doc)]
+
+pub mod http;
+pub mod ports;
+mod process;
+pub mod usage;
+pub mod wait;
+
+pub use process::{Process, log_tail, signal};
