@@ -12,7 +12,7 @@ use ringwood_protocol::topology::{NodeRole, NodeState, RegionId, View, ViewNode}
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::slow_peers::OpClass;
+use super::slow_peers::{OpClass, SlowPeers};
 use super::{Node, NodeInner};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
@@ -112,6 +112,10 @@ impl PlacementView<'_> {
     /// Coordinators try slow nodes last. Returns whether the mark changed.
     pub fn set_slow(self, node: NodeId, class: OpClass, is_slow: bool) -> bool {
         self.shared.slow_peers.set(node, class, is_slow)
+    }
+
+    pub(crate) fn slow_peers(&self) -> &SlowPeers {
+        &self.shared.slow_peers
     }
 
     pub(crate) fn is_slow(self, node: NodeId, class: OpClass) -> bool {

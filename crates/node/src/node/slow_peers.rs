@@ -1,6 +1,8 @@
 //! The set of nodes that currently respond slowly. Coordinators try other replicas first.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ringwood_types::NodeId;
@@ -17,11 +19,29 @@ pub enum OpClass {
 
 /// The slow nodes per operation class. The set is usually empty, and reading it takes no lock.
 #[derive(Debug, Default)]
-pub(crate) struct SlowPeers(ArcSwap<BTreeSet<(NodeId, OpClass)>>);
+pub(crate) struct SlowPeers {
+    marked: ArcSwap<BTreeSet<(NodeId, OpClass)>>,
+    /// The recent round trip of reads from the fastest peer.
+    fastest_read_millis: AtomicU32,
+}
 
 impl SlowPeers {
+    pub(crate) fn set_fastest_read(&self, round_trip: Duration) {
+        let millis = round_trip.as_millis().try_into().unwrap_or(u32::MAX);
+        // Every read loads the value, so an unchanged one should stay in the caches of all cores.
+        if self.fastest_read_millis.load(Relaxed) != millis {
+            self.fastest_read_millis.store(millis, Relaxed);
+        }
+    }
+
+    /// Returns how long a read may take before another peer would probably answer sooner. When all
+    /// peers are overloaded, an earlier second request only adds to their load.
+    pub(crate) fn read_patience(&self) -> Duration {
+        Duration::from_millis(4 * u64::from(self.fastest_read_millis.load(Relaxed)))
+    }
+
     pub(crate) fn contains(&self, node: NodeId, class: OpClass) -> bool {
-        self.0.load().contains(&(node, class))
+        self.marked.load().contains(&(node, class))
     }
 
     /// Returns whether the state changed.
@@ -29,7 +49,7 @@ impl SlowPeers {
         if self.contains(node, class) == is_slow {
             return false;
         }
-        self.0.rcu(|known| {
+        self.marked.rcu(|known| {
             let mut known = BTreeSet::clone(known);
             match is_slow {
                 true => known.insert((node, class)),

@@ -275,6 +275,22 @@ fn one_timer_hedges_each_read_at_its_own_time() {
 }
 
 #[test]
+fn reads_are_hedged_later_while_even_the_fastest_peer_is_slow() {
+    let mut fixture = Fixture::new();
+    fixture.get("a");
+    fixture.turn();
+    fixture.io.now = Time::from_micros(15_000);
+    fixture.answer();
+    fixture.get("b");
+    fixture.turn();
+    for (micros, batches) in [(74_000, 1), (75_000, 2)] {
+        fixture.io.now = Time::from_micros(micros);
+        fixture.turn();
+        assert_eq!(fixture.io.batches.len(), batches);
+    }
+}
+
+#[test]
 fn a_read_that_waited_for_its_first_turn_marks_no_replica_as_slow() {
     let mut fixture = Fixture::new();
     fixture.get("a");

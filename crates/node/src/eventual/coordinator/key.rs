@@ -244,6 +244,10 @@ impl Context {
         let mut tuning = read::Tuning::default();
         if targets.replicas().spans_regions() {
             tuning.hedge = WAN_HEDGE;
+        } else {
+            let patience = self.node.placement().slow_peers().read_patience();
+            let limit = WAN_HEDGE.min(self.deadline.since(now) / 4);
+            tuning.hedge = tuning.hedge.max(patience.min(limit));
         }
         Box::new(QuorumRead::new(request, tuning, now, location))
     }

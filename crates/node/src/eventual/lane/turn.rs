@@ -95,7 +95,16 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
         result: Result<Vec<Option<PeerReply>>, Failure>,
     ) {
         let stream = self.lane.streams.get_mut(&from);
-        for (call, delivery) in stream.expect("it sent the batch").finish(batch, result) {
+        let stream = stream.expect("it sent the batch");
+        if result.is_ok() {
+            stream.record_round_trip(&batch, self.now);
+        }
+        let deliveries = stream.finish(batch, result);
+        let streams = self.lane.streams.values();
+        if let Some(fastest) = streams.filter_map(RequestStream::read_round_trip).min() {
+            self.node.placement().slow_peers().set_fastest_read(fastest);
+        }
+        for (call, delivery) in deliveries {
             match delivery {
                 Delivery::Reply(reply) => self.deliver(call, reply, true),
                 Delivery::SendAlone(request) if self.lane.slots.contains(call.slot) => {

@@ -15,11 +15,15 @@ use super::super::message::{PeerReply, PeerRequest};
 use super::message::{BATCH_LEN, Class, REQUESTS_MAX, RequestBatch, classify};
 use crate::injected_bugs::{Plant, is_planted};
 
+/// The longest time for which reads wait behind an unanswered batch to an overloaded replica.
+const READ_HOLD_MAX: Duration = Duration::from_millis(50);
+
 /// How long a stream may hold a request back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamTuning {
     /// A batch of reads follows an unanswered one after this time. It bounds the delay on a slow
-    /// network or behind a slow request. Default: 1 ms.
+    /// network or behind a slow request. Default: 1 ms. It grows with the replica's queueing delay,
+    /// because more and smaller batches would only add to its load.
     pub read_hold: Duration,
     /// The same for writes, which would wait for the replica's current log sync anyway. Default: 5 ms.
     pub write_hold: Duration,
@@ -58,6 +62,15 @@ struct Queue<W> {
     sent_at: Option<Time>,
     /// The number of batches that were sent and have not finished.
     in_flight: usize,
+    /// The round trips of the answered batches.
+    round_trips: Option<RoundTrips>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct RoundTrips {
+    shortest: Duration,
+    /// A moving average. Its excess over `shortest` is the time that a batch spends in queues.
+    recent: Duration,
 }
 
 /// A batch that the caller must send once and then pass to [`RequestStream::finish`].
@@ -67,6 +80,7 @@ pub struct SentBatch<W> {
     class: Class,
     requests: RequestBatch,
     senders: Vec<W>,
+    sent_at: Time,
 }
 
 /// The result of a request for its sender.
@@ -134,7 +148,30 @@ impl<W> RequestStream<W> {
         let queue = &mut self.queues[batch.class as usize];
         queue.sent_at = Some(now);
         queue.in_flight += 1;
-        Some(batch)
+        Some(SentBatch {
+            sent_at: now,
+            ..batch
+        })
+    }
+
+    /// Records that the replica has answered `batch` at `now`.
+    pub fn record_round_trip(&mut self, batch: &SentBatch<W>, now: Time) {
+        let sample = now.since(batch.sent_at);
+        let known = &mut self.queues[batch.class as usize].round_trips;
+        let first = RoundTrips {
+            shortest: sample,
+            recent: sample,
+        };
+        let RoundTrips { shortest, recent } = known.get_or_insert(first);
+        // One late response must not look like an overload.
+        *recent = (*recent * 7 + sample.min(*recent * 4 + self.tuning.read_hold)) / 8;
+        *shortest = sample.min(*shortest);
+    }
+
+    /// Returns the average round trip of the recent batches of reads, if any was answered.
+    #[must_use]
+    pub fn read_round_trip(&self) -> Option<Duration> {
+        Some(self.queues[Class::Reads as usize].round_trips?.recent)
     }
 
     /// Ends a batch with the replica's responses or the failure of the transport, and returns the
@@ -176,6 +213,7 @@ impl<W> Queue<W> {
             is_urgent: false,
             sent_at: None,
             in_flight: 0,
+            round_trips: None,
         }
     }
 
@@ -184,7 +222,14 @@ impl<W> Queue<W> {
         let wait = match (self.is_urgent, self.in_flight) {
             _ if self.open.senders.is_empty() => return None,
             (true, 0) => return Some(Time::ZERO),
-            (true, _) if self.open.class == Class::Reads => tuning.read_hold,
+            (true, _) if self.open.class == Class::Reads => {
+                let queued = self
+                    .round_trips
+                    .map(|all| all.recent.saturating_sub(all.shortest));
+                tuning
+                    .read_hold
+                    .max(queued.unwrap_or_default().min(READ_HOLD_MAX))
+            }
             (true, _) => tuning.write_hold,
             (false, _) => tuning.spare_interval,
         };
@@ -205,6 +250,7 @@ impl<W> SentBatch<W> {
             class,
             requests: RequestBatch(Vec::with_capacity(capacity)),
             senders: Vec::with_capacity(capacity),
+            sent_at: Time::ZERO,
         }
     }
 

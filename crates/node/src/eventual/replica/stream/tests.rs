@@ -72,6 +72,19 @@ fn requests_wait_for_the_unanswered_batch_of_their_own_lane() {
 }
 
 #[test]
+fn reads_wait_longer_for_an_overloaded_replica_but_not_for_a_distant_one() {
+    for (first, later, hold) in [(80, 80, 1), (1, 80, 50)] {
+        let mut stream = RequestStream::new(StreamTuning::default());
+        stream.push(read(0), false, 0).unwrap();
+        let batch = stream.poll_batch(at(0)).unwrap();
+        stream.record_round_trip(&batch, at(first));
+        (0..50).for_each(|_| stream.record_round_trip(&batch, at(later)));
+        stream.push(read(1), false, 1).unwrap();
+        assert_eq!(stream.next_deadline(), Some(at(hold)));
+    }
+}
+
+#[test]
 fn spare_writes_wait_only_on_a_busy_stream() {
     let mut stream = stream();
     stream.push(put(0, 1), true, 0).unwrap();
