@@ -1,9 +1,47 @@
 //! Selects the global allocator, and returns free memory to the operating system when the node is
-//! idle (decision 7).
+//! idle (decision 46).
 #![allow(unsafe_code)]
 
+use std::alloc::{GlobalAlloc, Layout};
+
+use mimalloc::MiMalloc;
+
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
+
+/// Like [`MiMalloc`], but avoids its path for aligned blocks, which takes twice the instructions.
+struct Allocator;
+
+/// Every block of mimalloc has at least this alignment.
+const WORD: usize = align_of::<usize>();
+
+// SAFETY: all blocks come from mimalloc, which can resize and free a block of either path.
+unsafe impl GlobalAlloc for Allocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller passes a valid layout, and either call meets its alignment.
+        unsafe {
+            match layout.align() <= WORD {
+                true => libmimalloc_sys::mi_malloc(layout.size()).cast(),
+                false => MiMalloc.alloc(layout),
+            }
+        }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        // SAFETY: the caller meets the same contract.
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: the caller meets the same contract.
+        unsafe { MiMalloc.realloc(block, layout, size) }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the caller meets the same contract.
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+}
 
 /// Releases free memory. Takes a few milliseconds, during which allocations may block.
 pub(crate) fn release() {

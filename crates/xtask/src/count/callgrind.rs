@@ -7,7 +7,8 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 
 /// The entry points of glibc and of mimalloc.
-const ALLOCATORS: [&str; 7] = [
+const ALLOCATORS: [&str; 8] = [
+    "mi_malloc",
     "mi_malloc_aligned",
     "mi_zalloc_aligned",
     "mi_realloc_aligned",
