@@ -15,10 +15,10 @@ use ringwood_lsm::{Durability, ReadTier};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
 use crate::node::NodeInner;
-use crate::replica_acks::ReplicaAcks;
 use crate::request::limits::check_key;
 use crate::request::{Consistency, ExecutionContext, KeyReply, Reply, Request};
 use crate::storage::Write;
+use crate::storage::replica_acks::ReplicaAcks;
 use crate::validate::{ValidatedWrite, Validator, not_a_counter};
 
 use pending_write::DurableReply;

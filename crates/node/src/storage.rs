@@ -35,6 +35,7 @@ mod mint_intent;
 mod partition_store;
 mod purge;
 mod reconcile_clock;
+pub(crate) mod replica_acks;
 mod replica_write;
 mod restore;
 mod seen_clock;

@@ -51,8 +51,8 @@ mod writer;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::num::NonZeroUsize;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
 use ringwood_lsm::{Db, KeyspaceOptions};
@@ -70,7 +70,7 @@ use balance::Balancer;
 use calls::{CallKey, Calls};
 use clients::Clients;
 use hosted::Hosted;
-use lanes::{Lane, lock};
+use lanes::Lane;
 use mail::Mail;
 use outbox::Outbox;
 use routes::Routes;
@@ -482,4 +482,9 @@ impl Drop for Driver {
     fn drop(&mut self) {
         self.lane.all.mail.close();
     }
+}
+
+/// Locks shared state. A panic of one lane closes all lanes, so poisoning needs no handling here.
+fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

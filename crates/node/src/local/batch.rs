@@ -14,8 +14,8 @@ use super::pending_write::{BatchReply, DurableReply, PendingWrite};
 use crate::error::NodeError;
 use crate::namespace::Namespace;
 use crate::node::NodeInner;
-use crate::replica_acks::ReplicaAcks;
 use crate::request::{BatchItem, ExecutionContext, KeyReply, Reply};
+use crate::storage::replica_acks::ReplicaAcks;
 use crate::storage::{Change, Entry, Write, Written};
 use crate::validate::{BatchPlan, ItemResult};
 

@@ -8,7 +8,7 @@ use ringwood_types::{
     ContextToken, NamespaceId, PartitionId, Record, RecordError, RecordHead, Sibling, Version,
 };
 
-use crate::replica_acks::ReplicaAcks;
+use crate::storage::replica_acks::ReplicaAcks;
 
 /// A value and its metadata. The bytes are pinned in the engine's memory rather than copied; see
 /// [`Slice`].

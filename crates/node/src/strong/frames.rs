@@ -21,6 +21,11 @@ pub struct StrongReceiver {
 }
 
 impl StrongReceiver {
+    /// See [`Lanes::probe`].
+    pub fn probe_lanes(&self) {
+        self.lanes.probe();
+    }
+
     /// Handles a frame from the authenticated peer `from`. Returns the frame if this node must pass it
     /// on, unchanged, between two peers whose link is cut.
     #[must_use]

@@ -207,7 +207,11 @@ impl StrongRuntime {
     pub(crate) async fn has_blocked_lane(&self) -> bool {
         let busy = self.lanes().queues.iter().filter(|queue| !queue.is_idle());
         let answers = busy.map(|queue| ask(queue, |_| ())).collect();
-        gather(answers).await.is_none()
+        let is_blocked = gather(answers).await.is_none();
+        if is_blocked {
+            self.lanes().frames.load().probe_lanes();
+        }
+        is_blocked
     }
 
     /// Describes this node's copies of shards. Returns `None` if they are not open.

@@ -5,12 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use ringwood_protocol::Time;
 
+use crate::commit::home_shard;
 use crate::model::{
     Event, Item, KeyRange, Lease, LeaseId, PinnedRead, QueueRequest, ReadMode, Record, Revision,
     RowPage, Scan, ShardId, Transaction, Verdict,
 };
 
 use super::cursor::{RangeToken, ScanCursor, WatchCursor};
+use super::layout::Layout;
 
 /// The time that a waiting request reserves before its deadline, for its last call.
 const WAIT_MARGIN: Duration = Duration::from_millis(250);
@@ -173,4 +175,21 @@ pub(super) fn end_of_wait(now: Time, wait: Duration, deadline: Time) -> Time {
 pub(super) fn millis_until(now: Time, end: Time) -> u32 {
     let millis = end.since(now).as_micros().div_ceil(1000);
     millis.try_into().unwrap_or(u32::MAX)
+}
+
+impl Layout {
+    /// Returns the only shard that `request` needs, or else the first one. The request may be invalid.
+    #[must_use]
+    pub fn home_of(&self, request: &Request) -> ShardId {
+        let sharding = &self.sharding;
+        match request {
+            Request::Get { key, .. } => sharding.of_key(key),
+            Request::Transact(transaction) => home_shard(transaction, sharding),
+            Request::Lease { lease, .. } => sharding.of_lease(*lease),
+            Request::Lock(lock) => sharding.of_key(&lock.key),
+            Request::Queue { shard, .. } | Request::Pinned { shard, .. } => *shard,
+            Request::Scan(page) => self.only_shard_of(&page.scan.range).unwrap_or_default(),
+            Request::Watch(watch) => self.only_shard_of(&watch.range).unwrap_or_default(),
+        }
+    }
 }

@@ -33,7 +33,7 @@ use ringwood_wire::Writer;
 
 use super::id_map::IdMap;
 use super::interface::ClientId;
-use super::lanes::lock;
+use super::lock;
 use crate::group;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::message::{Item, RequestHead};

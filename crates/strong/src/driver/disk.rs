@@ -12,8 +12,8 @@ use std::time::Duration;
 use ringwood_lsm::Durability;
 
 use super::Driver;
-use super::lanes::lock;
 use super::links::Health;
+use super::lock;
 use crate::group::Group;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::message::Item;

@@ -24,8 +24,6 @@ use crate::log::Store;
 use crate::model::{Error, Now};
 use crate::shard::{RequestId, ShardResponse};
 
-pub(super) use lifecycle::Opened;
-
 /// The local groups of a lane.
 #[derive(Debug)]
 pub(super) struct Hosted {
@@ -97,7 +95,8 @@ impl Hosted {
             direct_reads: DirectReads::default(),
             problem: None,
             has_failed: false,
-            last_seed: lane.all.boot,
+            // Any lane may open the stored groups of all lanes, so their seeds must not overlap.
+            last_seed: lane.all.boot.wrapping_add((lane.index as u64) << 48),
             configuration: None,
             now: Now::default(),
             groups: BTreeMap::new(),

@@ -7,20 +7,22 @@
 //! - `lanes-1`: only the [lane of a group](lane_of) opens its copy and runs the calls to it.
 //! - `lanes-2`: a request id modulo the number of lanes is the lane that has issued the id.
 
+mod traffic;
+
 use std::num::NonZeroUsize;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use ringwood_protocol::topology::GroupId;
 use ringwood_types::NodeId;
 
 use super::budget::Budget;
 use super::calls::Forwarded;
-use super::hosted::Opened;
 use super::interface::Settings;
 use super::links::Links;
 use super::mail::Mailboxes;
 use super::relay::Relays;
+use crate::group::{Group, Host};
 use crate::message::Item;
 
 /// Returns the lane of `group` among `count` lanes. Consecutive shards get different lanes, and so do
@@ -50,6 +52,14 @@ pub struct Lanes {
     pub(super) jobs: Budget,
     /// The unanswered requests of other nodes.
     pub(super) served: Budget,
+}
+
+/// The storage of a node's groups. The first lane that needs it opens it for all lanes.
+#[derive(Debug)]
+pub(super) struct Opened {
+    pub(super) host: Arc<Host>,
+    /// The stored groups that their lanes have not taken yet.
+    pub(super) groups: Vec<Group>,
 }
 
 /// One lane among the lanes of a node.
@@ -128,9 +138,4 @@ impl Lane {
     pub(super) fn owns(&self, group: GroupId) -> bool {
         self.owner_of(group) == self.index
     }
-}
-
-/// Locks shared state. A panic of one lane closes all lanes, so poisoning needs no handling here.
-pub(super) fn lock<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }

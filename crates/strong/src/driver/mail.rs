@@ -17,7 +17,7 @@ use ringwood_protocol::topology::GroupId;
 use ringwood_types::NodeId;
 
 use super::calls::CallKey;
-use super::lanes::lock;
+use super::lock;
 use crate::commit;
 use crate::message::Item;
 use crate::model::Error;
@@ -33,7 +33,7 @@ const TURN_MAIL_MAX: usize = 1024;
 /// A message to a lane.
 #[derive(Debug)]
 pub(super) enum Mail {
-    /// The lane's items of a frame of `len` bytes.
+    /// The lane's items of a frame, and its share of the frame's bytes.
     Items {
         from: NodeId,
         is_in_session: bool,

@@ -13,7 +13,8 @@ use std::mem;
 use ringwood_types::NodeId;
 use ringwood_wire::{Encoded, Kind, Writer};
 
-use super::lanes::{Lanes, lock};
+use super::lanes::Lanes;
+use super::lock;
 use crate::message::Frame;
 
 /// A frame takes no more items once it has this many bytes.

@@ -7,7 +7,7 @@ use ringwood_protocol::topology::GroupId;
 use ringwood_types::NodeId;
 
 use super::Driver;
-use super::lanes::lock;
+use super::lock;
 use super::mail::{LinkEvent, Mail};
 use crate::commit;
 use crate::group::{self, Group};

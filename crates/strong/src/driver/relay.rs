@@ -22,7 +22,7 @@ use ringwood_protocol::topology::GroupId;
 use ringwood_types::NodeId;
 
 use super::Driver;
-use super::lanes::lock;
+use super::lock;
 use crate::group::GroupMessage;
 use crate::log::{Entry, entry_len};
 use crate::message::{Item, RelayEntry};

@@ -16,6 +16,9 @@ use crate::log::{self, CopyRecord, Entry, Store, Unflushed};
 use crate::model::{Error, ShardId, Usage};
 use crate::shard::Shard;
 
+/// The size of a logged step on a full disk. It fits the smallest segment of the write-ahead log.
+const FULL_DISK_LEN_MAX: usize = 64 << 10;
+
 /// The step that follows a replay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Before {
@@ -72,6 +75,10 @@ impl Replay {
         batch: &mut Batch,
         len_max: usize,
     ) -> Result<bool, Error> {
+        let len_max = match self.before {
+            Before::Jump if store.db.is_disk_full() => len_max.min(FULL_DISK_LEN_MAX),
+            _ => len_max,
+        };
         // The batch of the previous call is stored by now.
         self.shard.written();
         if self.entries.is_empty() {

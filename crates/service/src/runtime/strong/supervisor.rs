@@ -32,7 +32,8 @@ pub(super) struct LaneHandles {
     pub(super) frames: Arc<ArcSwap<StrongReceiver>>,
 }
 
-/// Starts one lane for each worker thread of the current runtime.
+/// Starts one lane for each worker thread of the current runtime but one. A turn can wait for the disk,
+/// so one thread must remain for health checks and connections.
 pub(super) fn start(
     node: Node,
     direct_reads: DirectReads,
@@ -40,7 +41,7 @@ pub(super) fn start(
     started: Instant,
 ) -> LaneHandles {
     let workers = Handle::current().metrics().num_workers();
-    let count = NonZeroUsize::new(workers.min(LANES_MAX)).unwrap_or(NonZeroUsize::MIN);
+    let count = NonZeroUsize::new(LANES_MAX.min(workers - 1)).unwrap_or(NonZeroUsize::MIN);
     let create = move || {
         let mut settings = Settings::default();
         settings.group.interpreter = &Redis;

@@ -6,7 +6,7 @@ use ringwood_strong::model::{Operation, ReadMode, Transaction};
 
 use super::*;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn all_lanes_restart_with_their_data_after_a_panic() {
     let mut config = NodeConfig::new("store");
     config.engine.disk = Arc::new(FaultyDisk::new(1));

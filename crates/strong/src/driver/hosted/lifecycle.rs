@@ -9,20 +9,13 @@ use ringwood_types::NodeId;
 
 use super::{Entry, Hosted};
 use crate::driver::interface::{Configuration, NamespaceOptions};
-use crate::driver::lanes::lock;
+use crate::driver::lanes::Opened;
+use crate::driver::lock;
 use crate::format::STATE_KEYSPACE;
 use crate::group::{Config, Group, Host};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log::{self, CopyRecord, LOG_KEYSPACE, Store, unreadable};
 use crate::model::Error;
-
-/// The storage of a node's groups. The first lane that needs it opens it for all lanes.
-#[derive(Debug)]
-pub(in crate::driver) struct Opened {
-    host: Arc<Host>,
-    /// The stored groups that their lanes have not taken yet.
-    groups: Vec<Group>,
-}
 
 impl Hosted {
     /// Makes the local groups match `configuration`. `is_lost` tells which peers are silent.

@@ -227,9 +227,11 @@ impl Storage {
 
     /// INVARIANT log-3: releases the entries whose changes of the state have become durable.
     fn note_flushes(&mut self) {
-        if let Some(Unflushed { usage, .. }) = self.log.record().unflushed
-            && let Some(after) = self.flushes.poll(&self.host.store, self.stored)
+        if let Some(Unflushed { after, usage }) = self.log.record().unflushed
+            && let Some(flushed) = self.flushes.poll(&self.host.store, self.stored)
         {
+            // A sample can predate a period in which the state was logged and its entries omitted.
+            let after = after.max(flushed);
             let rest = (after < self.last_unlogged).then_some(Unflushed { after, usage });
             self.log.set_unflushed(rest);
         }

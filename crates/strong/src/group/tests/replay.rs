@@ -85,6 +85,22 @@ pub(super) fn log_3_entries_outlive_the_history_until_the_state_is_flushed() {
 }
 
 #[test]
+fn log_3_replay_starts_after_a_period_without_history() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    for (history, key) in [(1, "a"), (0, "b"), (0, "c"), (0, "d"), (0, "e"), (300, "f")] {
+        cluster.process(0).store.db.flush().unwrap();
+        cluster.history = history * SECOND;
+        cluster.retarget(&[0]);
+        revision_of(cluster.call_leader(put(key, "1")));
+        cluster.run_for(11 * SECOND);
+    }
+    cut_power(&mut cluster);
+    for key in ["a", "b", "c", "d", "e", "f"] {
+        assert_eq!(read(&mut cluster, key).unwrap(), "1");
+    }
+}
+
+#[test]
 fn only_a_crash_needs_a_replay() {
     let mut cluster = Cluster::new(1, 1, 1);
     revision_of(cluster.call_leader(put("a", "1")));
@@ -129,7 +145,7 @@ pub(super) fn log_3_random_power_cuts_and_flushes_lose_no_write() {
         let (mut cluster, mut model) = (Cluster::new(seed, nodes, nodes), BTreeMap::new());
         for round in 1..8 {
             // A sole member without history logs its state, so both kinds of batches mix.
-            for _ in 0..2 {
+            for _ in 0..4 {
                 cluster.history = *cluster.random.pick(&[0, 1, 300]) * SECOND;
                 cluster.retarget(&Vec::from_iter(0..nodes));
                 cluster.converge();

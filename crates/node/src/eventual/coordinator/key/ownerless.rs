@@ -20,8 +20,8 @@ use super::Context;
 use crate::error::{NodeError, Outcome, QuorumFailure};
 use crate::eventual::coordinator::{Coordinator, Effect, QuorumWrite, RequestKind, Tag, Writes};
 use crate::eventual::replica::{GroupRequest, Payload, PeerReply, PeerRequest, WriteGroup};
-use crate::replica_acks::ReplicaAcks;
 use crate::request::Reply;
+use crate::storage::replica_acks::ReplicaAcks;
 
 /// How long the replicas have to mint a sloppy write. Three of them are tried within this time.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);

@@ -11,9 +11,9 @@ use super::Context;
 use crate::error::{NodeError, Outcome, QuorumError, QuorumFailure};
 use crate::eventual::coordinator::{KeyState, QuorumRead, QuorumWrite, Writes};
 use crate::eventual::replica::{Payload, ReplicaRecord};
-use crate::replica_acks::ReplicaAcks;
 use crate::request::siblings::entries;
 use crate::request::{KeyReply, Reply, context_token};
+use crate::storage::replica_acks::ReplicaAcks;
 use crate::storage::{Entry, group_versions};
 
 impl Context {
