@@ -7,7 +7,7 @@
 //! log write ([`Lane::pending_write`]), however many requests the lane holds.
 //!
 //! A lane knows no quorum rule; the coordinators decide everything. It is sans-I/O and acts through
-//! [`LaneIo`]. The lanes of a node share no state, so any request may run on any of them.
+//! [`LaneIo`]. The lanes of a node share no requests, so any request may run on any of them.
 //!
 //! # Invariants
 //! - `lane-1` (1, 7): a coordinator gets the response to a local write only after that write has

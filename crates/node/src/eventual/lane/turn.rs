@@ -101,7 +101,10 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
         }
         let deliveries = stream.finish(batch, result);
         let streams = self.lane.streams.values();
-        if let Some(fastest) = streams.filter_map(RequestStream::read_round_trip).min() {
+        if let Some(fastest) = streams
+            .filter_map(|one| one.read_round_trip(self.now))
+            .min()
+        {
             self.node.placement().slow_peers().set_fastest_read(fastest);
         }
         for (call, delivery) in deliveries {

@@ -17,6 +17,8 @@ use crate::injected_bugs::{Plant, is_planted};
 
 /// The longest time for which reads wait behind an unanswered batch to an overloaded replica.
 const READ_HOLD_MAX: Duration = Duration::from_millis(50);
+/// After this time without a batch, the measured round trip says nothing about a replica.
+const ROUND_TRIP_LIFE: Duration = Duration::from_secs(1);
 
 /// How long a stream may hold a request back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,8 +172,9 @@ impl<W> RequestStream<W> {
 
     /// Returns the average round trip of the recent batches of reads, if any was answered.
     #[must_use]
-    pub fn read_round_trip(&self) -> Option<Duration> {
-        Some(self.queues[Class::Reads as usize].round_trips?.recent)
+    pub fn read_round_trip(&self, now: Time) -> Option<Duration> {
+        let queue = &self.queues[Class::Reads as usize];
+        (now.since(queue.sent_at?) < ROUND_TRIP_LIFE).then_some(queue.round_trips?.recent)
     }
 
     /// Ends a batch with the replica's responses or the failure of the transport, and returns the

@@ -81,6 +81,8 @@ fn reads_wait_longer_for_an_overloaded_replica_but_not_for_a_distant_one() {
         (0..50).for_each(|_| stream.record_round_trip(&batch, at(later)));
         stream.push(read(1), false, 1).unwrap();
         assert_eq!(stream.next_deadline(), Some(at(hold)));
+        assert!(stream.read_round_trip(at(999)).is_some());
+        assert_eq!(stream.read_round_trip(at(1000)), None);
     }
 }
 
