@@ -8,6 +8,7 @@
 //! `value` is empty for a delete, holds the exclusive end of a range delete, and starts with the
 //! expiry time for an expiring put. Entry `i` gets the batch's first sequence number plus `i`.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::error::{Error, Result};
@@ -85,7 +86,7 @@ impl KeyspaceId {
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
     logged: Changes,
-    unlogged: Option<Box<Changes>>,
+    unlogged: Option<Arc<Changes>>,
     /// Whether new changes are added to `unlogged`.
     skips_log: bool,
     /// Total size of the keys and values of all puts, in bytes.
@@ -312,7 +313,16 @@ impl Batch {
     pub fn clear(&mut self) {
         self.logged.clear();
         if let Some(unlogged) = &mut self.unlogged {
-            unlogged.clear();
+            if let Some(changes) = Arc::get_mut(unlogged) {
+                changes.clear();
+            } else {
+                // A commit group still has the changes. The next ones probably have a similar size.
+                let bytes = Vec::with_capacity(unlogged.bytes.capacity());
+                *unlogged = Arc::new(Changes {
+                    bytes,
+                    ..Changes::default()
+                });
+            }
         }
         self.put_len = 0;
         self.has_deletes = false;
@@ -338,8 +348,8 @@ impl Batch {
     }
 
     /// The changes that skip the log, if there are any.
-    pub(crate) fn unlogged(&self) -> Option<&Changes> {
-        self.unlogged.as_deref().filter(|changes| changes.count > 0)
+    pub(crate) fn unlogged(&self) -> Option<&Arc<Changes>> {
+        self.unlogged.as_ref().filter(|changes| changes.count > 0)
     }
 
     /// Whether the batch is accepted on a full disk: it only deletes, it deletes and puts a small
@@ -362,7 +372,7 @@ impl Batch {
 
     fn target(&mut self) -> &mut Changes {
         match self.skips_log {
-            true => self.unlogged.get_or_insert_default(),
+            true => Arc::make_mut(self.unlogged.get_or_insert_default()),
             false => &mut self.logged,
         }
     }

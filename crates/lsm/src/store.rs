@@ -367,14 +367,14 @@ impl CommitTarget for Store {
         let read_points = OnceCell::new();
         let readers = || Readers::At(read_points.get_or_init(|| self.read_points()));
         let (keyspaces, log) = (&self.contents.keyspaces, self.current_log());
-        let insert = |frame: &Frame, first_seq| {
-            apply(keyspaces, frame.batches(), first_seq, log, &readers)
+        let insert = |batches: BatchReader<'_>, first_seq| {
+            apply(keyspaces, batches, first_seq, log, &readers)
                 .expect("the frame was encoded by this process")
         };
-        let logged = insert(frame, first_seq);
-        if let Some(unlogged) = frame.unlogged() {
+        let mut count = insert(frame.batches(), first_seq);
+        for unlogged in frame.unlogged() {
             // These changes pin the segment too, so the size limit of the log also bounds their age.
-            let count = logged + insert(unlogged, first_seq.plus(logged));
+            count += insert(BatchReader::new(&unlogged.bytes), first_seq.plus(count));
             self.log.note_unlogged(first_seq.plus(count - 1));
         }
         self.counters.records_written.add(frame.count().into());

@@ -23,7 +23,8 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use ringwood_types::bytes::Reader;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use twox_hash::XxHash3_64;
+use xxhash_rust::xxh3::xxh3_64;
 
 const MAGIC: [u8; 2] = *b"RW";
 const FLAG_ANSWER: u8 = 1;
@@ -351,7 +352,7 @@ fn head_check(checked: &[u8]) -> u32 {
 }
 
 fn checksum(payload: &[u8], head_check: u32) -> u64 {
-    xxh3_64_with_seed(payload, u64::from(head_check))
+    XxHash3_64::oneshot_with_seed(head_check.into(), payload)
 }
 
 #[cfg(test)]
@@ -361,6 +362,17 @@ mod tests {
     use std::format;
     use std::string::String;
     use std::vec;
+
+    #[test]
+    fn checksum_equals_that_of_earlier_releases() {
+        let bytes = vec::Vec::from_iter((0..251).cycle().take(70_000));
+        for len in (0..2200).chain([bytes.len()]) {
+            for seed in [0, 1, u32::MAX] {
+                let expected = xxhash_rust::xxh3::xxh3_64_with_seed(&bytes[..len], seed.into());
+                assert_eq!(checksum(&bytes[..len], seed), expected, "{len} bytes");
+            }
+        }
+    }
 
     fn frames() -> impl Strategy<Value = Frame> {
         let numbers = (

@@ -36,7 +36,7 @@
 use crc_fast::{CrcAlgorithm, Digest};
 use ringwood_env::disk::DIRECT_ALIGNMENT;
 use ringwood_env::encryption::{Label, TAG_LEN};
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use twox_hash::XxHash3_64;
 
 use crate::files::FileNumber;
 use crate::key::SeqNo;
@@ -318,7 +318,7 @@ pub(crate) const NO_HASH: u32 = 0;
 /// valid CRC. The salted hash prevents that.
 #[allow(clippy::cast_possible_truncation)] // the lower half is what is kept
 pub(crate) fn payload_hash(salt: u32, payload: &[u8]) -> u32 {
-    (xxh3_64_with_seed(payload, salt.into()) as u32).max(1)
+    (XxHash3_64::oneshot_with_seed(salt.into(), payload) as u32).max(1)
 }
 
 /// Converts a length or offset within a segment, which is at most 1 GiB.

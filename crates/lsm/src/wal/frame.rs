@@ -3,7 +3,7 @@
 //! The buffer is page-aligned and leaves space for the frame header before the payload, so direct
 //! I/O can write it without another copy.
 //!
-//! Unlogged changes wait in a second buffer. They get the last sequence numbers of the group. The frame's
+//! Unlogged changes are shared with their batches. They get the last sequence numbers of the group. The frame's
 //! header counts them, so the numbers in the log have no gap, and none is issued again after a crash.
 
 use std::sync::Arc;
@@ -29,8 +29,8 @@ pub(crate) struct Frame {
     reserved: Option<Reservation>,
     /// The buffer for the ciphertext. The plain text is still needed for the memtables.
     encrypted: Option<Box<Frame>>,
-    /// The buffer for the changes that only the memtables get.
-    unlogged: Option<Box<Frame>>,
+    /// The changes that only the memtables get, each with its charge to the memory budget.
+    unlogged: Vec<(Arc<Changes>, Option<Reservation>)>,
 }
 
 impl Frame {
@@ -41,7 +41,7 @@ impl Frame {
             count: 0,
             reserved: None,
             encrypted: None,
-            unlogged: None,
+            unlogged: Vec::new(),
         }
     }
 
@@ -62,14 +62,15 @@ impl Frame {
     }
 
     /// Adds changes that are not part of the payload.
-    pub(crate) fn push_unlogged(&mut self, changes: &Changes) {
-        let buffer = self.unlogged.take().unwrap_or_else(|| self.another());
-        (self.unlogged.insert(buffer)).push(&changes.bytes, changes.count);
+    pub(crate) fn push_unlogged(&mut self, changes: &Arc<Changes>) {
+        let bytes = allocated_len(changes.bytes.capacity());
+        let reserved = self.reserved.as_ref().map(|own| own.another(bytes));
+        self.unlogged.push((Arc::clone(changes), reserved));
     }
 
-    /// The buffer of the unlogged changes, if there are any.
-    pub(crate) fn unlogged(&self) -> Option<&Self> {
-        self.unlogged.as_deref().filter(|buffer| buffer.count > 0)
+    /// The unlogged changes of each batch, in order.
+    pub(crate) fn unlogged(&self) -> impl Iterator<Item = &Changes> {
+        self.unlogged.iter().map(|(changes, _)| &**changes)
     }
 
     /// The total size of the logged changes.
@@ -79,7 +80,7 @@ impl Frame {
 
     /// The total number of entries, including unlogged ones.
     pub(crate) fn count(&self) -> u32 {
-        self.count + self.unlogged.as_ref().map_or(0, |buffer| buffer.count)
+        self.count + self.unlogged().map(|changes| changes.count).sum::<u32>()
     }
 
     /// The number of entries in the payload.
@@ -93,7 +94,7 @@ impl Frame {
 
     /// Whether the buffer is small enough to keep as a second spare.
     pub(crate) fn is_small(&self) -> bool {
-        self.memory.len() <= KEPT_LEN / 4 && self.unlogged.as_deref().is_none_or(Self::is_small)
+        self.memory.len() <= KEPT_LEN / 4
     }
 
     /// Removes the batches, and frees the memory that only a large group needed.
@@ -106,9 +107,7 @@ impl Frame {
         if let Some(encrypted) = &mut self.encrypted {
             encrypted.clear();
         }
-        if let Some(unlogged) = &mut self.unlogged {
-            unlogged.clear();
-        }
+        self.unlogged.clear();
     }
 
     /// Returns a copy whose payload `seal` has encrypted in place, followed by the tag that it

@@ -58,6 +58,7 @@ pub(crate) struct Group {
     members: u32,
     /// The [keyspaces](crate::batch::Changes::keyspace_bits) with unlogged changes.
     unlogged_bits: u32,
+    unlogged_len: usize,
     outcome: Arc<GroupOutcome>,
 }
 
@@ -648,10 +649,9 @@ impl Queue {
             });
         }
         let full = self.groups.back().is_none_or(|group| {
-            let unlogged_len = group.frame.unlogged().map_or(0, Frame::payload_len);
             // INVARIANT commit-6
             batch.logs_any_of(group.unlogged_bits)
-                || group.frame.payload_len() + unlogged_len + batch.encoded_len()
+                || group.frame.payload_len() + group.unlogged_len + batch.encoded_len()
                     > self.group_len_max
         });
         if full {
@@ -661,6 +661,7 @@ impl Queue {
                 durability: Durability::Buffered,
                 members: 0,
                 unlogged_bits: 0,
+                unlogged_len: 0,
                 outcome: Arc::default(),
             });
         }
@@ -668,6 +669,7 @@ impl Queue {
         group.frame.push(batch.encoded(), batch.count());
         if let Some(unlogged) = batch.unlogged() {
             group.frame.push_unlogged(unlogged);
+            group.unlogged_len += unlogged.bytes.len();
             group.unlogged_bits |= unlogged.keyspace_bits;
         }
         group.members += 1;

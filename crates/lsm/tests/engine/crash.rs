@@ -5,7 +5,7 @@
 
 use crate::oracle::coverage::Coverage;
 use crate::oracle::schedule::Schedule;
-use crate::oracle::unlogged;
+use crate::unlogged;
 
 /// A run with at least this many schedules must reach every rare state.
 const LONG_RUN: u64 = 5000;

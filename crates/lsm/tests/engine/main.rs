@@ -35,5 +35,6 @@ mod store;
 mod subcompactions;
 mod threads;
 mod time;
+mod unlogged;
 mod upgrade;
 mod value_logs;

@@ -24,5 +24,4 @@ pub mod keys;
 pub mod model;
 pub mod schedule;
 pub mod steps;
-pub mod unlogged;
 pub mod world;

@@ -12,7 +12,7 @@ use ringwood_lsm::{
     Batch, Db, Durability, Error, Keyspace, KeyspaceOptions, Options, ReadOptions, Result, SeqNo,
 };
 
-use super::world::scan;
+use crate::oracle::world::scan;
 use crate::store_kit::{after_a_crash, encrypted_options, plain_options};
 
 const NUMBER_KEY: &[u8] = b"number";
