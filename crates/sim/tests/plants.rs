@@ -44,15 +44,15 @@ fn bugs_in_nodes_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::FenceIgnored, ANY, 200, 0),
         (Node::ExpiredDropped, ANY, 200, 0),
-        (Node::AnyActorCounts, ANY, 1000, 48),
+        (Node::AnyActorCounts, ANY, 1000, 0),
         (Node::SaidUnwritten, ANY, 200, 0),
         (Node::DotNotJournaled, ANY, 500, 5),
-        (Node::AheadIgnored, ANY, 200, 2),
+        (Node::AheadIgnored, ANY, 200, 4),
         (Node::BatchAnsweredEarly, ANY, 200, 0),
         (Node::BatchRepliesReversed, ANY, 200, 0),
-        (Node::UnansweredBatchResent, ANY, 200, 3),
+        (Node::UnansweredBatchResent, ANY, 200, 0),
         (Node::ReadJoinsInFlight, ANY, 200, 0),
-        (Node::HeldIntentNotReported, ANY, 200, 3),
+        (Node::HeldIntentNotReported, ANY, 200, 11),
         (Node::IntentMintedAtDelivery, ANY, 200, 0),
         (Node::IntentBelowFloorMinted, ANY, 200, 5),
         (Node::IntentFloorNotReported, ANY, 200, 1),
@@ -64,7 +64,7 @@ fn bugs_in_nodes_are_detected() {
 fn bugs_in_turns_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::LaneAnswersBeforeSync, ANY, 200, 0),
-        (Node::LaneConfusesRequests, ANY, 200, 27),
+        (Node::LaneConfusesRequests, ANY, 200, 18),
         (Node::MintedVersionsSwapped, ANY, 200, 0),
         (Node::NewerRecordWithheld, ANY, 200, 0),
     ];
@@ -78,8 +78,8 @@ fn bugs_in_coordinators_are_detected() {
     let cases: &[Case<_>] = &[
         (Coordinator::OlderIgnored, ANY, 500, 45),
         (Coordinator::MintedAgainBehind, ANY, 200, 0),
-        (Coordinator::AnswersCarried, ANY, 200, 3),
-        (Coordinator::SilenceIsNo, ANY, 200, 6),
+        (Coordinator::AnswersCarried, ANY, 200, 21),
+        (Coordinator::SilenceIsNo, ANY, 200, 11),
         (Coordinator::FirstAnswerOnly, ANY, 200, 0),
     ];
     assert_detected(Plant::Coordinator, cases);
@@ -93,10 +93,10 @@ fn bugs_are_reported_under_their_own_invariant() {
         (Plant::Node(Node::CountsFromZero), &[7], 200, 0),
         (Plant::SuccessorIgnored, &[13], 200, 0),
         (Plant::RepairMints, &[15], 200, 0),
-        (Plant::ReadNotMonotonic, &[16], 200, 31),
+        (Plant::ReadNotMonotonic, &[16], 200, 28),
         (Plant::SuspectGivenUp, &[20], 200, 0),
         (Plant::GroupTorn, &[24], 200, 0),
-        (Plant::Node(Node::StoredTokensAccepted), &[35], 30, 0),
+        (Plant::Node(Node::StoredTokensAccepted), &[35], 30, 1),
         (Plant::Coordinator(Coordinator::NeverFinal), &[27], 200, 0),
     ];
     assert_detected(identity, cases);
@@ -117,12 +117,12 @@ fn bugs_in_the_topology_of_regions_are_detected() {
 fn bugs_in_regional_quorums_and_purges_are_detected() {
     let in_coordinators: &[Case<_>] = &[
         (Coordinator::RemoteAckCountsLocally, &[2, 43], 30, 0),
-        (Coordinator::EachQuorumIgnoresFillingRegion, &[2], 100, 0),
+        (Coordinator::EachQuorumIgnoresFillingRegion, &[2], 100, 2),
     ];
     assert_detected(Plant::Coordinator, in_coordinators);
     let in_nodes: &[Case<_>] = &[
         (Node::StableClockOfOneRegion, &[41], 100, 0),
-        (Node::HorizonOfOneRegion, &[41], 100, 0),
+        (Node::HorizonOfOneRegion, &[41], 100, 1),
     ];
     assert_detected(Plant::Node, in_nodes);
 }
@@ -141,7 +141,7 @@ fn bugs_in_shipping_are_detected() {
 #[test]
 fn bugs_in_backups_are_detected() {
     let cases: &[Case<_>] = &[
-        (Backup::OneReplicaRead, &[26], 200, 6),
+        (Backup::OneReplicaRead, &[26], 200, 8),
         (Backup::ManifestBeforeData, &[26], 200, 0),
         (Backup::SharedObjectPruned, &[26], 200, 0),
     ];
@@ -152,11 +152,11 @@ fn bugs_in_backups_are_detected() {
 fn bugs_in_large_values_are_detected() {
     let cases: &[Case<_>] = &[
         (Node::ManifestBeforeChunks, &[36], 30, 0),
-        (Node::SiblingManifestIgnored, &[36], 30, 0),
+        (Node::SiblingManifestIgnored, &[36], 30, 1),
         (Node::AbsentReplicaIgnored, &[36], 100, 4),
-        (Node::ClosedUploadCommitted, &[36], 100, 5),
+        (Node::ClosedUploadCommitted, &[36], 100, 6),
         (Node::ChunksInOneRegion, &[36], 30, 0),
-        (Node::RemoteManifestIgnored, &[36], 30, 1),
+        (Node::RemoteManifestIgnored, &[36], 30, 2),
     ];
     assert_detected(Plant::Node, cases);
 }
@@ -166,8 +166,8 @@ fn bugs_in_large_values_are_detected() {
 #[test]
 fn bugs_in_strong_namespaces_are_detected() {
     let cases: &[Case<_>] = &[
-        (Strong::FailureWithoutReadIndex, &[17], 100, 3),
-        (Strong::ReadIgnoresLock, &[17], 30, 1),
+        (Strong::FailureWithoutReadIndex, &[17], 100, 6),
+        (Strong::ReadIgnoresLock, &[17], 30, 0),
         (Strong::AppliedIndexSeparate, &[30], 30, 0),
         (Strong::SoleVoterAnswersEarly, &[17, 31], 30, 0),
         (Strong::MarkOutlivesState, &[17, 30], 30, 0),
@@ -177,16 +177,16 @@ fn bugs_in_strong_namespaces_are_detected() {
         (Strong::NoDeduplication, &[32], 30, 0),
         (Strong::FailureNotRecorded, &[32], 30, 0),
         (Strong::FollowerExpiresKey, &[17], 30, 1),
-        (Strong::DeposedLeaderRenewsLease, &[34], 100, 3),
+        (Strong::DeposedLeaderRenewsLease, &[34], 100, 12),
         (Strong::DeadLeaseAcquires, &[34], 30, 0),
         (Strong::ProgressBeforeEvents, &[33], 30, 0),
-        (Strong::ResumeGoesBackwards, &[33], 30, 0),
+        (Strong::ResumeGoesBackwards, &[33], 30, 1),
         (Strong::EventLostAtFloor, &[33], 30, 0),
         (Strong::SlowWatcherLosesEvents, &[33], 30, 0),
         (Strong::ElementsSurviveHead, &[30], 30, 0),
-        (Strong::DeletionUnnoticed, &[17], 30, 0),
+        (Strong::DeletionUnnoticed, &[17], 30, 2),
         (Strong::RemoteLearnerVotes, &[27], 10, 0),
-        (Strong::LearnerReadsLocally, &[17], 10, 0),
+        (Strong::LearnerReadsLocally, &[17], 10, 1),
     ];
     assert_detected(Plant::Strong, cases);
 }
@@ -207,7 +207,7 @@ fn bugs_under_partial_faults_are_detected() {
         (Strong::SlowLeaderStays, &[37], 30, 0),
         (Strong::CutLinkNotBypassed, &[37], 30, 0),
         (Strong::NewestWaiterFirst, &[37], 30, 0),
-        (Strong::ExpiryByOwnClock, &[19], 30, 0),
+        (Strong::ExpiryByOwnClock, &[19], 30, 1),
     ];
     assert_detected(Plant::Strong, cases);
 }
