@@ -90,9 +90,9 @@ pub use node::tokens::{TokenRegistry, hash_token};
 pub use node::traffic::{HotKey, HotKeysReport, HotKeysRequest, KeyRate, Routed, merge_hot_keys};
 pub use ringwood_lsm::Durability;
 pub use ringwood_types::{PartitionCount, Routing};
+pub use storage::ReplicaAcks;
 pub use storage::catalog::DEFAULT_NAMESPACE;
 pub use storage::hint_store::HintBacklog;
-pub use storage::replica_acks::ReplicaAcks;
 pub use storage::{Draft, Entry, MajorityTime, PartitionKey, PurgeProgress, StableClocks};
 pub use strong::{Strong, StrongReceiver};
 

@@ -17,8 +17,8 @@ use crate::namespace::Namespace;
 use crate::node::NodeInner;
 use crate::request::limits::check_key;
 use crate::request::{Consistency, ExecutionContext, KeyReply, Reply, Request};
+use crate::storage::ReplicaAcks;
 use crate::storage::Write;
-use crate::storage::replica_acks::ReplicaAcks;
 use crate::validate::{ValidatedWrite, Validator, not_a_counter};
 
 use pending_write::DurableReply;

@@ -20,7 +20,7 @@ use ringwood_types::{ContextToken, Incarnation, NamespaceId, PartitionId, Versio
 use crate::error::NodeError;
 use crate::identity::Identity;
 use crate::namespace::Namespace;
-use crate::storage::replica_acks::ReplicaAcks;
+use crate::storage::ReplicaAcks;
 use crate::storage::{Entry, Written};
 
 pub use limits::KEY_LEN_MAX;

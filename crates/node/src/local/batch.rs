@@ -15,7 +15,7 @@ use crate::error::NodeError;
 use crate::namespace::Namespace;
 use crate::node::NodeInner;
 use crate::request::{BatchItem, ExecutionContext, KeyReply, Reply};
-use crate::storage::replica_acks::ReplicaAcks;
+use crate::storage::ReplicaAcks;
 use crate::storage::{Change, Entry, Write, Written};
 use crate::validate::{BatchPlan, ItemResult};
 

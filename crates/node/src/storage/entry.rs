@@ -1,5 +1,7 @@
 //! [`Entry`]: a value returned by a read, with its version, expiry time and causal context.
 
+mod replica_acks;
+
 use std::fmt;
 
 use ringwood_env::UnixMillis;
@@ -8,7 +10,7 @@ use ringwood_types::{
     ContextToken, NamespaceId, PartitionId, Record, RecordError, RecordHead, Sibling, Version,
 };
 
-use crate::storage::replica_acks::ReplicaAcks;
+pub use replica_acks::ReplicaAcks;
 
 /// A value and its metadata. The bytes are pinned in the engine's memory rather than copied; see
 /// [`Slice`].

@@ -21,7 +21,7 @@ use crate::error::{NodeError, Outcome, QuorumFailure};
 use crate::eventual::coordinator::{Coordinator, Effect, QuorumWrite, RequestKind, Tag, Writes};
 use crate::eventual::replica::{GroupRequest, Payload, PeerReply, PeerRequest, WriteGroup};
 use crate::request::Reply;
-use crate::storage::replica_acks::ReplicaAcks;
+use crate::storage::ReplicaAcks;
 
 /// How long the replicas have to mint a sloppy write. Three of them are tried within this time.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(1);

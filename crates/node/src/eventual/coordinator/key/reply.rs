@@ -13,7 +13,7 @@ use crate::eventual::coordinator::{KeyState, QuorumRead, QuorumWrite, Writes};
 use crate::eventual::replica::{Payload, ReplicaRecord};
 use crate::request::siblings::entries;
 use crate::request::{KeyReply, Reply, context_token};
-use crate::storage::replica_acks::ReplicaAcks;
+use crate::storage::ReplicaAcks;
 use crate::storage::{Entry, group_versions};
 
 impl Context {
