@@ -65,7 +65,7 @@ pub(crate) enum DraftOutcome {
 
 impl PartitionStore {
     /// Assigns a version to a draft and queues the updated key. Always synced, for the same reason
-    /// as [`PartitionStore::mint`].
+    /// as the minting of a last-write-wins version.
     pub(crate) fn mint_sibling(
         &self,
         namespace: &Namespace,
