@@ -30,6 +30,7 @@ mod region;
 mod ring;
 mod strict_json;
 mod token;
+mod trace;
 mod txn;
 mod watch;
 
@@ -72,6 +73,7 @@ pub use token::{
     IdentityKind, NewTokenReply, RevokeTokenReply, Role, SECRET_PREFIX, TokenBody, TokenList,
     TokenRow, WhoAmIReply,
 };
+pub use trace::{RequestTrace, SlowRequestsReply, TraceStep};
 pub use txn::{
     Comparison, TxnBody, TxnCondition, TxnOp, TxnOperation, TxnReply, TxnResult, TxnStatus,
 };

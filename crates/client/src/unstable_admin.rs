@@ -59,6 +59,13 @@ calls! {
     /// Lists the most requested keys.
     hot_keys(limit: usize) -> HotKeysReply
         = Get("/v1/cluster/hot-keys").query("limit", limit.to_string());
+    /// Lists the most recent slow requests.
+    slow_requests(limit: usize) -> SlowRequestsReply
+        = Get("/v1/cluster/slow-requests").query("limit", limit.to_string());
+    /// Lists the most recent slow requests of one namespace.
+    slow_requests_of(namespace: &str, limit: usize) -> SlowRequestsReply
+        = Get("/v1/cluster/slow-requests").query("limit", limit.to_string())
+            .query("namespace", namespace);
     /// Lists the replicas of a key with their stored versions.
     locate(namespace: &str, key: impl AsRef<[u8]>) -> WhereReply = Get("/v1/cluster/where")
         .query("key", key).query("namespace", namespace).query("versions", "true");
