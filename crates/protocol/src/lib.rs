@@ -13,6 +13,7 @@
 //! | [`handoff`] | Scheduling of hinted handoff |
 //! | [`intents`] | Ownerless writes, for keys whose replicas are all down |
 //! | [`streaming`] | Scheduling of partition streaming and anti-entropy |
+//! | [`scheduling`] | Classes of work, fair queues and the controller of their shares |
 //! | [`time`] | Monotonic time for deadlines |
 //!
 //! A caller drives a state machine with three methods. It calls `handle(now, input)`, then calls
@@ -35,6 +36,7 @@ pub mod raft;
 mod random;
 pub mod region;
 pub mod replicas;
+pub mod scheduling;
 pub mod streaming;
 pub mod swim;
 pub mod time;

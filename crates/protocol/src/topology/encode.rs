@@ -512,6 +512,7 @@ encoded_variants!(Feature {
     12 => PartialFailures {},
     13 => ConditionalReads {},
     14 => BatchedLog {},
+    15 => Scheduling {},
 });
 
 encoded_variants!(AutoRebalance {

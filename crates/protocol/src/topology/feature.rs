@@ -47,6 +47,8 @@ pub enum Feature {
     ConditionalReads,
     /// A row of a shard's log holds several entries, and a snapshot has several chunks in flight.
     BatchedLog,
+    /// Nodes rank work by class, and report the causes of slow requests to each other.
+    Scheduling,
 }
 
 impl Feature {
@@ -64,6 +66,7 @@ impl Feature {
             Self::LargeValues | Self::Regions => 8,
             Self::WaitQueues | Self::PartialFailures => 9,
             Self::ConditionalReads | Self::BatchedLog => 10,
+            Self::Scheduling => 11,
         }
     }
 
@@ -81,6 +84,7 @@ impl Feature {
             Self::LargeValues | Self::Regions => "0.9.0",
             Self::WaitQueues | Self::PartialFailures => "0.10.0",
             Self::ConditionalReads | Self::BatchedLog => "0.11.0",
+            Self::Scheduling => "0.12.0",
         }
     }
 }
@@ -102,6 +106,7 @@ impl fmt::Display for Feature {
             Self::WaitQueues => "waiting in order of arrival",
             Self::PartialFailures => "routing around a slow disk or a cut link",
             Self::ConditionalReads => "a conditional read of a replica",
+            Self::Scheduling => "scheduling across nodes",
         })
     }
 }

@@ -175,6 +175,17 @@ fn eventual_namespace_has_no_home() {
     assert_eq!(cluster.refuses(command), HomeRefusal::NotStrong.into());
 }
 
+#[test]
+fn raise_to_protocol_11_keeps_format_9() {
+    let (proposer, number) = (node(0x77), 1);
+    let request = Request {
+        id: CommandId { proposer, number },
+        command: Command::RaiseProtocol { version: 11 },
+    };
+    let expected = [9, 0x77, 0, 0, 0, 0, 0, 0, 0, 1, 0x29, 11, 0];
+    assert_eq!(request.to_bytes(), expected);
+}
+
 /// `RINGWOOD_WRITE_FIXTURE=1` writes the fixture if it does not exist.
 #[test]
 #[allow(clippy::disallowed_methods)] // The fixture is a real file.
