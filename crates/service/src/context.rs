@@ -1,10 +1,15 @@
 //! The per-request information that a protocol adapter passes to every operation.
 
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+
+use ringwood_types::NamespaceId;
 
 use crate::admission::Deadline;
 use crate::auth::Principal;
+
+/// No namespace has this id.
+const NO_NAMESPACE: u32 = NamespaceId::MAX.get() + 1;
 
 /// The caller, time limit and id of one request.
 #[derive(Clone, Copy, Debug)]
@@ -28,6 +33,8 @@ pub struct Caller {
     pub protocol: Protocol,
     /// Whether the gate has taken on the request's line in the audit log.
     is_logged: AtomicBool,
+    /// The id of the namespace that the request has looked up.
+    namespace: AtomicU32,
 }
 
 /// The protocol in which a request arrived.
@@ -62,7 +69,20 @@ impl Caller {
             address,
             protocol,
             is_logged: AtomicBool::new(false),
+            namespace: AtomicU32::new(NO_NAMESPACE),
         }
+    }
+
+    /// Returns the namespace of the request, if it exists and the caller may use it.
+    #[inline]
+    pub(crate) fn namespace(&self) -> Option<NamespaceId> {
+        let id = self.namespace.load(Relaxed);
+        (id != NO_NAMESPACE).then_some(NamespaceId::new(id))
+    }
+
+    #[inline]
+    pub(crate) fn set_namespace(&self, id: NamespaceId) {
+        self.namespace.store(id.get(), Relaxed);
     }
 
     pub(crate) fn is_logged(&self) -> bool {
@@ -80,6 +100,7 @@ impl Clone for Caller {
         Self {
             principal: self.principal.clone(),
             is_logged: self.is_logged().into(),
+            namespace: self.namespace.load(Relaxed).into(),
             ..*self
         }
     }

@@ -247,6 +247,7 @@ impl<'a> Namespaces<'a> {
                 found => found?,
             },
         };
+        context.caller.set_namespace(namespace.id());
         let family = |conflicts: ConflictPolicy| (conflicts.counts(), conflicts.has_sets());
         if family(namespace.policy().conflicts) == family(data_type.conflicts) {
             return Ok(namespace);

@@ -60,7 +60,8 @@ impl<'a> Kv<'a> {
         key: &[u8],
         consistency: RequestedConsistency,
     ) -> Result<Lookup> {
-        let StartedGet::Eventual(step) = self.begin_get(namespace, key, consistency)? else {
+        let StartedGet::Eventual(step) = self.begin_get(context, namespace, key, consistency)?
+        else {
             let detail = "the namespace was created again as a strong one; retry";
             return Err(ServiceError::new(Code::Unavailable, detail));
         };
@@ -71,12 +72,14 @@ impl<'a> Kv<'a> {
     #[inline]
     pub(crate) fn begin_get(
         self,
+        context: &RequestContext<'_>,
         namespace: Option<&str>,
         key: &[u8],
         consistency: RequestedConsistency,
     ) -> Result<StartedGet, NodeError> {
         let node = &self.backend.node;
         node.in_namespace(namespace.unwrap_or(DEFAULT_NAMESPACE), |namespace| {
+            context.caller.set_namespace(namespace.id());
             let policy = namespace.policy();
             if policy.is_strong() {
                 return StartedGet::Strong(Arc::clone(namespace));

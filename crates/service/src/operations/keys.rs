@@ -93,7 +93,7 @@ impl<'a> Keys<'a> {
         consistency: RequestedConsistency,
     ) -> Result<Read> {
         let pass = self.enter(context, Operation::Get, name, key)?;
-        let rest = match Kv::new(self.backend).begin_get(name, key, consistency) {
+        let rest = match Kv::new(self.backend).begin_get(context, name, key, consistency) {
             Ok(StartedGet::Eventual(Execution::Reply(Ok(reply)))) => {
                 let lookup = pass.finish(Lookup::from_reply(reply))?;
                 return Ok(Read::Ready(PerMode::Eventual(lookup)));

@@ -32,7 +32,9 @@ impl Guarded<'_, Namespaces<'_>> {
         name: Option<&str>,
     ) -> Result<Arc<Namespace>> {
         let target = Target::namespace(name.unwrap_or(DEFAULT_NAMESPACE));
-        self.prepare(context, operation, &target)?.resolve(name)
+        let namespace = self.prepare(context, operation, &target)?.resolve(name)?;
+        context.caller.set_namespace(namespace.id());
+        Ok(namespace)
     }
 
     /// Runs [`Namespaces::describe`].

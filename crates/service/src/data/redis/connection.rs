@@ -133,7 +133,7 @@ impl<'a> Connection<'a> {
         let is_data = !self.batch.is_empty();
         let mut flow = Flow::Continue;
         if is_data {
-            let direct = self.get_directly(output);
+            let direct = self.get_directly(&caller, output);
             let done = match direct {
                 0 => self.pipeline(context, output).await,
                 done => done,
@@ -200,7 +200,7 @@ impl<'a> Connection<'a> {
 
     /// Answers the first commands of a batch of `GET`s from the engine's memory, and returns how many
     /// have a reply. Errors and the audit log are left to [`Connection::pipeline`].
-    fn get_directly(&self, output: &mut Output) -> usize {
+    fn get_directly(&self, caller: &Caller, output: &mut Output) -> usize {
         let backend = self.redis.backend;
         let are_gets = self
             .batch
@@ -226,7 +226,10 @@ impl<'a> Connection<'a> {
             &backend.replication.strong,
             self.session.database().namespace(),
         );
-        let done = (backend.node).in_namespace(name, |one| strong.read_values(one, keys, answer));
+        let done = (backend.node).in_namespace(name, |one| {
+            caller.set_namespace(one.id());
+            strong.read_values(one, keys, answer)
+        });
         done.unwrap_or(0)
     }
 

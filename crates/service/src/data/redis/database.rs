@@ -83,6 +83,7 @@ impl<'a> Database<'a> {
             }
             resolved => resolved?,
         };
+        context.caller.set_namespace(namespace.id());
         Ok(Self::of(redis, namespace))
     }
 
