@@ -12,15 +12,15 @@ static ALLOCATOR: Allocator = Allocator;
 /// Like [`MiMalloc`], but avoids its path for aligned blocks, which takes twice the instructions.
 struct Allocator;
 
-/// Every block of mimalloc has at least this alignment.
-const WORD: usize = align_of::<usize>();
+/// Every block of mimalloc has the alignment of a word, and a longer block has twice that.
+const WORD: usize = size_of::<usize>();
 
 // SAFETY: all blocks come from mimalloc, which can resize and free a block of either path.
 unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller passes a valid layout, and either call meets its alignment.
         unsafe {
-            match layout.align() <= WORD {
+            match layout.align() <= WORD || layout.align() <= layout.size().min(2 * WORD) {
                 true => libmimalloc_sys::mi_malloc(layout.size()).cast(),
                 false => MiMalloc.alloc(layout),
             }
@@ -59,6 +59,13 @@ pub(crate) fn release() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn blocks_of_wide_elements_are_aligned() {
+        let held: Vec<Vec<u128>> = (0..2000).map(|n| vec![7; n / 4]).collect();
+        let address = |block: &Vec<u128>| std::hint::black_box(block.as_ptr());
+        assert!(held.iter().all(|block| address(block).is_aligned()));
+    }
 
     #[test]
     fn release_keeps_live_allocations() {

@@ -128,24 +128,18 @@ impl Backend {
     }
 
     /// Waits for the reply to a request that the node has started.
-    pub(crate) async fn complete(&self, step: Execution, deadline: &Deadline) -> Result<Reply> {
-        let step = match step {
-            Execution::Blocking(blocking) => {
-                self.run_on_disk(deadline, move || Ok(blocking.run()))
-                    .await?
-            }
-            step => step,
-        };
+    pub(crate) async fn complete(&self, mut step: Execution, deadline: &Deadline) -> Result<Reply> {
+        if let Execution::Blocking(blocking) = step {
+            let run = move || Ok(blocking.run());
+            step = self.run_on_disk(deadline, run).await?;
+        }
         let reply = match step {
             Execution::Reply(reply) => reply,
             Execution::Pending(write) => match deadline.wait_for(write).await {
                 Some(reply) => reply,
                 None => return Err(timed_out("the write did not reach the disk", deadline)),
             },
-            Execution::ReplicatedKey(op) => self
-                .coordinate_key(op, deadline)
-                .await
-                .ok_or_else(internal_error)?,
+            Execution::ReplicatedKey(op) => return self.coordinate_key(op, deadline).await,
             Execution::ReplicatedScan(page) => {
                 let begin = |now, until| page.begin(now, until);
                 let reply = self.coordinate(deadline, self.node.page_entries_max(), begin);
@@ -161,38 +155,43 @@ impl Backend {
         Ok(reply?)
     }
 
-    /// Runs a request on a strong namespace. Without `durability`, the policy's applies.
-    pub(crate) async fn strong(
+    /// Starts a request on a strong namespace. Without `durability`, the policy's applies.
+    #[inline]
+    pub(crate) fn strong(
         &self,
         namespace: &Namespace,
         request: client::Request,
         durability: Option<Durability>,
         deadline: &Deadline,
-    ) -> Result<client::Response, NodeError> {
+    ) -> impl Future<Output = Result<client::Response, NodeError>> {
         let strong = &self.replication.strong;
-        (strong.execute(namespace, request, durability, deadline)).await
+        strong.execute(namespace, request, durability, deadline)
     }
 
     /// Runs an operation on the replicas of one key. A read may share another read's result.
-    async fn coordinate_key(
+    pub(crate) async fn coordinate_key(
         &self,
         op: Box<PreparedKeyOp>,
         deadline: &Deadline,
-    ) -> Option<Result<Reply, NodeError>> {
+    ) -> Result<Reply> {
         let (driver, until) = (&self.replication, deadline.expires_at());
         let (mut now, deadline) = (driver.time(Instant::now()), driver.time(until));
         let mut turn = op.coalesce(now, deadline);
         let op = loop {
             match turn {
                 Turn::Run(op) => break op,
-                Turn::Shared(reply) => return Some(Ok(reply)),
+                Turn::Shared(reply) => return Ok(reply),
                 // Without the box, the future of every request would contain a timer.
                 Turn::Wait(read) => turn = Box::pin(wait_for_turn(read, now)).await,
             }
             now = driver.time(Instant::now());
         };
         let reply = driver.coordinate(op.begin(now, deadline), (now, deadline), 1);
-        reply.await
+        match reply.await {
+            Some(Ok(reply)) => Ok(reply),
+            Some(Err(error)) => Err(error.into()),
+            None => Err(internal_error()),
+        }
     }
 
     /// Starts a quorum coordinator for about `keys` keys, and returns the future of its outcome.

@@ -187,8 +187,16 @@ impl Writer {
     }
 
     /// Writes an unsigned LEB128 number.
+    #[inline]
+    pub fn varint(&mut self, number: u64) {
+        match u8::try_from(number) {
+            Ok(byte @ ..0x80) => self.u8(byte),
+            _ => self.long_varint(number),
+        }
+    }
+
     #[allow(clippy::cast_possible_truncation)] // seven bits of it
-    pub fn varint(&mut self, mut number: u64) {
+    fn long_varint(&mut self, mut number: u64) {
         while number >= 0x80 {
             self.u8(number as u8 | 0x80);
             number >>= 7;

@@ -137,8 +137,12 @@ impl From<String> for ContextToken {
 }
 
 impl AsRef<[u8]> for ContextToken {
+    #[inline]
     fn as_ref(&self) -> &[u8] {
-        self.as_str().as_bytes()
+        match &self.0 {
+            Text::Time(text) => text,
+            Text::Past(text) => text.as_bytes(),
+        }
     }
 }
 

@@ -44,6 +44,12 @@ impl SlowPeers {
         self.marked.load().contains(&(node, class))
     }
 
+    /// Like [`contains`](Self::contains), but loads the set only once for several nodes.
+    pub(crate) fn of(&self, class: OpClass) -> impl Fn(NodeId) -> bool {
+        let marked = self.marked.load();
+        move |node| marked.contains(&(node, class))
+    }
+
     /// Returns whether the state changed.
     pub(crate) fn set(&self, node: NodeId, class: OpClass, is_slow: bool) -> bool {
         if self.contains(node, class) == is_slow {

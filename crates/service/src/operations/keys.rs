@@ -13,7 +13,7 @@ mod writer;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ringwood_node::{DEFAULT_NAMESPACE, Execution, Namespace, Scan};
+use ringwood_node::{DEFAULT_NAMESPACE, Execution, Namespace, PreparedKeyOp, Scan};
 
 use super::targets;
 use crate::admin::Namespaces;
@@ -56,10 +56,14 @@ pub enum Read {
 }
 
 /// The remaining work of a read that has passed the gate.
-pub struct GuardedRead(
-    PerMode<Execution, (Arc<Namespace>, Bytes, ReadOptions)>,
-    Pass,
-);
+pub struct GuardedRead(Unfinished, Pass);
+
+/// The rest of a read. It is small, because the future of every replicated read contains it.
+enum Unfinished {
+    Disk(Box<Execution>),
+    Replicas(Box<PreparedKeyOp>),
+    Strong(Arc<Namespace>, Bytes, ReadOptions),
+}
 
 impl GuardedRead {
     /// Gives up the read because of `error`, and returns the error.
@@ -101,14 +105,15 @@ impl<'a> Keys<'a> {
             Ok(StartedGet::Eventual(Execution::Reply(Err(error)))) | Err(error) => {
                 return pass.finish(Err(error.into()));
             }
-            Ok(StartedGet::Eventual(step)) => PerMode::Eventual(step),
+            Ok(StartedGet::Eventual(Execution::ReplicatedKey(op))) => Unfinished::Replicas(op),
+            Ok(StartedGet::Eventual(step)) => Unfinished::Disk(Box::new(step)),
             Ok(StartedGet::Strong(namespace)) => {
                 let (mode, level) = (None, consistency.read);
-                PerMode::Strong((
+                Unfinished::Strong(
                     namespace,
                     Bytes::copy_from_slice(key),
                     ReadOptions { mode, level },
-                ))
+                )
             }
         };
         Ok(Read::Pending(GuardedRead(rest, pass)))
@@ -120,16 +125,17 @@ impl<'a> Keys<'a> {
         context: &RequestContext<'_>,
         read: GuardedRead,
     ) -> Result<Fetched> {
-        let fetched = match read.0 {
-            PerMode::Eventual(step) => {
-                let reply = self.backend.complete(step, &context.deadline).await;
-                reply.and_then(Lookup::from_reply).map(PerMode::Eventual)
-            }
-            PerMode::Strong((namespace, key, options)) => {
-                let strong = Strong::new(self.backend, self.waiters, &namespace)?;
-                strong.get(context, key, options).await.map(PerMode::Strong)
+        let (backend, deadline) = (self.backend, &context.deadline);
+        let reply = match read.0 {
+            Unfinished::Disk(step) => Box::pin(backend.complete(*step, deadline)).await,
+            Unfinished::Replicas(op) => backend.coordinate_key(op, deadline).await,
+            Unfinished::Strong(namespace, key, options) => {
+                let strong = Strong::new(backend, self.waiters, &namespace)?;
+                let state = strong.get(context, key, options).await;
+                return read.1.finish(state.map(PerMode::Strong));
             }
         };
+        let fetched = reply.and_then(Lookup::from_reply).map(PerMode::Eventual);
         read.1.finish(fetched)
     }
 

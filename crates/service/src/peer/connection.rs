@@ -1,7 +1,7 @@
 //! A connection between nodes: the handshake, reading frames, and writing with a stall timeout.
 
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -115,17 +115,34 @@ pub(super) async fn yield_for_batching(first: &Head) {
 
 /// Writes and clears `bytes`. Times out only if the peer stops reading, not if it reads slowly.
 pub(super) async fn write(to: &mut Writer, bytes: &mut Vec<u8>) -> Result<(), ConnectionError> {
-    let mut rest = &bytes[..];
-    while !rest.is_empty() {
-        match unless_stalled(to.write(rest)).await? {
-            0 => return Err(ConnectionError::Closed),
-            len => rest = &rest[len..],
-        }
-    }
-    unless_stalled(to.flush()).await?;
+    write_parts(to, &mut [IoSlice::new(bytes)]).await?;
     bytes.clear();
     bytes.shrink_to(2 * super::WRITE_LEN);
     Ok(())
+}
+
+/// Writes and clears `bytes`, and then writes a frame without copying its payload.
+pub(super) async fn write_with_frame(
+    to: &mut Writer,
+    bytes: &mut Vec<u8>,
+    head: &Head,
+    payload: &[u8],
+) -> Result<(), ConnectionError> {
+    let (head, trailer) = head.seal(payload);
+    bytes.extend_from_slice(&head);
+    write_parts(to, &mut [&bytes[..], payload, &trailer].map(IoSlice::new)).await?;
+    bytes.clear();
+    Ok(())
+}
+
+async fn write_parts(to: &mut Writer, mut rest: &mut [IoSlice<'_>]) -> Result<(), ConnectionError> {
+    while rest.iter().any(|part| !part.is_empty()) {
+        match unless_stalled(to.write_vectored(rest)).await? {
+            0 => return Err(ConnectionError::Closed),
+            len => IoSlice::advance_slices(&mut rest, len),
+        }
+    }
+    unless_stalled(to.flush()).await
 }
 
 /// Waits for a write. Most writes complete at once, and need no timer.

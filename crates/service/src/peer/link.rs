@@ -42,6 +42,9 @@ pub(super) struct Link {
     task: AbortHandle,
 }
 
+/// The last queued message bypasses the write buffer if it has at least this many bytes.
+const UNCOPIED_LEN: usize = 2 << 10;
+
 /// A queued message.
 #[derive(Debug)]
 struct Outgoing {
@@ -305,7 +308,20 @@ async fn send(
             connection::yield_for_batching(&first.head).await;
         }
         while let Some(one) = next {
-            put(&one, calls, &mut bytes);
+            let Outgoing { head, payload, .. } = &one;
+            // INVARIANT peers-1: a request counts as sent from here, unless its caller has left.
+            if head.request == 0 || calls.mark_sent(head.request) {
+                if payload.len() < UNCOPIED_LEN || !outgoing.is_empty() {
+                    head.write(payload, &mut bytes);
+                } else if let Err(why) =
+                    connection::write_with_frame(write, &mut bytes, head, payload).await
+                {
+                    return why;
+                } else {
+                    next = None;
+                    break;
+                }
+            }
             next = match bytes.len() < WRITE_LEN {
                 true => outgoing.try_recv().ok(),
                 false => None,
@@ -325,16 +341,6 @@ async fn send(
                 Err(why) => return why,
             },
         }
-    }
-}
-
-/// Appends a message to the write buffer, unless its caller has stopped waiting.
-///
-/// INVARIANT peers-1: a request counts as sent from this point.
-fn put(outgoing: &Outgoing, calls: &Calls, bytes: &mut Vec<u8>) {
-    let Outgoing { head, payload, .. } = outgoing;
-    if head.request == 0 || calls.mark_sent(head.request) {
-        head.write(payload, bytes);
     }
 }
 

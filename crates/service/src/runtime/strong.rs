@@ -20,7 +20,7 @@ use ringwood_node::{Durability, Namespace, Node, NodeError, ShardsReport, Strong
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Command, Feature, GroupId};
 use ringwood_strong::client::{Outcome, Request, Response};
-use ringwood_strong::driver::{ClientId, ClientRequest, Input, lane_of};
+use ringwood_strong::driver::{ClientId, ClientRequest, lane_of};
 use ringwood_strong::group::DirectReads;
 use ringwood_strong::model::{Error, OpResult, Operation, Verdict, limits};
 use ringwood_types::NodeId;
@@ -98,15 +98,18 @@ impl StrongRuntime {
                     is_write,
                 } => (replied, guard, is_write),
             };
-            let outcome = match deadline.wait_for(replied).await {
+            let error = match deadline.wait_for(replied).await {
                 Some(Ok(outcome)) => {
                     guard.1 = None;
-                    outcome
+                    match *outcome {
+                        Ok(response) => return Ok(response),
+                        Err(error) => error,
+                    }
                 }
-                _ if is_write => Err(Error::OutcomeUnknown),
-                _ => Err(Error::TimedOut),
+                _ if is_write => Error::OutcomeUnknown,
+                _ => Error::TimedOut,
             };
-            outcome.map_err(|error| self.node.explain_strong(namespace, error))
+            Err(self.node.explain_strong(namespace, error))
         }
     }
 
@@ -128,7 +131,7 @@ impl StrongRuntime {
         let is_write = request.is_write();
         let (reply, replied) = oneshot::channel();
         let queue = self.queue_of(&request);
-        if !queue.send(Message::Request(request, reply)) {
+        if !queue.send(Message::Request(Box::new(request), reply)) {
             return Err(Error::Overloaded.into());
         }
         let guard = CancelOnDrop(queue, Some(id));
@@ -180,7 +183,7 @@ impl StrongRuntime {
         let until = Time::ZERO.after(self.started.elapsed() + DETACHED_TIMEOUT);
         if let Ok(request) = (self.node).prepare_strong(id, namespace, request, None, until) {
             let queue = self.queue_of(&request);
-            queue.send(Message::Request(request, oneshot::channel().0));
+            queue.send(Message::Request(Box::new(request), oneshot::channel().0));
         }
     }
 
@@ -224,7 +227,7 @@ impl StrongRuntime {
     pub async fn hand_over(&self) {
         // Each lane must see the drain before the first question.
         for queue in &self.lanes().queues {
-            queue.send(Message::Input(Input::Drain));
+            queue.send(Message::Drain);
         }
         let is_busy = || self.inspect_all(|strong| strong.driver().can_hand_over());
         let wait = async {
@@ -337,7 +340,7 @@ async fn gather<T>(answers: Vec<oneshot::Receiver<T>>) -> Option<Vec<T>> {
 enum Started<'a> {
     Ended(Box<Result<Response, NodeError>>),
     Queued {
-        replied: oneshot::Receiver<Outcome>,
+        replied: oneshot::Receiver<Box<Outcome>>,
         guard: CancelOnDrop<'a>,
         is_write: bool,
     },
@@ -349,7 +352,7 @@ struct CancelOnDrop<'a>(&'a Sender, Option<ClientId>);
 impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(id) = self.1 {
-            self.0.send(Message::Input(Input::Cancel(id)));
+            self.0.send(Message::Cancel(id));
         }
     }
 }

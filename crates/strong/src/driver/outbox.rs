@@ -19,10 +19,10 @@ use crate::message::Frame;
 
 /// A frame takes no more items once it has this many bytes.
 const FRAME_LEN: usize = 256 << 10;
-/// Space that a new frame reserves beyond the size of the recent ones, in bytes.
+/// Space that a new frame reserves beyond twice the size of the recent ones, in bytes.
 const FRAME_SLACK: usize = 64;
 /// The memory that a finished frame may have beyond twice its size, in bytes.
-const SPARE_LEN_MAX: usize = 16 << 10;
+const SPARE_LEN_MAX: usize = 32 << 10;
 
 /// The unsent frames of a lane.
 #[derive(Debug, Default)]
@@ -68,7 +68,7 @@ impl Outbox {
             peer.full.push(payload);
         }
         if peer.open.is_empty() {
-            peer.open.reserve(peer.recent_frame_len + FRAME_SLACK);
+            peer.open.reserve(peer.recent_frame_len * 2 + FRAME_SLACK);
             peer.open.put(peer.header.as_slice());
             self.is_pending = true;
         }

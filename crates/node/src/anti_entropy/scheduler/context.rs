@@ -1,7 +1,7 @@
 //! The state that the parts of the scheduler share: a read-only view of the cluster for the
 //! duration of one input, and the queue of effects.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use ringwood_protocol::Time;
 use ringwood_protocol::streaming::{self, Task, Transfer};
@@ -121,4 +121,13 @@ pub(crate) fn shared_partitions(
     all.filter(|(_, at)| is_shared(at))
         .map(|(id, _)| id)
         .collect()
+}
+
+/// Returns a test for membership in `partitions` that is cheaper than a search of the set.
+pub(super) fn membership(partitions: &BTreeSet<PartitionId>) -> impl Fn(&PartitionId) -> bool {
+    let mut is_member = vec![false; partitions.last().map_or(0, |last| last.index() + 1)];
+    for partition in partitions {
+        is_member[partition.index()] = true;
+    }
+    move |partition| is_member.get(partition.index()) == Some(&true)
 }

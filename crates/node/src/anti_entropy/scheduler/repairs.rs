@@ -28,7 +28,7 @@ use ringwood_protocol::streaming::{self, Task, Transfer};
 use ringwood_protocol::topology::{Attestation, Partition, RetirementStage, Stage};
 use ringwood_types::{Incarnation, NodeId, PartitionId};
 
-use super::context::{Context, Outbox, shared_partitions};
+use super::context::{Context, Outbox, membership, shared_partitions};
 use super::repair_precheck::{Prechecks, Verdict};
 use crate::anti_entropy::streaming::ReplicaStatus;
 use crate::injected_bugs::{Plant, is_planted};
@@ -246,14 +246,15 @@ impl Repairs {
     /// Drops the state of partitions that have moved away, expedites new partitions, and finds the
     /// periodic repairs that are due.
     pub(super) fn survey(&mut self, cx: &Context<'_>, mine: &BTreeSet<PartitionId>) {
-        self.running.retain(|id, _| mine.contains(id));
-        self.attempted.retain(|id, _| mine.contains(id));
-        self.completed.retain(|id, _| mine.contains(id));
-        self.expedited.retain(|id, _| mine.contains(id));
-        self.gaps.retain(|id| mine.contains(id));
-        self.views.retain(|id, _| mine.contains(id));
+        let is_mine = membership(mine);
+        self.running.retain(|id, _| is_mine(id));
+        self.attempted.retain(|id, _| is_mine(id));
+        self.completed.retain(|id, _| is_mine(id));
+        self.expedited.retain(|id, _| is_mine(id));
+        self.gaps.retain(|id| is_mine(id));
+        self.views.retain(|id, _| is_mine(id));
         let must_converge = |id| cx.partition(id).is_some_and(needs_convergence);
-        (self.converging).retain(|id, _| mine.contains(id) && must_converge(*id));
+        (self.converging).retain(|id, _| is_mine(id) && must_converge(*id));
         self.overdue.clear();
         for &id in mine {
             if must_converge(id) {

@@ -225,7 +225,7 @@ impl Context {
     fn read(&self, targets: ReplicaTargets, key: Bytes, now: Time) -> Box<QuorumRead> {
         let level = self.consistency.read;
         let targets = (targets.for_read(level))
-            .deprioritize_slow(|node| self.node.placement().is_slow(node, OpClass::Read));
+            .deprioritize_slow(self.node.placement().slow_peers().of(OpClass::Read));
         let request = read::Request {
             targets,
             best: QuorumRead::preference(&self.node, &targets, now),
@@ -269,7 +269,7 @@ impl Context {
         };
         let request = write::Request {
             me,
-            targets: targets.deprioritize_slow(|one| node.placement().is_slow(one, OpClass::Write)),
+            targets: targets.deprioritize_slow(node.placement().slow_peers().of(OpClass::Write)),
             conflict: match self.namespace.policy().conflicts.keeps_siblings() {
                 true => Conflict::Siblings,
                 false => Conflict::LastWriteWins,

@@ -20,6 +20,7 @@ pub struct ReplicaAcks(Option<Arc<Acks>>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Acks {
     names: Vec<String>,
+    joined_names: String,
     of: usize,
     /// The number of hints that fallback nodes stored for replicas that did not answer.
     hints: usize,
@@ -28,8 +29,12 @@ struct Acks {
 impl ReplicaAcks {
     /// Records that the named nodes answered, out of `of` replicas.
     pub(crate) fn new(names: Vec<String>, of: usize) -> Self {
-        let hints = 0;
-        Self(Some(Arc::new(Acks { names, of, hints })))
+        Self(Some(Arc::new(Acks {
+            joined_names: names.join(","),
+            names,
+            of,
+            hints: 0,
+        })))
     }
 
     /// Like [`Self::new`], but allocates nothing if this thread has recently built an equal list.
@@ -71,6 +76,12 @@ impl ReplicaAcks {
     #[must_use]
     pub fn names(&self) -> Option<&[String]> {
         self.0.as_ref().map(|acks| &acks.names[..])
+    }
+
+    /// Returns the [names](Self::names), separated by commas.
+    #[must_use]
+    pub fn joined_names(&self) -> Option<&str> {
+        self.0.as_ref().map(|acks| &*acks.joined_names)
     }
 
     /// Returns the number of replicas that answered and the total number of replicas.

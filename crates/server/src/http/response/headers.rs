@@ -42,21 +42,15 @@ pub(super) fn reuse(headers: &mut HeaderMap) {
 
 /// Formats a number. `HeaderValue::from` would allocate twice.
 pub(crate) fn decimal(number: u64) -> HeaderValue {
-    digits(number, false)
+    HeaderValue::from_str(itoa::Buffer::new().format(number)).expect("digits are valid in a header")
 }
 
-/// Formats a number in decimal, optionally in quotes.
-pub(super) fn digits(mut number: u64, is_quoted: bool) -> HeaderValue {
-    const END: usize = 21;
-    let (mut text, mut start) = ([b'"'; END + 1], END);
-    while number > 0 || start == END {
-        start -= 1;
-        text[start] = b'0' + (number % 10) as u8;
-        number /= 10;
-    }
-    let quote_len = usize::from(is_quoted);
-    let text = &text[start - quote_len..END + quote_len];
-    HeaderValue::from_bytes(text).expect("digits are valid in a header")
+/// Formats a number in quotes.
+pub(super) fn quoted(number: u64) -> HeaderValue {
+    let (mut buffer, mut text) = (itoa::Buffer::new(), [b'"'; 22]);
+    let digits = buffer.format(number).as_bytes();
+    text[1..=digits.len()].copy_from_slice(digits);
+    HeaderValue::from_bytes(&text[..digits.len() + 2]).expect("digits are valid in a header")
 }
 
 /// Formats the number of replicas that responded and the total, such as `2/3`.
@@ -83,8 +77,8 @@ pub(crate) fn add_replicas(headers: &mut HeaderMap, acks: &ReplicaAcks) {
     };
     headers.append(REPLICAS, count);
     // Operators choose node names. The header is omitted if the names are not valid in one.
-    if let Some(names) = acks.names()
-        && let Ok(names) = HeaderValue::try_from(names.join(","))
+    if let Some(names) = acks.joined_names()
+        && let Ok(names) = HeaderValue::from_str(names)
     {
         headers.append(NODES, names);
     }
@@ -101,7 +95,7 @@ mod tests {
     fn numbers_of_any_length_are_formatted() {
         for number in [0, 9, 10, 4711, u64::MAX] {
             assert_eq!(decimal(number), number.to_string());
-            assert_eq!(digits(number, true), format!("\"{number}\""));
+            assert_eq!(quoted(number), format!("\"{number}\""));
         }
     }
 

@@ -7,7 +7,7 @@ use ringwood_lsm::Slice;
 use ringwood_service::data::{Committed, KeyState, LargeValue, collection_type};
 use ringwood_strong::model::{OpResult, Record, Revision};
 
-use crate::http::response::headers::{REPLICAS, decimal, digits};
+use crate::http::response::headers::{REPLICAS, decimal, quoted};
 use crate::http::response::json::LazyText;
 use crate::http::response::problem::Problem;
 use crate::http::response::{FullResponse, entries};
@@ -89,7 +89,7 @@ pub(crate) fn text(revision: Revision) -> Option<String> {
 
 /// Returns a revision in the form of a strong entity tag.
 pub(crate) fn etag(revision: Revision) -> HeaderValue {
-    digits(revision.get(), true)
+    quoted(revision.get())
 }
 
 /// Adds the headers that describe a read of one key.

@@ -148,14 +148,12 @@ impl Strong<'_> {
                 then,
                 ..Transaction::default()
             };
-            let (strong, request) = (
-                &self.backend.replication.strong,
-                Request::Transact(transaction),
-            );
-            strong.execute(self.namespace, request, None, &deadline)
+            let request = Request::Transact(transaction);
+            (self.backend).strong(self.namespace, request, None, &deadline)
         };
-        match response.await? {
-            Response::Verdict(verdict) => Ok(verdict),
+        match response.await {
+            Ok(Response::Verdict(verdict)) => Ok(verdict),
+            Err(error) => Err(error.into()),
             _ => Err(ServiceError::unexpected_write_reply()),
         }
     }

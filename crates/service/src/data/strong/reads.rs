@@ -93,12 +93,14 @@ impl Strong<'_> {
         options: ReadOptions,
     ) -> Result<KeyState> {
         let mode = self.read_mode(options);
-        let request = Request::Get {
-            key: key.clone(),
-            mode,
+        let response = {
+            let key = key.clone();
+            let request = Request::Get { key, mode };
+            (self.backend).strong(self.namespace, request, None, &context.deadline)
         };
-        match self.call(request, &context.deadline).await? {
-            Response::Record { record, revision } => {
+        match response.await {
+            Err(error) => Err(error.into()),
+            Ok(Response::Record { record, revision }) => {
                 require_value(record.as_ref())?;
                 Ok(KeyState {
                     key,

@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 
 use ringwood_node::Strong;
 use ringwood_strong::client::Outcome;
-use ringwood_strong::driver::{ClientRequest, Input};
+use ringwood_strong::driver::{ClientId, ClientRequest, Input};
 use tokio::sync::{mpsc, oneshot};
 
 /// The size at which the queues are full, in bytes.
@@ -19,10 +19,13 @@ const MESSAGE_OVERHEAD: usize = 1 << 10;
 /// The maximum number of messages in one turn, so that timers and heartbeats are never starved.
 const TURN_MESSAGES_MAX: usize = 1024;
 
-/// A message to the task.
+/// A message to the task. The boxes keep it cheap to move through the channels.
 pub(super) enum Message {
-    Request(ClientRequest, oneshot::Sender<Outcome>),
-    Input(Input),
+    Request(Box<ClientRequest>, oneshot::Sender<Box<Outcome>>),
+    Cancel(ClientId),
+    Drain,
+    /// The result of a write or a job of the task itself.
+    Input(Box<Input>),
     Inspect(Box<dyn FnOnce(&Strong) + Send>),
     /// Only wakes the task.
     Refresh,
@@ -33,7 +36,7 @@ impl Message {
     fn size(&self) -> usize {
         match self {
             Self::Request(request, _) => MESSAGE_OVERHEAD + request.size(),
-            Self::Input(Input::Cancel(_) | Input::Drain) => 0,
+            Self::Cancel(_) | Self::Drain => 0,
             _ => MESSAGE_OVERHEAD,
         }
     }
@@ -122,7 +125,7 @@ mod tests {
         let (senders, mut receivers) = queues(2);
         assert!((0..LEN_MAX / MESSAGE_OVERHEAD).all(|_| senders[0].send(Message::Refresh)));
         assert!(!senders[1].send(Message::Refresh));
-        assert!(senders[1].send(Message::Input(Input::Cancel(1))));
+        assert!(senders[1].send(Message::Cancel(1)));
 
         let (mut context, mut turn) = (Context::from_waker(Waker::noop()), Vec::new());
         while receivers[0].poll_take(&mut context, &mut turn).is_ready() {

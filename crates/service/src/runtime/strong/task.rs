@@ -44,7 +44,7 @@ pub(super) struct Task {
     messages: Receiver,
     /// The messages of this turn.
     received: Vec<Message>,
-    replies: IdMap<ClientId, oneshot::Sender<Outcome>>,
+    replies: IdMap<ClientId, oneshot::Sender<Box<Outcome>>>,
     /// The engine batch in flight.
     ticket: Option<Ticket>,
     jobs: JoinSet<JobResult>,
@@ -77,8 +77,7 @@ impl Task {
         self.replies.clear();
         self.jobs = JoinSet::new();
         // The next driver can still take the requests that this one has not seen.
-        (self.received)
-            .retain(|one| !matches!(one, Message::Input(Input::Written(_) | Input::JobDone(_))));
+        (self.received).retain(|one| !matches!(one, Message::Input(_)));
         if let Some(ticket) = self.ticket.take() {
             let _ = ticket.await;
         }
@@ -139,11 +138,13 @@ impl Task {
             && let Poll::Ready(result) = Pin::new(ticket).poll(context)
         {
             self.ticket = None;
-            (self.received).push(Message::Input(Input::Written(result.map(drop))));
+            let written = Input::Written(result.map(drop));
+            self.received.push(Message::Input(Box::new(written)));
         }
         while let Poll::Ready(Some(result)) = self.jobs.poll_join_next(context) {
             // The group of a job that has panicked would wait forever.
-            self.received.push(Message::Input(Input::JobDone(result?)));
+            let done = Input::JobDone(result?);
+            self.received.push(Message::Input(Box::new(done)));
         }
         if self.messages.poll_take(context, &mut self.received) == Poll::Ready(false) {
             return Poll::Ready(Err(End::Closed));
@@ -172,14 +173,14 @@ impl Task {
             match message {
                 Message::Request(request, reply) => {
                     self.replies.insert(request.id, reply);
-                    strong.handle(now, Input::Request(request));
+                    strong.handle(now, Input::Request(*request));
                 }
-                Message::Input(input) => {
-                    if let Input::Cancel(id) = &input {
-                        self.replies.remove(id);
-                    }
-                    strong.handle(now, input);
+                Message::Cancel(id) => {
+                    self.replies.remove(&id);
+                    strong.handle(now, Input::Cancel(id));
                 }
+                Message::Drain => strong.handle(now, Input::Drain),
+                Message::Input(input) => strong.handle(now, *input),
                 Message::Inspect(look) => look(strong),
                 Message::Refresh => {}
             }
@@ -201,7 +202,7 @@ impl Task {
             Effect::Reply { id, outcome } => {
                 if let Some(reply) = self.replies.remove(&id) {
                     // The caller may have just stopped waiting.
-                    let _ = reply.send(outcome);
+                    let _ = reply.send(Box::new(outcome));
                 }
             }
             Effect::Send(frame) => self.send(frame),
