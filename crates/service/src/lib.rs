@@ -45,6 +45,7 @@ mod service;
 mod task;
 pub mod telemetry;
 pub mod tls;
+pub mod waits;
 
 pub use admission::Stage;
 pub use context::{Caller, Protocol, RequestContext};

@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
+use crate::waits::WaitTag;
+
 /// The age at which a periodically polled request registers its own timer.
 const TIMER_DELAY: Duration = Duration::from_millis(10);
 
@@ -22,6 +24,7 @@ pub struct Deadline {
     timeout: Duration,
     is_polled_periodically: bool,
     is_fixed: bool,
+    tag: WaitTag,
 }
 
 impl Deadline {
@@ -33,6 +36,7 @@ impl Deadline {
             timeout,
             is_polled_periodically: false,
             is_fixed: false,
+            tag: WaitTag::NONE,
         }
     }
 
@@ -59,6 +63,20 @@ impl Deadline {
             is_fixed: true,
             ..self
         }
+    }
+
+    /// Names the request to which the waits under this deadline belong.
+    #[inline]
+    #[must_use]
+    pub fn tagged(self, tag: WaitTag) -> Self {
+        Self { tag, ..self }
+    }
+
+    /// Returns the tag under which the request records its waits.
+    #[inline]
+    #[must_use]
+    pub fn tag(&self) -> WaitTag {
+        self.tag
     }
 
     /// Returns a deadline with the same timeout, measured from now. A fixed deadline is unchanged.
