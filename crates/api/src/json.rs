@@ -54,7 +54,10 @@ pub use crdt::{CountBody, CounterReply, SetBody, SetReply};
 pub use encoding::{Encoding, KeyText, base64_decode};
 pub use encryption::{EncryptionState, RewriteState};
 pub use fault::{FaultKind, FaultRow};
-pub use history::{HistoryReply, NodeLoad};
+pub use history::{
+    EventRow, EventsReply, HistoryReply, NamespaceLoad, NodeLoad, NodeStats, NodeStatsReply,
+    PeerLoad,
+};
 pub use hot_keys::{HotKeyRow, HotKeysReply};
 pub use kv::{EntryEncoding, EntryReply, PageReply, PutBody, WriteReply, WriteStatus};
 pub use lease::{LeaseBody, LeaseReply, LockBody, LockReply, RevokeReply};
@@ -62,8 +65,8 @@ pub use namespace::{
     CreateBody, DropReply, HomeBody, HomeReply, NamespaceList, NamespaceReply, Policy, PolicyChange,
 };
 pub use node::{
-    CheckpointBody, CheckpointReply, CheckpointState, Damage, LimitsReply, NodeReply, NodeState,
-    TornTail, VerifyReply,
+    CheckpointBody, CheckpointReply, CheckpointState, ConfigReply, ConfigRow, Damage, LimitsReply,
+    NodeReply, NodeState, TornTail, VerifyReply,
 };
 pub use quota::{QuotaRow, QuotasReply};
 pub use region::{RegionRow, RegionsReply};

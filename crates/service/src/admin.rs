@@ -6,7 +6,7 @@
 //! | [`Tokens`] | Create, list and revoke issued tokens |
 //! | [`ClusterView`] | Report nodes, regions, partitions, shards, moves, settings and the location of a key |
 //! | [`ClusterControl`] | Rebalance, decommission, remove and replace nodes; remove regions; start a repair |
-//! | [`Status`] | Report this node's state, readiness and metrics, and the cluster's hot keys, history and quotas |
+//! | [`Status`] | Report this node's state, readiness and metrics, and the cluster's hot keys, history, events and quotas |
 //! | [`Maintenance`] | Verify this node's store and take a checkpoint |
 //! | [`Encryption`] | Rotate the master key and the data key of this node |
 //!
@@ -49,5 +49,6 @@ pub use namespaces::Namespaces;
 pub(crate) use plan::LatestPlan;
 pub(crate) use settings::describe as describe_settings;
 pub use status::Status;
+pub(crate) use status::observe_events;
 pub use tokens::Tokens;
 pub use view::ClusterView;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use ringwood_api::error::{Code, Outcome};
-use ringwood_api::json::NodeState;
+use ringwood_api::json::{ConfigReply, NodeState};
 use ringwood_env::UnixMillis;
 use ringwood_node::{
     Coordinator, Durability, Execution, Namespace, Node, NodeError, PreparedKeyOp, Reply, Turn,
@@ -41,6 +41,7 @@ pub(crate) struct Backend {
     pub(crate) admission: Admission,
     member: OnceLock<Member>,
     pub(crate) client_tls: OnceLock<ClientTls>,
+    pub(crate) config: OnceLock<ConfigReply>,
     master_key_file: OnceLock<Arc<MasterKeyFile>>,
     backup_key_file: OnceLock<Arc<dyn KeyFile>>,
     health: Health,
@@ -61,6 +62,7 @@ impl Backend {
             admission: Admission::new(limits),
             member: OnceLock::new(),
             client_tls: OnceLock::new(),
+            config: OnceLock::new(),
             master_key_file: OnceLock::new(),
             backup_key_file: OnceLock::new(),
             health: Health::new(started_at),

@@ -121,7 +121,7 @@ impl BackupRuntime {
 }
 
 /// Returns the context of a request that a job makes on its own behalf.
-fn job_context() -> RequestContext<'static> {
+pub(crate) fn job_context() -> RequestContext<'static> {
     static NODE: Caller = Caller::new(Principal::Anonymous, None, Protocol::Internal);
     RequestContext {
         caller: &NODE,

@@ -9,14 +9,17 @@
 //!   handoff.
 //! - `strong` runs the driver of strong namespaces: their Raft groups and their requests.
 //! - `faults` finds the faults of the node and its links, for operators.
+//! - `diagnostics` reports the node's recent work and its events to other nodes.
 //! - `disk_threads` runs blocking disk reads with bounded concurrency.
 
+mod diagnostics;
 mod disk_threads;
 mod faults;
 mod member;
 mod replication;
 mod strong;
 
+pub(crate) use diagnostics::DiagnosticsRequest;
 pub use disk_threads::{DiskJobError, DiskThreads};
 pub use faults::Fault;
 pub use member::{JoinError, Joining, Member, MemberConfig};

@@ -4,14 +4,17 @@
 //! returns a small borrowed handle for one group of operations, behind the gate.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use ringwood_api::error::Code;
+use ringwood_api::json::ConfigReply;
 use ringwood_env::{Clock, UnixMillis};
 use ringwood_node::{Namespace, Node};
 use tokio::sync::watch;
 
 use crate::admin::{
     ClusterControl, ClusterView, Encryption, LatestPlan, Maintenance, MaintenanceSlot, Namespaces,
-    Status, Tokens, follow_key_file,
+    Status, Tokens, follow_key_file, observe_events,
 };
 use crate::admission::Stage;
 use crate::admission::{Limits, RequestPermit, WaiterPermit, Waiters};
@@ -20,7 +23,7 @@ use crate::auth::{
     Authenticator, Credentials, Extent, Operation, Principal, Target, TokenCache, TokenStore,
 };
 use crate::backend::Backend;
-use crate::backup::{BackupRuntime, Backups};
+use crate::backup::{BackupRuntime, Backups, job_context};
 use crate::context::{Caller, RequestContext};
 use crate::data::redis::{Redis, RedisState};
 use crate::data::{Large, Sets, Strong};
@@ -94,9 +97,38 @@ impl Service {
         self.backend.set_key_files(files);
     }
 
+    /// Supplies the configuration that the node reports. It must contain no secrets. Only the first
+    /// call has an effect.
+    pub fn set_config(&self, config: ConfigReply) {
+        let _ = self.backend.config.set(config);
+    }
+
+    /// Counts a data request that has ended in the metrics of its namespace.
+    #[inline]
+    pub fn count_request(
+        &self,
+        caller: &Caller,
+        is_write: bool,
+        error: Option<Code>,
+        took: Duration,
+    ) {
+        let (metrics, counts) = (
+            &self.backend.replication.diagnostics.namespaces,
+            [!is_write, is_write],
+        );
+        metrics.record(caller, counts.map(usize::from), error, took);
+    }
+
     /// Runs the node's periodic work and its backup jobs. The future never completes; drop it to stop the work.
     pub async fn run_housekeeping(&self) {
+        let backups = move || async move {
+            Backups::new(&self.backups)
+                .status(&job_context())
+                .await
+                .ok()
+        };
         tokio::join!(
+            observe_events(&self.backend, backups),
             housekeeping::run(&self.backend),
             housekeeping::reclaim::run(&self.backend, &self.backups),
             self.backups.run(),

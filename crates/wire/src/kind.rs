@@ -107,6 +107,8 @@ kinds! {
     92 RelayRequest => RelayResponse, Background, since 9: "A request that travels through a third node, because the direct link is cut.";
     93 RelayResponse, Background, since 9: "The response to that request, if there was one.";
     94 RelayMessage, Background, since 9: "A one-way message that travels through a third node.";
+    112 DiagnosticsRequest => DiagnosticsReport, Background, since 11: "A request for the recent work or the events of a node.";
+    113 DiagnosticsReport, Background, since 11: "Those figures or events.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -380,6 +382,8 @@ mod tests {
         92 RelayRequest Background 9
         93 RelayResponse Background 9
         94 RelayMessage Background 9
+        112 DiagnosticsRequest Background 11
+        113 DiagnosticsReport Background 11
     ";
 
     #[test]

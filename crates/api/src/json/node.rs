@@ -59,6 +59,24 @@ pub enum NodeState {
     Unknown,
 }
 
+/// The configuration with which a node was started. It names secret files, but has no secrets.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ConfigReply {
+    /// All keys.
+    pub settings: Vec<ConfigRow>,
+}
+
+/// One key of a node's configuration.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct ConfigRow {
+    /// The key, such as `limits.value_len`.
+    pub key: String,
+    /// The effective value. Of a URL, only the scheme, the host and the port are included.
+    pub value: String,
+    /// The source of the value: the default, the file, a variable or a flag.
+    pub origin: String,
+}
+
 /// The limits that a node applies to requests.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(default)]

@@ -242,6 +242,10 @@ impl Call {
         let http_status = error.map_or(200, Code::status);
         if let Some(action) = self.action {
             app.metrics.record_request(action, http_status, took);
+            if action.is_data() {
+                app.service
+                    .count_request(&self.caller, action.is_write(), error, took);
+            }
         }
         let (operation, code) = (
             self.action.map(|action| action.name),
@@ -275,7 +279,7 @@ impl Call {
         let is_write = self.action.is_some_and(Action::is_write);
         let code = status::add_error(&mut trailers, error, is_write, self.id.as_str());
         metrics.record_grpc_status(code);
-        metrics.record_error(error.code());
+        metrics.record_error(self.action, error.code());
         trailers
     }
 

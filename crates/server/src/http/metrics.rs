@@ -67,9 +67,11 @@ impl Metrics {
         stripe.latency.add(took);
     }
 
-    /// Records an error response.
-    pub(crate) fn record_error(&self, code: Code) {
-        self.stripes.own().errors[code as usize].fetch_add(1, Relaxed);
+    /// Records an error response. A health check that reports an unready node has not failed.
+    pub(crate) fn record_error(&self, action: Option<&Action>, code: Code) {
+        if !action.is_some_and(Action::is_health_check) {
+            self.stripes.own().errors[code as usize].fetch_add(1, Relaxed);
+        }
     }
 
     /// Records the status with which a gRPC call ended.
@@ -141,7 +143,7 @@ impl Metrics {
         page.family(
             "ringwood_http_errors_total",
             "counter",
-            "Error responses, by error code.",
+            "Error responses, by error code. Health checks are not counted.",
         );
         for &code in Code::ALL {
             let count = self.sum(|stripe| &stripe.errors[code as usize]);
@@ -185,6 +187,18 @@ mod tests {
     use crate::http::{handlers::ACTIONS, routes::RAW_GET};
 
     #[test]
+    fn health_check_of_an_unready_node_is_no_error() {
+        let metrics = Metrics::new(&ACTIONS);
+        metrics.record_error(
+            ACTIONS.iter().find(|one| one.name == "readyz"),
+            Code::Unavailable,
+        );
+        assert_eq!(metrics.request_counts(), RequestCounts::default());
+        metrics.record_error(Some(RAW_GET), Code::Unavailable);
+        assert_ne!(metrics.request_counts(), RequestCounts::default());
+    }
+
+    #[test]
     fn a_page_adds_the_stripes_up() {
         let metrics = Metrics::new(&ACTIONS);
         std::thread::scope(|scope| {
@@ -192,7 +206,7 @@ mod tests {
                 scope.spawn(|| metrics.record_request(RAW_GET, 200, Duration::from_micros(12)));
             }
         });
-        metrics.record_error(Code::KeyNotFound);
+        metrics.record_error(None, Code::KeyNotFound);
         let mut page = Page::default();
         metrics.render(&mut page);
         let text = page.into_text();

@@ -376,7 +376,7 @@ impl Exchange {
         let (method, path) = (&request.method, request.uri.path());
         let code = result.as_ref().err().map(|problem| problem.code());
         let mut response = result.unwrap_or_else(|problem| {
-            app.metrics.record_error(problem.code());
+            app.metrics.record_error(self.action, problem.code());
             if app.service.is_unlogged(&self.caller) {
                 self.log_failure(app, routes::find(method, path).ok(), &problem.error);
             }
@@ -387,6 +387,10 @@ impl Exchange {
         let status = response.status().as_u16();
         if let Some(action) = self.action {
             app.metrics.record_request(action, status, took);
+            if action.is_data() {
+                app.service
+                    .count_request(&self.caller, action.is_write(), code, took);
+            }
         }
         let (code, id) = (code.map(Code::as_str), || self.id.as_str());
         if status < 500 {

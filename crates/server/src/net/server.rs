@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use ringwood_api::error::Code;
+use ringwood_api::json::ConfigReply;
 use ringwood_node::Node;
 use ringwood_service::Stage;
 use ringwood_service::admission::GaugeGuard;
@@ -146,6 +147,11 @@ impl Server {
     /// Names the files from which the node reads its keys. Call it once, before [`Server::serve`].
     pub fn set_key_files(&self, files: KeyFiles) {
         self.app.service.set_key_files(files);
+    }
+
+    /// Supplies the configuration that the node reports. It must contain no secrets.
+    pub fn set_config(&self, config: ConfigReply) {
+        self.app.service.set_config(config);
     }
 
     /// Serves until `shutdown` completes, then drains the connections and hands over the leadership

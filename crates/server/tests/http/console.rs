@@ -1,4 +1,4 @@
-//! The files of the console, and the reports that it needs: the history and the use of quotas.
+//! The files of the console, and the reports that it needs: history, events and the use of quotas.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,6 +12,8 @@ use crate::client::Client;
 use crate::members::Whole;
 
 const HISTORY: &str = "/v1/cluster/history";
+const STATS: &str = "/v1/cluster/node-stats";
+const EVENTS: &str = "/v1/cluster/events";
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Reads `report` from the node `asked` until it satisfies `is_ready`. Before each attempt, it
@@ -97,7 +99,7 @@ async fn other_paths_methods_and_hosts_are_refused() {
 }
 
 #[tokio::test]
-async fn history_checks_its_parameters() {
+async fn reports_check_their_parameters() {
     let server = Running::start().await;
     let mut client = Client::connect(server.address).await;
     for (query, points) in [("", 300), ("?seconds=1", 1), ("?seconds=600", 300)] {
@@ -113,6 +115,9 @@ async fn history_checks_its_parameters() {
         ("node=n9", "NODE_NOT_FOUND"),
     ] {
         assert_eq!(client.get(&format!("{HISTORY}?{query}")).await.code(), code);
+        assert_eq!(client.get(&format!("{STATS}?{query}")).await.code(), code);
+        let query = query.replace("seconds", "limit");
+        assert_eq!(client.get(&format!("{EVENTS}?{query}")).await.code(), code);
     }
 }
 
@@ -147,7 +152,29 @@ async fn member_reports_the_load_of_its_peer_and_then_its_absence() {
     let of_first = client.get(&format!("{HISTORY}?node=n1")).await.json();
     assert!(!has_writes(&of_first), "{of_first}");
 
+    let of_second = format!("{STATS}?node=n2");
+    let is_busy = |reply: &Value| {
+        let stats = &reply["stats"];
+        stats["namespaces"][0]["name"] == "limited"
+            && stats["peers"][0]["round_trip_seconds"].is_f64()
+            && peak(stats, "sync_p99_seconds") > Some(0.0)
+    };
+    let busy = write_until(nodes, [path, &of_second], is_busy).await;
+    assert_eq!(busy["stats"]["peers"][0]["name"], "n1");
+    let has_start = |reply: &Value| {
+        let mut events = reply["events"].as_array().unwrap().iter();
+        assert!(events.clone().all(|one| one["node"] == "n2"), "{reply}");
+        events.any(|one| one["message"].as_str().unwrap().starts_with("n2 started"))
+    };
+    write_until(nodes, [path, &format!("{EVENTS}?node=n2")], has_start).await;
+
     drop(second);
+    let absent = json!({"node": "n2", "outdated": false, "stats": null});
+    assert_eq!(client.get(&of_second).await.json(), absent);
+    assert_eq!(
+        client.get(EVENTS).await.json()["nodes_unreachable"],
+        json!(["n2"])
+    );
     let history = client.get(HISTORY).await.json();
     assert_eq!(history["nodes_unreachable"], json!(["n2"]));
     assert_eq!(history["nodes"].as_array().unwrap().len(), 1);

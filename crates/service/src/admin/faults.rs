@@ -48,7 +48,7 @@ fn without_repeats(mut rows: Vec<FaultRow>) -> Vec<FaultRow> {
     rows
 }
 
-fn describe(snapshot: &ClusterSnapshot, reporter: NodeId, fault: Fault) -> FaultRow {
+pub(super) fn describe(snapshot: &ClusterSnapshot, reporter: NodeId, fault: Fault) -> FaultRow {
     let (mut node, mut other_end) = (snapshot.name(reporter), None);
     let (kind, message) = match fault {
         Fault::DiskHung { millis } => (

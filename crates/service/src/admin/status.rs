@@ -1,11 +1,15 @@
 //! Reports on this node: its state and limits, its readiness, and its metrics. The reports on
-//! hot keys, history and quotas also ask the other nodes.
+//! hot keys, history, events and quotas also ask the other nodes.
+
+mod diagnostics;
+mod observer;
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use ringwood_api::error::Code;
 use ringwood_api::json::{
-    CheckpointState, HistoryReply, HotKeysReply, LimitsReply, NodeReply, NodeState, QuotasReply,
+    CheckpointState, ConfigReply, EventsReply, HistoryReply, HotKeysReply, LimitsReply, NodeReply,
+    NodeState, NodeStatsReply, QuotasReply,
 };
 use ringwood_node::NodeError;
 
@@ -16,6 +20,8 @@ use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
 use crate::network::Port;
 use crate::telemetry::{Page, engine_metrics};
+
+pub(crate) use observer::observe_events;
 
 /// The operations that report this node's health and metrics.
 #[derive(Clone, Copy)]
@@ -129,6 +135,40 @@ impl<'a> Status<'a> {
         seconds: Option<u64>,
     ) -> Result<HistoryReply> {
         history::history(self.backend, node, seconds).await
+    }
+
+    /// Returns the work of `node`, or of this node, in the last `seconds`, up to ten minutes.
+    ///
+    /// # Errors
+    /// `NODE_NOT_FOUND`, or `UNAVAILABLE` if this node has no topology.
+    pub async fn node_stats(
+        self,
+        _context: &RequestContext<'_>,
+        node: Option<&str>,
+        seconds: Option<u64>,
+    ) -> Result<NodeStatsReply> {
+        diagnostics::node_stats(self.backend, node, seconds).await
+    }
+
+    /// Lists the latest `limit` events, or 100, of the whole cluster or of one `node`.
+    ///
+    /// # Errors
+    /// `NODE_NOT_FOUND`, or `UNAVAILABLE` if this node has no topology.
+    pub async fn events(
+        self,
+        _context: &RequestContext<'_>,
+        node: Option<&str>,
+        limit: Option<usize>,
+    ) -> Result<EventsReply> {
+        diagnostics::events(self.backend, node, limit).await
+    }
+
+    /// Returns the configuration with which this node was started.
+    ///
+    /// # Errors
+    /// None. The list is empty if the program has not supplied one.
+    pub async fn config(self, _context: &RequestContext<'_>) -> Result<ConfigReply> {
+        Ok(self.backend.config.get().cloned().unwrap_or_default())
     }
 
     /// Lists the namespaces that have a quota, with its use in the whole cluster.

@@ -135,6 +135,8 @@ operations! {
     ClusterMoves "cluster_moves" Monitoring Monitor;
     ClusterSettings "cluster_settings" Monitoring Monitor;
     ClusterHistory "cluster_history" Monitoring Monitor;
+    ClusterNodeStats "cluster_node_stats" Monitoring Monitor;
+    ClusterEvents "cluster_events" Monitoring Monitor;
     ClusterQuotas "cluster_quotas" Monitoring Monitor;
     ClusterHotKeys "cluster_hot_keys" Read ReadAll;
     ClusterWhere "cluster_where" Read Read;
@@ -151,6 +153,7 @@ operations! {
     ClusterRepair "cluster_repair" Admin Administer;
     ClusterSet "cluster_set" Admin Administer;
     NodeGet "node_get" Monitoring Connect;
+    NodeConfig "node_config" Monitoring Monitor;
     NodeLeadership "node_leadership" Monitoring Connect;
     NodeCheckpoint "node_checkpoint" Admin Administer;
     NodeVerify "node_verify" Admin Administer;

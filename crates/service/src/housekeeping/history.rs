@@ -1,15 +1,17 @@
 //! Takes the samples of the node's [history](crate::telemetry::history).
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ringwood_env::{Clock, SystemClock};
+use ringwood_lsm::Statistics;
 use ringwood_node::Node;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::backend::Backend;
 use crate::task::spawn_blocking;
-use crate::telemetry::history::{Counters, Gauges, INTERVAL_MS, RequestCounts, Sample};
-use crate::telemetry::{capacity_metrics, process_metrics};
+use crate::telemetry::history::{Counters, Gauges, INTERVAL_MS, Reading, RequestCounts, Sample};
+use crate::telemetry::{LatencyCounts, capacity_metrics, process_metrics};
 
 /// How long a sample waits for the driver of strong namespaces, which may be overloaded.
 const SHARDS_TIMEOUT: Duration = Duration::from_millis(200);
@@ -23,7 +25,8 @@ pub(crate) async fn record(backend: &Backend, requests: impl Fn() -> RequestCoun
         let slot = (SystemClock.wall() + INTERVAL_MS / 2) / INTERVAL_MS;
         let (node, shard_lag) = (backend.node.clone(), shard_lag(backend).await);
         // The only possible error is a panic, which the panic hook has already reported.
-        if let Ok((totals, gauges)) = spawn_blocking(move || read(&node, requests, shard_lag)).await
+        if let Ok((totals, gauges, engine)) =
+            spawn_blocking(move || read(&node, requests, shard_lag)).await
         {
             if let Some((then, earlier)) = &previous {
                 backend.replication.history.record(Sample {
@@ -34,6 +37,14 @@ pub(crate) async fn record(backend: &Backend, requests: impl Fn() -> RequestCoun
                 });
             }
             previous = Some((taken_at, totals));
+            let diagnostics = &backend.replication.diagnostics;
+            let reading = Reading {
+                taken_at,
+                engine,
+                peers: peer_latencies(backend).unwrap_or_default(),
+                namespaces: diagnostics.namespaces.sample(&backend.node),
+            };
+            diagnostics.history.record(slot, reading);
         }
         let wait = ((slot + 1) * INTERVAL_MS).saturating_sub(SystemClock.wall());
         sleep(Duration::from_millis(wait.min(2 * INTERVAL_MS))).await;
@@ -41,7 +52,11 @@ pub(crate) async fn record(backend: &Backend, requests: impl Fn() -> RequestCoun
 }
 
 /// Reads the counters and gauges. It asks the operating system for the free disk space, and can block.
-fn read(node: &Node, requests: RequestCounts, shard_lag: Option<u64>) -> (Counters, Gauges) {
+fn read(
+    node: &Node,
+    requests: RequestCounts,
+    shard_lag: Option<u64>,
+) -> (Counters, Gauges, Statistics) {
     let (engine, process) = (node.engine().statistics(), process_metrics::usage());
     let hints = node.hints().backlog();
     let counters = Counters {
@@ -59,7 +74,22 @@ fn read(node: &Node, requests: RequestCounts, shard_lag: Option<u64>) -> (Counte
         hint_age_ms: (hints.since).map_or(0, |since| node.now().saturating_sub(since)),
         shard_lag,
     };
-    (counters, gauges)
+    (counters, gauges, engine)
+}
+
+/// Returns the durations of the replica requests to each other active member, by its name.
+fn peer_latencies(backend: &Backend) -> Option<BTreeMap<String, LatencyCounts>> {
+    let (peers, view) = (backend.member()?.peers(), backend.node.view()?);
+    let me = backend.node.identity().node;
+    let others = view
+        .nodes()
+        .iter()
+        .filter(|one| one.id != me && one.state.is_active());
+    Some(
+        others
+            .map(|one| (one.name.clone(), peers.latency(one.id)))
+            .collect(),
+    )
 }
 
 /// Returns the most log entries that a follower lacks, or `None` if this node leads no shard.

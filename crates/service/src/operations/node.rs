@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use ringwood_api::json::{
-    CheckpointReply, EncryptionState, HistoryReply, HotKeysReply, NodeReply, NodeState,
-    QuotasReply, VerifyReply,
+    CheckpointReply, ConfigReply, EncryptionState, EventsReply, HistoryReply, HotKeysReply,
+    NodeReply, NodeState, NodeStatsReply, QuotasReply, VerifyReply,
 };
 
 use crate::admin::{Encryption, Maintenance, Status};
@@ -19,6 +19,10 @@ guarded!(Status {
     ClusterHotKeys: fn hot_keys(limit: Option<usize>) -> HotKeysReply, Target::NONE;
     ClusterHistory: fn history(node: Option<&str>, seconds: Option<u64>) -> HistoryReply,
         Target::NONE;
+    ClusterNodeStats: fn node_stats(node: Option<&str>, seconds: Option<u64>) -> NodeStatsReply,
+        Target::NONE;
+    ClusterEvents: fn events(node: Option<&str>, limit: Option<usize>) -> EventsReply, Target::NONE;
+    NodeConfig: fn config() -> ConfigReply, Target::NONE;
     ClusterQuotas: fn quotas() -> QuotasReply, Target::NONE;
 });
 

@@ -16,7 +16,7 @@ use super::envelope::{Envelope, RelayResponse};
 use super::link::Link;
 use super::reachability::{Outage, Reachability};
 use super::{PeerConfig, VersionFloor};
-use crate::telemetry::{Histogram, Page, label};
+use crate::telemetry::{Histogram, LatencyCounts, Page, label};
 use crate::tls::PeerTls;
 
 /// The addresses of the other nodes and the outgoing connections to them.
@@ -255,6 +255,13 @@ impl Peers {
             .link(Kind::RelayRequest)
             .call(Kind::RelayRequest, envelope, deadline);
         RelayResponse::decode(&response.await.ok()?).ok()?
+    }
+
+    /// Returns the durations of all replica requests to `node`.
+    pub(crate) fn latency(&self, node: NodeId) -> LatencyCounts {
+        self.node(node)
+            .map(|node| node.latency.counts())
+            .unwrap_or_default()
     }
 
     /// Writes the latency histogram of each active member of `view`.

@@ -31,6 +31,7 @@ use tokio::time::{Instant, sleep};
 use crate::admission::Budget;
 use crate::admission::Limits;
 use crate::peer::Peers;
+use crate::runtime::diagnostics::Diagnostics;
 use crate::runtime::disk_threads::{DiskJobError, DiskThreads};
 use crate::runtime::strong::StrongRuntime;
 use crate::telemetry::history::History;
@@ -70,6 +71,8 @@ pub struct ReplicationDriver {
     pub disk: DiskThreads,
     /// The recent load of the node, which other nodes ask for too.
     pub(crate) history: History,
+    /// The recent work and the events of the node, which other nodes ask for too.
+    pub(crate) diagnostics: Diagnostics,
     /// The condition of the disk, which other nodes ask for too.
     pub(crate) disk_monitor: DiskMonitor,
     /// The memory budget of coordinators that continue after their response.
@@ -93,6 +96,7 @@ impl ReplicationDriver {
             coordinators: AtomicU64::new(0),
             disk: DiskThreads::new(limits.blocking_reads, limits.blocking_queue),
             history: History::default(),
+            diagnostics: Diagnostics::default(),
             background: Budget::new(limits.behind_bytes),
             started: Instant::now(),
         }
@@ -223,6 +227,7 @@ impl ReplicationDriver {
             self.batched.load(Relaxed),
         );
         self.queued.render(page);
+        self.diagnostics.namespaces.render(&self.node, page);
         page.single(
             "ringwood_http_blocking_queue",
             "gauge",

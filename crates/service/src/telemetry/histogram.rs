@@ -19,10 +19,18 @@ pub struct Histogram {
 
 impl Histogram {
     /// Records one duration.
+    #[inline]
     pub fn add(&self, took: Duration) {
-        let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let us = took.as_secs().min(u32::MAX.into()) * 1_000_000 + u64::from(took.subsec_micros());
         self.buckets[bucket(us)].fetch_add(1, Relaxed);
         self.us.fetch_add(us, Relaxed);
+    }
+
+    /// Discards all durations.
+    pub(super) fn clear(&self) {
+        for count in self.buckets.iter().chain([&self.us]) {
+            count.store(0, Relaxed);
+        }
     }
 
     /// Returns the current count of each bucket.
@@ -78,17 +86,26 @@ impl LatencyCounts {
     /// Estimates the duration that `fraction` of the counts do not exceed. Like Prometheus, it assumes
     /// that durations are spread evenly within a bucket. Returns `None` if all counts are 0.
     pub(super) fn percentile_seconds(&self, fraction: f64) -> Option<f64> {
-        let counts = self.0.map(|count| count as f64);
-        let mut rank = fraction * counts.iter().sum::<f64>();
-        for (at, count) in counts.into_iter().enumerate() {
-            if count > 0.0 && rank <= count {
-                let low = at.checked_sub(1).map_or(0, bound_us) as f64;
-                return Some((low + (bound_us(at) as f64 - low) * rank / count) / 1e6);
-            }
-            rank -= count;
-        }
-        None
+        percentile_seconds(&self.0, bound_us, fraction)
     }
+}
+
+/// Like [`LatencyCounts::percentile_seconds`], for buckets with any upper bounds.
+pub(super) fn percentile_seconds(
+    counts: &[u64],
+    bound_us: fn(usize) -> u64,
+    fraction: f64,
+) -> Option<f64> {
+    let counts = counts.iter().map(|&count| count as f64);
+    let mut rank = fraction * counts.clone().sum::<f64>();
+    for (at, count) in counts.enumerate() {
+        if count > 0.0 && rank <= count {
+            let low = at.checked_sub(1).map_or(0, bound_us) as f64;
+            return Some((low + (bound_us(at) as f64 - low) * rank / count) / 1e6);
+        }
+        rank -= count;
+    }
+    None
 }
 
 fn bound_us(bucket: usize) -> u64 {

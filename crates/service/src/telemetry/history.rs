@@ -7,8 +7,10 @@
 //! - `sample` defines the figures, and derives them from two readings of the counters.
 //! - `message` carries samples from one node to another.
 //! - `series` combines the samples of several nodes into named series.
+//! - `node_stats` keeps further figures, which are meaningful only for a single node.
 
 mod message;
+mod node_stats;
 mod sample;
 mod series;
 
@@ -18,6 +20,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use ringwood_env::UnixMillis;
 
 pub(crate) use message::{HistoryReport, HistoryRequest};
+pub(crate) use node_stats::{NodeHistory, Reading};
 pub use sample::RequestCounts;
 pub(crate) use sample::{Counters, Gauges, Sample};
 pub(crate) use series::{Window, latest};

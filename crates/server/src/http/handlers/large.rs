@@ -133,7 +133,7 @@ impl Sender {
                 Ok(piece) => return self.chain(piece),
                 Err(problem) => problem.error,
             };
-            self.app.metrics.record_error(error.code());
+            self.app.metrics.record_error(None, error.code());
             if let Some(more) = self.app.failure_log.allow(Instant::now()) {
                 let (code, id) = (error.code().as_str(), self.request_id.as_str());
                 tracing::warn!(code, %error, id, more, "aborted the download of a large value");

@@ -11,6 +11,9 @@ actions! {
     /// Read the status of this node
     GET "/v1/cluster/nodes/self" => get,
         "node_get" Monitor NodeGet, reply: json::<NodeReply>();
+    /// Read the configuration with which this node was started
+    GET "/v1/cluster/nodes/self/config" => forward(status.config),
+        "node_config" Monitor NodeConfig, reply: json::<ConfigReply>();
     /// Take a checkpoint of this node
     POST "/v1/cluster/nodes/self/checkpoint" => checkpoint,
         "node_checkpoint" AdminWrite NodeCheckpoint, body: json::<CheckpointBody>(),

@@ -60,7 +60,7 @@ fn query_parameter(name: &str) -> (Type, &'static str) {
         ),
         "reverse" => (Boolean, "Scan in descending key order"),
         "namespace" => (String, "The namespace, if not the default one"),
-        "node" => (String, "The name or id of one node, instead of all"),
+        "node" => (String, "The name or id of one node"),
         "names" => (String, "The only metrics to return, separated by commas"),
         "seconds" => (Integer, "The length of the history, from 1 to 600"),
         "url" => (String, "The backup target"),

@@ -264,3 +264,38 @@ async fn standalone_node_reports_itself_as_a_cluster_of_one() {
     assert_eq!(node.role(), pb::NodeRole::Data);
     assert_eq!(node.partitions, status.partitions.unwrap().count);
 }
+
+#[tokio::test]
+async fn requests_of_all_protocols_count_in_their_namespace() {
+    let server = Running::with(crate::resp::config()).await;
+    let channel = Channel::connect(server.address).await;
+    channel.put(put("", "a", "one")).await.unwrap();
+    let mut redis = crate::resp::Redis::connect(server.resp_address).await;
+    redis
+        .expect(&[("SET a 1", "OK"), ("GET a", "1"), ("PING", "PONG")])
+        .await;
+    let mut http = Client::connect(server.address).await;
+    for path in [
+        "/kv/a",
+        "/v1/kv/missing",
+        "/v1/namespaces/default/raw/a?min_revision=1",
+        "/v1/namespaces/default",
+        "/v1/namespaces/none/raw/a",
+    ] {
+        http.get(path).await;
+    }
+    let name = "ringwood_namespace_requests_total";
+    let page = http.get(&format!("/metrics?names={name}")).await;
+    let page = String::from_utf8_lossy(&page.body).replace('"', "");
+    let expected = [
+        "{namespace=default,protocol=http,kind=read,result=ok} 2",
+        "{namespace=default,protocol=http,kind=read,result=rejected} 1",
+        "{namespace=default,protocol=grpc,kind=write,result=ok} 1",
+        "{namespace=redis,protocol=redis,kind=read,result=ok} 1",
+        "{namespace=redis,protocol=redis,kind=write,result=ok} 1",
+    ];
+    assert_eq!(
+        Vec::from_iter(page.lines().filter_map(|line| line.strip_prefix(name))),
+        expected
+    );
+}

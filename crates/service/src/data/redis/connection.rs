@@ -8,7 +8,7 @@ mod step;
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Buf;
 use ringwood_api::error::Code;
@@ -47,6 +47,8 @@ pub struct Connection<'a> {
     window: usize,
     /// The number of following commands that run alone, because their program has failed.
     alone: usize,
+    /// The error with which the store has failed the running batch.
+    error: OnceLock<Code>,
 }
 
 /// What the adapter does after [`Connection::execute`].
@@ -76,6 +78,7 @@ impl<'a> Connection<'a> {
             batch: Vec::new(),
             window: usize::MAX,
             alone: 0,
+            error: OnceLock::new(),
         }
     }
 
@@ -131,7 +134,8 @@ impl<'a> Connection<'a> {
             self.batch.push(command);
         }
         let is_data = !self.batch.is_empty();
-        let mut flow = Flow::Continue;
+        let (mut flow, mut writes) = (Flow::Continue, 0);
+        self.error.take();
         if is_data {
             let direct = self.get_directly(&caller, output);
             let done = match direct {
@@ -149,13 +153,23 @@ impl<'a> Connection<'a> {
             {
                 requests.push_front(Ok(command));
             }
+            writes = self.batch.iter().filter(|one| one.spec().writes()).count();
             self.batch.clear();
         } else if let Some(request) = requests.pop_front() {
+            let spec = request.as_ref().map(Command::spec);
+            writes = usize::from(spec.is_ok_and(|spec| spec.writes() || spec.id == Id::Exec));
             // The box keeps the future of an ordinary command small.
             flow = Box::pin(self.step(context, request, output)).await;
         }
-        let clients = &self.redis.state.clients;
-        clients.count_batch(waiting - requests.len(), is_data, started.elapsed());
+        let (done, took) = (waiting - requests.len(), started.elapsed());
+        self.redis.state.clients.count_batch(done, is_data, took);
+        let metrics = &self.redis.backend.replication.diagnostics.namespaces;
+        metrics.record(
+            &caller,
+            [done - writes, writes],
+            self.error.get().copied(),
+            took,
+        );
         if requests.is_empty() {
             requests.shrink_to(REQUESTS_KEPT);
             self.batch.shrink_to(REQUESTS_KEPT);
@@ -302,6 +316,7 @@ impl<'a> Connection<'a> {
     /// Counts an error of the store and returns its reply.
     fn failure(&self, error: &ServiceError, writes: bool) -> Reply {
         self.redis.state.clients.count_error(error.code());
+        let _ = self.error.set(error.code());
         errors::to_reply(error, writes).into()
     }
 }

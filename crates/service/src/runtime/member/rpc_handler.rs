@@ -92,6 +92,14 @@ impl MemberRpcHandler {
                 let (request, now) = (Encoded::decode(&payload).ok()?, SystemClock.wall());
                 Some(self.driver.history.report(request, now).to_vec())
             }
+            Kind::DiagnosticsRequest => {
+                let (request, diagnostics) =
+                    (Encoded::decode(&payload).ok()?, &self.driver.diagnostics);
+                let report = diagnostics
+                    .answer(&request, &self.node, Some(&self.peers))
+                    .await;
+                Some(Encoded::to_vec(&report))
+            }
             Kind::ShardsRequest => {
                 ShardsRequest::decode(&payload).ok()?;
                 Some(self.driver.strong.report().await?.to_vec())

@@ -4,6 +4,7 @@
 //! come from the summed counts, because an average of the nodes' own values would be wrong.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use ringwood_env::UnixMillis;
 
@@ -49,11 +50,10 @@ pub(crate) struct Window {
 impl Window {
     /// Returns an empty window that covers `seconds`, up to the latest slot that has been sampled.
     pub(crate) fn new(seconds: u64, now: UnixMillis) -> Self {
-        let last = now.saturating_sub(SAMPLING_DELAY_MS) / INTERVAL_MS;
-        let first = (last + 1).saturating_sub((seconds * 1000).div_ceil(INTERVAL_MS));
+        let slots = slots(seconds, now);
         Self {
-            first,
-            slots: (first..=last).map(|_| Vec::new()).collect(),
+            first: slots.start,
+            slots: slots.map(|_| Vec::new()).collect(),
         }
     }
 
@@ -88,6 +88,12 @@ impl Window {
         let series = SERIES.map(|(name, figure)| (name.to_owned(), points(figure).collect()));
         series.into()
     }
+}
+
+/// Returns the slots that cover `seconds`, up to the latest one that has been sampled.
+pub(super) fn slots(seconds: u64, now: UnixMillis) -> Range<u64> {
+    let end = now.saturating_sub(SAMPLING_DELAY_MS) / INTERVAL_MS + 1;
+    end.saturating_sub((seconds * 1000).div_ceil(INTERVAL_MS))..end
 }
 
 /// Returns the figures of the latest sample in `report`.
@@ -127,7 +133,7 @@ fn hit_ratio(samples: &[Sample]) -> Option<f64> {
 }
 
 /// Rounds to few decimals, which keeps the JSON short. Small figures keep their microseconds.
-fn rounded(value: f64) -> f64 {
+pub(super) fn rounded(value: f64) -> f64 {
     let scale = if value < 1.0 { 1e6 } else { 1e2 };
     (value * scale).round() / scale
 }

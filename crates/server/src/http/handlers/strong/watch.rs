@@ -113,7 +113,7 @@ impl Watcher {
                 Ok(line) => line.followed_by(self.next_line()),
                 Err(problem) => {
                     let (code, detail) = (problem.code(), problem.error.detail());
-                    self.app.metrics.record_error(code);
+                    self.app.metrics.record_error(None, code);
                     let error = ProblemBody::new(code, detail, None, &self.request_id);
                     self.line(Vec::new(), &self.cursor, Some(error))
                 }

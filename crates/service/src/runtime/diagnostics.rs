@@ -1,0 +1,94 @@
+//! The recent work and the events of a node, and the RPC that reports them.
+//!
+//! The report is the JSON of the HTTP API. Nodes only pass it on to operators, so a later release can
+//! add series and kinds of events without a new message.
+//!
+//! # Format
+//! ```text
+//! DiagnosticsRequest  1 stats: seconds varint | 2 events: limit varint, optional node name
+//! DiagnosticsReport   bytes: a `NodeStats` or a list of `EventRow`, as JSON
+//! ```
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ringwood_api::json::PeerLoad;
+use ringwood_env::{Clock, SystemClock};
+use ringwood_node::Node;
+use ringwood_wire::{Kind, RpcRequest, encoded_variants};
+use tokio::time::Instant;
+
+use super::faults::FaultsRequest;
+use crate::peer::Peers;
+use crate::telemetry::NamespaceMetrics;
+use crate::telemetry::events::EventLog;
+use crate::telemetry::history::NodeHistory;
+
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The records that a node keeps for operators.
+#[derive(Default)]
+pub(crate) struct Diagnostics {
+    pub(crate) namespaces: NamespaceMetrics,
+    pub(crate) history: NodeHistory,
+    pub(crate) events: EventLog,
+}
+
+/// A request for some of those records.
+#[derive(Clone, Debug)]
+pub(crate) enum DiagnosticsRequest {
+    Stats { seconds: u64 },
+    Events { limit: u64, node: Option<String> },
+}
+
+encoded_variants!(DiagnosticsRequest {
+    1 => Stats { seconds },
+    2 => Events { limit, node },
+});
+
+impl RpcRequest for DiagnosticsRequest {
+    type Answer = Box<[u8]>;
+    const KIND: Kind = Kind::DiagnosticsRequest;
+    const ANSWER: Kind = Kind::DiagnosticsReport;
+}
+
+impl Diagnostics {
+    /// Returns the report. A standalone node has no `peers`.
+    pub(crate) async fn answer(
+        &self,
+        request: &DiagnosticsRequest,
+        node: &Node,
+        peers: Option<&Peers>,
+    ) -> Box<[u8]> {
+        let json = match request {
+            DiagnosticsRequest::Stats { seconds } => {
+                let mut stats = self.history.report(*seconds, SystemClock.wall());
+                let mut probes = Vec::new();
+                for row in &mut stats.peers {
+                    probes.push(probe(node, peers, row));
+                }
+                join_all(probes).await;
+                serde_json::to_vec(&stats)
+            }
+            DiagnosticsRequest::Events { limit, node } => {
+                let limit = usize::try_from(*limit).unwrap_or(usize::MAX);
+                serde_json::to_vec(&self.events.latest(limit, node.as_deref()))
+            }
+        };
+        json.expect("the bodies of the API are serializable").into()
+    }
+}
+
+/// Measures the round trip to a peer with a request that needs no disk. Replica requests alone would
+/// show nothing in an idle cluster, or in one with only strong namespaces.
+async fn probe(node: &Node, peers: Option<&Peers>, row: &mut PeerLoad) -> Option<()> {
+    let view = node.view()?;
+    let peer = (view.nodes().iter()).find(|one| one.name == row.name && one.state.is_active())?;
+    let began = Instant::now();
+    peers?
+        .call(peer.id, &FaultsRequest, began + PROBE_TIMEOUT)
+        .await
+        .ok()?;
+    row.round_trip_seconds = Some(began.elapsed().as_secs_f64());
+    Some(())
+}
