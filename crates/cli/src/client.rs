@@ -200,6 +200,22 @@ impl Client {
         })
     }
 
+    /// Asks the server for its `CLUSTER/NODE` ids, without sending the token. A standalone node has none.
+    pub(crate) fn identity(&self, timeout: Duration) -> Result<Option<String>> {
+        let options = Options {
+            token: None,
+            ..self.options.clone()
+        };
+        let probe = Self::build(options, timeout)?
+            .sdk
+            .request(Method::Get, "/livez");
+        Ok(probe
+            .text()
+            .wait()?
+            .header("ringwood-node")
+            .map(str::to_owned))
+    }
+
     /// Returns the SDK's handle of the selected namespace, with the consistency options.
     pub(crate) const fn data(&self) -> &Namespace {
         &self.data

@@ -11,6 +11,7 @@
 //! | `token` | Issue and revoke tokens, and show the identity in use |
 //! | `backup` | Back up and restore a whole cluster |
 //! | `status`, `health`, `cluster` | Monitor and administer running nodes |
+//! | `debug` | Collect the state of all nodes for a bug report |
 //! | `offline` | Verify, repair, copy and recover a data directory |
 //! | `man_pages` | Write the manual pages |
 //! | `audit` | Verify an audit log |
@@ -30,6 +31,7 @@ pub(crate) mod cert;
 pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod counters;
+pub(crate) mod debug;
 pub(crate) mod demo;
 pub(crate) mod encryption;
 pub(crate) mod health;

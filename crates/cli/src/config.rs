@@ -47,6 +47,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use figment::value::Value;
+use ringwood_api::json::{ConfigReply, ConfigRow};
 use ringwood_lsm::{self as lsm, Compression};
 use ringwood_node::{NodeConfig, OpenError};
 use ringwood_server::{BindError, ExposedPort, Server, ServerConfig};
@@ -98,6 +99,8 @@ pub(crate) struct Config {
     pub(crate) warnings: Vec<String>,
     pub(crate) log_filter: String,
     pub(crate) log_format: LogFormat,
+    /// The settings as the node reports them to operators.
+    pub(crate) reported: ConfigReply,
 }
 
 /// One line of `config show`.
@@ -396,7 +399,20 @@ impl Loaded {
             token_file,
             log_filter: self.raw.log.filter.clone(),
             log_format: self.raw.log.format,
+            reported: self.reported(),
         })
+    }
+
+    /// Secrets are in files, so only a URL could carry one in a setting.
+    fn reported(&self) -> ConfigReply {
+        let rows = self.settings(true).into_iter().map(|setting| ConfigRow {
+            key: setting.key,
+            value: url_origin(&setting.value).unwrap_or(setting.value),
+            origin: setting.origin.unwrap_or_default(),
+        });
+        ConfigReply {
+            settings: rows.collect(),
+        }
     }
 
     fn world_readable_secrets(&self) -> Vec<String> {
@@ -413,6 +429,13 @@ impl Loaded {
         let warnings = files.into_iter().map(secret_file::permission_warning);
         warnings.flatten().collect()
     }
+}
+
+/// Returns the scheme, the host and the port of `text`, if it is a URL.
+fn url_origin(text: &str) -> Option<String> {
+    let (scheme, rest) = text.split_once("://")?;
+    let host = rest.split(['/', '?', '#']).next()?.rsplit('@').next()?;
+    Some(format!("{scheme}://{host}"))
 }
 
 /// Returns the configured size of a memtable, or else an eighth of the budget. Returns `None` if

@@ -122,6 +122,8 @@ enum Command {
     WhoAmI(commands::token::WhoAmI),
     #[command(subcommand)]
     Encryption(commands::encryption::Encryption),
+    #[command(subcommand)]
+    Debug(commands::debug::Command),
     Repl(commands::repl::Repl),
     Verify(commands::offline::Verify),
     Repair(commands::offline::Repair),
@@ -225,6 +227,7 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Token(token) => token.run(&target, output),
         Command::WhoAmI(whoami) => whoami.run(&target.client()?, output),
         Command::Encryption(encryption) => encryption.run(&target, output),
+        Command::Debug(debug) => debug.run(&target.client()?, output),
         Command::Repl(repl) => repl.run(&target, output, &parser()),
         Command::Verify(verify) => verify.run(&target, output),
         Command::Repair(repair) => repair.run(output),

@@ -193,6 +193,7 @@ fn serve(
         let founds = joining.as_ref().and_then(Joining::bootstrap_address);
         let server = door.into_server(node.clone()).map_err(bind_error)?;
         server.set_key_files(config.keys.files);
+        server.set_config(config.reported);
         let member = match joining {
             Some(joining) => Some(joining.member(&node, server.replication()).await?),
             None => {

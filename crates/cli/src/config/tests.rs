@@ -383,3 +383,14 @@ fn a_value_limit_that_is_set_caps_large_values_until_their_own_limit_is_set() {
     let both = ["limits.value_len=64KiB", "limits.object_len=5GiB"];
     assert_eq!(object_len(&both), 5 << 30);
 }
+
+#[test]
+fn reported_url_has_no_credentials_path_or_query() {
+    for url in [
+        "https://me:secret@host:1",
+        "https://host:1/secret",
+        "https://host:1?key=secret",
+    ] {
+        assert_eq!(super::url_origin(url).unwrap(), "https://host:1");
+    }
+}

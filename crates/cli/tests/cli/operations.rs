@@ -1,5 +1,7 @@
 //! Everyday cluster operations: replacing a dead node, using a new namespace, and reading the status.
 
+mod bundle;
+
 use std::thread;
 
 use ringwood_testkit::http;
