@@ -40,7 +40,16 @@ export function access(cluster, pageTest) {
   pageTest("a monitor sees the cluster, and no keys or actions", undefined, async (page) => {
     await signIn(page, await issue("watcher", "monitor"));
     await sees(page, "Nothing needs attention");
-    assert.deepEqual(await menu(page), ["Overview", "Ring", "Namespaces", "Backups"]);
+    assert.deepEqual(await menu(page), [
+      "Overview",
+      "Nodes",
+      "Ring",
+      "Shards",
+      "Events",
+      "Namespaces",
+      "Slow log",
+      "Backups",
+    ]);
     for (const [address, text] of [
       ["#/data", "Last write wins"],
       ["#/backups", "Recent jobs"],
@@ -56,7 +65,7 @@ export function access(cluster, pageTest) {
     await cluster.put("default", "notice", "read me");
     await signIn(page, await issue("auditor", "reader"), keyAddress("default", "notice"));
     await sees(page, "read me");
-    assert.deepEqual(await menu(page), ["Namespaces", "Hot keys"]);
+    assert.deepEqual(await menu(page), ["Namespaces", "Hot keys", "Slow log"]);
     for (const name of ["New key", "Edit", "Delete"])
       assert.equal(await button(page, name).count(), 0, name);
   });
@@ -68,7 +77,7 @@ export function access(cluster, pageTest) {
     await signIn(page, await issue("tenant", "writer", { namespace: "shared", prefix: "ours/" }));
     await row(page, "shared").waitFor();
     assert.deepEqual(await page.getByRole("main").getByRole("link").allInnerTexts(), ["shared"]);
-    assert.deepEqual(await menu(page), ["Namespaces"]);
+    assert.deepEqual(await menu(page), ["Namespaces", "Slow log"]);
     await page.getByRole("link", { name: "shared" }).click();
     await press(page, "ours/1");
     await sees(page, "visible");

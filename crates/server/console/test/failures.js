@@ -10,6 +10,10 @@ export function failures(cluster, pageTest) {
     await sees(page, "8 of 16 partitions are under-replicated");
     await sees(row(page, "n3"), "Down");
     await sees(page, "No current figures from n3");
+    await row(page, "n3").getByRole("link").click();
+    await sees(page, "No response from n3");
+    await sees(row(page, "n3 is down"), "Warning");
+    await page.goBack();
 
     await page.getByRole("link", { name: "Show the ring" }).click();
     await sees(page, "8 under-replicated");

@@ -8,6 +8,7 @@ import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
 import { access } from "./access.js";
 import { data } from "./data.js";
+import { diagnostics } from "./diagnostics.js";
 import { failures } from "./failures.js";
 import { functions } from "./functions.js";
 import { operations } from "./operations.js";
@@ -55,7 +56,16 @@ describe("console", () => {
     await browser.close();
     cluster.stop();
   });
-  for (const suite of [functions, access, data, views, regions, operations, failures]) {
+  for (const suite of [
+    functions,
+    access,
+    data,
+    views,
+    diagnostics,
+    regions,
+    operations,
+    failures,
+  ]) {
     describe(suite.name, () => suite(cluster, pageTest));
   }
 });

@@ -22,7 +22,7 @@ export function views(cluster, pageTest) {
     };
     assert.ok((await heights()) > 1);
     // All requests of these tests go through n1.
-    await page.getByRole("button", { name: "n2" }).click();
+    await page.getByLabel("Show").selectOption("n2");
     await until("the chart of n2 is flat", async () => (await heights()) === 1);
     await chart.press("ArrowLeft");
     await sees(page.getByRole("figure").filter({ hasText: "Memory" }), /\d\d:\d\d:\d\d/);

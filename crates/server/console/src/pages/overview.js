@@ -3,8 +3,8 @@
 import { get, request } from "../api/client.js";
 import { updateAddress } from "../lib/address.js";
 import { h, patch } from "../lib/dom.js";
-import { compareNames, names, plural } from "../lib/format.js";
-import { Chart } from "../ui/chart.js";
+import { names, plural } from "../lib/format.js";
+import { chartGrid } from "../ui/chart.js";
 import { field, segmented } from "../ui/controls.js";
 import { pageHeader } from "../ui/layout.js";
 import { live } from "../ui/states.js";
@@ -12,7 +12,7 @@ import { CHARTS } from "./overview/charts.js";
 import { findings } from "./overview/findings.js";
 import { HistoryFeed, lastMinutes } from "./overview/history.js";
 import { METRIC_NAMES, nodeFindings } from "./overview/node-findings.js";
-import { nodesCard } from "./overview/nodes.js";
+import { membersOf, nodesCard } from "./overview/nodes.js";
 import { regionsCard } from "./overview/regions.js";
 import { healthSummary, tiles } from "./overview/summary.js";
 
@@ -33,7 +33,6 @@ export function open({ parameters, signal }) {
   function chooseNode(name) {
     nodeFeed = name ? new HistoryFeed(name, signal) : undefined;
     updateAddress({ node: name });
-    charts.focus();
     page.refresh();
   }
 
@@ -51,7 +50,7 @@ export function open({ parameters, signal }) {
       tiles(cluster, history),
       regionsCard(cluster),
     );
-    patch(nodes, nodesCard(cluster, members, history, chooseNode));
+    patch(nodes, nodesCard(cluster, members, history));
     const feed = members.some(({ name }) => name === nodeFeed?.node) ? nodeFeed : undefined;
     charts.show((await feed?.update()) ?? history, members, feed?.node ?? "");
     return members.length;
@@ -92,15 +91,13 @@ function stateLoader(signal) {
       get("v1/backups/status", { signal }).catch(() => undefined),
       loadMetrics(),
     ]);
-    const members = nodes
-      .filter(({ state }) => state !== "removed")
-      .sort((a, b) => compareNames(a.name, b.name));
+    const members = membersOf(nodes);
     return { cluster, members, self, history, backups, metrics: metrics.text };
   };
 }
 
 /**
- * Returns the charts, with the choice of the node and of the period. All charts share one cursor.
+ * Returns the charts, with the choice of the node and of the period.
  *
  * @param {AbortSignal} signal
  * @param {(name: string) => void} chooseNode
@@ -108,13 +105,9 @@ function stateLoader(signal) {
 function chartsSection(signal, chooseNode) {
   /** @type {HistoryReply} */
   let history;
-  /** @type {number | undefined} */
-  let cursor;
   let minutes = 10;
-  const draw = () => charts.forEach((chart) => chart.show(lastMinutes(history, minutes), cursor));
-  const charts = CHARTS.map(
-    (definition) => new Chart(definition, (index) => ((cursor = index), draw()), signal),
-  );
+  const charts = chartGrid(CHARTS, signal);
+  const draw = () => charts.show(lastMinutes(history, minutes));
   const scope = h("select");
   scope.onchange = () => chooseNode(scope.value);
   const period = segmented("Period", ["2 min", "10 min"], "10 min", (choice) => {
@@ -127,11 +120,7 @@ function chartsSection(signal, chooseNode) {
     "section",
     { class: "stack tight" },
     h("header", { class: "section-header" }, h("div", {}, h("h2", {}, "Activity"), gaps), controls),
-    h(
-      "div",
-      { class: "charts" },
-      charts.map((chart) => chart.element),
-    ),
+    charts.element,
   );
 
   /**
@@ -152,5 +141,5 @@ function chartsSection(signal, chooseNode) {
     );
     draw();
   }
-  return { element, show, focus: () => scope.focus() };
+  return { element, show };
 }

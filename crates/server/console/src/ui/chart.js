@@ -2,6 +2,7 @@
 
 import { h, patch, svg } from "../lib/dom.js";
 import { clock } from "../lib/format.js";
+import { axis } from "./axis.js";
 
 /** @typedef {(number | null)[]} Points A `null` interrupts the line. */
 /** @typedef {{ start: number, interval_ms: number, series: Record<string, Points> }} Data */
@@ -9,21 +10,47 @@ import { clock } from "../lib/format.js";
 /** @typedef {(value: number) => string} Format */
 
 /**
- * @typedef {object} Definition
+ * @typedef {object} Content
  * @property {string} title
  * @property {Line[]} lines A line with its own `format` has another unit, and is only in the legend.
  * @property {Format} format
- * @property {number} least The lowest top of the axis, which keeps noise from looking dramatic.
  * @property {string} [whenEmpty] Explains a chart without points.
- * @property {boolean} [isBinary] Puts the grid lines at powers of two.
  */
+
+/** @typedef {Content & import("./axis.js").Scale} Definition */
 
 const HEIGHT = 148;
 const [LEFT, RIGHT, TOP, BOTTOM] = [58, 4, 8, 22];
 /** The legend shows no value that is older than this many points. */
 const LATEST_POINTS = 3;
 
-export class Chart {
+/**
+ * Returns a grid of charts that share one cursor.
+ *
+ * @param {Definition[]} definitions
+ * @param {AbortSignal} signal
+ */
+export function chartGrid(definitions, signal) {
+  /** @type {Data} */
+  let data;
+  /** @type {number | undefined} */
+  let cursor;
+  const draw = () => charts.forEach((chart) => chart.show(data, cursor));
+  const charts = definitions.map(
+    (one) => new Chart(one, (index) => ((cursor = index), draw()), signal),
+  );
+  return {
+    element: h(
+      "div",
+      { class: "charts" },
+      charts.map((chart) => chart.element),
+    ),
+    /** @param {Data} latest */
+    show: (latest) => ((data = latest), draw()),
+  };
+}
+
+class Chart {
   #definition;
   #plot = svg("svg", { height: HEIGHT, "aria-hidden": "true" });
   #legend = h("ul", { class: "legend" });
@@ -41,7 +68,8 @@ export class Chart {
    */
   constructor(definition, onCursor, signal) {
     this.#definition = definition;
-    const caption = h("figcaption", {}, h("h3", {}, definition.title), this.#moment);
+    const scale = definition.isLogarithmic && h("small", { class: "muted" }, " · log scale");
+    const caption = h("figcaption", {}, h("h3", {}, definition.title, scale), this.#moment);
     this.element = h(
       "figure",
       { class: "card chart", tabindex: 0 },
@@ -92,15 +120,15 @@ export class Chart {
   }
 
   #drawing() {
-    const { lines, format, least, whenEmpty, isBinary } = this.#definition;
+    const { lines, format, whenEmpty } = this.#definition;
     const plotted = lines
       .filter((line) => !line.format)
       .map(({ name, color }) => ({ color, points: this.#data.series[name] ?? [] }));
     const values = plotted.flatMap(({ points }) => points.filter((point) => point !== null));
-    const top = axisTop(Math.max(least, ...values), isBinary);
+    const { ticks, height } = axis(values, this.#definition);
     /** @param {number} value */
-    const y = (value) => TOP + (HEIGHT - TOP - BOTTOM) * (1 - value / top);
-    const grid = [0, top / 2, top].map((value) => [
+    const y = (value) => TOP + (HEIGHT - TOP - BOTTOM) * (1 - height(value));
+    const grid = ticks.map((value) => [
       svg("line", { class: "grid", x1: LEFT, x2: this.#width - RIGHT, y1: y(value), y2: y(value) }),
       svg(
         "text",
@@ -112,7 +140,7 @@ export class Chart {
     const curves = plotted
       .toReversed()
       .map(({ color, points }) => svg("g", { class: color }, this.#curve(points, y)));
-    const middle = { x: (LEFT + this.#width) / 2, y: y(top * 0.7), "text-anchor": "middle" };
+    const middle = { x: (LEFT + this.#width) / 2, y: HEIGHT * 0.3, "text-anchor": "middle" };
     const cursor = this.#cursor === undefined ? undefined : this.#x(this.#cursor);
     return [
       svg("g", {}, grid),
@@ -177,16 +205,4 @@ export class Chart {
   #clamped(index) {
     return Math.max(0, Math.min(this.#length - 1, index));
   }
-}
-
-/**
- * Returns the first round number from `value` on, whose half is round too.
- *
- * @param {number} value
- * @param {boolean} [isBinary]
- */
-function axisTop(value, isBinary) {
-  if (isBinary) return 2 ** Math.ceil(Math.log2(value));
-  const magnitude = 10 ** Math.floor(Math.log10(value));
-  return magnitude * ([1, 2, 3, 4, 6, 8].find((step) => step * magnitude >= value) ?? 10);
 }

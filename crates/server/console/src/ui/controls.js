@@ -1,5 +1,6 @@
 /** @file Buttons and form fields. */
 
+import { updateAddress } from "../lib/address.js";
 import { h } from "../lib/dom.js";
 
 /** @import { Attributes } from "../lib/dom.js" */
@@ -97,4 +98,30 @@ export function segmented(label, choices, selected, onChange) {
     return h("label", {}, h("input", attributes), choice);
   });
   return h("div", { class: "segmented", role: "radiogroup", "aria-label": label }, radios);
+}
+
+/**
+ * Returns a search field whose text is part of the address, and a test of a row's texts against it.
+ *
+ * @param {string} placeholder
+ * @param {URLSearchParams} parameters
+ * @param {() => void} onChange
+ */
+export function rowFilter(placeholder, parameters, onChange) {
+  const element = textInput({
+    "aria-label": "Filter",
+    class: "filter",
+    placeholder,
+    value: parameters.get("filter") ?? "",
+  });
+  element.oninput = () => (updateAddress({ filter: element.value }), onChange());
+  /** @param {(string | null | undefined)[]} texts */
+  function matches(...texts) {
+    const all = texts.join(" ").toLowerCase();
+    return element.value
+      .toLowerCase()
+      .split(" ")
+      .every((word) => all.includes(word));
+  }
+  return { element, matches };
 }

@@ -17,12 +17,16 @@ import { words } from "../lib/format.js";
 /** @type {Record<string, Tone>} */
 const STATE_TONES = {
   healthy: "good",
+  ready: "good",
   succeeded: "good",
   complete: "good",
   running: "info",
+  moving: "info",
   suspicious: "warning",
   incomplete: "warning",
   down: "bad",
+  leaderless: "bad",
+  stuck: "bad",
   permanently_failed: "bad",
   failed: "bad",
   unreadable: "bad",
@@ -105,7 +109,7 @@ export function facts(pairs) {
 export const badge = (text, tone = "neutral") => h("span", { class: `badge ${tone}` }, text);
 
 /**
- * Shows the state of a node, a job or a backup.
+ * Shows the state of a node, a shard, a job or a backup.
  *
  * @param {string} state
  */

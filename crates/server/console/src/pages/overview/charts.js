@@ -22,7 +22,8 @@ export const CHARTS = [
       { name: "latency_p999_seconds", label: "p99.9", color: "violet" },
     ],
     format: duration,
-    least: 0.0001,
+    least: 0.001,
+    isLogarithmic: true,
     whenEmpty: "No reads or writes in this period",
   },
   {

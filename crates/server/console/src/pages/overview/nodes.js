@@ -1,20 +1,24 @@
 /** @file The table of nodes, with the current load of each. */
 
 import { h } from "../../lib/dom.js";
-import { bytes, compact, count, duration } from "../../lib/format.js";
+import { bytes, compact, compareNames, count, duration } from "../../lib/format.js";
 import { badge, card, muted, stateBadge, table } from "../../ui/layout.js";
+import { nodeLink } from "../../ui/nodes.js";
 
 /** @import { ClusterReply, HistoryReply, NodeRow } from "../../api/types.js" */
 
 const ROWS_MAX = 50;
 
+/** @param {NodeRow[]} nodes */
+export const membersOf = (nodes) =>
+  nodes.filter(({ state }) => state !== "removed").sort((a, b) => compareNames(a.name, b.name));
+
 /**
  * @param {ClusterReply} cluster
  * @param {NodeRow[]} members
  * @param {HistoryReply} history
- * @param {(name: string) => void} showCharts
  */
-export function nodesCard(cluster, members, history, showCharts) {
+export function nodesCard(cluster, members, history) {
   const loads = new Map(history.nodes.map(({ name, latest }) => [name, latest]));
   /**
    * Returns the column for the sum of some series.
@@ -41,15 +45,7 @@ export function nodesCard(cluster, members, history, showCharts) {
   const nodes = table(
     "Nodes",
     [
-      {
-        title: "Node",
-        cell: ({ name }) =>
-          h(
-            "button",
-            { class: "link", title: "Show its charts", onclick: () => showCharts(name) },
-            name,
-          ),
-      },
+      { title: "Node", cell: ({ name }) => h("strong", {}, nodeLink(name)) },
       { title: "State", cell: (member) => h("div", { class: "badges" }, badges(member, cluster)) },
       members.some(({ region }) => region) && { title: "Region", cell: ({ region }) => region },
       members.some(({ zone }) => zone) && { title: "Zone", cell: ({ zone }) => zone },
@@ -80,7 +76,7 @@ export function nodesCard(cluster, members, history, showCharts) {
  * @param {NodeRow} member
  * @param {ClusterReply} cluster
  */
-function badges({ name, state, why, trouble, leaving, role }, cluster) {
+export function badges({ name, state, why, trouble, leaving, role }, cluster) {
   const fault = cluster.faults?.find(({ node, peer }) => node === name || peer === name);
   const problem = trouble ?? (state === "healthy" ? fault?.message : undefined);
   return [

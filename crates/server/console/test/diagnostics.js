@@ -1,0 +1,80 @@
+/** @file The pages that explain a slow cluster: nodes, shards, events and the slow log. */
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { axis } from "../src/ui/axis.js";
+import { CHARTS } from "../src/pages/nodes/charts.js";
+import { until } from "./support/cluster.js";
+import { press, row, sees } from "./support/page.js";
+
+export function diagnostics(cluster, pageTest) {
+  test("one spike does not flatten the latency chart", () => {
+    const scale = CHARTS.find(({ title }) => title === "Latency");
+    const { ticks, height } = axis([0, 0.001, 0.004, 9], scale);
+    assert.deepEqual(ticks, [0.001, 0.01, 0.1, 1, 10]);
+    assert.ok(height(0.004) - height(0.001) > 0.1 && height(9) <= 1 && height(0) === 0);
+    assert.equal(axis([], scale).ticks.length, 3);
+  });
+
+  test("every line of a chart is a series of the server", async () => {
+    const { series } = await cluster.call("GET", "v1/cluster/history");
+    const { stats } = await cluster.call("GET", "v1/cluster/node-stats");
+    const drawn = CHARTS.flatMap(({ lines }) => lines.map(({ name }) => name));
+    assert.deepEqual(drawn.sort(), Object.keys({ ...series, ...stats.series }).sort());
+  });
+
+  pageTest(
+    "a node's page shows its namespaces, peers, syncs and events",
+    "#/nodes",
+    async (page) => {
+      await page.getByRole("link", { name: "n1" }).click();
+      await until(
+        "the namespace is listed",
+        async () => (await cluster.put("default", "load", "x"), row(page, "default").isVisible()),
+      );
+      const peer = row(page.getByRole("table", { name: "Peers" }), "n2");
+      await sees(peer, /\d [µm]s/);
+      await peer.getByRole("link").click();
+      await sees(page, "No client has sent this node");
+      const syncs = page.getByRole("figure").filter({ hasText: "Sync latency" });
+      assert.match(await syncs.locator(".blue .line").getAttribute("d"), /^M\d/);
+      await sees(page.getByRole("table", { name: "Events" }), /^n2 /);
+      await page.goto("#/nodes?name=<b>n9");
+      await sees(page, "There is no such node");
+    },
+  );
+
+  pageTest(
+    "a new namespace appears among the shards, and once among the events",
+    "#/shards",
+    async (page) => {
+      await cluster.call("POST", "v1/namespaces", {
+        name: "observed",
+        policy: { mode: "strong", shards: 2 },
+      });
+      await page.getByLabel("Filter").fill("observed ready");
+      await page.getByRole("heading", { name: "2 shards", exact: true }).waitFor();
+      assert.equal(await row(page, "observed").getByRole("link").count(), 2);
+      await page.goto("#/events?filter=observed");
+      await sees(row(page, "Namespace observed was created"), "n1, n2, n3");
+      assert.equal(await page.locator("tbody tr").count(), 1);
+    },
+  );
+
+  pageTest("the slow log names a frozen replica", "#/slow-log", async (page) => {
+    const [frozen, id] = [cluster.nodes[2].process, "frozen-replica"];
+    const headers = { Authorization: `Bearer ${cluster.token}`, "X-Request-Id": id };
+    frozen.kill("SIGSTOP");
+    setTimeout(() => frozen.kill("SIGCONT"), 1000);
+    await fetch(`${cluster.url}/kv/slow?w=3`, { method: "PUT", headers, body: "x" });
+    await page.getByLabel("Filter").fill(id);
+    await press(row(page, "replica n3"), "raw_put");
+    await sees(page, id);
+    await row(page.getByRole("table", { name: "Waits" }), "n3")
+      .locator("rect")
+      .first()
+      .waitFor();
+    await press(page, "Close");
+    assert.equal(await page.getByRole("table", { name: "Waits" }).count(), 0);
+  });
+}
