@@ -1,5 +1,294 @@
-//! The scheduler of a node, which ranks work by [`Class`].
+//! The scheduler of a node, which decides when a piece of [`Work`] may start.
+//!
+//! Work that has started competes for the CPU, the log and the links in order of arrival. The
+//! scheduler therefore keeps the excess in front of the node, where it can still be ranked. Each
+//! [`Class`] has a *window*, which limits its running work, and a `fair_queue`, in which namespaces
+//! take turns by cost. The `controller` watches the latency of short requests and sets the
+//! [`Share`], from which all windows follow.
+//!
+//! Work for another node has a window of its own. Two nodes could otherwise fill their windows with
+//! requests that wait for each other.
+//!
+//! # Invariants
+//! - `scheduler-1`: no class and no namespace starves. Liveness work never waits, no window is ever
+//!   closed, and work that is stuck leaves its window after a fixed time.
+//! - `scheduler-2`: namespaces that wait in one class start equal costs.
+//! - `scheduler-3`: a request is refused only before it starts, and only if its own namespace has a
+//!   long queue.
+//! - `scheduler-4`: short requests wait only while several namespaces send them.
 
 mod class;
+mod controller;
+mod fair_queue;
+#[cfg(feature = "plant")]
+pub mod injected_bugs;
+#[cfg(not(feature = "plant"))]
+mod injected_bugs;
+mod share;
 
-pub use class::Class;
+use core::time::Duration;
+
+use ringwood_types::{NamespaceId, NodeId};
+
+use crate::time::Time;
+use controller::Controller;
+use fair_queue::FairQueue;
+use injected_bugs::{Plant, Planted};
+
+pub use class::{Class, Work};
+pub use controller::{Pressure, SAMPLES_PER_ROUND};
+pub use share::Share;
+
+/// The time between two decisions of the controller.
+const ROUND: Duration = Duration::from_millis(100);
+/// How long a short request counts against its window. A slower one probably waits for another node.
+const SHORT_HOLD: Duration = Duration::from_millis(10);
+/// How long other work counts against its window.
+const SLICE_HOLD: Duration = Duration::from_millis(100);
+/// A namespace may run short requests of this cost even if the window is full.
+const SHORT_ALLOWANCE: u32 = 4;
+/// A namespace with fewer waiting requests is never refused.
+const LONG_QUEUE: usize = 64;
+/// The windows grow by their base size for each such number of cores.
+const CORES_PER_SCALE: u32 = 4;
+
+/// The queues and the controller of one node. `W` identifies waiting work to the caller.
+///
+/// After each call that changes the scheduler, call [`Self::poll_started`] until it returns `None`.
+#[derive(Debug)]
+pub struct Scheduler<W> {
+    /// Indexed by [`Pool`].
+    queues: [FairQueue<W>; Pool::ALL.len()],
+    controller: Controller,
+    scale: u32,
+    capacity: usize,
+    last_number: u64,
+    /// `None` while the node is idle.
+    next_round: Option<Time>,
+    planted: Planted,
+}
+
+/// The result of [`Scheduler::submit`].
+#[derive(Debug)]
+#[must_use]
+pub enum Decision {
+    /// The work may start now.
+    Start(Ticket),
+    /// The work may start once [`Scheduler::poll_started`] has returned its waiter.
+    Wait(Ticket),
+    /// The namespace overloads the node.
+    Refuse,
+}
+
+/// Identifies submitted work until it is passed to [`Scheduler::finish`].
+#[derive(Clone, Copy, Debug)]
+pub struct Ticket {
+    work: Work,
+    number: u64,
+}
+
+/// The end of a round of the controller.
+#[derive(Clone, Copy, Debug)]
+pub struct Round {
+    /// The message to send to the other nodes of the region, if any.
+    pub announce: Option<Pressure>,
+}
+
+/// The work that shares one window.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pool {
+    Short,
+    Bulk,
+    Background,
+    PeerBulk,
+    PeerBackground,
+}
+
+impl Pool {
+    const ALL: [Self; 5] = [
+        Self::Short,
+        Self::Bulk,
+        Self::Background,
+        Self::PeerBulk,
+        Self::PeerBackground,
+    ];
+
+    const fn of(work: Work) -> Option<Self> {
+        Some(match (work.class, work.is_for_peer) {
+            (Class::Liveness, _) | (Class::Short, true) => return None,
+            (Class::Short, false) => Self::Short,
+            (Class::Bulk, false) => Self::Bulk,
+            (Class::Bulk, true) => Self::PeerBulk,
+            (Class::Background, false) => Self::Background,
+            (Class::Background, true) => Self::PeerBackground,
+        })
+    }
+
+    const fn class(self) -> Class {
+        match self {
+            Self::Short => Class::Short,
+            Self::Bulk | Self::PeerBulk => Class::Bulk,
+            Self::Background | Self::PeerBackground => Class::Background,
+        }
+    }
+}
+
+impl<W> Scheduler<W> {
+    /// Creates the scheduler of a node with `cores` cores. Once it holds `capacity` requests, it
+    /// refuses those of the namespaces with the longest queues.
+    #[must_use]
+    pub fn new(cores: u32, capacity: usize) -> Self {
+        Self {
+            queues: Pool::ALL.map(|pool| match pool {
+                Pool::Short => FairQueue::new(SHORT_HOLD, SHORT_ALLOWANCE),
+                _ => FairQueue::new(SLICE_HOLD, 0),
+            }),
+            controller: Controller::default(),
+            scale: cores.div_ceil(CORES_PER_SCALE).max(1),
+            capacity,
+            last_number: 0,
+            next_round: None,
+            planted: Planted::default(),
+        }
+    }
+
+    /// Injects a bug.
+    #[cfg(feature = "plant")]
+    pub fn plant(&mut self, bug: Plant) {
+        self.planted = Planted::new(bug);
+    }
+
+    /// Starts, queues or refuses `work`. Work without a `timeout` is never refused.
+    ///
+    /// Without a [window](Self::short_window), the caller needs to submit only the first
+    /// [`SAMPLES_PER_ROUND`] short requests of each namespace in a round.
+    pub fn submit(
+        &mut self,
+        now: Time,
+        work: Work,
+        timeout: Option<Duration>,
+        waiter: impl FnOnce() -> W,
+    ) -> Decision {
+        self.last_number += 1;
+        let number = self.last_number;
+        let ticket = Ticket { work, number };
+        let Some(pool) = Pool::of(work) else {
+            return Decision::Start(ticket);
+        };
+        self.next_round.get_or_insert_with(|| now.after(ROUND));
+        let window = self.window(pool);
+        if self.queues[pool as usize].try_start(now, ticket, window) {
+            return Decision::Start(ticket);
+        }
+        if timeout.is_some_and(|timeout| self.is_overloading(now, pool, work, timeout)) {
+            return Decision::Refuse;
+        }
+        self.queues[pool as usize].push(now, ticket, waiter());
+        Decision::Wait(ticket)
+    }
+
+    /// Ends work that has run since `started_at`, or withdraws work that has not run.
+    pub fn finish(&mut self, now: Time, ticket: Ticket, started_at: Option<Time>) {
+        let Some(pool) = Pool::of(ticket.work) else {
+            return;
+        };
+        self.next_round.get_or_insert_with(|| now.after(ROUND));
+        let mut pause = Duration::ZERO;
+        match (pool, started_at.map(|at| now.since(at))) {
+            (Pool::Short, Some(took)) => self.controller.observe(now, ticket.work.namespace, took),
+            (Pool::Bulk | Pool::Background, Some(took)) => pause = self.share().pause_after(took),
+            _ => {}
+        }
+        self.queues[pool as usize].finish(now, ticket, pause);
+    }
+
+    /// Returns the next waiter whose work may start.
+    pub fn poll_started(&mut self, now: Time) -> Option<W> {
+        Pool::ALL.into_iter().find_map(|pool| {
+            let window = (self.queues[pool as usize].queued() > 0).then(|| self.window(pool))?;
+            self.queues[pool as usize].pop(now, window, self.planted)
+        })
+    }
+
+    /// Handles the announcement of another node.
+    pub fn on_pressure(&mut self, now: Time, from: NodeId, pressure: Pressure) {
+        self.next_round.get_or_insert_with(|| now.after(ROUND));
+        self.controller.on_pressure(now, from, pressure);
+    }
+
+    /// Returns the time at which [`Self::wake`] is due. An idle node needs no timer.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Time> {
+        let releases = self.queues.iter().filter_map(FairQueue::next_deadline);
+        releases.chain(self.next_round).min()
+    }
+
+    /// Frees the places whose time is over, and ends the round if that is due.
+    pub fn wake(&mut self, now: Time) -> Option<Round> {
+        for queue in &mut self.queues {
+            queue.release_due(now);
+        }
+        self.next_round.take_if(|due| *due <= now)?;
+        let announce = self.controller.end_round(now);
+        self.queues.iter_mut().for_each(FairQueue::remove_idle);
+        self.next_round = (!self.controller.is_idle()).then(|| now.after(ROUND));
+        Some(Round { announce })
+    }
+
+    /// Returns the current share of heavy work.
+    #[must_use]
+    pub fn share(&self) -> Share {
+        self.controller.share()
+    }
+
+    /// Returns the limit on the cost of running short requests, if there is one.
+    #[must_use]
+    pub fn short_window(&self) -> Option<u32> {
+        // INVARIANT scheduler-4
+        let is_limited = self.share() < Share::FULL && self.controller.has_several_namespaces();
+        is_limited.then(|| self.share().short_window() * self.scale)
+    }
+
+    /// Returns whether a namespace other than `namespace` has recently sent short requests.
+    #[must_use]
+    pub fn has_neighbour(&self, namespace: NamespaceId) -> bool {
+        self.controller.has_neighbour(namespace)
+    }
+
+    /// Returns whether the namespace of `work` has so many waiting requests that it may be refused.
+    #[must_use]
+    pub fn has_long_queue(&self, work: Work) -> bool {
+        let backlog = Pool::of(work).and_then(|pool| self.queues[pool as usize].backlog(work));
+        backlog.is_some_and(|(len, _)| len >= LONG_QUEUE)
+    }
+
+    /// Returns how many pieces of work of `class` are waiting, and how many are in its windows.
+    #[must_use]
+    pub fn load(&self, class: Class) -> (usize, usize) {
+        let pools = Pool::ALL.into_iter().filter(|pool| pool.class() == class);
+        let queues = pools.map(|pool| &self.queues[pool as usize]);
+        queues.fold((0, 0), |sum, one| (sum.0 + one.queued(), sum.1 + one.running()))
+    }
+
+    fn window(&self, pool: Pool) -> u32 {
+        let slices = self.share().slices() * self.scale * Work::SLICE_COST;
+        match pool {
+            Pool::Short => self.short_window().unwrap_or(u32::MAX),
+            _ if self.planted.has(Plant::NoMinimumShare) && self.share() < Share::FULL => 0,
+            Pool::Bulk | Pool::Background => slices,
+            // A request usually needs two other replicas.
+            Pool::PeerBulk | Pool::PeerBackground => 2 * slices,
+        }
+    }
+
+    /// INVARIANT scheduler-3
+    fn is_overloading(&self, now: Time, pool: Pool, work: Work, timeout: Duration) -> bool {
+        let queue = &self.queues[pool as usize];
+        let Some((len, oldest)) = queue.backlog(work).filter(|(len, _)| *len >= LONG_QUEUE) else {
+            return false;
+        };
+        let held = self.queues.iter().map(|one| one.queued() + one.running());
+        let is_full = held.sum::<usize>() >= self.capacity;
+        now.since(oldest) > timeout / 3 || is_full && len >= queue.mean_backlog()
+    }
+}

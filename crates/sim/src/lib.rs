@@ -24,6 +24,7 @@
 //! [`Mix::with_regions`] spreads the nodes over two regions, with a slow link that is often cut.
 //!
 //! [`bootstrap`] is a separate, smaller simulation of the election that founds a cluster.
+//! [`scheduling`] simulates the schedulers of nodes under load.
 
 #[cfg(feature = "plant")]
 mod aim;
@@ -42,6 +43,7 @@ pub mod plant;
 mod promises;
 mod queue;
 mod report;
+pub mod scheduling;
 mod strong;
 mod world;
 

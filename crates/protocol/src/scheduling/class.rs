@@ -1,4 +1,6 @@
-//! The four classes of work, and the sizes that make a request bulk.
+//! The four classes of work, the sizes that make a request bulk, and its cost.
+
+use ringwood_types::NamespaceId;
 
 /// The class of a piece of work. Later classes give way to earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -40,5 +42,80 @@ impl Class {
             Self::Bulk => "bulk",
             Self::Background => "background",
         }
+    }
+}
+
+/// A request, or one slice of a longer job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Work {
+    pub(super) class: Class,
+    pub(super) namespace: NamespaceId,
+    /// A request for one small key costs 1.
+    pub(super) cost: u32,
+    pub(super) is_for_peer: bool,
+}
+
+impl Work {
+    /// The cost of the smallest bulk request. No work takes more of a window than this.
+    pub(super) const SLICE_COST: u32 = 32;
+
+    /// Work that never waits.
+    pub const LIVENESS: Self = Self {
+        class: Class::Liveness,
+        ..Self::BACKGROUND
+    };
+
+    /// One slice of a background job. All jobs share one queue.
+    pub const BACKGROUND: Self = Self {
+        class: Class::Background,
+        namespace: NamespaceId::MAX,
+        cost: Self::SLICE_COST,
+        is_for_peer: false,
+    };
+
+    /// A background job's request for one small key.
+    pub const BACKGROUND_KEY: Self = Self {
+        cost: 1,
+        ..Self::BACKGROUND
+    };
+
+    /// Describes a client's request for `keys` keys that carries `len` bytes.
+    #[inline]
+    #[must_use]
+    pub fn request(namespace: NamespaceId, keys: usize, len: usize) -> Self {
+        Self {
+            class: Class::of_request(keys, len),
+            namespace,
+            cost: u32::try_from(1 + keys / 4 + len / 4096).unwrap_or(u32::MAX),
+            is_for_peer: false,
+        }
+    }
+
+    /// Marks work that the scheduler of another node has already started.
+    #[must_use]
+    pub const fn for_peer(self) -> Self {
+        Self {
+            is_for_peer: true,
+            ..self
+        }
+    }
+
+    /// Returns the class.
+    #[inline]
+    #[must_use]
+    pub const fn class(self) -> Class {
+        self.class
+    }
+
+    /// Returns the namespace that is charged for the work.
+    #[inline]
+    #[must_use]
+    pub const fn namespace(self) -> NamespaceId {
+        self.namespace
+    }
+
+    /// Returns the part of a window that the work takes.
+    pub(super) fn weight(self) -> u32 {
+        self.cost.min(Self::SLICE_COST)
     }
 }
