@@ -54,15 +54,19 @@ pub trait Replicas: Sync {
         u64::MAX
     }
 
+    /// Returns the largest page or batch, in bytes, that the node's scheduler allows at present.
+    fn slice_len(&self) -> usize {
+        REQUEST_LEN_MAX
+    }
+
     /// Waits before a retry.
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
 }
 
 /// Returns the size of one page or batch: the bytes that the throttle allows in 5 ms, within limits.
 pub(crate) fn request_len(replicas: &impl Replicas) -> usize {
-    usize::try_from(replicas.rate() / 200).map_or(REQUEST_LEN_MAX, |len| {
-        len.clamp(REQUEST_LEN_MIN, REQUEST_LEN_MAX)
-    })
+    let len = usize::try_from(replicas.rate() / 200).unwrap_or(usize::MAX);
+    (len.min(replicas.slice_len())).clamp(REQUEST_LEN_MIN, REQUEST_LEN_MAX)
 }
 
 /// Returns whether a namespace has been dropped, even if another one has its name now.

@@ -60,8 +60,9 @@ pub async fn restore_partition(
     while let Some(namespace) = next.as_ref().map(|record| record.key.namespace) {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         let now = replicas.node().expiry_time();
+        let len_max = request_len(replicas) as u64;
         while batch.len() < items_max
-            && bytes < request_len(replicas) as u64
+            && bytes < len_max
             && let Some(mut record) = next.take_if(|record| record.key.namespace == namespace)
         {
             next = records.next().await?;

@@ -4,6 +4,7 @@
 //! background threads and of the directory lock.
 
 mod keys;
+mod pacing;
 
 use std::fmt;
 use std::io;
@@ -257,14 +258,6 @@ impl Db {
             .limits
             .throttle
             .delay(&*self.inner.store.clock)
-    }
-
-    /// Limits the combined write rate of flushes and compactions, in bytes per second.
-    ///
-    /// `None` removes the limit, and 0 is treated as 1. The new limit also applies to jobs that are
-    /// already waiting.
-    pub fn set_background_rate(&self, bytes_per_second: Option<u64>) {
-        self.inner.store.limits.rate.set_rate(bytes_per_second);
     }
 
     /// Makes all earlier [`Durability::Buffered`] writes durable.

@@ -14,9 +14,9 @@ pub use crate::eventual::replica::stream::{
     BatchExecution, Delivery, ReplyBatch, RequestBatch, RequestStream, SentBatch, StreamTuning,
 };
 pub use crate::eventual::replica::{
-    CancelReads, Deferred, GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, RangePart,
-    RangeRequest, ReplicaExecution, ReplicaHandler, ReplicaRecord, ReplicaRequest, ReplyEnvelope,
-    RequestTerms, StoreHint, TimedBatch, TimedRequest, WriteGroup,
+    BulkRequest, CancelReads, Deferred, GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest,
+    RangePart, RangeRequest, ReplicaExecution, ReplicaHandler, ReplicaRecord, ReplicaRequest,
+    ReplyEnvelope, RequestTerms, StoreHint, TimedBatch, TimedRequest, WriteGroup,
 };
 pub use crate::eventual::shipping::{
     LagRequest, RegionShipping, Relay, Served, Shipper, ShipperCall, Shipping, ShippingReport,

@@ -235,6 +235,11 @@ impl<W> Scheduler<W> {
         Some(Round { announce })
     }
 
+    /// Drops all waiters and forgets all work. Finishing that work has no effect on the windows.
+    pub fn clear(&mut self) {
+        self.queues.iter_mut().for_each(FairQueue::clear);
+    }
+
     /// Returns the current share of heavy work.
     #[must_use]
     pub fn share(&self) -> Share {
@@ -267,7 +272,9 @@ impl<W> Scheduler<W> {
     pub fn load(&self, class: Class) -> (usize, usize) {
         let pools = Pool::ALL.into_iter().filter(|pool| pool.class() == class);
         let queues = pools.map(|pool| &self.queues[pool as usize]);
-        queues.fold((0, 0), |sum, one| (sum.0 + one.queued(), sum.1 + one.running()))
+        queues.fold((0, 0), |sum, one| {
+            (sum.0 + one.queued(), sum.1 + one.running())
+        })
     }
 
     fn window(&self, pool: Pool) -> u32 {

@@ -5,6 +5,7 @@
 //! - [`ChunkMemory`] limits the part of a budget that transfers of large values hold.
 //! - `Admission` limits the number of requests in flight, and applies the storage engine's write
 //!   backpressure to every write.
+//! - `Scheduler` decides when a request or a slice of a job starts, by the class that `work` gives it.
 //! - `Waiters` limits the number of watches and of requests for locks.
 
 mod budget;
@@ -13,8 +14,10 @@ mod control;
 mod deadline;
 mod gauge_guard;
 mod limits;
+mod scheduler;
 mod stage;
 mod waiters;
+pub(crate) mod work;
 
 pub use budget::{Budget, Reservation};
 pub use chunk_memory::{ChunkMemory, ChunkReservation};
@@ -23,6 +26,7 @@ pub use control::RequestPermit;
 pub use deadline::Deadline;
 pub use gauge_guard::GaugeGuard;
 pub use limits::Limits;
+pub(crate) use scheduler::{ClassLoad, Scheduler};
 pub use stage::Stage;
 pub use waiters::WaiterPermit;
 pub(crate) use waiters::Waiters;

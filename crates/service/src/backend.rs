@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::Either;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_api::json::{ConfigReply, NodeState};
 use ringwood_env::UnixMillis;
@@ -18,12 +19,14 @@ use ringwood_node::{
     WaitingRead,
 };
 use ringwood_protocol::Time;
-use ringwood_strong::client;
-use ringwood_types::Epoch;
+use ringwood_protocol::scheduling::Work;
+use ringwood_strong::{client, model};
+use ringwood_types::{Epoch, NamespaceId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::admission::{Admission, Deadline, Limits, Stage};
+use crate::admission::{Admission, Deadline, Limits, Scheduler, Stage, work};
+use crate::context::RequestContext;
 use crate::encryption::{KeyFile, KeyFiles, MasterKeyFile};
 use crate::error::{Result, ServiceError};
 use crate::runtime::{DiskJobError, Member, ReplicationDriver};
@@ -157,7 +160,64 @@ impl Backend {
         Ok(reply?)
     }
 
-    /// Starts a request on a strong namespace. Without `durability`, the policy's applies.
+    #[inline]
+    pub(crate) fn scheduler(&self) -> &Scheduler {
+        &self.replication.scheduler
+    }
+
+    /// Returns whether a read of one key may start without a permit of the scheduler.
+    #[inline]
+    pub(crate) fn is_read_exempt(&self, context: &RequestContext<'_>) -> bool {
+        self.scheduler().is_exempt(read_work(context))
+    }
+
+    /// Completes a client's read of one key, when the scheduler lets it start.
+    pub(crate) async fn complete_read(
+        &self,
+        context: &RequestContext<'_>,
+        step: Execution,
+    ) -> Result<Reply> {
+        if let Execution::Reply(reply) = step {
+            return Ok(reply?);
+        }
+        let _permit = self
+            .scheduler()
+            .admit(read_work(context), &context.deadline)
+            .await?;
+        self.complete(step, &context.deadline).await
+    }
+
+    /// Completes a request of a background job when the scheduler lets it start. The timeout
+    /// counts from then.
+    pub(crate) async fn complete_in_background(
+        &self,
+        step: Execution,
+        deadline: &Deadline,
+    ) -> Result<Reply> {
+        let work = match &step {
+            Execution::Reply(_) => Work::LIVENESS,
+            Execution::ReplicatedKey(op) if !op.is_for_chunks() => Work::BACKGROUND_KEY,
+            _ => Work::BACKGROUND,
+        };
+        let _permit = self.scheduler().slice(work).await;
+        self.complete(step, &deadline.restarted()).await
+    }
+
+    /// Like [`Self::complete_in_background`], for a strong namespace.
+    pub(crate) async fn strong_in_background(
+        &self,
+        namespace: &Namespace,
+        request: client::Request,
+        durability: Option<Durability>,
+        deadline: &Deadline,
+    ) -> Result<client::Response, NodeError> {
+        let _permit = self.scheduler().slice(Work::BACKGROUND).await;
+        let (strong, deadline) = (&self.replication.strong, deadline.restarted());
+        (strong.execute(namespace, request, durability, &deadline)).await
+    }
+
+    /// Runs a client's request on a strong namespace, when the scheduler lets it start. Without
+    /// `durability`, the policy's applies.
     #[inline]
     pub(crate) fn strong(
         &self,
@@ -167,7 +227,17 @@ impl Backend {
         deadline: &Deadline,
     ) -> impl Future<Output = Result<client::Response, NodeError>> {
         let strong = &self.replication.strong;
-        strong.execute(namespace, request, durability, deadline)
+        let work = work::of_strong(namespace.id(), &request);
+        if self.scheduler().is_exempt(work) {
+            return Either::Left(strong.execute(namespace, request, durability, deadline));
+        }
+        // The box keeps the request and the wait out of the future of an exempt request.
+        Either::Right(Box::pin(async move {
+            let Ok(_permit) = self.scheduler().admit(work, deadline).await else {
+                return Err(model::Error::Overloaded.into());
+            };
+            (strong.execute(namespace, request, durability, deadline)).await
+        }))
     }
 
     /// Runs an operation on the replicas of one key. A read may share another read's result.
@@ -249,6 +319,12 @@ impl Backend {
             Err(DiskJobError::Panicked) => Err(internal_error()),
         }
     }
+}
+
+/// Describes a read of one key in the namespace that the caller has noted.
+#[inline]
+fn read_work(context: &RequestContext<'_>) -> Work {
+    Work::request(context.caller.namespace().unwrap_or(NamespaceId::MAX), 1, 0)
 }
 
 /// Waits until a coalesced read is ready, or until it must stop waiting.

@@ -31,6 +31,7 @@ pub(crate) async fn run(backend: &Backend) {
         () = sweep(backend) => {}
         () = share_quotas => {}
         () = backend.replication.disk_monitor.run() => {}
+        () = backend.replication.run_scheduler() => {}
         () = probe_driver(backend) => {}
     }
 }

@@ -81,7 +81,10 @@ impl SchedulingWorld {
         }
         Self {
             schedulers: [(); 2].map(|()| Scheduler::new(2, CAPACITY)),
-            clients: clients.iter().map(|&one| (one, Served::default())).collect(),
+            clients: clients
+                .iter()
+                .map(|&one| (one, Served::default()))
+                .collect(),
             requests: Vec::new(),
             events,
             random,
@@ -97,7 +100,10 @@ impl SchedulingWorld {
         while let Some((now, event)) = self.events.pop().filter(|(now, _)| *now < END) {
             match event {
                 Event::Send { client } => self.send(now, client),
-                Event::Done { request, started_at } => self.finish(now, request, started_at),
+                Event::Done {
+                    request,
+                    started_at,
+                } => self.finish(now, request, started_at),
                 Event::Tick => self.tick(now)?,
             }
             for node in [0, 1] {
@@ -139,7 +145,13 @@ impl SchedulingWorld {
         }
         self.busy_until = self.busy_until.max(now) + service / 2 + self.random.below(service);
         let started_at = Time::from_micros(now);
-        (self.events).push(self.busy_until, Event::Done { request, started_at });
+        (self.events).push(
+            self.busy_until,
+            Event::Done {
+                request,
+                started_at,
+            },
+        );
     }
 
     fn finish(&mut self, now: Moment, request: usize, started_at: Time) {
@@ -147,7 +159,9 @@ impl SchedulingWorld {
         let (one, served) = &mut self.clients[client];
         self.schedulers[one.node].finish(Time::from_micros(now), ticket, Some(started_at));
         served.latest = now;
-        served.latencies.extend((now >= WARM_UP).then_some(now - sent_at));
+        served
+            .latencies
+            .extend((now >= WARM_UP).then_some(now - sent_at));
         self.events.push(now + one.pause, Event::Send { client });
     }
 

@@ -18,7 +18,11 @@ fn client(namespace: u32, connections: usize, keys: usize, service: u64) -> Clie
 }
 
 fn light(node: usize) -> Client {
-    Client { node, pause: 5000, ..client(1, 1, 1, 100) }
+    Client {
+        node,
+        pause: 5000,
+        ..client(1, 1, 1, 100)
+    }
 }
 
 fn writers(connections: usize) -> Client {
@@ -30,12 +34,21 @@ fn scanners() -> Client {
 }
 
 fn job() -> Client {
-    Client { work: Work::BACKGROUND, ..scanners() }
+    Client {
+        work: Work::BACKGROUND,
+        ..scanners()
+    }
 }
 
 fn all_classes() -> [Client; 6] {
-    let heartbeats = Client { work: Work::LIVENESS, ..light(0) };
-    let peer = Client { work: scanners().work.for_peer(), ..scanners() };
+    let heartbeats = Client {
+        work: Work::LIVENESS,
+        ..light(0)
+    };
+    let peer = Client {
+        work: scanners().work.for_peer(),
+        ..scanners()
+    };
     [heartbeats, light(0), writers(500), scanners(), job(), peer]
         .map(|one| Client { stuck: 0.02, ..one })
 }
@@ -82,7 +95,16 @@ fn scheduler_3_only_the_overloading_namespace_is_refused() {
 
 #[test]
 fn scheduler_4_lone_namespace_never_waits() {
-    let served = run(0, &[writers(900), Client { node: 1, ..writers(900) }]);
+    let served = run(
+        0,
+        &[
+            writers(900),
+            Client {
+                node: 1,
+                ..writers(900)
+            },
+        ],
+    );
     assert!(served.iter().all(|one| one.queued + one.refused == 0));
 }
 
@@ -111,5 +133,7 @@ fn injected_bugs_of_the_scheduler_are_detected() {
     };
     let starved = run_with(Plant::NoMinimumShare, &all_classes());
     assert!(starved.is_err_and(|violation| violation.starts_with("scheduler-1")));
-    assert!(!is_fair(&run_with(Plant::CostIgnored, &unequal_scanners()).unwrap()));
+    assert!(!is_fair(
+        &run_with(Plant::CostIgnored, &unequal_scanners()).unwrap()
+    ));
 }

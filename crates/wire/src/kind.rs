@@ -107,6 +107,9 @@ kinds! {
     92 RelayRequest => RelayResponse, Background, since 9: "A request that travels through a third node, because the direct link is cut.";
     93 RelayResponse, Background, since 9: "The response to that request, if there was one.";
     94 RelayMessage, Background, since 9: "A one-way message that travels through a third node.";
+    96 BulkReplica => BulkReplicaReply, Bulk, since 11: "A `TimedReplica` request of the bulk class.";
+    97 BulkReplicaReply, Bulk, since 11: "A `ReplicaReply` to that request.";
+    98 Pressure, Requests, since 11: "The short requests of a node are late, so heavy work must give way.";
     112 DiagnosticsRequest => DiagnosticsReport, Background, since 11: "A request for the recent work or the events of a node.";
     113 DiagnosticsReport, Background, since 11: "Those figures or events.";
 }
@@ -382,6 +385,9 @@ mod tests {
         92 RelayRequest Background 9
         93 RelayResponse Background 9
         94 RelayMessage Background 9
+        96 BulkReplica Bulk 11
+        97 BulkReplicaReply Bulk 11
+        98 Pressure Requests 11
         112 DiagnosticsRequest Background 11
         113 DiagnosticsReport Background 11
     ";

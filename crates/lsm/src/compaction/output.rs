@@ -10,6 +10,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use crate::error::Result;
 use crate::key::InternalKey;
@@ -159,6 +160,8 @@ pub(crate) struct Outputs<'a, T: NewTables> {
     finished_len: u64,
     /// Bytes already charged to the rate limiter.
     paid: u64,
+    /// The start of the work since the last pause, if compactions must pause.
+    slice: Option<Duration>,
     made: Vec<TableMeta>,
 }
 
@@ -181,6 +184,7 @@ impl<'a, T: NewTables> Outputs<'a, T> {
             table: None,
             finished_len: 0,
             paid: 0,
+            slice: None,
             made: Vec::new(),
         }
     }
@@ -253,7 +257,13 @@ impl<'a, T: NewTables> Outputs<'a, T> {
 
     /// Charges the newly written bytes to the rate limiter, which may sleep. Breaks if cancelled.
     pub(crate) fn pay(&mut self) -> ControlFlow<()> {
+        if let Some(began) = self.slice {
+            self.io_limit.rate.end_slice(began);
+        }
         self.pay_for_written();
+        if self.io_limit.io_priority == IoPriority::Compaction {
+            self.slice = self.io_limit.rate.begin_slice();
+        }
         match self.io_limit.cancelled.load(Ordering::Relaxed) {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),

@@ -98,6 +98,7 @@ impl Limits {
         let by_budget = self.budget_pressure(keyspaces.values());
         self.throttle
             .update(wanted.chain([by_budget]), clock.monotonic());
+        self.rate.set_behind(self.throttle.is_active());
     }
 
     /// Stalls writes if many keyspaces together exceed the budget although none is behind.

@@ -1,7 +1,7 @@
 //! The I/O rate limiter that flushes, compactions and checkpoint copies share.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -29,6 +29,10 @@ pub(crate) struct RateLimiter {
     clock: Arc<dyn Clock>,
     sleep: Box<dyn Fn(Duration) + Send + Sync>,
     state: Mutex<State>,
+    /// The percentage of its time for which a compaction may run.
+    share: AtomicU8,
+    /// Whether writes are being slowed, which suspends `share`.
+    is_behind: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -52,6 +56,8 @@ impl RateLimiter {
             clock,
             sleep: Box::new(sleep),
             state: Mutex::new(State::new(bytes_per_second)),
+            share: AtomicU8::new(100),
+            is_behind: AtomicBool::new(false),
         }
     }
 
@@ -80,6 +86,28 @@ impl RateLimiter {
             (self.sleep)(nap);
             wait -= nap;
         }
+    }
+
+    pub(crate) fn set_share(&self, percent: u8) {
+        self.share.store(percent.clamp(10, 100), Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_behind(&self, is_behind: bool) {
+        self.is_behind.store(is_behind, Ordering::Relaxed);
+    }
+
+    /// Returns the time at which a compaction starts a slice of work, or `None` if it needs no pauses.
+    pub(crate) fn begin_slice(&self) -> Option<Duration> {
+        let is_limited =
+            self.share.load(Ordering::Relaxed) < 100 && !self.is_behind.load(Ordering::Relaxed);
+        is_limited.then(|| self.clock.monotonic())
+    }
+
+    /// Sleeps so that the slice which `began` at that time amounts to the compaction's share.
+    pub(crate) fn end_slice(&self, began: Duration) {
+        let percent = u32::from(self.share.load(Ordering::Relaxed));
+        let worked = self.clock.monotonic().saturating_sub(began);
+        (self.sleep)((worked * (100 - percent) / percent).min(NAP_MAX));
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, State> {
@@ -148,6 +176,21 @@ mod tests {
         let before = clock.monotonic();
         work();
         (clock.monotonic() - before).as_secs_f64()
+    }
+
+    #[test]
+    fn compaction_pauses_for_its_share_unless_the_engine_is_behind() {
+        let clock = Arc::<ManualClock>::default();
+        let sleeper = Arc::clone(&clock);
+        let limiter = RateLimiter::new(None, clock.clone(), move |nap| sleeper.advance(nap));
+        assert_eq!(limiter.begin_slice(), None);
+        limiter.set_share(25);
+        let began = limiter.begin_slice().unwrap();
+        clock.advance(Duration::from_millis(2));
+        limiter.end_slice(began);
+        assert_eq!(clock.monotonic(), began + Duration::from_millis(8));
+        limiter.set_behind(true);
+        assert_eq!(limiter.begin_slice(), None);
     }
 
     #[test]

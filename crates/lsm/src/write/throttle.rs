@@ -101,6 +101,11 @@ impl WriteThrottle {
         }
     }
 
+    /// Returns whether writes are slowed or stalled.
+    pub(crate) fn is_active(&self) -> bool {
+        self.limit.load(Ordering::Relaxed) != NO_LIMIT
+    }
+
     /// Blocks until `len` more bytes may be written, or until `refusal` returns an error.
     pub(crate) fn hold_back(
         &self,

@@ -12,7 +12,8 @@
 //! - `gate-2`: no earlier release serves after the raise. A member that is downgraded after its
 //!   report must apply its new boot before it serves. That entry follows the raise, which the member
 //!   cannot decode. Peers also refuse its connections, and a data directory that has applied the
-//!   raise has a node format that earlier releases refuse.
+//!   raise has a node format that earlier releases refuse. Protocol 11 changes no stored format, so
+//!   only the refusal of connections keeps release 0.11.0 out.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

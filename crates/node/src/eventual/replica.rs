@@ -3,9 +3,10 @@
 //! `message` defines the requests and responses, and `encode` their wire format. `serve` is the
 //! entry point. `admission` decides whether to accept a request, `execute` runs reads, writes and
 //! hints against the store, and `range` serves scans. `stream` carries many requests in one message,
-//! and `timed` adds their remaining time.
+//! and `timed` adds their remaining time. `bulk` separates the large requests.
 
 mod admission;
+mod bulk;
 mod encode;
 mod execute;
 mod message;
@@ -14,6 +15,7 @@ mod serve;
 pub(crate) mod stream;
 mod timed;
 
+pub use bulk::BulkRequest;
 pub use message::{
     GroupRequest, KeyRequest, Payload, PeerReply, PeerRequest, RangePart, RangeRequest,
     ReplicaRecord, ReplicaRequest, ReplyEnvelope, StoreHint, WriteGroup,

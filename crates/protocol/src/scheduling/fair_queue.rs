@@ -124,6 +124,10 @@ impl<W> FairQueue<W> {
         self.next_release.filter(|_| self.queued > 0)
     }
 
+    pub(super) fn clear(&mut self) {
+        *self = Self::new(self.hold, self.allowance);
+    }
+
     pub(super) fn remove_idle(&mut self) {
         (self.flows).retain(|_, flow| flow.weight > 0 || !flow.waiting.is_empty());
     }

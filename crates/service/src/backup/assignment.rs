@@ -108,7 +108,7 @@ impl Replicas for TaskReplicas<'_> {
 
     async fn complete(&self, step: Execution) -> Result<Reply, RequestError> {
         let deadline = job_context().deadline;
-        let reply = self.backend.complete(step, &deadline).await;
+        let reply = self.backend.complete_in_background(step, &deadline).await;
         reply.map_err(|error| RequestError {
             is_transient: error.code().retryable(),
             cause: error.to_string(),
@@ -121,9 +121,12 @@ impl Replicas for TaskReplicas<'_> {
         request: client::Request,
     ) -> Result<client::Response, NodeError> {
         let (namespace, deadline) = (namespace.without_rate_limit(), job_context().deadline);
-        (self
-            .backend
-            .strong(&namespace, request, Some(Durability::Synced), &deadline))
+        (self.backend.strong_in_background(
+            &namespace,
+            request,
+            Some(Durability::Synced),
+            &deadline,
+        ))
         .await
     }
 
@@ -154,6 +157,10 @@ impl Replicas for TaskReplicas<'_> {
 
     fn rate(&self) -> u64 {
         self.throttle.bytes_per_second
+    }
+
+    fn slice_len(&self) -> usize {
+        self.backend.scheduler().share().slice_len() as usize
     }
 
     async fn sleep(&self, duration: Duration) {

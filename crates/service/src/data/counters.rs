@@ -81,7 +81,8 @@ impl<'a> Counters<'a> {
         let node = &self.backend.node;
         let step = node.get(consistency.for_read(namespace.policy()), &namespace, key);
         let actor = node.placement().actor(&namespace, key);
-        let reply = self.backend.complete(step, &context.deadline).await?;
+        context.caller.set_namespace(namespace.id());
+        let reply = self.backend.complete_read(context, step).await?;
         Counter::new(Lookup::from_reply(reply)?, actor)
     }
 

@@ -12,11 +12,12 @@ use ringwood_node::{
     BatchItem, DEFAULT_NAMESPACE, Durability, Execution, Namespace, NodeError, Put, Reply, Request,
     Scan,
 };
+use ringwood_protocol::scheduling::Work;
 use tokio::time::Instant;
 
 use super::consistency::RequestedConsistency;
 use super::results::{BatchResults, ItemResult, Lookup, ScanPage, Written};
-use crate::admission::{Admission, Deadline};
+use crate::admission::{Admission, Deadline, work};
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -65,7 +66,7 @@ impl<'a> Kv<'a> {
             let detail = "the namespace was created again as a strong one; retry";
             return Err(ServiceError::new(Code::Unavailable, detail));
         };
-        Lookup::from_reply(self.backend.complete(step, &context.deadline).await?)
+        Lookup::from_reply(self.backend.complete_read(context, step).await?)
     }
 
     /// Starts a read, and completes it if that needs no waiting.
@@ -146,6 +147,12 @@ impl<'a> Kv<'a> {
         consistency: RequestedConsistency,
     ) -> Result<ScanPage> {
         let consistency = consistency.for_read(namespace.policy());
+        let work = Work::request(namespace.id(), scan.limit.min(self.page_entries_max()), 0);
+        let _permit = self
+            .backend
+            .scheduler()
+            .admit(work, &context.deadline)
+            .await?;
         let node = &self.backend.node;
         let now = node.now();
         // End the page in time to send it. A coordinator applies the same rule to its own deadline.
@@ -224,6 +231,11 @@ impl<'a> Kv<'a> {
     ) -> Result<(Reply, UnixMillis)> {
         let node = &self.backend.node;
         Admission::throttle_write(node, deadline).await;
+        let permit = self
+            .backend
+            .scheduler()
+            .admit(work::of_write(&request), deadline);
+        let _permit = permit.await?;
         let now = node.now();
         let step = node.execute(now, options.consistency.for_write(&request), request);
         Ok((self.backend.complete(step, deadline).await?, now))

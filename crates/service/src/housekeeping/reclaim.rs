@@ -41,7 +41,7 @@ impl LargeIo for Io<'_> {
 
     async fn complete(&self, step: Execution) -> Result<Reply> {
         let deadline = Deadline::after(REQUEST_TIMEOUT);
-        self.backend.complete(step, &deadline).await
+        self.backend.complete_in_background(step, &deadline).await
     }
 
     /// The next pass repeats failed work.
@@ -65,7 +65,10 @@ impl ReclaimIo for Io<'_> {
         request: client::Request,
     ) -> Result<client::Response> {
         let deadline = Deadline::after(REQUEST_TIMEOUT);
-        Ok((self.backend.strong(namespace, request, None, &deadline)).await?)
+        Ok((self
+            .backend
+            .strong_in_background(namespace, request, None, &deadline))
+        .await?)
     }
 
     async fn probe(&self, to: NodeId, probe: UploadProbe) -> Option<UploadReport> {

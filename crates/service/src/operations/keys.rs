@@ -127,8 +127,13 @@ impl<'a> Keys<'a> {
     ) -> Result<Fetched> {
         let (backend, deadline) = (self.backend, &context.deadline);
         let reply = match read.0 {
-            Unfinished::Disk(step) => Box::pin(backend.complete(*step, deadline)).await,
-            Unfinished::Replicas(op) => backend.coordinate_key(op, deadline).await,
+            Unfinished::Disk(step) => Box::pin(backend.complete_read(context, *step)).await,
+            Unfinished::Replicas(op) if backend.is_read_exempt(context) => {
+                backend.coordinate_key(op, deadline).await
+            }
+            Unfinished::Replicas(op) => {
+                Box::pin(backend.complete_read(context, Execution::ReplicatedKey(op))).await
+            }
             Unfinished::Strong(namespace, key, options) => {
                 let strong = Strong::new(backend, self.waiters, &namespace)?;
                 let state = strong.get(context, key, options).await;

@@ -20,7 +20,7 @@ impl VersionFloor {
     }
 
     /// Returns whether the cluster has recorded that all members support this kind of message.
-    pub(super) fn guarantees(&self, kind: Kind) -> bool {
+    pub(crate) fn guarantees(&self, kind: Kind) -> bool {
         kind.is_known_in(self.0.load(Relaxed))
     }
 

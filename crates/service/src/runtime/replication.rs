@@ -13,6 +13,7 @@
 mod lane_task;
 mod lanes;
 mod replica;
+mod scheduling;
 
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -20,7 +21,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use ringwood_node::{
-    Deferred, Node, OpClass, PeerReply, PeerRequest, ReplicaExecution, RequestTerms, TimedRequest,
+    BulkRequest, Deferred, Node, OpClass, PeerReply, PeerRequest, ReplicaExecution, ReplyEnvelope,
+    RequestTerms, TimedRequest,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
@@ -29,7 +31,7 @@ use ringwood_wire::Kind;
 use tokio::time::{Instant, sleep};
 
 use crate::admission::Budget;
-use crate::admission::Limits;
+use crate::admission::{Limits, Scheduler};
 use crate::peer::Peers;
 use crate::runtime::diagnostics::Diagnostics;
 use crate::runtime::disk_threads::{DiskJobError, DiskThreads};
@@ -65,6 +67,8 @@ pub struct ReplicationDriver {
     queued: QueuedRequests,
     /// The number of coordinators that have been started.
     coordinators: AtomicU64,
+    /// Decides when requests and background jobs start.
+    pub(crate) scheduler: Arc<Scheduler>,
     /// The driver of strong namespaces.
     pub strong: StrongRuntime,
     /// The threads for requests that block on disk I/O.
@@ -84,7 +88,10 @@ pub struct ReplicationDriver {
 impl ReplicationDriver {
     /// Creates a driver that has no peers yet.
     pub fn new(node: Node, limits: &Limits) -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let scheduler = Scheduler::new(cores.try_into().unwrap_or(1), limits.requests);
         Self {
+            scheduler: Arc::new(scheduler),
             strong: StrongRuntime::new(node.clone()),
             disk_monitor: DiskMonitor::new(node.engine().clone()),
             node,
@@ -134,7 +141,7 @@ impl ReplicationDriver {
                     terms: RequestTerms::new(remaining, coordinator),
                     request: Cow::Borrowed(request),
                 };
-                peers.call(to, &timed, until).await
+                call_timed(peers, to, timed, until).await
             }
             Some(peers) => peers.call(to, request, until).await,
             None => Err(Failure::Unreachable),
@@ -227,6 +234,7 @@ impl ReplicationDriver {
             self.batched.load(Relaxed),
         );
         self.queued.render(page);
+        self.render_scheduler(page);
         self.diagnostics.namespaces.render(&self.node, page);
         page.single(
             "ringwood_http_blocking_queue",
@@ -251,4 +259,23 @@ impl ReplicationDriver {
     fn instant(&self, time: Time) -> Instant {
         self.started + time.since(Time::ZERO)
     }
+}
+
+/// Sends a request on the link of its class, so that bulk bytes delay no short request.
+async fn call_timed(
+    peers: &Peers,
+    to: NodeId,
+    mut timed: TimedRequest<'_>,
+    until: Instant,
+) -> Result<ReplyEnvelope, Failure> {
+    if timed.request.bulk_work().is_some() && peers.version_floor().guarantees(Kind::BulkReplica) {
+        let bulk = BulkRequest(timed);
+        match peers.call(to, &bulk, until).await {
+            // INVARIANT peers-1: the request was not executed. The other link may have reconnected
+            // earlier after a restart of the peer.
+            Err(Failure::Unreachable | Failure::Refused) => timed = bulk.0,
+            answer => return answer,
+        }
+    }
+    peers.call(to, &timed, until).await
 }

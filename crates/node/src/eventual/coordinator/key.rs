@@ -86,6 +86,12 @@ impl PreparedKeyOp {
         &self.node
     }
 
+    /// Returns whether the key belongs to a large value.
+    #[must_use]
+    pub fn is_for_chunks(&self) -> bool {
+        self.namespace.holds_chunks()
+    }
+
     /// Describes this operation if it is a read that needs other nodes. A read that this node
     /// answers alone costs less than waiting for another read.
     pub(crate) fn shareable_read(&self) -> Option<ReadKey<'_>> {

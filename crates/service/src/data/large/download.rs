@@ -11,6 +11,7 @@ use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_node::Namespace;
 use ringwood_node::large::Manifest;
+use ringwood_protocol::scheduling::Work;
 use tokio::task::JoinHandle;
 
 use super::{Large, Steps, WINDOW, memory_exhausted, task_failed};
@@ -102,6 +103,8 @@ impl Download {
         let (steps, namespace) = (steps.clone(), Arc::clone(&self.namespace));
         let (manifest, range) = (Arc::clone(&self.manifest), self.range.clone());
         self.reads.push_back(tokio::spawn(async move {
+            let work = Work::request(namespace.id(), 1, manifest.chunk_len as usize);
+            let _permit = steps.backend.scheduler().slice(work).await;
             let chunk = manifest.read_chunk(&steps, &namespace, index).await?;
             let chunk = chunk.ok_or_else(chunk_is_gone)?;
             let start = manifest.chunk_range(index).start;

@@ -13,7 +13,9 @@ use ring::digest;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_node::large::{self, Sealed, UploadOptions};
 use ringwood_node::{Namespace, Put};
+use ringwood_protocol::scheduling::Work;
 use ringwood_strong::model::{Check, LeaseId};
+use ringwood_types::NamespaceId;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -22,6 +24,10 @@ use crate::admission::ChunkMemory;
 use crate::context::RequestContext;
 use crate::data::{Applied, Strong, StrongWrite, WriteOptions, Written};
 use crate::error::{Result, ServiceError};
+
+/// The size of a chunk beside the short requests of another namespace. A chunk is one log write,
+/// and those requests wait for it.
+const SMALL_CHUNK_LEN: usize = 256 << 10;
 
 /// The bytes of a value as they arrive from a client.
 pub trait ValueSource: Send {
@@ -73,7 +79,9 @@ impl Large<'_> {
                 self.check_len(namespace, received)
                     .and_then(|()| authorize())
             };
-            let chunks = cutter.store(chunks, &steps, memory, check).await?;
+            let chunks = cutter
+                .store((chunks, namespace.id()), &steps, memory, check)
+                .await?;
             check_announced(upload.len, cutter.received)?;
             let sealed = chunks.seal(&steps).await?;
             authorize().map(|()| sealed)
@@ -111,6 +119,10 @@ impl Large<'_> {
         let options = UploadOptions {
             level: consistency.for_read(namespace.policy()).write,
             len: upload.len,
+            chunk_len: match self.backend.scheduler().has_neighbour(namespace.id()) {
+                true => SMALL_CHUNK_LEN,
+                false => large::CHUNK_LEN,
+            },
             ..UploadOptions::default()
         };
         large::Upload::begin(steps, namespace, upload.put.clone(), options).await
@@ -172,7 +184,7 @@ impl<S: ValueSource> Cutter<'_, S> {
     /// each chunk is written.
     async fn store(
         &mut self,
-        chunks: large::Upload,
+        (chunks, namespace): (large::Upload, NamespaceId),
         steps: &Steps,
         memory: ChunkMemory<'_>,
         check: impl Fn(u64) -> Result<()>,
@@ -196,6 +208,8 @@ impl<S: ValueSource> Cutter<'_, S> {
             writes.push_back(tokio::spawn(async move {
                 let _reserved = reserved;
                 steps_of_chunk.write_deadline().await;
+                let work = Work::request(namespace, 1, chunk_len);
+                let _permit = steps_of_chunk.backend.scheduler().slice(work).await;
                 let write = chunks.write_chunk(&steps_of_chunk, index, chunk);
                 steps_of_chunk.backend.admission.write_chunk(write).await
             }));

@@ -13,18 +13,18 @@ use ringwood_node::{
 };
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::handoff::{HandoffResult, HintQueue};
+use ringwood_protocol::scheduling::Work;
 use ringwood_protocol::streaming::{Failure, Page, Source};
 use ringwood_types::PartitionId;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
 use super::command::ClusterCommand;
+use crate::admission::Scheduler;
 use crate::peer::Peers;
 use crate::runtime::replication::ReplicationDriver;
 use crate::task::{TaskSet, spawn_blocking};
 
-/// Target size of one page of a partition stream, in bytes.
-const PAGE_LEN: u32 = 1 << 20;
 /// Timeout of an RPC that transfers a page, a scrub step or a batch of hints.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time between two searches for tasks of ownerless writes.
@@ -33,16 +33,17 @@ const INTENT_TICK: Duration = Duration::from_millis(100);
 /// Fetches the next page of a partition from `source` and applies it.
 pub(super) async fn next_page(
     node: Node,
-    peers: &Peers,
+    (peers, scheduler): (&Peers, &Scheduler),
     partition: PartitionId,
     source: Source,
     path: Path,
 ) -> Result<Page, Failure> {
-    let local = node.clone();
+    let _permit = scheduler.slice(Work::BACKGROUND).await;
+    let (local, page_len) = (node.clone(), scheduler.share().slice_len());
     let next = move || {
         local
             .streaming()
-            .next_pull(partition, source.incarnation, path, PAGE_LEN)
+            .next_pull(partition, source.incarnation, path, page_len)
     };
     let pull = spawn_blocking(next).await.map_err(|_| Failure::Void)??;
     let deadline = Instant::now() + TRANSFER_TIMEOUT;
@@ -56,10 +57,11 @@ pub(super) async fn next_page(
 /// time.
 pub(super) async fn scrub(
     node: Node,
-    peers: &Peers,
+    (peers, scheduler): (&Peers, &Scheduler),
     partition: PartitionId,
     after: Option<PartitionKey>,
 ) -> Result<ScrubOutcome, Failure> {
+    let _permit = scheduler.slice(Work::BACKGROUND).await;
     let here = node.clone();
     let mut step = spawn_blocking(move || here.scrub().begin(here.now(), partition, after));
     loop {
@@ -79,10 +81,11 @@ pub(super) async fn scrub(
 /// Delivers the oldest hints of a queue, and deletes those that the target has accepted.
 pub(super) async fn deliver_hints(
     node: Node,
-    peers: &Peers,
+    (peers, scheduler): (&Peers, &Scheduler),
     commands: &mpsc::UnboundedSender<ClusterCommand>,
     queue: HintQueue,
 ) -> Result<HandoffResult, HandoffResult> {
+    let _permit = scheduler.slice(Work::BACKGROUND).await;
     let from = node.clone();
     let next = spawn_blocking(move || from.hints().next_page(from.now(), queue));
     let page = next.await.map_err(|_| HandoffResult::NotNow)??;

@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep_until};
 use super::anti_entropy::{deliver_hints, next_page, scrub};
 use super::command::ClusterCommand;
 use super::topology_applier::TopologyApplier;
+use crate::admission::Scheduler;
 use crate::peer::Peers;
 use crate::task::{spawn, spawn_blocking};
 
@@ -36,6 +37,7 @@ const RPC_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct ClusterTask {
     pub(super) cluster: Cluster,
     pub(super) peers: Arc<Peers>,
+    pub(super) scheduler: Arc<Scheduler>,
     pub(super) commands: mpsc::UnboundedReceiver<ClusterCommand>,
     /// Cloned into spawned tasks, so that they can send their results back.
     pub(super) sender: mpsc::UnboundedSender<ClusterCommand>,
@@ -265,9 +267,9 @@ impl ClusterTask {
     /// Fetches the next page of a partition from `source` and applies it.
     fn page(&self, partition: PartitionId, number: u64, source: Source, path: Path) {
         let (node, peers) = (self.applier.node.clone(), Arc::clone(&self.peers));
-        let sender = self.sender.clone();
+        let (sender, scheduler) = (self.sender.clone(), Arc::clone(&self.scheduler));
         spawn(async move {
-            let result = next_page(node, &peers, partition, source, path).await;
+            let result = next_page(node, (&peers, &scheduler), partition, source, path).await;
             let _ = sender.send(ClusterCommand::Input(Input::ChunkPulled {
                 partition,
                 number,
@@ -278,9 +280,9 @@ impl ClusterTask {
 
     fn start_hint_delivery(&self, number: u64, queue: HintQueue) {
         let (node, peers) = (self.applier.node.clone(), Arc::clone(&self.peers));
-        let sender = self.sender.clone();
+        let (sender, scheduler) = (self.sender.clone(), Arc::clone(&self.scheduler));
         spawn(async move {
-            let result = deliver_hints(node, &peers, &sender, queue).await;
+            let result = deliver_hints(node, (&peers, &scheduler), &sender, queue).await;
             let result = result.unwrap_or_else(|result| result);
             let _ = sender.send(ClusterCommand::Input(Input::HintsDelivered {
                 number,
@@ -291,9 +293,9 @@ impl ClusterTask {
 
     fn scrub(&self, partition: PartitionId, after: Option<PartitionKey>) {
         let (node, peers) = (self.applier.node.clone(), Arc::clone(&self.peers));
-        let sender = self.sender.clone();
+        let (sender, scheduler) = (self.sender.clone(), Arc::clone(&self.scheduler));
         spawn(async move {
-            let result = scrub(node, &peers, partition, after).await;
+            let result = scrub(node, (&peers, &scheduler), partition, after).await;
             let _ = sender.send(ClusterCommand::Input(Input::Scrubbed(result)));
         });
     }

@@ -279,6 +279,7 @@ impl Joining {
         spawn(find_detours(Arc::clone(&peers)));
         let task = ClusterTask {
             cluster,
+            scheduler: Arc::clone(&driver.scheduler),
             peers: Arc::clone(&peers),
             commands,
             sender: sender.clone(),

@@ -8,6 +8,7 @@ use ringwood_node::{
     ClusterInput as Input, ClusterMessage, HintDelivery, JoinRequest, Node, ProposeRequest,
     PullRequest, ReportRequest, ScrubRequest, ShardsRequest, StatusRequest,
 };
+use ringwood_protocol::scheduling::Work;
 use ringwood_types::{NodeId, PartitionCount};
 use ringwood_wire::handshake::{Identity, Refusal};
 use ringwood_wire::{Encoded, Kind};
@@ -53,12 +54,22 @@ impl MemberRpcHandler {
             Kind::Pull => {
                 let pull = PullRequest::decode(&payload).ok()?;
                 let node = self.node.clone();
+                let _permit = self
+                    .driver
+                    .scheduler
+                    .slice(Work::BACKGROUND.for_peer())
+                    .await;
                 let pulled = spawn_blocking(move || node.streaming().pull(&pull)).await;
                 Some(pulled.ok()?.to_vec())
             }
             Kind::ScrubRequest => {
                 let request = ScrubRequest::decode(&payload).ok()?;
                 let node = self.node.clone();
+                let _permit = self
+                    .driver
+                    .scheduler
+                    .slice(Work::BACKGROUND.for_peer())
+                    .await;
                 let response = spawn_blocking(move || node.scrub().respond(&request)).await;
                 Some(response.ok()?.to_vec())
             }
@@ -167,6 +178,7 @@ impl RpcHandler for MemberRpcHandler {
             | Kind::ReplicaBatch
             | Kind::TimedReplica
             | Kind::TimedReplicaBatch
+            | Kind::BulkReplica
             | Kind::Pull
             | Kind::ScrubRequest
             | Kind::UploadProbe
@@ -176,9 +188,11 @@ impl RpcHandler for MemberRpcHandler {
             {
                 None
             }
-            Kind::Replica | Kind::ReplicaBatch | Kind::TimedReplica | Kind::TimedReplicaBatch => {
-                self.driver.serve_peer(from, kind, payload).await
-            }
+            Kind::Replica
+            | Kind::ReplicaBatch
+            | Kind::TimedReplica
+            | Kind::TimedReplicaBatch
+            | Kind::BulkReplica => self.driver.serve_peer(from, kind, payload).await,
             // The box keeps the futures of replica requests small.
             _ => Box::pin(self.handle_other(from, kind, payload)).await,
         }
@@ -193,6 +207,10 @@ impl RpcHandler for MemberRpcHandler {
             Kind::Strong | Kind::StrongBulk => {
                 return self.driver.strong.receive(from, kind, payload);
             }
+            Kind::Pressure => match Encoded::decode(&payload) {
+                Ok(pressure) => return self.driver.scheduler.on_pressure(from, pressure),
+                Err(cause) => Err(cause),
+            },
             Kind::CancelReads => match Encoded::decode(&payload) {
                 Ok(cancel) => return self.driver.cancel_reads(from, cancel),
                 Err(cause) => Err(cause),

@@ -21,10 +21,11 @@ use ringwood_node::{
     RequestTerms, TimedBatch, TimedRequest,
 };
 use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::scheduling::Work;
 use ringwood_types::NodeId;
 use ringwood_wire::{Encoded, Kind};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{Overdue, ReplicationDriver};
 use crate::telemetry::{Page, label};
@@ -63,6 +64,7 @@ impl ReplicationDriver {
                 let TimedRequest { terms, request } = decode(payload)?;
                 Box::pin(self.serve_one(from, request.into_owned(), Some(terms))).await
             }
+            Kind::BulkReplica => Box::pin(self.serve_bulk(from, decode(payload)?)).await,
             Kind::ReplicaBatch => self.serve_batch(from, decode(payload)?, &[]).await.to_vec(),
             Kind::TimedReplicaBatch => {
                 let TimedBatch { terms, batch } = decode(payload)?;
@@ -96,6 +98,17 @@ impl ReplicationDriver {
             // A hung log must not keep the request in memory. It may have taken effect.
             () = sleep_until(until) => PeerReply::Failed(Failure::NoResponse),
         }
+    }
+
+    /// Serves a bulk request when the scheduler lets it start. The wait counts against its time.
+    async fn serve_bulk(&self, from: NodeId, timed: TimedRequest<'static>) -> Vec<u8> {
+        let (terms, request) = (timed.terms, timed.request.into_owned());
+        let until = Instant::now() + terms.remaining();
+        let work = request.bulk_work().unwrap_or(Work::BACKGROUND).for_peer();
+        // INVARIANT replica-2: a store is never dropped, so it starts without a permit if it must.
+        let _permit = timeout(terms.remaining() / 2, self.scheduler.slice(work)).await;
+        let terms = RequestTerms::new(until - Instant::now(), terms.coordinator);
+        self.serve_one(from, request, Some(terms)).await
     }
 
     async fn serve_one(

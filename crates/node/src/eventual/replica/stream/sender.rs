@@ -115,7 +115,7 @@ impl<W> RequestStream<W> {
         is_spare: bool,
         sender: W,
     ) -> Result<(), Box<(PeerRequest, W)>> {
-        let Some((class, len)) = classify(&request) else {
+        let Some((class, len)) = classify(&request).filter(|_| !request.reads_chunk()) else {
             return Err(Box::new((request, sender)));
         };
         let queue = &mut self.queues[class as usize];

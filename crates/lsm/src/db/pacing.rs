@@ -1,0 +1,22 @@
+//! The methods that slow the background work of an open store.
+
+use super::Db;
+
+impl Db {
+    /// Limits the combined write rate of flushes and compactions, in bytes per second.
+    ///
+    /// `None` removes the limit, and 0 is treated as 1. The new limit also applies to jobs that are
+    /// already waiting.
+    pub fn set_background_rate(&self, bytes_per_second: Option<u64>) {
+        self.inner.store.limits.rate.set_rate(bytes_per_second);
+    }
+
+    /// Lets each compaction run for `percent` of its time, and pause for the rest.
+    ///
+    /// Flushes never pause, and compactions do not pause while writes are being slowed.
+    ///
+    /// Default: 100. A value outside 10 to 100 is treated as the nearer bound.
+    pub fn set_compaction_share(&self, percent: u8) {
+        self.inner.store.limits.rate.set_share(percent);
+    }
+}

@@ -1,0 +1,58 @@
+//! The class and the cost of each kind of request.
+
+use ringwood_node::{BatchItem, Request};
+use ringwood_protocol::scheduling::Work;
+use ringwood_strong::client;
+use ringwood_strong::model::{Operation, PinnedRead, Transaction};
+use ringwood_types::NamespaceId;
+
+/// The number of keys that a range is assumed to have.
+const RANGE_KEYS: usize = 1000;
+
+/// Describes a write or a batch on an eventual namespace.
+#[inline]
+pub(crate) fn of_write(request: &Request) -> Work {
+    let len_of = |item: &BatchItem| match item {
+        BatchItem::Put(put) => put.value.len(),
+        _ => 0,
+    };
+    let (keys, len) = match request {
+        Request::Put { put, .. } => (1, put.value.len()),
+        Request::Batch { items, .. } => (items.len(), items.iter().map(len_of).sum()),
+        _ => (1, 0),
+    };
+    Work::request(request.namespace().id(), keys, len)
+}
+
+/// Describes a request on a strong namespace.
+///
+/// A request that waits for another client uses no resources meanwhile, and its duration is no sign
+/// of load. It bypasses the scheduler, as keep-alives do.
+#[inline]
+pub(crate) fn of_strong(namespace: NamespaceId, request: &client::Request) -> Work {
+    use client::Request as Strong;
+    let (keys, len) = match request {
+        Strong::Get { .. } => (1, 0),
+        Strong::Transact(transaction)
+        | Strong::Pinned {
+            read: PinnedRead::Transact { transaction },
+            ..
+        } => (keys_of(transaction), transaction.size()),
+        Strong::Scan(page) => ((page.scan.limit as usize).min(10 * RANGE_KEYS), 0),
+        Strong::Pinned { .. } => (RANGE_KEYS, 0),
+        Strong::Lease { .. } | Strong::Watch(_) | Strong::Lock(_) | Strong::Queue { .. } => {
+            return Work::LIVENESS;
+        }
+    };
+    Work::request(namespace, keys, len)
+}
+
+#[inline]
+fn keys_of(transaction: &Transaction) -> usize {
+    let keys = transaction.operations().map(|operation| match operation {
+        Operation::Run { program } => program.commands as usize,
+        Operation::DeleteRange { .. } => RANGE_KEYS,
+        _ => 1,
+    });
+    keys.sum()
+}
