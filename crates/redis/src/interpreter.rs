@@ -33,7 +33,7 @@ mod tests;
 use bytes::{Bytes, BytesMut};
 use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
 use ringwood_strong::model::{Error, Limit};
-use ringwood_strong::program::{Halt, Interpreter, PlainPut, Store};
+use ringwood_strong::program::{Halt, Interpreter, PlainPut, ROW_WORK, Store};
 
 use self::db::{Db, Failure, Outcome, fail};
 use crate::command::{self, Command, Group, Id, Scope, Spec};
@@ -120,6 +120,8 @@ pub fn execute(store: &mut dyn Store, command: &Command) -> Result<Reply, Halt> 
 
 /// Runs a command, and undoes it if it fails or its reply exceeds `room` bytes.
 fn attempt(db: &Db<'_>, args: &[Bytes], room: usize) -> Result<Reply, Halt> {
+    // An argument beyond the first few usually names an element to find or to store.
+    db.spend(args.len().saturating_sub(4) * ROW_WORK)?;
     db.store().mark();
     let spec = command::resolve(args).map_err(Failure::from);
     let failure = match spec.and_then(|spec| dispatch(db, spec, args)) {

@@ -196,6 +196,9 @@ fn bugs_in_strong_lanes_are_detected() {
     let cases: &[Case<_>] = &[
         (Strong::CopyInWrongLane, ANY, 30, 0),
         (Strong::LanesShareRequestIds, ANY, 30, 0),
+        (Strong::WritePassesLongEvaluation, ANY, 30, 0),
+        (Strong::LargeEntryKeepsOldRows, ANY, 30, 0),
+        (Strong::SubscriptionSkipsEvents, ANY, 30, 0),
     ];
     assert_detected(Plant::Strong, cases);
 }

@@ -5,8 +5,8 @@
 //! is safe, and returns exactly one result by the request's deadline. When the client has finished,
 //! the driver cancels its remaining calls.
 //!
-//! Nothing outlives a request. The position of a scan or a watch travels in a cursor, so any node
-//! can continue it, and a watcher that stops reading holds no memory.
+//! The position of a scan or a watch travels in a cursor, so any node can continue it, and a watcher
+//! that stops reading holds no memory. Only the `subscription` that watches share outlives a request.
 
 mod batch;
 mod cursor;
@@ -15,6 +15,7 @@ mod layout;
 mod lock;
 mod request;
 mod scan;
+pub(crate) mod subscription;
 #[cfg(test)]
 mod tests;
 mod watch;

@@ -104,6 +104,16 @@ impl<C> Committer<C> {
         self.locks.is_unlocked()
     }
 
+    /// Returns the locks of each prepared attempt.
+    pub(crate) fn held_locks(&self) -> impl Iterator<Item = &LockSet> {
+        self.locks.held()
+    }
+
+    /// Returns whether `attempt` still needs the evaluation of its part in this shard.
+    pub(crate) fn awaits(&self, attempt: AttemptId) -> bool {
+        self.coordinator.is_undecided(attempt) || self.participant.is_queued(attempt)
+    }
+
     /// Returns whether a request within this shard may proceed, given the `locks` of its evaluation.
     ///
     /// If not, the shard discards the evaluation and parks the request under `ticket`, until

@@ -221,6 +221,8 @@ impl Driver {
         let dropped = before.filter(|group| groups.get(group.id).is_none());
         let dropped: BTreeSet<_> = dropped.map(|group| group.id.namespace).collect();
         for namespace in dropped {
+            self.clients
+                .fail_watches(self.now, namespace, &mut self.calls);
             self.calls.fail_namespace(namespace);
         }
         (self.routes).configure(groups.clone(), configuration.regions.clone());

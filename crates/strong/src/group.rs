@@ -68,7 +68,7 @@ pub use message::GroupMessage;
 pub struct Group {
     host: Arc<Host>,
     id: GroupId,
-    /// Changes whenever the copy is opened.
+    /// Changes whenever the copy is opened, and with each job of a replay, which it identifies.
     seed: u64,
     /// `None` before the first view, and after the namespace has been dropped.
     config: Option<Config>,
@@ -193,6 +193,9 @@ impl Group {
 
     /// Continues the work that waited for a job.
     pub fn job_done(&mut self, now: Now, result: JobResult, out: &mut Output) {
+        if let job::Done::Replayed(step) = result.done {
+            return self.on_replayed(now, result.replica, step);
+        }
         self.with_replica(now, out, |replica, turn| replica.job_done(result, turn));
     }
 

@@ -74,6 +74,10 @@ pub enum Plant {
     LanesShareRequestIds,
     /// A node keeps sending heartbeats although one of its lanes is blocked.
     BlockedLaneIgnored,
+    /// The leader accepts other writes while a job evaluates a long one.
+    WritePassesLongEvaluation,
+    /// The rows of a large entry, which a job has decoded, do not replace earlier unwritten rows.
+    LargeEntryKeepsOldRows,
 
     // Home regions
     /// A leader promotes the learners outside the home region, so writes wait for the WAN.
@@ -132,6 +136,8 @@ pub enum Plant {
     EventLostAtFloor,
     /// A watch drops the events that do not fit into the buffer of a slow watcher.
     SlowWatcherLosesEvents,
+    /// A shared subscription moves a cursor past the buffered events that did not fit into the page.
+    SubscriptionSkipsEvents,
 
     // Wait queues
     /// The turn goes to the waiter that arrived last, so the first one starves.

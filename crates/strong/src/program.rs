@@ -10,6 +10,9 @@
 //!
 //! The leader may discard a run and start it again, for example after a read has missed the cache.
 //! An interpreter must therefore have no effects outside of the store.
+//!
+//! A run starts on the shard's lane. If it exceeds a budget of work, it is discarded and starts again
+//! on another thread. The store counts its own work, and the interpreter [reports](Store::spend) the rest.
 
 mod memory;
 #[cfg(test)]
@@ -26,6 +29,12 @@ use crate::model::{Error, KeyRange, Kind, Limit, Record};
 pub use memory::MemoryStore;
 #[cfg(test)]
 pub(crate) use script::Script;
+
+/// The work of reading or writing one row. One unit is about the cost of processing one byte.
+pub const ROW_WORK: usize = 1024;
+
+/// The default budget of an evaluation on a lane, which takes a few milliseconds.
+pub const STEP_WORK: usize = 4096 * ROW_WORK;
 
 /// Runs the code of programs.
 pub trait Interpreter: Debug + Send + Sync {
@@ -143,6 +152,12 @@ pub trait Store {
     /// independent commands should then stop, and report how far it got.
     fn is_spent(&self) -> bool;
 
+    /// Reports `work` that the interpreter is about to do, in the unit of [`ROW_WORK`]. It fails with
+    /// [`Halt::WouldBlock`] if the run must move to another thread, or if its request has ended.
+    fn spend(&mut self, _work: usize) -> Result<(), Halt> {
+        Ok(())
+    }
+
     /// Returns whether the program has written `key` while other clients wait for it. They get their
     /// turn when the program ends, so an independent command should not take from the key before that.
     fn has_written_for_waiters(&self, _key: &[u8]) -> bool {
@@ -177,7 +192,8 @@ impl From<Record> for Head {
 /// The reason why an evaluation stopped early.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Halt {
-    /// The data is not in memory. The evaluation is discarded, and runs again later.
+    /// The data is not in memory, or the evaluation is too long for its thread. The evaluation is
+    /// discarded, and runs again later.
     WouldBlock,
     /// A read failed, or a request was refused.
     Failed(Error),

@@ -13,6 +13,7 @@
 //! | `state`, `overlay`, `view` | The rows, in the engine and on their way there |
 //! | `draft`, `evaluate`, `expiry`, `idempotency` | From a request to its result and effects |
 //! | `serve`, `tasks`, `job` | Running requests, and waiting for locks and for the disk |
+//! | `meter`, `pacing`, `long` | The budgets of work on the lane, and the evaluations that exceed them |
 //! | `plain` | The short path for a get or a put of one key |
 //! | `queues` | The order of the clients that wait for a lock, an element or a claim |
 //! | `direct` | Reads on other threads |
@@ -29,6 +30,8 @@
 //! - `shard-5`: replicas with the same applied revision have the same state.
 //! - `shard-6`: the elements of a collection exist only while exactly one head names its id, and no
 //!   id is used twice.
+//! - `shard-7`: the effects of a long evaluation are logged only if no entry since its start has
+//!   changed a row that it has read.
 
 mod deletions;
 mod direct;
@@ -38,7 +41,10 @@ mod expiry;
 mod idempotency;
 mod interface;
 mod job;
+mod long;
+mod meter;
 mod overlay;
+mod pacing;
 mod pins;
 mod plain;
 mod queues;
@@ -56,6 +62,7 @@ pub(crate) use direct::DirectReader;
 pub use interface::{Barrier, Context, Output, StateStore};
 pub use job::{Job, JobResult};
 pub use request::{RequestId, ShardRequest, ShardResponse};
+pub(crate) use state::DecodedEntry;
 
 use std::sync::Arc;
 
@@ -118,6 +125,11 @@ impl Shard {
     /// [`Error::Storage`] if the entry is malformed. The shard is unchanged.
     pub fn apply(&mut self, revision: Revision, entry: Option<&Arc<[u8]>>) -> Result<(), Error> {
         self.state.apply(revision, entry)
+    }
+
+    /// Like [`apply`](Self::apply), for a large entry that a job has decoded.
+    pub(crate) fn apply_decoded(&mut self, entry: DecodedEntry) {
+        self.state.apply_decoded(entry);
     }
 
     /// Returns the revision of the last applied entry.
@@ -235,7 +247,10 @@ impl Shard {
     pub fn cancel(&mut self, id: RequestId) {
         self.tenure.queues.cancel(id);
         match (self.tasks.cancel(id), &mut self.committer) {
-            (Some(ticket), Some(committer)) => committer.withdraw(ticket),
+            (Some(ticket), Some(committer)) => {
+                committer.withdraw(ticket);
+                self.tenure.pacing.end(ticket);
+            }
             (None, Some(committer)) => committer.cancel(&id),
             (_, None) => {}
         }
@@ -265,6 +280,7 @@ impl Shard {
                 timers.next_deadline(),
                 pins.next_deadline(),
                 self.tenure.queues.next_deadline(),
+                self.tenure.pacing.next_deadline(),
             ]
         });
         leader.chain([self.tasks.next_deadline()]).flatten().min()

@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell, RefMut};
 use bytes::Bytes;
 use ringwood_strong::model::limits::READ_LEN_MAX;
 use ringwood_strong::model::{Kind, Limit};
-use ringwood_strong::program::{self, Halt, Store};
+use ringwood_strong::program::{self, Halt, ROW_WORK, Store};
 use ringwood_wire::{Encoded, Reader};
 
 use super::numbers::index;
@@ -20,6 +20,9 @@ const PIPELINE_BUDGET: usize = 8 << 20;
 
 /// The part of the budget that one lookup uses in addition to the bytes that it reads.
 const LOOKUP_COST: usize = 64;
+
+/// Work is reported to the store in portions of this size, so that a small command reports none.
+const WORK_PORTION: usize = 16 * ROW_WORK;
 
 pub(super) type Outcome<T = Reply> = Result<T, Failure>;
 
@@ -36,6 +39,7 @@ pub(super) enum Failure {
 pub(super) struct Db<'a> {
     store: RefCell<&'a mut dyn Store>,
     used: Cell<usize>,
+    unreported_work: Cell<usize>,
     draws: Cell<u64>,
 }
 
@@ -77,6 +81,7 @@ pub(super) struct KeyRows<'d> {
 trait Shared {
     fn store(&self) -> RefMut<'_, dyn Store + '_>;
     fn charge(&self, bytes: usize) -> Outcome<()>;
+    fn spend(&self, work: usize) -> Result<(), Halt>;
 }
 
 pub(super) fn fail<T>(text: impl Into<Cow<'static, str>>) -> Outcome<T> {
@@ -88,6 +93,7 @@ impl<'a> Db<'a> {
         Self {
             store: RefCell::new(store),
             used: Cell::new(0),
+            unreported_work: Cell::new(0),
             draws: Cell::new(0),
         }
     }
@@ -119,6 +125,20 @@ impl<'a> Db<'a> {
             return Err(Failure::Halt(Limit::ReadLen.into()));
         }
         self.used.set(used);
+        Ok(self.spend(bytes)?)
+    }
+
+    /// Counts `work` that is about to be done, so that a long program [leaves its lane](Store::spend).
+    pub(super) fn spend(&self, work: usize) -> Result<(), Halt> {
+        let work = self.unreported_work.get().saturating_add(work);
+        // The store is borrowed while it lists keys, and counts that work itself.
+        if work >= WORK_PORTION
+            && let Ok(mut store) = self.store.try_borrow_mut()
+        {
+            self.unreported_work.set(0);
+            return store.spend(work);
+        }
+        self.unreported_work.set(work);
         Ok(())
     }
 
@@ -276,6 +296,10 @@ impl Shared for Db<'_> {
     fn charge(&self, bytes: usize) -> Outcome<()> {
         Db::charge(self, bytes)
     }
+
+    fn spend(&self, work: usize) -> Result<(), Halt> {
+        Db::spend(self, work)
+    }
 }
 
 impl Head {
@@ -297,12 +321,16 @@ impl Head {
 
 impl Open<'_> {
     pub(super) fn all(&mut self) -> Outcome<Vec<Element>> {
+        // The callers sort, merge or encode the elements.
+        let work = index(self.len()).saturating_mul(ROW_WORK / 4);
+        self.rows().db.spend(work)?;
         self.range(0..self.len())
     }
 
     /// Like [`get`](Self::get), for a lookup that is repeated for each element of another key.
     pub(super) fn probe(&mut self, member: &[u8]) -> Outcome<Option<Element>> {
         self.rows().reserve(LOOKUP_COST + member.len())?;
+        self.rows().db.spend(ROW_WORK / 2)?;
         self.get(member)
     }
 
@@ -312,6 +340,7 @@ impl Open<'_> {
         for element in elements {
             let longest = element.member.len().max(element.value.len());
             check_len(&*self.rows().db.store(), longest as u64)?;
+            self.rows().db.spend(2 * ROW_WORK)?;
             self.add(element)?;
         }
         Ok(self.len() - len)

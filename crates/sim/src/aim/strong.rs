@@ -55,6 +55,10 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
             strike(&mut strong, LeaderFault::Restart);
         }
         Bug::LanesShareRequestIds => (strong.shards, strong.keys, strong.transactors) = (4, 8, 16),
+        Bug::WritePassesLongEvaluation | Bug::LargeEntryKeepsOldRows => {
+            (strong.tiny_limits, strong.keys, strong.transactors) = (true, 4, 8);
+            (strong.programs, mix.faults_for) = (0.3, 2 * SECOND);
+        }
         Bug::CopyInWrongLane => {
             (mix.members, strong.shards, strong.keys) = (1, 4, 8);
             strike(&mut strong, LeaderFault::Restart);
@@ -70,7 +74,10 @@ pub(super) fn aimed_at(bug: Bug, seed: u64) -> Mix {
             isolate_stubborn_leaders(&mut strong);
         }
         Bug::DeadLeaseAcquires => (strong.transactors, strong.lockers) = (0, 3),
-        Bug::ProgressBeforeEvents | Bug::ResumeGoesBackwards | Bug::SlowWatcherLosesEvents => {
+        Bug::ProgressBeforeEvents
+        | Bug::ResumeGoesBackwards
+        | Bug::SlowWatcherLosesEvents
+        | Bug::SubscriptionSkipsEvents => {
             (strong.shards, strong.keys, strong.watchers) = (2, 6, 2);
         }
         Bug::EventLostAtFloor => {

@@ -159,6 +159,7 @@ impl StrongMix {
         }
         if self.tiny_limits {
             settings.jobs_max = 2;
+            settings.group.step_work = 2 * ringwood_strong::program::ROW_WORK;
             settings.group.batch_len_max = 4096;
             settings.group.message_len_max = 512;
             settings.group.backlog_len_max = 4096;

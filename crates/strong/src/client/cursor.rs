@@ -79,6 +79,18 @@ impl WatchCursor {
         &self.revisions
     }
 
+    /// Returns the revisions in order, if the cursor has exactly the shards of `layout`.
+    pub(super) fn of_all(&self, layout: &Layout) -> Option<Vec<Revision>> {
+        let shards = self.revisions.iter().map(|&(shard, _)| shard);
+        let is_whole = self.origin == Origin::of(layout) && shards.eq(layout.sharding.shards());
+        is_whole.then(|| {
+            self.revisions
+                .iter()
+                .map(|&(_, revision)| revision)
+                .collect()
+        })
+    }
+
     /// Returns the revision of each of `shards`.
     pub(super) fn select(
         &self,

@@ -21,17 +21,13 @@ impl Layout {
     }
 
     pub(super) fn only_shard_of(&self, range: &KeyRange) -> Option<ShardId> {
-        let KeyRange { start, end } = range;
+        let start = &range.start;
         if self.sharding.count() == 1 {
             Some(ShardId::default())
         } else if *range == KeyRange::key(start.clone()) {
             Some(self.sharding.of_key(start))
-        } else if *range == KeyRange::prefix(start.clone()) {
-            self.sharding.of_prefix(start)
         } else {
-            let pairs = start.iter().zip(end.iter().flatten());
-            let common = pairs.take_while(|(a, b)| a == b).count();
-            self.sharding.of_prefix(&start[..common])
+            self.sharding.of_prefix(&range.common_prefix())
         }
     }
 }

@@ -153,7 +153,7 @@ impl Watch {
     }
 }
 
-fn size(event: &Event) -> usize {
+pub(super) fn size(event: &Event) -> usize {
     match &event.change {
         Change::Put { record } => event.key.len() + record.value.len(),
         Change::Delete { .. } => event.key.len(),

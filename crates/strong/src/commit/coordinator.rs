@@ -60,6 +60,10 @@ impl<C> Coordinator<C> {
         attempt.home == self.shard
     }
 
+    pub(super) fn is_undecided(&self, attempt: AttemptId) -> bool {
+        self.runs.contains_key(&attempt)
+    }
+
     pub(super) fn is_running(&self, request: &Idempotency) -> bool {
         self.runs.values().any(|run| run.has_key(request))
     }

@@ -60,6 +60,10 @@ impl LockTable {
         self.holders.is_empty()
     }
 
+    pub(super) fn held(&self) -> impl Iterator<Item = &LockSet> {
+        self.holders.values()
+    }
+
     /// Returns whether `locks` are free, and otherwise queues the request.
     pub(super) fn admit_request(&mut self, now: UnixMillis, ticket: u64, locks: &LockSet) -> bool {
         if self.oldest_holder(locks).is_none() {

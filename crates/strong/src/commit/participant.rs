@@ -224,6 +224,10 @@ impl Participant {
         self.attempts.values().map(|attempt| attempt.due).min()
     }
 
+    pub(super) fn is_queued(&self, attempt: AttemptId) -> bool {
+        matches!(self.stage(attempt), Some(Stage::Queued(_)))
+    }
+
     fn stage(&self, attempt: AttemptId) -> Option<&Stage> {
         self.attempts.get(&attempt).map(|attempt| &attempt.stage)
     }

@@ -6,6 +6,8 @@
 //! A client that needs several shards sends each call to the lane of its group. That lane routes and
 //! repeats the call, and returns the result.
 
+mod watches;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_lsm::Durability;
@@ -18,8 +20,10 @@ use super::id_map::IdMap;
 use super::interface::{ClientId, ClientRequest};
 use super::lanes::Lane;
 use super::mail::{ForeignCall, Mail};
-use crate::client::{self, Call, Client, Outcome};
+use crate::client::{self, Call, Client, Outcome, Request};
 use crate::model::ShardId;
+
+use watches::{Caller, FIRST_SUBSCRIPTION, Watches};
 
 /// The unfinished requests.
 #[derive(Debug)]
@@ -27,6 +31,7 @@ pub(super) struct Clients {
     lane: Lane,
     running: BTreeMap<ClientId, Running>,
     timers: BTreeSet<(Time, ClientId)>,
+    watches: Watches,
     /// The calls of the latest step. The list is kept to reuse its memory.
     new_calls: Vec<Call>,
     /// Whether every member of the cluster supports wait queues.
@@ -56,6 +61,7 @@ impl Clients {
             lane,
             running: BTreeMap::new(),
             timers: BTreeSet::new(),
+            watches: Watches::default(),
             new_calls: Vec::new(),
             has_queues: false,
             outcomes: Vec::new(),
@@ -73,6 +79,18 @@ impl Clients {
             durability,
             deadline,
         } = request;
+        if let Request::Watch(watch) = request {
+            return self.start_watch(
+                now,
+                Caller {
+                    id,
+                    layout,
+                    deadline,
+                },
+                watch,
+                calls,
+            );
+        }
         let (has_queues, new_calls) = (self.has_queues, &mut self.new_calls);
         let started =
             Client::start_at(home, now, &layout, request, deadline, has_queues, new_calls);
@@ -123,6 +141,10 @@ impl Clients {
                 self.mail.push((lane, Mail::Result(key, Box::new(result))));
                 continue;
             }
+            if id >= FIRST_SUBSCRIPTION {
+                self.on_poll(now, (id, shard), result, calls);
+                continue;
+            }
             if let Some(running) = self.running.get_mut(&id) {
                 running.called.remove(&shard);
             }
@@ -137,14 +159,25 @@ impl Clients {
     /// Forgets a request and its calls.
     pub(super) fn cancel(&mut self, id: ClientId, calls: &mut Calls) {
         let Some(running) = self.running.remove(&id) else {
+            self.cancel_watch(id);
             return calls.cancel((id, None));
         };
         if let Some(at) = running.timer {
             self.timers.remove(&(at, id));
         }
-        for shard in running.called {
+        self.cancel_calls(id, running.namespace, running.called, calls);
+    }
+
+    fn cancel_calls(
+        &mut self,
+        id: ClientId,
+        namespace: NamespaceId,
+        shards: impl IntoIterator<Item = ShardId>,
+        calls: &mut Calls,
+    ) {
+        for shard in shards {
             let key = (id, Some(shard));
-            match self.lane.owner_of(group_of(running.namespace, shard)) {
+            match self.lane.owner_of(group_of(namespace, shard)) {
                 lane if lane == self.lane.index => calls.cancel(key),
                 lane => self.mail.push((lane, Mail::Cancel(key))),
             }
@@ -158,7 +191,9 @@ impl Clients {
         }
         let due = self.timers.range(..=(now, ClientId::MAX));
         for id in due.map(|&(_, id)| id).collect::<Vec<_>>() {
-            self.step(id, calls, |client, new_calls| client.wake(now, new_calls));
+            if !self.end_shared_wait(now, id, calls) {
+                self.step(id, calls, |client, new_calls| client.wake(now, new_calls));
+            }
         }
     }
 
@@ -183,23 +218,15 @@ impl Clients {
         }
         for Call { shard, request } in self.new_calls.drain(..) {
             running.called.insert(shard);
-            let (key, group) = ((id, Some(shard)), group_of(running.namespace, shard));
-            let (durability, deadline) = (running.durability, running.deadline);
-            let (client_lane, owner) = (self.lane.index, self.lane.owner_of(group));
-            // INVARIANT lanes-1
-            if owner == client_lane {
-                calls.add(key, group, request, durability, deadline);
-            } else {
-                let call = ForeignCall {
-                    client_lane,
-                    key,
-                    group,
-                    request,
-                    durability,
-                    deadline,
-                };
-                self.mail.push((owner, Mail::Call(Box::new(call))));
-            }
+            let call = ForeignCall {
+                client_lane: self.lane.index,
+                key: (id, Some(shard)),
+                group: group_of(running.namespace, shard),
+                request,
+                durability: running.durability,
+                deadline: running.deadline,
+            };
+            route(&self.lane, call, calls, &mut self.mail);
         }
         let timer = running.client.next_deadline();
         if timer != running.timer {
@@ -208,6 +235,22 @@ impl Clients {
             }
             self.timers.extend(timer.map(|at| (at, id)));
         }
+    }
+}
+
+/// INVARIANT lanes-1: starts `call` in the lane of its group.
+fn route(lane: &Lane, call: ForeignCall, calls: &mut Calls, mail: &mut Vec<(usize, Mail)>) {
+    match lane.owner_of(call.group) {
+        owner if owner == lane.index => {
+            calls.add(
+                call.key,
+                call.group,
+                call.request,
+                call.durability,
+                call.deadline,
+            );
+        }
+        owner => mail.push((owner, Mail::Call(Box::new(call)))),
     }
 }
 

@@ -24,6 +24,11 @@ use crate::log::Store;
 use crate::model::{Error, Now};
 use crate::shard::{RequestId, ShardResponse};
 
+/// The number of long jobs that a lane runs at once. It bounds their memory.
+const LONG_JOBS_MAX: usize = 2;
+/// A long job counts as hung after this many times [`Settings::stall`].
+const LONG_JOB_STALLS: u32 = 30;
+
 /// The local groups of a lane.
 #[derive(Debug)]
 pub(super) struct Hosted {
@@ -61,6 +66,9 @@ pub(super) struct Hosted {
     /// The start times of the running jobs, the oldest first.
     jobs_running: VecDeque<Time>,
     job_budget: Budget,
+    /// Like `jobs` and `jobs_running`, for the long jobs. Their delays do not indicate a slow disk.
+    long_jobs: VecDeque<Job>,
+    long_jobs_running: VecDeque<Time>,
 }
 
 #[derive(Debug)]
@@ -108,6 +116,8 @@ impl Hosted {
             output: VecDeque::new(),
             jobs: VecDeque::new(),
             jobs_running: VecDeque::new(),
+            long_jobs: VecDeque::new(),
+            long_jobs_running: VecDeque::new(),
             job_budget: lane.all.jobs.share(),
             lane,
         }
@@ -268,11 +278,11 @@ impl Hosted {
     }
 
     pub(super) fn has_queued_jobs(&self) -> bool {
-        !self.jobs.is_empty()
+        !self.jobs.is_empty() || !self.long_jobs.is_empty()
     }
 
     pub(super) fn has_running_jobs(&self) -> bool {
-        !self.jobs_running.is_empty()
+        !self.jobs_running.is_empty() || !self.long_jobs_running.is_empty()
     }
 
     /// Returns the jobs that may start.
@@ -286,15 +296,26 @@ impl Hosted {
         let since = self.now.monotonic;
         self.jobs_running.extend(std::iter::repeat_n(since, count));
         self.job_budget.publish(self.jobs_running.len());
+        let long = self
+            .long_jobs
+            .len()
+            .min(LONG_JOBS_MAX - self.long_jobs_running.len());
+        self.long_jobs_running
+            .extend(std::iter::repeat_n(since, long));
         self.jobs
             .drain(..count)
+            .chain(self.long_jobs.drain(..long))
             .map(move |job| Job { since, ..job })
     }
 
     /// Returns whether a read seems to hang. A job may read a lot, so it has more time than a batch.
     pub(super) fn has_stalled_job(&self) -> bool {
-        let oldest = self.jobs_running.front();
-        oldest.is_some_and(|&since| self.now.monotonic.since(since) >= 2 * self.settings.stall)
+        let exceeds = |running: &VecDeque<Time>, stalls: u32| {
+            running.front().is_some_and(|&since| {
+                self.now.monotonic.since(since) >= stalls * self.settings.stall
+            })
+        };
+        (exceeds(&self.jobs_running, 2) || exceeds(&self.long_jobs_running, LONG_JOB_STALLS))
             && !is_planted(Plant::HungReadsIgnored)
     }
 
@@ -305,8 +326,12 @@ impl Hosted {
     }
 
     pub(super) fn job_done(&mut self, done: JobResult) {
-        if let Ok(at) = self.jobs_running.binary_search(&done.started) {
-            self.jobs_running.remove(at);
+        let running = match done.is_long {
+            true => &mut self.long_jobs_running,
+            false => &mut self.jobs_running,
+        };
+        if let Ok(at) = running.binary_search(&done.started) {
+            running.remove(at);
             self.job_budget.publish(self.jobs_running.len());
         }
         self.with(done.group, |one, now, out| {
@@ -370,6 +395,12 @@ impl Hosted {
         }));
         to.extend(from.reports.drain(..).map(Output::Report));
         let (group, since) = (id, self.now.monotonic);
-        (self.jobs).extend(from.jobs.drain(..).map(|job| Job { group, job, since }));
+        for job in from.jobs.drain(..) {
+            let queue = match job.is_long {
+                true => &mut self.long_jobs,
+                false => &mut self.jobs,
+            };
+            queue.push_back(Job { group, job, since });
+        }
     }
 }

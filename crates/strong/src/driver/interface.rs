@@ -15,7 +15,7 @@ use crate::group;
 use crate::message::Frame;
 use crate::model::{ShardId, Sharding};
 
-/// The number that the caller gave a request. The caller never reuses one, in any lane.
+/// The number that the caller gave a request, below 2^63. The caller never reuses one, in any lane.
 pub type ClientId = u64;
 
 /// A validated request of a client of this node.
@@ -135,6 +135,7 @@ pub struct JobResult {
     pub(super) group: GroupId,
     pub(super) result: group::JobResult,
     pub(super) started: Time,
+    pub(super) is_long: bool,
 }
 
 impl JobResult {
@@ -151,6 +152,7 @@ impl Job {
     pub fn run(self) -> JobResult {
         JobResult {
             group: self.group,
+            is_long: self.job.is_long,
             result: self.job.run(),
             started: self.since,
         }

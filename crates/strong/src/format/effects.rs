@@ -88,6 +88,12 @@ impl Effects {
         shared().map_or_else(|| Self::decode(encoded), Ok)
     }
 
+    /// Returns the number of changes that `encoded` claims to have, without decoding them.
+    pub(crate) fn count_in(encoded: &[u8]) -> usize {
+        let count = encoded.get(1..).and_then(<[u8]>::first_chunk);
+        count.map_or(0, |count| u32::from_le_bytes(*count) as usize)
+    }
+
     /// Returns whether the effects change nothing.
     #[must_use]
     pub const fn is_empty(&self) -> bool {

@@ -13,7 +13,8 @@ use ringwood_protocol::topology::{self, GroupMember};
 use ringwood_types::Epoch;
 
 use super::interface::Config;
-use super::replay::{Before, Replay, apply_some, open_shard};
+use super::job::{Done, Job};
+use super::replay::{Before, Replay, Step, apply_some, open_shard};
 use crate::format::Slot;
 use crate::log::{self, Applied, CopyRecord, Entry, Member, Position, Store};
 use crate::model::Error;
@@ -139,8 +140,23 @@ impl Start {
         self.replaces
     }
 
-    pub(super) const fn has_writes(&self) -> bool {
-        !self.is_written
+    pub(super) fn has_writes(&self) -> bool {
+        !self.is_written && self.replay.as_ref().is_none_or(Replay::is_ready)
+    }
+
+    /// Returns the next job of the replay, if one is due. No batch of this copy may be in flight.
+    pub(super) fn next_job(&mut self, store: &Store, token: u64, len_max: usize) -> Option<Job> {
+        let job = self
+            .replay
+            .as_mut()?
+            .next_job(store, &self.record, len_max / 2)?;
+        Some(Job::long(token, || Done::Replayed(job())))
+    }
+
+    pub(super) fn job_done(&mut self, step: Box<Step>) {
+        if let Some(replay) = &mut self.replay {
+            replay.job_done(step);
+        }
     }
 
     pub(super) fn write(
@@ -149,11 +165,11 @@ impl Start {
         batch: &mut Batch,
         len_max: usize,
     ) -> Result<(), Error> {
-        if !log::fits(batch, len_max / 2, len_max) {
+        if !self.has_writes() || !log::fits(batch, len_max / 2, len_max) {
             return Ok(());
         }
         if let Some(replay) = &mut self.replay {
-            self.is_written = replay.write(store, &mut self.record, batch, len_max / 2)?;
+            self.is_written = replay.write(store, &mut self.record, batch)?;
             store.put_record(batch, &self.record);
             return Ok(());
         }

@@ -17,7 +17,7 @@ use super::message::GroupMessage;
 use crate::commit;
 use crate::log::Store;
 use crate::model::{Error, Revision, ShardId, Sharding, Usage, limits};
-use crate::program::{Interpreter, NoInterpreter};
+use crate::program::{Interpreter, NoInterpreter, STEP_WORK};
 use crate::shard::{RequestId, ShardRequest, ShardResponse};
 use crate::snapshot::Permits;
 
@@ -91,6 +91,9 @@ pub struct Settings {
     pub history_len_max: u64,
     /// The number of snapshots that a node sends at once, and that it receives at once. Default: 4.
     pub snapshots_max: usize,
+    /// The work that the evaluation of a request, or the decoding of an entry, may do on the lane. More
+    /// work becomes a job. Default: [`STEP_WORK`].
+    pub step_work: usize,
     /// Runs programs on a leader. The default refuses them.
     pub interpreter: &'static dyn Interpreter,
 }
@@ -108,6 +111,7 @@ impl Default for Settings {
             history_min: Duration::from_secs(2),
             history_len_max: 256 << 20,
             snapshots_max: 4,
+            step_work: STEP_WORK,
             interpreter: &NoInterpreter,
         }
     }

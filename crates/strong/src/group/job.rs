@@ -1,18 +1,21 @@
-//! The reads of a group that may wait for the disk.
+//! The work of a group that may wait for the disk, or is too long for its lane.
 
 use std::fmt;
 
 use ringwood_protocol::raft::Term;
 
+use super::replay::Step;
 use super::watchers::Backlog;
 use crate::log::{Entry, Member};
 use crate::model::Error;
-use crate::shard::{self, RequestId};
+use crate::shard::{self, DecodedEntry, RequestId};
 use crate::snapshot;
 
 /// A read that the driver runs on a thread that may wait for the disk.
 pub struct Job {
     replica: u64,
+    /// Whether the job may take seconds, or wait for seconds, even on a healthy disk.
+    pub(crate) is_long: bool,
     read: Box<dyn FnOnce() -> Done + Send>,
 }
 
@@ -29,6 +32,9 @@ pub(super) enum Done {
     Shard(shard::JobResult),
     /// The rows that a new leader reads are in the cache.
     Preloaded,
+    /// The next entry to apply.
+    Decoded(Result<Box<DecodedEntry>, Error>),
+    Replayed(Result<Box<Step>, Error>),
     /// The entries for a follower and the term of the entry before them, or `None` if the history
     /// has dropped them.
     Entries {
@@ -48,7 +54,18 @@ pub(super) enum Done {
 impl Job {
     pub(super) fn new(replica: u64, read: impl FnOnce() -> Done + Send + 'static) -> Self {
         let read = Box::new(read);
-        Self { replica, read }
+        Self {
+            replica,
+            is_long: false,
+            read,
+        }
+    }
+
+    pub(super) fn long(replica: u64, read: impl FnOnce() -> Done + Send + 'static) -> Self {
+        Self {
+            is_long: true,
+            ..Self::new(replica, read)
+        }
     }
 
     /// Performs the read.

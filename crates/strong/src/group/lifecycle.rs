@@ -11,7 +11,7 @@ use ringwood_protocol::topology::GroupMember;
 use super::founding::Start;
 use super::interface::{Config, Output};
 use super::message::{Body, GroupMessage, Route};
-use super::replay::Before;
+use super::replay::{Before, Step};
 use super::replica::Replica;
 use super::{Group, mix};
 use crate::format::Slot;
@@ -91,7 +91,7 @@ impl Group {
             return self.delete(now, out);
         }
         match &self.copy {
-            Copy::Starting(_) => return,
+            Copy::Starting(_) => return self.continue_replay(out),
             Copy::Running(replica) if self.is_current(replica.record()) => return,
             Copy::Running(_) => self.close(now, out),
             Copy::Damaged(damage) if now.monotonic < damage.retry_at => return,
@@ -102,6 +102,30 @@ impl Group {
             && let Err(error) = self.start(now)
         {
             self.mark_damaged(now, error);
+        }
+        self.continue_replay(out);
+    }
+
+    fn continue_replay(&mut self, out: &mut Output) {
+        let (token, len_max) = (mix(self.seed, 3), self.host.settings.batch_len_max);
+        if let Copy::Starting(start) = &mut self.copy
+            && !self.is_writing
+            && let Some(job) = start.next_job(&self.host.store, token, len_max)
+        {
+            self.seed = token;
+            out.jobs.push(job);
+        }
+    }
+
+    /// Handles the job of a replay, unless the copy has been replaced since its start.
+    pub(super) fn on_replayed(&mut self, now: Now, token: u64, result: Result<Box<Step>, Error>) {
+        if let Copy::Starting(start) = &mut self.copy
+            && token == self.seed
+        {
+            match result {
+                Ok(step) => start.job_done(step),
+                Err(error) => self.mark_damaged(now, error),
+            }
         }
     }
 

@@ -3,6 +3,8 @@
 //! Entries set and delete rows without reading them. A replay up to the applied index therefore has the
 //! same result if the engine already has some of its changes, and a crash can interrupt it at any point.
 //! Only the usage is a sum, so it is restored from the record.
+//!
+//! A job reads and applies the entries of each step. The lane only adds the resulting rows to its batch.
 
 use std::collections::VecDeque;
 
@@ -12,7 +14,7 @@ use ringwood_wire::Encoded;
 
 use super::interface::Config;
 use crate::format::Table;
-use crate::log::{self, CopyRecord, Entry, Store, Unflushed};
+use crate::log::{self, CopyRecord, Entry, History, Store, Unflushed};
 use crate::model::{Error, ShardId, Usage};
 use crate::shard::Shard;
 
@@ -33,11 +35,21 @@ pub(super) enum Before {
 #[derive(Debug)]
 pub(super) struct Replay {
     before: Before,
+    /// `None` while a job has the step.
+    step: Option<Box<Step>>,
+    /// Whether the rows of the step wait for a batch.
+    is_ready: bool,
+    /// The usage at the end of the replay.
+    usage: Usage,
+}
+
+/// The part of a replay that passes between the lane and the jobs.
+#[derive(Debug)]
+pub(super) struct Step {
     shard: Shard,
     /// The entries that are read and not applied.
     entries: VecDeque<Entry>,
-    /// The usage at the end of the replay.
-    usage: Usage,
+    is_last: bool,
 }
 
 impl Replay {
@@ -58,38 +70,59 @@ impl Replay {
         if before == Before::Opening && after == record.applied.position.index {
             return Ok(None);
         }
-        Ok(Some(Self {
-            before,
+        let step = Step {
             shard: open_shard(store, config, record, after)?,
             entries: VecDeque::new(),
+            is_last: false,
+        };
+        Ok(Some(Self {
+            before,
+            step: Some(Box::new(step)),
+            is_ready: false,
             usage,
         }))
     }
 
-    /// Adds about `len_max` bytes of state to `batch`. Returns whether that completes the replay. The
-    /// caller adds `record` to the same batch.
+    /// Returns the job that prepares about `len_max` bytes of state, if one is due. The batch of the
+    /// previous step must be stored.
+    pub(super) fn next_job(
+        &mut self,
+        store: &Store,
+        record: &CopyRecord,
+        len_max: usize,
+    ) -> Option<impl FnOnce() -> Result<Box<Step>, Error> + Send + use<>> {
+        let mut step = self.step.take_if(|step| !self.is_ready && !step.is_last)?;
+        let (store, record, before) = (store.clone(), record.clone(), self.before);
+        Some(move || {
+            step.advance(&store, &record, before, len_max)
+                .map(|()| step)
+        })
+    }
+
+    pub(super) fn job_done(&mut self, step: Box<Step>) {
+        (self.step, self.is_ready) = (Some(step), true);
+    }
+
+    pub(super) const fn is_ready(&self) -> bool {
+        self.is_ready
+    }
+
+    /// Adds the rows of the step that [is ready](Self::is_ready) to `batch`. Returns whether that completes
+    /// the replay. The caller adds `record` to the same batch.
     pub(super) fn write(
         &mut self,
         store: &Store,
         record: &mut CopyRecord,
         batch: &mut Batch,
-        len_max: usize,
     ) -> Result<bool, Error> {
-        let len_max = match self.before {
-            Before::Jump if store.db.is_disk_full() => len_max.min(FULL_DISK_LEN_MAX),
-            _ => len_max,
+        let Some(step) = &mut self.step else {
+            return Ok(false);
         };
-        // The batch of the previous call is stored by now.
-        self.shard.written();
-        if self.entries.is_empty() {
-            self.entries = self.read(store, record, len_max)?.into();
-        }
-        let is_exhausted = self.entries.is_empty();
-        apply_some(&mut self.shard, &mut self.entries, len_max, |_| {})?;
-        let (slot, after, usage) = (record.slot, log::index(self.shard.applied()), self.usage);
-        let is_done = is_exhausted || after == record.applied.position.index;
+        self.is_ready = false;
+        let (slot, after, usage) = (record.slot, log::index(step.shard.applied()), self.usage);
+        let is_done = step.is_last;
         let mut write = |batch: &mut Batch| {
-            self.shard.write(batch, log::revision(after))?;
+            step.shard.write(batch, log::revision(after))?;
             batch.put(
                 store.state.id(),
                 &slot.key(Table::Usage, &[]),
@@ -109,17 +142,49 @@ impl Replay {
         store.delete_entries(batch, slot, deleted, record.last_unneeded());
         Ok(is_done)
     }
+}
+
+impl Step {
+    fn advance(
+        &mut self,
+        store: &Store,
+        record: &CopyRecord,
+        before: Before,
+        len_max: usize,
+    ) -> Result<(), Error> {
+        let len_max = match before {
+            Before::Jump if store.db.is_disk_full() => len_max.min(FULL_DISK_LEN_MAX),
+            _ => len_max,
+        };
+        self.shard.written();
+        if self.entries.is_empty() {
+            self.entries = self.read(store, record, before, len_max)?.into();
+        }
+        let is_exhausted = self.entries.is_empty();
+        apply_some(&mut self.shard, &mut self.entries, len_max, |_| {})?;
+        self.is_last =
+            is_exhausted || log::index(self.shard.applied()) == record.applied.position.index;
+        if self.is_last {
+            // The lane opens the copy next. It finds these rows in the cache, and reports any error.
+            let _ = (
+                store.unapplied_rows(record),
+                History::open(store, record, 0),
+            );
+        }
+        Ok(())
+    }
 
     fn read(
         &self,
         store: &Store,
         record: &CopyRecord,
+        before: Before,
         len_max: usize,
     ) -> Result<Vec<Entry>, Error> {
         let after = log::index(self.shard.applied());
         let entries = store.surviving_entries(record, after, len_max)?;
         let end = after.plus(entries.len() as u64);
-        if self.before == Before::Opening && entries.last().is_none_or(|last| last.index != end) {
+        if before == Before::Opening && entries.last().is_none_or(|last| last.index != end) {
             return Err(log::unreadable("the log has a gap"));
         }
         Ok(entries)

@@ -267,6 +267,13 @@ impl Replica {
             Done::Shard(result) => self.call_shard(turn, false, |shard, context, out| {
                 shard.job_done(context, result, out);
             }),
+            Done::Decoded(result) => {
+                if let Some(entry) = self.check(result) {
+                    self.storage.on_decoded(entry);
+                    self.perform_effects(turn);
+                }
+            }
+            Done::Replayed(_) => {}
             Done::Preloaded => {
                 if let Some(leadership) = &mut self.leadership {
                     leadership.preload = Preload::Done;
@@ -430,6 +437,9 @@ impl Replica {
             if let Some(leadership) = &mut self.leadership {
                 leadership.on_applied(&entry);
             }
+        }
+        if let Some(decode) = self.storage.start_decoding() {
+            self.start_job(turn.out, || Done::Decoded(decode()));
         }
         self.storage.report_backlog();
     }

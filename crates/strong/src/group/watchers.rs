@@ -3,20 +3,20 @@
 //! A poll collects the events of the entries that are applied while it waits. If it starts behind
 //! the applied revision, a job reads the entries in between from the history.
 //!
-//! The events of one turn are sorted by key, so that each poll finds its events with one binary
-//! search per turn, however many entries the turn has applied.
+//! The polls are indexed by their ranges and by their times. An entry touches only the polls of its
+//! keys, and the position of any other poll advances when that poll is answered.
 //!
 //! An entry that clears the shard does not list the keys that it deletes. A poll that meets one fails
 //! as if the history had been compacted up to it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ringwood_protocol::Time;
 
 use crate::format::{Effects, Slot};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log::{self, Command, Entry, Store};
-use crate::model::{Change, Error, Event, KeyRange, Revision};
+use crate::model::{Change, Error, Event, KeyRange, RangeIndex, Revision};
 use crate::shard::{RequestId, ShardResponse};
 
 /// The bytes of history that one job reads at most, whether or not they contain events.
@@ -31,15 +31,17 @@ type Responses = Vec<(RequestId, Result<ShardResponse, Error>)>;
 #[derive(Debug, Default)]
 pub(super) struct Watchers {
     polls: BTreeMap<RequestId, Poll>,
-    /// The events of this turn, and the last entry that it has applied.
-    applied: Option<(Vec<Event>, Revision)>,
-    /// No poll has to be answered before this time.
-    due: Option<Time>,
+    index: RangeIndex,
+    /// The `until` of each poll that is not reading its backlog.
+    due: BTreeSet<(Time, RequestId)>,
+    /// The last applied entry, while there are polls.
+    applied: Revision,
 }
 
 #[derive(Debug)]
 struct Poll {
     events: Collector,
+    /// When to answer. It is zero once the poll has events.
     until: Time,
     /// While a job reads the backlog, the revision at which the backlog ends.
     backlog_end: Option<Revision>,
@@ -98,7 +100,10 @@ impl Collector {
             if !self.is_full() {
                 let floor = log::revision(entry.index);
                 let events = events_of(entry)?.ok_or(Error::HistoryCompacted { floor })?;
-                self.add(floor, &events);
+                for event in &events {
+                    self.add(event);
+                }
+                self.pass(floor);
             }
         }
         if is_planted(Plant::ProgressBeforeEvents) {
@@ -111,16 +116,15 @@ impl Collector {
         !self.events.is_empty() && self.len >= self.len_max
     }
 
-    /// Examines the next entry, unless the events are already large enough.
-    fn add<'a>(&mut self, revision: Revision, events: impl IntoIterator<Item = &'a Event>) {
-        if self.is_full() || revision <= self.through {
-            return;
-        }
-        self.through = revision;
-        for event in events
-            .into_iter()
-            .filter(|one| self.range.contains(&one.key))
-        {
+    /// Takes the next event if it matches, unless the events of earlier entries are large enough.
+    fn add(&mut self, event: &Event) {
+        let continues_entry = self
+            .events
+            .last()
+            .is_some_and(|last| last.revision == event.revision);
+        let starts_entry = !self.is_full() && event.revision > self.through;
+        if (continues_entry || starts_entry) && self.range.contains(&event.key) {
+            self.through = event.revision;
             self.len += EVENT_OVERHEAD + event.key.len();
             if let Change::Put { record } = &event.change {
                 self.len += record.value.len();
@@ -129,21 +133,11 @@ impl Collector {
         }
     }
 
-    /// Examines the entries up to `through`. `by_key` lists the positions of their `events` in the
-    /// order of the keys.
-    fn add_all(&mut self, events: &[Event], by_key: &[usize], through: Revision) {
-        let first = by_key.partition_point(|&at| events[at].key < self.range.start);
-        let from_first = by_key[first..].iter().copied();
-        let mut found =
-            Vec::from_iter(from_first.take_while(|&at| self.range.contains(&events[at].key)));
-        found.sort_unstable();
-        for entry in found.chunk_by(|&one, &other| events[one].revision == events[other].revision) {
-            self.add(
-                events[entry[0]].revision,
-                entry.iter().map(|&at| &events[at]),
-            );
+    /// Records that all matching events up to `revision` have been passed to [`add`](Self::add).
+    fn pass(&mut self, revision: Revision) {
+        if !self.is_full() {
+            self.through = self.through.max(revision);
         }
-        self.add(through, []);
     }
 
     fn into_response(self) -> ShardResponse {
@@ -173,8 +167,9 @@ impl Watchers {
             until,
             backlog_end: backlog.as_ref().map(|_| applied),
         };
-        self.polls.insert(id, poll);
-        self.make_due(until);
+        self.applied = applied;
+        self.remove(id);
+        self.insert(id, poll);
         backlog
     }
 
@@ -185,7 +180,7 @@ impl Watchers {
         result: Result<Backlog, Error>,
         responses: &mut Responses,
     ) {
-        let Some(mut poll) = self.polls.remove(&id) else {
+        let Some(mut poll) = self.remove(id) else {
             return;
         };
         let mut backlog = match result {
@@ -198,15 +193,14 @@ impl Watchers {
         }
         backlog.events.append(&mut poll.events.events);
         poll.events.events = backlog.events;
-        if poll.is_ready(now) {
-            responses.push((id, Ok(poll.events.into_response())));
+        if poll.until <= now || !poll.events.events.is_empty() {
+            self.respond(id, poll, responses);
         } else {
-            self.make_due(poll.until);
-            self.polls.insert(id, poll);
+            self.insert(id, poll);
         }
     }
 
-    /// Keeps the events of the next applied entry until the end of the turn.
+    /// Passes the events of the next applied entry to the polls of their keys.
     pub(super) fn on_applied(
         &mut self,
         entry: &Entry,
@@ -216,58 +210,51 @@ impl Watchers {
             return Ok(());
         }
         let floor = log::revision(entry.index);
-        let Some(mut new) = events_of(entry)? else {
-            for (id, _) in self
-                .polls
-                .extract_if(.., |_, poll| poll.events.through < floor)
-            {
-                responses.push((id, Err(Error::HistoryCompacted { floor })));
-            }
+        self.applied = floor;
+        let Some(events) = events_of(entry)? else {
+            let error = Error::HistoryCompacted { floor };
+            self.fail(|poll| poll.events.through < floor, &error, responses);
             return Ok(());
         };
-        let (events, through) = self.applied.get_or_insert_default();
-        events.append(&mut new);
-        *through = floor;
+        for event in &events {
+            for id in self.index.candidates(&event.key) {
+                let Some(poll) = self.polls.get_mut(&id) else {
+                    continue;
+                };
+                poll.events.add(event);
+                let is_woken = poll.until > Time::ZERO && !poll.events.events.is_empty();
+                if is_woken && self.due.remove(&(poll.until, id)) {
+                    poll.until = Time::ZERO;
+                    self.due.insert((poll.until, id));
+                }
+            }
+        }
         Ok(())
     }
 
     /// Ends a turn. Answers the polls that have events or have waited long enough.
     pub(super) fn answer(&mut self, now: Time, responses: &mut Responses) {
-        if let Some((events, through)) = self.applied.take() {
-            let mut by_key = Vec::from_iter(0..events.len());
-            by_key.sort_unstable_by_key(|&at| &events[at].key);
-            for poll in self.polls.values_mut() {
-                poll.events.add_all(&events, &by_key, through);
-                if poll.is_ready(now) {
-                    self.due = Some(now);
-                }
-            }
+        while let Some(&(until, id)) = self.due.first()
+            && until <= now
+            && let Some(poll) = self.remove(id)
+        {
+            self.respond(id, poll, responses);
         }
-        if self.due.is_none_or(|due| now < due) {
-            return;
-        }
-        for (id, poll) in self.polls.extract_if(.., |_, poll| poll.is_ready(now)) {
-            responses.push((id, Ok(poll.events.into_response())));
-        }
-        let waiting = self.polls.values().filter(|one| one.backlog_end.is_none());
-        self.due = waiting.map(|poll| poll.until).min();
     }
 
     /// Sends the polls to other replicas, because this one receives no entries. With `all` unset, a
     /// poll that has events or is reading its backlog stays.
     pub(super) fn redirect(&mut self, all: bool, responses: &mut Responses) {
         let is_idle = |poll: &Poll| poll.backlog_end.is_none() && poll.events.events.is_empty();
-        for (id, _) in self.polls.extract_if(.., |_, poll| all || is_idle(poll)) {
-            responses.push((id, Err(Error::NotLeader)));
-        }
+        self.fail(|poll| all || is_idle(poll), &Error::NotLeader, responses);
     }
 
     pub(super) fn cancel(&mut self, id: RequestId) {
-        self.polls.remove(&id);
+        self.remove(id);
     }
 
-    pub(super) const fn next_deadline(&self) -> Option<Time> {
-        self.due
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        self.due.first().map(|&(until, _)| until)
     }
 
     /// Returns the number of waiting polls.
@@ -275,14 +262,37 @@ impl Watchers {
         self.polls.len()
     }
 
-    fn make_due(&mut self, time: Time) {
-        self.due = Some(self.due.map_or(time, |due| due.min(time)));
+    fn respond(&self, id: RequestId, mut poll: Poll, responses: &mut Responses) {
+        poll.events.pass(self.applied);
+        responses.push((id, Ok(poll.events.into_response())));
     }
-}
 
-impl Poll {
-    fn is_ready(&self, now: Time) -> bool {
-        self.backlog_end.is_none() && (self.until <= now || !self.events.events.is_empty())
+    fn fail(
+        &mut self,
+        is_affected: impl Fn(&Poll) -> bool,
+        error: &Error,
+        responses: &mut Responses,
+    ) {
+        let affected = self.polls.iter().filter(|(_, poll)| is_affected(poll));
+        for id in Vec::from_iter(affected.map(|(&id, _)| id)) {
+            self.remove(id);
+            responses.push((id, Err(error.clone())));
+        }
+    }
+
+    fn insert(&mut self, id: RequestId, poll: Poll) {
+        self.index.insert(&poll.events.range, id);
+        if poll.backlog_end.is_none() {
+            self.due.insert((poll.until, id));
+        }
+        self.polls.insert(id, poll);
+    }
+
+    fn remove(&mut self, id: RequestId) -> Option<Poll> {
+        let poll = self.polls.remove(&id)?;
+        self.index.remove(&poll.events.range, id);
+        self.due.remove(&(poll.until, id));
+        Some(poll)
     }
 }
 

@@ -102,6 +102,16 @@ impl KeyRange {
         )
     }
 
+    /// Returns a prefix of all keys in the range.
+    pub(crate) fn common_prefix(&self) -> Bytes {
+        if *self == Self::prefix(self.start.clone()) {
+            return self.start.clone();
+        }
+        let pairs = self.start.iter().zip(self.end.iter().flatten());
+        self.start
+            .slice(..pairs.take_while(|(a, b)| a == b).count())
+    }
+
     /// Returns the size of the bounds in bytes.
     #[must_use]
     pub fn size(&self) -> usize {

@@ -30,12 +30,19 @@ pub(super) struct Deleted {
 }
 
 impl Deleted {
+    pub(super) fn revisions_mut(&mut self) -> impl Iterator<Item = &mut Revision> {
+        self.keys
+            .iter_mut()
+            .map(|(_, written)| written)
+            .chain(&mut self.all_through)
+    }
+
     pub(super) fn push(&mut self, key: &[u8], written: Revision) {
         self.keys.push((xxh3_64(key), written));
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Deletions {
     /// Every deleted key that was written after this revision has a note.
     floor: Revision,

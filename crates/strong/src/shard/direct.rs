@@ -9,10 +9,11 @@ use ringwood_lsm::ReadTier;
 
 use super::draft::{Draft, Environment};
 use super::interface::StateStore;
+use super::meter::Meter;
 use super::view::View;
 use crate::format::Slot;
 use crate::model::{Kind, Program, Record, Revision, ShardId, Sharding};
-use crate::program::Interpreter;
+use crate::program::{Interpreter, STEP_WORK};
 
 /// Reads the stored state of one copy of a shard.
 #[derive(Debug)]
@@ -28,7 +29,9 @@ impl DirectReader {
     /// Returns the output of the read-only `program`, or `None` if the leader must run it.
     pub(crate) fn run(&self, program: &Program, now: UnixMillis, seed: u64) -> Option<Vec<Bytes>> {
         let snapshot = self.store.db.snapshot();
-        let view = self.view().at(&snapshot);
+        let meter = Meter::with_budget(STEP_WORK);
+        let mut view = self.view().at(&snapshot);
+        view.meter = Some(&meter);
         let environment = Environment {
             now,
             ttl_start: now,

@@ -19,6 +19,7 @@ use ringwood_env::UnixMillis;
 use ringwood_wire::Encoded;
 
 use super::deletions::Deleted;
+use super::overlay::EntryRows;
 use super::view::View;
 use crate::commit::{LockMode, LockSet};
 use crate::format::{Effects, LeaseRow, Table, lease_key};
@@ -26,7 +27,7 @@ use crate::model::{
     DeleteCause, Error, KeyRange, LeaseId, Limit, Record, Revision, ShardId, Sharding, Usage,
     limits,
 };
-use crate::program::{Halt, Interpreter};
+use crate::program::{Halt, Interpreter, ROW_WORK};
 
 use undo::{Undo, UndoLog};
 use writes::{Footprint, KeyChange, Writes, usage_change};
@@ -105,9 +106,11 @@ pub(super) struct Changes {
     /// Whether to keep a snapshot of the state before the effects.
     pub(super) pins: bool,
     pub(super) deleted: Deleted,
+    /// The rows of the effects, if a job has built them. Further effects may only be added at the end.
+    pub(super) rows: Option<Box<EntryRows>>,
 }
 
-/// The evaluation needs data that is not in memory.
+/// The evaluation needs data that is not in memory, or its meter has ended it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WouldBlock;
 
@@ -175,6 +178,12 @@ impl<'a> Draft<'a> {
         })
     }
 
+    /// INVARIANT shard-6: keeps the ids of a long evaluation apart from those of the entry after `last`,
+    /// which may be another one. At most one long evaluation with this `last` is logged.
+    pub(super) const fn use_upper_collection_ids(&mut self) {
+        self.collections = 1 << 31;
+    }
+
     /// Returns whether the draft has written anything, even if the writes cancel each other out.
     pub(super) const fn is_write(&self) -> bool {
         self.tally.is_write
@@ -231,6 +240,8 @@ impl<'a> Draft<'a> {
         mut visit: impl FnMut(&[u8], Option<Footprint>) -> Result<ControlFlow<()>, Halt>,
     ) -> Result<(), Halt> {
         self.lock_range(range);
+        // The view counts the stored keys. This bounds the work for the keys of the draft.
+        self.view.spend(self.writes.keys.len() * (ROW_WORK / 16))?;
         let own = self.writes.keys.range::<[u8], _>(range.bounds());
         let own = own.map(|(key, change)| (&key[..], change.after.as_ref().ok().map(Into::into)));
         let (mut own, mut flow) = (own.peekable(), ControlFlow::Continue(()));
@@ -394,6 +405,7 @@ impl<'a> Draft<'a> {
     }
 
     fn read(&mut self, key: &Bytes) -> Result<Option<Record>, Halt> {
+        self.view.spend(ROW_WORK)?;
         self.lock_key(key, LockMode::Shared);
         let record = self.view.record(key)?;
         let now = self.environment.now;

@@ -16,6 +16,8 @@ use crate::program::Halt;
 
 /// The maximum number of index rows that one sweep visits, including deleted ones.
 const SWEEP_ROWS_MAX: usize = 1000;
+/// All shards of a namespace may sweep in one turn of a lane. They share that maximum, down to this.
+const SWEEP_ROWS_MIN: usize = 32;
 
 /// Deletes those of `keys` that are overdue, or as many as fit into an entry.
 pub(super) fn expire(draft: &mut Draft<'_>, keys: &[Bytes]) -> Result<(), Halt> {
@@ -43,13 +45,14 @@ pub(super) fn sweep(draft: &mut Draft<'_>, from: &Bytes) -> Result<Option<Bytes>
     };
     let (mut due, mut next) = (Vec::new(), None);
     let (mut rows, mut keys_len) = (0, 0);
+    let rows_max = SWEEP_ROWS_MIN.max(SWEEP_ROWS_MAX / draft.environment.sharding.count() as usize);
     draft
         .view
         .visit(Table::Deadlines, &range, false, |row_key, found| {
             let deadline =
                 Deadline::of_row_key(row_key).ok_or_else(|| malformed(Table::Deadlines))?;
             keys_len += deadline.key.len();
-            let is_full = rows == SWEEP_ROWS_MAX || !has_room(draft, rows, keys_len);
+            let is_full = rows == rows_max || !has_room(draft, rows, keys_len);
             if is_full || deadline.time > draft.environment.now {
                 next = Some(Bytes::copy_from_slice(row_key));
                 return Ok(ControlFlow::Break(()));

@@ -34,6 +34,8 @@ pub struct Context {
     /// The size of the largest entry that the log can store, in bytes. The leader appends no larger
     /// one. A value above [`limits::TRANSACTION_LEN_MAX`] has no effect.
     pub entry_len_max: usize,
+    /// The budget of an evaluation within this call. A longer one becomes a job. The default is unlimited.
+    pub step_work: usize,
     /// Runs the programs.
     pub interpreter: &'static dyn Interpreter,
 }
@@ -46,6 +48,7 @@ impl Default for Context {
             is_disk_full: false,
             is_quota_reached: false,
             entry_len_max: limits::TRANSACTION_LEN_MAX,
+            step_work: usize::MAX,
             interpreter: &NoInterpreter,
         }
     }

@@ -4,6 +4,8 @@
 //! may use only memory. If that fails, a job repeats the evaluation on the engine's rows and discards
 //! the result. This loads the rows into the cache, and the shard evaluates again. Nothing that such a
 //! job reads reaches a client, so the shard is free to change in the meantime.
+//!
+//! A [long evaluation](super::long) is also a job, and its result counts.
 
 use std::fmt;
 use std::ops::ControlFlow;
@@ -13,6 +15,7 @@ use bytes::Bytes;
 
 use super::draft::{Draft, Environment};
 use super::evaluate;
+use super::long::{LongEvaluation, LongResult};
 use super::request::ShardResponse;
 use super::view::{Frozen, View};
 use crate::format::{Slot, Table};
@@ -30,7 +33,8 @@ pub struct Job {
 }
 
 enum Read {
-    Load(Box<dyn FnOnce(&View<'_>) + Send>),
+    Load(Box<dyn FnOnce(&Frozen) + Send>),
+    Long(Box<LongEvaluation>),
     Scan(Scan),
     Pinned(Box<(PinnedRead, Environment)>),
 }
@@ -47,6 +51,7 @@ pub struct JobResult {
 #[derive(Debug)]
 pub(super) enum Done {
     Loaded,
+    Long(Option<Box<LongResult>>),
     Page(Result<Page, Error>),
     /// The response to a read of the pinned snapshot with this revision.
     Pinned(Result<ShardResponse, Error>, Revision),
@@ -56,7 +61,7 @@ impl Job {
     pub(super) fn load(
         ticket: u64,
         state: Frozen,
-        evaluate: impl FnOnce(&View<'_>) + Send + 'static,
+        evaluate: impl FnOnce(&Frozen) + Send + 'static,
     ) -> Self {
         Self {
             ticket,
@@ -86,15 +91,29 @@ impl Job {
         }
     }
 
+    pub(super) fn long(ticket: u64, state: Frozen, evaluation: LongEvaluation) -> Self {
+        Self {
+            ticket,
+            state: Arc::new(state),
+            read: Read::Long(Box::new(evaluation)),
+        }
+    }
+
+    /// Returns whether the job may take seconds even on a healthy disk.
+    pub(crate) const fn is_long(&self) -> bool {
+        matches!(self.read, Read::Long(_))
+    }
+
     /// Performs the read.
     #[must_use]
     pub fn run(self) -> JobResult {
         let view = self.state.view();
         let done = match self.read {
             Read::Load(evaluate) => {
-                evaluate(&view);
+                evaluate(&self.state);
                 Done::Loaded
             }
+            Read::Long(evaluation) => Done::Long(evaluation.run(&self.state)),
             Read::Scan(scan) => Done::Page(read_page(&view, &scan).map_err(Halt::into_error)),
             Read::Pinned(pinned) => {
                 let response = read_pinned(&view, &pinned.0, pinned.1);

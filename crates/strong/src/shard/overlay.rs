@@ -10,6 +10,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use crate::format::{Effect, Table};
+use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{CollectionId, KeyRange, Record, Revision};
 
 use key::RowKey;
@@ -53,6 +54,29 @@ pub(super) enum Row {
     Record(Record),
     /// A row of any other table.
     Encoded(Bytes),
+}
+
+/// The rows of the first `count` effects of the entry at `revision`. A job builds them for a large
+/// entry, and the lane only [merges](Overlay::merge) them.
+#[derive(Debug)]
+pub(super) struct EntryRows {
+    pub(super) revision: Revision,
+    pub(super) count: usize,
+    pub(super) overlay: Overlay,
+}
+
+impl EntryRows {
+    pub(super) fn new(revision: Revision, effects: impl ExactSizeIterator<Item = Effect>) -> Self {
+        let (count, mut overlay) = (effects.len(), Overlay::default());
+        for effect in effects {
+            overlay.apply(effect, revision);
+        }
+        Self {
+            revision,
+            count,
+            overlay,
+        }
+    }
 }
 
 impl Version {
@@ -117,6 +141,36 @@ impl Overlay {
             }
         };
         self.insert(table, &key, Version { revision, row });
+    }
+
+    /// Adds the changes of a later entry. In each table, this moves the smaller of the two sets of rows.
+    pub(super) fn merge(&mut self, newer: Self) {
+        for truncation in newer.truncations {
+            self.truncate(truncation);
+        }
+        for (id, revision) in newer.dropped {
+            self.apply(Effect::DropElements { id }, revision);
+        }
+        self.size += newer.size;
+        for (rows, mut moved) in self.tables.iter_mut().zip(newer.tables) {
+            let moves_newer = moved.len() <= rows.len();
+            if !moves_newer {
+                mem::swap(rows, &mut moved);
+            }
+            for (key, mut version) in moved {
+                match rows.entry(key) {
+                    Entry::Vacant(row) => {
+                        row.insert(version);
+                    }
+                    Entry::Occupied(mut row) => {
+                        if moves_newer && !is_planted(Plant::LargeEntryKeepsOldRows) {
+                            version = row.insert(version);
+                        }
+                        self.size -= version.size(row.key().len());
+                    }
+                }
+            }
+        }
     }
 
     pub(super) fn truncate(&mut self, new: Truncation) {

@@ -81,6 +81,18 @@ impl Queues {
         self.keys.contains_key(key)
     }
 
+    /// Returns a copy that supports only [`contains`](Self::contains).
+    pub(super) fn keys_only(&self) -> Self {
+        let keys = self
+            .keys
+            .keys()
+            .map(|key| (key.clone(), KeyQueue::default()));
+        Self {
+            keys: keys.collect(),
+            ..Self::default()
+        }
+    }
+
     /// Gives `waiter` the place `ticket` unless it has one. `lens` has the [`data_len`] of each of
     /// its keys at `revision`. A call of [`wait`](Self::wait) must follow.
     pub(super) fn join(

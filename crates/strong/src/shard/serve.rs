@@ -2,8 +2,10 @@
 //!
 //! A task is evaluated without side effects. If it needs the disk or meets a lock, the evaluation is
 //! discarded, and the task runs again from the start when the obstacle is gone. Otherwise its changes
-//! are appended in the same step, so a task holds no locks.
+//! are appended in the same step, so a task holds no locks. `offload` handles the tasks that are too
+//! long for one step.
 
+mod offload;
 mod reads;
 mod upkeep;
 mod waiters;
@@ -17,6 +19,7 @@ use ringwood_protocol::Time;
 use super::draft::{Changes, Draft, Evaluated};
 use super::interface::{Barrier, Output};
 use super::job::{Done, Job, JobResult};
+use super::meter::Meter;
 use super::request::{RequestId, ShardRequest, ShardResponse};
 use super::state::Through;
 use super::tasks::{ScanWork, Task, Tasks, Wait, Work};
@@ -46,6 +49,8 @@ struct Run {
     ticket: u64,
     caller: Option<(RequestId, Time)>,
     tier: ReadTier,
+    /// The work that each of its evaluations may do.
+    budget: usize,
 }
 
 impl Server<'_> {
@@ -53,12 +58,14 @@ impl Server<'_> {
         if self.committer.is_none() && request.needs_leader() {
             return self.turn.respond(id, Err(Error::NotLeader), Barrier::None);
         }
-        if self.tasks.is_full() {
+        // The writes that wait for a long evaluation must not cost a client its lease.
+        if self.tasks.is_full() && !matches!(*request, ShardRequest::Lease { .. }) {
             return self.turn.respond(id, Err(Error::Overloaded), Barrier::None);
         }
         // INVARIANT shard-3
         if self.committer.is_some()
             && (self.is_unlocked() || is_planted(Plant::ShortPathIgnoresLocks))
+            && !self.turn.tenure.pacing.holds_writes()
             && plain::serve(&mut self.turn, id, &request).is_some()
         {
             return;
@@ -104,6 +111,7 @@ impl Server<'_> {
                     self.turn.respond(id, result, Barrier::Observed(revision));
                 }
             }
+            (Some((task, _)), Done::Long(result)) => self.long_done(task, result),
             (None, _) => {}
         }
     }
@@ -117,7 +125,9 @@ impl Server<'_> {
                 }
             } else if let Some(work) = self.turn.deferred.pop() {
                 self.start(None, work);
-            } else if !self.advance_queues() {
+            } else if !(self.advance_queues()
+                || self.turn.tenure.pacing.has_waiting() && self.resume_paced())
+            {
                 return;
             }
         }
@@ -128,12 +138,31 @@ impl Server<'_> {
         self.run(task, ReadTier::Memory);
     }
 
-    fn run(&mut self, mut task: Task, tier: ReadTier) {
-        let run = Run {
+    #[inline]
+    fn run(&mut self, task: Task, tier: ReadTier) {
+        if task.long.is_some() {
+            self.offload(task);
+        } else if self.must_hold(&task.work) {
+            self.hold(task, tier);
+        } else {
+            self.attempt(task, tier);
+        }
+    }
+
+    const fn run_of(&self, task: &Task, tier: ReadTier) -> Run {
+        Run {
             ticket: task.ticket,
             caller: task.caller,
             tier,
-        };
+            budget: match task.work.has_budget() {
+                true => self.turn.context.step_work,
+                false => usize::MAX,
+            },
+        }
+    }
+
+    fn attempt(&mut self, mut task: Task, tier: ReadTier) {
+        let run = self.run_of(&task, tier);
         let outcome = match &mut task.work {
             Work::Transact(transaction) => self.transact(run, transaction),
             Work::Get { key, mode } => self.get(run, key, *mode),
@@ -146,13 +175,17 @@ impl Server<'_> {
             Work::Sweep => self.sweep(run),
         };
         let Err(wait) = outcome else { return };
-        if wait == Wait::Load {
-            self.load(&task);
+        match wait {
+            Wait::Load => self.load(&task, run.budget),
+            Wait::Held => return self.hold(task, tier),
+            // The job starts at the end of the call, after the held tasks have run.
+            Wait::Long => self.turn.tenure.pacing.queued.push_back(task.ticket),
+            Wait::Page | Wait::Locks | Wait::Turn => {}
         }
         self.tasks.park(task, wait);
     }
 
-    fn load(&mut self, task: &Task) {
+    fn load(&mut self, task: &Task, budget: usize) {
         let work = task.work.clone();
         let mut environment = self.turn.environment(false);
         environment.seed ^= task.ticket;
@@ -161,9 +194,12 @@ impl Server<'_> {
             .turn
             .state
             .freeze(Through::Applied, Extent::Engine, Revision::NONE);
-        let job = Job::load(task.ticket, state, move |view| {
+        let job = Job::load(task.ticket, state, move |state| {
+            let meter = Meter::with_budget(budget);
+            let mut view = state.view();
+            view.meter = Some(&meter);
             // An error occurs again when the shard repeats the evaluation.
-            let _ = Draft::evaluate(view, environment, |draft| work.load(draft, &sweep_from));
+            let _ = Draft::evaluate(&view, environment, |draft| work.load(draft, &sweep_from));
         });
         self.turn.out.push(Output::Run(job));
     }
@@ -187,7 +223,10 @@ impl Server<'_> {
             self.respond(run, Err(Error::IdempotencyKeyReused), Barrier::None);
             return Ok(());
         }
-        let evaluated = self.admit(run, |draft| evaluate::transact(draft, transaction))?;
+        let evaluated = match self.turn.tenure.pacing.ready.take() {
+            Some(ready) => self.admit_ready(run, *ready)?,
+            None => self.admit(run, |draft| evaluate::transact(draft, transaction))?,
+        };
         self.check_turn(run, transaction, &evaluated)?;
         let Evaluated {
             mut result,
@@ -256,6 +295,9 @@ impl Server<'_> {
 
     /// Logs the deletion of overdue `keys`.
     fn expire(&mut self, run: Run, keys: &[Bytes]) -> Result<Result<(), Error>, Wait> {
+        if self.turn.tenure.pacing.holds_writes() {
+            return Err(Wait::Held);
+        }
         let expired = self.evaluate(run, |draft| expiry::expire(draft, keys))?;
         self.check_locks(run, &expired.locks)?;
         self.turn.accept(expired.changes);
@@ -268,11 +310,21 @@ impl Server<'_> {
         run: Run,
         body: impl FnOnce(&mut Draft<'_>) -> Result<T, Halt>,
     ) -> Result<Evaluated<T>, Wait> {
+        let meter = Meter::with_budget(run.budget);
         let mut view = self.turn.state.view(self.through(), run.tier);
+        view.meter = Some(&meter);
         view.queues = Some(&self.turn.tenure.queues);
         let mut environment = self.turn.environment(!self.is_unlocked());
         environment.seed ^= run.ticket;
-        Draft::evaluate(&view, environment, body).map_err(|_| Wait::Load)
+        let evaluated = Draft::evaluate(&view, environment, body);
+        self.turn
+            .tenure
+            .pacing
+            .charge(self.turn.context.now.monotonic, meter.used());
+        evaluated.map_err(|_| match meter.is_over_budget() {
+            true => Wait::Long,
+            false => Wait::Load,
+        })
     }
 
     /// Queues the task in the leader's lock table unless `locks` are free (`shard-3`).

@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::deletions::Deletions;
 use super::interface::StateStore;
-use super::overlay::{Overlay, Row, Truncation};
+use super::overlay::{EntryRows, Overlay, Row, Truncation};
 use super::view::{Extent, Frozen, View, malformed};
 use crate::commit::LockSet;
 use crate::format::{Command, Effect, Effects, PreparedRow, Slot, Table, record_header};
@@ -64,6 +64,29 @@ pub(super) enum Through {
 struct RowBatch<'a> {
     batch: &'a mut Batch,
     header: Writer,
+}
+
+/// A committed entry in the form in which applying it takes little time.
+#[derive(Debug)]
+pub(crate) struct DecodedEntry {
+    rows: EntryRows,
+    usage: Usage,
+    locks: Vec<LockChange>,
+}
+
+/// The key of a prepared row, and its locks unless the row is deleted.
+type LockChange = (Bytes, Option<LockSet>);
+
+impl DecodedEntry {
+    pub(crate) fn new(revision: Revision, entry: &Arc<[u8]>) -> Result<Self, Error> {
+        let Effects { changes, usage } = decode(revision, entry)?;
+        let locks = changes
+            .iter()
+            .filter_map(lock_change)
+            .collect::<Result<_, _>>()?;
+        let rows = EntryRows::new(revision, changes.into_iter());
+        Ok(Self { rows, usage, locks })
+    }
 }
 
 impl State {
@@ -153,6 +176,16 @@ impl State {
         self.proposals.push_back((revision, effects));
     }
 
+    /// Like [`propose`](Self::propose), for an entry whose first rows a job has built.
+    pub(super) fn propose_built(&mut self, rows: EntryRows, effects: Effects) {
+        self.proposed.merge(rows.overlay);
+        for effect in &effects.changes[rows.count..] {
+            self.proposed.apply(effect.clone(), rows.revision);
+        }
+        self.proposed_usage += effects.usage;
+        self.proposals.push_back((rows.revision, effects));
+    }
+
     /// Forgets the uncommitted entries, which another leader may replace (`shard-2`).
     pub(super) fn drop_proposals(&mut self) {
         self.proposals.clear();
@@ -173,16 +206,14 @@ impl State {
                 self.proposed_usage -= effects.usage;
                 effects
             }
-            (None, Some(entry)) => match Command::decode(entry)? {
-                Command::Effects { effects, .. } => Effects::decode_within(effects, entry)
-                    .map_err(|error| Error::Storage {
-                        why: format!("its log entry {revision} has {error}"),
-                    })?,
-                Command::Retarget { .. } => Effects::default(),
-            },
+            (None, Some(entry)) => decode(revision, entry)?,
             (None, None) => Effects::default(),
         };
-        self.apply_locks(&effects)?;
+        for effect in &effects.changes {
+            if let Some(change) = lock_change(effect) {
+                self.change_locks(change?);
+            }
+        }
         for effect in effects.changes {
             self.proposed.release(&effect, revision);
             if revision > self.written {
@@ -194,23 +225,31 @@ impl State {
         Ok(())
     }
 
-    fn apply_locks(&mut self, effects: &Effects) -> Result<(), Error> {
-        for effect in &effects.changes {
-            let Effect::Row {
-                table: Table::Prepared,
-                key,
-                value,
-            } = effect
-            else {
-                continue;
-            };
-            match value.as_deref().map(PreparedRow::locks_of) {
-                Some(Some(locks)) => self.locks.insert(key.clone(), locks),
-                Some(None) => return Err(malformed(Table::Prepared)),
-                None => self.locks.remove(key),
-            };
+    pub(super) fn apply_decoded(&mut self, entry: DecodedEntry) {
+        let revision = entry.rows.revision;
+        if self
+            .proposals
+            .pop_front_if(|(next, _)| *next == revision)
+            .is_some()
+        {
+            self.proposed_usage -= entry.usage;
+            self.proposed.clear_through(revision);
         }
-        Ok(())
+        for change in entry.locks {
+            self.change_locks(change);
+        }
+        if revision > self.written {
+            self.unwritten.merge(entry.rows.overlay);
+        }
+        self.usage += entry.usage;
+        self.applied = revision;
+    }
+
+    fn change_locks(&mut self, (key, locks): LockChange) {
+        match locks {
+            Some(locks) => self.locks.insert(key, locks),
+            None => self.locks.remove(&key),
+        };
     }
 
     pub(super) fn write(&mut self, batch: &mut Batch, up_to: Revision) -> ringwood_lsm::Result<()> {
@@ -343,4 +382,30 @@ impl State {
         let dropped = self.unwritten.dropped();
         CollectionId::of_row_key(row_key).is_some_and(|(id, _)| dropped.contains_key(&id))
     }
+}
+
+#[inline]
+fn decode(revision: Revision, entry: &Arc<[u8]>) -> Result<Effects, Error> {
+    let Command::Effects { effects, .. } = Command::decode(entry)? else {
+        return Ok(Effects::default());
+    };
+    Effects::decode_within(effects, entry).map_err(|error| Error::Storage {
+        why: format!("its log entry {revision} has {error}"),
+    })
+}
+
+#[inline]
+fn lock_change(effect: &Effect) -> Option<Result<LockChange, Error>> {
+    let Effect::Row {
+        table: Table::Prepared,
+        key,
+        value,
+    } = effect
+    else {
+        return None;
+    };
+    Some(match value.as_deref().map(PreparedRow::locks_of) {
+        Some(None) => Err(malformed(Table::Prepared)),
+        locks => Ok((key.clone(), locks.flatten())),
+    })
 }

@@ -7,6 +7,7 @@ use ringwood_env::UnixMillis;
 use ringwood_protocol::Time;
 
 use super::draft::Draft;
+use super::long::LongTask;
 use super::request::RequestId;
 use super::{evaluate, expiry, idempotency};
 use crate::commit::AttemptId;
@@ -23,6 +24,8 @@ pub(super) struct Task {
     /// The request to respond to, and its deadline.
     pub(super) caller: Option<(RequestId, Time)>,
     pub(super) work: Work,
+    /// Set once the task has exceeded its budget. It is not evaluated on the lane again.
+    pub(super) long: Option<Box<LongTask>>,
 }
 
 #[derive(Clone, Debug)]
@@ -63,6 +66,14 @@ pub(super) struct ScanWork {
 }
 
 impl Work {
+    /// Returns whether the work can be long. All other work has a small bound of its own.
+    pub(super) const fn has_budget(&self) -> bool {
+        matches!(
+            self,
+            Self::Transact(_) | Self::Part { .. } | Self::Scan(_) | Self::EndLease(_)
+        )
+    }
+
     /// Reads the rows that the work needs.
     pub(super) fn load(&self, draft: &mut Draft<'_>, sweep_from: &Bytes) -> Result<(), Halt> {
         match self {
@@ -99,6 +110,10 @@ pub(super) enum Wait {
     Locks,
     /// For the waiters that it would overtake.
     Turn,
+    /// For its long evaluation to start or to end.
+    Long,
+    /// For the long evaluation of another task, or for the next turn of the lane.
+    Held,
 }
 
 /// The tasks that wait, by ticket.
@@ -116,6 +131,7 @@ impl Tasks {
             ticket: self.next_ticket,
             caller,
             work,
+            long: None,
         }
     }
 
@@ -136,6 +152,12 @@ impl Tasks {
             self.deadlines.remove(&(deadline, ticket));
         }
         Some((task, wait))
+    }
+
+    pub(super) fn work_mut(&mut self, ticket: u64) -> Option<&mut Work> {
+        self.waiting
+            .get_mut(&ticket)
+            .map(|(task, _)| &mut task.work)
     }
 
     /// Removes the task of a request, and returns its ticket.

@@ -7,6 +7,8 @@ use ringwood_wire::{Encoded, Writer};
 
 use super::draft::{Changes, Draft, Environment, Evaluated};
 use super::interface::{Barrier, Context, Output};
+use super::meter::Meter;
+use super::pacing::Pacing;
 use super::pins::Pins;
 use super::queues::Queues;
 use super::request::{RequestId, ShardResponse};
@@ -30,6 +32,7 @@ pub(super) struct Tenure {
     pub(super) timers: Timers,
     pub(super) pins: Pins,
     pub(super) queues: Queues,
+    pub(super) pacing: Pacing,
     /// The effects of the prepared transactions, by the revision of their prepare entry.
     pub(super) prepared: BTreeMap<Revision, Effects>,
     /// The memory in which entries are encoded.
@@ -72,6 +75,20 @@ impl Turn<'_> {
         }
     }
 
+    /// Returns whether the shard has used its work for this turn of the lane.
+    pub(super) fn is_spent(&self) -> bool {
+        self.tenure.pacing.is_spent(
+            self.context.now.monotonic,
+            self.context.step_work,
+            self.sharding,
+        )
+    }
+
+    /// Returns whether an evaluation that may write can run now.
+    pub(super) fn may_write(&self) -> bool {
+        !self.tenure.pacing.holds_writes() && !self.is_spent()
+    }
+
     /// Carries out the changes of an evaluation. Returns the revision of their entry, if they need
     /// one.
     pub(super) fn accept(&mut self, changes: Changes) -> Option<Revision> {
@@ -80,7 +97,15 @@ impl Turn<'_> {
         }
         self.state.deletions.add(changes.deleted);
         let needs_entry = changes.is_write || !changes.effects.is_empty();
-        needs_entry.then(|| self.append(changes.effects, changes.grows))
+        match changes.rows {
+            _ if !needs_entry => None,
+            Some(rows) if rows.revision == self.context.last_index.next() => {
+                let revision = self.log(&changes.effects, changes.grows);
+                self.state.propose_built(*rows, changes.effects);
+                Some(revision)
+            }
+            _ => Some(self.append(changes.effects, changes.grows)),
+        }
     }
 
     pub(super) fn respond(
@@ -98,16 +123,43 @@ impl Turn<'_> {
 
     /// Appends an entry, and returns its revision. `grows` states whether it stores new data.
     pub(super) fn append(&mut self, effects: Effects, grows: bool) -> Revision {
+        let revision = self.log(&effects, grows);
+        self.state.propose(revision, effects);
+        revision
+    }
+
+    #[inline]
+    fn log(&mut self, effects: &Effects, grows: bool) -> Revision {
         let revision = self.context.last_index.next();
         self.context.last_index = revision;
         self.out.push(Output::Append {
             revision,
-            entry: Command::encode_effects(&effects, grows, &mut self.tenure.buffer),
+            entry: Command::encode_effects(effects, grows, &mut self.tenure.buffer),
         });
-        self.tenure.timers.observe(self.context.now, &effects);
-        self.tenure.queues.observe(revision, &effects);
-        self.state.propose(revision, effects);
+        self.tenure.timers.observe(self.context.now, effects);
+        self.tenure.queues.observe(revision, effects);
         revision
+    }
+
+    fn evaluate_part(
+        &self,
+        attempt: AttemptId,
+        part: &Transaction,
+        tier: ReadTier,
+        budget: usize,
+    ) -> Option<Evaluated<Verdict>> {
+        let mut environment = self.environment(true);
+        environment.revision = Revision::NONE;
+        environment.seed ^= !attempt.sequence;
+        let meter = Meter::with_budget(budget);
+        let mut view = self.state.view(Through::Proposed, tier);
+        view.meter = Some(&meter);
+        let evaluated =
+            Draft::evaluate(&view, environment, |draft| evaluate::transact(draft, part));
+        self.tenure
+            .pacing
+            .charge(self.context.now.monotonic, meter.used());
+        evaluated.ok()
     }
 
     fn pin(&mut self) {
@@ -139,21 +191,19 @@ impl Host for Turn<'_> {
             self.tenure.queues.renew(self.context.now.monotonic, id);
         }
         let is_loaded = self.loaded == Some(attempt);
-        let tier = match is_loaded {
-            true => ReadTier::Disk,
-            false => ReadTier::Memory,
+        let evaluated = match self.tenure.pacing.ready.take_if(|_| is_loaded) {
+            Some(ready) => Some(*ready),
+            None if is_loaded => self.evaluate_part(attempt, part, ReadTier::Disk, usize::MAX),
+            None if self.may_write() => {
+                self.evaluate_part(attempt, part, ReadTier::Memory, self.context.step_work)
+            }
+            None => None,
         };
-        let mut environment = self.environment(true);
-        environment.revision = Revision::NONE;
-        environment.seed ^= !attempt.sequence;
-        let view = self.state.view(Through::Proposed, tier);
-        let evaluated =
-            Draft::evaluate(&view, environment, |draft| evaluate::transact(draft, part));
         let is_clean = |evaluated: &Evaluated<Verdict>| {
             evaluated.overdue.is_empty() && !matches!(evaluated.result, Err(Error::Storage { .. }))
         };
         match evaluated {
-            Ok(evaluated) if is_loaded || is_clean(&evaluated) => Some(Evaluation {
+            Some(evaluated) if is_loaded || is_clean(&evaluated) => Some(Evaluation {
                 overtakes: (self.tenure.queues).would_hold_back(waiter, &evaluated.changes.effects),
                 result: evaluated.result,
                 effects: evaluated.changes,

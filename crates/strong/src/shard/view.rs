@@ -13,11 +13,12 @@ use ringwood_lsm::{Iter, Keyspace, ReadOptions, ReadTier, Slice, Snapshot};
 use ringwood_wire::Encoded;
 
 use super::deletions::Deletions;
+use super::meter::Meter;
 use super::overlay::{Overlay, Row, Version};
 use super::queues::Queues;
 use crate::format::{Slot, Table, decode_record};
 use crate::model::{Error, KeyRange, Record, Revision, Scan, Usage};
-use crate::program::Halt;
+use crate::program::{Halt, ROW_WORK};
 
 /// The state of a row that a truncation hides.
 static TRUNCATED: Row = Row::Deleted;
@@ -44,6 +45,8 @@ pub(super) struct View<'a> {
     pub(super) deletions: Option<&'a Deletions>,
     /// The leader's wait queues, with the same restriction.
     pub(super) queues: Option<&'a Queues>,
+    /// Counts the work of the evaluation. Without it, the work is unlimited.
+    pub(super) meter: Option<&'a Meter>,
 }
 
 /// The keys that a [`Frozen`] state shows correctly.
@@ -85,6 +88,7 @@ impl<'a> View<'a> {
             usage: Usage::default(),
             deletions: None,
             queues: None,
+            meter: None,
         }
     }
 
@@ -103,6 +107,12 @@ impl<'a> View<'a> {
     /// Records that a result depends on the entry at `revision`.
     pub(super) fn observe(&self, revision: Revision) {
         self.revision.set(self.revision.get().max(revision));
+    }
+
+    /// Counts `work`, and fails if the evaluation must not continue on this thread.
+    #[inline]
+    pub(super) fn spend(&self, work: usize) -> Result<(), Halt> {
+        self.meter.map_or(Ok(()), |meter| meter.spend(work))
     }
 
     /// Reads the record of `key`. Its value shares the engine's memory.
@@ -200,6 +210,7 @@ impl<'a> View<'a> {
                 (None, Some(key)) => (key, Found::Stored(&stored)),
                 (None, None) => return Ok(()),
             };
+            self.spend(ROW_WORK + key.len())?;
             if visit(key, found)?.is_break() {
                 return Ok(());
             }
@@ -245,11 +256,20 @@ impl<'a> View<'a> {
             self.observe(version.revision);
             overlay.insert(Table::Keys, key, version.clone());
         }
+        self.frozen(snapshot, [Some(overlay), None])
+    }
+
+    /// Like [`freeze`](Self::freeze), for all rows of all tables.
+    pub(super) fn freeze_whole(&self, snapshot: Snapshot) -> Frozen {
+        self.frozen(snapshot, self.overlays.map(Option::<&Overlay>::cloned))
+    }
+
+    fn frozen(&self, snapshot: Snapshot, overlays: [Option<Overlay>; 2]) -> Frozen {
         Frozen {
             keyspace: self.keyspace.clone(),
             slot: self.slot,
             snapshot,
-            overlay,
+            overlays,
             revision: self.revision(),
         }
     }
@@ -378,7 +398,7 @@ pub(super) struct Frozen {
     keyspace: Keyspace,
     slot: Slot,
     snapshot: Snapshot,
-    overlay: Overlay,
+    overlays: [Option<Overlay>; 2],
     revision: Revision,
 }
 
@@ -389,7 +409,7 @@ impl Frozen {
 
     /// Returns a view that may wait for the disk.
     pub(super) fn view(&self) -> View<'_> {
-        let overlays = [Some(&self.overlay), None];
+        let overlays = self.overlays.each_ref().map(Option::as_ref);
         let view = View::new(
             &self.keyspace,
             self.slot,

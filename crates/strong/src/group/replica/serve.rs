@@ -10,7 +10,7 @@ use ringwood_protocol::raft::Input;
 
 use super::super::barriers::Held;
 use super::super::interface::{Output, Request};
-use super::super::job::Done;
+use super::super::job::{Done, Job};
 use super::super::watchers::Collector;
 use super::{Replica, Turn};
 use crate::commit;
@@ -263,6 +263,7 @@ impl Replica {
             is_disk_full: self.host.store.db.is_disk_full() || self.is_quorum_full(),
             is_quota_reached: turn.is_quota_reached,
             entry_len_max: self.host.settings.entry_len_max,
+            step_work: self.host.settings.step_work,
             interpreter: self.host.settings.interpreter,
         };
         let mut outputs = mem::take(&mut self.outputs);
@@ -280,6 +281,11 @@ impl Replica {
                     message,
                     barrier,
                 } => self.hold(Held::Message(to, message), barrier, turn.out),
+                shard::Output::Run(job) if job.is_long() => {
+                    turn.out
+                        .jobs
+                        .push(Job::long(self.token, || Done::Shard(job.run())));
+                }
                 shard::Output::Run(job) => self.start_job(turn.out, || Done::Shard(job.run())),
             }
         }

@@ -17,13 +17,15 @@ use ringwood_protocol::topology::Feature;
 
 use super::super::earliest;
 use super::super::interface::Host;
+use crate::format::{Command, Effects};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::log::{
     self, Applied, CopyRecord, Entry, FlushTracker, History, LogWriter, Position, Retention,
     Unflushed,
 };
 use crate::model::{Error, Now};
-use crate::shard::Shard;
+use crate::program::ROW_WORK;
+use crate::shard::{DecodedEntry, Shard};
 
 /// A sole member syncs its buffered entries once it has written none for this long.
 const SYNC_DELAY: Duration = Duration::from_secs(1);
@@ -57,6 +59,7 @@ pub(super) struct Storage {
     /// The committed entries that the shard has not applied, and their size.
     committed: VecDeque<Entry>,
     committed_len: usize,
+    decoding: Decoding,
     /// This copy's part of [`Host::backlog_len`].
     reported_len: usize,
     /// The entries that the shard has applied.
@@ -83,6 +86,15 @@ enum StateWrite {
     Due,
 }
 
+/// The job that decodes the first committed entry, if that has too many rows for the lane.
+#[derive(Debug)]
+enum Decoding {
+    Idle,
+    Due,
+    Running,
+    Done(Box<DecodedEntry>),
+}
+
 impl Storage {
     pub(super) fn open(
         host: &Arc<Host>,
@@ -105,6 +117,7 @@ impl Storage {
             history,
             committed: VecDeque::new(),
             committed_len: 0,
+            decoding: Decoding::Idle,
             reported_len: 0,
             state: StateWrite::Unneeded,
             writing: None,
@@ -151,8 +164,40 @@ impl Storage {
         self.committed.push_back(entry);
     }
 
+    /// Returns the job that [`apply_next`](Self::apply_next) waits for, unless it has started.
+    #[inline]
+    pub(super) fn start_decoding(
+        &mut self,
+    ) -> Option<impl FnOnce() -> Result<Box<DecodedEntry>, Error> + Send + use<>> {
+        if !matches!(self.decoding, Decoding::Due) {
+            return None;
+        }
+        let entry = self.committed.front()?;
+        let (revision, data) = (log::revision(entry.index), Arc::clone(log::data_of(entry)?));
+        self.decoding = Decoding::Running;
+        Some(move || DecodedEntry::new(revision, &data).map(Box::new))
+    }
+
+    pub(super) fn on_decoded(&mut self, entry: Box<DecodedEntry>) {
+        self.decoding = Decoding::Done(entry);
+    }
+
+    /// Applies the first committed entry if a job has decoded it. Returns whether it did.
+    #[cold]
+    fn apply_large(&mut self) -> bool {
+        match mem::replace(&mut self.decoding, Decoding::Idle) {
+            Decoding::Done(entry) => {
+                self.shard.apply_decoded(*entry);
+                return true;
+            }
+            Decoding::Idle | Decoding::Due => self.decoding = Decoding::Due,
+            Decoding::Running => self.decoding = Decoding::Running,
+        }
+        false
+    }
+
     /// Applies and returns the next committed entry, unless the unwritten changes would then exceed
-    /// one batch.
+    /// one batch, or a job must decode it first.
     pub(super) fn apply_next(&mut self, now: Now) -> Result<Option<Entry>, Error> {
         let (settings, record) = (&self.host.settings, self.log.record());
         let stored = record.applied.position.index;
@@ -168,9 +213,17 @@ impl Storage {
             return Ok(None);
         };
         let len = log::entry_len(&entry);
+        let rows_max = settings.step_work / ROW_WORK;
+        // The stored state of a sole member can include the entry, and the shard must not lag behind it.
+        if len <= rows_max || entry.index <= stored || rows_of(&entry) <= rows_max {
+            self.shard
+                .apply(log::revision(entry.index), log::data_of(&entry))?;
+        } else if !self.apply_large() {
+            self.committed.push_front(entry);
+            return Ok(None);
+        }
+        let (settings, record) = (&self.host.settings, self.log.record());
         self.committed_len -= len;
-        self.shard
-            .apply(log::revision(entry.index), log::data_of(&entry))?;
         self.applied.advance(&entry);
         if entry.index > record.floor.index {
             if self.history.is_empty() {
@@ -359,6 +412,13 @@ impl Storage {
             }
         }
     }
+}
+
+fn rows_of(entry: &Entry) -> usize {
+    Command::effects_of(entry)
+        .ok()
+        .flatten()
+        .map_or(0, Effects::count_in)
 }
 
 impl Drop for Storage {

@@ -20,7 +20,7 @@ use crate::model::{
     Collection, CollectionId, DeleteCause, Error, KeyRange, Kind, LeaseId, Limit, Program, Record,
     Usage, limits, parts_len, validate_key,
 };
-use crate::program::{Halt, Head, KeyVisitor, Store};
+use crate::program::{Halt, Head, KeyVisitor, ROW_WORK, Store};
 use crate::shard::view::malformed;
 
 /// A program is spent once it has read or written this many bytes.
@@ -33,6 +33,7 @@ const RESERVED_LEN: usize = limits::RECORDED_OUTPUT_LEN_MAX + 1024;
 impl Draft<'_> {
     /// Runs `program`, and returns its output.
     pub(in crate::shard) fn run(&mut self, program: &Program) -> Result<Vec<Bytes>, Halt> {
+        self.view.spend(parts_len(&program.code))?;
         let interpreter = self.environment.interpreter;
         let mut store = ShardStore {
             draft: self,
@@ -270,6 +271,10 @@ impl Store for ShardStore<'_, '_> {
             && self.draft.writes.keys.contains_key(key)
     }
 
+    fn spend(&mut self, work: usize) -> Result<(), Halt> {
+        self.draft.view.spend(work)
+    }
+
     fn is_spent(&self) -> bool {
         let len = self.draft.tally.len;
         self.read_len.max(len) >= SPENT_LEN || len >= self.draft.environment.entry_len_max / 4
@@ -290,6 +295,7 @@ impl ShardStore<'_, '_> {
     }
 
     fn read_element(&self, collection: Collection, row_key: &Bytes) -> Result<Option<Bytes>, Halt> {
+        self.draft.view.spend(ROW_WORK)?;
         match self.draft.writes.elements.get(row_key) {
             Some(own) => Ok(own.clone()),
             None if collection.elements_len == 0 => Ok(None),
@@ -318,7 +324,8 @@ impl ShardStore<'_, '_> {
         self.check_len()
     }
 
-    /// The entry after `last` holds or prepares the effects of this draft, so the id is unique.
+    /// The entry after `last` holds or prepares the effects of this draft, so the id is unique. A long
+    /// evaluation has [its own numbers](Draft::use_upper_collection_ids).
     const fn new_collection(&mut self, kind: Kind) -> Collection {
         let id = CollectionId {
             revision: self.draft.environment.last.next(),

@@ -3,7 +3,7 @@
 
 use super::{EXPIRY_ROUNDS_MAX, Run, Server};
 use crate::commit::AttemptId;
-use crate::model::{Error, LeaseId, Transaction};
+use crate::model::{Error, LeaseId, Transaction, Verdict};
 use crate::shard::interface::Barrier;
 use crate::shard::tasks::{Wait, Work};
 use crate::shard::timers::RETRY_INTERVAL;
@@ -19,9 +19,10 @@ impl Server<'_> {
             if let Some(committer) = &mut self.committer {
                 committer.withdraw(task.ticket);
             }
+            self.turn.tenure.pacing.end(task.ticket);
             let error = match wait {
                 Wait::Locks | Wait::Turn => Error::Contended,
-                Wait::Load | Wait::Page => Error::TimedOut,
+                Wait::Load | Wait::Page | Wait::Long | Wait::Held => Error::TimedOut,
             };
             if let Some((id, _)) = task.caller {
                 self.turn.respond(id, Err(error), Barrier::None);
@@ -51,7 +52,12 @@ impl Server<'_> {
         if remaining.is_none_or(|remaining| !remaining.is_zero()) {
             return Ok(());
         }
-        let ended = self.admit(run, |draft| evaluate::revoke(draft, lease))?;
+        let ended = match self.turn.tenure.pacing.ready.take() {
+            Some(ready) => self.admit_ready(run, *ready)?,
+            None => self.admit(run, |draft| {
+                evaluate::revoke(draft, lease).map(|_| Verdict::default())
+            })?,
+        };
         self.turn.accept(ended.changes);
         let timers = &mut self.turn.tenure.timers;
         match ended.result {
@@ -89,6 +95,12 @@ impl Server<'_> {
     ) -> Result<(), Wait> {
         let mut outcome = Ok(());
         for _ in 0..EXPIRY_ROUNDS_MAX {
+            if let Some(ready) = &self.turn.tenure.pacing.ready {
+                if let Err(error @ Error::Storage { .. }) = &ready.result {
+                    outcome = Err(error.clone());
+                }
+                break;
+            }
             let evaluated = self.evaluate(run, |draft| evaluate::transact(draft, part))?;
             outcome = match evaluated.result {
                 Err(error @ Error::Storage { .. }) => Err(error),
