@@ -36,9 +36,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_backup::BackupId;
-use ringwood_backup::ledger::{Job, Ledger};
+use ringwood_backup::ledger::{Job, Ledger, Work};
 use ringwood_backup::marks::Hold;
 use ringwood_env::{Random, SystemRandom, UnixMillis};
+use ringwood_types::NamespaceId;
 use tokio::sync::Notify;
 
 use crate::admission::Deadline;
@@ -85,6 +86,22 @@ impl BackupRuntime {
             Ok(known) => known.ledger.running().is_some_and(is_backup),
             Err(_) => true,
         }
+    }
+
+    /// Returns whether the running or a recent restore replaces `namespace` with one of the same name.
+    pub(crate) async fn replaces(&self, namespace: NamespaceId) -> bool {
+        let replaces = |job: &Job| match &job.work {
+            // A restore can end before it has touched its targets.
+            Work::Restore(restore) => restore.targets.iter().any(|target| {
+                target.replaces == Some(namespace.get())
+                    && (target.id.is_some() || job.ending.is_none())
+            }),
+            _ => false,
+        };
+        self.ledger
+            .read()
+            .await
+            .is_ok_and(|known| known.ledger.jobs().any(replaces))
     }
 
     /// Leads jobs and serves the requests of other leaders until the future is dropped.

@@ -276,7 +276,11 @@ impl Service {
     /// `OTHER_KIND` if the namespace is eventual.
     pub fn strong<'a>(&'a self, namespace: &'a Arc<Namespace>) -> Result<GuardedStrong<'a>> {
         let strong = Strong::new(&self.backend, &self.waiters, namespace)?;
-        Ok(GuardedStrong::new(self.gate.guard(strong), namespace))
+        Ok(GuardedStrong::new(
+            self.gate.guard(strong),
+            namespace,
+            &self.backups,
+        ))
     }
 
     /// Returns the operations on keys and counters, in namespaces of either mode.

@@ -2,6 +2,7 @@
 //! All times are simulated.
 
 mod lanes;
+mod load;
 mod sick;
 mod world;
 mod wrong_clock;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_strong::model::{Error, KeyRange, Kind, Limit, Operation, Sharding, limits};
-use ringwood_strong::program::{Halt, Head, KeyVisitor, Store};
+use ringwood_strong::program::{Halt, Head, KeyVisitor, ROW_WORK, Store};
 
 use super::facts::{Facts, Wanted};
 use super::parts::{Part, PartRange};
@@ -43,6 +43,8 @@ pub struct RemoteStore<'a> {
     /// The number of writes at the mark, and whether the keys were cleared by then.
     marked: Option<(usize, bool)>,
     wanted: Option<Wanted>,
+    /// The work that the run may still do, or `None` if it has exceeded its budget.
+    budget: Option<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -72,7 +74,19 @@ impl<'a> RemoteStore<'a> {
             undo: BTreeMap::new(),
             marked: None,
             wanted: None,
+            budget: Some(usize::MAX),
         }
+    }
+
+    /// Makes the run halt once it has done more than `work`, in the unit of [`ROW_WORK`].
+    pub const fn set_budget(&mut self, work: usize) {
+        self.budget = Some(work);
+    }
+
+    /// Returns whether the run has halted because of its budget. It must then be discarded.
+    #[must_use]
+    pub const fn is_over_budget(&self) -> bool {
+        self.budget.is_none()
     }
 
     /// Ends the run. Returns the operations that apply its writes, at most one for each shard.
@@ -266,6 +280,7 @@ impl Store for RemoteStore<'_> {
     }
 
     fn element(&mut self, key: &Bytes, row: &[u8]) -> Result<Option<Bytes>, Halt> {
+        self.spend(ROW_WORK)?;
         let facts = self.facts;
         let local = self.load(key)?;
         if let Some(value) = local.rows.get(row) {
@@ -327,6 +342,11 @@ impl Store for RemoteStore<'_> {
                 None => self.state.keys.remove(&key),
             };
         }
+    }
+
+    fn spend(&mut self, work: usize) -> Result<(), Halt> {
+        self.budget = self.budget.and_then(|left| left.checked_sub(work));
+        self.budget.map(drop).ok_or(Halt::WouldBlock)
     }
 
     fn is_spent(&self) -> bool {

@@ -7,7 +7,7 @@ use ringwood_env::SeededRandom;
 use ringwood_strong::model::{
     Collection, CollectionId, Kind, Operation, Record, ShardId, Sharding,
 };
-use ringwood_strong::program::{Halt, Head, Interpreter, MemoryStore, Store};
+use ringwood_strong::program::{Halt, Head, Interpreter, MemoryStore, STEP_WORK, Store};
 use ringwood_types::{PartitionCount, Routing};
 
 use super::*;
@@ -66,18 +66,21 @@ impl Shards {
         encode(&split.merge(outputs, 0).unwrap())
     }
 
-    fn run_remotely(&mut self, commands: &[Command]) -> Vec<Bytes> {
-        let setting = Setting {
+    const fn setting(&self) -> Setting {
+        Setting {
             sharding: self.sharding,
             now: NOW,
             ttl_start: NOW,
             seed: 0,
             value_len_max: 1000,
             default_ttl_ms: None,
-        };
+        }
+    }
+
+    fn run_remotely(&mut self, commands: &[Command]) -> Vec<Bytes> {
         let mut facts = Facts::default();
         loop {
-            let mut store = RemoteStore::new(&facts, setting);
+            let mut store = RemoteStore::new(&facts, self.setting());
             let replies = commands.iter().map(|one| execute(&mut store, one));
             let replies: Result<Vec<Reply>, Halt> = replies.collect();
             match store.finish() {
@@ -255,4 +258,27 @@ fn restore_hides_a_partial_collection_and_ignores_late_repetitions() {
         request.clone().apply(&mut target).unwrap();
     }
     assert_eq!(execute(&mut target, &read), execute(&mut source, &read));
+}
+
+#[test]
+fn only_commands_with_much_work_exceed_the_budget_of_a_step() {
+    let facts = Facts::default();
+    let mut store = RemoteStore::new(&facts, Shards::new().setting());
+    store.clear().unwrap();
+    let members = Vec::from_iter((0..5000).map(|n| n.to_string())).join(" ");
+    let add = format!("SADD large {members}");
+    execute(&mut store, &command(&add)).unwrap();
+    for (line, is_long) in [
+        ("SADD large one", false),
+        ("SRANDMEMBER large 10", false),
+        (add.as_str(), true),
+        ("ZUNIONSTORE copy 1 large", true),
+        ("SRANDMEMBER large -100000", true),
+        ("DEL large", false),
+    ] {
+        store.set_budget(STEP_WORK);
+        let halt = execute(&mut store, &command(line)).err();
+        assert_eq!(halt, is_long.then_some(Halt::WouldBlock), "{line:.30}");
+        assert_eq!(store.is_over_budget(), is_long);
+    }
 }

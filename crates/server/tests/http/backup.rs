@@ -54,7 +54,7 @@ async fn has_job_ended(client: &mut Client) -> bool {
     job["state"] == "succeeded"
 }
 
-async fn run_job(client: &mut Client, path: &str, body: Value) {
+pub(crate) async fn run_job(client: &mut Client, path: &str, body: Value) {
     post(client, path, body).await;
     let until = Instant::now() + PATIENCE;
     while !has_job_ended(client).await {

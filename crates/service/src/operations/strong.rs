@@ -16,6 +16,7 @@ use ringwood_strong::model::{
 
 use super::targets;
 use crate::auth::{Extent, Extents, Operation, Role, Scope, Target};
+use crate::backup::BackupRuntime;
 use crate::context::RequestContext;
 use crate::data::{
     CollectionPage, CollectionPart, Committed, ElementRange, LeaseState, LeaseTarget, Requirement,
@@ -34,12 +35,21 @@ const LEASE_ID_ATTEMPTS: u8 = 8;
 pub struct GuardedStrong<'a> {
     guarded: Guarded<'a, Strong<'a>>,
     namespace: &'a Arc<Namespace>,
+    backups: &'a BackupRuntime,
 }
 
 #[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
 impl<'a> GuardedStrong<'a> {
-    pub(crate) fn new(guarded: Guarded<'a, Strong<'a>>, namespace: &'a Arc<Namespace>) -> Self {
-        Self { guarded, namespace }
+    pub(crate) fn new(
+        guarded: Guarded<'a, Strong<'a>>,
+        namespace: &'a Arc<Namespace>,
+        backups: &'a BackupRuntime,
+    ) -> Self {
+        Self {
+            guarded,
+            namespace,
+            backups,
+        }
     }
 
     /// Returns the namespace.
@@ -79,7 +89,18 @@ impl<'a> GuardedStrong<'a> {
         let pass = is_first.then(|| gate.begin(context, Operation::Watch, &target));
         let pass = pass.transpose()?;
         let events = strong.events(context, range.clone(), cursor, wait);
-        let page = gate.while_valid(principal, events).await.flatten();
+        let mut page = gate.while_valid(principal, events).await.flatten();
+        let is_dropped = page
+            .as_ref()
+            .is_err_and(|error| error.code() == Code::NamespaceNotFound);
+        if is_dropped && Box::pin(self.backups.replaces(self.namespace.id())).await {
+            let detail = format!(
+                "a restore has replaced namespace {:?} and its history; scan the keys again when \
+                 the restore has finished, and start a new watch",
+                self.namespace.name()
+            );
+            page = Err(ServiceError::new(Code::HistoryCompacted, detail));
+        }
         match pass {
             Some(pass) => pass.finish(page),
             None => page.inspect_err(|error| {

@@ -217,9 +217,14 @@ impl Subscription {
         );
         tail.after.get_or_insert(through);
         (tail.through, tail.confirmed_at) = (tail.through.max(through), tail.polled_at);
+        let overhead = if events.is_empty() {
+            0
+        } else {
+            CALL_CREDIT / 2
+        };
         tail.events.extend(events);
         tail.len += len;
-        self.credit = self.credit.saturating_sub(len);
+        self.credit = self.credit.saturating_sub(overhead + len);
         let ended = woken.into_iter().filter_map(|id| {
             let step = self.remove(id)?;
             Some((id, self.read(&step)))

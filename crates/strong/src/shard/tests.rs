@@ -2,6 +2,7 @@
 
 mod commit;
 mod expiry;
+mod long;
 mod manifests;
 mod model;
 mod operations;
@@ -42,6 +43,8 @@ struct Replicas {
     responses: Vec<(RequestId, Response, Barrier)>,
     messages: Vec<(ShardId, Message)>,
     jobs_run: usize,
+    /// The jobs that have not run. With `None`, every job runs at once.
+    held_jobs: Option<Vec<Job>>,
 }
 
 impl Replicas {
@@ -75,6 +78,7 @@ impl Replicas {
             responses: Vec::new(),
             messages: Vec::new(),
             jobs_run: 0,
+            held_jobs: None,
         };
         replicas.elect();
         replicas
@@ -107,7 +111,7 @@ impl Replicas {
                     barrier,
                 } => self.responses.push((id, result, barrier)),
                 Output::Send { to, message, .. } => self.messages.push((to, message)),
-                Output::Run(job) => jobs.push(job),
+                Output::Run(job) => self.held_jobs.as_mut().unwrap_or(&mut jobs).push(job),
             }
         }
         for job in jobs {

@@ -21,8 +21,9 @@ All of them work in a strong namespace. The column *Eventual* marks those that a
 - **Work is bounded.** A command or transaction writes up to 15 MiB, replies with up to 16 MiB, and reads up to about two million
   small elements. A command beyond a [limit](limits.md#redis-commands) returns an error and changes nothing.
   Such an error, a quota or a full disk fails a transaction as a whole.
-- **A shard runs one command at a time.** A command that handles every element of a large collection, such as `SMEMBERS`,
-  `COPY` or `ZUNIONSTORE`, delays the other clients of the node's strong namespaces. `DEL` and `RENAME` take constant time.
+- **A shard runs one write at a time.** A write that handles every element of a large collection, such as `COPY` or
+  `ZUNIONSTORE`, delays the other writes of its shard. Large commands of a node may also wait for each other. One that
+  outlasts the request timeout is cancelled. `DEL` and `RENAME` take constant time.
 - **Order.** Hashes and sets return their elements in the order of a hash function, even when they are small. `HSCAN`, `SSCAN`
   and `ZSCAN` follow `COUNT` for small collections too, up to 10,000.
 - **Patterns** have up to 255 characters after their first wildcard.

@@ -215,3 +215,17 @@ async fn token_1_stream_ends_when_its_token_is_removed() {
         ("UNAUTHORIZED", 0)
     );
 }
+
+#[tokio::test]
+async fn restore_that_replaces_the_namespace_tells_its_watchers_to_scan_again() {
+    let (server, _) = standalone(json!({})).await;
+    let strong = Strong::create(server.address, "replaced", json!({"shards": 2})).await;
+    let target = tempfile::tempdir().unwrap();
+    let url = format!("file://{}/backups", target.path().display());
+    let client = &mut crate::client::Client::connect(server.address).await;
+    crate::backup::run_job(client, "/v1/backups", json!({"url": url})).await;
+    let mut watch = strong.watch("").await;
+    let restore = json!({"url": url, "namespace": "replaced", "overwrite": true});
+    crate::backup::run_job(client, "/v1/backups/restore", restore).await;
+    assert_eq!(watch.end().await, "HISTORY_COMPACTED");
+}

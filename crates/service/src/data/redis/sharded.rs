@@ -7,8 +7,11 @@
 //!
 //! Each fetch is a transaction that also checks all earlier fetches. The commands therefore always
 //! see the state of one moment, and commands that write nothing need no commit.
+//!
+//! A long run moves to a blocking thread, because the worker threads also run the lanes.
 
 use std::collections::BTreeSet;
+use std::mem;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,14 +23,15 @@ use ringwood_redis::program::{Batch, pack};
 use ringwood_redis::remote::{Facts, RemoteStore, Request, Setting, Split, Wanted};
 use ringwood_redis::resp::{Protocol, Reply};
 use ringwood_strong::model::{Error, OpResult, Operation};
-use ringwood_strong::program::Halt;
-use tokio::sync::Semaphore;
+use ringwood_strong::program::{Halt, STEP_WORK};
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::context::RequestContext;
 use crate::data::strong::Place;
 use crate::data::{Requirement, Strong, StrongWrite, Watched};
 use crate::error::{Result, ServiceError};
+use crate::task::spawn_blocking;
 
 /// The limit of the random pause after a conflict, if the keys cannot be claimed. It doubles up to
 /// `PAUSE_MAX`.
@@ -69,6 +73,7 @@ pub(super) async fn execute(
             seed: SystemRandom.next_u64(),
             facts: Facts::default(),
             heads_max: usize::MAX,
+            permit: None,
         };
         match attempt.run().await {
             Ok(replies) => return Ok(Some(replies)),
@@ -130,26 +135,59 @@ struct Attempt<'a> {
     facts: Facts,
     /// The number of heads that fit into one fetch.
     heads_max: usize,
+    /// Set once the attempt is large. Its runs then use a blocking thread.
+    permit: Option<SemaphorePermit<'static>>,
 }
 
-/// The replies of a complete run, and the operations that apply its writes.
-type Finished = (Vec<Reply>, Vec<Operation>);
+/// The replies of a complete run and the operations that apply its writes, or the data to fetch first.
+type Ran = Result<(Vec<Reply>, Vec<Operation>), Wanted>;
+
+/// Runs `commands` from the start. Returns `None` if they need more work than `budget`.
+fn interpret(
+    facts: &Facts,
+    setting: Setting,
+    commands: &[Command],
+    budget: usize,
+) -> Result<Option<Ran>, Error> {
+    let mut store = RemoteStore::new(facts, setting);
+    store.set_budget(budget);
+    let replies = commands
+        .iter()
+        .map(|command| interpreter::execute(&mut store, command));
+    let replies = match replies.collect() {
+        Ok(replies) => replies,
+        Err(Halt::WouldBlock) => Vec::new(),
+        Err(Halt::Failed(error)) => return Err(error),
+    };
+    Ok((!store.is_over_budget()).then(|| store.finish().map(|writes| (replies, writes))))
+}
 
 impl Attempt<'_> {
     async fn run(mut self) -> Result<Vec<Reply>, Stop> {
-        let (mut is_checked, mut permit) = (false, None);
+        let mut is_checked = false;
         loop {
-            match self.interpret()? {
+            let ran = match self.permit {
+                None => interpret(&self.facts, self.setting(), self.commands, STEP_WORK)?,
+                Some(_) => self.interpret_off_thread().await?,
+            };
+            let is_large = |ran: &Ran| ran.is_err() && self.facts.size() > SMALL_LEN_MAX;
+            let Some(ran) = ran.filter(|ran| self.permit.is_some() || !is_large(ran)) else {
+                let until = self.context.deadline.expires_at();
+                let acquired = timeout_at(until, LARGE_ATTEMPTS.acquire()).await;
+                self.permit = Some(
+                    acquired
+                        .ok()
+                        .and_then(Result::ok)
+                        .ok_or_else(too_many_large)?,
+                );
+                continue;
+            };
+            match ran {
                 Ok((replies, writes)) => {
                     if !writes.is_empty() || !is_checked && !self.watched.is_empty() {
                         self.transact(writes).await?;
                     }
                     return Ok(replies);
-                }
-                Err(_) if permit.is_none() && self.facts.size() > SMALL_LEN_MAX => {
-                    let until = self.context.deadline.expires_at();
-                    let acquired = timeout_at(until, LARGE_ATTEMPTS.acquire()).await;
-                    permit = Some(acquired.map_err(|_| too_many_large())?);
                 }
                 Err(Wanted::Head(key)) => self.fetch_heads(key).await?,
                 Err(Wanted::Rows(key, rows)) => self.fetch_rows(key, rows).await?,
@@ -158,17 +196,22 @@ impl Attempt<'_> {
         }
     }
 
-    /// Runs the commands from the start, until they end or need data that is not fetched yet.
-    fn interpret(&self) -> Result<Result<Finished, Wanted>, Error> {
-        let mut store = RemoteStore::new(&self.facts, self.setting());
-        let replies =
-            (self.commands.iter()).map(|command| interpreter::execute(&mut store, command));
-        let replies = match replies.collect() {
-            Ok(replies) => replies,
-            Err(Halt::WouldBlock) => Vec::new(),
-            Err(Halt::Failed(error)) => return Err(error),
+    async fn interpret_off_thread(&mut self) -> Result<Option<Ran>, Stop> {
+        // The thread keeps the permit even if the client disconnects.
+        let (facts, permit) = (mem::take(&mut self.facts), self.permit.take());
+        let (setting, commands) = (self.setting(), self.commands.to_vec());
+        let run = move || {
+            (
+                interpret(&facts, setting, &commands, usize::MAX),
+                facts,
+                permit,
+            )
         };
-        Ok(store.finish().map(|writes| (replies, writes)))
+        let ran;
+        (ran, self.facts, self.permit) = spawn_blocking(run)
+            .await
+            .map_err(|_| ServiceError::unexpected_reply())?;
+        Ok(ran?)
     }
 
     fn setting(&self) -> Setting {

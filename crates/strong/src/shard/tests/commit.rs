@@ -3,15 +3,15 @@
 use super::*;
 
 /// Two shards, and a key of each.
-struct Pair {
-    home: Replicas,
-    other: Replicas,
+pub(super) struct Pair {
+    pub(super) home: Replicas,
+    pub(super) other: Replicas,
     home_key: String,
-    other_key: String,
+    pub(super) other_key: String,
 }
 
 impl Pair {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let (home, other) = (Replicas::of(0, 2), Replicas::of(1, 2));
         let key_of = |shard: &Replicas| {
             let mut keys = (0..).map(|n: u32| n.to_string());
@@ -26,14 +26,14 @@ impl Pair {
         }
     }
 
-    fn transfer(&self) -> ShardRequest {
+    pub(super) fn transfer(&self) -> ShardRequest {
         let transaction = all([increment(&self.home_key, -5), increment(&self.other_key, 5)]);
         let transaction = transaction.with_idempotency_key(bytes("transfer"));
         ShardRequest::Transact { transaction }
     }
 
     /// Starts the transfer, and lets the other shard prepare it.
-    fn prepare(&mut self) -> RequestId {
+    pub(super) fn prepare(&mut self) -> RequestId {
         let id = self.home.submit(true, self.transfer());
         deliver(&mut self.home, &mut self.other);
         self.other.commit();
@@ -41,7 +41,7 @@ impl Pair {
         id
     }
 
-    fn exchange(&mut self) {
+    pub(super) fn exchange(&mut self) {
         while !self.home.messages.is_empty() || !self.other.messages.is_empty() {
             deliver(&mut self.home, &mut self.other);
             deliver(&mut self.other, &mut self.home);
