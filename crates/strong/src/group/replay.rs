@@ -12,10 +12,9 @@ use ringwood_lsm::Batch;
 use ringwood_protocol::raft::Index;
 use ringwood_wire::Encoded;
 
-use super::interface::Config;
 use crate::format::Table;
 use crate::log::{self, CopyRecord, Entry, History, Store, Unflushed};
-use crate::model::{Error, ShardId, Usage};
+use crate::model::{Error, ShardId, Sharding, Usage};
 use crate::shard::Shard;
 
 /// The size of a logged step on a full disk. It fits the smallest segment of the write-ahead log.
@@ -56,7 +55,7 @@ impl Replay {
     /// Starts the replay that the copy needs, if any.
     pub(super) fn start(
         store: &Store,
-        config: &Config,
+        sharding: Sharding,
         record: &CopyRecord,
         before: Before,
     ) -> Result<Option<Self>, Error> {
@@ -71,7 +70,7 @@ impl Replay {
             return Ok(None);
         }
         let step = Step {
-            shard: open_shard(store, config, record, after)?,
+            shard: open_shard(store, sharding, record, after)?,
             entries: VecDeque::new(),
             is_last: false,
         };
@@ -212,16 +211,10 @@ pub(super) fn apply_some(
 /// Opens the shard of a copy whose stored state includes the entries up to `applied`.
 pub(super) fn open_shard(
     store: &Store,
-    config: &Config,
+    sharding: Sharding,
     record: &CopyRecord,
     applied: Index,
 ) -> Result<Shard, Error> {
     let (id, applied) = (ShardId::new(record.group.shard), log::revision(applied));
-    Shard::open(
-        store.state_store(),
-        record.slot,
-        id,
-        config.sharding,
-        applied,
-    )
+    Shard::open(store.state_store(), record.slot, id, sharding, applied)
 }

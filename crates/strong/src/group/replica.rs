@@ -131,7 +131,7 @@ impl Replica {
         {
             clock.advance(election.since(time).saturating_sub(FIRST_ELECTION_DELAY));
         }
-        let shard = open_shard(&host.store, config, &record, applied.index)?;
+        let shard = open_shard(&host.store, config.sharding, &record, applied.index)?;
         Ok(Self {
             storage: Storage::open(host, record, rows, shard, now)?,
             host: Arc::clone(host),
@@ -194,7 +194,7 @@ impl Replica {
     pub(super) fn flush(&mut self, turn: &mut Turn<'_>) {
         let now = turn.time();
         if (self.storage.shard.next_deadline()).is_some_and(|due| due <= now) {
-            self.call_shard(turn, false, |shard, context, out| shard.wake(context, out));
+            self.call_shard(turn, None, |shard, context, out| shard.wake(context, out));
         }
         self.lead(turn);
         if self.raft_deadline().is_some_and(|due| due <= now) {
@@ -264,7 +264,7 @@ impl Replica {
             return;
         }
         match result.done {
-            Done::Shard(result) => self.call_shard(turn, false, |shard, context, out| {
+            Done::Shard(result) => self.call_shard(turn, None, |shard, context, out| {
                 shard.job_done(context, result, out);
             }),
             Done::Decoded(result) => {

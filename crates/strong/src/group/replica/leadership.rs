@@ -178,7 +178,7 @@ impl Replica {
             self.continue_snapshot(to, turn);
         }
         if starts {
-            let led = self.call_shard(turn, false, |shard, context, out| shard.lead(context, out));
+            let led = self.call_shard(turn, None, |shard, context, out| shard.lead(context, out));
             if self.check(led).is_none() {
                 return self.resign(now, turn.out);
             }

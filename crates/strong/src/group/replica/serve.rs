@@ -62,7 +62,7 @@ impl Replica {
     pub(in super::super) fn deliver(&mut self, message: commit::Message, turn: &mut Turn<'_>) {
         self.stay_awake(turn);
         if self.is_serving() {
-            self.call_shard(turn, false, |shard, context, out| {
+            self.call_shard(turn, None, |shard, context, out| {
                 shard.deliver(context, message, out);
             });
         }
@@ -217,7 +217,7 @@ impl Replica {
             }
             _ => {
                 let is_buffered = request.durability == Durability::Buffered && self.is_alone();
-                self.call_shard(turn, is_buffered, |shard, context, out| {
+                self.call_shard(turn, is_buffered.then_some(id), |shard, context, out| {
                     shard.request(context, id, request.body, deadline, out);
                 });
             }
@@ -250,11 +250,11 @@ impl Replica {
         }
     }
 
-    /// Calls the shard and performs its outputs. With `is_buffered`, its entries need no sync.
+    /// Calls the shard and performs its outputs. The entries of the request `buffered` need no sync.
     pub(super) fn call_shard<T>(
         &mut self,
         turn: &mut Turn<'_>,
-        is_buffered: bool,
+        buffered: Option<RequestId>,
         call: impl FnOnce(&mut Shard, Context, &mut Vec<shard::Output>) -> T,
     ) -> T {
         let context = Context {
@@ -268,6 +268,13 @@ impl Replica {
         };
         let mut outputs = mem::take(&mut self.outputs);
         let result = call(&mut self.storage.shard, context, &mut outputs);
+        // The call may also have resumed other requests, whose entries do need a sync.
+        let is_own = |output: &shard::Output| match output {
+            shard::Output::Respond { id, .. } => Some(*id) == buffered,
+            shard::Output::Send { .. } => false,
+            shard::Output::Append { .. } | shard::Output::Run(_) => true,
+        };
+        let is_buffered = buffered.is_some() && outputs.iter().all(is_own);
         for output in outputs.drain(..) {
             match output {
                 shard::Output::Append { entry, .. } => self.stage(entry, is_buffered, turn),
