@@ -12,7 +12,6 @@ mod histogram;
 pub mod history;
 mod large_metrics;
 mod log_limiter;
-mod namespace_metrics;
 mod page;
 pub mod process_metrics;
 
@@ -21,5 +20,4 @@ pub use events::EVENTS_MAX;
 pub use health::Health;
 pub use histogram::{Histogram, LatencyCounts};
 pub use log_limiter::LogLimiter;
-pub(crate) use namespace_metrics::NamespaceMetrics;
 pub use page::{Page, label};

@@ -9,6 +9,8 @@
 //! DiagnosticsReport   bytes: a `NodeStats` or a list of `EventRow`, as JSON
 //! ```
 
+mod namespace_metrics;
+
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -20,9 +22,9 @@ use tokio::time::Instant;
 
 use super::faults::FaultsRequest;
 use crate::peer::Peers;
-use crate::telemetry::NamespaceMetrics;
 use crate::telemetry::events::EventLog;
 use crate::telemetry::history::NodeHistory;
+use namespace_metrics::NamespaceMetrics;
 
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 

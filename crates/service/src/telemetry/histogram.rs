@@ -27,7 +27,7 @@ impl Histogram {
     }
 
     /// Discards all durations.
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         for count in self.buckets.iter().chain([&self.us]) {
             count.store(0, Relaxed);
         }

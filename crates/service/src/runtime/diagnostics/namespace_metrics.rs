@@ -18,9 +18,9 @@ use ringwood_env::Striped;
 use ringwood_node::Node;
 use ringwood_types::NamespaceId;
 
-use super::history::RequestCounts;
-use super::{Histogram, Page, label};
 use crate::context::{Caller, Protocol};
+use crate::telemetry::history::RequestCounts;
+use crate::telemetry::{Histogram, Page, label};
 
 /// The most namespaces that have their own label.
 const LABELS: usize = 64;
