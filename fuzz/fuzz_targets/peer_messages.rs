@@ -38,6 +38,9 @@ libfuzzer_sys::fuzz_target!(|messages: Vec<(u8, u16, Vec<u8>)>| {
         if let Ok(batch) = ReplyBatch::decode(&bytes) {
             assert!(ReplyBatch::decode(&batch.to_vec()).is_ok());
         }
+        if let Ok(report) = ringwood_service::trace::SlowLogReport::decode(&bytes) {
+            assert_eq!(Encoded::decode(&report.to_vec()), Ok(report));
+        }
         if let Ok(report) = HotKeysReport::decode(&bytes) {
             assert!(HotKeysReport::decode(&report.to_vec()).is_ok());
         }

@@ -87,6 +87,8 @@ pub(crate) struct Options {
     pub(crate) sloppy: Option<bool>,
     /// Replaces the default wait for a response, and caps the waits that commands choose.
     pub(crate) timeout: Option<Duration>,
+    /// Prints the timing of each data request.
+    pub(crate) on_trace: Option<fn(&str)>,
 }
 
 /// The SDK's client and the selected namespace. Clones share connections and the current server.
@@ -130,6 +132,9 @@ impl Client {
         }
         if let Some(pem) = &options.ca_cert {
             builder = builder.ca_cert(pem);
+        }
+        if let Some(print) = options.on_trace {
+            builder = builder.on_trace(print);
         }
         let sdk = builder.build()?;
         let mut data = sdk.namespace(&options.namespace);

@@ -10,7 +10,7 @@
 //! | `import_export` | Bulk loads and dumps that resume after an interruption |
 //! | `token` | Issue and revoke tokens, and show the identity in use |
 //! | `backup` | Back up and restore a whole cluster |
-//! | `status`, `health`, `cluster` | Monitor and administer running nodes |
+//! | `status`, `slowlog`, `health`, `cluster` | Monitor and administer running nodes |
 //! | `debug` | Collect the state of all nodes for a bug report |
 //! | `offline` | Verify, repair, copy and recover a data directory |
 //! | `man_pages` | Write the manual pages |
@@ -45,6 +45,7 @@ pub(crate) mod offline;
 pub(crate) mod repl;
 mod retry;
 pub(crate) mod serve;
+pub(crate) mod slowlog;
 pub(crate) mod status;
 pub(crate) mod token;
 mod transfer;

@@ -369,6 +369,7 @@ impl Loaded {
             allowed_hosts: self.raw.http.allowed_hosts.0.clone(),
             allow_from: self.allow_list(Port::Clients)?,
             trusted_proxies: self.trusted_proxies()?,
+            tracing: self.tracing()?,
             grace: self.raw.grace.into(),
             ..ServerConfig::default()
         };

@@ -109,6 +109,7 @@ enum Command {
     Backup(commands::backup::Backup),
     Restore(commands::backup::Restore),
     Status(commands::status::Status),
+    Slowlog(commands::slowlog::Slowlog),
     Health(commands::health::Health),
     #[command(subcommand)]
     Cluster(commands::cluster::Cluster),
@@ -151,6 +152,7 @@ fn main() -> ExitCode {
         .and_then(|matches| {
             let mut arguments = Arguments::from_arg_matches(&matches)?;
             arguments.target.note_sources(&matches);
+            arguments.target.format = arguments.output;
             Ok(arguments)
         });
     let arguments = match parsed {
@@ -220,6 +222,7 @@ fn run(arguments: Arguments) -> Result<Outcome> {
         Command::Backup(backup) => backup.run(&target, output),
         Command::Restore(restore) => restore.run(&target.client()?, output),
         Command::Status(status) => status.run(&target.client()?, output),
+        Command::Slowlog(slowlog) => slowlog.run(&target, output),
         Command::Health(health) => health.run(&target.client()?, output),
         Command::Cluster(cluster) => cluster.run(&target.client()?, output),
         Command::Audit(audit) => audit.run(output),

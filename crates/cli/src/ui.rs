@@ -8,4 +8,5 @@ pub(crate) mod help;
 pub(crate) mod human;
 pub(crate) mod output;
 pub(crate) mod terminal;
+pub(crate) mod trace;
 pub(crate) mod transfer;

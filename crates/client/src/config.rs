@@ -51,6 +51,16 @@ impl fmt::Debug for Trust {
     }
 }
 
+/// The function that receives the timing of each request.
+#[derive(Clone)]
+pub(crate) struct OnTrace(pub(crate) Arc<dyn Fn(&str) + Send + Sync + RefUnwindSafe>);
+
+impl fmt::Debug for OnTrace {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("OnTrace(…)")
+    }
+}
+
 #[derive(Clone, Debug)]
 pub(crate) struct Config {
     /// Marked as sensitive, so that `Debug` hides it.
@@ -68,6 +78,7 @@ pub(crate) struct Config {
     pub(crate) idempotency_keys: bool,
     pub(crate) connections_per_node: usize,
     pub(crate) cache_bytes: u64,
+    pub(crate) on_trace: Option<OnTrace>,
 }
 
 impl Default for Config {
@@ -86,6 +97,7 @@ impl Default for Config {
             idempotency_keys: true,
             connections_per_node: 256,
             cache_bytes: 0,
+            on_trace: None,
         }
     }
 }

@@ -4,6 +4,7 @@
 //! background threads and of the directory lock.
 
 mod keys;
+mod latency;
 mod pacing;
 
 use std::fmt;

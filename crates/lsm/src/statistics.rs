@@ -1,5 +1,7 @@
 //! The store's internal counters, and the public [`Statistics`] types that report them.
 
+mod slow_writes;
+
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -51,6 +53,7 @@ pub struct Latency {
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) log_sync: LatencyCounter,
+    pub(crate) slow_writes: slow_writes::SlowWrites,
     /// Writes that waited for a log segment to be prepared.
     pub(crate) log_waits: Counter,
     /// Submissions rejected by a write stall.

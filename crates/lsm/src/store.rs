@@ -353,12 +353,15 @@ impl CommitTarget for Store {
     ) -> Result<()> {
         let now_ms = self.clock.wall();
         let begin = self.clock.monotonic();
+        if durability == Durability::Synced {
+            self.counters.slow_writes.begin(begin);
+        }
         let result = log.write(frame, first_seq, durability, now_ms);
         self.ask_for_spare(&log);
         if durability == Durability::Synced {
-            self.counters
-                .log_sync
-                .record(self.clock.monotonic().saturating_sub(begin));
+            let took = self.clock.monotonic().saturating_sub(begin);
+            self.counters.log_sync.record(took);
+            self.counters.slow_writes.end(begin, took);
         }
         result
     }

@@ -9,7 +9,9 @@ pub use crate::eventual::coordinator::{
 };
 pub use crate::eventual::handoff::{HintDelivery, HintDeliveryResponse, HintPage, HintedHandoff};
 pub use crate::eventual::intents::{IntentBacklog, Intents};
-pub use crate::eventual::lane::{Lane, LaneInput, LaneIo, LaneRequest, ReplicaCall};
+pub use crate::eventual::lane::{
+    CallTiming, Lane, LaneInput, LaneIo, LaneRequest, LaneTiming, ReplicaCall,
+};
 pub use crate::eventual::replica::stream::{
     BatchExecution, Delivery, ReplyBatch, RequestBatch, RequestStream, SentBatch, StreamTuning,
 };

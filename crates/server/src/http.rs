@@ -23,4 +23,5 @@ pub(crate) mod reservations;
 pub(crate) mod response;
 pub(crate) mod router;
 pub(crate) mod routes;
+pub(crate) mod trace;
 pub(crate) mod transport;

@@ -33,6 +33,7 @@ use crate::runtime::{DiskJobError, Member, ReplicationDriver};
 use crate::task::{erase, restore};
 use crate::telemetry::{DiskCondition, Health};
 use crate::tls::ClientTls;
+use crate::waits::{WaitKind, WaitTag};
 
 /// How often to check whether this node has applied a topology.
 const EPOCH_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -140,10 +141,15 @@ impl Backend {
         }
         let reply = match step {
             Execution::Reply(reply) => reply,
-            Execution::Pending(write) => match deadline.wait_for(write).await {
-                Some(reply) => reply,
-                None => return Err(timed_out("the write did not reach the disk", deadline)),
-            },
+            Execution::Pending(write) => {
+                // Only a traced write reads the clock. The engine's slow syncs explain any other.
+                let is_traced = deadline.tag().wants(Duration::ZERO);
+                let _timer = is_traced.then(|| deadline.tag().time(WaitKind::Disk));
+                match deadline.wait_for(write).await {
+                    Some(reply) => reply,
+                    None => return Err(timed_out("the write did not reach the disk", deadline)),
+                }
+            }
             Execution::ReplicatedKey(op) => return self.coordinate_key(op, deadline).await,
             Execution::ReplicatedScan(page) => {
                 let begin = |now, until| page.begin(now, until);
@@ -246,7 +252,7 @@ impl Backend {
         op: Box<PreparedKeyOp>,
         deadline: &Deadline,
     ) -> Result<Reply> {
-        let (driver, until) = (&self.replication, deadline.expires_at());
+        let (driver, until, tag) = (&self.replication, deadline.expires_at(), deadline.tag());
         let (mut now, deadline) = (driver.time(Instant::now()), driver.time(until));
         let mut turn = op.coalesce(now, deadline);
         let op = loop {
@@ -254,11 +260,11 @@ impl Backend {
                 Turn::Run(op) => break op,
                 Turn::Shared(reply) => return Ok(reply),
                 // Without the box, the future of every request would contain a timer.
-                Turn::Wait(read) => turn = Box::pin(wait_for_turn(read, now)).await,
+                Turn::Wait(read) => turn = Box::pin(wait_for_turn(read, now, driver, tag)).await,
             }
             now = driver.time(Instant::now());
         };
-        let reply = driver.coordinate(op.begin(now, deadline), (now, deadline), 1);
+        let reply = driver.coordinate(op.begin(now, deadline), (now, deadline), 1, tag);
         match reply.await {
             Some(Ok(reply)) => Ok(reply),
             Some(Err(error)) => Err(error.into()),
@@ -281,7 +287,7 @@ impl Backend {
             driver.time(Instant::now()),
             driver.time(deadline.expires_at()),
         );
-        driver.coordinate(begin(now, until), (now, until), keys)
+        driver.coordinate(begin(now, until), (now, until), keys, deadline.tag())
     }
 
     /// Runs blocking `work` on a disk thread.
@@ -305,6 +311,7 @@ impl Backend {
         work: impl FnOnce() -> Result<T, NodeError> + Send + 'static,
     ) -> Result<T> {
         let overloaded = |detail| Err(ServiceError::new(Code::Overloaded, detail));
+        let _timer = deadline.tag().time(WaitKind::Disk);
         match self.replication.disk.run(deadline.expires_at(), work).await {
             Ok(result) => Ok(result?),
             Err(DiskJobError::QueueFull) => {
@@ -328,10 +335,16 @@ fn read_work(context: &RequestContext<'_>) -> Work {
 }
 
 /// Waits until a coalesced read is ready, or until it must stop waiting.
-async fn wait_for_turn(mut read: WaitingRead, now: Time) -> Turn {
+async fn wait_for_turn(
+    mut read: WaitingRead,
+    now: Time,
+    driver: &ReplicationDriver,
+    tag: WaitTag,
+) -> Turn {
     let patience = read.next_deadline().since(now);
     // The read resumes in the same way after a timeout.
     let _ = timeout(patience, poll_fn(|cx| read.poll_ready(cx.waker()))).await;
+    tag.note(WaitKind::SharedRead, driver.instant(now), Instant::now());
     read.resume()
 }
 

@@ -218,6 +218,7 @@ impl Gate {
             Some(Op::NodeVerify | Op::NodeRotateMasterKey | Op::NodeRotateDataKey) => &self.node,
             Some(Op::BackupCancel) => "backup job",
             Some(Op::BackupUnschedule) => "backup schedule",
+            Some(Op::RedisSlowLogReset) => "slow log",
             Some(Op::TokenList) => "tokens",
             _ => return Some(entry),
         };

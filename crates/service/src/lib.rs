@@ -23,6 +23,7 @@
 //! | [`runtime`] | Runs the node's sans-I/O state machines on Tokio |
 //! | [`peer`] | RPC between nodes |
 //! | [`tls`] | Certificates, TLS for clients, and mutual TLS between nodes |
+//! | [`trace`], [`waits`] | The slow log, the export of spans, and the waits that they show |
 //! | [`telemetry`] | Metrics, health state and log rate limiting |
 
 pub mod admin;
@@ -45,6 +46,7 @@ mod service;
 mod task;
 pub mod telemetry;
 pub mod tls;
+pub mod trace;
 pub mod waits;
 
 pub use admission::Stage;

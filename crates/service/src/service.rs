@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_api::error::Code;
-use ringwood_api::json::ConfigReply;
+use ringwood_api::json::{ConfigReply, RequestTrace};
 use ringwood_env::{Clock, UnixMillis};
 use ringwood_node::{Namespace, Node};
 use tokio::sync::watch;
@@ -35,6 +35,7 @@ use crate::operations::{GuardedStrong, Keys, loggable};
 use crate::runtime::{Member, ReplicationDriver};
 use crate::telemetry::history::RequestCounts;
 use crate::tls::ClientTls;
+use crate::trace::{Finished, Trace, Tracer};
 
 /// The operations of one node, independent of any protocol.
 pub struct Service {
@@ -374,6 +375,19 @@ impl Service {
     #[must_use]
     pub fn status(&self) -> Guarded<'_, Status<'_>> {
         self.gate.guard(Status::new(&self.backend))
+    }
+
+    /// Returns the slow log and the exporter of spans.
+    #[inline]
+    #[must_use]
+    pub fn tracer(&self) -> &Tracer {
+        &self.backend.replication.tracer
+    }
+
+    /// Logs a slow request and exports a sampled one. Returns the breakdown if the client wants it.
+    pub fn finish_trace(&self, trace: &Trace, request: &Finished<'_>) -> Option<RequestTrace> {
+        self.tracer()
+            .finish(trace, request, &self.backend.replication.disk_monitor)
     }
 
     /// Returns the maximum number of items in a batch.

@@ -138,6 +138,14 @@ impl WaitTag {
         }
     }
 
+    /// Returns a tag for the same request that records every wait.
+    pub(crate) const fn without_floor(self) -> Self {
+        Self {
+            floor_ms: 0,
+            ..self
+        }
+    }
+
     /// Starts to time a wait on this node. It reads the clock, so use it only on a slow path.
     pub fn time(self, kind: WaitKind) -> WaitTimer {
         WaitTimer {

@@ -24,6 +24,7 @@
 //! | `detours` | The path through a third node when a link is cut |
 //! | `disk`, `latency` | The reactions to a slow or hung disk, and its comparison with the peers' disks |
 //! | `relay` | The single path of entries to the learners in another region |
+//! | `waits` | The nodes for which a slow request is waiting |
 //! | `balance` | The spreading of leaders over the nodes |
 
 mod balance;
@@ -46,6 +47,7 @@ mod receive;
 mod relay;
 mod routes;
 mod served;
+mod waits;
 mod window;
 mod writer;
 
@@ -83,6 +85,7 @@ pub use interface::{
     Settings,
 };
 pub use lanes::{Lanes, lane_of};
+pub use waits::Awaited;
 
 /// Hosts the groups and the requests of one lane.
 #[derive(Debug)]

@@ -110,6 +110,8 @@ kinds! {
     96 BulkReplica => BulkReplicaReply, Bulk, since 11: "A `TimedReplica` request of the bulk class.";
     97 BulkReplicaReply, Bulk, since 11: "A `ReplicaReply` to that request.";
     98 Pressure, Requests, since 11: "The short requests of a node are late, so heavy work must give way.";
+    104 SlowLogRequest => SlowLogReport, Background, since 11: "A request for entries of a node's slow log.";
+    105 SlowLogReport, Background, since 11: "Those entries, and the times of the node's slow syncs.";
     112 DiagnosticsRequest => DiagnosticsReport, Background, since 11: "A request for the recent work or the events of a node.";
     113 DiagnosticsReport, Background, since 11: "Those figures or events.";
 }
@@ -388,6 +390,8 @@ mod tests {
         96 BulkReplica Bulk 11
         97 BulkReplicaReply Bulk 11
         98 Pressure Requests 11
+        104 SlowLogRequest Background 11
+        105 SlowLogReport Background 11
         112 DiagnosticsRequest Background 11
         113 DiagnosticsReport Background 11
     ";

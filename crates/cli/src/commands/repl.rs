@@ -220,6 +220,9 @@ impl Session {
         if let Some(sloppy) = self.target.sloppy {
             command.env(SLOPPY, sloppy.to_string());
         }
+        if self.target.trace {
+            command.env("RINGWOOD_TRACE", "true");
+        }
         if let Some(timeout) = self.target.timeout {
             command.env("RINGWOOD_TIMEOUT", timeout.to_string());
         }

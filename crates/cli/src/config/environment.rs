@@ -17,6 +17,7 @@ const NON_KEY_VARIABLES: &[&str] = &[
     "CONSISTENCY",
     "SLOPPY",
     "TIMEOUT",
+    "TRACE",
     "PREFER_REGION",
     "TOKEN_FILE",
     "CA_CERT",

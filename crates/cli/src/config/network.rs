@@ -1,6 +1,7 @@
-//! Validates the allow-lists and the trusted proxies.
+//! Validates the allow-lists, the trusted proxies and the collector of spans.
 
 use ringwood_service::network::{AllowList, Networks, Port, TrustedProxies};
+use ringwood_service::trace::{OtlpEndpoint, TraceConfig};
 
 use super::error::ConfigError;
 use super::sources::Loaded;
@@ -18,6 +19,22 @@ impl Loaded {
     pub(super) fn trusted_proxies(&self) -> Result<TrustedProxies, ConfigError> {
         let networks = self.networks("http.trusted_proxies", &self.raw.http.trusted_proxies);
         networks.map(TrustedProxies::new)
+    }
+
+    pub(super) fn tracing(&self) -> Result<TraceConfig, ConfigError> {
+        let raw = &self.raw.tracing;
+        let endpoint = raw
+            .otlp_endpoint
+            .0
+            .as_deref()
+            .map(str::parse::<OtlpEndpoint>)
+            .transpose();
+        Ok(TraceConfig {
+            slow_threshold: raw.slow_threshold.into(),
+            slow_log_len: raw.slow_log_entries,
+            otlp_endpoint: endpoint.map_err(|why| self.invalid("tracing.otlp_endpoint", why))?,
+            sample_one_in: raw.sample_one_in,
+        })
     }
 
     fn networks(&self, key: &str, entries: &Names) -> Result<Networks, ConfigError> {

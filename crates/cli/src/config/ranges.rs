@@ -41,11 +41,14 @@ pub(super) struct Number<'a> {
 pub(super) fn numbers(raw: &mut Raw) -> Vec<Number<'_>> {
     const ANY: RangeInclusive<u64> = 0..=u64::MAX;
     const POSITIVE: RangeInclusive<u64> = 1..=u64::MAX;
-    let Raw { grace, audit, cluster, storage: s, limits: l, .. } = raw;
+    let Raw { grace, audit, cluster, storage: s, limits: l, tracing: t, .. } = raw;
     vec![
         key("grace", grace, 0..=DAY).clamps(ANY),
         key("audit.rotate_size", &mut audit.rotate_size, 4 * KIB..=TIB).or_zero(),
         key("audit.keep_files", &mut audit.keep_files, 1..=MILLION).or_zero(),
+        key("tracing.slow_threshold", &mut t.slow_threshold, 0..=DAY),
+        key("tracing.slow_log_entries", &mut t.slow_log_entries, 0..=10_000),
+        key("tracing.sample_one_in", &mut t.sample_one_in, 0..=MILLION),
         key("cluster.bootstrap_expect", &mut cluster.bootstrap_expect, 0..=1000),
         key("cluster.partitions", &mut cluster.partitions, 1..=PARTITIONS_MAX.into()).or_zero(),
         key("cluster.weight", &mut cluster.weight, 1..=MILLION),

@@ -8,6 +8,7 @@ use clap::ValueEnum;
 use ringwood_api::json::object;
 use ringwood_service::audit::{AuditConfig, Level, OnFailure};
 use ringwood_service::tls::NodeName;
+use ringwood_service::trace::TraceConfig;
 use serde::{Deserialize, Serialize};
 
 use crate::config::units::{ByteRate, Bytes, Names, OptionalText, Span};
@@ -52,6 +53,8 @@ pub(crate) struct Raw {
     pub(super) log: RawLog,
     #[serde(deserialize_with = "object")]
     pub(super) audit: RawAudit,
+    #[serde(deserialize_with = "object")]
+    pub(super) tracing: RawTracing,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -235,6 +238,19 @@ pub(crate) struct RawLog {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
+pub(crate) struct RawTracing {
+    /// Duration from which a data request enters the slow log. 0 logs all of them.
+    pub(super) slow_threshold: Span,
+    /// Number of requests that the slow log keeps. 0 disables it.
+    pub(super) slow_log_entries: usize,
+    /// URL of an OTLP/HTTP collector, such as `http://localhost:4318`. Without it, no spans are exported.
+    pub(super) otlp_endpoint: OptionalText,
+    /// Exports one in this many requests that have no `traceparent`. 0 exports none of them.
+    pub(super) sample_one_in: u32,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
 pub(crate) struct RawAudit {
     /// File that gets one JSON line for each operation. Without it, nothing is audited.
     pub(super) log: OptionalText,
@@ -300,6 +316,7 @@ impl Default for Raw {
             limits: RawLimits::default(),
             log: RawLog::default(),
             audit: RawAudit::default(),
+            tracing: RawTracing::default(),
         }
     }
 }
@@ -366,6 +383,18 @@ impl Default for RawLimits {
             answer_bytes: Bytes(128 << 20),
             request_timeout: Span(10_000),
             idle_timeout: Span(300_000),
+        }
+    }
+}
+
+impl Default for RawTracing {
+    fn default() -> Self {
+        let defaults = TraceConfig::default();
+        Self {
+            slow_threshold: Span(100),
+            slow_log_entries: defaults.slow_log_len,
+            otlp_endpoint: OptionalText::default(),
+            sample_one_in: defaults.sample_one_in,
         }
     }
 }

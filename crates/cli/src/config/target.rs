@@ -12,6 +12,7 @@ use crate::client::{Client, Level, Options};
 use crate::config::units::Span;
 use crate::config::{pem_file, token_file};
 use crate::outcome::UsageError;
+use crate::ui::output::Format;
 
 /// The default port of the HTTP API.
 const PORT: u16 = 7400;
@@ -105,6 +106,14 @@ pub(crate) struct Target {
     )]
     pub(crate) sloppy: Option<bool>,
 
+    /// Print to stderr how the server spent the time of each data request.
+    #[arg(long, global = true, env = "RINGWOOD_TRACE", value_parser = clap::builder::FalseyValueParser::new())]
+    pub(crate) trace: bool,
+
+    /// The format of traces.
+    #[arg(skip)]
+    pub(crate) format: Format,
+
     /// The variable for the server or the namespace that is empty, with no option to override it.
     #[arg(skip)]
     empty_variable: Option<&'static str>,
@@ -154,6 +163,7 @@ impl Target {
             namespace: self.namespace.clone(),
             level: self.consistency,
             timeout: self.timeout.map(Span::into),
+            on_trace: self.trace.then(|| crate::ui::trace::printer(self.format)),
         };
         let client = Client::new(options)?;
         match &self.prefer_region {

@@ -359,6 +359,8 @@ fn invalid_networks_and_audit_settings_name_their_key() {
         ("http.trusted_proxies=::1/129", "not an IP address"),
         ("audit.log=ringwood-data/audit.log", "data directory"),
         ("audit.log=logs/", "logs/audit.log"),
+        ("tracing.otlp_endpoint=localhost:4318", "http://"),
+        ("tracing.otlp_endpoint=http://a:b@localhost", "credentials"),
         ("audit.log=-", "/dev/stdout"),
         ("audit.level=everything", "writes"),
         ("audit.rotate_size=100", "4KiB"),

@@ -19,7 +19,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Strong namespaces", &["txn", "watch", "lock"]),
     (
         "Monitor and explore",
-        &["status", "health", "debug", "repl", "bench"],
+        &["status", "slowlog", "health", "debug", "repl", "bench"],
     ),
     ("Cluster", &["cluster"]),
     ("Namespaces and data", &["namespace", "import", "export"]),

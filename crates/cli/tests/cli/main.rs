@@ -33,6 +33,7 @@ mod settings;
 mod shards;
 mod shortcuts;
 mod siblings;
+mod slowlog;
 mod strong;
 mod support;
 mod terminal;

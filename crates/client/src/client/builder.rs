@@ -1,5 +1,6 @@
 //! [`ClientBuilder`]: the settings of a client, with their defaults.
 
+use std::panic::RefUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use hyper::header::HeaderValue;
 
 use super::Client;
 use crate::cache::Cache;
-use crate::config::{Config, Routing};
+use crate::config::{Config, OnTrace, Routing};
 use crate::error::{Error, ErrorKind, Result};
 use crate::executor::Executor;
 use crate::scope::{DEFAULT_NAMESPACE, Scope};
@@ -145,6 +146,16 @@ impl ClientBuilder {
     /// it. The default is 0, which means no cache.
     pub fn cache_bytes(mut self, bytes: u64) -> Self {
         self.config.cache_bytes = bytes;
+        self
+    }
+
+    /// Asks the server to time each data request, and passes each result to `receive` as JSON. It has
+    /// the fields of an entry of `/v1/cluster/slow-requests`. A server before 0.12.0 sends none.
+    pub fn on_trace(
+        mut self,
+        receive: impl Fn(&str) + Send + Sync + RefUnwindSafe + 'static,
+    ) -> Self {
+        self.config.on_trace = Some(OnTrace(Arc::new(receive)));
         self
     }
 

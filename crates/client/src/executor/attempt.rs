@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::Uri;
-use hyper::header::{AUTHORIZATION, HOST, HeaderName};
+use hyper::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue};
 use hyper::http::response::Parts;
 use ringwood_api::error::{Code, Outcome};
 use tokio::time::{Instant, timeout_at};
@@ -18,6 +18,7 @@ use crate::transport::{BODY_LEN_MAX, Body, Endpoint, Response};
 
 const EPOCH: HeaderName = HeaderName::from_static("ringwood-epoch");
 const TIMEOUT: HeaderName = HeaderName::from_static("ringwood-timeout-ms");
+const TRACE: &str = "ringwood-trace";
 /// The largest value of the timeout header. A longer timeout is not sent.
 const TIMEOUT_MS_MAX: u64 = u32::MAX as u64;
 
@@ -156,6 +157,11 @@ impl Executor {
         if !is_expected && !response.is_problem() {
             return Err(response.to_error());
         }
+        if let Some(receive) = &self.config.on_trace
+            && let Some(trace) = response.header(TRACE)
+        {
+            (receive.0)(trace);
+        }
         // The response with the ring must not start another refresh.
         if self.config.routing.discovers() && call.path != RING_PATH {
             progress.node_lags = self.observe_epoch(epoch, &response);
@@ -200,6 +206,9 @@ impl Executor {
         }
         if self.config.routing.discovers() {
             headers.insert(EPOCH, epoch.into());
+        }
+        if self.config.on_trace.is_some() {
+            headers.insert(TRACE, HeaderValue::from_static("true"));
         }
         let left = (until - Instant::now()).saturating_sub(call.server_wait);
         headers.extend(server_timeout_ms(left).map(|ms| (TIMEOUT, ms.into())));

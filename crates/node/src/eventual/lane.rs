@@ -21,6 +21,7 @@
 mod interface;
 mod request;
 mod slots;
+mod timing;
 mod turn;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -37,6 +38,7 @@ pub use interface::{LaneInput, LaneIo};
 pub use request::LaneRequest;
 pub use slots::ReplicaCall;
 use slots::{SlotKey, Slots};
+pub use timing::{CallTiming, LaneTiming};
 
 /// The running coordinators of one lane. `O` is their outcome, and `R` a reservation of memory.
 pub struct Lane<O, R> {

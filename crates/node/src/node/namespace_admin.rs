@@ -117,6 +117,12 @@ impl NamespaceAdmin<'_> {
         Ok(NamespacePage { namespaces, cursor })
     }
 
+    /// Returns the namespace with this id, unless it has been dropped.
+    #[must_use]
+    pub fn by_id(self, id: NamespaceId) -> Option<Arc<Namespace>> {
+        self.shared.catalog.find_id(id).ok()
+    }
+
     /// Returns all namespaces in name order.
     #[must_use]
     pub fn all(self) -> Vec<Arc<Namespace>> {

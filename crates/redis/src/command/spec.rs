@@ -113,6 +113,15 @@ pub enum Group {
 }
 
 impl Spec {
+    /// Returns whether this is a subcommand of `SLOWLOG`.
+    #[must_use]
+    pub fn is_slow_log(&self) -> bool {
+        matches!(
+            self.id,
+            Id::SlowLogGet | Id::SlowLogHelp | Id::SlowLogLen | Id::SlowLogReset
+        )
+    }
+
     /// Returns the supported commands and subcommands, family by family.
     pub fn supported() -> impl Iterator<Item = &'static Self> + Clone {
         table::SUPPORTED.iter()

@@ -88,9 +88,13 @@ impl Queue {
                     "ERR a transaction uses one database; send SELECT before MULTI",
                 ))
             }
-            Id::Auth | Id::Hello | Id::FlushAll | Id::Scan => Err(ErrorReply::constant(
-                "ERR Command not allowed inside a transaction",
-            )),
+            id if matches!(id, Id::Auth | Id::Hello | Id::FlushAll | Id::Scan)
+                || command.spec().is_slow_log() =>
+            {
+                Err(ErrorReply::constant(
+                    "ERR Command not allowed inside a transaction",
+                ))
+            }
             Id::Client | Id::Command | Id::Config | Id::Info if self.reports > REPORTS_MAX => {
                 Err(ErrorReply::new(format!(
                     "ERR a transaction can contain at most {REPORTS_MAX} of CLIENT, COMMAND, CONFIG \

@@ -13,6 +13,8 @@ use ringwood_node::{DEFAULT_NAMESPACE, Namespace};
 use ringwood_service::admission::{Deadline, Reservation};
 use ringwood_service::auth::Operation;
 use ringwood_service::operations::NamespaceHandle;
+use ringwood_service::trace::{Finished, Trace};
+use ringwood_service::waits::WaitKind;
 use ringwood_service::{Caller, Protocol, RequestContext, Result, ServiceError};
 use ringwood_strong::model::limits;
 use tokio::time::Instant;
@@ -26,6 +28,7 @@ use crate::http::request::headers::KnownHeaders;
 use crate::http::request::request_id::{REQUEST_ID, RequestId};
 use crate::http::reservations;
 use crate::http::response::FullResponse;
+use crate::http::trace;
 use crate::http::transport::response_body::ResponseBody;
 
 const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
@@ -50,6 +53,7 @@ pub(super) struct Call {
     /// The deadline of a unary call, or of the current step of a stream.
     deadline: Deadline,
     caller: Caller,
+    trace: Trace,
     request_len: usize,
     response_memory: OnceLock<Reservation>,
 }
@@ -70,6 +74,7 @@ impl Call {
             client_deadline: None,
             deadline: Deadline::new(started_at, app.limits.request_timeout),
             caller: remote.caller(Protocol::Grpc, &parts.headers),
+            trace: trace::begin(app, action, headers),
             request_len: 0,
             response_memory: OnceLock::new(),
         }
@@ -117,7 +122,11 @@ impl Call {
         self.request_len = received.bytes.len();
         let request = message::decode(&take(&mut received.bytes), items_max.saturating_mul(4))?;
         if received.was_awaited {
-            self.start_step(Instant::now())?;
+            let now = Instant::now();
+            self.trace
+                .tag()
+                .note(WaitKind::Client, self.started_at, now);
+            self.start_step(now)?;
         }
         Ok(request)
     }
@@ -156,7 +165,7 @@ impl Call {
     pub(super) fn context(&self) -> RequestContext<'_> {
         RequestContext {
             caller: &self.caller,
-            deadline: self.deadline,
+            deadline: self.deadline.tagged(self.trace.tag()),
             request_id: self.id.as_str(),
         }
     }
@@ -265,6 +274,18 @@ impl Call {
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, content_type);
         headers.insert(REQUEST_ID, id);
+        if let Some(action) = self.action.filter(|_| self.trace.needs_finish(took)) {
+            let request = Finished {
+                caller: &self.caller,
+                request_id: self.id.as_str(),
+                operation: action.operation.name(),
+                is_write: action.is_write(),
+                started_at: self.started_at,
+                took,
+                error,
+            };
+            trace::finish(app, &self.trace, &request, headers);
+        }
         response
     }
 

@@ -20,6 +20,7 @@ use ringwood_api::error::{Code, Outcome};
 use ringwood_node::Node;
 use ringwood_service::admission::{Deadline, RequestPermit};
 use ringwood_service::operations::{GuardedRead, Read, implied_namespace};
+use ringwood_service::trace::{Finished, Trace};
 use ringwood_service::{Caller, Protocol, RequestContext, ServiceError, Stage};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -44,6 +45,7 @@ use super::response::headers::recycle;
 use super::response::problem::{Problem, Result};
 use super::response::{FullResponse, empty};
 use super::routes::{self, NoRoute, RAW_GET, RAW_PUT};
+use super::trace;
 use super::transport::connection::Application;
 use super::transport::response_body::ResponseBody;
 use super::transport::response_budget::ResponseBudget;
@@ -334,6 +336,7 @@ struct Exchange {
     action: Option<&'static Action>,
     version: Version,
     hints: ClientHints,
+    trace: Trace,
 }
 
 impl Exchange {
@@ -343,13 +346,15 @@ impl Exchange {
         headers: &KnownHeaders<'_>,
         route: &RouteMatch<'_>,
     ) -> Self {
+        let action = route.as_ref().ok().map(|route| route.action);
         Self {
             started_at: Instant::now(),
             id: remote.app.request_ids.of(headers),
             caller: remote.caller(Protocol::Http, &parts.headers),
-            action: route.as_ref().ok().map(|route| route.action),
+            action,
             version: parts.version,
             hints: ClientHints::of(headers),
+            trace: trace::begin(&remote.app, action, headers),
         }
     }
 
@@ -365,7 +370,7 @@ impl Exchange {
         };
         RequestContext {
             caller: &self.caller,
-            deadline,
+            deadline: deadline.tagged(self.trace.tag()),
             request_id: self.id.as_str(),
         }
     }
@@ -391,6 +396,18 @@ impl Exchange {
                 app.service
                     .count_request(&self.caller, action.is_write(), code, took);
             }
+        }
+        if let Some(action) = self.action.filter(|_| self.trace.needs_finish(took)) {
+            let request = Finished {
+                caller: &self.caller,
+                request_id: self.id.as_str(),
+                operation: action.operation.name(),
+                is_write: action.is_write(),
+                started_at: self.started_at,
+                took,
+                error: code,
+            };
+            trace::finish(app, &self.trace, &request, response.headers_mut());
         }
         let (code, id) = (code.map(Code::as_str), || self.id.as_str());
         if status < 500 {

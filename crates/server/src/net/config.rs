@@ -6,6 +6,7 @@ use std::time::Duration;
 use ringwood_service::audit::AuditLog;
 use ringwood_service::network::{AllowList, TrustedProxies};
 use ringwood_service::tls::ClientTls;
+use ringwood_service::trace::TraceConfig;
 
 use crate::http::limits::Limits;
 use crate::http::request::allowed_hosts::is_name;
@@ -35,6 +36,8 @@ pub struct ServerConfig {
     pub trusted_proxies: TrustedProxies,
     /// The log that records every operation. `None` turns auditing off.
     pub audit: Option<AuditLog>,
+    /// The slow log and the export of spans.
+    pub tracing: TraceConfig,
     /// The limits on connections, requests and memory.
     pub limits: Limits,
     /// How long requests in flight may continue after shutdown begins.
@@ -64,6 +67,7 @@ impl Default for ServerConfig {
             allow_from: AllowList::default(),
             trusted_proxies: TrustedProxies::default(),
             audit: None,
+            tracing: TraceConfig::default(),
             limits: Limits::default(),
             grace: Duration::from_secs(10),
         }

@@ -81,6 +81,7 @@ impl BoundListener {
             watched,
         );
         (app.allow_from, app.trusted_proxies) = (config.allow_from.clone(), config.trusted_proxies);
+        app.service.tracer().configure(config.tracing);
         if let Some(log) = config.audit {
             app.service.set_audit_log(log);
         }

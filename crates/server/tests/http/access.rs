@@ -4,6 +4,7 @@ mod audit;
 mod matrix;
 mod oracle;
 mod revocation;
+mod slow_log;
 mod tenants;
 
 use std::sync::Arc;
@@ -49,7 +50,8 @@ impl Clock for Skipping {
     }
 }
 
-/// A standalone server with a token file, a Redis listener and an audit log.
+/// A standalone server with a token file, a Redis listener and an audit log. Every data request enters
+/// its slow log.
 struct Secured {
     server: Running,
     file: Tokens,
@@ -66,11 +68,12 @@ impl Secured {
         settings.engine.clock = Arc::clone(&clock) as _;
         let file = Tokens::parse(ROOT.as_bytes()).unwrap();
         let log = AuditLog::open(&AuditConfig::new(log_directory.path().join("audit"))).unwrap();
-        let config = ServerConfig {
+        let mut config = ServerConfig {
             tokens: Some(file.clone()),
             audit: Some(log.clone()),
             ..resp::config()
         };
+        config.tracing.slow_threshold = Duration::ZERO;
         let secured = Self {
             server: Running::over(Node::open(settings).unwrap(), directory, config),
             file,

@@ -31,6 +31,7 @@ mod sdk;
 mod service;
 mod sets;
 mod siblings;
+mod slow_log;
 mod strong;
 mod tls;
 mod tokens;

@@ -6,7 +6,6 @@ use ringwood_api::error::Code;
 use ringwood_api::json::{HotKeyRow, HotKeysReply, KeyText};
 use ringwood_node::{HotKeysReport, KeyRate, merge_hot_keys};
 use ringwood_protocol::quorum::Failure;
-use ringwood_protocol::swim::State;
 use ringwood_types::NodeId;
 
 use super::snapshot::ClusterSnapshot;
@@ -57,15 +56,7 @@ async fn ask_peers(
     let Some(member) = backend.member() else {
         return Vec::new();
     };
-    let (mut answers, mut live) = (Vec::new(), Vec::new());
-    let me = backend.node.identity().node;
-    for node in snapshot.topology.nodes().filter(|node| node.id != me) {
-        match snapshot.state(node) {
-            State::Removed => {}
-            state if state < State::Down => live.push(node.id),
-            _ => answers.push((node.id, Err(Failure::Unreachable))),
-        }
-    }
+    let (live, mut answers) = snapshot.peers_to_ask(backend.node.identity().node);
     answers.extend(member.hot_keys(&live).await);
     answers
 }

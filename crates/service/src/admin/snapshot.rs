@@ -11,6 +11,7 @@ use ringwood_api::error::Code;
 use ringwood_env::UnixMillis;
 use ringwood_node::{Cluster, NodeInfo, NodeReport, RepairBacklog, StartupBlocker};
 use ringwood_protocol::Time;
+use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::raft::Members;
 use ringwood_protocol::swim::{FailureGuard, State};
 use ringwood_protocol::topology::{self, NodeState, Partition, Refused, RegionRefusal, Topology};
@@ -18,6 +19,9 @@ use ringwood_types::{NodeId, PartitionId};
 
 use crate::backend::Backend;
 use crate::error::{Result, ServiceError, code_of_refused};
+
+/// The responses of other nodes to one request.
+type Answers<T> = Vec<(NodeId, Result<T, Failure>)>;
 
 /// The cluster as this node saw it at one moment.
 pub(super) struct ClusterSnapshot {
@@ -161,6 +165,19 @@ impl ClusterSnapshot {
     pub(super) fn name(&self, node: NodeId) -> String {
         let known = self.topology.node(node);
         known.map_or_else(|| node.to_string(), |known| known.name.clone())
+    }
+
+    /// Returns the other members that may respond, and a failure for each one that is down.
+    pub(super) fn peers_to_ask<T>(&self, me: NodeId) -> (Vec<NodeId>, Answers<T>) {
+        let (mut live, mut answers) = (Vec::new(), Vec::new());
+        for node in self.topology.nodes().filter(|node| node.id != me) {
+            match self.state(node) {
+                State::Removed => {}
+                state if state < State::Down => live.push(node.id),
+                _ => answers.push((node.id, Err(Failure::Unreachable))),
+            }
+        }
+        (live, answers)
     }
 
     /// Finds a member by name or id.

@@ -1,8 +1,9 @@
 //! Reports on this node: its state and limits, its readiness, and its metrics. The reports on
-//! hot keys, history, events and quotas also ask the other nodes.
+//! hot keys, slow requests, history, events and quotas also ask the other nodes.
 
 mod diagnostics;
 mod observer;
+mod slow_requests;
 
 use std::sync::atomic::Ordering::Relaxed;
 

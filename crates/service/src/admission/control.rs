@@ -16,6 +16,7 @@ use super::deadline::Deadline;
 use super::gauge_guard::GaugeGuard;
 use super::limits::Limits;
 use crate::error::{Result, ServiceError};
+use crate::waits::WaitKind;
 
 /// The engine refuses all writes while 32 groups wait for its log. A chunk fills one group, and the
 /// small writes behind it start another, so this limit keeps uploads from filling that queue.
@@ -92,7 +93,12 @@ impl Admission {
     pub(crate) async fn throttle_write(node: &Node, deadline: &mut Deadline) {
         if let Some(delay) = node.write_delay() {
             // Without the box, the future of every write would contain a timer.
-            Box::pin(tokio::time::sleep(delay.min(deadline.timeout()))).await;
+            let (tag, delay) = (deadline.tag(), delay.min(deadline.timeout()));
+            Box::pin(async move {
+                let _timer = tag.time(WaitKind::Backpressure);
+                tokio::time::sleep(delay).await;
+            })
+            .await;
             *deadline = deadline.restarted();
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::waits::WaitTag;
+use crate::waits::{WaitKind, WaitTag};
 
 /// The age at which a periodically polled request registers its own timer.
 const TIMER_DELAY: Duration = Duration::from_millis(10);
@@ -91,15 +91,31 @@ impl Deadline {
         }
     }
 
+    /// Like [`Self::restarted`], and records the time so far as a wait for the request's body.
+    #[must_use]
+    pub fn after_upload(self) -> Self {
+        let restarted = self.restarted();
+        self.tag
+            .note(WaitKind::Client, self.started_at, restarted.started_at);
+        restarted
+    }
+
     /// Returns a deadline that also allows for `wait`, unless it is fixed. It always has a timer of
     /// its own.
     pub(crate) fn extended(self, wait: Duration) -> Self {
         let wait = if self.is_fixed { Duration::ZERO } else { wait };
         Self {
             timeout: self.timeout + wait,
+            // A wait for other clients needs no explanation.
+            tag: WaitTag::NONE,
             is_polled_periodically: false,
             ..self
         }
+    }
+
+    /// Returns the time from which the timeout counts.
+    pub(crate) fn started_at(&self) -> Instant {
+        self.started_at
     }
 
     /// Returns the time at which the deadline expires.

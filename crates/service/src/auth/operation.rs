@@ -119,6 +119,7 @@ operations! {
     RedisFlushAll "redis_flush_all" Write WriteAll;
     RedisSelect "redis_select" Read Describe;
     RedisSession "redis_session" Monitoring Connect;
+    RedisSlowLogReset "redis_slow_log_reset" Admin Administer;
     NamespaceList "namespace_list" Read Connect;
     NamespaceGet "namespace_get" Read Describe;
     NamespaceCreate "namespace_create" Admin Administer;
@@ -139,6 +140,7 @@ operations! {
     ClusterEvents "cluster_events" Monitoring Monitor;
     ClusterQuotas "cluster_quotas" Monitoring Monitor;
     ClusterHotKeys "cluster_hot_keys" Read ReadAll;
+    ClusterSlowRequests "cluster_slow_requests" Monitoring Connect;
     ClusterWhere "cluster_where" Read Read;
     ClusterPlan "cluster_plan" Admin Administer;
     ClusterApply "cluster_apply" Admin Administer;

@@ -24,6 +24,7 @@ use ringwood_node::{Execution, Namespace, Node, Reply};
 use crate::admission::{Admission, Deadline, Waiters};
 use crate::backend::Backend;
 use crate::error::{Result, ServiceError};
+use crate::waits::WaitTag;
 
 pub use download::{Download, Piece};
 pub use upload::{Upload, ValueSource};
@@ -78,6 +79,7 @@ impl<'a> Large<'a> {
 struct Steps {
     backend: Arc<Backend>,
     timeout: Duration,
+    tag: WaitTag,
 }
 
 impl Steps {
@@ -85,12 +87,13 @@ impl Steps {
         Self {
             backend: Arc::clone(large.backend),
             timeout: deadline.timeout(),
+            tag: deadline.tag(),
         }
     }
 
     /// Returns the deadline of a write that starts now, after applying backpressure.
     async fn write_deadline(&self) -> Deadline {
-        let mut deadline = Deadline::after(self.timeout);
+        let mut deadline = Deadline::after(self.timeout).tagged(self.tag);
         Admission::throttle_write(&self.backend.node, &mut deadline).await;
         deadline
     }
@@ -104,7 +107,7 @@ impl LargeIo for Steps {
     }
 
     async fn complete(&self, step: Execution) -> Result<Reply> {
-        let deadline = Deadline::after(self.timeout);
+        let deadline = Deadline::after(self.timeout).tagged(self.tag);
         self.backend.complete(step, &deadline).await
     }
 

@@ -10,6 +10,7 @@
 //! | `eventual`, `sharded` | Commands in eventual namespaces, and commands that span shards |
 //! | `blocking` | Commands that wait for an element |
 //! | `scan` | `SCAN` and its cursors |
+//! | `slow_log` | `SLOWLOG` |
 //! | `clients` | The open connections, and the metrics |
 //! | `errors` | The Redis form of a [`ServiceError`](crate::ServiceError) |
 
@@ -22,6 +23,7 @@ mod errors;
 mod eventual;
 mod scan;
 mod sharded;
+mod slow_log;
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;

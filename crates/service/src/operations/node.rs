@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use ringwood_api::json::{
     CheckpointReply, ConfigReply, EncryptionState, EventsReply, HistoryReply, HotKeysReply,
-    NodeReply, NodeState, NodeStatsReply, QuotasReply, VerifyReply,
+    NodeReply, NodeState, NodeStatsReply, QuotasReply, SlowRequestsReply, VerifyReply,
 };
+use ringwood_node::Namespace;
 
 use crate::admin::{Encryption, Maintenance, Status};
 use crate::auth::{Operation, Target};
@@ -23,6 +24,8 @@ guarded!(Status {
         Target::NONE;
     ClusterEvents: fn events(node: Option<&str>, limit: Option<usize>) -> EventsReply, Target::NONE;
     NodeConfig: fn config() -> ConfigReply, Target::NONE;
+    ClusterSlowRequests: fn slow_requests(namespace: Option<&Namespace>, limit: Option<usize>)
+        -> SlowRequestsReply, Target::NONE;
     ClusterQuotas: fn quotas() -> QuotasReply, Target::NONE;
 });
 

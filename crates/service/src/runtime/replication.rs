@@ -38,6 +38,7 @@ use crate::runtime::disk_threads::{DiskJobError, DiskThreads};
 use crate::runtime::strong::StrongRuntime;
 use crate::telemetry::history::History;
 use crate::telemetry::{DiskMonitor, Page};
+use crate::trace::Tracer;
 use lanes::LaneHandle;
 use replica::QueuedRequests;
 
@@ -79,6 +80,8 @@ pub struct ReplicationDriver {
     pub(crate) diagnostics: Diagnostics,
     /// The condition of the disk, which other nodes ask for too.
     pub(crate) disk_monitor: DiskMonitor,
+    /// The slow log, which other nodes ask for too.
+    pub(crate) tracer: Tracer,
     /// The memory budget of coordinators that continue after their response.
     background: Budget,
     /// The origin of the [`Time`] values that coordinators use.
@@ -93,6 +96,7 @@ impl ReplicationDriver {
         Self {
             scheduler: Arc::new(scheduler),
             strong: StrongRuntime::new(node.clone()),
+            tracer: Tracer::new(node.clone()),
             disk_monitor: DiskMonitor::new(node.engine().clone()),
             node,
             peers: OnceLock::new(),
@@ -236,6 +240,7 @@ impl ReplicationDriver {
         self.queued.render(page);
         self.render_scheduler(page);
         self.diagnostics.namespaces.render(&self.node, page);
+        self.tracer.render_metrics(page);
         page.single(
             "ringwood_http_blocking_queue",
             "gauge",
@@ -256,7 +261,7 @@ impl ReplicationDriver {
         Time::ZERO.after(at.saturating_duration_since(self.started))
     }
 
-    fn instant(&self, time: Time) -> Instant {
+    pub(crate) fn instant(&self, time: Time) -> Instant {
         self.started + time.since(Time::ZERO)
     }
 }

@@ -6,6 +6,7 @@
 //! are shared with the other requests of the turn. A read on a sole voter usually reaches no lane.
 
 mod queue;
+mod sampler;
 mod supervisor;
 mod task;
 #[cfg(test)]
@@ -31,6 +32,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::admission::Deadline;
 use crate::peer::Peers;
 use queue::{Message, Sender};
+use sampler::Arrival;
 use supervisor::LaneHandles;
 
 /// The driver gives up this long before the caller does, because it knows the true outcome.
@@ -122,8 +124,8 @@ impl StrongRuntime {
         deadline: &Deadline,
     ) -> Result<Started<'_>, NodeError> {
         let id = self.last_id.fetch_add(1, Relaxed);
-        let until = deadline.expires_at() - DEADLINE_MARGIN.min(deadline.timeout() / 8);
-        let until = Time::ZERO.after(until.saturating_duration_since(self.started));
+        let at = Time::ZERO.after(deadline.started_at() - self.started);
+        let until = at.after(deadline.timeout() - DEADLINE_MARGIN.min(deadline.timeout() / 8));
         let request = (self.node).prepare_strong(id, namespace, request, durability, until)?;
         if let Some(response) = self.read_directly(&request) {
             return Ok(Started::Ended(Box::new(Ok(response))));
@@ -131,7 +133,12 @@ impl StrongRuntime {
         let is_write = request.is_write();
         let (reply, replied) = oneshot::channel();
         let queue = self.queue_of(&request);
-        if !queue.send(Message::Request(Box::new(request), reply)) {
+        let tag = deadline.tag();
+        if !queue.send(Message::Request(
+            Box::new(request),
+            reply,
+            Arrival { tag, at },
+        )) {
             return Err(Error::Overloaded.into());
         }
         let guard = CancelOnDrop(queue, Some(id));
@@ -183,7 +190,11 @@ impl StrongRuntime {
         let until = Time::ZERO.after(self.started.elapsed() + DETACHED_TIMEOUT);
         if let Ok(request) = (self.node).prepare_strong(id, namespace, request, None, until) {
             let queue = self.queue_of(&request);
-            queue.send(Message::Request(Box::new(request), oneshot::channel().0));
+            queue.send(Message::Request(
+                Box::new(request),
+                oneshot::channel().0,
+                Arrival::UNTAGGED,
+            ));
         }
     }
 

@@ -12,13 +12,14 @@
 //! starved of CPU time therefore does not blame its disk.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ringwood_lsm::{Db, Statistics};
 use tokio::sync::Semaphore;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::task::spawn_blocking;
 
@@ -35,6 +36,10 @@ const SLOW_SAMPLES: usize = 3;
 const SAMPLES: usize = 5;
 /// The number of checks after which a sample is dropped.
 const SAMPLE_LIFETIME: u64 = 60;
+/// A check that is this late shows that the process was paused.
+const PAUSE_MIN: Duration = Duration::from_millis(500);
+/// The number of pauses that are remembered.
+const PAUSES: usize = 64;
 
 /// The condition of a node's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +75,7 @@ impl DiskMonitor {
         let mut before = self.latest();
         loop {
             let (synced, pending) = (self.engine.synced(), self.engine.pending_commit());
+            self.checks().begin(Instant::now());
             let (read, ()) = tokio::join!(timeout(INTERVAL, self.read()), sleep(INTERVAL));
             // A busy log can delay a reading too, but its synced position advances.
             let is_blocked = read.is_err() && self.engine.synced() == synced;
@@ -84,6 +90,17 @@ impl DiskMonitor {
 
     pub(crate) fn condition(&self) -> DiskCondition {
         self.checks().condition()
+    }
+
+    /// Returns the slow syncs that have ended `within` this time, newest first. A sync that was slow
+    /// because the whole process was paused is left out.
+    pub(crate) fn slow_syncs(&self, within: Duration) -> Vec<Range<Instant>> {
+        let (ages, now) = (self.engine.slow_syncs(within), Instant::now());
+        let times =
+            |ages: Range<Duration>| Some(now.checked_sub(ages.end)?..now.checked_sub(ages.start)?);
+        let checks = self.checks();
+        let syncs = ages.into_iter().filter_map(times);
+        syncs.filter(|sync| !checks.was_paused(sync)).collect()
     }
 
     /// Returns the current statistics, or the latest ones if the disk holds them up.
@@ -123,9 +140,29 @@ struct Checks {
     stalled: u32,
     /// The number and the mean sync time of the latest checks that saw a sync.
     samples: VecDeque<(u64, Duration)>,
+    /// The process counts as paused if the running check has not ended by this time.
+    overdue_at: Option<Instant>,
+    /// The latest times at which the process was paused.
+    pauses: VecDeque<Instant>,
 }
 
 impl Checks {
+    fn begin(&mut self, now: Instant) {
+        let previous = self.overdue_at.replace(now + INTERVAL + PAUSE_MIN);
+        if let Some(missed) = previous.filter(|&at| at <= now) {
+            self.pauses.push_front(missed);
+            self.pauses.truncate(PAUSES);
+        }
+    }
+
+    /// Returns whether the process was paused during a `period` of the past.
+    fn was_paused(&self, period: &Range<Instant>) -> bool {
+        self.pauses
+            .iter()
+            .chain(&self.overdue_at)
+            .any(|at| period.contains(at))
+    }
+
     fn record(&mut self, is_stalled: bool, mean_sync: Option<Duration>) {
         self.count += 1;
         self.stalled = if is_stalled { self.stalled + 1 } else { 0 };
@@ -211,6 +248,18 @@ mod tests {
             () = monitor.run() => unreachable!("the monitor never ends"),
             () = scenario => {}
         }
+    }
+
+    #[test]
+    fn late_check_marks_a_pause_even_before_it_runs() {
+        let (mut checks, origin) = (Checks::default(), Instant::now());
+        let at = |ms| origin + Duration::from_millis(ms);
+        checks.begin(at(0));
+        checks.begin(at(1010));
+        assert!(checks.was_paused(&(at(1100)..at(3500))));
+        checks.begin(at(3501));
+        assert!(checks.was_paused(&(at(1100)..at(3500))));
+        assert!(!checks.was_paused(&(at(0)..at(2000))));
     }
 
     #[test]

@@ -100,7 +100,7 @@ pub(super) struct Call {
     /// Whether an attempt other than the current one may take effect.
     is_uncertain: bool,
     /// The error if the deadline passes: the reason for the latest retry or pause.
-    obstacle: Error,
+    pub(super) obstacle: Error,
 }
 
 /// The delivery of a call to one replica.

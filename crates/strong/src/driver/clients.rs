@@ -156,6 +156,14 @@ impl Clients {
         calls.results = results;
     }
 
+    /// Returns the unanswered calls of a request that is not just forwarded.
+    pub(super) fn calls_of(&self, id: ClientId) -> impl Iterator<Item = (CallKey, GroupId)> {
+        self.running.get(&id).into_iter().flat_map(move |running| {
+            let call = move |&shard| ((id, Some(shard)), group_of(running.namespace, shard));
+            running.called.iter().map(call)
+        })
+    }
+
     /// Forgets a request and its calls.
     pub(super) fn cancel(&mut self, id: ClientId, calls: &mut Calls) {
         let Some(running) = self.running.remove(&id) else {

@@ -168,6 +168,8 @@ impl Nodes {
                 format!("cluster.name=n{index}"),
                 format!("resp_listen={redis}"),
                 "storage.memory_budget=1GiB".to_owned(),
+                // The budgets are for fast requests, and Callgrind makes all of them slow.
+                "tracing.slow_threshold=1m".to_owned(),
             ];
             if workload.nodes > 1 {
                 let peer = ports::free_address()?;

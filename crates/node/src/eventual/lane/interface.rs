@@ -6,6 +6,7 @@ use ringwood_types::NodeId;
 
 use super::request::LaneRequest;
 use super::slots::ReplicaCall;
+use super::timing::{CallTiming, LaneTiming};
 use crate::eventual::replica::stream::SentBatch;
 use crate::eventual::replica::{CancelReads, PeerReply, PeerRequest, ReplicaExecution};
 use crate::node::slow_peers::OpClass;
@@ -57,6 +58,9 @@ pub trait LaneIo<O> {
 
     /// Reserves `len` bytes for work that continues without its client.
     fn reserve(&mut self, len: usize) -> Option<Self::Reservation>;
+
+    /// Receives the calls of a slow request, oldest first, before its client gets the reply.
+    fn report(&mut self, _timing: LaneTiming, _calls: &[CallTiming]) {}
 
     /// Shows a request before it is queued. The simulator checks it, or injects a bug.
     fn inspect_request(&mut self, _to: NodeId, _call: ReplicaCall, _request: &mut PeerRequest) {}

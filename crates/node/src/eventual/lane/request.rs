@@ -7,6 +7,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::quorum::ReplicaTargets;
 use ringwood_types::PartitionId;
 
+use super::timing::LaneTiming;
 use crate::eventual::coordinator::{Coordinator, Effect, Tag};
 use crate::eventual::replica::{PeerReply, PeerRequest, ReplicaExecution};
 use crate::node::Node;
@@ -16,7 +17,9 @@ use crate::node::Node;
 pub struct LaneRequest<O> {
     pub(super) id: u64,
     pub(super) until: Time,
-    pub(super) coordinator: Box<dyn Coordinator<Outcome = O> + Send>,
+    pub(super) coordinator: Box<dyn LaneCoordinator<Outcome = O> + Send>,
+    /// Asks for a report if the request turns out to be slow.
+    pub timing: LaneTiming,
     pub(super) is_answered: bool,
     pub(super) first: Option<FirstStep<O>>,
 }
@@ -43,6 +46,7 @@ impl<O> LaneRequest<O> {
                 inner: coordinator,
                 convert: Some(convert),
             }),
+            timing: LaneTiming::NONE,
             is_answered: false,
             first: None,
         }
@@ -84,10 +88,25 @@ impl<O> LaneRequest<O> {
     }
 }
 
+/// A coordinator in a lane. The conversion of its outcome may already wake the client.
+pub(super) trait LaneCoordinator: Coordinator {
+    /// Like [`Coordinator::poll_effect`], but calls `before_reply` before it converts the outcome.
+    fn poll_announced(&mut self, before_reply: &mut dyn FnMut()) -> Option<Effect<Self::Outcome>>;
+}
+
 /// A coordinator whose outcome passes through a function.
 struct Converted<C, F> {
     inner: C,
     convert: Option<F>,
+}
+
+impl<C: Coordinator, O, F: FnOnce(C::Outcome) -> O> LaneCoordinator for Converted<C, F> {
+    fn poll_announced(&mut self, before_reply: &mut dyn FnMut()) -> Option<Effect<O>> {
+        Some(self.inner.poll_effect()?.map(|outcome| {
+            before_reply();
+            self.convert.take().expect("a coordinator replies once")(outcome)
+        }))
+    }
 }
 
 impl<C: Coordinator, O, F: FnOnce(C::Outcome) -> O> Coordinator for Converted<C, F> {

@@ -6,7 +6,9 @@
 use ringwood_protocol::Time;
 use ringwood_types::NodeId;
 
-use crate::eventual::coordinator::{Coordinator, Tag};
+use super::request::LaneCoordinator;
+use super::timing::{CallTiming, LaneTiming};
+use crate::eventual::coordinator::{Effect, Tag};
 use crate::injected_bugs::{Plant, is_planted};
 
 /// The deadline of a free slot.
@@ -47,8 +49,8 @@ pub(super) enum Client {
     Gone,
 }
 
-/// An outstanding request to a replica.
-pub(super) struct Outstanding {
+/// A request to a replica.
+pub(super) struct Call {
     pub(super) to: NodeId,
     pub(super) tag: Tag,
     pub(super) is_read: bool,
@@ -57,17 +59,30 @@ pub(super) struct Outstanding {
     /// Whether a deadline of the coordinator has passed without the response.
     pub(super) is_overdue: bool,
     pub(super) queued_at: Time,
+    /// When the coordinator got the result, or [`NEVER`].
+    pub(super) ended_at: Time,
+    /// Whether that result came from the replica, and not from a failure of the link.
+    pub(super) has_responded: bool,
+    pub(super) is_disk_read: bool,
+}
+
+impl Call {
+    #[inline]
+    pub(super) fn is_outstanding(&self) -> bool {
+        self.ended_at == NEVER
+    }
 }
 
 /// A running coordinator.
 pub(super) struct Slot<O, R> {
     pub(super) key: SlotKey,
     pub(super) until: Time,
-    pub(super) coordinator: Box<dyn Coordinator<Outcome = O> + Send>,
+    pub(super) coordinator: Box<dyn LaneCoordinator<Outcome = O> + Send>,
     pub(super) client: Client,
     pub(super) reservation: Option<R>,
-    /// The requests by number. A response empties the place of its request.
-    pub(super) calls: Vec<Option<Outstanding>>,
+    /// The requests by number.
+    pub(super) calls: Vec<Call>,
+    pub(super) timing: LaneTiming,
     /// Whether the slot is listed in [`Slots::changed`].
     is_changed: bool,
 }
@@ -83,14 +98,17 @@ impl<O, R> Slot<O, R> {
         queued_at: Time,
     ) -> ReplicaCall {
         let number = self.calls.len();
-        self.calls.push(Some(Outstanding {
+        self.calls.push(Call {
             to,
             tag,
             is_read,
             is_timed,
             is_overdue: false,
             queued_at,
-        }));
+            ended_at: NEVER,
+            has_responded: false,
+            is_disk_read: false,
+        });
         ReplicaCall {
             slot: self.key,
             number,
@@ -98,12 +116,39 @@ impl<O, R> Slot<O, R> {
         }
     }
 
+    /// Returns the coordinator's next effect. Calls `report` before a late reply to a waiting client.
+    #[inline]
+    pub(super) fn poll_effect(
+        &mut self,
+        now: Time,
+        mut report: impl FnMut(LaneTiming, &[CallTiming]),
+    ) -> Option<Effect<O>> {
+        if now < self.timing.report_from || self.client != Client::Waiting {
+            return self.coordinator.poll_effect();
+        }
+        self.coordinator.poll_announced(&mut || {
+            let mut calls = Vec::from_iter(self.calls.iter().map(|call| CallTiming {
+                start: call.queued_at,
+                end: call.ended_at.min(now),
+                to: call.to,
+                is_disk_read: call.is_disk_read,
+                has_responded: call.has_responded,
+            }));
+            // The calls of a batch share a few turns.
+            calls.sort_unstable();
+            calls.dedup();
+            report(self.timing, &calls);
+        })
+    }
+
     /// Returns when the slot next needs attention, or `None` if it can be freed. A coordinator that
     /// has finished keeps its slot while its last repairs and hints are under way.
     pub(super) fn next_deadline(&self, now: Time) -> Option<Time> {
         self.coordinator.next_deadline().or_else(|| {
-            let is_needed = |call: &Outstanding| !call.is_read || self.client != Client::Gone;
-            (now < self.until && self.calls.iter().flatten().any(is_needed)).then_some(self.until)
+            let is_needed = |call: &Call| {
+                call.is_outstanding() && (!call.is_read || self.client != Client::Gone)
+            };
+            (now < self.until && self.calls.iter().any(is_needed)).then_some(self.until)
         })
     }
 }
@@ -138,7 +183,7 @@ impl<O, R> Slots<O, R> {
         &mut self,
         id: u64,
         until: Time,
-        coordinator: Box<dyn Coordinator<Outcome = O> + Send>,
+        coordinator: Box<dyn LaneCoordinator<Outcome = O> + Send>,
     ) -> &mut Slot<O, R> {
         let index = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
@@ -152,6 +197,7 @@ impl<O, R> Slots<O, R> {
             client: Client::Waiting,
             reservation: None,
             calls: Vec::with_capacity(4),
+            timing: LaneTiming::NONE,
             is_changed: false,
         })
     }
@@ -168,6 +214,13 @@ impl<O, R> Slots<O, R> {
 
     pub(super) fn contains(&self, key: SlotKey) -> bool {
         matches!(self.slots.get(key.index), Some(Some(slot)) if slot.key == key)
+    }
+
+    pub(super) fn call_mut(&mut self, call: ReplicaCall) -> Option<&mut Call> {
+        let slot = self.slots.get_mut(call.slot.index)?.as_mut();
+        slot.filter(|slot| slot.key == call.slot)?
+            .calls
+            .get_mut(call.number)
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = SlotKey> {

@@ -72,6 +72,7 @@ struct Turn<'a, O, Io: LaneIo<O>> {
 impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
     fn start(&mut self, request: LaneRequest<O>) {
         let slot = (self.lane.slots).insert(request.id, request.until, request.coordinator);
+        slot.timing = request.timing;
         if request.is_answered {
             slot.client = Client::Answered;
         }
@@ -79,8 +80,8 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
         let first = match request.first {
             Some(FirstStep::Effect(effect)) => Some(effect),
             Some(FirstStep::Deferred(tag, read)) => {
-                self.io
-                    .defer(slot.call(self.me, tag, true, true, self.now), read);
+                let call = slot.call(self.me, tag, true, true, self.now);
+                self.defer(call, read);
                 None
             }
             None => None,
@@ -132,7 +133,10 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
             }
             slot.client = Client::Gone;
             slot.coordinator.on_abandoned(self.now);
-            let reads = slot.calls.iter().flatten().filter(|call| call.is_read);
+            let reads = slot
+                .calls
+                .iter()
+                .filter(|call| call.is_read && call.is_outstanding());
             let coordinator = key.id;
             for to in reads.map(|read| read.to).collect::<BTreeSet<_>>() {
                 self.io.cancel_reads(to, CancelReads { coordinator });
@@ -187,7 +191,7 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
                 continue;
             }
             if slot.coordinator.are_requests_overdue(self.now) {
-                let calls = slot.calls.iter_mut().flatten();
+                let calls = slot.calls.iter_mut().filter(|call| call.is_outstanding());
                 for call in calls.filter(|call| call.is_timed && call.queued_at < began) {
                     call.is_overdue = true;
                     self.io.set_slow(call.to, call.tag.op_class(), true);
@@ -250,9 +254,17 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
                     self.io.inspect_reply(call, &reply);
                     self.deliver(call, reply, false);
                 }
-                waiting => self.io.defer(call, waiting),
+                waiting => self.defer(call, waiting),
             }
         }
+    }
+
+    fn defer(&mut self, call: ReplicaCall, execution: ReplicaExecution) {
+        if let Some(asked) = self.lane.slots.call_mut(call) {
+            asked.is_disk_read =
+                asked.is_read && matches!(execution, ReplicaExecution::Blocking(_));
+        }
+        self.io.defer(call, execution);
     }
 
     fn send_batches(&mut self) {
@@ -273,9 +285,18 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
         let Some(slot) = self.lane.slots.change(call.slot) else {
             return;
         };
-        let Some(asked) = slot.calls.get_mut(call.number).and_then(Option::take) else {
+        let Some(asked) = slot
+            .calls
+            .get_mut(call.number)
+            .filter(|one| one.is_outstanding())
+        else {
             return;
         };
+        asked.ended_at = self.now;
+        asked.has_responded = !matches!(
+            reply,
+            PeerReply::Failed(Failure::NoResponse | Failure::Unreachable)
+        );
         if has_waited && asked.is_timed && !asked.is_overdue {
             self.io.set_slow(asked.to, asked.tag.op_class(), false);
         }
@@ -287,7 +308,8 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
     fn take_effects(&mut self, key: SlotKey, first: Option<Effect<O>>) {
         let lane = &mut *self.lane;
         let slot = lane.slots.change(key).expect("the caller found it");
-        let mut next = first.or_else(|| slot.coordinator.poll_effect());
+        let mut next = first
+            .or_else(|| slot.poll_effect(self.now, |timing, calls| self.io.report(timing, calls)));
         while let Some(effect) = next {
             match effect {
                 Effect::Send {
@@ -317,7 +339,7 @@ impl<O, Io: LaneIo<O>> Turn<'_, O, Io> {
                     self.io.reply(outcome);
                 }
             }
-            next = slot.coordinator.poll_effect();
+            next = slot.poll_effect(self.now, |timing, calls| self.io.report(timing, calls));
         }
     }
 }

@@ -277,6 +277,13 @@ commands! {
             / "`USAGE` is the only subcommand.";
         MemoryUsage "memory|usage" -3 Keys range(2, 2, 1), [] "Returns the size of a key in bytes."
             / "Estimates the stored size before compression. `SAMPLES` has no effect.";
+        SlowLog "slowlog" -2 Connection NONE, [CONTAINER EVENTUAL] "Reads the node's slow commands."
+            / "Not allowed in a transaction.";
+        SlowLogGet "slowlog|get" -2 Connection NONE, [EVENTUAL] "Returns the newest entries."
+            / "At most 1,000. Shows the cause instead of the arguments, and no client address.";
+        SlowLogHelp "slowlog|help" 2 Connection NONE, [EVENTUAL] "Lists the subcommands.";
+        SlowLogLen "slowlog|len" 2 Connection NONE, [EVENTUAL] "Counts the entries.";
+        SlowLogReset "slowlog|reset" 2 Connection NONE, [EVENTUAL] "Removes the entries.";
         Time "time" 1 Connection NONE, [FAST EVENTUAL] "Returns the time of the node.";
     }
 }
@@ -284,7 +291,7 @@ commands! {
 unsupported! {
     Generic: "dump" "migrate" "move" "restore" "wait" "waitaof";
     Server: "acl" "bgrewriteaof" "bgsave" "debug" "failover" "lastsave" "latency" "lolwut" "monitor"
-        "psync" "replconf" "replicaof" "role" "save" "shutdown" "slaveof" "slowlog" "swapdb" "sync";
+        "psync" "replconf" "replicaof" "role" "save" "shutdown" "slaveof" "swapdb" "sync";
     Scripting: "eval" "eval_ro" "evalsha" "evalsha_ro" "fcall" "fcall_ro" "function" "script";
     PubSub: "psubscribe" "publish" "pubsub" "punsubscribe" "spublish" "ssubscribe" "subscribe"
         "sunsubscribe" "unsubscribe";

@@ -203,7 +203,7 @@ impl<'a> Call<'a> {
         }
         // The request timeout starts when the whole request has arrived.
         if received.was_awaited {
-            self.context.deadline = self.context.deadline.restarted();
+            self.context.deadline = self.context.deadline.after_upload();
         }
         Ok(received)
     }

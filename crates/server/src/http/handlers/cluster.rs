@@ -4,6 +4,8 @@ use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_api::json::{ApplyBody, NodeBody, ReplaceBody, SettingsBody, base64_decode};
 use ringwood_node::HotKeysReport;
+use ringwood_service::auth::Operation;
+use ringwood_service::trace::SlowLogReport;
 
 use super::call::{Call, NoArguments};
 use crate::http::request::params;
@@ -36,6 +38,10 @@ actions! {
     /// List the keys with the most requests
     GET "/v1/cluster/hot-keys" => hot_keys,
         "cluster_hot_keys" Monitor ClusterHotKeys, reply: json::<HotKeysReply>(), query: "limit";
+    /// List the most recent slow requests
+    GET "/v1/cluster/slow-requests" => slow_requests,
+        "cluster_slow_requests" Monitor ClusterSlowRequests, reply: json::<SlowRequestsReply>(),
+        query: "limit namespace";
     /// Find the replicas of a key
     GET "/v1/cluster/where" => locate,
         "cluster_where" AdminRead ClusterWhere, reply: json::<WhereReply>(),
@@ -101,6 +107,26 @@ async fn hot_keys(call: &mut Call<'_>) -> Result<FullResponse> {
     call.query.finish()?;
     let status = call.app.service.status();
     Ok(json::ok(&status.hot_keys(&call.context, limit).await?))
+}
+
+async fn slow_requests(call: &mut Call<'_>) -> Result<FullResponse> {
+    let limit = params::limit_up_to(&mut call.query, SlowLogReport::ENTRIES_MAX as u64)?;
+    let name = call.query.take("namespace")?;
+    call.query.finish()?;
+    let (service, context) = (&call.app.service, &call.context);
+    let namespace = match name.as_deref() {
+        None => None,
+        name => Some(
+            service
+                .namespaces()
+                .resolve(context, Operation::NamespaceGet, name)?,
+        ),
+    };
+    let reply = service
+        .status()
+        .slow_requests(context, namespace.as_deref(), limit)
+        .await?;
+    Ok(json::ok(&reply))
 }
 
 async fn apply(call: &mut Call<'_>) -> Result<FullResponse> {

@@ -42,7 +42,7 @@ pub(super) async fn read_value(call: &mut Call<'_>, namespace: &Namespace) -> Re
     let received = call.body.read_beyond(limit, &app.limits, &app.bodies);
     let received = received.await?;
     if received.bytes.len() > limit {
-        call.context.deadline = call.context.deadline.restarted();
+        call.context.deadline = call.context.deadline.after_upload();
         return Ok(RawValue::Large(Some(received)));
     }
     call.accept_body(received, whole_len).map(RawValue::Small)

@@ -10,6 +10,7 @@ pub(super) struct Operation {
     pub(super) row: Description,
     /// Whether the path can name a strong namespace.
     may_be_strong: bool,
+    is_data: bool,
 }
 
 impl Operation {
@@ -21,7 +22,11 @@ impl Operation {
         let (mut row, may_be_strong) = (action.description, path.contains("{ns}"));
         row.body = choose(row.body, row.compat_body);
         row.reply = choose(row.reply, row.compat_reply);
-        Self { row, may_be_strong }
+        Self {
+            row,
+            may_be_strong,
+            is_data: action.is_data(),
+        }
     }
 
     /// Returns the query parameters that the operation accepts.
@@ -45,6 +50,9 @@ impl Operation {
         }
         names.extend(self.may_have_long_query().then_some("Ringwood-Query"));
         names.extend(["Ringwood-Timeout-Ms", "Ringwood-Epoch", "X-Request-Id"]);
+        if self.is_data {
+            names.extend(["Ringwood-Trace", "traceparent"]);
+        }
         names
     }
 

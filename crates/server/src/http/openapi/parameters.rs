@@ -59,7 +59,10 @@ fn query_parameter(name: &str) -> (Type, &'static str) {
             "The cursor of the previous page, or of a line of a watch",
         ),
         "reverse" => (Boolean, "Scan in descending key order"),
-        "namespace" => (String, "The namespace, if not the default one"),
+        "namespace" => (
+            String,
+            "The namespace. Without it, a key is in the default one, and a list covers all",
+        ),
         "node" => (String, "The name or id of one node"),
         "names" => (String, "The only metrics to return, separated by commas"),
         "seconds" => (Integer, "The length of the history, from 1 to 600"),
@@ -115,6 +118,10 @@ fn request_header(name: &str) -> &'static str {
         "Prefer" => "`return=minimal` omits the response body, and the read that it needs",
         "Range" => "One byte range of the value, such as `bytes=0-99`",
         "If-Range" => "Return the whole value unless this quoted version is current",
+        "Ringwood-Trace" => {
+            "With `true`, the response has the timing of the request in this header"
+        }
+        "traceparent" => "The W3C trace context",
         "Ringwood-Timeout-Ms" => "Shortens the request timeout to this many milliseconds",
         "Ringwood-Epoch" => {
             "The epoch of the client's ring. A node with another epoch returns its own in this header."

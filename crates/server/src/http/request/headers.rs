@@ -48,6 +48,8 @@ head! {
     context "ringwood-context",
     timeout "ringwood-timeout-ms",
     epoch "ringwood-epoch",
+    trace "ringwood-trace",
+    traceparent "traceparent",
     content_type "content-type",
     content_encoding "content-encoding",
     content_range "content-range",

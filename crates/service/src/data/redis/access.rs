@@ -42,6 +42,8 @@ pub(super) fn operation(spec: &Spec) -> Operation {
         | Reset
         | Time
         | Unwatch => Operation::RedisSession,
+        Id::SlowLog | Id::SlowLogGet | Id::SlowLogHelp | Id::SlowLogLen => Operation::RedisSession,
+        Id::SlowLogReset => Operation::RedisSlowLogReset,
         Id::Select => Operation::RedisSelect,
         Id::FlushAll => Operation::RedisFlushAll,
         _ if spec.writes() => Operation::RedisWrite,
@@ -58,7 +60,7 @@ pub(super) fn target<'a>(
     let spec = command.spec();
     let is_global = matches!(
         operation(spec),
-        Operation::RedisSession | Operation::RedisFlushAll
+        Operation::RedisSession | Operation::RedisFlushAll | Operation::RedisSlowLogReset
     );
     let range = match spec.id {
         _ if spec.scope == Scope::Keys || is_global => None,

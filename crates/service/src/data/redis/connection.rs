@@ -9,10 +9,11 @@ mod step;
 use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Buf;
 use ringwood_api::error::Code;
-use ringwood_redis::command::{Command, Id};
+use ringwood_redis::command::{Command, Id, Spec};
 use ringwood_redis::resp::{Output, Protocol, Reply};
 use ringwood_redis::session::{ClientInfo, Request, Session};
 use tokio::time::Instant;
@@ -25,6 +26,7 @@ use crate::auth::{Credentials, Principal, TokenCache, policy};
 use crate::context::{self, Caller, RequestContext};
 use crate::error::{Result, ServiceError};
 use crate::gate::Pass;
+use crate::trace::{Finished, Trace};
 
 /// A connection keeps room for this many requests between two batches.
 const REQUESTS_KEPT: usize = 64;
@@ -111,9 +113,13 @@ impl<'a> Connection<'a> {
     ) -> Flow<'a> {
         let (started, waiting) = (Instant::now(), requests.len());
         let (caller, request_id) = (self.caller(), Arc::clone(&self.request_id));
+        let trace = self.redis.backend.replication.tracer.begin(None, false);
+        let first = requests
+            .front()
+            .and_then(|one| Some(one.as_ref().ok()?.spec()));
         let context = &RequestContext {
             caller: &caller,
-            deadline,
+            deadline: deadline.tagged(trace.tag()),
             request_id: &request_id,
         };
         let is_allowed = |command: &Command| {
@@ -154,7 +160,6 @@ impl<'a> Connection<'a> {
                 requests.push_front(Ok(command));
             }
             writes = self.batch.iter().filter(|one| one.spec().writes()).count();
-            self.batch.clear();
         } else if let Some(request) = requests.pop_front() {
             let spec = request.as_ref().map(Command::spec);
             writes = usize::from(spec.is_ok_and(|spec| spec.writes() || spec.id == Id::Exec));
@@ -170,6 +175,10 @@ impl<'a> Connection<'a> {
             self.error.get().copied(),
             took,
         );
+        if let Some(first) = first.filter(|_| trace.needs_finish(took)) {
+            self.finish_trace(&trace, &caller, first, (started, took));
+        }
+        self.batch.clear();
         if requests.is_empty() {
             requests.shrink_to(REQUESTS_KEPT);
             self.batch.shrink_to(REQUESTS_KEPT);
@@ -195,6 +204,32 @@ impl<'a> Connection<'a> {
             Err(error) => Some(Err(error)),
         };
         result.map(|result| self.conclude(blocked.pass.take(), result, true))
+    }
+
+    /// Ends the trace of the commands that have just run. A command of the session is left out.
+    #[cold]
+    fn finish_trace(
+        &self,
+        trace: &Trace,
+        caller: &Caller,
+        first: &'static Spec,
+        (started_at, took): (Instant, Duration),
+    ) {
+        if self.batch.is_empty() && caller.namespace().is_none() && first.id != Id::FlushAll {
+            return;
+        }
+        let is_uniform = self.batch.iter().all(|one| one.spec().id == first.id);
+        let request = Finished {
+            caller,
+            request_id: &self.request_id,
+            operation: if is_uniform { first.name } else { "pipeline" },
+            is_write: first.writes() || first.id == Id::Exec || writes(&self.batch),
+            started_at,
+            took,
+            error: self.error.get().copied(),
+        };
+        let driver = &self.redis.backend.replication;
+        driver.tracer.finish(trace, &request, &driver.disk_monitor);
     }
 
     /// Identifies the client. The token is checked for every batch, so that a revoked one stops

@@ -24,6 +24,7 @@ use crate::admission::Scheduler;
 use crate::peer::Peers;
 use crate::runtime::replication::ReplicationDriver;
 use crate::task::{TaskSet, spawn_blocking};
+use crate::waits::WaitTag;
 
 /// Timeout of an RPC that transfers a page, a scrub step or a batch of hints.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -141,7 +142,11 @@ pub(super) async fn run_intent_tasks(
         let due = move || std::iter::from_fn(|| here.intents().next_task(now)).collect::<Vec<_>>();
         for task in spawn_blocking(due).await.unwrap_or_default() {
             let (driver, until) = (Arc::clone(&driver), task.deadline());
-            running.spawn(async move { driver.coordinate(task, (now, until), 1).await });
+            running.spawn(async move {
+                driver
+                    .coordinate(task, (now, until), 1, WaitTag::NONE)
+                    .await
+            });
         }
     }
 }

@@ -18,10 +18,11 @@ use super::Member;
 use crate::runtime::faults::{Fault, FaultsRequest};
 use crate::task::TaskSet;
 use crate::telemetry::history::{HistoryReport, HistoryRequest};
+use crate::trace::{SlowLogReport, SlowLogRequest};
 
 const REPORT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Longer than [`REPORT_TIMEOUT`], because a node with a hot key may be overloaded.
-const HOT_KEYS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longer than [`REPORT_TIMEOUT`], because a node with a hot key or slow requests may be overloaded.
+const BUSY_NODE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum nodes polled for quota usage per interval. Larger clusters are polled in rotation.
 const NODES_PER_POLL: usize = 32;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,7 +59,17 @@ impl Member {
         &self,
         nodes: &[NodeId],
     ) -> Vec<(NodeId, Result<HotKeysReport, Failure>)> {
-        self.ask_each(nodes, HotKeysRequest, HOT_KEYS_TIMEOUT).await
+        self.ask_each(nodes, HotKeysRequest, BUSY_NODE_TIMEOUT)
+            .await
+    }
+
+    /// Asks other nodes for their slow logs, and waits up to two seconds for the answers.
+    pub(crate) async fn slow_logs(
+        &self,
+        nodes: &[NodeId],
+        request: SlowLogRequest,
+    ) -> Vec<(NodeId, Result<SlowLogReport, Failure>)> {
+        self.ask_each(nodes, request, BUSY_NODE_TIMEOUT).await
     }
 
     /// Asks other nodes for their history, and waits up to 500 ms for the answers.

@@ -99,6 +99,10 @@ impl MemberRpcHandler {
                 ringwood_node::HotKeysRequest::decode(&payload).ok()?;
                 Some(self.node.hot_keys().to_vec())
             }
+            Kind::SlowLogRequest => {
+                let (request, driver) = (Encoded::decode(&payload).ok()?, &self.driver);
+                Some(driver.tracer.report(request, &driver.disk_monitor).to_vec())
+            }
             Kind::HistoryRequest => {
                 let (request, now) = (Encoded::decode(&payload).ok()?, SystemClock.wall());
                 Some(self.driver.history.report(request, now).to_vec())

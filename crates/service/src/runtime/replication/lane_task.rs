@@ -12,8 +12,8 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use ringwood_node::{
-    CancelReads, Lane, LaneInput, LaneIo, OpClass, PeerReply, PeerRequest, ReplicaCall,
-    ReplicaExecution, RequestTerms, SentBatch, StreamTuning, TimedBatch,
+    CallTiming, CancelReads, Lane, LaneInput, LaneIo, LaneTiming, OpClass, PeerReply, PeerRequest,
+    ReplicaCall, ReplicaExecution, RequestTerms, SentBatch, StreamTuning, TimedBatch,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
@@ -25,6 +25,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::ReplicationDriver;
 use crate::admission::Reservation;
+use crate::waits::{self, Wait, WaitKind};
 
 /// The maximum number of inputs that one poll takes from the inbox. It bounds the length of a turn.
 const INBOX_CHUNK: usize = 128;
@@ -180,6 +181,25 @@ impl LaneIo<()> for Io<'_> {
         } else {
             self.driver.node.placement().set_slow(node, class, false);
         }
+    }
+
+    fn report(&mut self, timing: LaneTiming, calls: &[CallTiming]) {
+        let at = |time| self.driver.instant(time);
+        let taken_at = calls
+            .first()
+            .map_or_else(Instant::now, |call| at(call.start));
+        let queue = Wait::local(WaitKind::Queue, at(timing.queued_at), taken_at);
+        let calls = calls.iter().map(|call| Wait {
+            kind: match call.is_disk_read {
+                true => WaitKind::Disk,
+                false => WaitKind::Replica,
+            },
+            node: Some(call.to),
+            start: at(call.start),
+            end: at(call.end),
+            is_unanswered: !call.has_responded,
+        });
+        waits::record(timing.label, std::iter::once(queue).chain(calls));
     }
 
     fn reserve(&mut self, len: usize) -> Option<Reservation> {

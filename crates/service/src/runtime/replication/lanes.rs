@@ -9,13 +9,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use ringwood_node::{Coordinator, LaneInput, LaneRequest};
+use ringwood_node::{Coordinator, LaneInput, LaneRequest, LaneTiming};
 use ringwood_protocol::Time;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use super::{ReplicationDriver, lane_task};
+use crate::waits::WaitTag;
 
 /// The load at which a lane is busy, in keys whose clients are waiting.
 const BUSY_LOAD: usize = 32;
@@ -57,7 +58,9 @@ impl ReplicationDriver {
         let driver = Arc::clone(self);
         async move {
             let times = (driver.time(Instant::now()), driver.time(until));
-            let outcome = driver.coordinate(coordinator, times, 1).await;
+            let outcome = driver
+                .coordinate(coordinator, times, 1, WaitTag::NONE)
+                .await;
             outcome.expect("a coordinator produces an outcome before it finishes")
         }
     }
@@ -69,6 +72,7 @@ impl ReplicationDriver {
         coordinator: C,
         (now, until): (Time, Time),
         keys: usize,
+        tag: WaitTag,
     ) -> impl Future<Output = Option<C::Outcome>>
     where
         C: Coordinator<Outcome: Send> + Send + 'static,
@@ -77,6 +81,13 @@ impl ReplicationDriver {
         let (id, (sender, mut receiver)) = (self.next_coordinator(), oneshot::channel());
         let reply = move |outcome| drop(sender.send(outcome));
         let mut request = LaneRequest::new(id, coordinator, until, reply);
+        if let Some(floor_us) = tag.floor_us() {
+            request.timing = LaneTiming {
+                label: tag.number(),
+                queued_at: now,
+                report_from: Time::from_micros(now.micros() + u64::from(floor_us)),
+            };
+        }
         request.read_locally(&self.node, now);
         let mut request = (!request.is_finished()).then_some(request);
         let mut waiter = None;

@@ -12,6 +12,8 @@ use ringwood_strong::client::Outcome;
 use ringwood_strong::driver::{ClientId, ClientRequest, Input};
 use tokio::sync::{mpsc, oneshot};
 
+use super::sampler::Arrival;
+
 /// The size at which the queues are full, in bytes.
 const LEN_MAX: usize = 128 << 20;
 /// The estimated memory of a message without its payload, in bytes.
@@ -21,7 +23,7 @@ const TURN_MESSAGES_MAX: usize = 1024;
 
 /// A message to the task. The boxes keep it cheap to move through the channels.
 pub(super) enum Message {
-    Request(Box<ClientRequest>, oneshot::Sender<Box<Outcome>>),
+    Request(Box<ClientRequest>, oneshot::Sender<Box<Outcome>>, Arrival),
     Cancel(ClientId),
     Drain,
     /// The result of a write or a job of the task itself.
@@ -35,7 +37,7 @@ impl Message {
     /// Returns the bytes that the message counts as. A message that must not be lost counts as none.
     fn size(&self) -> usize {
         match self {
-            Self::Request(request, _) => MESSAGE_OVERHEAD + request.size(),
+            Self::Request(request, ..) => MESSAGE_OVERHEAD + request.size(),
             Self::Cancel(_) | Self::Drain => 0,
             _ => MESSAGE_OVERHEAD,
         }

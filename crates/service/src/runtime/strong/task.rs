@@ -20,6 +20,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::ClusterLink;
 use super::queue::{Message, Receiver};
+use super::sampler::Sampler;
 
 /// The reason why a driver has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +46,7 @@ pub(super) struct Task {
     /// The messages of this turn.
     received: Vec<Message>,
     replies: IdMap<ClientId, oneshot::Sender<Box<Outcome>>>,
+    sampler: Sampler,
     /// The engine batch in flight.
     ticket: Option<Ticket>,
     jobs: JoinSet<JobResult>,
@@ -62,6 +64,7 @@ impl Task {
             messages,
             received: Vec::new(),
             replies: IdMap::default(),
+            sampler: Sampler::new(started),
             ticket: None,
             jobs: JoinSet::new(),
             cluster,
@@ -168,10 +171,17 @@ impl Task {
 
     /// Runs one turn on the received messages, and returns the time of the next one.
     fn turn(&mut self, strong: &mut Strong, now: Time) -> Option<Instant> {
+        match self.replies.is_empty() {
+            true => self.sampler.clear(),
+            false => self
+                .sampler
+                .sample(now, strong.driver(), |id| self.replies.contains_key(&id)),
+        }
         let now = strong.now(now);
         for message in self.received.drain(..) {
             match message {
-                Message::Request(request, reply) => {
+                Message::Request(request, reply, arrival) => {
+                    self.sampler.add(now.monotonic, request.id, arrival);
                     self.replies.insert(request.id, reply);
                     strong.handle(now, Input::Request(*request));
                 }

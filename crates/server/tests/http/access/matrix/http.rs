@@ -107,7 +107,13 @@ fn single_request(action: &str, lease: u64) -> (Allowed, &'static str, Value) {
         "collection_get" | "lease_get" => READ,
         "lease_keep_alive" | "lease_revoke" => WRITE,
         "livez" | "readyz" => ANYONE,
-        "openapi" | "welcome" | "whoami" | "namespace_list" | "node_get" | "node_leadership"
+        "openapi"
+        | "welcome"
+        | "whoami"
+        | "namespace_list"
+        | "node_get"
+        | "node_leadership"
+        | "cluster_slow_requests"
         | "cluster_ring" => ANY_TOKEN,
         "namespace_get" => SEE_NAMESPACE,
         "cluster_hot_keys" => READ_CLUSTER,

@@ -38,18 +38,19 @@ pub(in crate::access) const WRITES: &str = "\
     persist @; pexpire @ 0; pexpireat @ 1; rename @ @; renamenx @ @; sort @ alpha store @; \
     unlink @ @";
 
-const CASES: [(Allowed, &str); 9] = [
+const CASES: [(Allowed, &str); 10] = [
     (READ, READS),
     (WRITE, WRITES),
     (READ_NARROWED, "scan 0"),
     (READ_NAMESPACE, "dbsize; randomkey; keys *; keys a[/]*"),
     (WRITE_NAMESPACE, "flushdb"),
     (WRITE_CLUSTER, "flushall"),
+    (ADMINISTER, "slowlog reset"),
     (SEE_NAMESPACE, "select 0"),
     (
         ANY_TOKEN,
         "unwatch; multi; exec; discard; client list; echo x; ping; readonly; readwrite; \
-         command count; config get save; info; time",
+         command count; config get save; info; time; slowlog get 1; slowlog len; slowlog help",
     ),
     (ANYONE, "auth; hello 4; reset; quit"),
 ];

@@ -21,7 +21,7 @@ use crate::context::RequestContext;
 use crate::data::redis::access::{self, ClientView};
 use crate::data::redis::blocking::{Attempt, Blocked};
 use crate::data::redis::database::{Database, Watches};
-use crate::data::redis::{errors, scan};
+use crate::data::redis::{errors, scan, slow_log};
 use crate::error::{Result, ServiceError};
 use crate::gate::Pass;
 
@@ -212,6 +212,11 @@ impl<'a> Connection<'a> {
         context: &RequestContext<'_>,
         command: &Command,
     ) -> Result<Attempt<'a>> {
+        // The slow log needs no permit, because it must be readable under overload.
+        if command.spec().is_slow_log() {
+            let reply = slow_log::run(self.redis.backend, context.principal(), command);
+            return Ok(Attempt::Done(reply));
+        }
         let _permit = self.redis.backend.admission.admit()?;
         let (redis, args) = (self.redis, &command.args()[1..]);
         let selected = self.session.database().clone();

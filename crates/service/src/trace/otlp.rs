@@ -1,0 +1,253 @@
+//! Sends the spans of sampled requests to an OpenTelemetry collector, as OTLP over HTTP.
+//!
+//! A request becomes a server span with one child for each step. It only joins a bounded queue, so a
+//! slow or missing collector loses spans and delays no request.
+
+use std::str::FromStr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue};
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
+use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
+use prost::Message;
+use reqwest::header::CONTENT_TYPE;
+use ringwood_api::error::Code;
+use ringwood_api::json::RequestTrace;
+use tokio::sync::mpsc;
+use url::Url;
+
+use super::context::{TraceContext, new_id};
+
+/// The number of requests that may wait for their export.
+const QUEUE_LEN: usize = 1024;
+/// The most requests in one message.
+const BATCH_LEN: usize = 128;
+/// The pause after a message that was not full, or has failed.
+const PAUSE: Duration = Duration::from_millis(200);
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The URL of a collector. A URL without a path gets `/v1/traces`.
+#[derive(Clone, Debug)]
+pub struct OtlpEndpoint {
+    url: Url,
+    client: reqwest::Client,
+}
+
+/// The queue of the task that exports. Dropping it ends the task.
+pub(super) struct Exporter {
+    queue: mpsc::Sender<Sampled>,
+    dropped: Arc<AtomicUsize>,
+}
+
+struct Sampled {
+    context: TraceContext,
+    /// The arrival, in microseconds since the Unix epoch.
+    unix_us: u64,
+    request: RequestTrace,
+}
+
+impl FromStr for OtlpEndpoint {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let url = Url::parse(text)
+            .ok()
+            .filter(|url| matches!(url.scheme(), "http" | "https"));
+        let mut url =
+            url.ok_or("expected the URL of an OTLP/HTTP collector, such as http://localhost:4318")?;
+        if !url.username().is_empty() || url.password().is_some() || url.query().is_some() {
+            return Err(
+                "the URL must have no credentials and no query; let a local collector authenticate"
+                    .into(),
+            );
+        }
+        if url.path() == "/" {
+            url.set_path("/v1/traces");
+        }
+        // This fails only if a provider is installed already.
+        #[allow(deprecated)] // `ring` has no post-quantum key exchange, but builds much faster.
+        let _ = rustls::crypto::ring::default_provider().install_default();
+        let mut builder = reqwest::Client::builder()
+            .no_proxy()
+            .redirect(reqwest::redirect::Policy::none())
+            .timeout(TIMEOUT);
+        if url.scheme() == "http" {
+            // A minimal container has no CAs to load.
+            builder = builder.tls_certs_only([]);
+        }
+        let client = builder.build().map_err(|error| root_cause(&error))?;
+        Ok(Self { url, client })
+    }
+}
+
+impl OtlpEndpoint {
+    async fn post(&self, message: Vec<u8>) -> Result<(), String> {
+        let request = self.client.post(self.url.clone());
+        let request = request
+            .header(CONTENT_TYPE, "application/x-protobuf")
+            .body(message);
+        match request
+            .send()
+            .await
+            .map_err(|error| root_cause(&error))?
+            .status()
+        {
+            status if status.is_success() => Ok(()),
+            status => Err(format!("the collector responded with {status}")),
+        }
+    }
+}
+
+impl Exporter {
+    pub(super) fn start(endpoint: OtlpEndpoint) -> Self {
+        let ((queue, receiver), dropped) = (mpsc::channel(QUEUE_LEN), Arc::default());
+        tokio::spawn(export(endpoint, receiver, Arc::clone(&dropped)));
+        Self { queue, dropped }
+    }
+
+    pub(super) fn send(&self, context: TraceContext, unix_us: u64, request: RequestTrace) {
+        if self
+            .queue
+            .try_send(Sampled {
+                context,
+                unix_us,
+                request,
+            })
+            .is_err()
+        {
+            self.dropped.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Returns the number of requests whose spans were lost.
+    pub(super) fn dropped(&self) -> usize {
+        self.dropped.load(Relaxed)
+    }
+}
+
+async fn export(
+    endpoint: OtlpEndpoint,
+    mut queue: mpsc::Receiver<Sampled>,
+    dropped: Arc<AtomicUsize>,
+) {
+    let mut is_failing = false;
+    loop {
+        let mut batch = Vec::new();
+        let count = queue.recv_many(&mut batch, BATCH_LEN).await;
+        if count == 0 {
+            return;
+        }
+        let result = match crate::task::spawn_blocking(move || encode(&batch)).await {
+            Ok(message) => endpoint.post(message).await,
+            Err(error) => Err(error.to_string()),
+        };
+        if let Err(cause) = &result {
+            dropped.fetch_add(count, Relaxed);
+            if !is_failing {
+                tracing::warn!(%cause, "cannot export spans, so they are dropped; check tracing.otlp_endpoint");
+            }
+        }
+        is_failing = result.is_err();
+        if is_failing || count < BATCH_LEN {
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+fn encode(batch: &[Sampled]) -> Vec<u8> {
+    let resource = Resource {
+        attributes: attributes(&[
+            ("service.name", Some("ringwood")),
+            ("service.version", Some(env!("CARGO_PKG_VERSION"))),
+            (
+                "service.instance.id",
+                batch.first().map(|one| one.request.node.as_str()),
+            ),
+        ]),
+        ..Resource::default()
+    };
+    let spans = batch.iter().flat_map(Sampled::spans).collect();
+    let resource_spans = vec![ResourceSpans {
+        resource: Some(resource),
+        scope_spans: vec![ScopeSpans {
+            spans,
+            ..ScopeSpans::default()
+        }],
+        ..ResourceSpans::default()
+    }];
+    ExportTraceServiceRequest { resource_spans }.encode_to_vec()
+}
+
+impl Sampled {
+    fn spans(&self) -> Vec<Span> {
+        let request = &self.request;
+        // By OpenTelemetry's conventions, a mistake of the client is no error of a server span.
+        let code = request.error.as_deref().and_then(Code::from_name);
+        let root = Span {
+            parent_span_id: self
+                .context
+                .parent
+                .map_or_else(Vec::new, |id| id.to_be_bytes().into()),
+            kind: SpanKind::Server.into(),
+            attributes: attributes(&[
+                ("db.system.name", Some("ringwood")),
+                ("db.operation.name", Some(request.operation.as_str())),
+                ("db.namespace", request.namespace.as_deref()),
+                ("db.response.status_code", request.error.as_deref()),
+                ("network.protocol.name", Some(request.protocol.as_str())),
+                ("ringwood.request_id", Some(request.request_id.as_str())),
+                ("ringwood.cause", Some(request.cause.as_str())),
+            ]),
+            status: code.filter(|code| code.status() >= 500).map(|_| Status {
+                code: StatusCode::Error.into(),
+                message: String::new(),
+            }),
+            ..self.span(&request.operation, 0, request.duration_us)
+        };
+        let mut spans = Vec::from_iter(request.steps.iter().map(|step| Span {
+            parent_span_id: root.span_id.clone(),
+            attributes: attributes(&[
+                ("ringwood.node", Some(step.node.as_str())),
+                ("ringwood.outcome", step.unanswered.then_some("unanswered")),
+            ]),
+            ..self.span(&step.kind, step.start_us, step.duration_us)
+        }));
+        spans.push(root);
+        spans
+    }
+
+    fn span(&self, name: &str, start_us: u64, duration_us: u64) -> Span {
+        let nanos = |us: u64| self.unix_us.saturating_add(us).saturating_mul(1000);
+        Span {
+            trace_id: self.context.trace_id.to_be_bytes().into(),
+            span_id: new_id().to_be_bytes().into(),
+            name: name.to_owned(),
+            kind: SpanKind::Internal.into(),
+            start_time_unix_nano: nanos(start_us),
+            end_time_unix_nano: nanos(start_us + duration_us),
+            ..Span::default()
+        }
+    }
+}
+
+fn attributes(pairs: &[(&str, Option<&str>)]) -> Vec<KeyValue> {
+    let attribute = |&(key, text): &(&str, Option<&str>)| {
+        let value = Some(Value::StringValue(text?.to_owned()));
+        Some(KeyValue {
+            key: key.to_owned(),
+            value: Some(AnyValue { value }),
+            ..KeyValue::default()
+        })
+    };
+    pairs.iter().filter_map(attribute).collect()
+}
+
+fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}
