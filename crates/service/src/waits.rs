@@ -39,12 +39,14 @@ pub enum WaitKind {
     SharedRead = 4,
     /// The shard had no reachable leader.
     Election = 5,
+    /// One of several shards had the request, and its leader is not known.
+    Shard = 6,
     /// The leader of a shard had the request.
-    Leader = 6,
+    Leader = 7,
     /// A replica had the request, or a follower had not confirmed the log entry.
-    Replica = 7,
+    Replica = 8,
     /// A read from the disk, or a write to the log.
-    Disk = 8,
+    Disk = 9,
 }
 
 /// One wait of a request.
@@ -75,13 +77,14 @@ pub struct WaitTimer {
 
 impl WaitKind {
     /// Every kind, in the order of the numbers.
-    pub(crate) const ALL: [Self; 9] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Queue,
         Self::Client,
         Self::Memory,
         Self::Backpressure,
         Self::SharedRead,
         Self::Election,
+        Self::Shard,
         Self::Leader,
         Self::Replica,
         Self::Disk,
@@ -95,6 +98,7 @@ impl WaitKind {
             Self::Backpressure => "backpressure",
             Self::SharedRead => "shared_read",
             Self::Election => "election",
+            Self::Shard => "shard",
             Self::Leader => "leader",
             Self::Replica => "replica",
             Self::Disk => "disk",

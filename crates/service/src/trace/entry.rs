@@ -119,7 +119,7 @@ impl Entry {
             error: self.error.clone(),
             duration_us: self.period.length(),
             cause: match self.cause() {
-                Some((kind @ WaitKind::Election, _)) => kind.name().to_owned(),
+                Some((kind @ (WaitKind::Election | WaitKind::Shard), _)) => kind.name().to_owned(),
                 Some((kind, node)) => format!("{} {}", kind.name(), name(node)),
                 None => "other".to_owned(),
             },

@@ -13,7 +13,9 @@ pub enum Awaited {
     Election,
     /// The link to the leader is full.
     Link,
-    /// This node has the request. It leads the shard, or serves a read as a follower.
+    /// A shard whose leader only another lane knows.
+    OtherLane,
+    /// The given node has the request. It leads the shard, or serves a read as a follower.
     Leader(NodeId),
     /// A voter has not confirmed the log of the local leader.
     Follower {
@@ -32,17 +34,16 @@ impl Driver {
     pub fn awaited(&self, id: ClientId, barrier: &mut Option<Revision>) -> Vec<Awaited> {
         let Some(call) = self.calls.get((id, None)) else {
             let of_shard = |(key, group)| match self.calls.get(key) {
-                Some(call) => Some(
-                    call.attempt
-                        .map_or(Awaited::Election, |one| Awaited::Leader(one.to)),
-                ),
+                Some(call) => call
+                    .attempt
+                    .map_or(Awaited::Election, |one| Awaited::Leader(one.to)),
                 // Another lane runs the call, so this one may know only the shard's hosts.
                 None => match self.routes.hosts(group) {
-                    &[host] => Some(Awaited::Leader(host)),
-                    _ => None,
+                    &[host] => Awaited::Leader(host),
+                    _ => Awaited::OtherLane,
                 },
             };
-            return self.clients.calls_of(id).filter_map(of_shard).collect();
+            return self.clients.calls_of(id).map(of_shard).collect();
         };
         let Some(attempt) = call.attempt else {
             return vec![match call.obstacle {

@@ -121,6 +121,7 @@ impl Sampled {
         let wait = |awaited| {
             let (kind, node, is_unanswered) = match awaited {
                 Awaited::Election => (WaitKind::Election, None, false),
+                Awaited::OtherLane => (WaitKind::Shard, None, false),
                 Awaited::Link => (WaitKind::Queue, None, false),
                 Awaited::Leader(node) => (WaitKind::Leader, Some(node), false),
                 Awaited::Follower { node, is_active } => {
