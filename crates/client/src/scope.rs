@@ -52,6 +52,7 @@ impl Scope {
             namespace: Some(namespace),
             place,
             any_replica: self.consistency == Some(Consistency::One),
+            is_cacheable: false,
         };
         if let Some(level) = self.consistency {
             call.header("ringwood-consistency", level.as_str());

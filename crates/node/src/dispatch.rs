@@ -11,6 +11,7 @@
 pub(crate) mod coalesce;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
@@ -23,6 +24,7 @@ use crate::eventual::coordinator::{PreparedBatch, PreparedKeyOp, PreparedScan, s
 use crate::eventual::prepare::{self, Prepared};
 use crate::local::{self, PendingWrite, Progress};
 use crate::namespace::Namespace;
+use crate::node::hot_cache::CacheMiss;
 use crate::node::traffic::Access;
 use crate::node::{Node, NodeInner};
 use crate::request::{BatchItem, Consistency, ExecutionContext, Reply, Request, Scan};
@@ -88,6 +90,27 @@ impl Node {
                 let (namespace, key) = (Arc::clone(namespace), Bytes::copy_from_slice(key));
                 Execution::prepared(self, prepare::get(self, namespace, key, consistency))
             }
+        }
+    }
+
+    /// Like [`Node::get`], but may return the result of a read at the same level that began on this
+    /// node less than `max_stale` ago. Pass a [`CacheMiss`] to [`Node::fill_cache`] with the reply.
+    pub fn get_stale(
+        &self,
+        consistency: Consistency,
+        namespace: &Arc<Namespace>,
+        key: &[u8],
+        max_stale: Duration,
+    ) -> (Execution, Option<CacheMiss>) {
+        // A cached read passes all checks of an ordinary one, including the rate limit and whether
+        // the namespace still exists. Nothing is sent before the caller starts the coordinator.
+        let step = self.get(consistency, namespace, key);
+        if !matches!(step, Execution::ReplicatedKey(_)) {
+            return (step, None);
+        }
+        match self.read_cache(namespace, key, consistency.read, max_stale) {
+            Ok(reply) => (Execution::Reply(Ok(Reply::Key(reply))), None),
+            Err(miss) => (step, Some(miss)),
         }
     }
 

@@ -81,6 +81,7 @@ pub use namespace::{
     ConflictPolicy, Creator, DefaultLevel, Mode, Namespace, Policy, PolicyChange, TTL_SECONDS_MAX,
 };
 pub use node::Node;
+pub use node::hot_cache::CacheMiss;
 pub use node::maintenance::Maintenance;
 pub use node::namespace_admin::NamespaceAdmin;
 pub use node::placement::PlacementView;

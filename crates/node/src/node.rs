@@ -6,6 +6,7 @@
 
 mod arrivals;
 mod features;
+pub(crate) mod hot_cache;
 mod idle;
 mod intent_state;
 pub(crate) mod maintenance;
@@ -47,6 +48,7 @@ use crate::storage::hint_store::HintStore;
 use crate::storage::{MajorityTime, PartitionStore, Rejection};
 
 use arrivals::Arrivals;
+use hot_cache::HotCache;
 use idle::IdleTracker;
 use intent_state::IntentState;
 use read_rounds::ReadRounds;
@@ -120,6 +122,7 @@ pub(crate) struct NodeInner {
     unhealthy: ArcSwap<BTreeMap<NodeId, Health>>,
     slow_peers: SlowPeers,
     pub(crate) read_rounds: ReadRounds,
+    pub(crate) hot_cache: HotCache,
     pub(crate) disk_marks: Watermarks,
     pub(crate) catalog: Catalog,
     tokens: TokenTable,

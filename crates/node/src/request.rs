@@ -323,6 +323,17 @@ pub enum KeyReply {
 }
 
 impl KeyReply {
+    /// Returns the values that a read has found.
+    #[must_use]
+    #[inline]
+    pub fn entries(&self) -> &[Entry] {
+        match self {
+            Self::Entry(entry) => std::slice::from_ref(entry),
+            Self::Siblings(entries) => entries,
+            _ => &[],
+        }
+    }
+
     /// Returns the reply of a sole replica for a key without a value.
     pub(crate) fn missing() -> Self {
         Self::Missing {

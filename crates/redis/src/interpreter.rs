@@ -57,20 +57,20 @@ impl Interpreter for Redis {
         let code = Code::unpack(code).ok_or_else(|| Error::invalid("the program is malformed"))?;
         let db = Db::new(store);
         let mut buffer = BytesMut::new();
-        let (mut output, mut room) = (Vec::with_capacity(code.commands.len()), OUTPUT_LEN_MAX);
+        let (mut output, mut used) = (Vec::with_capacity(code.commands.len()), 0);
         for (at, args) in code.commands.iter().enumerate() {
             let may_stop = code.batch == Batch::Pipeline && at > 0;
             if may_stop && (db.is_spent() || overtakes_waiters(&db, args)) {
                 break;
             }
-            let reply = match attempt(&db, args, room) {
+            let reply = match attempt(&db, args, used, code.room) {
                 // The command gets a program of its own, so that it cannot fail the earlier ones.
                 Err(Halt::Failed(_)) if may_stop => break,
                 reply => reply?,
             };
             make_room(&mut buffer, size(&reply), code.commands.len() - at);
             reply.encode(code.protocol, &mut buffer);
-            room = room.saturating_sub(size_of::<u32>() + buffer.len());
+            used += size_of::<u32>() + buffer.len();
             output.push(buffer.split().freeze());
         }
         Ok(output)
@@ -115,24 +115,35 @@ fn make_room(buffer: &mut BytesMut, len: usize, count: usize) {
 /// If the store fails, would block or refuses the command, or if a limit is reached. The errors that
 /// Redis also has are a [`Reply::Error`].
 pub fn execute(store: &mut dyn Store, command: &Command) -> Result<Reply, Halt> {
-    attempt(&Db::new(store), command.args(), OUTPUT_LEN_MAX)
+    attempt(&Db::new(store), command.args(), 0, OUTPUT_LEN_MAX)
 }
 
-/// Runs a command, and undoes it if it fails or its reply exceeds `room` bytes.
-fn attempt(db: &Db<'_>, args: &[Bytes], room: usize) -> Result<Reply, Halt> {
+/// Runs a command, and undoes it if it fails or if its reply and the `used` bytes exceed `room`.
+fn attempt(db: &Db<'_>, args: &[Bytes], used: usize, room: usize) -> Result<Reply, Halt> {
     // An argument beyond the first few usually names an element to find or to store.
     db.spend(args.len().saturating_sub(4) * ROW_WORK)?;
     db.store().mark();
     let spec = command::resolve(args).map_err(Failure::from);
     let failure = match spec.and_then(|spec| dispatch(db, spec, args)) {
-        Ok(reply) if size(&reply) <= room => return Ok(reply),
-        Ok(_) => Failure::Halt(Limit::OutputLen.into()),
+        Ok(reply) => match used + size(&reply) {
+            needed if needed <= room => return Ok(reply),
+            needed => Failure::Halt(exceeded_limit(needed).into()),
+        },
         Err(failure) => failure,
     };
     db.store().undo();
     match failure {
         Failure::Reply(error) => Ok(error.into()),
         Failure::Halt(halt) => Err(halt),
+    }
+}
+
+/// Returns the limit for replies of `len` bytes that do not fit into the room of their program.
+#[must_use]
+pub fn exceeded_limit(len: usize) -> Limit {
+    match u32::try_from(len) {
+        Ok(needed) if len <= OUTPUT_LEN_MAX => Limit::ReplyRoom { needed },
+        _ => Limit::OutputLen,
     }
 }
 
@@ -156,7 +167,8 @@ fn misplaced(spec: &Spec) -> Outcome {
 }
 
 /// Returns an upper bound on the bytes that `reply` adds to the output.
-fn size(reply: &Reply) -> usize {
+#[must_use]
+pub fn size(reply: &Reply) -> usize {
     16 + match reply {
         Reply::Bulk(bytes) | Reply::Encoded(bytes) => bytes.len() + 2,
         Reply::Status(text) => text.len(),

@@ -1,21 +1,26 @@
 //! Packs commands into the code of a program, and unpacks them on the leader.
 //!
 //! ```text
-//! part 0     format (1) | protocol (2 or 3) | atomic (0 or 1) | number of arguments of each command
+//! part 0     format (1 or 2) | protocol (2 or 3) | atomic (0 or 1) | room | number of arguments of each command
 //! part 1...  the arguments of all commands
 //! ```
 //!
-//! The numbers of arguments are varints. The arguments are separate parts, so packing copies no
-//! value. The output has one part for each command that ran: its reply, encoded for the protocol.
+//! Only format 2 has the room: the bytes that the sender has reserved for the replies. It needs peer
+//! protocol 11. The room and the numbers of arguments are varints.
+//!
+//! The arguments are separate parts, so packing copies no value. The output has one part for each
+//! command that ran: its reply, encoded for the protocol.
 
 use bytes::Bytes;
+use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
 use ringwood_strong::model::{Program, ShardId};
 use ringwood_wire::{Reader, Writer};
 
-use crate::command::Command;
+use crate::command::{Command, Id};
 use crate::resp::Protocol;
 
 const FORMAT: u8 = 1;
+const FORMAT_WITH_ROOM: u8 = 2;
 
 /// How the commands of a program relate to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,6 +37,8 @@ pub enum Batch {
 pub(crate) struct Code<'a> {
     pub(crate) protocol: Protocol,
     pub(crate) batch: Batch,
+    /// The limit on the size of the replies, in bytes.
+    pub(crate) room: usize,
     /// The arguments of each command.
     pub(crate) commands: Vec<&'a [Bytes]>,
 }
@@ -43,12 +50,29 @@ pub fn pack<'a>(
     protocol: Protocol,
     batch: Batch,
 ) -> Program {
+    pack_within(shard, commands, protocol, batch, OUTPUT_LEN_MAX)
+}
+
+/// Like [`pack`], for replies of at most `room` bytes. A pipeline stops before the reply that does not
+/// fit. If that is the first one, or in a transaction, the program fails with `Limit::ReplyRoom`.
+///
+/// A `room` below [`OUTPUT_LEN_MAX`] needs a leader with peer protocol 11.
+pub fn pack_within<'a>(
+    shard: ShardId,
+    commands: impl IntoIterator<Item = &'a Command, IntoIter: Clone>,
+    protocol: Protocol,
+    batch: Batch,
+    room: usize,
+) -> Program {
     let commands = commands.into_iter();
     let args: usize = commands.clone().map(|command| command.args().len()).sum();
     let mut program = Program::new(shard, Vec::with_capacity(1 + args), true);
     program.commands = 0;
     let counts = commands.clone().map(|command| command.args().len());
-    program.code.push(header(protocol, batch, counts));
+    // The reply of a plain `SET` needs no room.
+    let is_set = args == 3 && commands.clone().all(|one| one.spec().id == Id::Set);
+    let room = (room < OUTPUT_LEN_MAX && !is_set).then_some(room);
+    program.code.push(header(protocol, batch, room, counts));
     for command in commands {
         program.code.extend_from_slice(command.args());
         program.is_read_only &= !command.spec().writes();
@@ -68,9 +92,14 @@ pub(crate) fn plain_set(code: &[Bytes]) -> Option<(&Bytes, &Bytes)> {
 }
 
 /// Returns the first part of a program whose commands have these numbers of arguments.
-fn header(protocol: Protocol, batch: Batch, counts: impl Iterator<Item = usize> + Clone) -> Bytes {
+fn header(
+    protocol: Protocol,
+    batch: Batch,
+    room: Option<usize>,
+    counts: impl Iterator<Item = usize> + Clone,
+) -> Bytes {
     // One command with a key and a value is the most frequent program, and needs no allocation.
-    if batch == Batch::Pipeline && counts.clone().eq([3]) {
+    if batch == Batch::Pipeline && room.is_none() && counts.clone().eq([3]) {
         return Bytes::from_static(match protocol {
             Protocol::Resp2 => &[FORMAT, 2, 0, 3],
             Protocol::Resp3 => &[FORMAT, 3, 0, 3],
@@ -78,8 +107,12 @@ fn header(protocol: Protocol, batch: Batch, counts: impl Iterator<Item = usize> 
     }
     let version = if protocol == Protocol::Resp2 { 2 } else { 3 };
     let mut header = Writer::new();
-    header.reserve(3 + counts.size_hint().0);
-    header.put(&[FORMAT, version, u8::from(batch == Batch::Transaction)]);
+    header.reserve(7 + counts.size_hint().0);
+    let format = room.map_or(FORMAT, |_| FORMAT_WITH_ROOM);
+    header.put(&[format, version, u8::from(batch == Batch::Transaction)]);
+    if let Some(room) = room {
+        header.varint(room as u64);
+    }
     counts.for_each(|count| header.varint(count as u64));
     header.into_vec().into()
 }
@@ -89,15 +122,21 @@ impl<'a> Code<'a> {
     pub(crate) fn unpack(code: &'a [Bytes]) -> Option<Self> {
         let (header, mut args) = code.split_first()?;
         let mut header = Reader(header);
-        let protocol = match header.array()? {
-            [FORMAT, 2] => Protocol::Resp2,
-            [FORMAT, 3] => Protocol::Resp3,
+        let [format, version] = header.array()?;
+        let protocol = match version {
+            2 => Protocol::Resp2,
+            3 => Protocol::Resp3,
             _ => return None,
         };
         let batch = if header.bool()? {
             Batch::Transaction
         } else {
             Batch::Pipeline
+        };
+        let room = match format {
+            FORMAT => OUTPUT_LEN_MAX,
+            FORMAT_WITH_ROOM => usize::try_from(header.varint()?).ok()?.min(OUTPUT_LEN_MAX),
+            _ => return None,
         };
         let mut commands = Vec::with_capacity(header.0.len());
         while !header.is_empty() {
@@ -106,6 +145,7 @@ impl<'a> Code<'a> {
         args.is_empty().then_some(Self {
             protocol,
             batch,
+            room,
             commands,
         })
     }

@@ -6,6 +6,7 @@
 //! - `Admission` limits the number of requests in flight, and applies the storage engine's write
 //!   backpressure to every write.
 //! - `Scheduler` decides when a request or a slice of a job starts, by the class that `work` gives it.
+//! - `ValueReads` limits the memory of the gets that wait for replicas.
 //! - `Waiters` limits the number of watches and of requests for locks.
 
 mod budget;
@@ -16,6 +17,7 @@ mod gauge_guard;
 mod limits;
 mod scheduler;
 mod stage;
+mod value_reads;
 mod waiters;
 pub(crate) mod work;
 
@@ -28,5 +30,6 @@ pub use gauge_guard::GaugeGuard;
 pub use limits::Limits;
 pub(crate) use scheduler::{ClassLoad, Scheduler};
 pub use stage::Stage;
+pub(crate) use value_reads::ValueReads;
 pub use waiters::WaiterPermit;
 pub(crate) use waiters::Waiters;

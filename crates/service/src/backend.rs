@@ -25,7 +25,7 @@ use ringwood_types::{Epoch, NamespaceId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::admission::{Admission, Deadline, Limits, Scheduler, Stage, work};
+use crate::admission::{Admission, Deadline, Limits, Scheduler, Stage, ValueReads, work};
 use crate::context::RequestContext;
 use crate::encryption::{KeyFile, KeyFiles, MasterKeyFile};
 use crate::error::{Result, ServiceError};
@@ -43,6 +43,7 @@ pub(crate) struct Backend {
     pub(crate) node: Node,
     pub(crate) replication: Arc<ReplicationDriver>,
     pub(crate) admission: Admission,
+    pub(crate) value_reads: ValueReads,
     member: OnceLock<Member>,
     pub(crate) client_tls: OnceLock<ClientTls>,
     pub(crate) config: OnceLock<ConfigReply>,
@@ -63,6 +64,7 @@ impl Backend {
     ) -> Self {
         Self {
             replication: Arc::new(ReplicationDriver::new(node.clone(), &limits)),
+            value_reads: ValueReads::new(&limits),
             admission: Admission::new(limits),
             member: OnceLock::new(),
             client_tls: OnceLock::new(),
@@ -183,14 +185,25 @@ impl Backend {
         context: &RequestContext<'_>,
         step: Execution,
     ) -> Result<Reply> {
-        if let Execution::Reply(reply) = step {
-            return Ok(reply?);
-        }
+        let namespace = match step {
+            Execution::Reply(reply) => return Ok(reply?),
+            Execution::ReplicatedKey(ref op) => Some(op.namespace_id()),
+            _ => None,
+        };
+        let reads = &self.value_reads;
+        let _turn = match namespace.filter(|&id| reads.expected_len(id).is_some()) {
+            Some(id) => Some(Box::pin(reads.reserve(id, &context.deadline)).await?),
+            None => None,
+        };
         let _permit = self
             .scheduler()
             .admit(read_work(context), &context.deadline)
             .await?;
-        self.complete(step, &context.deadline).await
+        let reply = self.complete(step, &context.deadline).await;
+        if let Some(id) = namespace {
+            reads.record_reply(id, &reply);
+        }
+        reply
     }
 
     /// Completes a request of a background job when the scheduler lets it start. The timeout

@@ -3,6 +3,7 @@
 mod strong;
 
 use std::borrow::Cow;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use ringwood_api::error::{Code, Outcome};
@@ -25,6 +26,8 @@ pub struct ServiceError {
     detail: Cow<'static, str>,
     outcome: Outcome,
     retry_after: Option<Duration>,
+    /// The bytes to reserve for the reply, if only the lack of them has failed a Redis command.
+    pub(crate) needed_room: Option<NonZeroU32>,
 }
 
 impl ServiceError {
@@ -38,6 +41,7 @@ impl ServiceError {
             detail: detail.into(),
             outcome: Outcome::NotApplied,
             retry_after: (code.retryable() && code.status() >= 500).then_some(DEFAULT_RETRY_AFTER),
+            needed_room: None,
         }
     }
 
@@ -120,6 +124,10 @@ impl From<NodeError> for ServiceError {
         Self {
             outcome,
             retry_after: error.retry_after().or(converted.retry_after),
+            needed_room: match &error {
+                NodeError::Strong(error) => strong::needed_room(error),
+                _ => None,
+            },
             ..converted
         }
     }

@@ -77,7 +77,10 @@ impl Get {
         self
     }
 
-    /// In a strong namespace: accepts a stale read that has all writes older than `max_stale`.
+    /// Accepts a result that misses the writes of the last `max_stale`, including this client's.
+    ///
+    /// In a strong namespace, any replica serves the read. In an eventual one, any node may serve it
+    /// from its hot key cache, which needs release 0.12. With [`Get::cached`], the two ages add up.
     pub fn max_stale(mut self, max_stale: Duration) -> Self {
         self.reads.max_stale = Some(max_stale);
         self
@@ -148,15 +151,20 @@ impl StrongReads {
             call.query("read", "follower");
         }
         if let Some(time) = self.max_stale {
-            call.query("max_stale_ms", time.as_millis().to_string());
+            accept_stale(&mut call, time);
         }
         if let Some(revision) = self.min_revision {
             call.query("min_revision", revision.to_string());
         }
-        call.target.any_replica |=
-            self.from_follower || self.max_stale.is_some() || self.min_revision.is_some();
+        call.target.any_replica |= self.from_follower || self.min_revision.is_some();
         call
     }
+}
+
+/// Lets `call` return a result that is up to `max_stale` old.
+pub(super) fn accept_stale(call: &mut Call, max_stale: Duration) {
+    call.query("max_stale_ms", max_stale.as_millis().to_string());
+    (call.target.any_replica, call.target.is_cacheable) = (true, true);
 }
 
 /// A strong namespace sends this header in response to a conditional read.

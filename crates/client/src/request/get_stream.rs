@@ -4,6 +4,7 @@ use std::io;
 use std::ops::{Bound, Range, RangeBounds};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -28,6 +29,7 @@ pub struct GetStream {
     range: Option<Result<String>>,
     version: Option<String>,
     revision: Option<u64>,
+    max_stale: Option<Duration>,
 }
 
 awaitable!(GetStream => Option<ValueStream>);
@@ -40,6 +42,7 @@ impl GetStream {
             range: None,
             version: None,
             revision: None,
+            max_stale: None,
         }
     }
 
@@ -86,6 +89,13 @@ impl GetStream {
         self
     }
 
+    /// Accepts a result that misses the writes of the last `max_stale`, like
+    /// [`Get::max_stale`](super::Get::max_stale).
+    pub fn max_stale(mut self, max_stale: Duration) -> Self {
+        self.max_stale = Some(max_stale);
+        self
+    }
+
     async fn send(self) -> Result<Option<ValueStream>> {
         let mut call = get::call(&self.scope, &self.key);
         if let Some(range) = self.range.clone().transpose()? {
@@ -97,8 +107,13 @@ impl GetStream {
         if let Some(revision) = self.revision {
             call.header("if-match", &format!("\"{revision}\""));
         }
+        // A download that resumes must not meet an older value, so only its first call may be stale.
+        let mut first = call.clone();
+        if let Some(time) = self.max_stale {
+            get::accept_stale(&mut first, time);
+        }
         let executor = &self.scope.executor;
-        let mut received = executor.run(call.clone(), self.scope.timeout).await?;
+        let mut received = executor.run(first, self.scope.timeout).await?;
         match received.response.status() {
             200 | 206 => {}
             404 => return Ok(None),

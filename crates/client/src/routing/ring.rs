@@ -20,6 +20,8 @@ pub(crate) struct Target {
     pub(crate) place: Place,
     /// Whether the followers of a shard serve the request as well as its leader.
     pub(crate) any_replica: bool,
+    /// Whether every node can serve the request from its hot key cache, if the namespace is eventual.
+    pub(crate) is_cacheable: bool,
 }
 
 /// A position within a namespace.
@@ -134,6 +136,7 @@ impl RingCopy {
         let layout = self.namespaces.get(namespace)?;
         let (ring, table) = match &layout.shards {
             Some((ring, voters)) => (ring, voters),
+            None if target.is_cacheable => return None,
             None => (&self.ring, &self.partitions),
         };
         let slice = slice_of(ring, layout.routing, &target.place)?;

@@ -16,6 +16,7 @@ use ringwood_strong::format::STATE_KEYSPACE;
 use ringwood_strong::log::LOG_KEYSPACE;
 
 use super::arrivals::Arrivals;
+use super::hot_cache::HotCache;
 use super::idle::IdleTracker;
 use super::intent_state::IntentState;
 use super::read_rounds::ReadRounds;
@@ -130,6 +131,7 @@ impl Node {
                 unhealthy: ArcSwap::default(),
                 slow_peers: SlowPeers::default(),
                 read_rounds: ReadRounds::default(),
+                hot_cache: HotCache::default(),
                 disk_marks,
                 admitted_peers: Default::default(),
                 active_members: Default::default(),

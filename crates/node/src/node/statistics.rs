@@ -48,6 +48,8 @@ counters! {
     keys_found,
     /// Reads that shared the result of a concurrent read of the same key.
     reads_coalesced,
+    /// Reads that the hot key cache has served.
+    reads_cached,
     /// Requests that moved to a blocking thread to wait for the disk.
     requests_blocked,
     /// Keys set.

@@ -69,6 +69,14 @@ impl Entry {
         self
     }
 
+    /// Returns a copy that pins neither the engine's memory nor a peer's frame.
+    pub(crate) fn detached(&self) -> Self {
+        Self {
+            stored: self.stored.to_vec().into(),
+            ..self.clone()
+        }
+    }
+
     /// Returns the value.
     #[must_use]
     pub fn value(&self) -> &[u8] {

@@ -1,5 +1,7 @@
 //! Concurrent reads of one key share quorum reads, and reads are spread over the replicas.
 
+mod hot_cache;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -4,7 +4,7 @@ use ringwood_strong::model::{Kind, ShardId};
 use ringwood_strong::program::{Head, MemoryStore};
 
 use super::*;
-use crate::program::pack;
+use crate::program::{pack, pack_within};
 use crate::resp::Protocol;
 
 fn parse(line: &str) -> Command {
@@ -248,4 +248,25 @@ fn ttl_is_reported_by_the_local_clock_while_no_time_is_confirmed() {
     store.uncertainty_ms = 1_000_000;
     let replies = run(&mut store, Batch::Transaction, &["SET k 1 EX 5", "TTL k"]);
     assert_eq!(replies, ["+OK", ":5"]);
+}
+
+#[test]
+fn command_whose_reply_exceeds_the_room_has_no_effect() {
+    let mut store = MemoryStore::new(1);
+    check(&mut store, &[("setrange k 999 x", ":1000")]);
+    let commands = ["strlen k", "getdel k"].map(parse);
+    let mut within = |commands: &[Command], batch, room| {
+        let program = pack_within(ShardId::default(), commands, Protocol::Resp2, batch, room);
+        Redis.run(&program.code, &mut store)
+    };
+    assert_eq!(within(&commands, Batch::Pipeline, 500).unwrap().len(), 1);
+    assert!(within(&commands, Batch::Transaction, 500).is_err());
+    let Err(Halt::Failed(Error::OverLimit {
+        limit: Limit::ReplyRoom { needed },
+    })) = within(&commands[1..], Batch::Pipeline, 500)
+    else {
+        panic!("the program does not ask for more room");
+    };
+    let replies = within(&commands[1..], Batch::Pipeline, needed as usize);
+    assert!(replies.unwrap()[0].starts_with(b"$1000"));
 }

@@ -125,6 +125,12 @@ impl RequestParser {
         }
     }
 
+    /// Returns the number of arguments that the incomplete request has announced.
+    #[must_use]
+    pub const fn announced_arguments(&self) -> usize {
+        self.count
+    }
+
     fn parse_array(
         &mut self,
         input: &mut BytesMut,

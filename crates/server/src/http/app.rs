@@ -41,7 +41,8 @@ pub(crate) struct App {
     pub(crate) bodies: Budget,
     /// The part of `bodies` that uploads of large values may hold.
     uploads: Budget,
-    /// The other part of `bodies`, as promised to the messages of gRPC uploads.
+    /// The other part of `bodies`, as promised to the messages of gRPC uploads and to the first
+    /// bytes of uploads without a length.
     pub(crate) turns: Budget,
     pub(crate) responses: Arc<ResponseBudget>,
     pub(crate) request_ids: RequestIds,

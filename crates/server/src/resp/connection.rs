@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep};
 
 use super::transport::{End, Transport};
 use crate::http::app::App;
+use crate::http::transport::response_budget::SMALL_LEN_MAX;
 use crate::http::transport::when_woken::when_woken;
 
 /// The reply that a connection beyond the limit gets before it sends a request.
@@ -33,8 +34,6 @@ pub(crate) const OVERLOAD_REPLY: &[u8] = b"-ERR max number of clients reached\r\
 
 /// The maximum number of requests that are parsed before they run.
 const BATCH_REQUESTS_MAX: usize = 1024;
-/// Replies are sent once they reach this many bytes, even if more requests are waiting.
-const FLUSH_LEN: usize = 64 << 10;
 /// The room that a request has for its key and options, beside a value of the maximum size.
 const REQUEST_OVERHEAD: usize = 128 << 10;
 /// The longest time between two polls of a connection.
@@ -53,8 +52,11 @@ pub(crate) async fn serve<T>(
     let (limits, ticks) = (&app.limits, AtomicU32::new(0));
     let request_len_max = (limits.batch_len).max(limits.value_len.saturating_add(REQUEST_OVERHEAD));
     let handler = Handler {
-        transport: Transport::new(stream, app, stage.clone(), &ticks),
-        connection: app.service.redis().connect(address, request_len_max),
+        transport: Transport::new(stream, app, stage.clone(), &ticks, request_len_max),
+        connection: app
+            .service
+            .redis()
+            .connect(address, request_len_max, &app.responses.large),
         parser: RequestParser::default(),
         requests: VecDeque::new(),
         request_len_max,
@@ -129,7 +131,9 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
                     login_due.unwrap_or_else(|| Instant::now() + self.app.limits.idle_timeout)
                 });
                 self.transport.flush().await?;
-                self.transport.fill(login_due).await?;
+                self.transport
+                    .fill(login_due, self.parser.announced_arguments())
+                    .await?;
             }
         }
     }
@@ -156,18 +160,24 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
     async fn execute(&mut self) -> Result<(), End> {
         let (deadline, output) = (self.deadline(), &mut self.transport.output);
         let flow = (self.connection).execute(deadline, &mut self.requests, output);
-        match flow.await {
+        let flow = flow.await;
+        self.keep_reservation();
+        match flow {
             Flow::Continue => {}
             Flow::Blocked(blocked) => Box::pin(self.wait(blocked)).await?,
             Flow::Quit => return Err(End::Finished),
         }
-        self.transport
-            .retain(self.connection.retained_len())
-            .await?;
-        if self.transport.output.remaining() >= FLUSH_LEN {
+        // INVARIANT room-1: reserved replies are sent before the connection waits for more memory.
+        if self.transport.output.remaining() > SMALL_LEN_MAX {
             self.transport.flush().await?;
         }
-        Ok(())
+        self.transport.retain(self.connection.retained_len()).await
+    }
+
+    /// Passes the reservation for the latest replies to the transport, and releases the rest.
+    fn keep_reservation(&mut self) {
+        let len = self.transport.output.remaining();
+        self.transport.reserved = self.connection.take_reservation(len);
     }
 
     /// Attempts a blocking command whenever it may succeed, for as long as the client is connected.
@@ -183,8 +193,10 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
                 self.transport
                     .output
                     .push(reply, self.connection.protocol());
+                self.keep_reservation();
                 return Ok(());
             }
+            self.keep_reservation();
             let len = self.connection.retained_len() + blocked.retained_len();
             self.transport.retain(len).await?;
             self.transport.unless_closed(blocked.ready()).await?;

@@ -8,11 +8,13 @@
 //! and would deadlock with a server that stopped reading.
 //!
 //! Both are charged to the memory for request bodies, apart from a small free amount.
+//! While that memory is scarce, a large request reserves its maximum size (`growth-1`). It is then
+//! read in small pieces, so that the bytes after it fit into a free buffer.
 
 use std::collections::VecDeque;
 use std::mem::take;
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 use ringwood_service::admission::{Budget, Reservation};
 use tokio::time::Instant;
 
@@ -24,6 +26,9 @@ pub(super) const FREE_LEN: usize = 16 << 10;
 const READ_LEN_MAX: usize = 256 << 10;
 /// The maximum size of the backlog, in bytes.
 const BACKLOG_LEN_MAX: usize = 64 << 20;
+/// The memory of a parsed argument besides its bytes, and the smallest size of one on the wire.
+const ARGUMENT_OVERHEAD: usize = 64;
+const ARGUMENT_LEN_MIN: usize = 6;
 
 /// The unparsed input of one connection.
 pub(super) struct Input<'a> {
@@ -35,13 +40,24 @@ pub(super) struct Input<'a> {
     was_filled: bool,
     backlog: VecDeque<(BytesMut, Option<Reservation>)>,
     budget: &'a Budget,
-    /// Memory that is only useful, and not required, is taken while the budget holds less than this.
-    spare_until: usize,
+    /// The size of a buffer that holds the largest request.
+    size_max: usize,
+    loan: Loan,
+}
+
+/// Whether the buffer has grown while memory was scarce, and so is kept for only one request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Loan {
+    None,
+    /// The request is still arriving.
+    Open,
+    /// The request has been parsed.
+    Due,
 }
 
 impl<'a> Input<'a> {
-    /// Creates an empty input that draws on `budget`, which has `budget_len` bytes.
-    pub(super) fn new(budget: &'a Budget, budget_len: usize) -> Self {
+    /// Creates an empty input that draws on `budget`, for requests of up to `request_len_max` bytes.
+    pub(super) fn new(budget: &'a Budget, request_len_max: usize) -> Self {
         Self {
             buffer: BytesMut::new(),
             size: 0,
@@ -49,13 +65,20 @@ impl<'a> Input<'a> {
             was_filled: false,
             backlog: VecDeque::new(),
             budget,
-            spare_until: budget_len / 4 * 3,
+            size_max: request_len_max.saturating_add(FREE_LEN),
+            loan: Loan::None,
         }
     }
 
     /// Ensures that the buffer has room for a read, unless that needs [`Input::grow`].
     pub(super) fn make_room(&mut self) -> bool {
         let len = self.buffer.len();
+        if self.size > FREE_LEN
+            && (self.loan == Loan::Due || len == 0 && (self.loan == Loan::Open || self.is_scarce()))
+        {
+            (self.loan, self.was_filled) = (Loan::None, false);
+            self.reallocate((len + 1).next_power_of_two().max(BUFFER_LEN_MIN));
+        }
         if len > 0 && len < self.buffer.capacity() {
             return true;
         }
@@ -77,18 +100,45 @@ impl<'a> Input<'a> {
         true
     }
 
-    /// Doubles the buffer for a large request. Returns `false` if no memory is free by `until`.
-    pub(super) async fn grow(&mut self, until: Instant) -> bool {
-        let size = 2 * self.size;
-        let missing = charge(size) - charge(self.size);
-        let is_granted = self
-            .budget
-            .grow(&mut self.reservation, missing, until)
-            .await;
-        if is_granted {
-            self.reallocate(size);
+    /// Doubles the buffer for a large request with this many `arguments`. Returns `false` if no
+    /// memory is free by `until`.
+    pub(super) async fn grow(&mut self, arguments: usize, until: Instant) -> bool {
+        let size = (2 * self.size).min(self.size_max);
+        if size > FREE_LEN {
+            let memory = |size: usize| {
+                charge(size) + arguments.min(size / ARGUMENT_LEN_MIN) * ARGUMENT_OVERHEAD
+            };
+            let (len, len_max) = (memory(size), memory(self.size_max));
+            if !(self
+                .budget
+                .cover(&mut self.reservation, len, len_max, until))
+            .await
+            {
+                return false;
+            }
+            if self.is_scarce() || self.reservation.as_ref().is_some_and(|one| one.len() > len) {
+                self.loan = Loan::Open;
+            }
         }
-        is_granted
+        self.move_to(size);
+        true
+    }
+
+    /// Returns the part of the buffer that the next read may fill.
+    pub(super) fn room(&mut self) -> impl BufMut {
+        let len_max = if self.loan == Loan::None {
+            usize::MAX
+        } else {
+            FREE_LEN
+        };
+        (&mut self.buffer).limit(len_max)
+    }
+
+    /// Records that the parser has taken a request from the buffer.
+    pub(super) fn note_request(&mut self) {
+        if self.loan == Loan::Open {
+            self.loan = Loan::Due;
+        }
     }
 
     /// Records the end of a read into the buffer.
@@ -101,6 +151,7 @@ impl<'a> Input<'a> {
         if self.buffer.is_empty() && self.size > BUFFER_LEN_MIN {
             self.reallocate(BUFFER_LEN_MIN);
         }
+        self.backlog.shrink_to_fit();
     }
 
     /// Moves the oldest bytes of the backlog to the buffer. Returns their number.
@@ -135,19 +186,28 @@ impl<'a> Input<'a> {
         if charge(size) == 0 {
             return true;
         }
-        let reservation = self.take_spare(charge(size));
+        let reservation = self.budget.take_spare(charge(size));
         (reservation.map(|reservation| self.reservation = Some(reservation))).is_some()
     }
 
     fn take_spare(&self, len: usize) -> Option<Reservation> {
-        (self.budget.held() + len <= self.spare_until).then(|| self.budget.try_take(len))?
+        (self.budget.held() + len <= self.budget.capacity() / 4 * 3)
+            .then(|| self.budget.try_take(len))?
     }
 
-    fn reallocate(&mut self, size: usize) {
+    fn is_scarce(&self) -> bool {
+        self.budget.held() > self.budget.capacity() / 4
+    }
+
+    fn move_to(&mut self, size: usize) {
         let old = take(&mut self.buffer);
         self.buffer = BytesMut::with_capacity(size);
         self.buffer.extend_from_slice(&old);
         self.size = size;
+    }
+
+    fn reallocate(&mut self, size: usize) {
+        self.move_to(size);
         if let Some(reservation) = &mut self.reservation {
             reservation.shrink_to(charge(size));
         }
@@ -165,9 +225,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn large_request_is_charged_as_it_arrives_and_released_afterwards() {
-        let budget = Budget::new(1 << 20);
+        let budget = Budget::new(4 << 20);
         let mut input = Input::new(&budget, 1 << 20);
-        while input.make_room() || input.grow(Instant::now()).await {
+        while input.make_room() || input.grow(0, Instant::now()).await {
             assert!(budget.held() <= 2 * input.buffer.len());
             input.buffer.resize(input.buffer.capacity(), 0);
             if input.buffer.len() == 1 << 20 {
@@ -196,5 +256,24 @@ mod tests {
             received.extend_from_slice(&input.buffer.split());
         }
         assert_eq!((received, budget.held()), (sent, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn growth_1_scarce_memory_is_reserved_once_and_returned_after_the_request() {
+        let budget = Budget::new(4 << 20);
+        let _half = budget.try_take(2 << 20);
+        let mut input = Input::new(&budget, 1 << 20);
+        while input.buffer.len() < 100_000 {
+            assert!(input.make_room() || input.grow(0, Instant::now()).await);
+            input.buffer.resize(input.buffer.capacity(), 0);
+        }
+        assert_eq!(
+            (budget.held(), input.room().remaining_mut()),
+            (3 << 20, FREE_LEN)
+        );
+        input.buffer.truncate(FREE_LEN - 1);
+        input.note_request();
+        assert!(input.make_room());
+        assert_eq!((budget.held(), input.buffer.len()), (2 << 20, FREE_LEN - 1));
     }
 }

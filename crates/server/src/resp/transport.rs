@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, BufMut};
 use ringwood_redis::resp::{ErrorReply, Output};
 use ringwood_service::Stage;
 use ringwood_service::admission::Reservation;
@@ -47,7 +47,7 @@ pub(super) enum End {
     Finished,
     /// The client has broken the protocol or a limit, and gets this error.
     Refused(ErrorReply),
-    /// The client does not read its replies, or there is no memory to keep them.
+    /// The client does not read its replies.
     Stalled,
 }
 
@@ -62,6 +62,8 @@ pub(super) struct Transport<'a, T> {
     stream: T,
     pub(super) input: Input<'a>,
     pub(super) output: Output,
+    /// The memory of the replies in `output`, unless they are small.
+    pub(super) reserved: Option<Reservation>,
     /// The client has closed its side. It may still read replies.
     has_ended: bool,
     /// The time by which more of an incomplete request must arrive.
@@ -80,11 +82,13 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
         app: &'a App,
         stage: watch::Receiver<Stage>,
         ticks: &'a AtomicU32,
+        request_len_max: usize,
     ) -> Self {
         Self {
             stream,
-            input: Input::new(&app.bodies, app.limits.body_bytes),
+            input: Input::new(&app.bodies, request_len_max),
             output: Output::default(),
+            reserved: None,
             has_ended: false,
             request_due: None,
             retained: None,
@@ -97,11 +101,16 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
     /// Records that the parser has taken a request, so the next one has its own time limit.
     pub(super) fn note_request(&mut self) {
         self.request_due = None;
+        self.input.note_request();
     }
 
     /// Appends more bytes to the input buffer. `login_due` limits the wait of a client that has not
-    /// authenticated.
-    pub(super) async fn fill(&mut self, login_due: Option<Instant>) -> Result<(), End> {
+    /// authenticated. An incomplete request has announced this many `arguments`.
+    pub(super) async fn fill(
+        &mut self,
+        login_due: Option<Instant>,
+        arguments: usize,
+    ) -> Result<(), End> {
         if self.input.buffer.is_empty() {
             self.request_due = None;
             if login_due.is_none() {
@@ -109,14 +118,18 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
                 return self.read().await.map(drop);
             }
         }
-        Box::pin(self.fill_in_time(login_due)).await
+        Box::pin(self.fill_in_time(login_due, arguments)).await
     }
 
-    async fn fill_in_time(&mut self, login_due: Option<Instant>) -> Result<(), End> {
+    async fn fill_in_time(
+        &mut self,
+        login_due: Option<Instant>,
+        arguments: usize,
+    ) -> Result<(), End> {
         let limits = &self.app.limits;
         let fresh = Instant::now() + limits.body_timeout;
         if !self.input.make_room() {
-            if !self.input.grow(fresh).await {
+            if !self.input.grow(arguments, fresh).await {
                 return Err(End::Refused(NO_MEMORY));
             }
             // The wait for memory is not the client's fault.
@@ -144,10 +157,12 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
             self.check_stage()?;
             if self.ticks.load(Relaxed).wrapping_sub(idle_since) > 1 {
                 self.input.shrink();
+                // All replies are sent before a read.
+                self.output = Output::default();
             }
             match self.input.take_backlog() {
                 0 if self.has_ended => Poll::Ready(Ok(0)),
-                0 => poll_read(&mut self.stream, context, &mut self.input.buffer),
+                0 => poll_read(&mut self.stream, context, &mut self.input.room()),
                 len => Poll::Ready(Ok(len)),
             }
         });
@@ -162,26 +177,28 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
 
     /// Sends all replies.
     pub(super) async fn flush(&mut self) -> Result<(), End> {
-        match poll_fn(|context| Poll::Ready(self.poll_send(context))).await {
+        let sent = match poll_fn(|context| Poll::Ready(self.poll_send(context))).await {
             Poll::Ready(sent) => sent,
             Poll::Pending => Box::pin(self.flush_slowly()).await,
-        }
+        };
+        self.reserved = None;
+        sent
     }
 
     /// Sends replies that the socket did not take at once, and fills the backlog meanwhile.
     async fn flush_slowly(&mut self) -> Result<(), End> {
         let (limits, responses) = (&self.app.limits, &self.app.responses);
-        let (len, due) = (
-            self.output.remaining(),
-            Instant::now() + limits.write_timeout,
-        );
-        // Completes only if there is no memory for the replies.
+        let due = Instant::now() + limits.write_timeout;
+        let reserved = self.reserved.as_ref().map_or(0, Reservation::len);
+        let unreserved = self.output.remaining().saturating_sub(reserved);
+        // A leader of an older release builds replies of any size. They exist, so they are sent
+        // in any case, and their place in the queue for memory holds back further replies.
         let mut hold_memory = pin!(async {
-            let _reservation = match len {
+            let _reservation = match unreserved {
                 ..=SMALL_LEN_MAX => None,
-                _ => Some(responses.reserve_for_built(len, due).await?),
+                _ => responses.large.take(unreserved, due).await,
             };
-            std::future::pending::<Option<()>>().await
+            std::future::pending::<()>().await;
         });
         let mut timer = pin!(sleep_until(due));
         poll_fn(|context| {
@@ -195,9 +212,8 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
                 let due = extended(due, progress, limits.answer_rate, limits.write_timeout);
                 timer.as_mut().reset(due);
             }
-            if hold_memory.as_mut().poll(context).is_pending() {
-                ready!(timer.as_mut().poll(context));
-            }
+            let _ = hold_memory.as_mut().poll(context);
+            ready!(timer.as_mut().poll(context));
             Poll::Ready(Err(End::Stalled))
         })
         .await
@@ -245,7 +261,9 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
         if needed == 0 {
             self.retained = None;
         } else if needed > held {
-            let until = Instant::now() + self.app.limits.body_timeout;
+            // Only their clients release this memory, so transactions can block each other. The
+            // short wait ends one of them before the requests behind it time out.
+            let until = Instant::now() + self.app.limits.body_timeout / 8;
             let grow = (self.app.bodies).grow(&mut self.retained, needed - held, until);
             if !Box::pin(grow).await {
                 return Err(End::Refused(NO_MEMORY));
@@ -325,7 +343,7 @@ struct ReadAhead {
 fn poll_read(
     stream: &mut (impl AsyncRead + Unpin),
     context: &mut Context<'_>,
-    buffer: &mut BytesMut,
+    buffer: &mut impl BufMut,
 ) -> Poll<Result<usize, End>> {
     pin!(stream.read_buf(buffer))
         .poll(context)

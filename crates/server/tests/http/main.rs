@@ -21,6 +21,7 @@ mod grpc;
 mod json_bodies;
 mod large;
 mod members;
+mod memory;
 mod metrics_reference;
 mod pages;
 mod quotas;

@@ -5,6 +5,7 @@ mod blocking;
 mod connections;
 mod databases;
 mod eventual;
+mod memory;
 mod sharded;
 
 use std::future::Future;

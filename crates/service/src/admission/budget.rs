@@ -1,8 +1,14 @@
 //! A memory budget that many requests share.
 //!
 //! A request reserves bytes and returns them by dropping the reservation. Waiters are served in
-//! FIFO order. Callers reserve only for data that has arrived or is being produced, and never for
-//! a size that a client merely announces.
+//! FIFO order. Callers reserve only for data that is arriving or is being produced.
+//!
+//! A request body grows as it arrives. If bodies could wait at every step, each might hold a part of
+//! the budget and wait for the rest. [`Budget::cover`] prevents that deadlock.
+//!
+//! # Invariants
+//! - `growth-1`: bodies that may wait again hold at most half of the budget, and no body waits for
+//!   more than the other half.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -58,17 +64,46 @@ impl Budget {
         // A reservation never grows beyond the whole budget.
         let held = share.as_ref().map_or(0, Reservation::len);
         let by = by.min((self.capacity as usize).saturating_sub(held));
-        match (self.take(by, until).await, share) {
-            (None, _) => false,
-            (Some(more), Some(share)) => {
-                share.0.merge(more.0);
-                true
-            }
-            (more, share) => {
-                *share = more;
-                true
-            }
+        merge(share, self.take(by, until).await)
+    }
+
+    /// Enlarges a reservation to `len` bytes. Returns `false` if they are not free.
+    pub fn try_grow_to(&self, share: &mut Option<Reservation>, len: usize) -> bool {
+        let held = share.as_ref().map_or(0, Reservation::len);
+        let by = len.min(self.capacity()).saturating_sub(held);
+        by == 0 || merge(share, self.try_take(by))
+    }
+
+    /// Reserves `len` bytes if half of the budget is still free afterwards.
+    pub fn take_spare(&self, len: usize) -> Option<Reservation> {
+        let fits = |len: usize| self.held().saturating_add(len) <= self.capacity() / 2;
+        // Another thread may reserve between the first check and the reservation.
+        fits(len).then(|| self.try_take(len))?.filter(|_| fits(0))
+    }
+
+    /// Enlarges the reservation of a buffer that has `len` bytes and may grow to `len_max`. Returns
+    /// `false` if `until` passes first.
+    ///
+    /// Once half of the budget is in use, the buffer reserves `len_max` and never waits again. A
+    /// buffer above half of the budget is charged for the excess only if those bytes are free.
+    pub async fn cover(
+        &self,
+        share: &mut Option<Reservation>,
+        len: usize,
+        len_max: usize,
+        until: Instant,
+    ) -> bool {
+        let held = share.as_ref().map_or(0, Reservation::len);
+        if len <= held || merge(share, self.take_spare(len - held)) {
+            return true;
         }
+        // INVARIANT growth-1
+        let rest = len_max.min(self.capacity() / 2).saturating_sub(held);
+        if rest > 0 && !merge(share, self.take(rest, until).await) {
+            return false;
+        }
+        self.try_grow_to(share, len);
+        true
     }
 
     /// Returns the number of requests that are waiting for bytes.
@@ -103,6 +138,16 @@ impl Reservation {
     pub fn shrink_to(&mut self, len: usize) {
         drop(self.0.split(self.len().saturating_sub(len)));
     }
+}
+
+/// Adds `more` to `share`. Returns whether there was a reservation to add.
+fn merge(share: &mut Option<Reservation>, more: Option<Reservation>) -> bool {
+    match (more, share) {
+        (None, _) => return false,
+        (Some(more), Some(share)) => share.0.merge(more.0),
+        (more, share) => *share = more,
+    }
+    true
 }
 
 #[cfg(test)]
@@ -170,5 +215,20 @@ mod tests {
         );
         assert!(waiting.await.unwrap());
         assert_eq!((budget.waiting(), budget.held()), (0, 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn growth_1_bodies_that_arrive_together_all_complete() {
+        let budget = &Budget::new(100);
+        let body = |len_max: usize| async move {
+            let mut share = None;
+            for len in 1..=len_max {
+                assert!(budget.cover(&mut share, len, len_max, soon()).await);
+                assert!(share.as_ref().unwrap().len() >= len.min(50));
+                tokio::task::yield_now().await;
+            }
+        };
+        futures_util::future::join_all((10..130).step_by(5).map(body)).await;
+        assert_eq!(budget.held(), 0);
     }
 }

@@ -17,6 +17,7 @@ pub struct Limits {
     /// Maximum number of blocking reads that are running or queued.
     pub blocking_queue: usize,
     /// Memory, in bytes, for replication and read repair that continue after the response.
+    /// Gets that wait for replicas may use half as much again.
     pub behind_bytes: usize,
 }
 

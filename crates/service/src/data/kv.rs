@@ -4,6 +4,7 @@
 //! resolved, so that it can reject a request for an unknown namespace before it reads the body.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
@@ -67,6 +68,28 @@ impl<'a> Kv<'a> {
             return Err(ServiceError::new(Code::Unavailable, detail));
         };
         Lookup::from_reply(self.backend.complete_read(context, step).await?)
+    }
+
+    /// Reads a key, or returns the result of an equal read that began less than `max_stale` ago.
+    ///
+    /// # Errors
+    /// The same as for [`Kv::get`].
+    pub async fn get_stale(
+        self,
+        context: &RequestContext<'_>,
+        namespace: &Arc<Namespace>,
+        key: &[u8],
+        consistency: RequestedConsistency,
+        max_stale: Duration,
+    ) -> Result<Lookup> {
+        context.caller.set_namespace(namespace.id());
+        let (node, consistency) = (&self.backend.node, consistency.for_read(namespace.policy()));
+        let (step, miss) = node.get_stale(consistency, namespace, key, max_stale);
+        let reply = self.backend.complete_read(context, step).await?;
+        if let Some(miss) = miss {
+            node.fill_cache(miss, &reply);
+        }
+        Lookup::from_reply(reply)
     }
 
     /// Starts a read, and completes it if that needs no waiting.

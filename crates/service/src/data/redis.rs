@@ -9,6 +9,7 @@
 //! | `database` | Runs commands in one namespace, usually as one program on the leader of a shard |
 //! | `eventual`, `sharded` | Commands in eventual namespaces, and commands that span shards |
 //! | `blocking` | Commands that wait for an element |
+//! | `reply_memory` | Reserves the memory for replies |
 //! | `scan` | `SCAN` and its cursors |
 //! | `slow_log` | `SLOWLOG` |
 //! | `clients` | The open connections, and the metrics |
@@ -21,6 +22,7 @@ mod connection;
 mod database;
 mod errors;
 mod eventual;
+mod reply_memory;
 mod scan;
 mod sharded;
 mod slow_log;
@@ -28,7 +30,7 @@ mod slow_log;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::admission::Waiters;
+use crate::admission::{Budget, Waiters};
 use crate::backend::Backend;
 use crate::gate::Gate;
 use crate::telemetry::Page;
@@ -62,14 +64,19 @@ pub struct Redis<'a> {
 
 impl<'a> Redis<'a> {
     /// Registers the connection of the client at `address`. A transaction may queue
-    /// `transaction_len_max` bytes.
+    /// `transaction_len_max` bytes. Large replies are reserved from `replies`.
     #[must_use]
-    pub fn connect(self, address: SocketAddr, transaction_len_max: usize) -> Connection<'a> {
+    pub fn connect(
+        self,
+        address: SocketAddr,
+        transaction_len_max: usize,
+        replies: &'a Budget,
+    ) -> Connection<'a> {
         let client = self
             .state
             .clients
             .register(address.to_string(), self.backend.node.now());
-        Connection::new(self, client, address.ip(), transaction_len_max)
+        Connection::new(self, client, address.ip(), transaction_len_max, replies)
     }
 
     /// Counts a connection that the connection limit kept out.

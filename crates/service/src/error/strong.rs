@@ -1,5 +1,7 @@
 //! Maps the errors of strong namespaces to error codes.
 
+use std::num::NonZeroU32;
+
 use ringwood_api::error::{Code, Outcome};
 use ringwood_strong::model::{Error, Limit};
 
@@ -11,8 +13,18 @@ impl From<Error> for ServiceError {
             true => Outcome::Unknown,
             false => Outcome::NotApplied,
         };
-        let converted = Self::new(code_of(&error), error.to_string());
+        let mut converted = Self::new(code_of(&error), error.to_string());
+        converted.needed_room = needed_room(&error);
         converted.with_outcome(outcome).with_streaming_hint()
+    }
+}
+
+pub(super) const fn needed_room(error: &Error) -> Option<NonZeroU32> {
+    match error {
+        Error::OverLimit {
+            limit: Limit::ReplyRoom { needed },
+        } => NonZeroU32::new(*needed),
+        _ => None,
     }
 }
 
@@ -20,6 +32,7 @@ pub(super) const fn code_of(error: &Error) -> Code {
     match error {
         Error::Invalid { .. } => Code::TransactionInvalid,
         Error::OverLimit { limit } => match limit {
+            Limit::ReplyRoom { .. } => Code::Overloaded,
             Limit::KeyLen => Code::KeyTooLarge,
             Limit::ValueLen { .. } => Code::ValueTooLarge,
             Limit::LeaseKeys | Limit::Leases => Code::LeaseLimitReached,

@@ -128,8 +128,17 @@ impl<'a> Keys<'a> {
         let (backend, deadline) = (self.backend, &context.deadline);
         let reply = match read.0 {
             Unfinished::Disk(step) => Box::pin(backend.complete_read(context, *step)).await,
-            Unfinished::Replicas(op) if backend.is_read_exempt(context) => {
-                backend.coordinate_key(op, deadline).await
+            Unfinished::Replicas(op)
+                if backend.is_read_exempt(context)
+                    && backend
+                        .value_reads
+                        .expected_len(op.namespace_id())
+                        .is_none() =>
+            {
+                let namespace = op.namespace_id();
+                let reply = backend.coordinate_key(op, deadline).await;
+                backend.value_reads.record_reply(namespace, &reply);
+                reply
             }
             Unfinished::Replicas(op) => {
                 Box::pin(backend.complete_read(context, Execution::ReplicatedKey(op))).await
@@ -160,13 +169,27 @@ impl<'a> Keys<'a> {
 
 #[allow(clippy::missing_errors_doc, reason = "the type documents the errors")]
 impl<'a> NamespaceHandle<'a> {
-    /// Runs [`Kv::get`] or [`Strong::get`].
+    /// Runs [`Kv::get`], [`Kv::get_stale`] or [`Strong::get`].
     pub async fn get(
         self,
         context: &RequestContext<'_>,
         key: &[u8],
-        options: GetOptions,
+        mut options: GetOptions,
     ) -> Result<Fetched> {
+        if self.strong().is_none()
+            && let Some(max_stale) = options.mode.take_max_stale()?
+        {
+            let namespace = self.resolve()?;
+            let pass = self.keys.enter(context, Operation::Get, self.name(), key)?;
+            let lookup = Box::pin(self.kv().get_stale(
+                context,
+                &namespace,
+                key,
+                options.consistency,
+                max_stale,
+            ));
+            return pass.finish(lookup.await.map(PerMode::Eventual));
+        }
         let (consistency, options) = self.accept(options)?;
         let pass = self.keys.enter(context, Operation::Get, self.name(), key)?;
         pass.finish(match self.strong() {

@@ -157,6 +157,11 @@ fn render_node(counts: &NodeStatistics, page: &mut Page) {
             counts.reads_coalesced,
         ),
         (
+            "ringwood_reads_cached_total",
+            "Reads with max_stale_ms that the hot key cache has served.",
+            counts.reads_cached,
+        ),
+        (
             "ringwood_pages_warm_total",
             "Scan pages served from a cached scan.",
             counts.pages_warm,

@@ -207,6 +207,12 @@ pub enum Limit {
     KeysVisited,
     /// [`limits::READ_LEN_MAX`].
     ReadLen,
+    /// The memory that the sender of a program has reserved for its output. Only a program that
+    /// states this size gets the error, so a node of an older release never receives it.
+    ReplyRoom {
+        /// A lower bound on the bytes to reserve before the program is sent again.
+        needed: u32,
+    },
 }
 
 encoded_variants!(Limit {
@@ -222,6 +228,7 @@ encoded_variants!(Limit {
     10 => OutputLen {},
     11 => KeysVisited {},
     12 => ReadLen {},
+    13 => ReplyRoom { needed },
 });
 
 /// Describes a request that exceeds the limit.
@@ -264,6 +271,7 @@ impl fmt::Display for Limit {
                 "the reply would be larger than {} MiB; read less at once",
                 limits::OUTPUT_LEN_MAX >> 20
             ),
+            Self::ReplyRoom { needed } => write!(f, "the reply needs {needed} bytes of memory"),
             Self::KeysVisited => write!(
                 f,
                 "the command would pass over more than {} present or recently deleted keys; scan the keys in pages",

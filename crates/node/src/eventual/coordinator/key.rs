@@ -18,7 +18,7 @@ use ringwood_protocol::quorum::{
     Level, Nodes, REPLICAS_MAX, ReplicaSet, ReplicaTargets, Write, read, write,
 };
 use ringwood_protocol::topology::Feature;
-use ringwood_types::{Hlc, NodeId, Object, PartitionId};
+use ringwood_types::{Hlc, NamespaceId, NodeId, Object, PartitionId};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Coordinator, Effect, KeyLocation, QuorumRead, QuorumWrite, RequestKind, Tag, Writes};
@@ -84,6 +84,13 @@ impl PreparedKeyOp {
 
     pub(crate) fn node(&self) -> &Node {
         &self.node
+    }
+
+    /// Returns the namespace of the key.
+    #[must_use]
+    #[inline]
+    pub fn namespace_id(&self) -> NamespaceId {
+        self.namespace.id()
     }
 
     /// Returns whether the key belongs to a large value.

@@ -33,6 +33,7 @@ actions! {
         "/api/v1/kv/batch" => get,
         "get" Read Get, reply: json::<EntryReply>(),
         query: "key64 r w sloppy encoding read max_stale_ms min_revision",
+        strong_only: "read min_revision",
         headers: "If-Match If-None-Match", reply_headers: "Ringwood-Replicas Ringwood-Revision";
     /// Store a value
     PUT "/v1/kv/{key}" "/v1/namespaces/{ns}/kv/{key}" "/api/v1/kv/{key}" "/api/v1/keys/{key}"

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::call::Call;
 use crate::http::app::App;
-use crate::http::request::body::{BodyStream, Received};
+use crate::http::request::body::{BodyStream, Received, memory_exhausted};
 use crate::http::request::ranges;
 use crate::http::response::problem::Result;
 use crate::http::transport::response_body::{NextPart, ResponseBody};
@@ -64,6 +64,15 @@ pub(super) async fn upload(
     {
         return Err(ranges::partial_write());
     }
+    // An upload keeps its prefix while it waits for the memory of a chunk, so the prefixes must not
+    // take that memory.
+    let turn = |prefix: &Received| {
+        call.app
+            .turns
+            .try_take(prefix.bytes.len())
+            .ok_or_else(memory_exhausted)
+    };
+    let _turn = prefix.as_ref().map(turn).transpose()?;
     let (len, memory) = (body_len.or(whole_len), call.app.upload_memory());
     let mut body = BodyStream::new(
         &call.app.limits,

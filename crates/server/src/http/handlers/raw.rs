@@ -33,6 +33,7 @@ actions! {
     GET "/kv/{key}" "/v1/namespaces/{ns}/raw/{key}" => get,
         "raw_get" Read Get, reply: Shape::Bytes,
         query: "key64 r w sloppy read max_stale_ms min_revision version",
+        strong_only: "read min_revision",
         headers: "If-Match If-None-Match Range If-Range",
         reply_headers: "ETag Ringwood-Context Ringwood-Expires-At Ringwood-Replicas
             Ringwood-Replica-Nodes Accept-Ranges Ringwood-Revision Ringwood-Create-Revision

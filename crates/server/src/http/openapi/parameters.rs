@@ -74,7 +74,7 @@ fn query_parameter(name: &str) -> (Type, &'static str) {
         "versions" => (Boolean, "Read the stored version from each replica"),
         "keys_only" => (Boolean, "Omit the values"),
         "read" => (String, "In a strong namespace: leader, follower or stale"),
-        "max_stale_ms" => (Integer, "The greatest age of a stale read"),
+        "max_stale_ms" => (Integer, "The greatest age of a stale or cached read"),
         "min_revision" => (String, "The revision that a stale read must include"),
         "offset" => (Integer, "The position of the first element, from 0"),
         "as_of" => (

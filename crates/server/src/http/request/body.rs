@@ -1,7 +1,8 @@
 //! Reads a request body into memory, subject to a size limit, a minimum rate and a memory budget.
 //!
 //! Memory is reserved as bytes arrive, not for the announced length, so a client cannot occupy the
-//! budget without sending data. A large value is read piece by piece instead (see [`BodyStream`]).
+//! budget without sending data. While memory is scarce, a body that has begun to arrive reserves
+//! all of its rest instead (`growth-1`). A large value is read piece by piece instead (see [`BodyStream`]).
 
 mod stream;
 
@@ -19,6 +20,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::http::limits::Limits;
 use crate::http::request::headers::KnownHeaders;
 use crate::http::response::problem::{Problem, Result};
+use crate::http::transport::hangup;
 use ringwood_api::error::Code;
 use ringwood_service::admission::{Budget, Reservation};
 
@@ -28,6 +30,10 @@ pub(crate) use stream::BodyStream;
 const SMALL: usize = 16 << 10;
 /// A larger body reserves memory in steps of this size.
 const PIECE: usize = 64 << 10;
+/// The memory that a waiting body holds outside the budget: the window of an HTTP/2 stream.
+const UNREAD_LEN: usize = 128 << 10;
+/// This many bodies may wait for memory, however small the budget is.
+const WAITERS_MIN: usize = 128;
 /// The longest wait for one step of memory.
 const WAIT: Duration = Duration::from_secs(2);
 /// The stricter rate for a body that holds memory while other requests wait for it.
@@ -48,6 +54,8 @@ pub(crate) struct RequestBody {
     is_multiplexed: bool,
     expects_continue: bool,
     given_up: bool,
+    /// Whether the body starts with the length prefix of a gRPC message.
+    is_grpc: bool,
 }
 
 /// A body, or a part of one, with its memory reservation.
@@ -66,12 +74,16 @@ impl RequestBody {
             is_multiplexed: version == Version::HTTP_2,
             expects_continue: headers.expect.is_some(),
             given_up: false,
+            is_grpc: false,
         }
     }
 
     /// Wraps the body of a gRPC call.
     pub(crate) fn of_grpc(incoming: Incoming) -> Self {
-        Self::new(incoming, Version::HTTP_2, &KnownHeaders::default())
+        Self {
+            is_grpc: true,
+            ..Self::new(incoming, Version::HTTP_2, &KnownHeaders::default())
+        }
     }
 
     /// Reads the whole body, which may have at most `limit` bytes.
@@ -131,6 +143,9 @@ impl RequestBody {
             received += data.len();
             if received > SMALL {
                 let begun = Instant::now();
+                let start = rest.as_deref().unwrap_or(&first);
+                let prefixed = grpc_len(start).filter(|&len| self.is_grpc && len >= received);
+                let max_len = prefixed.map_or(max_len, |len| len.min(max_len));
                 cover(&mut reservation, received, max_len, limits, budget).await?;
                 if let Some(pace) = &mut pace {
                     pace.waited(begun.elapsed());
@@ -142,7 +157,7 @@ impl RequestBody {
                 None => {
                     let room = max_len.min(2 * received).max(received);
                     let mut joined = BytesMut::with_capacity(room);
-                    joined.extend_from_slice(&first);
+                    joined.extend_from_slice(&std::mem::take(&mut first));
                     joined.extend_from_slice(&data);
                     rest = Some(joined);
                 }
@@ -151,6 +166,9 @@ impl RequestBody {
             if !self.is_multiplexed && self.incoming.is_end_stream() {
                 break;
             }
+        }
+        if let Some(reservation) = &mut reservation {
+            reservation.shrink_to(received);
         }
         Ok(Received {
             bytes: rest.map_or(first, BytesMut::freeze),
@@ -164,6 +182,9 @@ impl RequestBody {
     /// response. On HTTP/2, late data for a closed stream counts as a protocol error, and `hyper`
     /// closes a connection after 1,024 of them.
     pub(crate) fn discard(mut self) {
+        if !self.incoming.is_end_stream() {
+            hangup::note_unread_body();
+        }
         // A client that waits for `100 Continue` sends nothing, and reading would make it start.
         if self.expects_continue || self.given_up || self.incoming.is_end_stream() {
             return;
@@ -257,6 +278,12 @@ impl RequestBody {
 /// The body fell behind its minimum rate.
 struct TooSlow;
 
+/// Returns the size of the gRPC message that begins with `start`, including its prefix.
+fn grpc_len(start: &[u8]) -> Option<usize> {
+    let [_, len @ ..] = *start.first_chunk::<5>()?;
+    (u32::from_be_bytes(len) as usize).checked_add(5)
+}
+
 /// Grows the reservation of a body, in steps, to cover the bytes received.
 async fn cover(
     reservation: &mut Option<Reservation>,
@@ -270,18 +297,19 @@ async fn cover(
         return Ok(());
     }
     // A waiting body keeps its unread bytes outside the budget, and not every request has a permit.
-    if budget.waiting() >= limits.requests {
+    let waiters_max = (budget.capacity() / UNREAD_LEN).max(WAITERS_MIN);
+    if budget.waiting() >= waiters_max.min(limits.requests) && held < max_len {
         return Err(memory_exhausted());
     }
     let by = (received - held).max(PIECE.min(max_len.saturating_sub(held)));
     let until = Instant::now() + limits.request_timeout.min(WAIT);
-    match budget.grow(reservation, by, until).await {
+    match budget.cover(reservation, held + by, max_len, until).await {
         true => Ok(()),
         false => Err(memory_exhausted()),
     }
 }
 
-fn memory_exhausted() -> Box<Problem> {
+pub(crate) fn memory_exhausted() -> Box<Problem> {
     Problem::new(Code::Overloaded, "the memory for request bodies is used up")
 }
 

@@ -145,7 +145,8 @@ impl<'a> Query<'a> {
 
 fn unsupported(name: &str) -> Box<Problem> {
     let requests = match name {
-        "read" | "max_stale_ms" | "min_revision" => "gets and scans",
+        "max_stale_ms" => "gets of keys, and to counters and scans",
+        "read" | "min_revision" => "gets and scans",
         "snapshot" => "scans",
         "lease" => "puts",
         _ => return invalid_parameter(name, "is not supported by this route"),

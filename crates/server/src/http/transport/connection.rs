@@ -8,6 +8,8 @@
 //! also polls the request in flight, which then checks its own deadline. A fast request therefore
 //! needs no timer either.
 
+mod protocol;
+
 use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -18,14 +20,12 @@ use std::time::Duration;
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper::{Request, Response};
-use hyper_util::rt::{TokioIo, TokioTimer};
-use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
+use self::protocol::Protocol;
 use crate::http::limits::Limits;
-use crate::http::transport::executor::EagerExecutor;
 use crate::http::transport::hangup;
 use crate::http::transport::repoll::Repoller;
 use crate::http::transport::response_body::ResponseBody;
@@ -72,19 +72,6 @@ impl<S> Application for S where
 const LINGER_LEN: usize = 1 << 20;
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
-/// The HTTP/2 limit on concurrent streams. A gRPC channel has one connection, which its watches
-/// share with all its other calls.
-const STREAMS: u32 = 128;
-/// The HTTP/2 flow control window for the unread body of one request.
-const STREAM_WINDOW: u32 = 128 << 10;
-/// The window of the connection covers those of all streams. Otherwise the unread bytes of uploads
-/// that wait for memory would block all other requests, including those that hold the memory.
-/// [`Limits::requests`] bounds the waiting bodies of all connections, and [`Socket`] the suspended ones.
-const CONNECTION_WINDOW: u32 = STREAMS * STREAM_WINDOW;
-/// The limit on cancelled requests that `hyper` has read and not yet dropped. It exceeds the number
-/// that fit in one read, and [`Socket`] lets `hyper` drop them before the next read.
-const CANCELLED_STREAMS: usize = 4096;
-
 /// Serves requests from `stream` with `application` until either side closes the connection.
 /// `responses` is the response memory that all connections share.
 pub async fn serve<T>(
@@ -129,18 +116,22 @@ where
     T: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let monitor = Arc::clone(&service.monitor);
-    let builder = protocol(limits);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
+    let mut connection = Protocol::Parked {
+        socket,
+        service,
+        is_new: true,
+    };
     let mut alarm = pin!(sleep_until(Instant::now() + check_interval(limits)));
     let (mut retired, mut repoller) = (false, Repoller::default());
+    let mut rest_within_body = None;
     loop {
         let exchange = poll_fn(|context| {
             let ended = match monitor.is_multiplexed() {
                 true => repoller.poll(context, |context| {
                     monitor.forget_cancellations();
-                    connection.as_mut().poll(context)
+                    connection.poll(context, limits)
                 }),
-                false => connection.as_mut().poll(context),
+                false => connection.poll(context, limits),
             };
             match handle.poll_send(context) {
                 Poll::Ready(Err(_)) => Poll::Ready(End::Done),
@@ -163,14 +154,26 @@ where
             if changed.is_err() || *stage.borrow_and_update() == Stage::Closed {
                 return End::Done;
             }
-            connection.as_mut().graceful_shutdown();
+            connection.graceful_shutdown(limits);
             continue;
+        }
+        if !retired
+            && *stage.borrow() == Stage::Serving
+            && let Some(since) = monitor.resting_since()
+        {
+            handle.shrink();
+            // Only `hyper` knows where a discarded body ends. A later request shows that it has.
+            if hangup::take_unread_body() {
+                rest_within_body = Some(since);
+            } else if rest_within_body != Some(since) {
+                connection.park();
+            }
         }
         match monitor.verdict(limits) {
             Verdict::Continue(wait) => alarm.as_mut().reset(Instant::now() + wait),
             Verdict::CloseIdle if !retired => {
                 retired = true;
-                connection.as_mut().graceful_shutdown();
+                connection.graceful_shutdown(limits);
                 alarm.as_mut().reset(Instant::now() + LINGER_TIME);
             }
             Verdict::CloseIdle | Verdict::Abort => return End::Done,
@@ -189,28 +192,6 @@ async fn linger(mut stream: impl AsyncRead + Unpin) {
             None => return,
         }
     }
-}
-
-/// Configures `hyper`. `pipeline_flush` stays off: it delays a response while any byte of a next
-/// request is buffered, even a stray line break, and it drops the response to malformed input.
-fn protocol(limits: &Limits) -> auto::Builder<EagerExecutor> {
-    let mut builder = auto::Builder::new(EagerExecutor);
-    builder
-        .http1()
-        .header_read_timeout(None)
-        .half_close(true)
-        .max_buf_size(limits.head_len);
-    builder
-        .http2()
-        .timer(TokioTimer::new())
-        .max_concurrent_streams(STREAMS)
-        .max_pending_accept_reset_streams(CANCELLED_STREAMS)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .max_header_list_size(u32::try_from(limits.head_len).unwrap_or(u32::MAX))
-        .keep_alive_interval(limits.idle_timeout)
-        .keep_alive_timeout(limits.write_timeout);
-    builder
 }
 
 /// An application that reports the start and end of each request to the monitor.

@@ -4,12 +4,14 @@
 //! a request runs. A request for a lock would then acquire it long after its client has left. Such a
 //! handler runs inside [`ends_with_client`], and the socket meanwhile reads ahead to find the end of
 //! the stream. HTTP/2 needs none of this, because a reset stream drops its handler.
+//!
+//! A handler also reports here that it has left a body unread, which keeps the connection from parking.
 
 use std::cell::Cell;
 use std::future::Future;
 use std::io;
 use std::pin::Pin;
-use std::task::Context;
+use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, ReadBuf};
 
@@ -17,22 +19,40 @@ use tokio::io::{AsyncRead, ReadBuf};
 const AHEAD_LEN_MAX: usize = 16 << 10;
 
 tokio::task_local! {
-    /// Whether the request in flight ends with its client. It runs on the connection's task.
-    static IS_WATCHED: Cell<bool>;
+    /// An HTTP/1 request runs on the task of its connection.
+    static SIGNALS: Signals;
+}
+
+/// The facts that handlers report to their connection.
+#[derive(Default)]
+struct Signals {
+    /// Whether the request in flight ends with its client.
+    is_watched: Cell<bool>,
+    had_unread_body: Cell<bool>,
+}
+
+/// Records that the body of the request may still be arriving after its response.
+pub(crate) fn note_unread_body() {
+    let _ = SIGNALS.try_with(|signals| signals.had_unread_body.set(true));
+}
+
+/// Returns whether a request has called [`note_unread_body`] since the last call.
+pub(super) fn take_unread_body() -> bool {
+    SIGNALS.with(|signals| signals.had_unread_body.take())
 }
 
 /// Runs `wait`. If the client closes the connection meanwhile, the whole handler is dropped.
 pub(crate) async fn ends_with_client<F: Future>(wait: F) -> F::Output {
     // An HTTP/2 handler has a task of its own, without the variable.
-    let _ = IS_WATCHED.try_with(|is_watched| is_watched.set(true));
+    let _ = SIGNALS.try_with(|signals| signals.is_watched.set(true));
     let output = wait.await;
-    let _ = IS_WATCHED.try_with(|is_watched| is_watched.set(false));
+    let _ = SIGNALS.try_with(|signals| signals.is_watched.set(false));
     output
 }
 
 /// Lets the handlers of `connection` use [`ends_with_client`].
 pub(super) fn scope<F: Future>(connection: F) -> impl Future<Output = F::Output> {
-    IS_WATCHED.scope(Cell::new(false), connection)
+    SIGNALS.scope(Signals::default(), connection)
 }
 
 /// The bytes that the socket has read before `hyper` asked for them.
@@ -46,17 +66,40 @@ impl ReadAhead {
         stream: &mut (impl AsyncRead + Unpin),
         context: &mut Context<'_>,
     ) -> io::Result<()> {
-        while IS_WATCHED.try_with(Cell::get).unwrap_or(false) && self.0.len() < AHEAD_LEN_MAX {
-            let mut bytes = [0; 512];
-            let mut buffer = ReadBuf::new(&mut bytes);
-            let polled = Pin::new(&mut *stream).poll_read(context, &mut buffer)?;
-            match buffer.filled() {
-                _ if polled.is_pending() => break,
-                [] => return Err(io::ErrorKind::ConnectionAborted.into()),
-                read => self.0.extend_from_slice(read),
+        let is_watched = SIGNALS
+            .try_with(|signals| signals.is_watched.get())
+            .unwrap_or(false);
+        while is_watched && self.0.len() < AHEAD_LEN_MAX {
+            if self.poll_fill(stream, context)?.is_pending() {
+                break;
             }
         }
         Ok(())
+    }
+
+    /// Reads some more bytes. Fails at the end of `stream`.
+    pub(super) fn poll_fill(
+        &mut self,
+        stream: &mut (impl AsyncRead + Unpin),
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        let mut bytes = [0; 512];
+        let mut buffer = ReadBuf::new(&mut bytes);
+        ready!(Pin::new(stream).poll_read(context, &mut buffer))?;
+        self.0.extend_from_slice(buffer.filled());
+        Poll::Ready(match buffer.filled() {
+            [] => Err(io::ErrorKind::ConnectionAborted.into()),
+            _ => Ok(()),
+        })
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// Returns bytes that `hyper` has taken and not parsed.
+    pub(super) fn put_back(&mut self, bytes: &[u8]) {
+        self.0 = [bytes, &self.0].concat();
     }
 
     pub(super) const fn is_empty(&self) -> bool {

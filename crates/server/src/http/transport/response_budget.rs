@@ -11,7 +11,7 @@
 //!
 //! # Invariants
 //! - `answers-1`: all large responses together stay within their part of the budget, except for a
-//!   bounded number that are waiting for a reservation.
+//!   bounded number of bytes that are waiting for a reservation.
 //! - `answers-2`: a charge is released exactly when its bytes are dropped (see `response_body`).
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -24,9 +24,8 @@ use ringwood_service::admission::{Budget, ChunkMemory, Reservation};
 pub(crate) const SMALL_LEN_MAX: usize = 16 << 10;
 /// The bytes of small responses that each connection may hold without being charged.
 const FREE: usize = 4 << 10;
-/// How many built responses may wait for a reservation. The limit is low because they already use
-/// memory.
-const BUILT_WAITERS_MAX: usize = 32;
+/// The smallest limit on the built responses that wait for a reservation, in bytes.
+const BUILT_LEN_MIN: usize = 8 << 20;
 
 /// The memory for the unsent responses of all connections.
 #[derive(Debug)]
@@ -34,6 +33,10 @@ pub struct ResponseBudget {
     pub(crate) large: Budget,
     /// The part of `large` that downloads of large values may hold.
     downloads: Budget,
+    /// The responses that exist and wait for a part of `large`.
+    built: Budget,
+    /// The read buffers of HTTP/1 connections that have grown beyond their initial size.
+    pub(super) read_buffers: Budget,
     small: AtomicUsize,
     small_limit: usize,
 }
@@ -46,6 +49,8 @@ impl ResponseBudget {
         Self {
             large: Budget::new(bytes - small_limit),
             downloads: Budget::new((bytes - small_limit) / 2),
+            built: Budget::new((bytes / 4).max(BUILT_LEN_MIN)),
+            read_buffers: Budget::new(bytes / 4),
             small: AtomicUsize::new(0),
             small_limit,
         }
@@ -59,9 +64,9 @@ impl ResponseBudget {
         until: Instant,
     ) -> Option<Reservation> {
         // INVARIANT answers-1
-        match self.large.waiting() < BUILT_WAITERS_MAX {
-            true => self.large.take(len, until).await,
-            false => self.large.try_take(len),
+        match self.built.try_take(len) {
+            Some(_waiting) => self.large.take(len, until).await,
+            None => self.large.try_take(len),
         }
     }
 

@@ -10,16 +10,21 @@
 //! if too many of these requests are already cancelled. After a pause of the server, the input can
 //! hold any number of calls that have timed out. A read that contains a cancellation is therefore the
 //! last one of its poll.
+//!
+//! On HTTP/1, `hyper` doubles its read buffer whenever a read fills it, and never shrinks it. The
+//! socket therefore fills that buffer only after it has reserved the memory for the largest one.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use ringwood_service::admission::Reservation;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::hangup::ReadAhead;
-use super::timeouts::ConnectionMonitor;
+use super::timeouts::{ConnectionMonitor, PREFACE};
 
 /// The size from which a write is not worth copying.
 const DIRECT_WRITE_LEN: usize = 4 << 10;
@@ -28,6 +33,10 @@ const COLLECTED_LEN_MAX: usize = 16 << 10;
 /// The most bytes that an HTTP/2 connection reads while it cannot write. Its requests are suspended
 /// then, before authentication and admission, so no limit of the node would cover their bodies.
 const BACKLOG_LEN_MAX: usize = 256 << 10;
+/// The largest read that leaves the HTTP/1 read buffer at its initial size.
+const SMALL_READ_LEN: usize = (8 << 10) - 1;
+/// The memory of an HTTP/1 read buffer at its largest.
+const LARGE_BUFFER_LEN: usize = 256 << 10;
 
 /// The side of a stream that `hyper` owns.
 pub(super) struct Socket<T> {
@@ -37,6 +46,7 @@ pub(super) struct Socket<T> {
     handle: SocketHandle<T>,
     /// The bytes that were read since the requests were suspended.
     backlog_len: usize,
+    large_buffer: Option<Reservation>,
 }
 
 /// The side of a stream that the connection keeps.
@@ -66,8 +76,15 @@ impl<T> Socket<T> {
             ahead: ReadAhead::default(),
             handle: handle(),
             backlog_len: 0,
+            large_buffer: None,
         };
         (socket, handle())
+    }
+
+    /// Releases the reservation of the read buffer that `hyper` has given up with `unparsed` in it.
+    pub(super) fn park(&mut self, unparsed: &[u8]) {
+        self.ahead.put_back(unparsed);
+        self.large_buffer = None;
     }
 
     /// Returns the stream of an HTTP/1 connection.
@@ -87,6 +104,29 @@ impl<T> Socket<T> {
     }
 }
 
+impl<T: AsyncRead + Unpin> Socket<T> {
+    /// Waits for input while `hyper` does not have the socket. Returns whether the input starts an
+    /// HTTP/2 connection, which only a connection that `is_new` can do.
+    pub(super) fn poll_input(
+        &mut self,
+        context: &mut Context<'_>,
+        is_new: bool,
+    ) -> Poll<io::Result<bool>> {
+        let stream = self
+            .own
+            .as_mut()
+            .expect("only HTTP/2 shares an open stream");
+        loop {
+            ready!(self.ahead.poll_fill(stream, context))?;
+            let input = self.ahead.bytes();
+            if !is_new || input.len() >= PREFACE.len() || !PREFACE.starts_with(input) {
+                return Poll::Ready(Ok(is_new && input.starts_with(PREFACE)));
+            }
+            self.handle.monitor.head_begins();
+        }
+    }
+}
+
 impl<T> Drop for Socket<T> {
     fn drop(&mut self) {
         drop(self.share());
@@ -97,6 +137,11 @@ impl<T> SocketHandle<T> {
     /// Returns the stream after `hyper` has dropped its side.
     pub(super) fn into_stream(self) -> Option<T> {
         self.lock().stream.take()
+    }
+
+    /// Frees the buffer for small writes, if it is empty.
+    pub(super) fn shrink(&self) {
+        self.lock().collected.shrink_to_fit();
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared<T>> {
@@ -192,6 +237,15 @@ impl<T: AsyncRead + Unpin> AsyncRead for Socket<T> {
                 this.ahead.take(buffer);
                 Poll::Ready(Ok(()))
             }
+            Some(stream) if this.large_buffer.is_none() => {
+                let polled =
+                    Pin::new(&mut stream.take(SMALL_READ_LEN as u64)).poll_read(context, buffer);
+                let monitor = &this.handle.monitor;
+                if buffer.filled().len() - before == SMALL_READ_LEN && !monitor.is_multiplexed() {
+                    this.large_buffer = monitor.responses.read_buffers.try_take(LARGE_BUFFER_LEN);
+                }
+                polled
+            }
             Some(stream) => Pin::new(stream).poll_read(context, buffer),
             None => this.handle.lock().stream().poll_read(context, buffer),
         };
@@ -245,10 +299,16 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<T> {
             return Poll::Ready(Ok(()));
         };
         ahead.check(stream, context)?;
-        Pin::new(stream).poll_flush(context)
+        let polled = Pin::new(stream).poll_flush(context);
+        handle
+            .monitor
+            .is_flushing
+            .store(polled.is_pending(), Relaxed);
+        polled
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.handle.monitor.is_flushing.store(true, Relaxed);
         if let Some(stream) = self.direct() {
             return Pin::new(stream).poll_shutdown(context);
         }
@@ -333,5 +393,24 @@ mod tests {
         let ((), read) = tokio::join!(write, client.read_to_end(&mut received));
         read.unwrap();
         assert!(received == [&parts.concat(), &b"end"[..]].concat());
+    }
+
+    #[tokio::test]
+    async fn http1_reads_stay_small_without_a_reservation_which_parking_returns() {
+        let responses = Arc::new(ResponseBudget::new(4 * LARGE_BUFFER_LEN));
+        let monitor = Arc::new(ConnectionMonitor::new(&Limits::default(), &responses));
+        let ((server, mut client), mut bytes) = (duplex(1 << 20), vec![0; 20_000]);
+        client.write_all(&bytes.repeat(4)).await.unwrap();
+        let (mut socket, _handle) = Socket::new(server, &monitor);
+        let all = responses.read_buffers.try_take(usize::MAX);
+        assert_eq!(socket.read(&mut bytes).await.unwrap(), SMALL_READ_LEN);
+        drop(all);
+        for len in [SMALL_READ_LEN, 20_000] {
+            assert_eq!(socket.read(&mut bytes).await.unwrap(), len);
+        }
+        assert_eq!(responses.read_buffers.held(), LARGE_BUFFER_LEN);
+        socket.park(b"GET");
+        assert_eq!(responses.read_buffers.held(), 0);
+        assert_eq!(socket.read(&mut bytes).await.unwrap(), 3);
     }
 }

@@ -21,20 +21,22 @@ use crate::http::transport::frames::FrameTracker;
 use crate::http::transport::response_budget::ResponseBudget;
 
 /// The first bytes of every HTTP/2 connection.
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// How far a client may fall behind while other requests wait for response memory.
 const CONTENDED_SLACK: Duration = Duration::from_secs(3);
 /// The check interval for a connection with unsent responses.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long stalled HTTP/2 streams have to reset themselves before their connection is closed.
 const RESET_GRACE: Duration = Duration::from_secs(2);
+/// The milliseconds without a request after which a connection may give up its buffers.
+const REST_AFTER_MS: u64 = 100;
 
 /// The recent activity of a connection. Times are milliseconds since its start plus one; 0 means
 /// unset.
 #[derive(Debug)]
 pub(crate) struct ConnectionMonitor {
     start: Instant,
-    responses: Arc<ResponseBudget>,
+    pub(super) responses: Arc<ResponseBudget>,
     bytes_per_second: u64,
     in_flight: AtomicU32,
     /// Whether this is HTTP/2, where heads can arrive while other requests are in flight.
@@ -44,6 +46,8 @@ pub(crate) struct ConnectionMonitor {
     /// The frame boundaries after the preface.
     frames: Mutex<FrameTracker>,
     has_cancellations: AtomicBool,
+    /// Whether an HTTP/1 connection is in the middle of a flush or of its shutdown.
+    pub(super) is_flushing: AtomicBool,
     /// When the unfinished request head began. On HTTP/2, any frame other than `DATA` counts.
     head_since: AtomicU64,
     idle_since: AtomicU64,
@@ -88,6 +92,7 @@ impl ConnectionMonitor {
             preface: AtomicUsize::new(0),
             frames: Mutex::default(),
             has_cancellations: AtomicBool::new(false),
+            is_flushing: AtomicBool::new(false),
             head_since: AtomicU64::new(0),
             idle_since: AtomicU64::new(1),
             write_blocked_since: AtomicU64::new(0),
@@ -115,9 +120,27 @@ impl ConnectionMonitor {
         };
         if self.is_multiplexed() {
             self.read_frames(bytes);
-        } else if self.in_flight.load(Relaxed) == 0 && self.head_since.load(Relaxed) == 0 {
+        } else {
+            self.head_begins();
+        }
+    }
+
+    /// Starts the time limit of a request head, unless a head or a request is in progress.
+    pub(super) fn head_begins(&self) {
+        if self.in_flight.load(Relaxed) == 0 && self.head_since.load(Relaxed) == 0 {
             self.head_since.store(self.now(), Relaxed);
         }
+    }
+
+    /// Returns the end of the last request, if it was a while ago and nothing remains to be sent.
+    pub(super) fn resting_since(&self) -> Option<u64> {
+        let since = self.idle_since.load(Relaxed);
+        let is_resting = self.in_flight.load(Relaxed) == 0
+            && self.unsent.load(Relaxed) == 0
+            && self.write_blocked_since.load(Relaxed) == 0
+            && !self.is_flushing.load(Relaxed)
+            && self.now() >= since + REST_AFTER_MS;
+        is_resting.then_some(since)
     }
 
     /// Matches input against the HTTP/2 preface and returns the remaining bytes.

@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::database::Database;
 use super::errors;
+use super::reply_memory::ReplyMemory;
 use crate::admission::{Deadline, GaugeGuard, WaiterPermit};
 use crate::context::{Caller, RequestContext};
 use crate::data::strong::Place;
@@ -62,6 +63,7 @@ impl<'a> Blocked<'a> {
         context: &RequestContext<'_>,
         command: &Command,
         protocol: Protocol,
+        memory: &mut ReplyMemory<'_>,
     ) -> Result<Attempt<'a>> {
         if command.keys().count() > KEYS_MAX {
             let text = format!("ERR a blocking command can wait for at most {KEYS_MAX} keys");
@@ -69,7 +71,9 @@ impl<'a> Blocked<'a> {
         }
         let is_strong = database.namespace.policy().is_strong();
         let Some(Ok(timeout)) = command.blocking().filter(|_| is_strong) else {
-            let reply = database.run(context, command, &[], protocol).await?;
+            let reply = database
+                .run(context, command, &[], protocol, memory)
+                .await?;
             return Ok(Attempt::Done(reply));
         };
         let (redis, namespace) = (database.redis, &database.namespace);
@@ -150,13 +154,17 @@ impl<'a> Blocked<'a> {
 
     /// Makes an attempt. Returns `None` if the command keeps waiting. Once it waits, it also does so
     /// while its shard is unavailable.
-    pub(super) async fn attempt(&mut self, context: &RequestContext<'_>) -> Result<Option<Reply>> {
+    pub(super) async fn attempt(
+        &mut self,
+        context: &RequestContext<'_>,
+        memory: &mut ReplyMemory<'_>,
+    ) -> Result<Option<Reply>> {
         if !self.is_waiting() {
-            return self.first_attempt(context).await;
+            return self.first_attempt(context, memory).await;
         }
         let has_expired = self.until.is_some_and(|until| until <= Instant::now());
         if !has_expired && self.failure.is_none() {
-            match self.pop(context).await {
+            match self.pop(context, memory).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) => self.failure = Some(error),
             }
@@ -168,13 +176,17 @@ impl<'a> Blocked<'a> {
         }
     }
 
-    async fn first_attempt(&mut self, context: &RequestContext<'_>) -> Result<Option<Reply>> {
+    async fn first_attempt(
+        &mut self,
+        context: &RequestContext<'_>,
+        memory: &mut ReplyMemory<'_>,
+    ) -> Result<Option<Reply>> {
         if let Some(error) = self.failure.take() {
             return Err(error);
         }
         let redis = self.database.redis;
         let _permit = redis.backend.admission.admit()?;
-        let reply = self.pop(context).await?;
+        let reply = self.pop(context, memory).await?;
         if reply.is_none() {
             let permit = redis.waiters.admit()?;
             // ORDER: a client that `INFO` counts as blocked has its place.
@@ -186,11 +198,15 @@ impl<'a> Blocked<'a> {
     }
 
     /// Runs the command once. Returns `None` if there is no element.
-    async fn pop(&mut self, context: &RequestContext<'_>) -> Result<Option<Reply>> {
+    async fn pop(
+        &mut self,
+        context: &RequestContext<'_>,
+        memory: &mut ReplyMemory<'_>,
+    ) -> Result<Option<Reply>> {
         let turn = self.place.conditions();
         let reply = (self
             .database
-            .run(context, &self.command, &turn, self.protocol))
+            .run(context, &self.command, &turn, self.protocol, memory))
         .await?;
         Ok((!is_null(&reply)).then_some(reply))
     }

@@ -20,8 +20,9 @@ use tokio::time::Instant;
 
 use super::blocking::Blocked;
 use super::database::{Database, Watches};
+use super::reply_memory::ReplyMemory;
 use super::{Redis, access, errors};
-use crate::admission::Deadline;
+use crate::admission::{Budget, Deadline, Reservation};
 use crate::auth::{Credentials, Principal, TokenCache, policy};
 use crate::context::{self, Caller, RequestContext};
 use crate::error::{Result, ServiceError};
@@ -42,6 +43,7 @@ pub struct Connection<'a> {
     request_id: Arc<str>,
     token_cache: TokenCache,
     watches: Watches,
+    memory: ReplyMemory<'a>,
     /// The commands of the running pipeline. Kept for its allocation.
     batch: Vec<Command>,
     /// The maximum length of the next batch. It follows the length of recent programs, so that few
@@ -69,6 +71,7 @@ impl<'a> Connection<'a> {
         client: ClientInfo,
         address: IpAddr,
         transaction_len_max: usize,
+        replies: &'a Budget,
     ) -> Self {
         Self {
             redis,
@@ -77,6 +80,7 @@ impl<'a> Connection<'a> {
             token_cache: TokenCache::default(),
             session: Session::new(client, transaction_len_max),
             watches: Watches::default(),
+            memory: ReplyMemory::new(replies),
             batch: Vec::new(),
             window: usize::MAX,
             alone: 0,
@@ -101,6 +105,13 @@ impl<'a> Connection<'a> {
     #[must_use]
     pub fn retained_len(&self) -> usize {
         self.session.queued_len() + self.watches.len()
+    }
+
+    /// Returns the reservation for the `len` bytes of replies that wait to be sent, if they need one.
+    /// Call it after each `execute` and `attempt`. Send reserved replies before the next command.
+    #[inline]
+    pub fn take_reservation(&mut self, len: usize) -> Option<Reservation> {
+        self.memory.finish(len)
     }
 
     /// Takes requests from the front of `requests`, runs them, and appends their replies to `output`.
@@ -199,7 +210,10 @@ impl<'a> Connection<'a> {
                     deadline,
                     request_id: &self.request_id,
                 };
-                blocked.attempt(&context).await.transpose()
+                blocked
+                    .attempt(&context, &mut self.memory)
+                    .await
+                    .transpose()
             }
             Err(error) => Some(Err(error)),
         };
@@ -249,7 +263,7 @@ impl<'a> Connection<'a> {
 
     /// Answers the first commands of a batch of `GET`s from the engine's memory, and returns how many
     /// have a reply. Errors and the audit log are left to [`Connection::pipeline`].
-    fn get_directly(&self, caller: &Caller, output: &mut Output) -> usize {
+    fn get_directly(&mut self, caller: &Caller, output: &mut Output) -> usize {
         let backend = self.redis.backend;
         let are_gets = self
             .batch
@@ -261,11 +275,15 @@ impl<'a> Connection<'a> {
         let Ok(_permit) = backend.admission.admit() else {
             return 0;
         };
-        let mut left = self.batch.len();
+        let (mut left, protocol) = (self.batch.len(), self.protocol());
         let answer = |value: Option<&[u8]>| {
             match value {
+                // A program waits for the memory instead.
+                Some(value) if !self.memory.try_cover(output.remaining() + value.len()) => {
+                    return false;
+                }
                 Some(value) => output.push_bulk(value, left),
-                None => output.push(Reply::Null, self.protocol()),
+                None => output.push(Reply::Null, protocol),
             }
             left -= 1;
             output.remaining() < DIRECT_OUTPUT_LEN
@@ -279,7 +297,7 @@ impl<'a> Connection<'a> {
             caller.set_namespace(one.id());
             strong.read_values(one, keys, answer)
         });
-        done.unwrap_or(0)
+        done.map_or(0, |_| self.batch.len() - left)
     }
 
     /// Runs the first commands of the batch, and returns how many have a reply.
@@ -303,7 +321,9 @@ impl<'a> Connection<'a> {
                 }
                 output.push(reply, protocol);
             };
-            database.pipeline(context, commands, protocol, answer).await
+            database
+                .pipeline(context, commands, protocol, &mut self.memory, answer)
+                .await
         };
         let done = match ran.await {
             Ok(done) => done,

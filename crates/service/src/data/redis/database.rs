@@ -13,14 +13,16 @@ use bytes::Bytes;
 use ringwood_api::error::Code;
 use ringwood_node::Namespace;
 use ringwood_redis::command::{Command, Scope};
-use ringwood_redis::program::{Batch, pack};
+use ringwood_redis::program::{Batch, pack_within};
 use ringwood_redis::resp::{Protocol, Reply};
 use ringwood_redis::session;
 use ringwood_strong::model::{ShardId, Sharding, limits};
 use ringwood_types::NamespaceId;
 
+use super::reply_memory::ReplyMemory;
 use super::{Redis, access, eventual, sharded};
 use crate::admin::Namespaces;
+use crate::admission::Budget;
 use crate::context::RequestContext;
 use crate::data::strong::{Strong, Watched};
 use crate::error::{Result, ServiceError};
@@ -114,13 +116,21 @@ impl<'a> Database<'a> {
         context: &RequestContext<'_>,
         commands: &[Command],
         protocol: Protocol,
+        memory: &mut ReplyMemory<'_>,
         mut answer: impl FnMut(Reply),
     ) -> Result<usize> {
         if let Some(strong) = self.as_strong()
             && let Some(shard) = only_shard(&strong.sharding(), &commands[..1], &[])
         {
-            let program = pack(shard, commands, protocol, Batch::Pipeline);
-            let replies = strong.run(context, program, &[]).await?.output;
+            let replies = loop {
+                let room = memory.room(strong.node());
+                let program = pack_within(shard, commands, protocol, Batch::Pipeline, room);
+                let enlarged = match strong.run(context, program, &[]).await {
+                    Ok(ran) => break ran.output,
+                    Err(error) => Box::pin(memory.enlarge(error, &context.deadline)),
+                };
+                enlarged.await?;
+            };
             let replies = replies.filter(|replies| (1..=commands.len()).contains(&replies.len()));
             let replies = replies.ok_or_else(ServiceError::unexpected_write_reply)?;
             let done = replies.len();
@@ -130,7 +140,7 @@ impl<'a> Database<'a> {
             }
             return Ok(done);
         }
-        let reply = Box::pin(self.run(context, &commands[0], &[], protocol)).await?;
+        let reply = Box::pin(self.run(context, &commands[0], &[], protocol, memory)).await?;
         answer(reply);
         Ok(1)
     }
@@ -142,11 +152,26 @@ impl<'a> Database<'a> {
         command: &Command,
         turn: &[Watched],
         protocol: Protocol,
+        memory: &mut ReplyMemory<'_>,
     ) -> Result<Reply> {
         let Some(strong) = self.as_strong() else {
-            return eventual::execute(self.redis.backend, context, &self.namespace, command).await;
+            let (backend, namespace) = (self.redis.backend, &self.namespace);
+            loop {
+                match eventual::execute(backend, context, namespace, command, memory).await {
+                    Ok(reply) => return Ok(reply),
+                    Err(error) => memory.enlarge(error, &context.deadline).await?,
+                }
+            }
         };
-        let replies = atomically(strong, context, slice::from_ref(command), turn, protocol).await?;
+        let replies = atomically(
+            strong,
+            context,
+            slice::from_ref(command),
+            turn,
+            protocol,
+            memory,
+        )
+        .await?;
         (replies.and_then(|mut replies| replies.pop()))
             .ok_or_else(ServiceError::unexpected_write_reply)
     }
@@ -158,12 +183,13 @@ impl<'a> Database<'a> {
         commands: &[Command],
         watches: &Watches,
         protocol: Protocol,
+        memory: &mut ReplyMemory<'_>,
     ) -> Result<Option<Vec<Reply>>> {
         let strong = self.strong()?;
         if self.was_recreated(watches)? || watches.is_broken {
             return Ok(None);
         }
-        atomically(strong, context, commands, &watches.keys, protocol).await
+        atomically(strong, context, commands, &watches.keys, protocol, memory).await
     }
 
     /// Adds `keys` to `watches`.
@@ -220,7 +246,12 @@ impl<'a> Database<'a> {
     /// Runs a command that has no arguments, and returns its reply in RESP2.
     async fn run_bare(&self, context: &RequestContext<'_>, name: &'static str) -> Result<Bytes> {
         let command = Command::parse(vec![name.into()]).expect("the command is in the table");
-        let reply = self.run(context, &command, &[], Protocol::Resp2).await?;
+        // The reply is a number or a status, so it needs none of the node's budget.
+        let budget = Budget::new(0);
+        let memory = &mut ReplyMemory::new(&budget);
+        let reply = self
+            .run(context, &command, &[], Protocol::Resp2, memory)
+            .await?;
         Ok(reply.to_bytes(Protocol::Resp2))
     }
 
@@ -245,14 +276,24 @@ async fn atomically(
     commands: &[Command],
     watched: &[Watched],
     protocol: Protocol,
+    memory: &mut ReplyMemory<'_>,
 ) -> Result<Option<Vec<Reply>>> {
     count_keys(strong, commands);
-    let Some(shard) = only_shard(&strong.sharding(), commands, watched) else {
-        return sharded::execute(strong, context, commands, watched, protocol).await;
-    };
-    let program = pack(shard, commands, protocol, Batch::Transaction);
-    let replies = strong.run(context, program, watched).await?.output;
-    Ok(replies.map(|replies| replies.into_iter().map(Reply::Encoded).collect()))
+    loop {
+        let ran = match only_shard(&strong.sharding(), commands, watched) {
+            None => sharded::execute(strong, context, commands, watched, protocol, memory).await,
+            Some(shard) => {
+                let room = memory.room(strong.node());
+                let program = pack_within(shard, commands, protocol, Batch::Transaction, room);
+                let wrap = |replies: Vec<Bytes>| replies.into_iter().map(Reply::Encoded).collect();
+                (strong.run(context, program, watched).await).map(|ran| ran.output.map(wrap))
+            }
+        };
+        match ran {
+            Ok(replies) => return Ok(replies),
+            Err(error) => memory.enlarge(error, &context.deadline).await?,
+        }
+    }
 }
 
 /// Adds the keys of `commands` to the node's counters and to its sample of hot keys.

@@ -22,6 +22,7 @@ use ringwood_strong::model::{Error, Kind, Limit, limits};
 use ringwood_strong::program::{Halt, Head, MemoryStore, Store};
 use ringwood_types::ContextToken;
 
+use super::reply_memory::ReplyMemory;
 use crate::backend::Backend;
 use crate::context::RequestContext;
 use crate::data::{ItemResult, Kv, LargeValue, Lookup, RequestedConsistency, WriteOptions};
@@ -36,6 +37,7 @@ pub(super) async fn execute(
     context: &RequestContext<'_>,
     namespace: &Arc<Namespace>,
     command: &Command,
+    memory: &mut ReplyMemory<'_>,
 ) -> Result<Reply> {
     check(namespace, command)?;
     let (kv, spec) = (Kv::new(backend), command.spec());
@@ -46,6 +48,15 @@ pub(super) async fn execute(
         needs_values: !spec.writes() && !matches!(spec.id, Id::Exists | Id::Touch | Id::Type),
         len: 0,
     };
+    let (reads, keys) = (&backend.value_reads, copy.contexts.len());
+    // A read of one key makes its own reservation.
+    if copy.needs_values
+        && keys > 1
+        && let Some(len) = reads.expected_len(namespace.id())
+    {
+        memory.cover(keys * len)?;
+        reads.lower(namespace.id());
+    }
     if !spec.writes() || has_siblings || matches!(spec.id, Id::Del | Id::Unlink) {
         // A write replaces only the siblings that it has read, so one stale replica is not enough.
         let consistency = RequestedConsistency {
@@ -53,8 +64,10 @@ pub(super) async fn execute(
             ..RequestedConsistency::default()
         };
         copy.read(kv, context, namespace, consistency).await?;
+        reads.record(namespace.id(), copy.len / keys.max(1));
     }
     let reply = interpreter::execute(&mut copy.store, command).map_err(halted)?;
+    memory.cover(interpreter::size(&reply))?;
     if spec.writes() && !matches!(reply, Reply::Error(_)) {
         let items = copy.contexts.into_iter().map(|(key, causal)| {
             let head = copy.store.get(&key).map_err(halted)?;

@@ -12,6 +12,7 @@
 
 use std::collections::BTreeSet;
 use std::mem;
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,14 +20,16 @@ use ringwood_api::error::Code;
 use ringwood_env::{Random, SystemRandom};
 use ringwood_redis::command::Command;
 use ringwood_redis::interpreter;
-use ringwood_redis::program::{Batch, pack};
+use ringwood_redis::program::{Batch, pack_within};
 use ringwood_redis::remote::{Facts, RemoteStore, Request, Setting, Split, Wanted};
 use ringwood_redis::resp::{Protocol, Reply};
+use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
 use ringwood_strong::model::{Error, OpResult, Operation};
 use ringwood_strong::program::{Halt, STEP_WORK};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::reply_memory::ReplyMemory;
 use crate::context::RequestContext;
 use crate::data::strong::Place;
 use crate::data::{Requirement, Strong, StrongWrite, Watched};
@@ -39,6 +42,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(64);
 /// An attempt that has fetched more bytes needs one of the `LARGE_ATTEMPTS` to fetch again.
 const SMALL_LEN_MAX: usize = 1 << 20;
+/// The room for the replies of one shard always suffices for a few numbers.
+const SHARD_ROOM_MIN: usize = 256;
 
 /// Bounds the memory of the attempts in this process.
 static LARGE_ATTEMPTS: Semaphore = Semaphore::const_new(4);
@@ -50,11 +55,26 @@ pub(super) async fn execute(
     commands: &[Command],
     watched: &[Watched],
     protocol: Protocol,
+    memory: &mut ReplyMemory<'_>,
 ) -> Result<Option<Vec<Reply>>> {
     if let Some(split) = Split::new(commands, &strong.sharding()) {
+        // Each shard gets an equal part of the room, until the room has its maximum size.
+        let parts = u32::try_from(split.shards().count())
+            .ok()
+            .and_then(NonZeroU32::new)
+            .unwrap_or(NonZeroU32::MIN);
+        let room = match memory.room(strong.node()) {
+            OUTPUT_LEN_MAX.. => OUTPUT_LEN_MAX,
+            room => (room / parts.get() as usize).max(SHARD_ROOM_MIN),
+        };
         let programs = split.shards();
-        let programs = programs.map(|(shard, own)| pack(shard, own, protocol, Batch::Transaction));
-        let Some(outputs) = strong.run_all(context, programs.collect(), watched).await? else {
+        let programs = programs
+            .map(|(shard, own)| pack_within(shard, own, protocol, Batch::Transaction, room));
+        let mut outputs = strong.run_all(context, programs.collect(), watched).await;
+        if let Err(error) = &mut outputs {
+            error.needed_room = error.needed_room.map(|len| len.saturating_mul(parts));
+        }
+        let Some(outputs) = outputs? else {
             return Ok(None);
         };
         let replies = split.merge(outputs, SystemRandom.next_u64());
@@ -75,7 +95,7 @@ pub(super) async fn execute(
             heads_max: usize::MAX,
             permit: None,
         };
-        match attempt.run().await {
+        match attempt.run(memory).await {
             Ok(replies) => return Ok(Some(replies)),
             Err(Stop::Watched) => return Ok(None),
             Err(Stop::Failed(error)) => return Err(error),
@@ -163,7 +183,7 @@ fn interpret(
 }
 
 impl Attempt<'_> {
-    async fn run(mut self) -> Result<Vec<Reply>, Stop> {
+    async fn run(mut self, memory: &mut ReplyMemory<'_>) -> Result<Vec<Reply>, Stop> {
         let mut is_checked = false;
         loop {
             let ran = match self.permit {
@@ -184,6 +204,7 @@ impl Attempt<'_> {
             };
             match ran {
                 Ok((replies, writes)) => {
+                    memory.cover(replies.iter().map(interpreter::size).sum())?;
                     if !writes.is_empty() || !is_checked && !self.watched.is_empty() {
                         self.transact(writes).await?;
                     }

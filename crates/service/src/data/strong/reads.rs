@@ -93,6 +93,17 @@ impl Strong<'_> {
         options: ReadOptions,
     ) -> Result<KeyState> {
         let mode = self.read_mode(options);
+        let _turn = match self.backend.value_reads.expected_len(self.namespace.id()) {
+            Some(_) => Some(
+                Box::pin(
+                    self.backend
+                        .value_reads
+                        .reserve(self.namespace.id(), &context.deadline),
+                )
+                .await?,
+            ),
+            None => None,
+        };
         let response = {
             let key = key.clone();
             let request = Request::Get { key, mode };
@@ -102,6 +113,8 @@ impl Strong<'_> {
             Err(error) => Err(error.into()),
             Ok(Response::Record { record, revision }) => {
                 require_value(record.as_ref())?;
+                let len = record.as_ref().map_or(0, |record| record.value.len());
+                self.backend.value_reads.record(self.namespace.id(), len);
                 Ok(KeyState {
                     key,
                     namespace: self.namespace.id(),

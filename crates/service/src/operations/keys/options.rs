@@ -1,7 +1,9 @@
 //! The options of the operations on keys, as a client states them for a namespace of either mode.
 
+use std::time::Duration;
+
 use ringwood_node::Ttl;
-use ringwood_strong::model::{Check, LeaseId, ReadMode};
+use ringwood_strong::model::{Check, LeaseId, ReadMode, Revision};
 
 use crate::data::{RequestedConsistency, WriteOptions};
 use crate::error::{Result, ServiceError};
@@ -45,6 +47,27 @@ impl<T> StrongOnly<T> {
     }
 }
 
+impl StrongOnly<ReadMode> {
+    /// Takes the mode of a get in an eventual namespace, which accepts only a bound on staleness.
+    #[inline]
+    pub(super) fn take_max_stale(&mut self) -> Result<Option<Duration>> {
+        let Some((decoded, Some((name, refuse)))) = self.0.take() else {
+            return Ok(None);
+        };
+        match decoded {
+            Ok(ReadMode::Stale {
+                max_stale_ms: Some(millis),
+                min_revision,
+            }) => match min_revision == Revision::NONE {
+                true => Ok(Some(Duration::from_millis(millis))),
+                false => Err(refuse("min_revision")),
+            },
+            Err(error) if name == "max_stale_ms" => Err(error),
+            _ => Err(refuse(name)),
+        }
+    }
+}
+
 impl<T> Default for StrongOnly<T> {
     fn default() -> Self {
         Self(None)
@@ -56,7 +79,8 @@ impl<T> Default for StrongOnly<T> {
 pub struct GetOptions {
     /// The number of replicas that must answer.
     pub consistency: RequestedConsistency,
-    /// The read mode, which overrides `consistency`.
+    /// The read mode, which overrides `consistency`. A get in an eventual namespace accepts a stale
+    /// mode that has only `max_stale_ms`, and keeps its `consistency`.
     pub mode: StrongOnly<ReadMode>,
 }
 

@@ -11,6 +11,7 @@ use ringwood_api::error::{Code, Outcome};
 use ringwood_node::Creator;
 use ringwood_redis::command::args::{Keyword, SYNTAX};
 use ringwood_redis::command::{Command, Id, Scope};
+use ringwood_redis::interpreter::size;
 use ringwood_redis::resp::{Output, Reply};
 use ringwood_redis::session::{self, DatabaseSize, Host, Request, Step};
 
@@ -21,7 +22,7 @@ use crate::context::RequestContext;
 use crate::data::redis::access::{self, ClientView};
 use crate::data::redis::blocking::{Attempt, Blocked};
 use crate::data::redis::database::{Database, Watches};
-use crate::data::redis::{errors, scan, slow_log};
+use crate::data::redis::{errors, reply_memory, scan, slow_log};
 use crate::error::{Result, ServiceError};
 use crate::gate::Pass;
 
@@ -51,7 +52,9 @@ impl<'a> Connection<'a> {
         let may_change_client = request.as_ref().is_ok_and(changes_client);
         let mut flow = Flow::Continue;
         let reply = match self.handle(context, request) {
-            Step::Reply(reply) => reply,
+            Step::Reply(reply) => {
+                (self.covered(reply)).unwrap_or_else(|error| self.failure(&error, false))
+            }
             Step::Unwatch(reply) => {
                 self.watches = Watches::default();
                 reply
@@ -71,6 +74,13 @@ impl<'a> Connection<'a> {
         }
         output.push(reply, self.protocol());
         flow
+    }
+
+    /// Reserves the memory for the reply of a command that has no effect. The reply exists already,
+    /// so it cannot wait.
+    fn covered(&mut self, reply: Reply) -> Result<Reply> {
+        let fits = self.memory.try_cover(size(&reply));
+        fits.then_some(reply).ok_or_else(reply_memory::exhausted)
     }
 
     /// Asks the gate whether the client may send `command`. The gate logs a refusal.
@@ -225,7 +235,10 @@ impl<'a> Connection<'a> {
             Id::Info => self.info(context, args).await,
             Id::Select => self.select(&args[0])?,
             Id::FlushAll => self.flush_all(context, args).await?,
-            Id::Scan => scan::scan(&database.await?, context, args).await?,
+            Id::Scan => {
+                let page = scan::scan(&database.await?, context, args).await?;
+                self.covered(page)?
+            }
             Id::Watch => {
                 let database = database.await?;
                 database.watch(context, args, &mut self.watches).await?;
@@ -233,7 +246,14 @@ impl<'a> Connection<'a> {
             }
             _ => {
                 let database = database.await?;
-                return Blocked::start(database, context, command, self.protocol()).await;
+                return Blocked::start(
+                    database,
+                    context,
+                    command,
+                    self.protocol(),
+                    &mut self.memory,
+                )
+                .await;
             }
         }))
     }
@@ -255,7 +275,9 @@ impl<'a> Connection<'a> {
         let mut results = Vec::new().into_iter();
         if !data.is_empty() || !watches.is_empty() {
             let database = Database::open(self.redis, context, self.session.database()).await?;
-            match (database.transaction(context, &data, watches, self.protocol())).await? {
+            match (database.transaction(context, &data, watches, self.protocol(), &mut self.memory))
+                .await?
+            {
                 Some(replies) => results = replies.into_iter(),
                 None => return Ok(Reply::NullArray),
             }

@@ -1,0 +1,132 @@
+//! [`ValueReads`]: limits the memory of the gets that wait for replicas.
+//!
+//! The size of a value is unknown until the replicas have sent it. A get therefore reserves the size
+//! of the values that its namespace has recently returned. That estimate starts at the largest size,
+//! rises at once and falls slowly. If it is small, a get only loads it.
+
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use ringwood_api::error::Code;
+use ringwood_node::Reply;
+use ringwood_types::NamespaceId;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+use super::budget::Budget;
+use super::deadline::Deadline;
+use super::limits::Limits;
+use crate::error::{Result, ServiceError};
+
+/// Values up to this size need no reservation. The limit on requests bounds their total.
+const SMALL_LEN_MAX: usize = 16 << 10;
+/// A get keeps its reservation for at most this long, so an unavailable shard cannot stop other gets.
+const HOLD_TIME_MAX: Duration = Duration::from_secs(1);
+/// The number of estimates. Further namespaces share them.
+const SLOTS: usize = 256;
+
+/// The memory for the values that replicas are sending to this node.
+pub(crate) struct ValueReads {
+    budget: Budget,
+    estimates: [AtomicUsize; SLOTS],
+}
+
+/// The reservation of one get, which ends when this value is dropped.
+pub(crate) type ReadTurn = oneshot::Sender<()>;
+
+impl ValueReads {
+    pub(crate) fn new(limits: &Limits) -> Self {
+        let budget = Budget::new(limits.behind_bytes / 2);
+        let initial = limits.value_len.min(budget.capacity() / 8);
+        Self {
+            budget,
+            estimates: std::array::from_fn(|_| AtomicUsize::new(initial)),
+        }
+    }
+
+    /// Returns the expected size of a value, or `None` if it needs no reservation.
+    #[inline]
+    pub(crate) fn expected_len(&self, namespace: NamespaceId) -> Option<usize> {
+        Some(self.estimate(namespace).load(Relaxed)).filter(|&len| len > SMALL_LEN_MAX)
+    }
+
+    /// Waits for the memory of one value.
+    pub(crate) async fn reserve(
+        &self,
+        namespace: NamespaceId,
+        deadline: &Deadline,
+    ) -> Result<ReadTurn> {
+        let len = self.estimate(namespace).load(Relaxed);
+        let until = deadline.expires_at() - deadline.timeout() / 4;
+        let mut reservation = self.budget.take(len, until).await.ok_or_else(|| {
+            ServiceError::new(
+                Code::Overloaded,
+                "too many reads are waiting for the memory for their values",
+            )
+        })?;
+        // A get that fails lowers the estimate too. A large result raises it again.
+        reservation.shrink_to(self.lower(namespace));
+        let (turn, ended) = oneshot::channel();
+        tokio::spawn(async move {
+            let _ = timeout(HOLD_TIME_MAX, ended).await;
+            drop(reservation);
+        });
+        Ok(turn)
+    }
+
+    /// Lowers the estimate for one read, and returns its previous value.
+    pub(crate) fn lower(&self, namespace: NamespaceId) -> usize {
+        let lower = |len: usize| (len > SMALL_LEN_MAX).then(|| len - len / 32);
+        let (Ok(len) | Err(len)) = self.estimate(namespace).try_update(Relaxed, Relaxed, lower);
+        len
+    }
+
+    /// Records that a read has returned `len` bytes.
+    #[inline]
+    pub(crate) fn record(&self, namespace: NamespaceId, len: usize) {
+        if len > SMALL_LEN_MAX {
+            self.estimate(namespace).fetch_max(len, Relaxed);
+        }
+    }
+
+    /// Like [`ValueReads::record`], for the result of a get in an eventual namespace.
+    #[inline]
+    pub(crate) fn record_reply(&self, namespace: NamespaceId, reply: &Result<Reply>) {
+        if let Ok(Reply::Key(reply)) = reply {
+            let values = reply.entries().iter();
+            self.record(namespace, values.map(|entry| entry.value().len()).sum());
+        }
+    }
+
+    #[inline]
+    fn estimate(&self, namespace: NamespaceId) -> &AtomicUsize {
+        &self.estimates[namespace.get() as usize % SLOTS]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_namespaces_with_large_values_wait_and_stalled_reads_give_way() {
+        let reads = ValueReads::new(&Limits::default());
+        let (small, large) = (NamespaceId::new(1), NamespaceId::new(2));
+        let (started, deadline) = (Instant::now(), Deadline::after(10 * HOLD_TIME_MAX));
+        while reads.expected_len(small).is_some() {
+            drop(reads.reserve(small, &deadline).await.unwrap());
+        }
+        reads.record(large, reads.budget.capacity());
+        let _stalled = reads.reserve(large, &deadline).await.unwrap();
+        assert_eq!(
+            (started.elapsed(), reads.expected_len(small)),
+            (Duration::ZERO, None)
+        );
+        let hurried = reads.reserve(large, &Deadline::after(HOLD_TIME_MAX)).await;
+        assert_eq!(hurried.unwrap_err().code(), Code::Overloaded);
+        drop(reads.reserve(large, &deadline).await.unwrap());
+        assert!(started.elapsed() >= HOLD_TIME_MAX);
+    }
+}

@@ -1,0 +1,149 @@
+//! [`ReplyMemory`]: reserves the memory for Redis replies before they are built.
+//!
+//! Only the shard knows the size of a reply, so a command runs with a *room*: the bytes that its
+//! replies may have. A small room is free. A command that needs more has no effect, and fails with
+//! the size that it needs. The connection reserves that size and runs the command again. It also
+//! remembers the size, so a client that repeats such commands usually runs each of them once.
+//!
+//! # Invariants
+//! - `room-1`: a connection holds no memory for replies while it waits for some.
+
+use ringwood_api::error::Code;
+use ringwood_node::Node;
+use ringwood_protocol::topology::Feature;
+use ringwood_redis::interpreter::exceeded_limit;
+use ringwood_strong::model::Error;
+use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
+
+use crate::admission::{Budget, Deadline, Reservation};
+use crate::error::{Result, ServiceError};
+
+/// The room that needs no reservation.
+const FREE_ROOM: usize = 16 << 10;
+/// The most bytes that are reserved beyond a known size, for the further replies of a pipeline.
+const HEADROOM_MAX: usize = 256 << 10;
+
+/// The memory for the replies of one connection's running commands.
+pub(super) struct ReplyMemory<'a> {
+    budget: &'a Budget,
+    reservation: Option<Reservation>,
+    /// It exceeds the reservation only if it is free, or larger than the whole budget.
+    room: usize,
+    /// The room that recent commands have needed.
+    expected: usize,
+    /// Whether every leader is known to accept a program with a room.
+    is_supported: bool,
+}
+
+impl<'a> ReplyMemory<'a> {
+    pub(super) fn new(budget: &'a Budget) -> Self {
+        Self {
+            budget,
+            reservation: None,
+            room: FREE_ROOM,
+            expected: 0,
+            is_supported: false,
+        }
+    }
+
+    /// Returns the room for a program. It has the expected size if memory is plentiful.
+    #[inline]
+    pub(super) fn room(&mut self, node: &Node) -> usize {
+        if self.expected > self.room
+            && let Some(spare) = self.budget.take_spare(self.expected)
+        {
+            (self.reservation, self.room) = (Some(spare), self.expected);
+        }
+        self.is_supported = self.is_supported || node.supports(Feature::Scheduling);
+        if self.is_supported {
+            self.room
+        } else {
+            OUTPUT_LEN_MAX
+        }
+    }
+
+    /// Makes room for replies of `len` bytes. Returns `false` if that would have to wait.
+    #[inline]
+    pub(super) fn try_cover(&mut self, len: usize) -> bool {
+        if len > self.room && (self.budget).try_grow_to(&mut self.reservation, with_headroom(len)) {
+            self.room = with_headroom(len);
+        }
+        len <= self.room
+    }
+
+    /// Like [`ReplyMemory::try_cover`], but fails like a program whose room is too small.
+    pub(super) fn cover(&mut self, len: usize) -> Result<()> {
+        let len = len.min(OUTPUT_LEN_MAX);
+        match self.try_cover(len) {
+            true => Ok(()),
+            false => Err(Error::from(exceeded_limit(len)).into()),
+        }
+    }
+
+    /// Waits for the room that a command has asked for with `error`, so that it can run again. Any
+    /// other error is returned.
+    pub(super) async fn enlarge(&mut self, error: ServiceError, deadline: &Deadline) -> Result<()> {
+        let needed = error.needed_room.ok_or(error)?.get() as usize;
+        // A transaction reports only the size up to the first reply that does not fit.
+        let room = with_headroom(needed).max(2 * self.room).min(OUTPUT_LEN_MAX);
+        // INVARIANT room-1
+        (self.reservation, self.room) = (None, FREE_ROOM);
+        // A write that started just before its deadline would have an unknown outcome.
+        let until = deadline.expires_at() - deadline.timeout() / 4;
+        self.reservation = Some(self.budget.take(room, until).await.ok_or_else(exhausted)?);
+        (self.room, self.expected) = (room, room);
+        Ok(())
+    }
+
+    /// Ends the commands, and returns the reservation for the `len` bytes that wait to be sent.
+    #[inline]
+    pub(super) fn finish(&mut self, len: usize) -> Option<Reservation> {
+        self.room = FREE_ROOM;
+        self.expected = match len < self.expected / 8 {
+            true => self.expected - self.expected / 8,
+            false => self.expected.max(with_headroom(len)),
+        };
+        let mut reservation = self.reservation.take().filter(|_| len > FREE_ROOM)?;
+        reservation.shrink_to(len);
+        Some(reservation)
+    }
+}
+
+pub(super) fn exhausted() -> ServiceError {
+    let detail = "the memory for replies is used up by replies that clients have not read yet";
+    ServiceError::new(Code::Overloaded, detail)
+}
+
+fn with_headroom(len: usize) -> usize {
+    len + len.min(HEADROOM_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn room_1_connections_that_outgrow_their_rooms_take_turns() {
+        let (budget, deadline) = (
+            Budget::new(3 << 20),
+            Deadline::after(Duration::from_secs(4)),
+        );
+        let run = async || {
+            let mut memory = ReplyMemory::new(&budget);
+            assert!(memory.try_cover(1 << 20));
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            let error = memory.cover(2 << 20).unwrap_err();
+            memory.enlarge(error, &deadline).await.unwrap();
+            assert_eq!(memory.finish(2 << 20).unwrap().len(), 2 << 20);
+        };
+        tokio::join!(run(), run());
+
+        let (_all, mut memory) = (budget.try_take(3 << 20).unwrap(), ReplyMemory::new(&budget));
+        assert!(memory.try_cover(FREE_ROOM));
+        let error = memory.cover(FREE_ROOM + 1).unwrap_err();
+        let error = memory.enlarge(error, &deadline).await.unwrap_err();
+        assert_eq!((error.code(), error.needed_room), (Code::Overloaded, None));
+    }
+}
