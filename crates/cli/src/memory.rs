@@ -43,6 +43,18 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
+/// Makes a node with a small `memory_budget` return freed pages after 50 ms instead of a second, in
+/// which a burst of large requests can free more than that budget. A larger node saves the page faults.
+/// `MIMALLOC_PURGE_DELAY` overrides this.
+pub(crate) fn configure(memory_budget: usize) {
+    // The bindings do not name this option.
+    const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
+    if memory_budget < 256 << 20 {
+        // SAFETY: the call takes no pointers, and stores one word of which every value is valid.
+        unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, 50) };
+    }
+}
+
 /// Releases free memory. Takes a few milliseconds, during which allocations may block.
 pub(crate) fn release() {
     ringwood_lsm::release_memory();

@@ -109,6 +109,8 @@ enum Chore {
     LargeBench(system::large_test::bench::Arguments),
     /// Measure memory and latency while clients send or read very slowly.
     AttackTest(system::attack_test::Arguments),
+    /// Load a cluster in every protocol, and check that each node fits into a container of 256 MiB.
+    MemoryTest(system::memory_test::Arguments),
     /// Check the defence against DNS rebinding with a real browser.
     BrowserTest(system::browser_test::Arguments),
     /// Fill small file systems and empty them with deletes, repeatedly.
@@ -165,6 +167,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::LargeBench(arguments) => system::large_test::bench::run(&root(), &arguments),
         Chore::BackupTest(arguments) => system::backup_test::run(&root(), &arguments),
         Chore::AttackTest(arguments) => system::attack_test::run(&root(), &arguments),
+        Chore::MemoryTest(arguments) => system::memory_test::run(&root(), &arguments),
         Chore::BrowserTest(arguments) => system::browser_test::run(&root(), &arguments),
         Chore::FullDiskTest(arguments) => system::full_disk_test::run(&root(), &arguments),
         Chore::StartTest(arguments) => system::start_test::run(&root(), &arguments),

@@ -9,6 +9,7 @@ pub(crate) mod heal_test;
 pub(crate) mod idle_test;
 pub(crate) mod kill_test;
 pub(crate) mod large_test;
+pub(crate) mod memory_test;
 pub(crate) mod partition_test;
 pub(crate) mod region_test;
 pub(crate) mod ring_test;

@@ -320,6 +320,7 @@ async fn open(
         },
         None => None,
     };
+    memory::configure(config.engine.memory_budget);
     config.on_idle = memory::release;
     config.joins = joining.as_ref().and_then(Joining::cluster_params);
     let data_dir = config.engine.path.clone();

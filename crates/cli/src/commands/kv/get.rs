@@ -22,6 +22,7 @@ use super::display::{ValueDisplay, large_value};
 use crate::client::{Client, ClientError, keep_stored_fields, missing_key, split_siblings};
 use crate::commands::retry::Retry;
 use crate::commands::transfer::next_piece;
+use crate::config::units::Span;
 use crate::outcome::Outcome;
 use crate::part_file::PartFile;
 use crate::ui::output::{self, Format};
@@ -59,6 +60,9 @@ pub(crate) struct Get {
     /// Read the sibling with this version from `get -o json`.
     #[arg(long, value_name = "VERSION", allow_hyphen_values = true)]
     sibling: Option<String>,
+    /// Accept a value that misses the writes of this much time, such as 500ms.
+    #[arg(long, value_name = "DURATION")]
+    max_stale: Option<Span>,
 }
 
 /// The value of `--range`, in the notation of HTTP.
@@ -142,6 +146,7 @@ impl Get {
             Some(ByteRange::Between(first, last)) => get.range(first..=last),
             Some(ByteRange::Last(count)) => get.last(count),
         };
+        let get = (self.max_stale.map(Duration::from).into_iter()).fold(get, GetStream::max_stale);
         self.sibling.iter().fold(get, GetStream::version)
     }
 
