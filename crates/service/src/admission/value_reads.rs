@@ -17,6 +17,7 @@ use super::budget::Budget;
 use super::deadline::Deadline;
 use super::limits::Limits;
 use crate::error::{Result, ServiceError};
+use crate::waits::WaitKind;
 
 /// Values up to this size need no reservation. The limit on requests bounds their total.
 const SMALL_LEN_MAX: usize = 16 << 10;
@@ -58,6 +59,8 @@ impl ValueReads {
     ) -> Result<ReadTurn> {
         let len = self.estimate(namespace).load(Relaxed);
         let until = deadline.expires_at() - deadline.timeout() / 4;
+        let must_wait = self.budget.held() + len > self.budget.capacity();
+        let _timer = must_wait.then(|| deadline.tag().time(WaitKind::Memory));
         let mut reservation = self.budget.take(len, until).await.ok_or_else(|| {
             ServiceError::new(
                 Code::Overloaded,

@@ -17,6 +17,7 @@ use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
 
 use crate::admission::{Budget, Deadline, Reservation};
 use crate::error::{Result, ServiceError};
+use crate::waits::WaitKind;
 
 /// The room that needs no reservation.
 const FREE_ROOM: usize = 16 << 10;
@@ -90,6 +91,7 @@ impl<'a> ReplyMemory<'a> {
         (self.reservation, self.room) = (None, FREE_ROOM);
         // A write that started just before its deadline would have an unknown outcome.
         let until = deadline.expires_at() - deadline.timeout() / 4;
+        let _timer = deadline.tag().time(WaitKind::Memory);
         self.reservation = Some(self.budget.take(room, until).await.ok_or_else(exhausted)?);
         (self.room, self.expected) = (room, room);
         Ok(())
