@@ -139,3 +139,27 @@ fn a_destroyed_group_leaves_no_rows() {
         assert!(!rows.unwrap().valid());
     }
 }
+
+#[test]
+fn held_write_keeps_its_durability_when_a_buffered_request_resumes_it() {
+    let mut cluster = Cluster::new(1, 1, 1);
+    cluster.settings.step_work = crate::program::ROW_WORK;
+    cluster.crash(0);
+    cluster.start(0);
+    cluster.durability = Durability::Buffered;
+    revision_of(cluster.call_leader(put("a", "1")));
+    // These requests use up the work of one turn.
+    for _ in 0..9 {
+        cluster.send(0, increment("a"));
+    }
+    cluster.durability = Durability::Synced;
+    let held = cluster.send(0, increment("b"));
+    cluster.now = cluster.now.after(Duration::from_millis(1));
+    cluster.durability = Durability::Buffered;
+    cluster.send(0, put("c", "1"));
+    revision_of(cluster.wait_for(held));
+    cluster.crash(0);
+    cluster.start(0);
+    let value = value_of(cluster.call_leader(get("b", ReadMode::Leader)));
+    assert_eq!(value.unwrap(), "1");
+}
