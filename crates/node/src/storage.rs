@@ -2,7 +2,7 @@
 //!
 //! [`PartitionStore`] is the entry point. Each write takes the lock of its partition, receives or
 //! checks a version, and is queued for the write-ahead log together with the metadata that
-//! describes it. Rule numbers in these modules refer to `models/CAUSALITY.md`.
+//! describes it. Rule numbers in these modules refer to `docs/internals/causality.md`.
 //!
 //! - Data: `stored_key` (key encoding), `partition_store` (reads and sole-replica writes), `entry`
 //!   (a value that was read), `maintenance` (flushes and compactions for quotas).

@@ -2,7 +2,7 @@
 //!
 //! A replica must decide which versions supersede which, and when a tombstone can be purged without
 //! the deleted value coming back. This module implements rules 1 to 16, 22 and 23 of
-//! `models/CAUSALITY.md` as functions without I/O.
+//! `docs/internals/causality.md` as functions without I/O.
 //!
 //! A *dot* is an incarnation and a counter, and identifies one version. To *mint* a version is to
 //! assign it a dot and a hybrid timestamp. The replica that does so is the *origin*. Beside the

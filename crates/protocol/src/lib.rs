@@ -20,7 +20,7 @@
 //! seeds and ids are arguments, and completed I/O comes back as an input. The crate is `no_std`, so
 //! it cannot read a clock, open a socket or iterate a map in random order.
 //!
-//! "Rule N" refers to `models/CAUSALITY.md`, and "invariant N" to `docs/internals/invariants.md`.
+//! "Rule N" refers to `docs/internals/causality.md`, and "invariant N" to `docs/internals/invariants.md`.
 #![no_std]
 
 extern crate alloc;

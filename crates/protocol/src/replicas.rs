@@ -1,7 +1,7 @@
 //! The replica set of one partition in one epoch, as request coordinators use it.
 //!
 //! While a partition moves, some replicas leave and others join. The stage of the move determines
-//! the read set and the write quorums (rule 13 of `models/CAUSALITY.md`):
+//! the read set and the write quorums (rule 13 of `docs/internals/causality.md`):
 //!
 //! ```text
 //! stage         read set          a write needs its quorum in

@@ -137,7 +137,7 @@ impl OfKey<'_> {
     }
 
     /// Checks a counter value: acknowledged increments count exactly once, and increments with an
-    /// unknown outcome at most once (`models/CAUSALITY.md`, rules 18 to 21).
+    /// unknown outcome at most once (`docs/internals/causality.md`, rules 18 to 21).
     fn check_sum(&self, read: &Op, sum: i64) -> Result<(), (u8, String)> {
         let mut counted = BTreeMap::<OpId, (i64, bool)>::new();
         for (op, kept) in self.ops.iter().filter(|(op, _)| op.kind == Kind::Count) {

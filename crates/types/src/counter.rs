@@ -1,4 +1,4 @@
-//! Counter CRDTs with observed-remove deletes (`models/CAUSALITY.md`, rules 18 to 20).
+//! Counter CRDTs with observed-remove deletes (`docs/internals/causality.md`, rules 18 to 20).
 //!
 //! Each replica keeps the sum of its own increments in one sibling of kind [`Kind::Counted`], which
 //! replaces that replica's previous sum. The counter's value is the total of these sums. A delete

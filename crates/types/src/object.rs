@@ -64,7 +64,7 @@ pub struct Sibling {
     pub version: Version,
     /// Whether the sibling is a value, a delete or a counter sum.
     pub kind: Kind,
-    /// Whether a node that was not a replica assigned the version (`models/CAUSALITY.md`, rule 3).
+    /// Whether a node that was not a replica assigned the version (`docs/internals/causality.md`, rule 3).
     /// Such a dot implies nothing about earlier dots of that node.
     pub is_guest: bool,
     /// The content type that the writer supplied, or an empty string. At most
@@ -243,7 +243,7 @@ impl Object {
         self.siblings.iter().max_by_key(|sibling| sibling.version)
     }
 
-    /// Returns the causal context of a client that has read all siblings (`models/CAUSALITY.md`,
+    /// Returns the causal context of a client that has read all siblings (`docs/internals/causality.md`,
     /// rule 2).
     #[must_use]
     pub fn context(&self) -> CausalHistory {

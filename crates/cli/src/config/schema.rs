@@ -114,7 +114,7 @@ pub(crate) struct RawCluster {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RawHttp {
-    /// Host names and addresses that clients may use besides loopback and `localhost`, on any port.
+    /// Host names that clients may use, on any port. IP addresses and `localhost` need no entry.
     /// A list or a comma-separated string.
     pub(super) allowed_hosts: Names,
     /// Networks or addresses of proxies whose `X-Forwarded-For` header names the client, for

@@ -56,7 +56,7 @@ pub(crate) struct Sources {
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) resp_listen: Option<String>,
 
-    /// Host name or address that clients may use, besides loopback and localhost. Can be repeated.
+    /// Host name that clients may use. IP addresses and localhost need no entry. Can be repeated.
     #[arg(long, value_name = "HOST")]
     pub(crate) allowed_host: Vec<String>,
 

@@ -1,5 +1,5 @@
 //! Scrub: verifies by Merkle tree that replicas store the versions that their seen-clocks cover
-//! (`models/CAUSALITY.md`, rule 23).
+//! (`docs/internals/causality.md`, rule 23).
 //!
 //! Anti-entropy repair trusts the seen-clocks, so it cannot find a version that a replica has seen
 //! and then lost without an error. To find such losses, each replica compares its stored data with

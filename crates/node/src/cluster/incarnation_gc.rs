@@ -1,7 +1,7 @@
 //! Incarnation GC: the metadata leader removes retired incarnations from the seen-clocks.
 //!
 //! A retired incarnation may have assigned dots that no surviving replica holds. Those gaps would
-//! block tombstone GC forever (`models/CAUSALITY.md`, rule 14). The leader takes each retired
+//! block tombstone GC forever (`docs/internals/causality.md`, rule 14). The leader takes each retired
 //! incarnation through three steps:
 //!
 //! 1. Close it, once no active member holds a hint that could contain one of its dots.

@@ -1,5 +1,5 @@
 //! Advances the partition moves and replica rebuilds in which this node takes part
-//! (`models/CAUSALITY.md`, rules 11 and 13).
+//! (`docs/internals/causality.md`, rules 11 and 13).
 //!
 //! The topology holds the stage of every move, so each pass derives the next step from it
 //! (`next_step`), and a restart loses nothing. The joining replica drives a move; if none joins,

@@ -1,4 +1,4 @@
-//! The in-memory state of ownerless writes (`models/CAUSALITY.md`, rule 24).
+//! The in-memory state of ownerless writes (`docs/internals/causality.md`, rule 24).
 //!
 //! A restarted node has no view until the metadata group has registered its boot, and the voters may
 //! be the nodes that are down. Ownerless writes therefore fall back to the *stored view*: the

@@ -9,7 +9,7 @@
 //! # Invariants
 //! - `recover-1` (1): a node does not start with a disk that has lost entries, unless that disk is
 //!   all that remains of the cluster. A version that the disk has seen and does not hold would be
-//!   treated as deleted (`models/CAUSALITY.md`, rule 12).
+//!   treated as deleted (`docs/internals/causality.md`, rule 12).
 //!
 //! # Format
 //! Keyspace `system`, key `lost entries`: an empty value, present if the disk must not rejoin.

@@ -61,7 +61,7 @@ impl MultiValueWrite {
     /// Returns whether the coordinator must read the key before it writes.
     ///
     /// A delete must cover the writes that were acknowledged before it, and a counter operation
-    /// needs the current total (`models/CAUSALITY.md`, rules 6 and 19). `is_strict` is true if the
+    /// needs the current total (`docs/internals/causality.md`, rules 6 and 19). `is_strict` is true if the
     /// write level is more than one replica.
     pub(crate) fn reads_first(&self, conflicts: ConflictPolicy, is_strict: bool) -> bool {
         let is_delete = matches!(self.operation, Operation::Delete);

@@ -1,7 +1,7 @@
 //! Expiry filters that stop the engine from dropping expired records too early.
 //!
 //! An expired version acts as a tombstone: other replicas must receive it, or an older value could
-//! come back (`models/CAUSALITY.md`, rule 16). [`ReplicatedPartitions`] keeps such versions during
+//! come back (`docs/internals/causality.md`, rule 16). [`ReplicatedPartitions`] keeps such versions during
 //! compaction, and `purge` removes them later. [`IncrementIdRetention`] protects increment ids
 //! against a wrong clock at start-up. The engine follows only the local clock, so a running node
 //! wraps both in [`MajorityExpiry`].

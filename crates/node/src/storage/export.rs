@@ -1,6 +1,6 @@
 //! The source side of anti-entropy: a partition's status, and ordered scans of its stored versions.
 //!
-//! A source sends its clocks with each page of a partition (`models/CAUSALITY.md`, rules 8 and 9).
+//! A source sends its clocks with each page of a partition (`docs/internals/causality.md`, rules 8 and 9).
 //! The destination relies on those clocks, so the source syncs them before it reads the page. The
 //! messages are in `anti_entropy::streaming`, and the destination side is in `import`.
 //!

@@ -3,7 +3,7 @@
 //! A wrong clock can leave versions that are further ahead than the skew limit. A partition move or
 //! rebuild cannot wait until that time comes, so the replica stores these versions without
 //! advancing its hybrid clock. It records the latest such timestamp as a mark
-//! (`models/CAUSALITY.md`, rule 17).
+//! (`docs/internals/causality.md`, rule 17).
 //!
 //! # Invariants
 //! - `ahead-1` (28): in a last-write-wins namespace, no stored version is later than both this

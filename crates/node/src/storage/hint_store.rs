@@ -11,7 +11,7 @@
 //! - `hints-2`: hints are read in the order in which they were stored.
 //! - `hints-3` (14): no new hint is stored for an incarnation that this node knows to be retired. A
 //!   node with no hints therefore never again holds one of an incarnation that was retired by then
-//!   (`models/CAUSALITY.md`, rule 14).
+//!   (`docs/internals/causality.md`, rule 14).
 //!
 //! # Format
 //! Keyspace `hints`; numbers in keys are big-endian:

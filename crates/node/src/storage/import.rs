@@ -2,7 +2,7 @@
 //! writing.
 //!
 //! Each key is compared with the local version under the partition lock, and is then written,
-//! removed or left alone (`models/CAUSALITY.md`, rules 8 and 9). Changes are batched into log
+//! removed or left alone (`docs/internals/causality.md`, rules 8 and 9). Changes are batched into log
 //! records. `stream_session` merges the clocks after the last page.
 //!
 //! # Invariants

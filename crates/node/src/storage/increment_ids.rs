@@ -1,7 +1,7 @@
 //! Keys and retention period of the ids that make counter increments idempotent.
 //!
 //! The replica that applies an increment stores its id for one hour. A retry with the same id
-//! returns the first version and does not count again (`models/CAUSALITY.md`, rule 21).
+//! returns the first version and does not count again (`docs/internals/causality.md`, rule 21).
 //!
 //! # Format
 //! Keyspace `system`:

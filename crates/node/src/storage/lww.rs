@@ -2,7 +2,7 @@
 //!
 //! The origin replica assigns a version to a write and stores it (`mint`). The other replicas store
 //! that version unless they hold a later one (`store`), and report which case applied. The
-//! coordinator needs this to preserve real-time order (`models/CAUSALITY.md`, rules 1, 4, 15 and
+//! coordinator needs this to preserve real-time order (`docs/internals/causality.md`, rules 1, 4, 15 and
 //! 17). Quorums and the choice of replicas are in `eventual`.
 //!
 //! Both operations take many items at once. The child module `batch` puts them in one engine batch.

@@ -1,5 +1,5 @@
 //! The timestamps of intents, and the replica's write path for their delivery
-//! (`models/CAUSALITY.md`, rule 24).
+//! (`docs/internals/causality.md`, rule 24).
 //!
 //! An ordinary write is later than everything that its origin stores. An intent keeps the timestamp
 //! that its coordinator chose, so the origin must compare it with the stored version.

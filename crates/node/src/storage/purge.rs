@@ -1,7 +1,7 @@
 //! Tombstone GC, and cleanup of partitions that have moved away.
 //!
 //! A tombstone or expired version may be removed only after every replica has seen it. Otherwise an
-//! older version could come back (`models/CAUSALITY.md`, rules 7, 15 and 16). The caller supplies
+//! older version could come back (`docs/internals/causality.md`, rules 7, 15 and 16). The caller supplies
 //! that knowledge as a [`StableClocks`], and `purge` scans the partition in bounded steps.
 //! `drop_partition` deletes all data of a partition once this node is no longer a replica (rule
 //! 13).

@@ -2,7 +2,7 @@
 //!
 //! An interrupted transfer, or a restore from an old disk image, can leave versions in the store
 //! that the seen-clock does not cover. If their incarnation is closed, no peer may be left to
-//! supply the missing clock entries, and the incarnation cannot be settled (`models/CAUSALITY.md`,
+//! supply the missing clock entries, and the incarnation cannot be settled (`docs/internals/causality.md`,
 //! rule 14).
 //!
 //! `reconcile_clock` scans a snapshot of the partition, adds the dots of those incarnations to the

@@ -2,7 +2,7 @@
 //!
 //! Normal replication skips a version whose dot is in the seen-clock, so it cannot repair a version
 //! that was seen and then lost. This module is the only path that writes such a version again
-//! (`models/CAUSALITY.md`, rule 23).
+//! (`docs/internals/causality.md`, rule 23).
 //!
 //! # Invariants
 //! - `mend-1` (10): a version is not restored if the replica has purged anything since the scrub

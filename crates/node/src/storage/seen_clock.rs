@@ -221,7 +221,7 @@ impl KnownClocks {
         &self.maybe_stored
     }
 
-    /// Applies the list of retired incarnations (`models/CAUSALITY.md`, rule 14). Versions of a
+    /// Applies the list of retired incarnations (`docs/internals/causality.md`, rule 14). Versions of a
     /// closed incarnation are then accepted only through anti-entropy, and all dots of a settled
     /// incarnation count as seen.
     pub(super) fn with_retired(&self, gone: &[RetiredIncarnation], is_replica: bool) -> Self {

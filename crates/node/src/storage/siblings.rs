@@ -3,7 +3,7 @@
 //! Concurrent writes to such a key are all kept. The key is stored as one record with every version
 //! that has not been superseded, so each change is a read-modify-write. This module assigns
 //! versions, stores replicated records, and provides the per-key steps of anti-entropy and
-//! tombstone GC (`models/CAUSALITY.md`, rules 1, 2, 4, 6, 9 and 18).
+//! tombstone GC (`docs/internals/causality.md`, rules 1, 2, 4, 6, 9 and 18).
 //!
 //! # Invariants
 //! - `siblings-1` (8): only one write to a key is in flight at a time. The next write waits until
@@ -46,7 +46,7 @@ pub struct Draft {
     /// Whether the write supersedes all siblings that the origin replica holds.
     pub replaces_all: bool,
     /// The id of an increment. It is applied only once while the origin replica retains the id
-    /// (`models/CAUSALITY.md`, rule 21).
+    /// (`docs/internals/causality.md`, rule 21).
     pub id: Option<u128>,
     /// The only incarnation that may apply the increment, because no other one has its id.
     pub actor: Option<Incarnation>,

@@ -2,7 +2,7 @@
 //!
 //! Anti-entropy and partition moves copy a partition in pages. The destination stores its position
 //! in the same log as the data, so the session resumes after the last page when either node
-//! restarts. The source's seen-clock is merged only at the end (`models/CAUSALITY.md`, rules 8 and
+//! restarts. The source's seen-clock is merged only at the end (`docs/internals/causality.md`, rules 8 and
 //! 9).
 //!
 //! # Invariants

@@ -2,7 +2,7 @@
 //!
 //! One replica, the origin, mints the version: it assigns the dot and the timestamp. The
 //! coordinator sends that version to the other replicas and acknowledges the write under rules 5
-//! and 17 of `models/CAUSALITY.md`. A last-write-wins write that loses to a later timestamp is
+//! and 17 of `docs/internals/causality.md`. A last-write-wins write that loses to a later timestamp is
 //! *re-versioned*: it is minted again above that timestamp.
 //!
 //! The responses to the first version double as a quorum read of the key's timestamp, as in the

@@ -84,7 +84,7 @@ pub struct TargetPlacement {
     pub nodes: Vec<NodeId>,
 }
 
-/// A change of the topology. Rule numbers refer to `models/CAUSALITY.md`.
+/// A change of the topology. Rule numbers refer to `docs/internals/causality.md`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Adds a node. Has no effect if the node is already a member.

@@ -121,7 +121,7 @@ impl<'a> Counters<'a> {
         {
             Ok((reply, _)) => Counter::new(Lookup::from_reply(reply)?, next_actor),
             // Only the actor knows whether an earlier attempt with this id was counted, and it may
-            // be among the unreachable replicas (`models/CAUSALITY.md`, rule 21).
+            // be among the unreachable replicas (`docs/internals/causality.md`, rule 21).
             Err(error) if may_be_retry && error.code() == Code::InsufficientReplicas => {
                 Err(error.with_outcome(Outcome::Unknown))
             }

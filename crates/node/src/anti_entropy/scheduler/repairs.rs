@@ -9,7 +9,7 @@
 //!    skipped, so replicas that are in sync exchange small messages and read no data.
 //! 2. A transfer pulls the missing versions from the remaining replicas.
 //! 3. If all replicas responded, the repair requests the status of each. Tombstones that all of
-//!    them have seen become eligible for tombstone GC (`models/CAUSALITY.md`, rules 7, 8, 15, 16).
+//!    them have seen become eligible for tombstone GC (`docs/internals/causality.md`, rules 7, 8, 15, 16).
 //!
 //! Repairs begin in batches that share their status requests. A batch grows with the number of
 //! partitions, so a round over replicas in sync takes about the same number of messages and disk

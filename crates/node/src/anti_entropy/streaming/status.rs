@@ -39,7 +39,7 @@ pub struct StatusResponse {
     /// The status of each requested partition that the responder replicates, in request order.
     pub statuses: Vec<ReplicaStatus>,
     /// The responder holds no hint of an incarnation that was retired by this epoch
-    /// (`models/CAUSALITY.md`, rule 14). If it is leaving in this epoch, it holds no intent either.
+    /// (`docs/internals/causality.md`, rule 14). If it is leaving in this epoch, it holds no intent either.
     pub hint_free_epoch: Epoch,
     /// The responder's own time, not adjusted to any peer.
     pub time: Hlc,

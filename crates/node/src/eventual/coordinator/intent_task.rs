@@ -1,4 +1,4 @@
-//! The background work of ownerless writes, as coordinators (`models/CAUSALITY.md`, rule 24).
+//! The background work of ownerless writes, as coordinators (`docs/internals/causality.md`, rule 24).
 //!
 //! A task either delivers a page of intents or asks some nodes for their promises. A delivery is a
 //! quorum write in which the origin keeps the intent's timestamp.

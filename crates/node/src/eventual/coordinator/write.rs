@@ -214,7 +214,7 @@ impl QuorumWrite {
                 self.group_request(epoch, writes, WriteGroup::Store { last: version })
             }
             // A replica that has a version must also have everything that the origin replica knew
-            // of the key (`models/CAUSALITY.md`, rule 2).
+            // of the key (`docs/internals/causality.md`, rule 2).
             Writes::MultiValue { key, object, .. } => {
                 let request = ReplicaRequest::Store {
                     record: object.clone(),

@@ -2,7 +2,7 @@
 //!
 //! An intent may be the only copy of an acknowledged write. Unlike a hint, it is therefore never
 //! dropped because of its age or a size limit; a full store rejects new intents. The store also keeps
-//! this node's fence and intent floor (`models/CAUSALITY.md`, rule 24).
+//! this node's fence and intent floor (`docs/internals/causality.md`, rule 24).
 //!
 //! # Invariants
 //! - `intents-1` (1): a promise covers no intent that is stored here or will be accepted later, even

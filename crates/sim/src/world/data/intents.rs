@@ -1,5 +1,5 @@
 //! Ownerless writes: outages of all replicas of a key, the nodes' background tasks, and the checks
-//! of intents (`models/CAUSALITY.md`, rule 24).
+//! of intents (`docs/internals/causality.md`, rule 24).
 //!
 //! A delivery belongs to no client request. The simulator recognises its writes by their keys,
 //! timestamps and values, and then tracks their versions like those of any other write.

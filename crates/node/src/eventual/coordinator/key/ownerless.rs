@@ -1,5 +1,5 @@
 //! Takes over a sloppy last-write-wins write that no replica has minted, and stores it on other
-//! nodes as an intent (`models/CAUSALITY.md`, rule 24).
+//! nodes as an intent (`docs/internals/causality.md`, rule 24).
 //!
 //! The takeover happens when every replica has failed, or when none has responded within
 //! [`REPLICA_TIMEOUT`]. An unanswered mint request may still take effect. The intent is later than

@@ -1,5 +1,5 @@
 //! Executes the requests of ownerless writes: hold an intent, mint an intent, and give a promise
-//! (`models/CAUSALITY.md`, rule 24).
+//! (`docs/internals/causality.md`, rule 24).
 
 use std::sync::Arc;
 
