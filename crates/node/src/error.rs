@@ -495,6 +495,26 @@ pub enum OpenError {
     )]
     LostEntries,
 
+    /// The store has data, but lacks the node's identity or its catalog of namespaces.
+    #[error(
+        "{} has lost the node's identity or its list of namespaces, so no node can start from it. \
+         Start a cluster member with an empty data directory and the same name and address. To save \
+         the keys of a standalone node, run `ringwood backup rescue URL DIR --allow-missing` with \
+         only this directory, and restore that backup into a new node",
+        path.display()
+    )]
+    LostIdentity {
+        /// The directory.
+        path: PathBuf,
+    },
+
+    /// A shard that a repair has lost could not be marked as lost.
+    #[error("cannot mark a shard as lost, so it would start empty: {why}")]
+    LostShard {
+        /// The cause.
+        why: String,
+    },
+
     /// An option has an invalid value.
     #[error("option {option}: {why}")]
     InvalidOption {

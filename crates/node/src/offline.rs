@@ -2,6 +2,7 @@
 //! as up to date, resetting the clock, decoding stored keys, and reading a whole cluster.
 
 pub(crate) mod force_new_cluster;
+mod lost_records;
 pub(crate) mod region_recovery;
 pub(crate) mod reset_clock;
 pub(crate) mod stopped_cluster;
@@ -9,6 +10,7 @@ pub(crate) mod time_in_use;
 pub(crate) mod user_key;
 
 pub use force_new_cluster::{OfflineMember, mark_lost_revisions};
+pub use lost_records::mark_lost_shards;
 pub use region_recovery::{RecoveryError, RecoveryPlan};
 pub use reset_clock::{expiry_filters, reset_clock};
 pub use stopped_cluster::{Copies, StoppedCluster, StoppedClusterError};

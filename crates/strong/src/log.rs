@@ -23,6 +23,7 @@
 
 mod command;
 mod history;
+mod lost;
 mod record;
 mod row;
 mod unflushed;

@@ -10,7 +10,7 @@
 
 mod elements;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -43,7 +43,9 @@ impl Salvage {
     pub fn open(stores: &[&Store], namespace: NamespaceId) -> Result<Self, Error> {
         let mut copies = Vec::new();
         for &store in stores {
-            let is_wanted = |one: &CopyRecord| one.is_complete && one.group.namespace == namespace;
+            let is_wanted = |one: &CopyRecord| {
+                one.is_complete && !one.is_lost() && one.group.namespace == namespace
+            };
             copies.extend((store.copies()?.into_iter().filter(is_wanted)).map(|one| (store, one)));
         }
         copies.sort_by_key(|(_, copy)| (copy.generation, copy.last.term, copy.last.index));
@@ -134,6 +136,7 @@ impl Replay {
             elements: ShardElements {
                 state: store.state.clone(),
                 slot: copy.slot,
+                heads: BTreeSet::new(),
                 changed: BTreeMap::new(),
             },
             prepared: read_all(rows(Table::Prepared)?)?,
@@ -153,6 +156,9 @@ impl Replay {
         for effect in effects.changes {
             match effect {
                 Effect::Put { key, record } => {
+                    if record.collection.is_some() {
+                        self.elements.heads.insert(key.clone());
+                    }
                     (self.keys.changed).insert(key, Some(record.written_at(revision)));
                 }
                 Effect::Delete { key, .. } => drop(self.keys.changed.insert(key, None)),

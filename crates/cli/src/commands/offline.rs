@@ -19,6 +19,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use ringwood_api::json::{EntryReply, KeyText, NodeReply};
 use ringwood_client::blocking::Wait as _;
 use ringwood_lsm::{Db, Error, KeyRange, Loss, Options, RepairReport};
+use ringwood_node::offline::mark_lost_shards;
 use ringwood_node::{OfflineMember, OpenError, UserKey, UserKeys};
 use ringwood_service::admin::verify_reply;
 use serde_json::{Value, json};
@@ -238,7 +239,7 @@ impl Repair {
     /// Salvages the intact data. The result is durable on return.
     ///
     /// # Errors
-    /// If the directory is in use or cannot be written. It is unchanged in that case.
+    /// If the directory is in use or cannot be written, or no node can start from the result.
     pub(crate) fn run(self, format: Format) -> Result<Outcome> {
         let options = options(&self.data_dir, &self.key, format)?;
         let report = ringwood_lsm::repair(&options)
@@ -248,11 +249,19 @@ impl Repair {
             // Report the losses even if the namespace catalog is unreadable.
             false => UserKeys::read(options.clone()).unwrap_or_default(),
         };
-        output::show(format, &describe_repair(&report, &names), repair_rows)?;
-        if !report.lost.is_empty() || report.manifest_rebuilt {
-            Self::note_losses(&options, format)?;
+        let has_losses = !report.lost.is_empty() || report.manifest_rebuilt;
+        let shards = has_losses.then(|| mark_lost_shards(&options)).transpose();
+        let mut described = describe_repair(&report, &names);
+        match &shards {
+            Ok(lost) => described["lost_shards"] = json!(lost.clone().unwrap_or_default()),
+            Err(_) => described["status"] = "unusable".into(),
         }
-        Ok(if report.lost.is_empty() {
+        output::show(format, &described, repair_rows)?;
+        let noted = has_losses.then(|| Self::note_losses(&options, format));
+        // A lost identity is reported first, because it explains any later error.
+        let has_all_shards = shards?.is_none_or(|lost| lost.is_empty());
+        noted.transpose()?;
+        Ok(if report.lost.is_empty() && has_all_shards {
             Outcome::Done
         } else {
             Outcome::Partial
@@ -367,11 +376,20 @@ fn repair_rows(report: &Value) -> Vec<Vec<String>> {
             .map(keys_text)
             .collect();
         let message = format!(
-            "{}: {entries} entries, keys {}",
+            "{}: {entries} entries, keyspace {}, keys {}",
             text(&loss["file"]),
+            loss["keyspace"].as_str().unwrap_or("unknown"),
             keys.join(", ")
         );
         rows.push(vec!["lost".into(), message]);
+    }
+    for (namespace, shards) in report["lost_shards"].as_object().into_iter().flatten() {
+        let shards: Vec<_> = shards.as_array().into_iter().flatten().map(text).collect();
+        let message = format!(
+            "{namespace}: {}; restore the namespace from a backup",
+            shards.join(", ")
+        );
+        rows.push(vec!["lost shards".into(), message]);
     }
     for file in report["set_aside"].as_array().into_iter().flatten() {
         rows.push(vec!["set aside".into(), text(file)]);

@@ -210,8 +210,8 @@ fn open_keyspace(db: &Db, name: &str, options: KeyspaceOptions) -> Result<Keyspa
 
 /// Loads the identity, or creates one for a new store.
 ///
-/// The identity is written last, in one batch with the catalog. A store without one was therefore
-/// interrupted during its creation, and must be empty.
+/// The identity is written last, in one batch with the catalog. An empty store without one was
+/// interrupted during its creation. Any other store has lost it.
 fn load_or_create_identity(
     db: &Db,
     system: &Keyspace,
@@ -219,11 +219,13 @@ fn load_or_create_identity(
     config: &NodeConfig,
 ) -> Result<Identity, OpenError> {
     let path: &Path = &config.engine.path;
-    if let Some(identity) = Identity::load(system, path)? {
+    if let Some(identity) = Identity::load(system, path)?
+        && Catalog::exists(system)?
+    {
         return Ok(identity);
     }
     if !is_empty(system)? || !is_empty(data)? {
-        return Err(OpenError::NotANode {
+        return Err(OpenError::LostIdentity {
             path: path.to_owned(),
         });
     }

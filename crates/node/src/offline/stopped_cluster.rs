@@ -19,8 +19,7 @@ use ringwood_env::UnixMillis;
 use ringwood_lsm::{Db, Iter, Keyspace, Options, ReadOptions};
 use ringwood_protocol::quorum::read::Joinable;
 use ringwood_protocol::topology::{GroupId, Topology, majority};
-use ringwood_strong::format::STATE_KEYSPACE;
-use ringwood_strong::log::{CopyRecord, LOG_KEYSPACE, Store};
+use ringwood_strong::log::{CopyRecord, Store};
 use ringwood_strong::salvage::Salvage;
 use ringwood_types::{Epoch, Incarnation, NodeId, PartitionId, Ring};
 
@@ -31,6 +30,7 @@ use crate::identity::Identity;
 use crate::metadata::Metadata;
 use crate::namespace::Namespace;
 use crate::node::{DATA, SYSTEM};
+use crate::offline::lost_records::{infer_identity, load_identity, open_shards};
 use crate::offline::reset_clock::expiry_filters;
 use crate::offline::time_in_use::TimeInUse;
 use crate::request::{Page, PageEntry};
@@ -56,6 +56,8 @@ struct StoppedNode {
     shards: Option<(Store, Vec<CopyRecord>)>,
     identity: Identity,
     catalog: Catalog,
+    /// Whether the identity and the catalog were inferred from the stored keys.
+    is_identity_lost: bool,
     time_reached: Option<UnixMillis>,
     /// `None` for a standalone node.
     topology: Option<Topology>,
@@ -101,9 +103,11 @@ impl StoppedCluster {
     pub fn open(directories: &[Options]) -> Result<Self, StoppedClusterError> {
         let mut nodes: Vec<StoppedNode> = Vec::new();
         for options in directories {
-            let node = StoppedNode::open(options).map_err(|cause| StoppedClusterError::Open {
-                path: options.path.clone(),
-                cause: Box::new(cause),
+            let node = StoppedNode::open(options, directories.len() == 1).map_err(|cause| {
+                StoppedClusterError::Open {
+                    path: options.path.clone(),
+                    cause: Box::new(cause),
+                }
             })?;
             for other in &nodes {
                 let paths = (other.path.clone(), node.path.clone());
@@ -122,6 +126,13 @@ impl StoppedCluster {
             true => Err(StoppedClusterError::Empty),
             false => Ok(Self { nodes }),
         }
+    }
+
+    /// Returns whether the only directory has lost its identity or its catalog. The [ring](Self::ring)
+    /// then does not locate keys, and the namespaces may have inferred names and policies.
+    #[must_use]
+    pub fn is_identity_lost(&self) -> bool {
+        self.nodes[0].is_identity_lost
     }
 
     /// Returns the ring of the cluster.
@@ -171,19 +182,26 @@ impl StoppedCluster {
             let namespace = one.id();
             (0..one.policy().shard_count()).map(move |shard| GroupId { namespace, shard })
         });
-        groups.map(|group| self.group_copies(group)).collect()
+        let stores = self.nodes.iter().filter_map(|node| node.shards.as_ref());
+        // `open` has already read these records without an error.
+        let records = stores.flat_map(|(store, _)| store.copies().unwrap_or_default());
+        let lost = Vec::from_iter(records.filter(CopyRecord::is_lost).map(|one| one.group));
+        groups
+            .map(|group| self.group_copies(group, lost.contains(&group) || self.is_identity_lost()))
+            .collect()
     }
 
-    fn group_copies(&self, id: GroupId) -> Copies {
+    fn group_copies(&self, id: GroupId, may_be_lost: bool) -> Copies {
         let stored = self.nodes.iter().filter_map(|node| node.shards.as_ref());
         let copies = stored
             .flat_map(|(_, copies)| copies)
             .filter(|copy| copy.group == id);
         let Some(group) = self.topology().and_then(|all| all.groups().get(id)) else {
             // A standalone node creates a copy only when it starts to serve.
+            let is_enough = !may_be_lost || copies.count() > 0;
             return Copies {
-                found: 1,
-                is_enough: true,
+                found: usize::from(is_enough),
+                is_enough,
             };
         };
         let votes = |copy: &&CopyRecord| {
@@ -288,9 +306,18 @@ impl StoppedCluster {
         now: UnixMillis,
     ) -> Result<Vec<PageEntry>, NodeError> {
         let partition = self.ring().partition(key, namespace.policy().routing);
-        let stored_key = StoredKey::new(namespace.id(), partition, key);
+        let places: Vec<_> = match self.is_identity_lost() {
+            true => (self.ring().partitions().iter())
+                .map(|one| (&self.nodes[0], one))
+                .collect(),
+            false => self
+                .replicas(partition)
+                .map(|node| (node, partition))
+                .collect(),
+        };
         let mut copies = Vec::new();
-        for node in self.replicas(partition) {
+        for (node, partition) in places {
+            let stored_key = StoredKey::new(namespace.id(), partition, key);
             let only = Bound::Included(stored_key.as_ref());
             let iter = node.range((only, only))?;
             let state = KeyState::new(iter.valid().then(|| ReplicaRecord {
@@ -326,7 +353,7 @@ impl StoppedCluster {
 }
 
 impl StoppedNode {
-    fn open(options: &Options) -> Result<Self, OpenError> {
+    fn open(options: &Options, is_only: bool) -> Result<Self, OpenError> {
         let path = options.path.clone();
         let db = Db::open(Options {
             create: false,
@@ -334,17 +361,39 @@ impl StoppedNode {
             expiry_filters: expiry_filters(),
             ..options.clone()
         })?;
-        let not_a_node = || OpenError::NotANode { path: path.clone() };
-        let system = db.keyspace(SYSTEM).map_err(|_| not_a_node())?;
+        let Ok(data) = db.keyspace(DATA) else {
+            return Err(OpenError::NotANode { path });
+        };
+        let (system, shards) = (db.keyspace(SYSTEM).ok(), open_shards(&db)?);
+        let stored = system.as_ref().map(|system| load_identity(system, &path));
+        let stored = stored.transpose()?.flatten();
+        let is_identity_lost = stored.is_none();
+        let (identity, catalog) = match stored {
+            Some(stored) => stored,
+            None if is_only => {
+                let copies = shards.as_ref().map(|(_, copies)| &copies[..]);
+                infer_identity(options, system.as_ref(), &data, copies.unwrap_or_default())?
+            }
+            // Without its identity, a directory cannot be matched with the replicas of a topology.
+            None => return Err(OpenError::LostIdentity { path }),
+        };
+        let (time_reached, topology) = match system.filter(|_| !is_identity_lost) {
+            Some(system) => (
+                time_reached(&system)?.max(TimeInUse::load(&system)?),
+                Metadata::replay(system)?,
+            ),
+            None => (None, None),
+        };
         Ok(Self {
-            data: db.keyspace(DATA).map_err(|_| not_a_node())?,
-            shards: open_shards(&db)?,
-            identity: Identity::load(&system, &path)?.ok_or_else(not_a_node)?,
-            catalog: Catalog::load(&system)?,
-            time_reached: time_reached(&system)?.max(TimeInUse::load(&system)?),
-            topology: Metadata::replay(system)?,
             path,
             db,
+            data,
+            shards,
+            identity,
+            catalog,
+            is_identity_lost,
+            time_reached,
+            topology,
         })
     }
 
@@ -376,20 +425,6 @@ impl StoppedNode {
         iter.seek_to_first()?;
         Ok(iter)
     }
-}
-
-/// Opens the store of strong namespaces and lists its complete copies, if the node has had any.
-pub(super) fn open_shards(db: &Db) -> Result<Option<(Store, Vec<CopyRecord>)>, OpenError> {
-    let (Ok(state), Ok(log)) = (db.keyspace(STATE_KEYSPACE), db.keyspace(LOG_KEYSPACE)) else {
-        return Ok(None);
-    };
-    let damaged = |_| OpenError::DamagedSystemRecord {
-        record: LOG_KEYSPACE.to_owned(),
-    };
-    let store = Store::open(db.clone(), state, log).map_err(damaged)?;
-    let mut copies = store.copies().map_err(damaged)?;
-    copies.retain(|copy| copy.is_complete);
-    Ok(Some((store, copies)))
 }
 
 /// Returns the incarnation of the node's replica, if it serves reads in this topology.

@@ -11,7 +11,7 @@ use ringwood_strong::format::{STATE_KEYSPACE, Slot, Table, decode_record};
 use ringwood_strong::model::CollectionId;
 use ringwood_types::{NamespaceId, PartitionId};
 
-use super::stopped_cluster::open_shards;
+use super::lost_records::open_shards;
 use crate::error::OpenError;
 use crate::node::{DATA, SYSTEM};
 use crate::storage::catalog::Catalog;

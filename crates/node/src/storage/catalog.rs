@@ -86,20 +86,43 @@ impl Catalog {
             Some(bytes) => (bytes[..].try_into()).map_err(|_| damaged(HIGHEST_GENERATION))?,
             None => [0; 2],
         };
-        let mut names = Names::new();
-        let range = (Bound::Included(PREFIX), Bound::Excluded(PREFIX_END));
-        let mut iter = system.range(range, &ReadOptions::default())?;
-        iter.seek_to_first()?;
-        while iter.valid() {
-            let namespace =
-                read_namespace(iter.key(), iter.value()).ok_or_else(|| damaged(iter.key()))?;
-            names.insert(namespace.name.clone(), Arc::new(namespace));
-            iter.next()?;
-        }
+        let names = read_names(system)?;
         Ok(Self {
             names: ArcSwap::from_pointee(names),
             next: Mutex::new(NamespaceId::new(next)),
             highest_generation: AtomicU16::new(u16::from_le_bytes(highest)),
+            changes: AtomicU64::new(0),
+        })
+    }
+
+    /// Returns whether the store has the records that every catalog has.
+    pub(crate) fn exists(system: &Keyspace) -> ringwood_lsm::Result<bool> {
+        Ok(system.get(NEXT_ID)?.is_some() && system.get(&key_of(DEFAULT_ID))?.is_some())
+    }
+
+    /// Returns a catalog for reading a store that has lost records. It has the surviving namespaces,
+    /// and names the others among `inferred` after their ids.
+    pub(crate) fn infer(
+        system: Option<&Keyspace>,
+        mut inferred: BTreeMap<NamespaceId, Policy>,
+    ) -> Result<Self, OpenError> {
+        let mut names = system.map(read_names).transpose()?.unwrap_or_default();
+        inferred.insert(DEFAULT_ID, Policy::default());
+        inferred.retain(|&id, _| names.values().all(|one| one.id != id));
+        for (id, policy) in inferred {
+            let mut name = match id == DEFAULT_ID {
+                true => DEFAULT_NAMESPACE.to_owned(),
+                false => format!("rescued-{id}"),
+            };
+            while names.contains_key(&name) {
+                name.push('_');
+            }
+            names.insert(name.clone(), Arc::new(Namespace::new(id, name, policy)));
+        }
+        Ok(Self {
+            names: ArcSwap::from_pointee(names),
+            next: Mutex::new(NamespaceId::MAX),
+            highest_generation: AtomicU16::new(0),
             changes: AtomicU64::new(0),
         })
     }
@@ -398,6 +421,20 @@ fn key_of(id: NamespaceId) -> [u8; PREFIX.len() + 4] {
     key[..PREFIX.len()].copy_from_slice(PREFIX);
     key[PREFIX.len()..].copy_from_slice(&id.get().to_be_bytes());
     key
+}
+
+fn read_names(system: &Keyspace) -> Result<Names, OpenError> {
+    let mut names = Names::new();
+    let range = (Bound::Included(PREFIX), Bound::Excluded(PREFIX_END));
+    let mut iter = system.range(range, &ReadOptions::default())?;
+    iter.seek_to_first()?;
+    while iter.valid() {
+        let namespace =
+            read_namespace(iter.key(), iter.value()).ok_or_else(|| damaged(iter.key()))?;
+        names.insert(namespace.name.clone(), Arc::new(namespace));
+        iter.next()?;
+    }
+    Ok(names)
 }
 
 fn read_namespace(key: &[u8], value: &[u8]) -> Option<Namespace> {

@@ -47,6 +47,8 @@ pub struct Rescued {
     pub shards_below_quorum: usize,
     /// The number of large values that were left out because they lack a chunk.
     pub large_values_missing: usize,
+    /// Whether the directory lacks its identity, so that the namespaces were inferred from its keys.
+    pub is_identity_lost: bool,
 }
 
 /// Reads one directory for each element of `directories`, and writes a backup to `url`. The first
@@ -58,7 +60,7 @@ pub struct Rescued {
 /// # Errors
 /// Fails if the directories are not those of one cluster, or the target cannot be written. Unless
 /// `allow_missing` is set, it also fails if a partition or a shard has no replica among the directories,
-/// or a large value lacks a chunk.
+/// a large value lacks a chunk, or the directory has lost its identity.
 pub async fn rescue(
     directories: &[Options],
     url: &str,
@@ -69,6 +71,12 @@ pub async fn rescue(
     let url = TargetUrl::parse(url)?;
     let cluster = StoppedCluster::open(directories)
         .map_err(|error| ServiceError::new(Code::PathInvalid, error.to_string()))?;
+    let is_identity_lost = cluster.is_identity_lost();
+    if is_identity_lost && !allow_missing {
+        let detail = "the directory has lost the node's identity or its list of namespaces, so it \
+                      may lack data; save its keys with --allow-missing";
+        return Err(ServiceError::new(Code::LastCopy, detail.to_owned()));
+    }
     let (ring, now) = (cluster.ring(), SystemClock.wall());
     let partitions = ring.partitions().get();
     let copies = ring.partitions().iter().map(|one| cluster.copies(one));
@@ -104,7 +112,7 @@ pub async fn rescue(
     }
     let given_up = source.given_up.as_ref().and_then(|all| all.lock().ok());
     let large_values_missing = given_up.map_or(0, |all| all.len());
-    if large_values_missing > 0 && lost == 0 {
+    if (large_values_missing > 0 || is_identity_lost) && lost == 0 {
         // Mark the backup as partial before it is committed.
         plan = catalog::begin_offline(&target, plan.id, ring, cut, 1).await?;
     }
@@ -128,6 +136,7 @@ pub async fn rescue(
         shards_missing,
         shards_below_quorum,
         large_values_missing,
+        is_identity_lost,
     })
 }
 
@@ -235,8 +244,11 @@ impl Source for Directories {
         item: &Item,
         after: Option<Bytes>,
     ) -> Result<RowPage, Error> {
-        let shard = namespace.sharding(self.cluster.ring()).of_key(&item.key);
-        let page = cut.page(shard, item, after.as_deref(), PAGE_LEN);
+        let shard = match self.cluster.is_identity_lost() {
+            true => cut.find_shard(&item.key),
+            false => Ok(namespace.sharding(self.cluster.ring()).of_key(&item.key)),
+        };
+        let page = shard.and_then(|shard| cut.page(shard, item, after.as_deref(), PAGE_LEN));
         page.map_err(|error| unreadable(namespace, &error.into()))
     }
 

@@ -115,6 +115,10 @@ impl Group {
         let may_found = group.may_found(me) && group.hosts.contains(&me.node);
         let starting = |start| Copy::Starting(Box::new(start));
         self.copy = match stored {
+            Some(record) if record.is_lost() && record.generation >= group.generation => {
+                let why = "the shard was lost in a repair; restore its namespace from a backup";
+                return Err(Error::Storage { why: why.into() });
+            }
             Some(record) if self.is_current(&record) => {
                 let record = store.record(record.slot, &ReadOptions::default())?;
                 if record.may_lose_entries {
@@ -135,7 +139,7 @@ impl Group {
             Some(record) if !may_found || record.generation >= group.generation => {
                 Copy::Closed(Box::new(record))
             }
-            Some(record) if group.founders == [me] => {
+            Some(record) if group.founders == [me] && !record.is_lost() => {
                 starting(Start::force(store, config, record.slot)?)
             }
             _ if may_found => starting(Start::found(store, group, me, self.copy.slot())),

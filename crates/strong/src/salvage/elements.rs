@@ -1,6 +1,6 @@
 //! [`Elements`]: the rows of the collections in the stores of stopped nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringwood_lsm::{Keyspace, ReadOptions};
@@ -22,11 +22,28 @@ pub struct Elements(pub(super) BTreeMap<ShardId, ShardElements>);
 pub(super) struct ShardElements {
     pub(super) state: Keyspace,
     pub(super) slot: Slot,
+    /// The keys of the collections that the changes have written.
+    pub(super) heads: BTreeSet<Bytes>,
     /// `None` deletes the row.
     pub(super) changed: BTreeMap<Bytes, Option<Bytes>>,
 }
 
 impl Elements {
+    /// Searches for the shard of the collection `key`, for a caller that lacks the hash seed. Blocks on
+    /// disk I/O.
+    ///
+    /// # Errors
+    /// [`Error::Storage`].
+    pub fn find_shard(&self, key: &[u8]) -> Result<ShardId, Error> {
+        for (&shard, rows) in &self.0 {
+            let stored = rows.state.get(&rows.slot.key(Table::Keys, key));
+            if rows.heads.contains(key) || stored.map_err(unreadable)?.is_some() {
+                return Ok(shard);
+            }
+        }
+        Err(unreadable("a collection has no shard"))
+    }
+
     /// Returns about `len_max` bytes of the rows that follow the row `after` in the collection `item`
     /// of `shard`. Blocks on disk I/O.
     ///

@@ -95,7 +95,14 @@ fn report(rescued: &Rescued, format: Format) -> Result<()> {
         shards_missing,
         shards_below_quorum,
         large_values_missing,
+        is_identity_lost,
     } = rescued;
+    if *is_identity_lost {
+        let warning = "the directory has lost its identity. A namespace whose name is lost is called \
+                       rescued-N and has a default policy. The directory of a cluster member may \
+                       lack keys and contain deleted ones";
+        output::warn(format, warning);
+    }
     if *missing > 0 {
         let warning = format!(
             "{missing} of {partitions} partitions have no replica in these directories, so the \
@@ -142,6 +149,7 @@ fn report(rescued: &Rescued, format: Format) -> Result<()> {
         "shards_missing": shards_missing,
         "shards_below_quorum": shards_below_quorum,
         "large_values_missing": large_values_missing,
+        "identity_lost": is_identity_lost,
     });
     let (keys, bytes) = rows::totals(backup);
     let (keys, bytes) = (describe::count(keys, "key"), human::bytes(bytes));

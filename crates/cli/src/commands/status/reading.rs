@@ -283,6 +283,12 @@ impl Reading {
             .collect()
     }
 
+    /// Returns the number of shards whose copy this node cannot read.
+    pub(super) fn damaged_shards(&self) -> u64 {
+        let counts = samples(&self.metrics, "ringwood_strong_shards_damaged");
+        crate::ui::human::round(counts.map(|(_, count)| count).sum())
+    }
+
     /// Returns the bytes that each consumer uses of the memory budget.
     pub(super) fn memory(&self) -> Vec<(String, u64)> {
         samples(&self.metrics, "ringwood_memory_bytes")

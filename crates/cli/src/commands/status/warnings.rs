@@ -56,6 +56,7 @@ pub(super) fn detect(now: &Reading, before: Option<&Reading>) -> Vec<Warning> {
     let unspread = now.integer("ringwood_region_unspread_shards");
     warnings.extend(regions::unspread(unspread));
     warnings.extend(cluster::detect(now));
+    warnings.extend(shards::damaged(now.damaged_shards()));
     warnings.extend(shards::detect(&now.cluster.summary.shards));
     warnings.extend(intents::detect(now));
     warnings.extend(placement::detect(now));

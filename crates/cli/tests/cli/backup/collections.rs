@@ -12,7 +12,7 @@ const EXPIRES_AT: u64 = 4_000_000_000_000;
 const LIST_LEN: usize = 2500;
 
 /// Imports a value, a large list, and a small collection of each other type into the namespace `s`.
-fn fill(site: &Site, node: &Server) {
+pub(super) fn fill(site: &Site, node: &Server) {
     let jobs = (0..LIST_LEN).map(|number| json!({"value": format!("{number:0600}")}));
     let scores = json!([{"value": "a", "score": "-inf"}, {"value": "b", "score": "0.1"}]);
     let fields = json!([{"field": "name", "value": "Ada"}]);
@@ -37,7 +37,7 @@ fn import(site: &Site, node: &Server, namespace: &str, items: &str) {
     );
 }
 
-fn export(site: &Site, node: &Server, namespace: &str) -> String {
+pub(super) fn export(site: &Site, node: &Server, namespace: &str) -> String {
     site.run(node, &format!("-n {namespace} export ndjson")).out
 }
 

@@ -1,4 +1,4 @@
-//! Detects shards of strong namespaces that have no leader.
+//! Detects shards of strong namespaces that have no leader or cannot be read.
 
 use ringwood_api::json::ShardsSummary;
 
@@ -33,6 +33,20 @@ pub(super) fn detect(shards: &ShardsSummary) -> Vec<Warning> {
          the link to them. `ringwood cluster shards` lists the voters of each shard.",
     );
     stuck.into_iter().chain(leaderless).collect()
+}
+
+/// Returns the warning about this node's unreadable copies.
+pub(super) fn damaged(count: u64) -> Option<Warning> {
+    (count > 0).then(|| Warning {
+        severe: true,
+        message: format!(
+            "This node cannot read its copy of {} shards of strong namespaces.",
+            human::count(count)
+        ),
+        action: "The server's log gives the cause. A shard with other replicas replaces the copy \
+                 automatically. Otherwise restore the namespace from a backup."
+            .to_owned(),
+    })
 }
 
 #[cfg(test)]

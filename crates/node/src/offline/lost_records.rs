@@ -1,0 +1,167 @@
+//! Handles the records that an offline repair has lost, and without which a node cannot find its data.
+//!
+//! The identity has the hash seed, and the catalog names the namespaces. A node cannot start without
+//! them, but a rescue can still read its keys in storage order. The record of a copy assigns rows to
+//! a shard. A shard without it is marked as lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::Unbounded;
+use std::path::Path;
+
+use bytes::Bytes;
+use ringwood_lsm::{Db, Error, Keyspace, Options, ReadOptions};
+use ringwood_protocol::topology::{GroupId, GroupMember, NodeState};
+use ringwood_strong::format::STATE_KEYSPACE;
+use ringwood_strong::log::{CopyRecord, LOG_KEYSPACE, Store};
+use ringwood_types::object::{Kind, Object};
+use ringwood_types::{NamespaceId, PartitionCount};
+
+use crate::config::NodeConfig;
+use crate::error::OpenError;
+use crate::identity::Identity;
+use crate::metadata::Metadata;
+use crate::namespace::{ConflictPolicy, Mode, Policy, owner_id};
+use crate::node::{DATA, SYSTEM};
+use crate::offline::reset_clock::expiry_filters;
+use crate::storage::catalog::Catalog;
+use crate::storage::split;
+
+/// Checks a store in which a repair has lost data. On a node without peers, durably marks each shard
+/// whose record is gone. Returns the numbers of all lost shards by the name of their namespace.
+///
+/// # Errors
+/// [`OpenError::LostIdentity`] if the node cannot start, or a failure to open or write the store.
+pub fn mark_lost_shards(engine: &Options) -> Result<BTreeMap<String, Vec<u16>>, OpenError> {
+    let db = Db::open(Options {
+        create: false,
+        expiry_filters: expiry_filters(),
+        ..engine.clone()
+    })?;
+    let lost = match (db.keyspace(SYSTEM), db.keyspace(DATA)) {
+        // The store belongs to another application.
+        (_, Err(Error::NoSuchKeyspace { .. })) => Ok(BTreeMap::new()),
+        (Ok(system), _) => mark_shards(&db, system, &engine.path),
+        (Err(_), _) => Err(lost_identity(&engine.path)),
+    };
+    db.close()?;
+    lost
+}
+
+fn mark_shards(
+    db: &Db,
+    system: Keyspace,
+    path: &Path,
+) -> Result<BTreeMap<String, Vec<u16>>, OpenError> {
+    let (identity, catalog) = load_identity(&system, path)?.ok_or_else(|| lost_identity(path))?;
+    let topology = Metadata::replay(system)?;
+    let has_peers = topology.as_ref().is_some_and(|all| {
+        (all.nodes()).any(|one| one.id != identity.node && one.state != NodeState::Removed)
+    });
+    let mut lost = BTreeMap::<String, Vec<u16>>::new();
+    let Some((store, copies)) = open_shards(db)?.filter(|_| !has_peers) else {
+        return Ok(lost);
+    };
+    let present: BTreeSet<GroupId> = copies.iter().map(|copy| copy.group).collect();
+    let me = GroupMember {
+        node: identity.node,
+        disk: identity.incarnation,
+    };
+    for one in (catalog.list().into_iter()).filter(|one| one.policy().is_strong()) {
+        let namespace = one.id();
+        let groups = (0..one.policy().shard_count()).map(|shard| GroupId { namespace, shard });
+        for id in groups.filter(|id| !present.contains(id)) {
+            let group = topology.as_ref().and_then(|all| all.groups().get(id));
+            let generation = group.map_or(one.generation, |group| group.generation);
+            (store.mark_lost(id, generation, me)).map_err(|error| OpenError::LostShard {
+                why: error.to_string(),
+            })?;
+            lost.entry(one.name().to_owned())
+                .or_default()
+                .push(id.shard);
+        }
+    }
+    Ok(lost)
+}
+
+fn lost_identity(path: &Path) -> OpenError {
+    OpenError::LostIdentity {
+        path: path.to_owned(),
+    }
+}
+
+/// Reads the identity and the catalog. Returns `None` if either is lost.
+pub(super) fn load_identity(
+    system: &Keyspace,
+    path: &Path,
+) -> Result<Option<(Identity, Catalog)>, OpenError> {
+    match Identity::load(system, path)? {
+        Some(identity) if Catalog::exists(system)? => Ok(Some((identity, Catalog::load(system)?))),
+        _ => Ok(None),
+    }
+}
+
+/// Derives an identity and a catalog from one pass over the stored keys. The identity is random, so
+/// its ring has enough partitions but does not locate a key.
+pub(super) fn infer_identity(
+    engine: &Options,
+    system: Option<&Keyspace>,
+    data: &Keyspace,
+    copies: &[CopyRecord],
+) -> Result<(Identity, Catalog), OpenError> {
+    let mut policies = BTreeMap::<NamespaceId, Policy>::new();
+    let count_with = |number: u16| (u32::from(number) + 1).next_power_of_two();
+    let mut partitions = PartitionCount::DEFAULT.get();
+    let options = ReadOptions {
+        fill_cache: false,
+        ..ReadOptions::default()
+    };
+    let mut rows = data.range((Unbounded, Unbounded), &options)?;
+    rows.seek_to_first()?;
+    while rows.valid() {
+        if let Some((id, partition, _)) = split(rows.key()) {
+            partitions = partitions.max(count_with(partition.get()));
+            if owner_id(id) == id {
+                let policy = policies.entry(id).or_default();
+                policy.conflicts = conflict_policy(rows.value()).unwrap_or(policy.conflicts);
+            }
+        }
+        rows.next()?;
+    }
+    for copy in copies {
+        let policy = policies.entry(copy.group.namespace).or_default();
+        policy.mode = Mode::Strong;
+        policy.shards = policy.shards.max(Some(count_with(copy.group.shard)));
+    }
+    let identity = Identity::generate(&NodeConfig {
+        engine: engine.clone(),
+        partitions: PartitionCount::new(partitions),
+        ..NodeConfig::new(&engine.path)
+    });
+    Ok((identity, Catalog::infer(system, policies)?))
+}
+
+/// Returns a policy that preserves the values of a record, unless last-write-wins does.
+fn conflict_policy(record: &[u8]) -> Option<ConflictPolicy> {
+    let record = Object::is_stored(record).then(|| Bytes::copy_from_slice(record))?;
+    let object = Object::decode(&record, None).ok()?;
+    object.siblings().iter().find_map(|one| match one.kind {
+        Kind::Live => Some(ConflictPolicy::Siblings),
+        Kind::Counted => Some(ConflictPolicy::PnCounter),
+        Kind::Tombstone => None,
+    })
+}
+
+/// Opens the store of strong namespaces and lists its complete copies, if the node has had any.
+/// The list omits the placeholders of lost copies.
+pub(super) fn open_shards(db: &Db) -> Result<Option<(Store, Vec<CopyRecord>)>, OpenError> {
+    let (Ok(state), Ok(log)) = (db.keyspace(STATE_KEYSPACE), db.keyspace(LOG_KEYSPACE)) else {
+        return Ok(None);
+    };
+    let damaged = |_| OpenError::DamagedSystemRecord {
+        record: LOG_KEYSPACE.to_owned(),
+    };
+    let store = Store::open(db.clone(), state, log).map_err(damaged)?;
+    let mut copies = store.copies().map_err(damaged)?;
+    copies.retain(|copy| copy.is_complete && !copy.is_lost());
+    Ok(Some((store, copies)))
+}
