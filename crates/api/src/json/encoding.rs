@@ -56,7 +56,8 @@ impl From<&[u8]> for KeyText {
 /// Decodes base64 in the standard or the URL-safe alphabet, with or without padding.
 #[must_use]
 pub fn base64_decode(text: &str) -> Option<Vec<u8>> {
-    let url_safe = text.contains(['-', '_']);
+    // Two searches for a byte are much faster than one search for a set of characters.
+    let url_safe = text.as_bytes().contains(&b'-') || text.as_bytes().contains(&b'_');
     let engine = match (url_safe, text.ends_with('=')) {
         (false, true) => &STANDARD,
         (false, false) => &STANDARD_NO_PAD,
