@@ -8,6 +8,7 @@
 //!   CRDTs.
 //! - [`context`]: the causal context tokens that clients carry.
 //! - [`bytes`]: the reader and writer for binary encodings.
+//! - [`sort`]: a sort that compiles quickly.
 //!
 //! This crate does no I/O, reads no clock and generates no random numbers. Every parser returns a
 //! value or an error for any input.
@@ -28,6 +29,7 @@ pub mod object;
 pub mod past;
 pub mod record;
 pub mod ring;
+pub mod sort;
 pub mod version;
 
 mod deprecated;

@@ -121,7 +121,7 @@ impl StoppedCluster {
             }
             nodes.push(node);
         }
-        nodes.sort_by_key(|node| std::cmp::Reverse(node.epoch()));
+        ringwood_types::sort::by_key(&mut nodes, |node| std::cmp::Reverse(node.epoch()));
         match nodes.is_empty() {
             true => Err(StoppedClusterError::Empty),
             false => Ok(Self { nodes }),

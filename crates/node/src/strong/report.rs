@@ -28,7 +28,7 @@ impl Strong {
         for report in reports {
             copies.extend(report?.copies);
         }
-        copies.sort_unstable_by_key(|copy| copy.group);
+        ringwood_types::sort::by_key(&mut copies, |copy| copy.group);
         Some(ShardsReport { copies })
     }
 }

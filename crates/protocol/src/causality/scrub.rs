@@ -52,7 +52,7 @@ pub fn judge(
     let mut restored = held.clone();
     // Handle tombstones last: whether a counter needs one depends on the restored sums.
     let mut theirs: Vec<_> = others.iter().flat_map(Object::siblings).collect();
-    theirs.sort_by_key(|one| one.is_dead(now_ms));
+    ringwood_types::sort::by_key(&mut theirs, |one| one.is_dead(now_ms));
     for one in theirs {
         let is_there = restored.siblings().contains(one);
         let is_replaced = || all().any(|any| replaces(any, one, conflict) && is_intact(any));

@@ -130,7 +130,9 @@ impl Task {
         members.iter().find(|one| one.node == node)?;
         let mut others: Vec<_> = members.into_iter().filter(|one| one.node != node).collect();
         // The sources of the node's own region come first, so that the others send only the rest.
-        others.sort_by_key(|one| topology.region_of(one.node) != topology.region_of(node));
+        ringwood_types::sort::by_key(&mut others, |one| {
+            topology.region_of(one.node) != topology.region_of(node)
+        });
         let sources = each(topology, &others);
         let needed = sources.len();
         if needed == 0 {

@@ -156,7 +156,7 @@ impl Solver {
         planted: Planted,
     ) -> Self {
         let mut eligible: Vec<_> = candidates.iter().filter(|one| one.holds).collect();
-        eligible.sort_unstable_by_key(|one| one.node);
+        ringwood_types::sort::by_key(&mut eligible, |one| one.node);
         eligible.dedup_by_key(|one| one.node);
         let zones: BTreeSet<_> = eligible.iter().map(|one| one.zone).collect();
         let zones: BTreeMap<_, _> = zones.into_iter().zip(0..).collect();

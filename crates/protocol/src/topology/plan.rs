@@ -167,7 +167,7 @@ impl Plan {
                 .is_some_and(|node| node.state.is_active())
         };
         let mut leaves: Vec<_> = old.iter().filter(|node| !new.contains(node)).collect();
-        leaves.sort_by_key(|node| lives(node)); // failed nodes first, in their original order
+        ringwood_types::sort::by_key(&mut leaves, |node| lives(node)); // failed nodes first, in their original order
         let mut leaves = leaves.into_iter().copied();
         let spread = zones(topology, new) > zones(topology, old);
         for &to in new.iter().filter(|node| !old.contains(node)) {
@@ -257,7 +257,7 @@ impl Topology {
                 Some((self.serving(&partition.replicas), id, self.step(partition)?))
             })
             .collect();
-        steps.sort_unstable_by_key(|&(serving, id, _)| (serving, id));
+        ringwood_types::sort::by_key(&mut steps, |&(serving, id, _)| (serving, id));
         let mut due = Vec::new();
         for (_, id, step) in steps {
             let nodes = || step.joins.into_iter().chain(step.leaves);

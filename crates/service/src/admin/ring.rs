@@ -87,7 +87,7 @@ fn voters(group: &Group) -> Vec<NodeId> {
         false => &group.voters,
     };
     let mut nodes = Vec::from_iter(current.iter().map(|voter| voter.node));
-    nodes.sort_by_key(|&node| {
+    ringwood_types::sort::by_key(&mut nodes, |&node| {
         let rank = group.target.iter().position(|one| one.node == node);
         rank.unwrap_or(usize::MAX)
     });

@@ -76,7 +76,9 @@ impl Detours {
     pub(super) fn configure(&mut self, nodes: &[NodeId], regions: &BTreeMap<NodeId, RegionId>) {
         let me = self.me;
         self.nodes = nodes.iter().copied().filter(|&node| node != me).collect();
-        (self.nodes).sort_by_key(|node| regions.get(node) != regions.get(&me));
+        ringwood_types::sort::by_key(&mut self.nodes, |node| {
+            regions.get(node) != regions.get(&me)
+        });
     }
 
     /// Returns whether [`Self::tick`] has work to do.

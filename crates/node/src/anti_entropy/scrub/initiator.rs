@@ -293,7 +293,7 @@ impl ScrubSession {
             }
         }
         self.cases.retain(|case| case.source().is_some());
-        self.cases.sort_by_key(Case::source);
+        ringwood_types::sort::by_key(&mut self.cases, Case::source);
     }
 
     fn restore_versions(

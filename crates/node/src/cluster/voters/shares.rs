@@ -19,7 +19,9 @@ pub(super) struct Shares(Vec<(RegionId, usize)>);
 impl Shares {
     pub(super) fn new(topology: &Topology) -> Self {
         let mut regions: Vec<_> = topology.regions().iter().collect();
-        regions.sort_by_key(|region| (region.state != RegionState::Serving, region.replicas == 0));
+        ringwood_types::sort::by_key(&mut regions, |region| {
+            (region.state != RegionState::Serving, region.replicas == 0)
+        });
         let counted = regions.into_iter().map(|region| {
             let nodes = topology.nodes_in(region.id);
             let count = nodes.filter(|node| node.accepts_replicas()).count();

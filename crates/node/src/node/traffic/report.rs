@@ -94,7 +94,7 @@ pub fn merge_hot_keys(reports: impl IntoIterator<Item = HotKeysReport>) -> Vec<K
     let per_second = |rate: u128| u64::try_from((rate + 500) / 1000).unwrap_or(u64::MAX);
     let mut hot: Vec<_> = totals.into_values().collect();
     hot.retain(|(_, total)| total.count >= u128::from(COUNT_MIN));
-    hot.sort_by_key(|(_, total)| Reverse(total.reads + total.writes));
+    ringwood_types::sort::by_key(&mut hot, |(_, total)| Reverse(total.reads + total.writes));
     let rates = hot.into_iter().map(|(key, total)| KeyRate {
         namespace: key.namespace,
         partition: key.partition,

@@ -90,7 +90,7 @@ pub(super) fn quotas(loads: &[usize], shares: &[u64], total: usize) -> Vec<usize
         .collect();
     // Round down the shares with the smallest fractional part first.
     let mut order: Vec<_> = (0..loads.len()).collect();
-    order.sort_by_key(|&node| (shares[node] & (ONE - 1), node));
+    ringwood_types::sort::by_key(&mut order, |&node| (shares[node] & (ONE - 1), node));
     let mut sum: usize = quotas.iter().sum();
     for &node in &order {
         let spare = (quotas[node] - down(node)).min(sum.saturating_sub(total));

@@ -42,7 +42,7 @@ pub(super) fn shortages(
     };
     let regions = topology.regions().with_replicas();
     let mut all: Vec<_> = regions.flat_map(of_region).collect();
-    all.sort_by_key(|(partition, _)| *partition);
+    ringwood_types::sort::by_key(&mut all, |(partition, _)| *partition);
     all
 }
 

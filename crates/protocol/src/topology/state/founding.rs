@@ -47,7 +47,7 @@ impl Topology {
     /// tie-breaking sites.
     fn size_founding_regions(&mut self) {
         let mut ids: Vec<_> = self.regions.iter().map(|region| region.id).collect();
-        ids.sort_by_key(|&id| Reverse(self.nodes_in(id).count()));
+        ringwood_types::sort::by_key(&mut ids, |&id| Reverse(self.nodes_in(id).count()));
         ids.truncate(2);
         let each = self.settings.replicas;
         for region in &mut self.regions.all {

@@ -156,7 +156,7 @@ impl Topology {
         let candidates = main.map(|region| {
             let local = replicas.iter().filter(|&&id| self.region_of(id) == region);
             let mut local: Vec<NodeId> = local.copied().collect();
-            local.sort_by_key(|&id| !self.lives(id));
+            ringwood_types::sort::by_key(&mut local, |&id| !self.lives(id));
             local
         });
         let each = (candidates.iter().map(Vec::len)).fold(VOTERS_PER_REGION, usize::min);
@@ -173,7 +173,7 @@ impl Topology {
     /// Returns the two serving regions with the most replicas.
     fn main_regions(&self) -> Option<[RegionId; 2]> {
         let mut serving: Vec<_> = self.regions.serving().collect();
-        serving.sort_by_key(|region| Reverse(region.replicas));
+        ringwood_types::sort::by_key(&mut serving, |region| Reverse(region.replicas));
         let [first, second] = serving.first_chunk()?;
         Some([first.id, second.id])
     }

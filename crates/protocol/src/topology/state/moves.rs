@@ -445,5 +445,7 @@ fn check_in_sync<'a>(mut replicas: impl Iterator<Item = &'a Replica>) -> Result<
 /// Sorts replicas by their position in `wanted`. Unlisted replicas come last.
 fn sort(replicas: &mut [Replica], wanted: &[NodeId]) {
     let place = |node: NodeId| wanted.iter().position(|&one| one == node);
-    replicas.sort_by_key(|replica| place(replica.node).unwrap_or(usize::MAX));
+    ringwood_types::sort::by_key(replicas, |replica| {
+        place(replica.node).unwrap_or(usize::MAX)
+    });
 }
