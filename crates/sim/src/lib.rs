@@ -52,6 +52,10 @@ pub use report::Report;
 pub use strong::Counts as StrongCounts;
 pub use world::{Story, World};
 
+// Simulations allocate heavily, and the system allocator is slower.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Runs the simulation for one seed.
 ///
 /// # Errors

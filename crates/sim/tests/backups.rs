@@ -1,7 +1,7 @@
 //! Simulation runs with backups, prunes and restores, which must find no violation (invariant 26).
-//!
-//! `RINGWOOD_BACKUP_SEEDS` sets the number of seeds.
 #![allow(clippy::unwrap_used)]
+
+mod budget;
 
 use ringwood_sim::{Mix, Report, World};
 
@@ -12,7 +12,7 @@ fn run(seed: u64) -> Report {
 
 #[test]
 fn restored_backups_match_their_cut_despite_faults() {
-    let seeds = std::env::var("RINGWOOD_BACKUP_SEEDS").map_or(8, |seeds| seeds.parse().unwrap());
+    let seeds = budget::seeds("BACKUP");
     let reports: Vec<Report> = (0..seeds).map(run).collect();
     // The runs must reach the situations that they are meant to test.
     let is_reached = |count: fn(&Report) -> u64| reports.iter().any(|report| count(report) > 0);

@@ -1,13 +1,13 @@
 //! Runs the simulation of the bootstrap election, with and without injected bugs.
-//!
-//! `RINGWOOD_BOOTSTRAP_SEEDS` sets the number of seeds for the correct code.
+
+mod budget;
 
 use ringwood_sim::bootstrap::BootstrapWorld;
 
 #[test]
 fn bootstrap_1_and_2_one_cluster_is_founded_and_all_nodes_join_it() {
-    let seeds = std::env::var("RINGWOOD_BOOTSTRAP_SEEDS");
-    for seed in 0..seeds.map_or(2000, |text| text.parse().expect("a number of seeds")) {
+    let seeds = budget::seeds("BOOTSTRAP");
+    for seed in 0..seeds {
         assert_eq!(BootstrapWorld::new(seed).run(), Ok(()), "seed {seed}");
     }
 }

@@ -1,7 +1,7 @@
 //! Simulation runs with large values, which must find no violation (invariant 36).
-//!
-//! `RINGWOOD_LARGE_SEEDS` sets the number of seeds.
 #![allow(clippy::unwrap_used)]
+
+mod budget;
 
 use ringwood_sim::{Mix, Report, World};
 
@@ -10,14 +10,10 @@ fn run(mix: Mix) -> Report {
     result.unwrap_or_else(|violation| panic!("{violation}"))
 }
 
-fn seeds(default: u64) -> std::ops::Range<u64> {
-    0..std::env::var("RINGWOOD_LARGE_SEEDS").map_or(default, |seeds| seeds.parse().unwrap())
-}
-
 #[test]
 fn large_values_stay_whole_and_their_garbage_is_reclaimed() {
     let run = |seed| run(Mix::draw(seed).with_large_values());
-    let reports: Vec<Report> = seeds(6).map(run).collect();
+    let reports: Vec<Report> = (0..budget::seeds("LARGE")).map(run).collect();
     // The runs must reach the situations that they are meant to test.
     let total = |count: fn(&Report) -> u64| reports.iter().map(count).sum::<u64>();
     assert!(total(|report| report.applied) > 0);
@@ -30,7 +26,7 @@ fn large_values_stay_whole_and_their_garbage_is_reclaimed() {
 #[test]
 fn large_values_stay_whole_in_two_regions_whose_link_is_cut() {
     let run = |seed| run(Mix::draw(seed).with_large_values().with_regions());
-    let reports: Vec<Report> = seeds(2).map(run).collect();
+    let reports: Vec<Report> = (0..budget::seeds("LARGE_REGION")).map(run).collect();
     let total = |count: fn(&Report) -> u64| reports.iter().map(count).sum::<u64>();
     assert!(total(|report| report.applied) > 0);
     assert!(total(|report| report.read) > 0);

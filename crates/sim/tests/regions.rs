@@ -1,7 +1,7 @@
 //! Simulation runs with two regions, which must find no violation (invariants 41 to 45).
-//!
-//! `RINGWOOD_REGION_SEEDS` sets the number of seeds.
 #![allow(clippy::unwrap_used)]
+
+mod budget;
 
 use ringwood_node::CoverageProbe;
 use ringwood_sim::{Mix, RegionLoss, RegionMix, Report, SECOND, World};
@@ -21,7 +21,7 @@ fn first_with(is_wanted: fn(RegionMix) -> bool) -> Mix {
 
 #[test]
 fn two_regions_keep_their_promises_despite_faults() {
-    let seeds = std::env::var("RINGWOOD_REGION_SEEDS").map_or(3, |seeds| seeds.parse().unwrap());
+    let seeds = budget::seeds("REGION");
     let mixes = (0..seeds).map(|seed| Mix::draw(seed).with_regions());
     let reports: Vec<Report> = mixes.map(run).collect();
     // The runs must reach the situations that they are meant to test.

@@ -1,13 +1,9 @@
 //! Simulation runs with a strong namespace that must find no violation.
-//!
-//! `RINGWOOD_STRONG_SEEDS` sets the number of seeds. For long runs, use `cargo xtask sim --strong`.
 #![allow(clippy::unwrap_used)]
 
-use ringwood_sim::{Mix, PartialFault, RegionLoss, RegionMix, Report, SECOND, StrongCounts, World};
+mod budget;
 
-fn seeds() -> u64 {
-    std::env::var("RINGWOOD_STRONG_SEEDS").map_or(3, |seeds| seeds.parse().unwrap())
-}
+use ringwood_sim::{Mix, PartialFault, RegionLoss, RegionMix, Report, SECOND, StrongCounts, World};
 
 fn run(seed: u64) -> Report {
     let lived = World::new(Mix::draw(seed).with_strong()).live();
@@ -16,7 +12,7 @@ fn run(seed: u64) -> Report {
 
 #[test]
 fn histories_are_strictly_serializable_under_all_faults() {
-    let seeds = seeds();
+    let seeds = budget::seeds("STRONG");
     let reports: Vec<_> = (0..seeds).map(run).collect();
     let reached =
         |count: fn(&StrongCounts) -> u64| reports.iter().any(|one| count(&one.strong) > 0);
@@ -36,7 +32,7 @@ fn histories_are_strictly_serializable_under_all_faults() {
 /// Checks invariants 19 and 37 under each of `faults`.
 fn assert_progress(faults: &[PartialFault]) {
     for &fault in faults {
-        for seed in 0..seeds().div_ceil(10) {
+        for seed in 0..budget::seeds("STRONG").div_ceil(10) {
             let lived = World::new(Mix::draw(seed).with_partial_faults(fault.only())).live();
             let report = lived.unwrap_or_else(|violation| panic!("{fault:?}: {violation}"));
             assert!(report.partial_faults > 0 && report.strong.events > 0);
@@ -62,7 +58,7 @@ fn progress_continues_and_no_key_expires_early_with_one_wrong_clock() {
 
 #[test]
 fn progress_reaches_every_contender_for_a_lock() {
-    for seed in 0..seeds().div_ceil(10) {
+    for seed in 0..budget::seeds("STRONG").div_ceil(10) {
         let mut mix = Mix::draw(seed).with_partial_faults(&[]);
         let strong = mix.strong.as_mut().unwrap();
         strong.progress.as_mut().unwrap().contenders = 6;

@@ -1,7 +1,7 @@
 //! Simulation runs that must find no violation: a range of seeds, and runs that aim at rare states.
-//!
-//! `RINGWOOD_SIM_SEEDS` sets the size of the range. For long runs, use `cargo xtask sim`.
 #![allow(clippy::unwrap_used)]
+
+mod budget;
 
 use ringwood_node::{ConflictPolicy, CoverageProbe};
 use ringwood_sim::{Aim, Mix, Report, SECOND, World, run};
@@ -10,15 +10,10 @@ use ringwood_sim::{Aim, Mix, Report, SECOND, World, run};
 /// of every seed, so this is many times the number that it usually takes.
 const SEEDS_MAX: u64 = 100;
 
-fn seeds() -> u64 {
-    let seeds = std::env::var("RINGWOOD_SIM_SEEDS");
-    seeds.map_or(12, |seeds| seeds.parse().unwrap())
-}
-
 #[test]
 fn clients_of_any_world_are_told_the_truth() {
     let run = |seed| run(seed).unwrap_or_else(|violation| panic!("{violation}"));
-    let reports: Vec<_> = (0..seeds()).map(run).collect();
+    let reports: Vec<_> = (0..budget::seeds("SIM")).map(run).collect();
     // The runs must reach the situations that they are meant to test.
     let reached = |count: fn(&Report) -> u64| reports.iter().any(|one| count(one) > 0);
     assert!(reached(|one| one.applied) && reached(|one| one.read));
@@ -31,7 +26,7 @@ fn clients_of_any_world_are_told_the_truth() {
 #[test]
 fn hot_key_refuses_no_write_and_coalesces_reads() {
     let (mut again, mut coalesced) = (0, 0);
-    for seed in 0..seeds().div_ceil(40) {
+    for seed in 0..budget::seeds("SIM").div_ceil(40) {
         let mut mix = Mix::draw(seed).with_hot_key();
         mix.coalesces = true;
         let report = World::new(mix).live().unwrap();
@@ -45,7 +40,7 @@ fn hot_key_refuses_no_write_and_coalesces_reads() {
 #[test]
 fn token_changes_spread_in_time_and_no_revoked_token_returns() {
     let (mut revoked, mut spread) = (0, 0);
-    for seed in 0..seeds().div_ceil(12) {
+    for seed in 0..budget::seeds("SIM").div_ceil(12) {
         let mut mix = Mix::draw(seed);
         (mix.tokens, mix.clients) = (true, 1);
         let report = World::new(mix).live();

@@ -101,6 +101,9 @@ pub(crate) fn check_semver(root: &Path, only_list: bool) -> Result<()> {
     let mut command = cargo::command(root);
     command.args(["semver-checks", "--release-type", "minor"]);
     command.arg("--baseline-root").arg(baseline);
+    // The tool has a target folder for each library and version. Let them share their dependencies.
+    let shared = cargo::target_directory(root)?.join("semver-build");
+    command.env("CARGO_BUILD_BUILD_DIR", shared);
     for library in PUBLIC_LIBRARIES {
         command.args(["--package", library]);
     }

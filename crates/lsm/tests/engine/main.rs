@@ -38,3 +38,7 @@ mod time;
 mod unlogged;
 mod upgrade;
 mod value_logs;
+
+// These tests allocate heavily, and the system allocator is slower.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

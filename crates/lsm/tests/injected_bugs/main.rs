@@ -12,6 +12,10 @@ mod plants;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+// These tests allocate heavily, and the system allocator is slower.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Waits until no other test is running, then removes any bug that a failed test left injected.
 fn exclusive() -> MutexGuard<'static, ()> {
     static RUNNING: Mutex<()> = Mutex::new(());

@@ -8,6 +8,11 @@ mod causality;
 mod chance;
 mod quorum;
 mod raft;
+mod search;
 mod streaming;
 mod swim;
 mod topology;
+
+// These tests allocate heavily, and the system allocator is slower.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

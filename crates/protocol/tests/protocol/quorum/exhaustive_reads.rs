@@ -4,7 +4,6 @@
 //! read.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use super::driver;
 use ringwood_protocol::Time;
@@ -135,7 +134,6 @@ impl World {
     }
 
     fn fingerprint(&self) -> u64 {
-        let hasher = BuildHasherDefault::<DefaultHasher>::default();
         let Self {
             replicas,
             minted,
@@ -145,7 +143,7 @@ impl World {
             found,
             pulls_left,
         } = self;
-        hasher.hash_one((
+        crate::search::fingerprint(&(
             replicas,
             minted,
             messages,

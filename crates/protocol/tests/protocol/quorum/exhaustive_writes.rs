@@ -4,7 +4,7 @@
 //! of the clocks and every choice of coordinators.
 
 use std::collections::HashSet;
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
+use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 
 use ringwood_protocol::Time;
@@ -16,6 +16,7 @@ use ringwood_types::{Hlc, NodeId, Version};
 
 use super::driver;
 use super::world::{Kept, Replica};
+use crate::search::fingerprint;
 
 const WRITES_MAX: usize = 3;
 
@@ -72,10 +73,6 @@ impl<T> Hash for Shared<T> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.1.hash(hasher);
     }
-}
-
-fn fingerprint(of: &impl Hash) -> u64 {
-    BuildHasherDefault::<DefaultHasher>::default().hash_one(of)
 }
 
 /// The limits of one history.

@@ -4,7 +4,6 @@
 //! leader. Safety in this harness therefore does not depend on timing.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use ringwood_protocol::raft::{
 use ringwood_types::NodeId;
 
 use super::order;
+use crate::search::fingerprint;
 
 #[cfg(feature = "plant")]
 pub type Planted = Option<ringwood_protocol::raft::injected_bugs::Plant>;
@@ -109,17 +109,9 @@ impl Small {
 
     /// Returns a hash that is equal for equivalent states.
     pub fn fingerprint(&self) -> u64 {
-        let hash = |what: &dyn Fn(&mut DefaultHasher)| {
-            let mut hasher = DefaultHasher::new();
-            what(&mut hasher);
-            hasher.finish()
-        };
         // The net is a set.
-        let net = self.net.iter().map(|one| hash(&|hasher| one.hash(hasher)));
-        let net = net.fold(0_u64, u64::wrapping_add);
-        hash(&|hasher| {
-            (&self.nodes, net, &self.chosen, &self.leaders).hash(hasher);
-        })
+        let net = self.net.iter().map(fingerprint).fold(0, u64::wrapping_add);
+        fingerprint(&(&self.nodes, net, &self.chosen, &self.leaders))
     }
 
     pub fn wake(&mut self, node: u64) {
