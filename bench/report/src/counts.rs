@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
 
-use crate::Results;
+use crate::{Results, commit, machine};
 
 /// How much of everything one request takes, on the average of many.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -40,7 +40,20 @@ pub struct Row {
 /// Every kind.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Run {
+    commit: String,
+    machine: String,
     pub rows: Vec<Row>,
+}
+
+impl Run {
+    /// Records `rows` as measured at the current commit on this machine.
+    pub fn new(rows: Vec<Row>) -> Self {
+        Self {
+            commit: commit(),
+            machine: machine(),
+            rows,
+        }
+    }
 }
 
 impl Results for Run {
@@ -64,6 +77,7 @@ impl Results for Run {
                 let _ = writeln!(page, "| | ratio | **{ratio:.2}** | | |");
             }
         }
+        let _ = writeln!(page, "\nMachine: {}; {}.", self.machine, self.commit);
         page
     }
 }

@@ -86,7 +86,7 @@ fn check_record(root: &Path, arguments: &Arguments) -> Result<()> {
         });
     }
     match kept {
-        None => ringwood_bench_report::keep(&docs, &Run { rows }),
+        None => ringwood_bench_report::keep(&docs, &Run::new(rows)),
         Some(kept) => compare(&kept.rows, &rows),
     }
 }
