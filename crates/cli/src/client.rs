@@ -5,8 +5,8 @@
 //! that waits for a server does so through its own `--give-up-after`.
 //!
 //! JSON output repeats the server's response, so the commands use the types of `ringwood_api`:
-//! through [`Admin`] for administration, and through raw requests in `scan` and `batch`. `reply`
-//! prepares entries for output, and `error` gives each error its exit code and help text.
+//! through [`Admin`] for administration, and through [`Data`] for data. `reply` prepares entries
+//! for output, and `error` gives each error its exit code and help text.
 
 mod batch;
 mod error;
@@ -21,17 +21,16 @@ use std::{fmt, thread};
 use clap::ValueEnum;
 use ringwood_client::admin::Limits;
 use ringwood_client::blocking::Wait;
-use ringwood_client::unstable_admin::Admin;
-use ringwood_client::{Consistency, Method, Namespace, Routing};
+use ringwood_client::unstable_admin::{Admin, Data};
+use ringwood_client::{Consistency, Namespace, Routing};
 use ringwood_node::DEFAULT_NAMESPACE;
 use serde::de::DeserializeOwned;
 
 pub(crate) use batch::{batch_capacity, len_in_batch};
 pub(crate) use error::{ErrorExt, missing_key};
 pub(crate) use reply::{keep_stored_fields, split_siblings};
-pub(crate) use ringwood_client::unstable_admin::{Call, Reply};
+pub(crate) use ringwood_client::unstable_admin::{Call, ItemResult, Probe, Range, Reply};
 pub(crate) use ringwood_client::{Error as ClientError, Result};
-pub(crate) use scan::Range;
 
 /// Generous for loopback and local networks.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -241,10 +240,9 @@ impl Client {
         Admin(&self.sdk)
     }
 
-    /// Sends a `GET` request and returns the response as text.
-    pub(crate) async fn get_text(&self, path: &str) -> Result<String> {
-        let response = self.sdk.request(Method::Get, path).text().await?;
-        Ok(String::from_utf8_lossy(response.body()).into_owned())
+    /// Returns the SDK's data calls that keep the server's response bodies.
+    pub(crate) const fn calls(&self) -> Data<'_> {
+        Data(&self.data)
     }
 }
 

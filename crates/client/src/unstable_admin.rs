@@ -1,4 +1,4 @@
-//! Typed administrative calls with the server's own request and response bodies.
+//! Typed administrative and data calls with the server's own request and response bodies.
 //!
 //! This module needs the feature `unstable-admin`. The bodies in [`mod@json`] gain fields with the
 //! server, so any release may break code that uses them. The methods of [`Client`] are stable.
@@ -26,9 +26,9 @@ pub struct Admin<'a>(pub &'a Client);
 
 /// Defines one method per row: its signature, its route, and the options of its [`RawRequest`].
 macro_rules! calls {
-    ($($(#[$doc:meta])+ $name:ident($($argument:ident: $type:ty),*) -> $reply:ty
+    ($owner:ident: $($(#[$doc:meta])+ $name:ident($($argument:ident: $type:ty),*) -> $reply:ty
         = $method:ident($path:expr) $(.$option:ident($($value:expr),*))*;)*) => {
-        impl Admin<'_> {$(
+        impl $owner<'_> {$(
             $(#[$doc])+
             pub fn $name(self, $($argument: $type),*) -> Call<$reply> {
                 let mut request = self.0.request(Method::$method, $path);
@@ -41,9 +41,13 @@ macro_rules! calls {
     };
 }
 
+mod data;
+pub use data::{BatchReport, Data, ItemResult, Range};
+
 // The response of a write must have required fields. They are the evidence that Ringwood, and not
 // a proxy, has answered.
 calls! {
+    Admin:
     /// Summarizes the cluster.
     cluster() -> ClusterReply = Get("/v1/cluster");
     /// Lists the members.
@@ -152,6 +156,33 @@ calls! {
     whoami() -> WhoAmIReply = Get("/v1/whoami");
 }
 
+/// A route that reports a node's state as plain text.
+#[derive(Clone, Copy, Debug)]
+pub enum Probe {
+    /// The liveness probe.
+    Live,
+    /// The readiness probe.
+    Ready,
+    /// The metrics, in the Prometheus text format.
+    Metrics,
+}
+
+impl Admin<'_> {
+    /// Returns the text of a probe.
+    ///
+    /// # Errors
+    /// If the request fails, or the node does not pass the probe.
+    pub async fn probe(self, probe: Probe) -> Result<String> {
+        let path = match probe {
+            Probe::Live => "/livez",
+            Probe::Ready => "/readyz",
+            Probe::Metrics => "/metrics",
+        };
+        let response = self.0.request(Method::Get, path).text().await?;
+        Ok(String::from_utf8_lossy(response.body()).into_owned())
+    }
+}
+
 /// A request whose response is decoded as `T`.
 #[derive(Debug)]
 #[must_use = "a request does nothing until it is awaited"]
@@ -161,6 +192,16 @@ impl<T> Call<T> {
     /// Also keeps the JSON of the response.
     pub fn with_json(self) -> Call<Reply<T>> {
         self.decode_as()
+    }
+
+    /// Sends an idempotency key, as [`RawRequest::idempotency_key`] does.
+    pub fn idempotency_key(self, key: impl Into<String>) -> Self {
+        Self(self.0.idempotency_key(key), PhantomData)
+    }
+
+    /// Leaves the decoding of the response to the caller.
+    pub fn undecoded(self) -> RawRequest {
+        self.0
     }
 
     /// Decodes the response as another type.

@@ -7,7 +7,8 @@ use std::time::Duration;
 use ringwood_api::json::{EntryReply, KeyText};
 use ringwood_client::admin::Limits;
 use ringwood_client::blocking::Wait;
-use ringwood_client::{CausalContext, ErrorKind, Method};
+use ringwood_client::unstable_admin::BatchReport;
+use ringwood_client::{CausalContext, ErrorKind};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -62,25 +63,21 @@ impl Client {
     ///
     /// # Errors
     /// If the request fails. After an unknown outcome, any subset of the items may have been applied.
-    pub(crate) fn batch(&self, items: &[&Value]) -> Result<Value> {
+    pub(crate) fn batch(&self, items: &[&Value]) -> Result<BatchReport> {
         if let [item] = items
             && len_in_batch(item) > batch_capacity(&self.limits()?)
             && let Some(report) = self.put_raw(item)
         {
             return report;
         }
-        let request = self.data.request(Method::Post, "batch");
-        let response = request.json(&json!({ "items": items })).wait()?;
-        let report = response.json()?;
-        match covers(&report, items.len()) {
-            true => Ok(report),
-            false => Err(response.unexpected("JSON that lacks a result for each item")),
-        }
+        let response = self.calls().batch(items).undecoded().wait()?;
+        complete_report(response.json()?, items.len())
+            .ok_or_else(|| response.unexpected("JSON that lacks a result for each item"))
     }
 
     /// Sends one item through the raw API. Returns `None` unless it is a well-formed put; the
     /// caller then sends it as a batch and the server reports the problem.
-    pub(crate) fn put_raw(&self, put: &Value) -> Option<Result<Value>> {
+    pub(crate) fn put_raw(&self, put: &Value) -> Option<Result<BatchReport>> {
         let is_known = |field: &String| PUT_FIELDS.contains(&&**field);
         if put["op"] != "put" || !put.as_object()?.keys().all(is_known) {
             return None;
@@ -118,23 +115,22 @@ impl Client {
             }
             Err(error) => return Some(Err(error)),
         };
-        Some(Ok(json!({
-            "results": [result], "succeeded": succeeded, "failed": failed, "unprocessed": { "items": [] },
-        })))
+        let result = serde_json::from_value(result).expect("the result has a status");
+        Some(Ok(BatchReport {
+            results: vec![result],
+            succeeded,
+            failed,
+        }))
     }
 }
 
-/// Returns whether a report has one result for each of `count` items, and totals that agree.
-fn covers(report: &Value, count: usize) -> bool {
-    let Some(results) = report["results"].as_array() else {
-        return false;
-    };
-    let failed = results.iter().filter(|one| one["status"] == "failed");
+/// Decodes a report if it has one result for each of `count` items, and totals that agree.
+fn complete_report(report: Value, count: usize) -> Option<BatchReport> {
+    let report: BatchReport = serde_json::from_value(report).ok()?;
+    let failed = report.results.iter().filter(|one| one.status == "failed");
     let failed = failed.count();
-    results.len() == count
-        && results.iter().all(|one| one["status"].is_string())
-        && report["failed"] == failed
-        && report["succeeded"] == count - failed
+    (report.results.len() == count && report.failed == failed && report.succeeded == count - failed)
+        .then_some(report)
 }
 
 /// Returns whether a status rejects a whole batch and not just one item: failed authentication or a
@@ -149,6 +145,7 @@ mod tests {
 
     #[test]
     fn report_must_account_for_every_item() {
+        let covers = |report: &Value, count| complete_report(report.clone(), count).is_some();
         let results = json!([{ "status": "stored" }, { "status": "failed" }]);
         let report = json!({ "results": results, "succeeded": 1, "failed": 1 });
         assert!(covers(&report, 2));

@@ -24,7 +24,7 @@ use clap::Args;
 use ringwood_client::blocking::Wait;
 use tokio::runtime::Runtime;
 
-use crate::client::{Client, Range};
+use crate::client::{Client, Probe, Range};
 use crate::config::units::{Bytes, Rate, Span};
 use crate::interrupt;
 use crate::outcome::Outcome;
@@ -107,7 +107,7 @@ impl Bench {
         );
         ensure!(self.rate != Some(Rate(0)), "--rate must be at least 1");
         // Probe the server first, for a clearer error than a failed load connection gives.
-        client.get_text("/readyz").wait()?;
+        client.admin().probe(Probe::Ready).wait()?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
             .build()?;

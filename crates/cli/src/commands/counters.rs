@@ -6,12 +6,11 @@ use std::io;
 use anyhow::Result;
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
-use ringwood_api::json::{CountBody, CounterReply, SetBody, SetReply, WriteReply};
-use ringwood_client::Method;
+use ringwood_api::json::{CountBody, SetBody, SetReply};
 use ringwood_client::blocking::Wait;
 use serde_json::json;
 
-use crate::client::{Client, Reply, missing_key};
+use crate::client::{Client, missing_key};
 use crate::commands::idempotency::IdempotencyArgs;
 use crate::outcome::Outcome;
 use crate::ui::output::{self, Format};
@@ -91,9 +90,8 @@ impl Counter {
     /// If the request fails. After a lost connection, an increment may have been applied.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
         let (Self::Get { key } | Self::Add { key, .. } | Self::Delete { key, .. }) = &self;
-        let request = |method| client.data().request(method, "counters").key(key);
-        let counter: CounterReply = match &self {
-            Self::Get { .. } => request(Method::Get).wait()?.json()?,
+        let counter = match &self {
+            Self::Get { .. } => client.calls().counter(key).wait()?,
             Self::Add {
                 by,
                 idempotency_key,
@@ -104,14 +102,14 @@ impl Counter {
                     id: idempotency_key.clone(),
                     ..CountBody::default()
                 };
-                request(Method::Post).json(&body).wait()?.json()?
+                client.calls().increment(key, &body).wait()?
             }
             Self::Delete { key, idempotency } => {
-                let mut delete = request(Method::Delete);
+                let mut delete = client.calls().delete_counter(key);
                 if let Some(key) = idempotency.key(client)? {
                     delete = delete.idempotency_key(key);
                 }
-                delete.wait()?.json::<WriteReply>()?;
+                delete.wait()?;
                 if format == Format::Json {
                     let deleted = json!({ "key": key, "status": "deleted" });
                     output::json(&mut io::stdout(), &deleted)?;
@@ -156,16 +154,12 @@ impl Set {
                 },
             ),
         };
-        let request = client.data().request(Method::Post, "sets");
-        let request = request.key(&key).json(&change);
+        let call = client.calls().change_set(&key, &change);
         match format {
-            Format::Json => {
-                let set: Reply<SetReply> = request.wait()?.json()?;
-                output::json(&mut io::stdout(), &set)?;
-            }
+            Format::Json => output::json(&mut io::stdout(), &call.with_json().wait()?)?,
             Format::Table => {
                 // An older server ignores the preference, and must then return the set.
-                let response = request.prefer_minimal().wait()?;
+                let response = call.undecoded().prefer_minimal().wait()?;
                 if response.status() != 204 {
                     response.json::<SetReply>()?;
                 }
@@ -178,10 +172,9 @@ impl Set {
 
 /// Prints a set page by page. Each page has its own causal context.
 fn show(client: &Client, key: &str, format: Format) -> Result<Outcome> {
-    let first_page = || client.data().request(Method::Get, "sets").key(key);
-    let (mut next, mut has_elements) = (first_page(), false);
+    let (mut next, mut has_elements) = (client.calls().set(key, None), false);
     loop {
-        let mut part: SetReply = next.wait()?.json()?;
+        let mut part = next.wait()?;
         let cursor = part.cursor.take();
         has_elements |= !part.elements.is_empty();
         match format {
@@ -195,7 +188,7 @@ fn show(client: &Client, key: &str, format: Format) -> Result<Outcome> {
             }
         }
         match cursor {
-            Some(cursor) => next = first_page().query("cursor", cursor),
+            Some(cursor) => next = client.calls().set(key, Some(&cursor)),
             None if has_elements => return Ok(Outcome::Done),
             None => return Err(missing_key().into()),
         }

@@ -6,7 +6,7 @@ use clap::Args;
 use ringwood_client::blocking::Wait;
 
 use super::retry::Retry;
-use crate::client::Client;
+use crate::client::{Client, Probe};
 use crate::config::units::Span;
 use crate::outcome::Outcome;
 use crate::ui::output::{self, Format};
@@ -39,16 +39,16 @@ pub(crate) struct Health {
 impl Health {
     /// Probes the nodes in order, and stops at the first one that fails.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let (path, state) = match self.live {
-            true => ("/livez", "live"),
-            false => ("/readyz", "ready"),
+        let (probe, state) = match self.live {
+            true => (Probe::Live, "live"),
+            false => (Probe::Ready, "ready"),
         };
         // Failover would let a healthy node answer for an unhealthy one.
         for node in client.each() {
             let node = node.with_timeout(self.timeout.into());
             let url = node.base();
             let detail = Retry::for_at_most(self.wait.into())
-                .run(|| node.get_text(path).wait())
+                .run(|| node.admin().probe(probe).wait())
                 .with_context(|| format!("{url} is not {state}"))?;
             let detail = detail.trim_end();
             let result = serde_json::json!({ "url": url, "status": state, "detail": detail });

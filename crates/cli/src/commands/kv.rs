@@ -13,8 +13,6 @@ use std::io;
 
 use anyhow::Result;
 use clap::Args;
-use ringwood_api::json::EntryReply;
-use ringwood_client::Method;
 use ringwood_client::blocking::Wait;
 use serde_json::json;
 
@@ -45,8 +43,7 @@ impl TimeToLive {
     /// # Errors
     /// [`ClientError`](crate::client::ClientError). A missing key yields the code `KEY_NOT_FOUND`.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let request = client.data().request(Method::Get, "kv").key(&self.key);
-        let entry: EntryReply = request.wait()?.json()?;
+        let entry = client.calls().entry(&self.key).wait()?;
         let values = split_siblings(entry).into_iter();
         let last = values.max_by_key(|value| value.expires_at.unwrap_or(u64::MAX));
         let (ttl, expires_at) = last.map_or((None, None), |last| (last.ttl, last.expires_at));

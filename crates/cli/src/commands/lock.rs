@@ -22,8 +22,8 @@ use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 use ringwood_api::error::Code;
 use ringwood_api::json::{Encoding, LockBody, LockReply};
-use ringwood_client::Method;
 use ringwood_client::blocking::Wait;
+use ringwood_client::unstable_admin::Data;
 
 use crate::client::{Client, ClientError, ErrorExt};
 use crate::commands::fail_without_code_4;
@@ -139,12 +139,8 @@ impl Lock {
         let mut is_announced = false;
         loop {
             // The SDK's own lock hides the lease's remaining time, which `supervise` needs.
-            let request = client
-                .data_without_options()
-                .request(Method::Post, "locks")
-                .key(&self.key);
-            let response = request.idempotent().json(&body).wait();
-            let error: Option<ClientError> = match response.and_then(|reply| reply.json()) {
+            let data = client.data_without_options();
+            let error: Option<ClientError> = match Data(&data).lock(&self.key, &body).wait() {
                 Ok(LockReply { token, .. }) if lease.remaining() > self.notice() => {
                     return Ok(token);
                 }

@@ -63,10 +63,9 @@ fn remove_part(client: &Client, names: &[String], stop: &impl Fn() -> bool) -> R
     let mut why = String::new();
     for _ in 0..ATTEMPTS {
         match client.batch(&items) {
-            Ok(report) if report["failed"] == 0 => return Ok(()),
+            Ok(report) if report.failed == 0 => return Ok(()),
             Ok(report) => {
-                let results = report["results"].as_array().into_iter().flatten();
-                let code = results.filter_map(|one| one["code"].as_str()).next();
+                let code = report.results.iter().find_map(|one| one.code.as_deref());
                 why = code.unwrap_or("some were not removed").to_owned();
             }
             Err(error) if error.is_worth_waiting() => why = error.to_string(),

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
-use ringwood_client::{ErrorKind, Method};
+use ringwood_client::ErrorKind;
 use tokio::task::JoinSet;
 
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, Probe, Range};
 
 use super::keys::{self, Distribution, Rng};
 use super::mix::{Mix, Operation};
@@ -59,7 +59,7 @@ pub(crate) async fn drive(plan: Plan, mut progress: Progress) -> Result<Report> 
             None => plan.client.starting_at(number, Duration::MAX),
         };
         // Open the connection before the measurement starts.
-        client.get_text("/readyz").await?;
+        client.admin().probe(Probe::Ready).await?;
         clients.push(client);
     }
     let plan = Arc::new(plan);
@@ -212,17 +212,19 @@ impl Worker {
     /// Receives a page without decoding it, because that would measure the client.
     async fn scan(&mut self, name: &str) -> Result<(), ClientError> {
         let limit = 1 + self.draw.below(SCAN_LEN_MAX.min(self.plan.page_items));
-        let request = self.client.data().request(Method::Get, "kv");
-        let request = request
-            .query("start", name)
-            .query("limit", limit.to_string());
+        let range = Range {
+            start: Some(name.into()),
+            page: usize::try_from(limit).unwrap_or(usize::MAX),
+            ..Range::default()
+        };
+        let request = self.client.calls().page(&range, None).undecoded();
         request.await.map(drop)
     }
 
     /// Waits until a server responds. Gives up on a signal, or when the phase is long overdue.
     async fn reconnect(&self, started: Instant) {
         while self.plan.signals.load(Ordering::Relaxed) == 0 {
-            if self.client.get_text("/readyz").await.is_ok() {
+            if self.client.admin().probe(Probe::Ready).await.is_ok() {
                 return;
             }
             tokio::time::sleep(RECONNECT_PAUSE).await;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::client::Client;
+use crate::client::{Client, Probe};
 
 /// How long a node may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -164,7 +164,7 @@ impl Process {
                     .context(format!("{} exited with {status}", node.name)));
             }
             let client = Client::for_server(node.url(), PROBE_TIMEOUT)?;
-            if client.get_text("/readyz").await.is_ok() {
+            if client.admin().probe(Probe::Ready).await.is_ok() {
                 return Ok(());
             }
             if begun.elapsed() > READY_TIMEOUT {

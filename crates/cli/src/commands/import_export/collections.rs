@@ -8,12 +8,10 @@
 use std::ops::Range;
 
 use anyhow::{Result, bail};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ringwood_api::error::Code;
 use ringwood_api::json::{CollectionBody, CollectionReply, CollectionType, KeyText, WriteReply};
-use ringwood_client::Method;
 use ringwood_client::blocking::Wait;
+use ringwood_client::unstable_admin::Data;
 use serde::Serialize;
 
 use crate::client::{Client, ClientError, len_in_batch};
@@ -115,15 +113,9 @@ impl Part {
         // Without the key, a delayed first attempt could replace the parts that follow it.
         let idempotency_key = new_idempotency_key();
         retry.run(|| {
-            let request = client
-                .data_without_options()
-                .request(Method::Put, "collections/");
-            let request = request.query("key64", URL_SAFE_NO_PAD.encode(&self.key));
-            request
-                .idempotency_key(&idempotency_key)
-                .json(piece)
-                .wait()?
-                .json()
+            let data = client.data_without_options();
+            let call = Data(&data).put_collection(&self.key, piece);
+            call.idempotency_key(&idempotency_key).wait()
         })
     }
 }

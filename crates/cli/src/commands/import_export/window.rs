@@ -10,7 +10,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use crate::client::{Client, ClientError, batch_capacity, len_in_batch};
+use crate::client::{Client, ClientError, ItemResult, Reply, batch_capacity, len_in_batch};
 use crate::commands::retry::Retry;
 use crate::ui::output::printable;
 
@@ -189,8 +189,7 @@ fn send_batch(
         let is_large = lens[0] > client.limits()?.value_len;
         let raw = is_large.then(|| client.put_raw(some[0])).flatten();
         let report = raw.unwrap_or_else(|| client.batch(&some))?;
-        let results = report["results"].as_array().map_or(&[][..], Vec::as_slice);
-        let transient = settle(items, lens, &mut left, results, sent);
+        let transient = settle(items, lens, &mut left, &report.results, sent);
         match transient {
             None => Ok(()),
             Some(result) => Err(ClientError::of_batch_item(&result)),
@@ -204,24 +203,28 @@ fn settle(
     items: &[Value],
     lens: &[usize],
     left: &mut Vec<usize>,
-    results: &[Value],
+    results: &[Reply<ItemResult>],
     sent: &mut Vec<Sent>,
 ) -> Option<Value> {
     let key_of = |at: usize| (&items[at]["key"], &items[at]["key64"]);
     let mut again: Vec<usize> = Vec::new();
     let mut transient = None;
     for (&at, result) in left.iter().zip(results) {
-        match (result["status"].as_str(), result["retryable"].as_bool()) {
+        match (result.status.as_str(), result.retryable) {
             // An earlier write of this key will be sent again, so this write must follow it.
-            (Some("stored"), _) if again.iter().any(|&other| key_of(other) == key_of(at)) => {
+            ("stored", _) if again.iter().any(|&other| key_of(other) == key_of(at)) => {
                 again.push(at);
             }
-            (Some("stored"), _) => sent.push(Ok(lens[at])),
+            ("stored", _) => sent.push(Ok(lens[at])),
             (_, Some(true)) => {
                 again.push(at);
-                transient = Some(result.clone());
+                transient = Some(result.json.clone());
             }
-            _ => sent.push(Err((name_of(result), text(result, "detail")))),
+            _ => {
+                let name = result.key.clone().or_else(|| result.key64.clone());
+                let detail = result.detail.clone().unwrap_or_default();
+                sent.push(Err((name.unwrap_or_default(), detail)));
+            }
         }
     }
     if results.len() < left.len() {
@@ -231,18 +234,6 @@ fn settle(
     }
     *left = again;
     transient
-}
-
-fn name_of(result: &Value) -> String {
-    result["key"]
-        .as_str()
-        .or(result["key64"].as_str())
-        .unwrap_or_default()
-        .to_owned()
-}
-
-fn text(result: &Value, name: &str) -> String {
-    result[name].as_str().unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]
@@ -274,6 +265,7 @@ mod tests {
         let busy = json!({ "status": "failed", "retryable": true });
         let (mut left, mut sent) = (vec![0, 1, 2, 3], Vec::new());
         let results = [busy, stored.clone(), stored];
+        let results = results.map(|result| serde_json::from_value(result).unwrap());
         assert!(settle(&items, &[0, 1, 2, 3], &mut left, &results, &mut sent).is_some());
         assert_eq!((left, sent), (vec![0, 2, 3], vec![Ok(1)]));
     }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use clap::Args;
 use ringwood_api::json::{Item, Operation};
+use ringwood_client::unstable_admin::BatchReport;
 use serde_json::{Value, json};
 
 use super::display::ValueDisplay;
@@ -47,11 +48,14 @@ impl Batch {
         let mut chunk = Chunk::new(limits.batch_items, batch_capacity(&limits));
         let display = self.display;
         let mut send = |chunk: &mut Chunk| -> Result<()> {
+            if chunk.items.is_empty() {
+                return Ok(());
+            }
             let report = chunk.send(client)?;
-            succeeded += report["succeeded"].as_u64().unwrap_or_default();
-            failed += report["failed"].as_u64().unwrap_or_default();
+            succeeded += report.succeeded;
+            failed += report.failed;
             let mut out = io::stdout().lock();
-            for result in report["results"].as_array().into_iter().flatten() {
+            for result in &report.results {
                 display.result(&mut out, format, result)?;
             }
             Ok(())
@@ -63,8 +67,8 @@ impl Batch {
                 item.encoding = Some(self.encoding.resolve(item.encoding, value, format));
             }
             item.ttl = item.ttl.map(value_field::as_integer);
-            let mut item = json!(item);
             display.request_text(&mut item);
+            let item = json!(item);
             if !chunk.fits(&item) {
                 send(&mut chunk)?;
             }
@@ -119,12 +123,9 @@ impl Chunk {
         self.items.push(item);
     }
 
-    fn send(&mut self, client: &Client) -> Result<Value, ClientError> {
+    fn send(&mut self, client: &Client) -> Result<BatchReport, ClientError> {
         self.len = 0;
         let items = std::mem::take(&mut self.items);
-        if items.is_empty() {
-            return Ok(Value::Null);
-        }
         client.batch(&items.iter().collect::<Vec<_>>())
     }
 }

@@ -268,13 +268,12 @@ impl Deletion<'_> {
             Err(error) => return Err(error.into()),
         };
         let (mut busy, mut fatal) = (None, None);
-        let results = report["results"].as_array().into_iter().flatten();
-        for (item, result) in batch.into_iter().zip(results) {
-            if result["status"] == "deleted" {
+        for (item, result) in batch.into_iter().zip(report.results) {
+            if result.status == "deleted" {
                 self.tally.deleted += 1;
                 continue;
             }
-            let error = ClientError::of_batch_item(result);
+            let error = ClientError::of_batch_item(&result.json);
             if !error.had_no_effect() {
                 self.tally.unknown += 1;
                 fatal = Some(error);

@@ -6,10 +6,10 @@ use anyhow::Result;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Args;
-use ringwood_api::json::EntryReply;
-use serde_json::Value;
+use ringwood_api::json::{Encoding, EntryReply, Item, Operation};
+use serde::Deserialize;
 
-use crate::client::{Client, split_siblings};
+use crate::client::{Client, ItemResult, Reply, split_siblings};
 use crate::ui::human;
 use crate::ui::output::{self, Format};
 
@@ -51,21 +51,27 @@ impl ValueDisplay {
     }
 
     /// Prints the result of one item of a batch or a transaction.
-    pub(crate) fn result(self, out: &mut impl Write, format: Format, result: &Value) -> Result<()> {
+    pub(crate) fn result(
+        self,
+        out: &mut impl Write,
+        format: Format,
+        result: &Reply<ItemResult>,
+    ) -> Result<()> {
         if format == Format::Json {
             output::json(out, result)?;
             return Ok(());
         }
-        let text = |name: &str| result[name].as_str().unwrap_or_default();
-        let item = serde_json::from_value::<EntryReply>(result.clone()).unwrap_or_default();
+        let code = result.code.as_deref().unwrap_or_default();
+        let detail = result.detail.as_deref().unwrap_or_default();
+        let item = EntryReply::deserialize(&result.json).unwrap_or_default();
         let key = item.key_bytes().unwrap_or_default();
-        let summary = match text("status") {
-            "failed" if text("outcome") == "unknown" => {
-                format!("{}: {} (outcome unknown)", text("code"), text("detail"))
+        let summary = match (result.status.as_str(), result.total, result.deleted) {
+            ("failed", ..) if result.outcome.as_deref() == Some("unknown") => {
+                format!("{code}: {detail} (outcome unknown)")
             }
-            "failed" => format!("{}: {}", text("code"), text("detail")),
-            "incremented" => result["total"].to_string(),
-            "deleted" if result["deleted"].is_u64() => result["deleted"].to_string(),
+            ("failed", ..) => format!("{code}: {detail}"),
+            ("incremented", Some(total), _) => total.to_string(),
+            ("deleted", _, Some(count)) => count.to_string(),
             _ => {
                 let values = split_siblings(item).into_iter();
                 let values = values.filter_map(|one| self.content(&one));
@@ -75,7 +81,7 @@ impl ValueDisplay {
         writeln!(
             out,
             "{}\t{}\t{}",
-            output::single_line(text("status")),
+            output::single_line(&result.status),
             output::printable(&key),
             output::single_line(&summary)
         )?;
@@ -106,9 +112,9 @@ impl ValueDisplay {
 
     /// Makes a get item request a text value, as a scan does, unless `--base64` or the item selects
     /// an encoding.
-    pub(crate) fn request_text(self, item: &mut Value) {
-        if !self.base64 && item["op"] == "get" && item.get("encoding").is_none() {
-            item["encoding"] = "utf8".into();
+    pub(crate) fn request_text(self, item: &mut Item) {
+        if !self.base64 && item.op == Operation::Get {
+            item.encoding.get_or_insert(Encoding::Utf8);
         }
     }
 }
@@ -147,6 +153,7 @@ mod tests {
         let failed = json!({
             "status": "failed", "key": "k", "code": "TIMEOUT", "detail": "a\nb", "outcome": "unknown",
         });
+        let failed = serde_json::from_value(failed).unwrap();
         let (display, mut line) = (ValueDisplay::default(), Vec::new());
         display.result(&mut line, Format::Table, &failed).unwrap();
         assert_eq!(line, b"failed\tk\tTIMEOUT: a\\nb (outcome unknown)\n");
@@ -167,9 +174,8 @@ mod tests {
             let (mut scanned, mut got) = (Vec::new(), Vec::new());
             let scan = serde_json::from_value(item(value)).unwrap();
             display.item(&mut scanned, Format::Table, &scan).unwrap();
-            display
-                .result(&mut got, Format::Table, &item(value))
-                .unwrap();
+            let result = serde_json::from_value(item(value)).unwrap();
+            display.result(&mut got, Format::Table, &result).unwrap();
             let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
             let (scanned, got) = (text(scanned), text(got));
             assert_eq!(format!("found\t{scanned}"), got);

@@ -12,10 +12,9 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use indicatif::ProgressBar;
 use ringwood_api::error::Code;
-use ringwood_api::json::EntryReply;
 use ringwood_client::blocking::Wait;
 use ringwood_client::request::{GetStream, ValueStream};
-use ringwood_client::{CausalContext, Entry, Method};
+use ringwood_client::{CausalContext, Entry};
 use serde_json::json;
 
 use super::display::{ValueDisplay, large_value};
@@ -200,8 +199,7 @@ impl Get {
     /// Reports a key with siblings. JSON output lists them and succeeds. Text output lists them on
     /// stderr and fails, so that a script cannot mistake the list for a value.
     fn show_siblings(self, client: &Client, format: Format, error: ClientError) -> Result<Outcome> {
-        let request = client.data().request(Method::Get, "kv").key(&self.key);
-        let mut siblings: EntryReply = request.query("encoding", "utf8").wait()?.json()?;
+        let mut siblings = client.calls().entry_as_text(&self.key).wait()?;
         let context = siblings.context.take();
         keep_stored_fields(&mut siblings);
         siblings.context = context;

@@ -13,12 +13,12 @@ use anyhow::{Context, Result};
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use ringwood_api::json::{Encoding, TxnBody, TxnCondition, TxnOp, TxnOperation, TxnReply};
-use ringwood_client::Method;
 use ringwood_client::blocking::Wait;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::display::ValueDisplay;
-use crate::client::{Client, ErrorExt, Reply};
+use crate::client::{Client, ErrorExt, ItemResult, Reply};
 use crate::commands::fail_without_code_4;
 use crate::commands::idempotency::new_idempotency_key;
 use crate::commands::import_export::value_field::{self, EncodingName};
@@ -87,7 +87,7 @@ impl Txn {
         if format == Format::Json {
             output::json(&mut out, &reply)?;
         } else {
-            for result in reply.json["results"].as_array().into_iter().flatten() {
+            for result in &Vec::<Reply<ItemResult>>::deserialize(&reply.json["results"])? {
                 self.display.result(&mut out, format, result)?;
             }
         }
@@ -109,8 +109,8 @@ impl Txn {
 /// Sends the transaction, and repeats it if its outcome is unknown.
 fn send(client: &Client, body: &TxnBody, key: &str) -> Result<Reply<TxnReply>> {
     let transact = || {
-        let request = client.data().request(Method::Post, "txn");
-        request.json(body).idempotency_key(key).wait()?.json()
+        let call = client.calls().transact(body).idempotency_key(key);
+        call.with_json().wait()
     };
     let unknown = match transact() {
         Err(error) if !error.had_no_effect() => error,

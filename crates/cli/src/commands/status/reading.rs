@@ -10,7 +10,7 @@ use ringwood_client::ErrorKind;
 use ringwood_client::blocking::Wait;
 use serde::Serialize;
 
-use crate::client::{Client, ClientError};
+use crate::client::{Client, ClientError, Probe};
 
 /// Maximum number of namespaces fetched, which bounds the cost of each refresh.
 pub(super) const NAMESPACES_MAX: usize = 10_000;
@@ -167,14 +167,14 @@ impl Reading {
             at: Instant::now(),
             unix_ms: u64::try_from(unix_ms).unwrap_or(u64::MAX),
         };
-        reading.read_metrics(&client.get_text("/metrics").wait()?);
+        reading.read_metrics(&client.admin().probe(Probe::Metrics).wait()?);
         Ok(reading)
     }
 
     /// Updates the metrics. A whole new reading would wait for a frozen member again.
     pub(super) fn refresh_metrics(&mut self, client: &Client) -> Result<(), ClientError> {
         self.at = Instant::now();
-        self.read_metrics(&client.get_text("/metrics").wait()?);
+        self.read_metrics(&client.admin().probe(Probe::Metrics).wait()?);
         let node = client.admin().node().wait()?;
         // After a restart or a failover, the metrics do not belong to this reading.
         if node.started_at != self.node.started_at {
