@@ -276,37 +276,21 @@ impl fmt::Debug for ReplicaSet {
 }
 
 /// The reason why a list of replicas is not a valid replica set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidReplicaSet {
     /// The set before or after the move is empty.
+    #[error("the partition has no replicas")]
     Empty,
     /// There are more than [`REPLICAS_MAX`] replicas.
+    #[error("the partition has {0} replicas; the maximum is {REPLICAS_MAX}")]
     TooMany(usize),
     /// A node is named twice.
+    #[error("node {0} is listed twice as a replica")]
     Twice(NodeId),
     /// Replicas join or leave without a move, or a move has no joining or leaving replica.
+    #[error("the joining and leaving replicas do not match the move stage")]
     StageAndParts,
 }
-
-impl fmt::Display for InvalidReplicaSet {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty => f.write_str("the partition has no replicas"),
-            Self::TooMany(count) => {
-                write!(
-                    f,
-                    "the partition has {count} replicas; the maximum is {REPLICAS_MAX}"
-                )
-            }
-            Self::Twice(node) => write!(f, "node {node} is listed twice as a replica"),
-            Self::StageAndParts => {
-                f.write_str("the joining and leaving replicas do not match the move stage")
-            }
-        }
-    }
-}
-
-impl core::error::Error for InvalidReplicaSet {}
 
 /// An ordered list of at most [`REPLICAS_MAX`] nodes, stored inline.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]

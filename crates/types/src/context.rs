@@ -54,33 +54,19 @@ pub enum Context {
 }
 
 /// The reason why a context token was rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ContextError {
     /// The token is truncated, modified or otherwise invalid.
+    #[error("the context is malformed or was not issued by this cluster")]
     Malformed,
     /// The token has a format of a newer version of Ringwood.
+    #[error("the context has unsupported format {0}; expected {VERSION} or {VERSION_2}")]
     Version(u8),
     /// The token belongs to another namespace, or to a key in another partition.
+    #[error("the context belongs to another key or namespace")]
     Foreign,
 }
-
-impl fmt::Display for ContextError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Malformed => {
-                f.write_str("the context is malformed or was not issued by this cluster")
-            }
-            Self::Version(version) => write!(
-                f,
-                "the context has unsupported format {version}; expected {VERSION} or {VERSION_2}"
-            ),
-            Self::Foreign => f.write_str("the context belongs to another key or namespace"),
-        }
-    }
-}
-
-impl core::error::Error for ContextError {}
 
 /// The length of a timestamp token in bytes, and below it in base64 characters.
 const TIME_LEN: usize = TIME_HEADER_LEN + size_of::<u64>() + CHECKSUM_LEN;

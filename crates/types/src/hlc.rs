@@ -70,25 +70,14 @@ impl fmt::Display for Hlc {
 
 /// A remote timestamp is so far ahead that adopting it would drag the whole cluster's time forward.
 /// The local clock was not changed. One of the two nodes has a wrong wall clock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the timestamp is {ahead_ms} ms ahead of the local clock; the limit is {limit_ms} ms")]
 pub struct SkewTooLarge {
     /// How far the timestamp was ahead, in milliseconds.
     pub ahead_ms: u64,
     /// The skew limit, in milliseconds.
     pub limit_ms: u64,
 }
-
-impl fmt::Display for SkewTooLarge {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { ahead_ms, limit_ms } = self;
-        write!(
-            f,
-            "the timestamp is {ahead_ms} ms ahead of the local clock; the limit is {limit_ms} ms"
-        )
-    }
-}
-
-impl core::error::Error for SkewTooLarge {}
 
 /// Issues hybrid timestamps. The caller supplies the wall-clock time.
 #[derive(Debug)]

@@ -19,7 +19,6 @@
 //! causal history could bring deleted data back.
 
 use alloc::vec::Vec;
-use core::fmt;
 use core::ops::Range;
 
 use crate::bytes::Reader;
@@ -55,43 +54,31 @@ pub struct RecordHead {
 }
 
 /// The reason why stored bytes are not a valid record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordError {
     /// The record ends in the middle of a field.
+    #[error("the record is truncated")]
     Truncated,
     /// The format is unknown, for example because a newer version of Ringwood wrote it.
+    #[error("the record has unsupported format {0}; expected {FORMAT}")]
     Format(u8),
     /// The kind is unknown, or not valid in this namespace.
+    #[error("the record has unknown kind {0}")]
     Kind(u8),
     /// The record has unknown flags.
+    #[error("the record has unknown flags {0:#04x}")]
     Flags(u8),
     /// The content type is not valid UTF-8.
+    #[error("the record's content type is not valid UTF-8")]
     ContentType,
     /// A tombstone has a content type or a value.
+    #[error("the record is a tombstone with a value")]
     Tombstone,
     /// The list of siblings is malformed.
+    #[error("the record's siblings are malformed")]
     Object,
 }
-
-impl fmt::Display for RecordError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Truncated => f.write_str("the record is truncated"),
-            Self::Format(format) => write!(
-                f,
-                "the record has unsupported format {format}; expected {FORMAT}"
-            ),
-            Self::Kind(kind) => write!(f, "the record has unknown kind {kind}"),
-            Self::Flags(flags) => write!(f, "the record has unknown flags {flags:#04x}"),
-            Self::Tombstone => f.write_str("the record is a tombstone with a value"),
-            Self::Object => f.write_str("the record's siblings are malformed"),
-            Self::ContentType => f.write_str("the record's content type is not valid UTF-8"),
-        }
-    }
-}
-
-impl core::error::Error for RecordError {}
 
 impl Record<'_> {
     /// The maximum length of a content type, in bytes.

@@ -166,20 +166,9 @@ impl fmt::Display for Routing {
 }
 
 /// The text is not the name of a routing.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown routing {0:?}; expected whole-key, braces or before:<byte>")]
 pub struct UnknownRouting(String);
-
-impl fmt::Display for UnknownRouting {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self(text) = self;
-        write!(
-            f,
-            "unknown routing {text:?}; expected whole-key, braces or before:<byte>"
-        )
-    }
-}
-
-impl core::error::Error for UnknownRouting {}
 
 impl FromStr for Routing {
     type Err = UnknownRouting;

@@ -53,19 +53,12 @@ pub trait Encoded: Sized {
 }
 
 /// The bytes are not a valid encoding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("malformed data after byte {at}")]
 pub struct Malformed {
     /// The number of bytes consumed before decoding failed.
     pub at: usize,
 }
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "malformed data after byte {}", self.at)
-    }
-}
-
-impl core::error::Error for Malformed {}
 
 impl Encoded for PartitionCount {
     #[inline]

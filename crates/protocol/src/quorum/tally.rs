@@ -15,8 +15,6 @@
 
 mod need;
 
-use core::fmt;
-
 use super::replicas::{Members, RegionId, ReplicaSet};
 use need::Need;
 
@@ -64,11 +62,13 @@ impl Level {
 }
 
 /// The replica set cannot satisfy a consistency level. Nothing was changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Impossible {
     /// The level asks for zero replicas.
+    #[error("at least one replica must be requested")]
     None,
     /// The level asks for more replicas than exist.
+    #[error("{asked} replicas requested, but the partition has {replicas}")]
     MoreThanReplicas {
         /// The requested number.
         asked: usize,
@@ -76,6 +76,10 @@ pub enum Impossible {
         replicas: usize,
     },
     /// Enough replicas exist, but some are rebuilding and cannot be read.
+    #[error(
+        "{needed} readable replicas are needed, but only {readable} are in sync; \
+         the others are rebuilding"
+    )]
     MoreThanReadable {
         /// The required number of responses.
         needed: usize,
@@ -83,27 +87,6 @@ pub enum Impossible {
         readable: usize,
     },
 }
-
-impl fmt::Display for Impossible {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::None => f.write_str("at least one replica must be requested"),
-            Self::MoreThanReplicas { asked, replicas } => {
-                write!(
-                    f,
-                    "{asked} replicas requested, but the partition has {replicas}"
-                )
-            }
-            Self::MoreThanReadable { needed, readable } => write!(
-                f,
-                "{needed} readable replicas are needed, but only {readable} are in sync; \
-                 the others are rebuilding"
-            ),
-        }
-    }
-}
-
-impl core::error::Error for Impossible {}
 
 /// The acknowledgements that a write requires (rules 5 and 17).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

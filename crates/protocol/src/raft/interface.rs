@@ -2,7 +2,6 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::fmt;
 use core::time::Duration;
 
 use ringwood_types::NodeId;
@@ -128,20 +127,12 @@ impl<M: MemberId> Stored<M> {
 
 /// The stored log is corrupt. The node must not rejoin the group with this state, because it may
 /// have lost votes or acknowledged entries.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the Raft log is corrupt at entry {}", .index.get())]
 pub struct DamagedLog {
     /// The index at which the corruption was detected.
     pub index: Index,
 }
-
-impl fmt::Display for DamagedLog {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let index = self.index.get();
-        write!(f, "the Raft log is corrupt at entry {index}")
-    }
-}
-
-impl core::error::Error for DamagedLog {}
 
 /// One atomic write batch for the log storage.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

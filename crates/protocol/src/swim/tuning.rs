@@ -1,6 +1,5 @@
 //! The probe interval and the thresholds of the failure detector.
 
-use core::fmt;
 use core::time::Duration;
 
 /// The timing options of the failure detector. They can change at run time.
@@ -30,34 +29,23 @@ impl Default for Tuning {
 }
 
 /// The timing option that is out of range or inconsistent with the others.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BadTuning {
     /// Less than 10 ms, or more than a minute.
+    #[error("gossip_interval must be from 10 ms to 60 s")]
     GossipInterval,
     /// Less than three gossip intervals, which leaves no time for a direct probe, an indirect probe
     /// and a response.
+    #[error("suspicion_threshold must be at least 3 × gossip_interval")]
     SuspicionThreshold,
     /// Not longer than the suspicion threshold.
+    #[error("down_threshold must be longer than suspicion_threshold")]
     DownThreshold,
     /// Less than twice the down threshold.
+    #[error("permanent_failure_threshold must be at least 2 × down_threshold")]
     PermanentFailureThreshold,
 }
-
-impl fmt::Display for BadTuning {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::GossipInterval => "gossip_interval must be from 10 ms to 60 s",
-            Self::SuspicionThreshold => "suspicion_threshold must be at least 3 × gossip_interval",
-            Self::DownThreshold => "down_threshold must be longer than suspicion_threshold",
-            Self::PermanentFailureThreshold => {
-                "permanent_failure_threshold must be at least 2 × down_threshold"
-            }
-        })
-    }
-}
-
-impl core::error::Error for BadTuning {}
 
 impl Tuning {
     /// Validates the options and returns them.

@@ -30,7 +30,6 @@ mod regions;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::fmt;
 
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{NodeId, PartitionCount, Ring};
@@ -63,30 +62,18 @@ const FORMAT_WITH_WAIT_QUEUES: u8 = 8;
 const FORMAT_WITH_BATCHES: u8 = 9;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Unreadable {
     /// Another version wrote this format. The caller must stop applying the log here.
+    #[error(
+        "the cluster metadata has format {0}, but this version reads formats up to {FORMAT_WITH_BATCHES}"
+    )]
     Format(u8),
     /// The bytes are truncated, corrupt or inconsistent.
+    #[error("the cluster metadata is corrupt")]
     Malformed,
 }
-
-impl fmt::Display for Unreadable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Format(found) => {
-                write!(
-                    f,
-                    "the cluster metadata has format {found}, but this version reads formats up to {FORMAT_WITH_BATCHES}"
-                )
-            }
-            Self::Malformed => f.write_str("the cluster metadata is corrupt"),
-        }
-    }
-}
-
-impl core::error::Error for Unreadable {}
 
 impl Request {
     /// Encodes the command for the Raft log.

@@ -119,53 +119,36 @@ impl Token {
 }
 
 /// The reason why a token was not created or revoked. Nothing was changed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenRefusal {
     /// The name does not have the syntax of a namespace name.
+    #[error(
+        "a token name must have 1 to 63 characters from a-z, 0-9, '.', '_' and '-', and start with a letter or a digit"
+    )]
     InvalidName,
     /// A monitor token has a scope.
+    #[error("a monitor token reads the status of the whole cluster, so it cannot have a namespace")]
     ScopedMonitor,
     /// An admin token has a key prefix.
+    #[error(
+        "an admin token manages whole namespaces, so it cannot have a prefix; use the role writer"
+    )]
     AdminWithPrefix,
     /// The prefix exceeds [`TOKEN_PREFIX_LEN_MAX`].
+    #[error("the prefix of a token may have at most {TOKEN_PREFIX_LEN_MAX} bytes")]
     PrefixTooLong,
     /// A token with this name or this secret exists.
+    #[error(
+        "a token with this name exists, and its secret cannot be shown again; choose another name, or revoke that token first"
+    )]
     Exists,
     /// No token has this name.
+    #[error("no token has this name")]
     Unknown,
     /// [`TOKENS_MAX`] tokens exist, and none has expired.
+    #[error("the limit of {TOKENS_MAX} tokens is reached; revoke the tokens that are not in use")]
     TooMany,
 }
-
-impl fmt::Display for TokenRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::InvalidName => f.write_str(
-                "a token name must have 1 to 63 characters from a-z, 0-9, '.', '_' and '-', and start with a letter or a digit",
-            ),
-            Self::ScopedMonitor => f.write_str(
-                "a monitor token reads the status of the whole cluster, so it cannot have a namespace",
-            ),
-            Self::AdminWithPrefix => f.write_str(
-                "an admin token manages whole namespaces, so it cannot have a prefix; use the role writer",
-            ),
-            Self::PrefixTooLong => write!(
-                f,
-                "the prefix of a token may have at most {TOKEN_PREFIX_LEN_MAX} bytes"
-            ),
-            Self::Exists => f.write_str(
-                "a token with this name exists, and its secret cannot be shown again; choose another name, or revoke that token first",
-            ),
-            Self::Unknown => f.write_str("no token has this name"),
-            Self::TooMany => write!(
-                f,
-                "the limit of {TOKENS_MAX} tokens is reached; revoke the tokens that are not in use"
-            ),
-        }
-    }
-}
-
-impl core::error::Error for TokenRefusal {}
 
 /// All issued tokens that have not been revoked, including expired ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -13,7 +13,11 @@ use super::message::Tag;
 pub struct Secret(Arc<[u8]>);
 
 /// The secret is shorter than [`Secret::LEN_MIN`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the secret is too short: it has {len} bytes, and the minimum is {}",
+    Secret::LEN_MIN
+)]
 pub struct SecretTooShort {
     /// The secret's length in bytes.
     pub len: usize,
@@ -43,19 +47,6 @@ impl fmt::Debug for Secret {
         f.write_str("Secret(…)")
     }
 }
-
-impl fmt::Display for SecretTooShort {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let min = Secret::LEN_MIN;
-        write!(
-            f,
-            "the secret is too short: it has {} bytes, and the minimum is {min}",
-            self.len
-        )
-    }
-}
-
-impl core::error::Error for SecretTooShort {}
 
 fn mac(secret: Option<&Secret>, parts: &[&[u8]]) -> Hmac<Sha256> {
     let key = secret.map_or(&[][..], |secret| &secret.0);
