@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 /// `cargo xtask consensus`.
 #[derive(clap::Args)]
@@ -19,7 +19,8 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
-    let status = crate::cargo::command(root)
+    let mut command = crate::cargo::command(root);
+    command
         .args(["test", "--release", "--package", "ringwood-protocol"])
         .args([
             "--features",
@@ -32,12 +33,6 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         ])
         .env("RINGWOOD_CONSENSUS_SEEDS", arguments.seeds.to_string())
         .env("RINGWOOD_CONSENSUS_FIRST", arguments.first.to_string())
-        .env("RINGWOOD_CONSENSUS_STATES", arguments.states.to_string())
-        .status()
-        .context("cargo does not start")?;
-    ensure!(
-        status.success(),
-        "a promise was broken; the report is above"
-    );
-    Ok(())
+        .env("RINGWOOD_CONSENSUS_STATES", arguments.states.to_string());
+    crate::process::run(&mut command).context("a promise was broken; the report is above")
 }

@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 /// `cargo xtask crash`.
 #[derive(clap::Args)]
@@ -84,17 +84,12 @@ pub(crate) fn threads(root: &Path, arguments: &Threads) -> Result<()> {
 
 /// Runs the integration tests in `modules`, with further cargo `flags` and environment `variables`.
 fn test(root: &Path, flags: &[&str], modules: &[&str], variables: &[(&str, String)]) -> Result<()> {
-    let status = crate::cargo::command(root)
+    let mut command = crate::cargo::command(root);
+    command
         .args(["test", "--package", "ringwood-lsm", "--test", "engine"])
         .args(flags)
         .args(["--", "--nocapture"])
         .args(modules)
-        .envs(variables.iter().map(|(name, value)| (name, value)))
-        .status()
-        .context("cargo does not start")?;
-    ensure!(
-        status.success(),
-        "a promise was broken; the report is above"
-    );
-    Ok(())
+        .envs(variables.iter().map(|(name, value)| (name, value)));
+    crate::process::run(&mut command).context("a promise was broken; the report is above")
 }

@@ -4,7 +4,7 @@ mod plot;
 
 use std::path::Path;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 /// `cargo xtask scale`.
 #[derive(clap::Args)]
@@ -44,10 +44,6 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         Part::Plot => return plot::draw(&root.join("docs/internals")),
         Part::Topology => command.arg("topology::plan::a_thousand_nodes"),
     };
-    let status = command
-        .args(["--", "--nocapture", "--include-ignored", "--test-threads=1"])
-        .status()
-        .context("cargo does not start")?;
-    ensure!(status.success(), "a limit was passed; the report is above");
-    Ok(())
+    command.args(["--", "--nocapture", "--include-ignored", "--test-threads=1"]);
+    crate::process::run(&mut command).context("a limit was passed; the report is above")
 }

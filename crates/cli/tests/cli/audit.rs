@@ -32,7 +32,7 @@ fn log_survives_a_kill_and_verify_names_an_edited_line() {
     fs::write(&path, text.replace("127.0.0.1", "192.0.2.1")).unwrap();
     let broken = verify(&[]);
     assert_eq!((broken.code, broken.out.as_str()), (1, ""));
-    assert!(broken.err.contains("line 2: the line was changed"));
+    broken.assert_stderr("line 2: the line was changed");
     fs::remove_file(&path).unwrap();
     assert_eq!(verify(&[]).code, 2);
 }

@@ -198,7 +198,6 @@ fn unusable_seeds_are_logged_once_with_their_cause() {
     assert!(!log.contains(&format!("address {own}")), "{log}");
     // A client passes over the waiting node.
     let urls = format!("{},{}", node.url, other.url);
-    let put = other.run(&["put", "k", "v", "--url", &urls]);
-    assert_eq!(put.code, 0, "{put:?}");
+    other.run(&["put", "k", "v", "--url", &urls]).assert_ok();
     assert_eq!(node.stop(), Some(0));
 }

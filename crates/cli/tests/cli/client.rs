@@ -140,13 +140,11 @@ fn write_fails_over_only_if_it_was_not_sent() {
     for failure in [response(502, HTML, "Bad gateway"), Vec::new()] {
         let proxy = Proxy::start(move |_| failure.clone());
         let write = after(&proxy.url, "put k second");
-        assert_eq!(write.code, 5, "{write:?}");
-        assert!(write.err.contains("may or may not"), "{write:?}");
+        write.assert_exit(5, "may or may not");
         assert_eq!(after(&proxy.url, "get k").out, "first");
     }
     let unsent = server.run(&["put", "k", "v", "--content-type", "a\nb"]);
-    assert_eq!(unsent.code, 2, "{unsent:?}");
-    assert!(unsent.err.contains("not applied"), "{unsent:?}");
+    unsent.assert_exit(2, "not applied");
 }
 
 #[test]
@@ -190,8 +188,7 @@ fn consistency_options_reach_the_server_from_every_command() {
 
 #[test]
 fn sloppy_writes_do_not_change_a_namespace_policy() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let create = b"namespace create a\nnamespace set a --sloppy true";
     let ran = server.run_with(&["repl", "--sloppy", "-o", "json"], create);
     let policies = ran
@@ -214,8 +211,7 @@ fn consistency_one_works_with_two_of_three_nodes_down() {
     });
     drop(others);
     let quorum = first.run(&["get", "k"]);
-    assert_eq!(quorum.code, 5, "{quorum:?}");
-    assert!(quorum.err.contains("`--consistency`"), "{quorum:?}");
+    quorum.assert_exit(5, "`--consistency`");
     for (line, out) in [("get k", "v"), ("put l w", ""), ("get l", "w")] {
         let mut command = first.command(&line.split(' ').collect::<Vec<_>>());
         let ran = run(command.env("RINGWOOD_CONSISTENCY", "one"));
@@ -285,9 +281,7 @@ fn hot_keys_are_escaped_and_missing_nodes_are_named() {
         assert_eq!((ran.code, ran.out.lines().count()), (0, lines), "{ran:?}");
         assert!(ran.out.contains(key), "{ran:?}");
         assert!(!ran.out.contains(['\x1b', '\u{9b}']), "{ran:?}");
-        assert!(
-            ran.err.contains("respond: n2") && ran.err.contains("0.5.0: n3"),
-            "{ran:?}"
-        );
+        ran.assert_stderr("respond: n2");
+        ran.assert_stderr("0.5.0: n3");
     }
 }

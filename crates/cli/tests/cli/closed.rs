@@ -82,8 +82,7 @@ fn closed_stdout_exits_quietly_with_141() {
 
 #[test]
 fn a_full_output_is_an_error() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     with_many_keys(&server);
     for command in [
         &["get", "k1"][..],
@@ -105,8 +104,7 @@ fn a_full_output_is_an_error() {
 
 #[test]
 fn closed_stderr_does_not_change_the_exit_code() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (directory, server) = Server::temporary();
     assert_eq!(server.run(&["put", "k", "v"]).code, 0);
     let tree = directory.path().join("tree");
     std::fs::create_dir(&tree).unwrap();

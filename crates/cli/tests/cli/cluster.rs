@@ -142,8 +142,7 @@ fn three_node_cluster_survives_a_crash_and_a_decommission() {
     // When `leave --wait` returns, the node has handed off everything and its disk can go.
     let (joining, _) = start("n4", join);
     let itself = nodes[0].run(&["cluster", "leave", "n1", "--wait"]);
-    assert_eq!(itself.code, 2, "{itself:?}");
-    assert!(itself.err.contains("connect to another node"), "{itself:?}");
+    itself.assert_exit(2, "connect to another node");
     let left = joining.run(&["cluster", "leave", "n1", "--wait"]);
     assert_eq!(left.code, 0, "{left:?}");
     let members = joining.run(&["-o", "json", "status"]).json()["members"].take();
@@ -247,8 +246,7 @@ fn accept_loss_resumes_partitions_after_two_lost_disks() {
     wait_until("all partitions have three replicas", || is_whole(&nodes[0]));
     let names: Vec<String> = (0..40).map(|number| format!("key/{number}")).collect();
     for name in &names {
-        let put = nodes[0].run(&["put", name, name]);
-        assert_eq!(put.code, 0, "{put:?}");
+        nodes[0].run(&["put", name, name]).assert_ok();
         // With three replicas, at least one is on a surviving node.
         assert_eq!(holders(&nodes[0], name).len(), 3);
     }
@@ -270,8 +268,7 @@ fn accept_loss_resumes_partitions_after_two_lost_disks() {
     let reported = nodes[0].run(&["status"]);
     assert!(reported.out.contains("accept-loss"), "{reported:?}");
     let asked = nodes[0].run(&["cluster", "accept-loss"]);
-    assert_eq!(asked.code, 2, "{asked:?}");
-    assert!(asked.err.contains("acknowledged writes"), "{asked:?}");
+    asked.assert_exit(2, "acknowledged writes");
     let accepted = nodes[0].run(&["cluster", "accept-loss", "--yes"]);
     assert_eq!(accepted.code, 0, "{accepted:?}");
     wait_until("all replicas are rebuilt", || is_whole(&nodes[0]));
@@ -291,8 +288,7 @@ fn recover_creates_a_cluster_from_the_last_disk() {
     wait_until("all have three replicas", || is_replicated(&first));
     let names: Vec<String> = (0..20).map(|number| format!("key/{number}")).collect();
     for name in &names {
-        let put = first.run(&["put", name, name]);
-        assert_eq!(put.code, 0, "{put:?}");
+        first.run(&["put", name, name]).assert_ok();
         assert_eq!(holders(&first, name), ["n1", "n2", "n3"]);
     }
     let lost = summary(&second)["cluster"].clone();
@@ -313,11 +309,9 @@ fn recover_creates_a_cluster_from_the_last_disk() {
         std::fs::remove_dir_all(directory.path().join(name)).unwrap();
     }
     let asked = recover(&data_dir, &[]);
-    assert_eq!(asked.code, 2, "{asked:?}");
-    assert!(asked.err.contains("256 of 256 partitions"), "{asked:?}");
-    assert!(asked.err.contains("n1, n3"), "{asked:?}");
-    let recovered = recover(&data_dir, &["--yes"]);
-    assert_eq!(recovered.code, 0, "{recovered:?}");
+    asked.assert_exit(2, "256 of 256 partitions");
+    asked.assert_stderr("n1, n3");
+    let recovered = recover(&data_dir, &["--yes"]).assert_ok();
 
     // The node restarts with its original command line.
     second.restart();
@@ -335,8 +329,7 @@ fn recover_creates_a_cluster_from_the_last_disk() {
     let alone = directory.path().join("alone");
     drop(Server::start(&alone));
     let refused = recover(&alone, &["--yes"]);
-    assert_eq!(refused.code, 1, "{refused:?}");
-    assert!(refused.err.contains("no cluster"), "{refused:?}");
+    refused.assert_exit(1, "no cluster");
 }
 
 #[test]
@@ -356,11 +349,7 @@ fn isolated_member_serves_only_after_reaching_a_peer() {
         status.out.starts_with("WAITING FOR OTHER MEMBERS")
     });
     let got = first.run(&["get", "key"]);
-    assert_eq!(got.code, 5, "{got:?}");
-    assert!(
-        got.err.contains("has not heard from its cluster"),
-        "{got:?}"
-    );
+    got.assert_exit(5, "has not heard from its cluster");
     second.restart();
     wait_until("the first serves", || {
         first.run(&["get", "key"]).out == "value"
@@ -381,8 +370,7 @@ fn copied_directory_serves_only_after_the_rollback_check() {
     let refused = run(ringwood(&member)
         .args([&*peers, "--listen", taken, "--data-dir"])
         .arg(&fourth));
-    assert_eq!(refused.code, 1, "{refused:?}");
-    assert!(refused.err.contains("--listen"), "{refused:?}");
+    refused.assert_exit(1, "--listen");
     let members = first.run(&["-o", "json", "status"]).json()["members"].take();
     assert_eq!(members.as_array().unwrap().len(), 3, "{members}");
 
@@ -399,8 +387,7 @@ fn copied_directory_serves_only_after_the_rollback_check() {
     let refused = run(ringwood(&["serve", "--name=n3", "--listen=127.0.0.1:0"])
         .args(["--peer-listen=127.0.0.1:0", "--data-dir"])
         .arg(&second_copy));
-    assert_eq!(refused.code, 1, "{refused:?}");
-    assert!(refused.err.contains("node running at"), "{refused:?}");
+    refused.assert_exit(1, "node running at");
     // The node writes its watermark to the lock file about once per second. The first update may
     // still describe the copy, but the second is beyond it.
     let lock_file = || std::fs::read(data.join("LOCK")).unwrap();
@@ -493,11 +480,7 @@ fn member_refuses_a_repaired_directory_with_lost_entries() {
     let (log, place) = place_in_log(&data, "key/7");
     spoil(&log, place);
     let repaired = run(ringwood(&["repair"]).arg(&data));
-    assert_eq!(repaired.code, 6, "{repaired:?}");
-    assert!(
-        repaired.err.contains("n2 is in a cluster with n1"),
-        "{repaired:?}"
-    );
+    repaired.assert_exit(6, "n2 is in a cluster with n1");
     let member = [
         "serve",
         "--name=n2",
@@ -505,8 +488,7 @@ fn member_refuses_a_repaired_directory_with_lost_entries() {
         "--peer-listen=127.0.0.1:0",
     ];
     let refused = run(ringwood(&member).arg("--data-dir").arg(&data));
-    assert_eq!(refused.code, 1, "{refused:?}");
-    assert!(refused.err.contains("empty data directory"), "{refused:?}");
+    refused.assert_exit(1, "empty data directory");
 
     std::fs::remove_dir_all(&data).unwrap();
     second.restart();

@@ -43,11 +43,10 @@ fn values_go_in_and_out_byte_for_byte() {
 
 #[test]
 fn errors_have_exit_codes_and_help() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let missing = server.run(&["get", "nothing"]);
     assert_eq!((missing.code, missing.out.as_str()), (3, ""));
-    assert!(missing.err.contains("KEY_NOT_FOUND"), "{missing:?}");
+    missing.assert_stderr("KEY_NOT_FOUND");
     let missing = server.run(&["-o", "json", "get", "nothing"]);
     let reported: serde_json::Value = serde_json::from_str(&missing.err).unwrap();
     assert_eq!(
@@ -56,11 +55,7 @@ fn errors_have_exit_codes_and_help() {
     );
 
     let nowhere = server.run(&["-n", "nowhere", "put", "a", "b"]);
-    assert_eq!(nowhere.code, 3);
-    assert!(
-        nowhere.err.contains("ringwood namespace list"),
-        "{nowhere:?}"
-    );
+    nowhere.assert_exit(3, "ringwood namespace list");
     assert_eq!(server.run(&["namespace", "create", "pets"]).code, 0);
     assert_eq!(server.run(&["namespace", "create", "pets"]).code, 4);
     let drop = server.run(&["namespace", "drop", "default", "--yes"]);
@@ -71,23 +66,16 @@ fn errors_have_exit_codes_and_help() {
 
     let unused = format!("http://{}", crate::cluster::free_address());
     let away = run(&mut ringwood(&["--url", &unused, "get", "a"]));
-    assert_eq!(away.code, 5);
-    assert!(
-        away.err
-            .contains("help: start a server with `ringwood dev`"),
-        "{away:?}"
-    );
+    away.assert_exit(5, "help: start a server with `ringwood dev`");
 }
 
 #[test]
 fn scans_are_ordered_and_respect_bounds() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let items: String = (0..2500)
         .map(|number| format!("{{\"op\":\"put\",\"key\":\"s/{number:05}\",\"value\":\"v{number}\",\"encoding\":\"utf8\"}}\n"))
         .collect();
-    let batch = server.run_with(&["batch"], items.as_bytes());
-    assert_eq!(batch.code, 0, "{batch:?}");
+    let batch = server.run_with(&["batch"], items.as_bytes()).assert_ok();
     assert_eq!(batch.out.lines().count(), 2500);
     assert!(
         batch.err.contains("2500 succeeded, 0 failed"),
@@ -110,8 +98,7 @@ fn scans_are_ordered_and_respect_bounds() {
 
 #[test]
 fn partial_batch_exits_with_6() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let items = r#"{"items":[{"op":"put","key":"a","value":"YQ=="},{"op":"put","key":"b","value":"!"},{"op":"get","key":"a"}]}"#;
     let batch = server.run_with(&["-o", "json", "batch", "-"], items.as_bytes());
     assert_eq!(batch.code, 6, "{batch:?}");
@@ -131,16 +118,14 @@ fn partial_batch_exits_with_6() {
     // The items before a syntax error are applied and reported.
     let items = b"{\"op\":\"put\",\"key\":\"c\",\"value\":\"YQ==\"}\n{\"op\":";
     let cut = server.run_with(&["batch"], items);
-    assert_eq!(cut.code, 6, "{cut:?}");
-    assert!(cut.err.contains("1 succeeded, 0 failed"), "{cut:?}");
-    assert!(cut.err.contains("remaining items were not run"), "{cut:?}");
+    cut.assert_exit(6, "1 succeeded, 0 failed");
+    cut.assert_stderr("remaining items were not run");
     assert_eq!(server.run(&["get", "c"]).out, "a");
 }
 
 #[test]
 fn status_and_bench_print_json() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let bench = server.run(&[
         "-o",
         "json",
@@ -213,8 +198,7 @@ fn status_and_bench_print_json() {
 
 #[test]
 fn bench_deletes_only_its_own_records() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let keys = || server.run(&["scan", "--keys-only"]).out.lines().count();
     let quick = [
         "bench",
@@ -227,8 +211,8 @@ fn bench_deletes_only_its_own_records() {
     ];
     let bench = server.run(&quick);
     assert_eq!((bench.code, keys()), (0, 0), "{bench:?}");
-    assert!(bench.err.contains("loaded 1,500 records"), "{bench:?}");
-    assert!(bench.err.contains("removed 1,5"), "{bench:?}");
+    bench.assert_stderr("loaded 1,500 records");
+    bench.assert_stderr("removed 1,5");
     assert!(bench.out.starts_with("workload d"), "{bench:?}");
     for line in bench.out.lines() {
         assert!(line.chars().count() <= 80, "{line}");
@@ -237,10 +221,8 @@ fn bench_deletes_only_its_own_records() {
     // The benchmark refuses a prefix that already has keys.
     assert_eq!(server.run(&["put", "bench/notes", "mine"]).code, 0);
     let refused = server.run(&quick);
-    assert_eq!(refused.code, 4, "{refused:?}");
-    assert!(refused.err.contains("--prefix"), "{refused:?}");
-    let kept = server.run(&[&quick[..], &["--keep"]].concat());
-    assert_eq!(kept.code, 0, "{kept:?}");
+    refused.assert_exit(4, "--prefix");
+    server.run(&[&quick[..], &["--keep"]].concat()).assert_ok();
     let there = keys();
     // With --skip-load, only the records inserted by this run are deleted.
     let again = server.run(&[&quick[..], &["--skip-load"]].concat());
@@ -255,8 +237,7 @@ fn bench_deletes_only_its_own_records() {
 
 #[test]
 fn interrupted_bench_deletes_its_records() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     for (arguments, wait) in [
         (
             vec!["bench", "a", "--records", "300", "--duration", "60s"],
@@ -275,16 +256,14 @@ fn interrupted_bench_deletes_its_records() {
         }
         signal(&bench, "INT").unwrap();
         let ended: crate::support::Ran = bench.wait_with_output().unwrap().into();
-        assert_eq!(ended.code, 6, "{ended:?}");
-        assert!(ended.err.contains("interrupted"), "{ended:?}");
+        ended.assert_exit(6, "interrupted");
         assert_eq!(server.run(&["scan", "--keys-only"]).out, "", "{ended:?}");
     }
 }
 
 #[test]
 fn a_prompt_without_a_terminal_runs_every_line() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let lines = b"# comments and empty lines are nothing
 
 put 'a key' \"a value\"
@@ -351,16 +330,13 @@ fn two_servers_do_not_share_a_directory_or_an_address() {
     let server = Server::start(directory.path());
     let second =
         run(ringwood(&["dev", "--listen", "127.0.0.1:0", "--data-dir"]).arg(directory.path()));
-    assert_eq!(second.code, 1);
-    assert!(second.err.contains("data directory"), "{second:?}");
+    second.assert_exit(1, "data directory");
     let other = tempfile::tempdir().unwrap();
     let address = server.url.trim_start_matches("http://");
     let second = run(ringwood(&["dev", "--listen", address, "--data-dir"]).arg(other.path()));
-    assert_eq!(second.code, 1);
-    assert!(second.err.contains("--listen"), "{second:?}");
+    second.assert_exit(1, "--listen");
     let open = run(ringwood(&["dev", "--listen", "0.0.0.0:0", "--data-dir"]).arg(other.path()));
-    assert_eq!(open.code, 2);
-    assert!(open.err.contains("loopback"), "{open:?}");
+    open.assert_exit(2, "loopback");
 }
 
 #[test]
@@ -370,14 +346,11 @@ fn a_checkpoint_is_a_store_of_its_own() {
     let mut server = Server::start(&data);
     assert_eq!(server.run(&["put", "k", "v"]).code, 0);
     let online = directory.path().join("online");
-    let made = run(server.command(&["checkpoint"]).args([&data, &online]));
-    assert_eq!(made.code, 0, "{made:?}");
+    run(server.command(&["checkpoint"]).args([&data, &online])).assert_ok();
     let again = run(server.command(&["checkpoint"]).args([&data, &online]));
-    assert_eq!(again.code, 4, "{again:?}");
-    assert!(again.err.contains("TARGET_EXISTS"), "{again:?}");
+    again.assert_exit(4, "TARGET_EXISTS");
     server.kill();
-    let made = run(ringwood(&["checkpoint"]).args([&data, &copy]));
-    assert_eq!(made.code, 0, "{made:?}");
+    run(ringwood(&["checkpoint"]).args([&data, &copy])).assert_ok();
     drop(server);
     for copy in [copy, online] {
         let again = Server::start(&copy);
@@ -394,8 +367,7 @@ fn a_directory_in_use_is_verified_by_its_own_server() {
     );
     let server = Server::start(&data);
     assert_eq!(server.run(&["put", "k", "v"]).code, 0);
-    let verified = run(server.command(&["-o", "json", "verify"]).arg(&data));
-    assert_eq!(verified.code, 0, "{verified:?}");
+    let verified = run(server.command(&["-o", "json", "verify"]).arg(&data)).assert_ok();
     assert_eq!(verified.json()["status"], "clean");
 
     let wrong = Server::start(&other);
@@ -406,28 +378,18 @@ fn a_directory_in_use_is_verified_by_its_own_server() {
             asked.arg(directory.path().join("copy"));
         }
         let refused = run(&mut asked);
-        assert_eq!(refused.code, 1, "{refused:?}");
-        assert!(
-            refused.err.contains("select the right server with --url"),
-            "{refused:?}"
-        );
+        refused.assert_exit(1, "select the right server with --url");
     }
     drop(wrong);
     let nobody = run(ringwood(&["--url", "http://127.0.0.1:1", "verify"]).arg(&data));
-    assert_eq!(nobody.code, 5, "{nobody:?}");
-    assert!(
-        nobody.err.contains("in use by another process"),
-        "{nobody:?}"
-    );
+    nobody.assert_exit(5, "in use by another process");
     let repair = run(server.command(&["repair"]).arg(&data));
-    assert_eq!(repair.code, 1, "{repair:?}");
-    assert!(repair.err.contains("in use"), "{repair:?}");
+    repair.assert_exit(1, "in use");
 }
 
 #[test]
 fn namespace_limits_are_enforced() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let create = [
         "namespace",
         "create",
@@ -443,8 +405,7 @@ fn namespace_limits_are_enforced() {
         .find(|put| put.code != 0);
     // On a slow machine, 20 process launches may never exceed the rate limit.
     if let Some(refused) = refused {
-        assert_eq!(refused.code, 5, "{refused:?}");
-        assert!(refused.err.contains("RATE_LIMITED"), "{refused:?}");
+        refused.assert_exit(5, "RATE_LIMITED");
     }
     let listed = server.run(&["namespace", "list"]);
     assert!(
@@ -484,8 +445,7 @@ fn namespace_limits_are_enforced() {
         3
     );
     let refused = server.run(&["namespace", "set", "shop", "--requests-per-second", "0"]);
-    assert_eq!(refused.code, 2, "{refused:?}");
-    assert!(refused.err.contains("requests_per_second"), "{refused:?}");
+    refused.assert_exit(2, "requests_per_second");
 }
 
 #[test]
@@ -516,8 +476,7 @@ fn damage_is_found_named_and_repaired() {
     let mut bytes = fs::read(&current).unwrap();
     bytes[3] ^= 1;
     fs::write(&current, &bytes).unwrap();
-    let healed = verify();
-    assert_eq!(healed.code, 0, "{healed:?}");
+    verify().assert_ok();
     let half = bytes.len() / 2;
     bytes[half + 3] ^= 1;
     fs::write(&current, &bytes).unwrap();
@@ -646,8 +605,7 @@ fn a_directory_that_cannot_be_written_is_verified() {
 
 #[test]
 fn url_accepts_common_address_forms() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let address = server.url.trim_start_matches("http://").to_owned();
     let port = address.rsplit(':').next().unwrap();
     assert_eq!(server.run(&["put", "k", "v"]).code, 0);
@@ -660,7 +618,7 @@ fn url_accepts_common_address_forms() {
         assert_eq!((get.code, get.out.as_str()), (0, "v"), "{url}: {get:?}");
     }
     let path = run(&mut ringwood(&["--url", "localhost:7400/kv", "get", "k"]));
-    assert!(path.err.contains("has a path"), "{path:?}");
+    path.assert_stderr("has a path");
 }
 
 #[test]
@@ -690,15 +648,9 @@ fn help_has_headings_and_examples() {
 
 #[test]
 fn repl_skips_a_line_with_invalid_utf8() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let ran = server.run_with(&["repl"], b"put a 1\nput b \xff\xfe\nget none\nput c 3");
-    assert_eq!(ran.code, 2, "{ran:?}");
-    assert!(
-        ran.err
-            .contains("error: line 2 has invalid UTF-8 at byte 7"),
-        "{ran:?}"
-    );
+    ran.assert_exit(2, "error: line 2 has invalid UTF-8 at byte 7");
     let keys = server.run(&["scan", "--keys-only"]).out;
     assert_eq!(keys.lines().collect::<Vec<_>>(), ["a", "c"]);
 }

@@ -137,8 +137,7 @@ fn invalid_configuration_is_explained_and_starts_nothing() {
 #[test]
 fn completions_are_printed_for_every_shell() {
     for shell in ["bash", "zsh", "fish"] {
-        let script = run(&mut ringwood(&["completions", shell]));
-        assert_eq!(script.code, 0);
+        let script = run(&mut ringwood(&["completions", shell])).assert_ok();
         assert!(script.out.contains("import"), "{shell}");
     }
 }
@@ -178,8 +177,7 @@ fn server_starts_with_values_of_release_0_1_and_warns() {
     let server = Server::start_with(&directory.path().join("data"), &flags);
     assert_eq!(server.run_with(&["put", "k"], &vec![7; 2044 << 10]).code, 0);
     let show = ["config", "show", "--set=storage.log_segment_len=4MiB"];
-    let shown = run(ringwood(&show).args(flags));
-    assert_eq!(shown.code, 0, "{shown:?}");
+    let shown = run(ringwood(&show).args(flags)).assert_ok();
     for output in [server.log(), shown.err] {
         for (key, _, used) in settings {
             let warns = |line: &str| line.contains(key) && line.ends_with(&format!("using {used}"));
@@ -198,8 +196,7 @@ fn empty_variable_counts_as_unset_unless_it_selects_the_data() {
         ("RINGWOOD_URL", ["--url", server.url.as_str()]),
     ] {
         let ran = run(server.command(&["get", "k"]).env(name, ""));
-        assert_eq!(ran.code, 2, "{ran:?}");
-        assert!(ran.err.contains(&format!("{name} is empty")), "{ran:?}");
+        ran.assert_exit(2, &format!("{name} is empty"));
         let ran = run(server.command(&["get", "k"]).args(option).env(name, ""));
         assert_eq!((ran.code, ran.out.as_str()), (0, "v"), "{name}: {ran:?}");
     }

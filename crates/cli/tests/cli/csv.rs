@@ -11,8 +11,7 @@ use crate::support::{Server, run};
 
 #[test]
 fn tables_are_imported_as_spreadsheets_save_them() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (_directory, server) = Server::temporary();
     let tables: [(Vec<u8>, &str); 7] = [
         ("key,value\n007,Zoë".into(), "Zoë"),
         ("\u{feff}Key;Value;\r\n007;1,50;\r\n;;\r\n".into(), "1,50"),
@@ -51,8 +50,7 @@ fn tables_are_imported_as_spreadsheets_save_them() {
 
 #[test]
 fn ambiguous_tables_are_refused_with_the_line_and_the_fix() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (_directory, server) = Server::temporary();
     for (table, code, phrases) in [
         (&b"id,name\nbad,x\n"[..], 2, ["line 1", "--key-column"]),
         (
@@ -112,8 +110,7 @@ fn entries(server: &Server, namespace: &str) -> (Vec<Value>, Vec<Option<u64>>) {
 
 #[test]
 fn export_imports_back_byte_for_byte() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (_directory, server) = Server::temporary();
     let texts = [
         "007",
         "=1+1",
@@ -169,8 +166,7 @@ fn export_imports_back_byte_for_byte() {
 
 #[test]
 fn exported_cells_stay_text_in_a_spreadsheet() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (_directory, server) = Server::temporary();
     let header = "key,value,encoding,content_type,expires_at,key64,escape\n";
     assert_eq!(
         server.run(&["export", "csv"]).out,
@@ -190,8 +186,7 @@ fn exported_cells_stay_text_in_a_spreadsheet() {
 
 #[test]
 fn transfers_resume_below_the_header() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (directory, server) = Server::temporary();
     let (file, journal) = (directory.path().join("a.csv"), directory.path().join("j"));
     let transfer = |direction: &str| {
         let command = [direction, "csv", "--journal"];

@@ -79,11 +79,7 @@ fn unknown_format_is_rejected_without_changes() {
         run(ringwood(&["verify"]).arg(&data)),
         run(ringwood(&["repair"]).arg(&data)),
     ] {
-        assert_eq!(reported.code, 1, "{reported:?}");
-        assert!(
-            reported.err.contains("has format 99, this build reads"),
-            "{reported:?}"
-        );
+        reported.assert_exit(1, "has format 99, this build reads");
     }
     fs::write(data.join("CURRENT"), before).unwrap();
     let server = Server::start(&data);
@@ -122,9 +118,9 @@ fn a_directory_that_cannot_be_used_is_named() {
     fs::set_permissions(&locked, permissions).unwrap();
     if fs::write(locked.join("probe"), "").is_err() {
         let reported = refused(&locked.join("data"));
-        assert!(reported.err.contains("denied"), "{reported:?}");
+        reported.assert_stderr("denied");
         let reported = refused(&locked);
-        assert!(reported.err.contains("denied"), "{reported:?}");
+        reported.assert_stderr("denied");
     }
 }
 
@@ -182,8 +178,7 @@ fn single_corrupt_log_byte_is_corrected_and_reported() {
         flip(&log, place + 5);
         flipped.push((log, place + 5));
     }
-    let reported = verify(&data);
-    assert_eq!(reported.code, 0, "{reported:?}");
+    let reported = verify(&data).assert_ok();
     let report = reported.json();
     for ((log, at), healed) in flipped.iter().zip(report["healed"].as_array().unwrap()) {
         assert_eq!(healed["file"], log.to_str().unwrap(), "{report}");
@@ -220,7 +215,7 @@ fn damage_in_the_middle_of_the_log_is_named_and_the_rest_saved() {
     spoil(&log, place + 5);
     let reported = refused(&data);
     assert!(reported.err.contains(log.to_str().unwrap()), "{reported:?}");
-    assert!(reported.err.contains("is corrupt at byte"), "{reported:?}");
+    reported.assert_stderr("is corrupt at byte");
     let report = verify(&data).json();
     let problem = &report["problems"][0];
     assert_eq!(problem["file"], log.to_str().unwrap(), "{report}");
@@ -265,8 +260,7 @@ fn a_damaged_table_is_named_the_rest_is_read_and_keys_are_lost_by_name() {
         damaged.len()
     );
     for ran in &damaged {
-        assert_eq!(ran.code, 1, "{ran:?}");
-        assert!(ran.err.contains("CORRUPT_DATA"), "{ran:?}");
+        ran.assert_exit(1, "CORRUPT_DATA");
         assert!(ran.err.contains(table.to_str().unwrap()), "{ran:?}");
     }
     for (number, ran) in read.iter().enumerate().filter(|(_, ran)| ran.code == 0) {
@@ -348,7 +342,7 @@ fn missing_files_are_reported_by_name() {
     // Without CURRENT, the directory must not be treated as empty.
     fs::remove_file(data.join("CURRENT")).unwrap();
     let reported = refused(&data);
-    assert!(reported.err.contains("CURRENT"), "{reported:?}");
+    reported.assert_stderr("CURRENT");
 }
 
 #[test]
@@ -359,11 +353,9 @@ fn reset_clock_requires_a_stopped_node() {
     assert_eq!(reset().code, 2, "there is none");
     let mut server = Server::start(&data);
     let refused = reset();
-    assert_eq!(refused.code, 1, "{refused:?}");
-    assert!(refused.err.contains("in use"), "{refused:?}");
+    refused.assert_exit(1, "in use");
     server.kill();
-    let ran = reset();
-    assert_eq!(ran.code, 0, "{ran:?}");
+    let ran = reset().assert_ok();
     assert!(ran.out.contains("nothing to take back"), "{ran:?}");
 }
 
@@ -383,7 +375,7 @@ fn directories_that_hold_no_store_are_left_as_they_are() {
             }
             let ran = run(&mut asked);
             assert_eq!(ran.code, 1, "{command}: {ran:?}");
-            assert!(ran.err.contains("there is no store in"), "{ran:?}");
+            ran.assert_stderr("there is no store in");
             let left = fs::read_dir(&home).unwrap().count();
             assert_eq!(left, letters, "{command} left something behind");
         }

@@ -26,8 +26,7 @@ fn fresh_volume_serves_as_a_data_directory_and_as_a_checkpoint_target() {
     });
     let server = Server::start(&data);
     assert_eq!(server.run(&["put", "k", "v"]).code, 0);
-    let made = run(server.command(&["checkpoint"]).args([&data, &backup]));
-    assert_eq!(made.code, 0, "{made:?}");
+    run(server.command(&["checkpoint"]).args([&data, &backup])).assert_ok();
     for tool in ["verify", "repair"] {
         assert_eq!(run(ringwood(&[tool]).arg(&backup)).code, 0);
     }

@@ -65,11 +65,9 @@ fn member_is_ready_for_systemd_only_once_it_serves() {
         ]
     };
     let mut node = Supervised::start(directory.path(), &flags(0));
-    let live = node.health(&["--live", "--wait=90s"]);
-    assert_eq!(live.code, 0, "{live:?}");
+    node.health(&["--live", "--wait=90s"]).assert_ok();
     let waiting = node.health(&[]);
-    assert_eq!(waiting.code, 5, "{waiting:?}");
-    assert!(waiting.err.contains("is not ready"), "{waiting:?}");
+    waiting.assert_exit(5, "is not ready");
     // The node extends the start timeout for as long as it waits.
     for _ in 0..2 {
         let received = node.receive_until("EXTEND_TIMEOUT_USEC=");
@@ -99,10 +97,7 @@ fn health_checks_every_node_and_needs_no_token() {
     let both = node.run(&["health", "--url", &format!("{},{dead}", node.url)]);
     assert_eq!(both.code, 5, "{both:?}");
     assert!(both.out.contains(&node.url), "{both:?}");
-    assert!(
-        both.err.contains(&format!("{dead} is not ready")),
-        "{both:?}"
-    );
+    both.assert_stderr(&format!("{dead} is not ready"));
 }
 
 #[test]
@@ -122,6 +117,5 @@ fn manual_pages_cover_nested_commands() {
     }
 
     let refused = run(ringwood(&["man-pages"]).arg(pages.join("ringwood.1")));
-    assert_eq!(refused.code, 1);
-    assert!(refused.err.contains("cannot write manual pages"));
+    refused.assert_exit(1, "cannot write manual pages");
 }

@@ -36,8 +36,7 @@ const BENCH: [&str; 5] = [
 
 #[test]
 fn bench_cleans_up_on_every_shutdown_signal() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     for signal in ["HUP", "TERM", "INT"] {
         let terminal = Terminal::open();
         let mut child = terminal.spawn(server.command(&BENCH));
@@ -55,8 +54,7 @@ fn bench_cleans_up_on_every_shutdown_signal() {
 
 #[test]
 fn ignored_sighup_stays_ignored() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let ringwood = server.command(&BENCH);
     let mut command = Command::new("sh");
     command.args(["-c", "trap '' HUP; exec \"$0\" \"$@\""]);
@@ -78,8 +76,7 @@ fn ignored_sighup_stays_ignored() {
 
 #[test]
 fn status_watch_restores_the_screen_on_a_signal() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     for signal in ["HUP", "TERM", "INT"] {
         let terminal = Terminal::open();
         let mut command = server.command(&["status", "--watch", "--every", "100ms"]);

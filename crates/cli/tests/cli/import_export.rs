@@ -165,8 +165,7 @@ fn transfers_survive_server_crashes() {
         &[&path("all.ndjson")],
     );
     assert_eq!(imported.code, 0, "{imported:?}");
-    let exported = run(other.command(&["export", "tree"]).arg(path("second")));
-    assert_eq!(exported.code, 0, "{exported:?}");
+    run(other.command(&["export", "tree"]).arg(path("second"))).assert_ok();
     assert_eq!(read_tree(&path("second")), read_tree(&path("tree")));
 }
 
@@ -216,14 +215,12 @@ fn tree_import_resumes_from_its_journal() {
     let other = run(server
         .command(&["import", "tree", "--prefix", "x/", "--journal"])
         .args([path("journal"), path("tree")]));
-    assert_eq!(other.code, 1, "{other:?}");
-    assert!(other.err.contains("another import"), "{other:?}");
+    other.assert_exit(1, "another import");
 }
 
 #[test]
 fn lines_keep_their_deadlines_and_types() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (_directory, server) = Server::temporary();
     assert_eq!(
         server
             .run(&[
@@ -251,8 +248,7 @@ fn lines_keep_their_deadlines_and_types() {
     );
     assert_eq!(server.run(&["namespace", "create", "n"]).code, 0);
     let imported = server.run_with(&["-n", "n", "import", "ndjson", "-"], input.as_bytes());
-    assert_eq!(imported.code, 6, "{imported:?}");
-    assert!(imported.err.contains("old: has expired"), "{imported:?}");
+    imported.assert_exit(6, "old: has expired");
     let value = |namespace: &str, key: &str| {
         server
             .run(&["-o", "json", "-n", namespace, "get", key])
@@ -266,17 +262,13 @@ fn lines_keep_their_deadlines_and_types() {
         &["import", "ndjson"],
         b"{\"key\":\"z\",\"value\":\"eA==\"}\nnonsense\n",
     );
-    assert_eq!(broken.code, 6);
-    assert!(
-        broken.err.contains("line 2: invalid item") && broken.err.contains("1 item,"),
-        "{broken:?}"
-    );
+    broken.assert_exit(6, "line 2: invalid item");
+    broken.assert_stderr("1 item,");
 }
 
 #[test]
 fn ndjson_import_stops_at_an_invalid_line_and_resumes() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (directory, server) = Server::temporary();
     let path = |name: &str| directory.path().join(name);
     let line = |at: usize| format!("{{\"key\":\"k{at}\",\"value\":\"eA==\"}}\n");
     let before: String = (0..10).map(line).collect();
@@ -342,15 +334,13 @@ fn largest_values_round_trip() {
     for (name, len) in [("a", 3), ("b", 6 << 20), ("c", 16_776_933), ("d", 5)] {
         fs::write(path("tree").join(name), vec![0xfe; len]).unwrap();
     }
-    let imported = run(server.command(&["import", "tree"]).arg(path("tree")));
-    assert_eq!(imported.code, 0, "{imported:?}");
+    run(server.command(&["import", "tree"]).arg(path("tree"))).assert_ok();
     assert_eq!(
         server.run(&["put", "e", "1", "--ttl", "5000"]).code,
         0,
         "beside the long ones"
     );
-    let exported = run(server.command(&["export", "ndjson"]).arg(path("lines")));
-    assert_eq!(exported.code, 0, "{exported:?}");
+    run(server.command(&["export", "ndjson"]).arg(path("lines"))).assert_ok();
 
     let other = Server::start_with(&path("other"), &longest);
     let import = |server: &Server| {
@@ -358,12 +348,10 @@ fn largest_values_round_trip() {
             .command(&["-o", "json", "import", "ndjson"])
             .arg(path("lines")))
     };
-    let imported = import(&other);
-    assert_eq!(imported.code, 0, "{imported:?}");
+    let imported = import(&other).assert_ok();
     assert_eq!(imported.json()["done"], 5);
     assert_eq!(other.run(&["delete", "e"]).code, 0);
-    let exported = run(other.command(&["export", "tree"]).arg(path("copy")));
-    assert_eq!(exported.code, 0, "{exported:?}");
+    run(other.command(&["export", "tree"]).arg(path("copy"))).assert_ok();
     assert_eq!(read_tree(&path("copy")), read_tree(&path("tree")));
 
     // A server with a lower limit skips the large values and imports the rest.
@@ -423,8 +411,7 @@ fn items_longer_than_a_batch_are_put_by_themselves() {
 
 #[test]
 fn keys_that_cannot_be_files_are_named_and_all_others_are_written() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (directory, server) = Server::temporary();
     let long = "L".repeat(300);
     let long_below = format!("M/{long}/x");
     let bad = [
@@ -459,19 +446,14 @@ fn keys_that_cannot_be_files_are_named_and_all_others_are_written() {
 
 #[test]
 fn ndjson_ttl_fields_are_validated() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (_directory, server) = Server::temporary();
     let imported = server.run_with(
         &["import", "ndjson"],
         b"{\"key\":\"a\",\"value\":\"eA==\",\"ttl\":500}\n{\"key\":\"b\",\"value\":\"eA==\",\"ttl\":\"soon\"}\n\
           {\"key\":\"c\",\"value\":\"eA==\"}\n{\"key\":\"d\",\"value\":\"eA==\",\"expires\":5}\n",
     );
-    assert_eq!(imported.code, 6, "{imported:?}");
-    assert!(imported.err.contains("b: ttl must be"), "{imported:?}");
-    assert!(
-        imported.err.contains("line 4: invalid item: unknown field"),
-        "{imported:?}"
-    );
+    imported.assert_exit(6, "b: ttl must be");
+    imported.assert_stderr("line 4: invalid item: unknown field");
     let got = |key: &str| server.run(&["-o", "json", "get", key]);
     assert!(got("a").json()["expires_at"].is_u64());
     assert!(got("c").json()["expires_at"].is_null());
@@ -530,8 +512,7 @@ fn an_export_that_fails_leaves_the_file_of_the_last_one() {
 
 #[test]
 fn key_with_siblings_is_skipped_in_a_tree_and_has_one_row_for_each_in_csv() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (directory, server) = Server::temporary();
     let create = ["namespace", "create", "n", "--conflicts", "siblings"];
     assert_eq!(server.run(&create).code, 0);
     for (key, value) in [("a", "old"), ("a", "new"), ("b", "only")] {
@@ -539,8 +520,7 @@ fn key_with_siblings_is_skipped_in_a_tree_and_has_one_row_for_each_in_csv() {
     }
     let copy = directory.path().join("copy");
     let exported = run(server.command(&["-n", "n", "export", "tree"]).arg(&copy));
-    assert_eq!(exported.code, 6, "{exported:?}");
-    assert!(exported.err.contains("a: has siblings"), "{exported:?}");
+    exported.assert_exit(6, "a: has siblings");
     assert_eq!(read_tree(&copy), [("b".into(), b"only".to_vec())].into());
     let table = server.run(&["-n", "n", "export", "csv"]).out;
     let rows: Vec<_> = table.lines().skip(1).map(|row| &row[..5]).collect();
@@ -550,8 +530,7 @@ fn key_with_siblings_is_skipped_in_a_tree_and_has_one_row_for_each_in_csv() {
 /// The directory is unreadable only if the test does not run as root.
 #[test]
 fn tree_import_ignores_the_private_directory_of_a_volume() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (directory, server) = Server::temporary();
     let private = directory.path().join("volume/lost+found");
     fs::create_dir_all(&private).unwrap();
     fs::set_permissions(&private, fs::Permissions::from_mode(0o000)).unwrap();

@@ -25,8 +25,7 @@ const READERS: [(&[&str], &str); 2] = [(&["import", "ndjson"], ""), (&["batch"],
 
 #[test]
 fn items_are_read_in_every_common_encoding_and_layout() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (_directory, server) = Server::temporary();
     let forms: [fn(String) -> Vec<u8>; 5] = [
         |item| format!("\u{feff}{item}\n").into(),
         |item| utf16(&format!("{item}\r\n")),
@@ -50,8 +49,7 @@ fn items_are_read_in_every_common_encoding_and_layout() {
 
 #[test]
 fn assumed_base64_is_announced_once_and_can_be_overridden() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (_directory, server) = Server::temporary();
     for (command, op) in READERS {
         let items = format!("{{{op}\"key\":\"k\",\"value\":\"ZG9uZQ==\"}}\n").repeat(2);
         for (flags, warnings, stored) in [
@@ -75,8 +73,7 @@ fn assumed_base64_is_announced_once_and_can_be_overridden() {
 
 #[test]
 fn value_that_is_not_a_string_is_stored_as_its_json_text() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (_directory, server) = Server::temporary();
     let object = r#"{"z":1.50,"a":[123456789012345678901234567890,"x y"]}"#;
     for (command, op) in READERS {
         for value in [object, "7"] {
@@ -91,8 +88,7 @@ fn value_that_is_not_a_string_is_stored_as_its_json_text() {
 
 #[test]
 fn whole_number_may_be_quoted_or_have_a_point() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (_directory, server) = Server::temporary();
     for (command, fields) in [
         (&["batch"][..], r#""op":"put","key":"a","ttl":"6000""#),
         (&["import", "ndjson"], r#""key":"b","ttl":6000.0"#),
@@ -110,8 +106,7 @@ fn whole_number_may_be_quoted_or_have_a_point() {
 
 #[test]
 fn invalid_item_is_reported_with_its_line_and_cause() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (_directory, server) = Server::temporary();
     for (bad, why) in [
         (
             &br#"{"key":"a","value":"","expires_at":"2030-01-01"}"#[..],
@@ -142,8 +137,7 @@ fn invalid_item_is_reported_with_its_line_and_cause() {
 
 #[test]
 fn newest_sibling_wins_in_a_last_write_wins_namespace() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (_directory, server) = Server::temporary();
     let item = br#"{"key":"k","values":[{"value":"Yg==","version":"2"},{"value":"YQ=="}]}"#;
     assert_reports(&server.run_with(&["import", "ndjson"], item), 0, &[]);
     assert_eq!(server.run(&["get", "k"]).out, "b");
@@ -151,8 +145,7 @@ fn newest_sibling_wins_in_a_last_write_wins_namespace() {
 
 #[test]
 fn batch_refuses_fields_beside_its_items() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (_directory, server) = Server::temporary();
     let body = br#"{"items":[{"op":"put","key":"a","value":"test"}],"ttl":60}"#;
     assert_reports(
         &server.run_with(&["batch"], body),
@@ -164,8 +157,7 @@ fn batch_refuses_fields_beside_its_items() {
 
 #[test]
 fn batch_runs_the_items_before_an_invalid_one_and_names_its_line() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (_directory, server) = Server::temporary();
     let put = r#"{"op":"put","key":"a","value":""}"#;
     let bad = r#"{"op":"put","key":"b","value":"","tll":1}"#;
     for input in [
@@ -179,8 +171,7 @@ fn batch_runs_the_items_before_an_invalid_one_and_names_its_line() {
 
 #[test]
 fn import_resumes_after_the_file_was_corrected_and_saved_in_another_encoding() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (directory, server) = Server::temporary();
     let (file, journal) = (directory.path().join("a.json"), directory.path().join("j"));
     let import = |bytes: &[u8]| {
         fs::write(&file, bytes).unwrap();

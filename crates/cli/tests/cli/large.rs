@@ -38,11 +38,8 @@ pub(crate) fn values(server: &Server, namespace: &str, key: &str) -> Vec<Vec<u8>
 
 #[test]
 fn put_and_get_stream_files_pipes_and_ranges() {
-    let directory = tempfile::tempdir().unwrap();
-    let (here, server) = (
-        directory.path(),
-        Server::start(&directory.path().join("data")),
-    );
+    let (directory, server) = Server::temporary();
+    let here = directory.path();
     fs::write(here.join("in"), value(1)).unwrap();
     assert_eq!(
         run(&server, here, "-o json put a --file in", 0).json()["len"],
@@ -165,11 +162,8 @@ fn sdk_loads_large_values_in_gets_updates_and_transactions() {
 
 #[test]
 fn ndjson_carries_large_values_and_csv_lists_them_as_skipped() {
-    let directory = tempfile::tempdir().unwrap();
-    let (here, server) = (
-        directory.path(),
-        Server::start(&directory.path().join("data")),
-    );
+    let (directory, server) = Server::temporary();
+    let here = directory.path();
     fs::write(here.join("in"), value(1)).unwrap();
     for name in ["from", "to"] {
         run(
@@ -250,11 +244,8 @@ fn ndjson_carries_large_values_and_csv_lists_them_as_skipped() {
 
 #[test]
 fn ndjson_parts_accept_data_frame_notation_and_name_an_invalid_field() {
-    let directory = tempfile::tempdir().unwrap();
-    let (here, server) = (
-        directory.path(),
-        Server::start(&directory.path().join("data")),
-    );
+    let (directory, server) = Server::temporary();
+    let here = directory.path();
     let import = |first: &str, second: &str, code| {
         let part = |fields| format!(r#"{{"key":"k","value":"ab","encoding":"utf8",{fields}}}"#);
         fs::write(here.join("parts"), part(first) + "\n" + &part(second)).unwrap();
@@ -296,11 +287,8 @@ fn ndjson_parts_accept_data_frame_notation_and_name_an_invalid_field() {
 
 #[test]
 fn tree_with_a_large_file_is_imported_and_exported_from_a_snapshot() {
-    let directory = tempfile::tempdir().unwrap();
-    let (here, server) = (
-        directory.path(),
-        Server::start(&directory.path().join("data")),
-    );
+    let (directory, server) = Server::temporary();
+    let here = directory.path();
     fs::create_dir(here.join("tree")).unwrap();
     fs::write(here.join("tree/video.mp4"), value(1)).unwrap();
     run(&server, here, "namespace create s --mode strong", 0);

@@ -52,15 +52,13 @@ fn commands_keep_to_the_limits_of_the_server() {
         "--rate",
         "1k",
     ];
-    let ran = server.run(&bench);
-    assert_eq!(ran.code, 0, "{ran:?}");
+    server.run(&bench).assert_ok();
     check(&["scan", "bench/"], 0);
 }
 
 #[test]
 fn commands_follow_the_cursor_of_an_empty_page() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (directory, server) = Server::temporary();
     let delete = |n| format!("{{\"op\":\"delete\",\"key\":\"bench/{n:05}\"}}\n");
     let put = |n| format!("{{\"op\":\"put\",\"key\":\"bench/z{n}\",\"value\":\"dg==\"}}\n");
     // The first page ends after 10,000 of the deleted keys.

@@ -40,8 +40,7 @@ fn cluster_serves_new_namespaces_and_replaces_a_node_that_has_just_died() {
     first_requests_succeed_on_every_node(&nodes);
 
     let refused = nodes[0].run(&["cluster", "accept-loss", "--yes"]);
-    assert_eq!(refused.code, 4, "{refused:?}");
-    assert!(refused.err.contains("no partition is stuck"), "{refused:?}");
+    refused.assert_exit(4, "no partition is stuck");
 
     must(&nodes[0], "put key value");
     let spare = join("n4");

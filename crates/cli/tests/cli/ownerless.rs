@@ -41,8 +41,7 @@ fn last_node_accepts_writes_across_a_restart_and_delivers_them() {
     replicas.iter_mut().for_each(Server::kill);
     assert_ne!(survivor.run(&["put", "key", "strict"]).code, 0);
     for command in [&["put", "key", "first"][..], &["delete", "key"]] {
-        let written = sloppy(survivor, command);
-        assert_eq!(written.code, 0, "{written:?}");
+        sloppy(survivor, command).assert_ok();
     }
     survivor.kill();
     survivor.begin_restart();

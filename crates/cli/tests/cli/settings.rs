@@ -59,8 +59,7 @@ fn text_stays_text_in_every_source() {
     let values = keys.map(|key| value(&shown, key));
     assert_eq!(values, ["true", "1500ms", "1.10", "0x10", "50"]);
     let refused = show(home, &[], &[("RINGWOOD_INSECURE", "maybe")]);
-    assert_eq!(refused.code, 2, "{refused:?}");
-    assert!(refused.err.contains("true or false"), "{refused:?}");
+    refused.assert_exit(2, "true or false");
 }
 
 #[test]
@@ -164,10 +163,10 @@ fn tilde_is_the_home_directory_unless_the_literal_path_holds_a_store() {
     fake_store(&home.join("~/data"));
     let shown = show(home, &["--config=~/a.toml"], &[]);
     assert_eq!(value(&shown, "data_dir"), "~/data");
-    assert!(shown.err.contains("already holds a store"), "{shown:?}");
+    shown.assert_stderr("already holds a store");
     for path in ["~other/data", "$HOME/data", "/srv/${NAME}"] {
         let refused = show(home, &["--data-dir", path], &[]);
-        assert!(refused.err.contains("cannot expand"), "{refused:?}");
+        refused.assert_stderr("cannot expand");
     }
 }
 
@@ -205,5 +204,5 @@ fn files_are_read_with_a_byte_order_mark_in_utf16_and_with_crlf() {
     }
     let secret = ["--peer-listen=127.0.0.1:0", "--peer-secret-file=tokens"];
     let shown = show(home, &secret, &[]);
-    assert!(shown.err.contains("part of the peer secret"), "{shown:?}");
+    shown.assert_stderr("part of the peer secret");
 }

@@ -78,8 +78,7 @@ fn delete_by_prefix_separates_acknowledged_from_unknown_deletes() {
 
 #[test]
 fn delete_by_prefix_retries_deletes_that_a_busy_server_did_not_apply() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     fill(&server, "default", 1);
     let failed = json!({
         "status": "failed", "code": "UNPROCESSED", "retryable": true, "outcome": "not_applied",
@@ -98,8 +97,7 @@ fn delete_by_prefix_retries_deletes_that_a_busy_server_did_not_apply() {
 
 #[test]
 fn key_with_siblings_counts_once_and_lives_as_long_as_its_last_value() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let lines = b"namespace create carts --conflicts siblings
 use carts
 put k one
@@ -115,8 +113,7 @@ count";
 
 #[test]
 fn ttl_prints_the_remaining_seconds() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     assert_eq!(server.run(&["put", "k", "v", "--ttl", "1h"]).code, 0);
     let seconds: u64 = server.run(&["ttl", "k"]).out.trim().parse().unwrap();
     assert!((3000..=3600).contains(&seconds), "{seconds}");
@@ -126,8 +123,7 @@ fn ttl_prints_the_remaining_seconds() {
 
 #[test]
 fn aliases_and_json_work_at_the_prompt() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let lines = br#"put j {"a":1}
 put k ["b c", 2] --ttl 1h
 ls
@@ -138,25 +134,22 @@ keys k*"#;
     let ran = server.run_with(&["repl"], lines);
     let expected = "j\t{\"a\":1}\nk\t[\"b c\", 2]\nk\n0\n";
     assert_eq!((ran.code, &*ran.out), (0, expected), "{ran:?}");
-    assert!(ran.err.contains("* is not a wildcard"), "{ran:?}");
+    ran.assert_stderr("* is not a wildcard");
 }
 
 #[test]
 fn set_with_a_key_and_a_value_points_to_put() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let shell = server.run(&["set", "foo", "bar"]);
     for ran in [shell, server.run_with(&["repl"], b"set foo bar")] {
-        assert_eq!(ran.code, 2, "{ran:?}");
-        assert!(ran.err.contains("`put KEY VALUE`"), "{ran:?}");
+        ran.assert_exit(2, "`put KEY VALUE`");
     }
     assert!(!server.run(&["counter", "foo"]).err.contains("`put"));
 }
 
 #[test]
 fn set_element_stays_on_its_line() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     assert_eq!(server.run(&["set", "add", "s", "a\nb", "c"]).code, 0);
     assert_eq!(server.run(&["set", "get", "s"]).out, "a\\nb\nc\n");
 }
@@ -181,8 +174,7 @@ fn demo_reports_its_status_and_its_nodes_stop_with_it() {
     assert_eq!(status["nodes"][0]["process"], "running", "{status}");
     assert_eq!(run(&mut demo(&["heal"])).code, 0);
 
-    let stop = run(&mut demo(&["stop"]));
-    assert_eq!(stop.code, 0, "{stop:?}");
+    run(&mut demo(&["stop"])).assert_ok();
     let data = std::path::Path::new(status["dir"].as_str().unwrap());
     assert!(!data.exists(), "the reply follows the cleanup");
     assert_eq!(run(&mut demo(&["status"])).code, 2);

@@ -20,8 +20,7 @@ struct Strong {
 
 impl Strong {
     fn start(shards: &str) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let server = Server::start(&directory.path().join("data"));
+        let (directory, server) = Server::temporary();
         let create = [
             "namespace",
             "create",
@@ -31,8 +30,7 @@ impl Strong {
             "--shards",
             shards,
         ];
-        let created = server.run(&create);
-        assert_eq!(created.code, 0, "{created:?}");
+        server.run(&create).assert_ok();
         Self { server, directory }
     }
 
@@ -110,7 +108,7 @@ fn txn_reads_a_utf16_file_and_runs_nothing_unless_all_of_it_is_valid() {
     );
     let ran = strong.run(&["txn", &file, "--encoding", "utf8"]);
     assert_eq!((ran.code, &*ran.out), (4, "found\té\tcafé\n"));
-    assert!(ran.err.contains("line 2 does not hold"), "{ran:?}");
+    ran.assert_stderr("line 2 does not hold");
     let eventual = strong.server.run(&["txn", &file, "--encoding", "utf8"]);
     assert_eq!(eventual.code, 1, "only a failed condition exits with 4");
 }
@@ -182,7 +180,7 @@ fn value_that_is_not_an_integer_is_reported_with_its_key() {
         &["txn", &file],
     ] {
         let ran = strong.run(arguments);
-        assert!(ran.err.contains("key \"word\" is not a decimal"), "{ran:?}");
+        ran.assert_stderr("key \"word\" is not a decimal");
     }
 }
 
@@ -192,8 +190,7 @@ fn invalid_number_of_shards_is_reported_with_the_limit_that_applies() {
     for shards in ["3", "512", "8192"] {
         let line = format!("namespace create t --mode strong --shards {shards}");
         let ran = server.run(&line.split(' ').collect::<Vec<_>>());
-        assert_eq!(ran.code, 2, "{ran:?}");
-        assert!(ran.err.contains("number of partitions"), "{ran:?}");
+        ran.assert_exit(2, "number of partitions");
         assert_eq!(ran.err.contains("power of two"), shards == "3", "{ran:?}");
     }
 }

@@ -42,6 +42,26 @@ impl From<Output> for Ran {
 }
 
 impl Ran {
+    /// Asserts that the command succeeded.
+    #[track_caller]
+    pub(crate) fn assert_ok(self) -> Self {
+        assert_eq!(self.code, 0, "{self:?}");
+        self
+    }
+
+    /// Asserts the exit code, and that stderr contains `message`.
+    #[track_caller]
+    pub(crate) fn assert_exit(&self, code: i32, message: &str) {
+        assert_eq!(self.code, code, "{self:?}");
+        self.assert_stderr(message);
+    }
+
+    /// Asserts that stderr contains `message`.
+    #[track_caller]
+    pub(crate) fn assert_stderr(&self, message: &str) {
+        assert!(self.err.contains(message), "no {message:?} in {self:?}");
+    }
+
     pub(crate) fn json(&self) -> Value {
         serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
@@ -127,6 +147,13 @@ pub(crate) struct Server {
 }
 
 impl Server {
+    /// Starts a server on the subdirectory `data` of a new temporary directory.
+    pub(crate) fn temporary() -> (tempfile::TempDir, Self) {
+        let directory = tempfile::tempdir().unwrap();
+        let server = Self::start(&directory.path().join("data"));
+        (directory, server)
+    }
+
     pub(crate) fn start(data_dir: &Path) -> Self {
         Self::start_with(data_dir, &[])
     }

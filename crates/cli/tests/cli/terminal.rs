@@ -9,8 +9,7 @@ const EVIL: &str = "a\x1b]0;title\x07\u{9b}31m";
 
 #[test]
 fn writes_are_confirmed_only_on_a_terminal() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     for (command, reported) in [
         (
             &["put", "k", "hello"][..],
@@ -50,16 +49,14 @@ fn writes_are_confirmed_only_on_a_terminal() {
 
 #[test]
 fn put_without_a_value_stores_nothing() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     assert_eq!(server.run(&["put", "k", "before"]).code, 0);
     let (code, screen) = at_terminal(server.command(&["put", "k"]), "");
     assert_eq!(code, 2, "{screen}");
     assert!(screen.contains("nothing was stored"), "{screen}");
     assert!(screen.contains("help: pass the value"), "{screen}");
     let piped = server.run_with(&["put", "k"], b"");
-    assert_eq!(piped.code, 2, "{piped:?}");
-    assert!(piped.err.contains("read from stdin"), "{piped:?}");
+    piped.assert_exit(2, "read from stdin");
     assert_eq!(server.run(&["get", "k"]).out, "before");
     for said in [&["put", "k", ""][..], &["put", "k", "--file", "-"]] {
         assert_eq!(server.run(&["put", "k", "before"]).code, 0);
@@ -72,13 +69,11 @@ fn put_without_a_value_stores_nothing() {
 
 #[test]
 fn dropping_a_namespace_asks() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     assert_eq!(server.run(&["namespace", "create", "pets"]).code, 0);
     let drop = || server.command(&["namespace", "drop", "pets"]);
     let unasked = crate::support::run(&mut drop());
-    assert_eq!(unasked.code, 2, "{unasked:?}");
-    assert!(unasked.err.contains("--yes"), "{unasked:?}");
+    unasked.assert_exit(2, "--yes");
     for no in ["n\n", "\n", "pets\n"] {
         let (code, screen) = at_terminal(drop(), no);
         assert_eq!(code, 1, "{screen}");
@@ -96,8 +91,7 @@ fn dropping_a_namespace_asks() {
 
 #[test]
 fn control_characters_never_reach_the_terminal() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (directory, server) = Server::temporary();
     assert_eq!(server.run(&["put", EVIL, EVIL]).code, 0);
     let batch = directory.path().join("batch");
     let get = serde_json::json!({"op": "get", "key": EVIL});
@@ -172,8 +166,7 @@ fn control_characters_never_reach_the_log() {
 
 #[test]
 fn usage_errors_escape_control_characters() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     for words in [
         &["\x1b[31mx"][..],
         &[EVIL],
@@ -189,8 +182,7 @@ fn usage_errors_escape_control_characters() {
 
 #[test]
 fn repl_runs_typed_ahead_and_pasted_lines() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (directory, server) = Server::temporary();
     let typed: String = (0..30).map(|n| format!("put typed{n} {n}\r")).collect();
     let pasted: String = (0..30).map(|n| format!("put pasted{n} {n}\r")).collect();
     let input = format!("{typed}\x1b[200~{pasted}\x1b[201~\rexit\r");

@@ -36,11 +36,8 @@ fn every_command_sends_the_token_that_it_is_given() {
     let file = tokens.to_str().unwrap();
 
     let refused = server.run(&["put", "k", "v"]);
-    assert_eq!(refused.code, 2, "{refused:?}");
-    assert!(
-        refused.err.contains("UNAUTHORIZED") && refused.err.contains("--token-file"),
-        "{refused:?}"
-    );
+    refused.assert_exit(2, "UNAUTHORIZED");
+    refused.assert_stderr("--token-file");
     let put = server.run(&["--token-file", file, "put", "k", "v"]);
     assert_eq!(put.code, 0, "{put:?}");
     let reported = |arguments: &[&str]| {
@@ -261,8 +258,7 @@ fn invalid_token_files_are_rejected_without_leaking_tokens() {
     }
     let file = secret(directory.path(), "good", TOKEN);
     let mut command = ringwood(&["config", "show", "--origin"]);
-    let shown = run(command.env("RINGWOOD_HTTP_TOKEN_FILE", &file));
-    assert_eq!(shown.code, 0, "{shown:?}");
+    let shown = run(command.env("RINGWOOD_HTTP_TOKEN_FILE", &file)).assert_ok();
     assert!(
         shown.out.contains("environment RINGWOOD_HTTP_TOKEN_FILE"),
         "{shown:?}"
@@ -270,8 +266,7 @@ fn invalid_token_files_are_rejected_without_leaking_tokens() {
     assert!(!shown.out.contains(TOKEN), "{shown:?}");
     // RINGWOOD_TOKEN_FILE is for clients, and a server must not read it.
     let mut command = ringwood(&["config", "show"]);
-    let shown = run(command.env("RINGWOOD_TOKEN_FILE", "/nowhere"));
-    assert_eq!(shown.code, 0, "{shown:?}");
+    run(command.env("RINGWOOD_TOKEN_FILE", "/nowhere")).assert_ok();
 }
 
 #[test]
@@ -319,10 +314,9 @@ fn token_create_prints_only_the_secret_and_takes_only_a_typed_namespace() {
 
 #[test]
 fn token_create_warns_of_an_open_node_and_of_a_lifetime_without_a_unit() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
+    let (_directory, server) = Server::temporary();
     let created = server.run(&["token", "create", "app", "--role=reader", "--expires=90"]);
     assert!(created.code == 0 && created.out.starts_with("rwt_"));
-    assert!(created.err.contains("no --token-file"), "{created:?}");
-    assert!(created.err.contains("in 90 seconds"), "{created:?}");
+    created.assert_stderr("no --token-file");
+    created.assert_stderr("in 90 seconds");
 }

@@ -291,8 +291,7 @@ fn start_copy(directory: &Path, peers: &[String], at: usize) -> Server {
     let (name, peer, join) = (NODES[at], &peers[at], peers.join(","));
     let data = directory.join(name);
     // An unpacked directory is a copy, which serves only once it is known to be up to date.
-    let vouched = run(ringwood(&["vouch"]).arg(&data));
-    assert_eq!(vouched.code, 0, "{vouched:?}");
+    run(ringwood(&["vouch"]).arg(&data)).assert_ok();
     let arguments = ["--name", name, "--peer-listen", peer, "--join", &join];
     Server::begin_at(&data, &free_address(), &arguments)
 }

@@ -7,7 +7,7 @@ use ringwood_env::faulty::{Class, Failure, Fault, Operation};
 use ringwood_env::{Clock, FaultPlan, FaultyDisk, SystemClock};
 use ringwood_lsm::{Db, Durability, Error, Job, Keyspace, KeyspaceOptions, Options, Result};
 
-use crate::store_kit::{after_a_crash, in_memtables, key, options};
+use crate::store_kit::{after_a_crash, in_memtables, key, new_keyspace, options, run_jobs};
 
 const BUDGET: usize = 4 << 20;
 
@@ -28,12 +28,6 @@ fn put(keyspace: &Keyspace, i: u32) -> Result<()> {
     keyspace
         .put(&key(i), &[7; 500], Durability::Buffered)
         .map(drop)
-}
-
-fn work(db: &Db) {
-    while let Some(job) = db.next_job() {
-        db.run(job).unwrap();
-    }
 }
 
 #[track_caller]
@@ -62,7 +56,7 @@ fn writers_wait_for_flushes_where_many_small_memtables_take_the_budget() {
     let (db, keyspaces) = open(&FaultyDisk::new(0), BUDGET, 40);
     write_until_stopped(&keyspaces);
     assert_near_the_budget(&db);
-    work(&db);
+    run_jobs(&db);
     put(&keyspaces[0], 0).unwrap();
 }
 
@@ -84,7 +78,7 @@ fn idle_keyspaces_that_take_the_budget_bring_no_flood_of_flushes() {
     let before = db.statistics().flushes;
     for i in 0..1000 {
         put(&keyspaces[0], i).unwrap();
-        work(&db);
+        run_jobs(&db);
     }
     let flushes = db.statistics().flushes - before;
     assert!((1..20).contains(&flushes), "{flushes}");
@@ -95,7 +89,7 @@ fn a_keyspace_dropped_while_it_is_sealed_is_not_waited_for() {
     let (db, _) = open(&FaultyDisk::new(0), BUDGET, 0);
     let mut head_start = Duration::ZERO;
     for _ in 0..3000 {
-        let keyspace = db.create_keyspace("k", KeyspaceOptions::default()).unwrap();
+        let keyspace = new_keyspace(&db, "k");
         put(&keyspace, 0).unwrap();
         let has_begun = AtomicBool::new(false);
         std::thread::scope(|scope| {
@@ -115,7 +109,7 @@ fn a_keyspace_dropped_while_it_is_sealed_is_not_waited_for() {
             };
             db.flush().unwrap();
         });
-        work(&db);
+        run_jobs(&db);
     }
 }
 
@@ -149,7 +143,7 @@ fn writers_wait_where_every_keyspace_has_a_small_flush_that_fails() {
     disk.set_plan(FaultPlan::default());
     write_until_stopped(&keyspaces);
     assert_near_the_budget(&db);
-    work(&db);
+    run_jobs(&db);
     put(&keyspaces[0], 0).unwrap();
 }
 
@@ -176,7 +170,7 @@ fn what_was_replayed_beyond_the_budget_is_written_out_without_a_write() {
     }
     db.sync().unwrap();
     let (db, _) = open(&after_a_crash(&disk), BUDGET, 0);
-    work(&db);
+    run_jobs(&db);
     assert!(in_memtables(&db) < BUDGET, "{}", in_memtables(&db));
 }
 

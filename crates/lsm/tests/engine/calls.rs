@@ -6,9 +6,9 @@ use std::task::{Context, Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
-use ringwood_lsm::{
-    Batch, Db, Durability, Error, Keyspace, KeyspaceOptions, Options, Ticket, Update,
-};
+use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, Options, Ticket, Update};
+
+use crate::store_kit::new_keyspace;
 
 /// Long enough for anything that is not a deadlock.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -24,9 +24,7 @@ fn site(threads: usize) -> Site {
     let mut options = Options::new(directory.path());
     options.threads = threads;
     let db = Db::open(options).unwrap();
-    let space = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let space = new_keyspace(&db, "data");
     Site {
         db,
         space,

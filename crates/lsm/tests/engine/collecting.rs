@@ -12,7 +12,7 @@ use ringwood_lsm::{
 };
 
 use crate::store_kit;
-use crate::store_kit::options;
+use crate::store_kit::{data_keyspace, new_keyspace, options};
 
 const TABLE_LEN: u64 = 64 << 10;
 const LONG: [u8; 4096] = [1; 4096];
@@ -29,10 +29,8 @@ fn open(options: Options) -> (Db, Keyspace) {
         bottom_compression: Compression::None,
         ..KeyspaceOptions::default()
     };
-    let data = db
-        .keyspace("data")
-        .or_else(|_| db.create_keyspace("data", options));
-    (db, data.unwrap())
+    let data = data_keyspace(&db, options);
+    (db, data)
 }
 
 fn written(db: &Db) -> u64 {
@@ -191,9 +189,7 @@ fn stopped_writers_do_not_wait_for_every_byte_of_garbage() {
 fn long_values_that_expired_give_their_room_back() {
     let (disk, clock) = (FaultyDisk::new(1), Arc::new(ManualClock::new(1_000_000)));
     let db = Db::open(store_kit::options_by(&disk, &clock)).unwrap();
-    let data = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let data = new_keyspace(&db, "data");
     for i in 0..100 {
         data.put_expiring(&key(2 * i), &LONG, 1_010_000, Buffered)
             .unwrap();

@@ -12,6 +12,8 @@ use ringwood_lsm::{
     give_back_memory,
 };
 
+use crate::store_kit::new_keyspace;
+
 /// A disk that implements only the methods that release 0.1.0 required.
 #[derive(Debug)]
 struct OldDisk(FaultyDisk);
@@ -114,8 +116,7 @@ fn kind_has_the_variants_of_the_first_release() {
 #[test]
 fn default_keyspace_id_is_rejected_by_a_store() {
     let db = open(&FaultyDisk::new(1), "/db");
-    db.create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    new_keyspace(&db, "data");
     let mut batch = Batch::new();
     batch.put(KeyspaceId::default(), b"key", b"value").unwrap();
     let written = db.write(&batch, Durability::Synced);
@@ -125,9 +126,7 @@ fn default_keyspace_id_is_rejected_by_a_store() {
 #[test]
 fn former_names_still_work() {
     let db = open(&FaultyDisk::new(1), "/db");
-    let data = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let data = new_keyspace(&db, "data");
     let mut batch = Batch::new().essential();
     batch.put(data.id(), b"key", b"value").unwrap();
     let ticket = db.submit(&batch, Durability::Synced).unwrap();

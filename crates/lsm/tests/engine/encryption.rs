@@ -11,18 +11,11 @@ use std::collections::BTreeMap;
 use ringwood_env::FaultyDisk;
 use ringwood_lsm::{Db, Encryption, EncryptionProblem, Error, Options, Result};
 
-use crate::store_kit::{Expected, PATH, master_key, plain_options, read_everything};
+use crate::store_kit::{PATH, master_key, open_and_read, plain_options, read_everything};
 
 /// The options that encrypt a plain store in place.
 fn converting(disk: &FaultyDisk) -> Options {
     plain_options(disk).encrypted(Encryption::new(master_key()).encrypt_existing(true))
-}
-
-fn open_and_read(options: Options, expected: &Expected) -> Db {
-    let db = Db::open(options).unwrap();
-    let errors = read_everything(&db, expected, &"encrypted");
-    assert!(errors.is_empty(), "{errors:?}");
-    db
 }
 
 /// The contents of all files of the store, except the lock file.

@@ -10,7 +10,7 @@ use ringwood_lsm::{
     Batch, Db, Durability, KeyspaceOptions, Options, ReadOptions, ReadTier, verify,
 };
 
-use crate::store_kit::{after_a_crash, options_by as options};
+use crate::store_kit::{after_a_crash, data_keyspace, new_keyspace, options_by as options};
 
 const START: u64 = 1_700_000_000_000;
 const HOUR: Duration = Duration::from_secs(3600);
@@ -36,9 +36,7 @@ fn table_bytes(db: &Db) -> u64 {
 
 /// Writes keys of which nine tenths expire in an hour and one tenth in a hundred years.
 fn short_and_far(db: &Db) {
-    let space = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let space = new_keyspace(db, "data");
     let mut batch = Batch::new();
     for i in 0..1000_u32 {
         let deadline = match i % 10 {
@@ -136,9 +134,7 @@ fn a_get_of_a_newly_expired_key_waits_for_no_disk() {
             ..options(&disk, &clock)
         };
         let db = Db::open(roomy).unwrap();
-        let space = db
-            .create_keyspace("data", KeyspaceOptions::default())
-            .unwrap();
+        let space = new_keyspace(&db, "data");
         for second in 1..60_u64 {
             let deadline = START + 1000 * second;
             let key = second.to_be_bytes();
@@ -183,9 +179,7 @@ fn expiry_2_the_first_reader_after_an_open_waits_for_no_disk() {
     for killed in [false, true] {
         let (disk, clock) = (FaultyDisk::new(0), Arc::new(ManualClock::new(START)));
         let db = Db::open(options(&disk, &clock)).unwrap();
-        let space = db
-            .create_keyspace("data", KeyspaceOptions::default())
-            .unwrap();
+        let space = new_keyspace(&db, "data");
         let put = space.put_expiring(b"key", b"value", START + HOUR_MS, Durability::Synced);
         put.unwrap();
         let disk = if killed {
@@ -216,9 +210,7 @@ fn expiry_2_nobody_waits_for_a_slow_disk() {
         ..options(&disk, &clock)
     })
     .unwrap();
-    let space = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let space = new_keyspace(&db, "data");
     let put = space.put_expiring(b"key", b"value", START + HOUR_MS, Durability::Synced);
     put.unwrap();
 
@@ -256,10 +248,7 @@ fn bounds_of_many_short_runs_do_not_add_up() {
     let mut disk = FaultyDisk::new(0);
     for _ in 0..20 {
         let db = Db::open(options(&disk, &clock)).unwrap();
-        let space = db
-            .keyspace("data")
-            .or_else(|_| db.create_keyspace("data", KeyspaceOptions::default()))
-            .unwrap();
+        let space = data_keyspace(&db, KeyspaceOptions::default());
         let put = space.put_expiring(b"key", b"value", db.now(), Durability::Synced);
         put.unwrap();
         assert!(space.get(b"key").unwrap().is_none());

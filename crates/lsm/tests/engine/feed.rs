@@ -14,7 +14,7 @@ use ringwood_lsm::{
 };
 
 use crate::store_kit;
-use crate::store_kit::{after_a_crash, key, options};
+use crate::store_kit::{after_a_crash, as_read_only, data_keyspace, key, options, run_jobs};
 
 const LONG: [u8; 4096] = [1; 4096];
 
@@ -22,22 +22,14 @@ type Copy = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn open(options: Options) -> (Db, Keyspace) {
     let db = Db::open(options).unwrap();
-    let data = db
-        .keyspace("data")
-        .or_else(|_| db.create_keyspace("data", KeyspaceOptions::default()));
-    (db, data.unwrap())
+    let data = data_keyspace(&db, KeyspaceOptions::default());
+    (db, data)
 }
 
 fn keeping(disk: &FaultyDisk, log_len_kept: u64) -> Options {
     Options {
         log_len_kept,
         ..options(disk)
-    }
-}
-
-fn work(db: &Db) {
-    while let Some(job) = db.next_job() {
-        db.run(job).unwrap();
     }
 }
 
@@ -116,7 +108,7 @@ fn lives(seed: u64, log_len_kept: u64) -> u32 {
                 ),
                 _ => drop(data.put(&key(i), &value, durability).unwrap()),
             }
-            work(&db);
+            run_jobs(&db);
         }
         position = feed.position().after;
         if random.chance(0.7) {
@@ -178,7 +170,7 @@ fn no_more_log_is_kept_than_was_asked_for() {
     });
     for i in 0..500 {
         data.put(&key(i), &[1; 1000], Buffered).unwrap();
-        work(&db);
+        run_jobs(&db);
     }
     db.flush().unwrap();
     assert!((100_000..200_000).contains(&db.statistics().log_disk_bytes));
@@ -256,10 +248,7 @@ fn feed_2_holds_in_a_store_that_is_only_read() {
     let (_db, data) = open(options(&disk));
     data.put(b"k", b"v", Buffered).unwrap();
     let killed = disk.image(0);
-    let (reader, _) = open(Options {
-        read_only: true,
-        ..options(&killed)
-    });
+    let (reader, _) = open(as_read_only(options(&killed)));
     let seen = reader.changes(SeqNo::ZERO).poll().unwrap();
     let (_db, data) = open(options(&after_a_crash(&killed)));
     assert!(
@@ -324,7 +313,7 @@ fn a_spare_segment_does_not_count_as_kept_log() {
     let (db, data) = open(options.clone());
     for i in 0..200 {
         data.put(&key(i), &LONG, Buffered).unwrap();
-        work(&db);
+        run_jobs(&db);
     }
     db.flush().unwrap();
     db.close().unwrap();
@@ -382,7 +371,7 @@ fn a_crash_leaves_a_prefix_and_the_feed_gives_just_that() {
                 assert!(seq > *issued.last().unwrap(), "seed {seed}");
                 issued.push(seq);
                 history.push((seq, space, count));
-                work(&db);
+                run_jobs(&db);
                 if is_synced {
                     durable = history.len();
                     let after = *random.pick(&issued);
@@ -431,10 +420,10 @@ fn space_2_a_full_disk_keeps_no_log_for_feeds() {
     for _ in 0..5000 {
         if data.put(b"k", &LONG, Buffered).is_err() {
             clock.advance(std::time::Duration::from_secs(1));
-            work(&db);
+            run_jobs(&db);
             data.put(b"k", &LONG, Buffered).unwrap();
         }
-        work(&db);
+        run_jobs(&db);
     }
 }
 
@@ -499,7 +488,7 @@ fn dropped_and_given_back(durability: Durability, log_len_kept: u64) -> (Db, Key
         last = data.put(&key(i), &LONG, durability).unwrap();
     }
     db.drop_keyspace("data").unwrap();
-    work(&db);
+    run_jobs(&db);
     db.sync().unwrap();
     assert_eq!(db.synced(), last);
     let left = after_a_crash(&disk);
@@ -531,10 +520,7 @@ fn feed_1_a_snapshot_of_a_store_that_is_only_read_is_no_moment_of_later_writes()
     data.put(b"synced", b"", Synced).unwrap();
     data.put(b"taken back", &LONG, Buffered).unwrap();
     let killed = disk.image(0);
-    let (reader, data) = open(Options {
-        read_only: true,
-        ..options(&killed)
-    });
+    let (reader, data) = open(as_read_only(options(&killed)));
     let mut copy = copy_of(&data);
     let position = reader.changes(reader.snapshot().seq()).position();
 

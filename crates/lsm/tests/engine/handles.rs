@@ -3,16 +3,13 @@
 use std::ops::Bound;
 use std::path::Path;
 
-use ringwood_lsm::{
-    Batch, Db, Durability, Error, Keyspace, KeyspaceId, KeyspaceOptions, Options, ReadOptions,
-};
+use ringwood_lsm::{Batch, Db, Durability, Error, Keyspace, KeyspaceId, KeyspaceOptions, Options};
+
+use crate::store_kit::{data_keyspace, new_keyspace, read_at};
 
 fn open(directory: &Path) -> (Db, Keyspace) {
     let db = Db::open(Options::new(directory)).unwrap();
-    let space = db
-        .keyspace("data")
-        .or_else(|_| db.create_keyspace("data", KeyspaceOptions::default()))
-        .unwrap();
+    let space = data_keyspace(&db, KeyspaceOptions::default());
     (db, space)
 }
 
@@ -92,10 +89,7 @@ fn a_snapshot_of_another_store_reads_nothing() {
     let (other, _) = open(there.path());
     space.put(b"key", b"value", Durability::Buffered).unwrap();
     let snapshot = other.snapshot();
-    let options = ReadOptions {
-        snapshot: Some(&snapshot),
-        ..ReadOptions::default()
-    };
+    let options = read_at(Some(&snapshot));
     assert!(is_foreign(&space.get_with(b"key", &options)));
     assert!(is_foreign(&space.multi_get(&[b"key"], &options)[0]));
     let all = (Bound::Unbounded, Bound::Unbounded);
@@ -109,9 +103,7 @@ fn a_job_of_another_store_is_not_run() {
         let mut options = Options::new(directory);
         options.threads = 0;
         let db = Db::open(options).unwrap();
-        let space = db
-            .create_keyspace("data", KeyspaceOptions::default())
-            .unwrap();
+        let space = new_keyspace(&db, "data");
         fill(&space);
         (db, space)
     };
@@ -129,9 +121,7 @@ fn a_job_taken_before_the_store_was_closed_writes_nothing_after() {
     let mut options = Options::new(directory.path());
     options.threads = 0;
     let db = Db::open(options).unwrap();
-    let space = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let space = new_keyspace(&db, "data");
     fill(&space);
     drop(space);
     let job = db.next_job().expect("a log segment is to be made ready");

@@ -7,6 +7,8 @@ use std::time::Duration;
 use ringwood_env::{Disk, FaultyDisk, ManualClock, OpenMode, RealDisk};
 use ringwood_lsm::{Db, Durability, Keyspace, KeyspaceOptions, Options, verify};
 
+use crate::store_kit::{data_keyspace, run_jobs};
+
 const MIB: u64 = 1 << 20;
 
 fn options(disk: &FaultyDisk, clock: &Arc<ManualClock>) -> Options {
@@ -27,16 +29,8 @@ fn room(disk: &FaultyDisk, suffix: &str) -> u64 {
         .sum()
 }
 
-fn run_jobs(db: &Db) {
-    while let Some(job) = db.next_job() {
-        db.run(job).unwrap();
-    }
-}
-
 fn made(db: &Db) -> Keyspace {
-    db.keyspace("data")
-        .or_else(|_| db.create_keyspace("data", KeyspaceOptions::default()))
-        .unwrap()
+    data_keyspace(db, KeyspaceOptions::default())
 }
 
 fn number(i: u32) -> [u8; 4] {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use ringwood_env::faulty::{Class, Delay, Operation};
 use ringwood_env::{FaultPlan, FaultyDisk};
-use ringwood_lsm::{Db, Durability, Keyspace, KeyspaceOptions, Options};
+use ringwood_lsm::{Db, Durability, Keyspace, Options};
 
-use crate::store_kit::{in_memtables, key, options};
+use crate::store_kit::{in_memtables, key, new_keyspace, options};
 
 const LOAD_LEN: usize = 400_000;
 /// The most memory that an empty memtable may use.
@@ -20,7 +20,7 @@ fn open(disk: &FaultyDisk, threads: usize) -> (Db, Keyspace) {
         ..options(disk)
     })
     .unwrap();
-    let keyspace = db.create_keyspace("k", KeyspaceOptions::default()).unwrap();
+    let keyspace = new_keyspace(&db, "k");
     (db, keyspace)
 }
 
@@ -106,9 +106,7 @@ fn while_other_keyspaces_are_flushed() {
     let disk = FaultyDisk::new(0);
     let (db, keyspace) = open(&disk, 0);
     load(&keyspace);
-    let later = db
-        .create_keyspace("later", KeyspaceOptions::default())
-        .unwrap();
+    let later = new_keyspace(&db, "later");
     later.put(b"k", b"v", Durability::Buffered).unwrap();
     let (sender, seen) = mpsc::channel();
     let beside = db.clone();

@@ -10,7 +10,7 @@ use ringwood_env::faulty::{Class, Failure, Fault, Operation};
 use ringwood_env::{Disk, FaultPlan, FaultyDisk, ManualClock, RealDisk};
 use ringwood_lsm::{CorruptionKind, Db, Durability, Error, KeyspaceOptions, Options, SeqNo};
 
-use crate::store_kit::{after_a_crash, key, options, options_by};
+use crate::store_kit::{after_a_crash, as_read_only, key, options, options_by};
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -157,11 +157,7 @@ fn a_store_is_read_without_its_lock_only_where_nobody_can_have_that() {
         assert!(has_lock_file || disk.remove("store/LOCK"));
         let failure = Failure::for_good(Class::Only(Operation::Lock), 1, fault);
         disk.set_plan(FaultPlan::fail(failure));
-        Db::open(Options {
-            read_only: true,
-            ..options(&disk)
-        })
-        .is_ok()
+        Db::open(as_read_only(options(&disk))).is_ok()
     };
     assert!(opens(Fault::ReadOnly, true) && opens(Fault::Denied, false));
     assert!(!opens(Fault::Denied, true) && !opens(Fault::Io, false));

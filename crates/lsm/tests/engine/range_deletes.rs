@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ringwood_lsm::{Batch, Db, Durability, KeyspaceOptions, Options, ReadOptions};
+use ringwood_lsm::{Batch, Db, Durability, Options, ReadOptions};
 use tempfile::TempDir;
 
-use crate::store_kit::in_memtables;
+use crate::store_kit::{in_memtables, new_keyspace};
 
 const COUNT: u32 = 25_000;
 
@@ -23,9 +23,7 @@ fn delete_and_look(range: impl Fn(u32) -> (u32, u32)) -> usize {
         ..Options::new(directory.path())
     };
     let db = Db::open(options()).unwrap();
-    let keyspace = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let keyspace = new_keyspace(&db, "data");
     for n in 0..2 * COUNT {
         keyspace.put(&key(n), b"v", Durability::Buffered).unwrap();
     }
@@ -78,9 +76,7 @@ fn range_deletes_apart_take_their_own_room_and_are_read_back() {
 fn a_reader_sees_a_range_delete_with_all_of_its_batch_read_3() {
     let directory = TempDir::new().unwrap();
     let db = Db::open(Options::new(directory.path())).unwrap();
-    let keyspace = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let keyspace = new_keyspace(&db, "data");
     keyspace.put(&key(0), b"v", Durability::Buffered).unwrap();
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {

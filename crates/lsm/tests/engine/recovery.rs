@@ -6,9 +6,9 @@ use std::sync::Arc;
 use ringwood_env::Disk as _;
 use ringwood_env::faulty::{Class, Failure, Fault, Operation};
 use ringwood_env::{FaultPlan, FaultyDisk, ManualClock};
-use ringwood_lsm::{Batch, Db, Durability, Error, KeyspaceOptions, Options, ReadOptions, ReadTier};
+use ringwood_lsm::{Batch, Db, Durability, Error, Options, ReadOptions, ReadTier};
 
-use crate::store_kit::after_a_crash;
+use crate::store_kit::{after_a_crash, new_keyspace, run_jobs};
 
 fn options(disk: &FaultyDisk) -> Options {
     Options {
@@ -24,9 +24,7 @@ fn options(disk: &FaultyDisk) -> Options {
 fn a_store_opens_any_number_of_times_with_nothing_written_in_between() {
     let mut disk = FaultyDisk::new(0);
     let db = Db::open(options(&disk)).unwrap();
-    let space = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let space = new_keyspace(&db, "data");
     space.put(b"key", b"value", Durability::Synced).unwrap();
     for _ in 0..4 {
         disk = after_a_crash(&disk);
@@ -41,9 +39,7 @@ fn a_store_opens_any_number_of_times_with_nothing_written_in_between() {
 fn numbers_of_lost_writes_are_not_issued_again_after_an_earlier_clean_close() {
     let disk = FaultyDisk::new(0);
     let db = Db::open(options(&disk)).unwrap();
-    let space = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let space = new_keyspace(&db, "data");
     space.put(b"a", b"1", Durability::Synced).unwrap();
     drop(space);
     db.close().unwrap();
@@ -66,9 +62,7 @@ fn numbers_of_lost_writes_are_not_issued_again_after_an_earlier_clean_close() {
 fn batches_that_queue_up_beyond_a_segment_go_into_several_groups() {
     let disk = FaultyDisk::new(0);
     let db = Db::open(options(&disk)).unwrap();
-    let space = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let space = new_keyspace(&db, "data");
     let tickets: Vec<_> = (0..20_u8)
         .map(|n| {
             let mut batch = Batch::new();
@@ -76,9 +70,7 @@ fn batches_that_queue_up_beyond_a_segment_go_into_several_groups() {
             db.submit(&batch, Durability::Synced).unwrap()
         })
         .collect();
-    while let Some(job) = db.next_job() {
-        db.run(job).unwrap();
-    }
+    run_jobs(&db);
     for ticket in tickets {
         ticket.wait().unwrap();
     }
@@ -94,8 +86,7 @@ fn batches_that_queue_up_beyond_a_segment_go_into_several_groups() {
 fn a_checkpoint_in_a_new_directory_below_a_new_one_survives_a_crash() {
     let disk = FaultyDisk::new(0);
     let db = Db::open(options(&disk)).unwrap();
-    db.create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    new_keyspace(&db, "data");
     // Create the parent directories without syncing them.
     disk.create_dir_all(Path::new("copies/of")).unwrap();
     db.checkpoint(Path::new("copies/of/today")).unwrap();
@@ -116,8 +107,7 @@ fn a_checkpoint_that_was_made_beside_a_failed_read_survives_a_crash() {
     for nth in 1..12 {
         let disk = FaultyDisk::new(nth);
         let db = Db::open(options(&disk)).unwrap();
-        db.create_keyspace("data", KeyspaceOptions::default())
-            .unwrap();
+        new_keyspace(&db, "data");
         disk.create_dir_all(Path::new("copies/of")).unwrap();
         disk.set_plan(FaultPlan::fail(Failure::once(Class::Reads, nth, Fault::Io)));
         if db.checkpoint(Path::new("copies/of/today")).is_ok() {
@@ -136,9 +126,7 @@ fn a_checkpoint_that_was_made_beside_a_failed_read_survives_a_crash() {
 fn an_end_mark_whose_write_failed_is_made_durable_before_it_is_relied_upon() {
     let disk = FaultyDisk::new(0);
     let db = Db::open(options(&disk)).unwrap();
-    let space = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let space = new_keyspace(&db, "data");
     space.put(b"key", b"value", Durability::Synced).unwrap();
     disk.set_plan(FaultPlan::fail(
         Failure::once(Class::Writes, 1, Fault::NoSpace).of(".log"),
@@ -163,9 +151,7 @@ fn what_a_failed_sync_left_in_the_cache_is_made_durable_by_the_next_process() {
     for seed in 0..20 {
         let disk = FaultyDisk::new(seed);
         let db = Db::open(options(&disk)).unwrap();
-        let space = db
-            .create_keyspace("data", KeyspaceOptions::default())
-            .unwrap();
+        let space = new_keyspace(&db, "data");
         // Write more than one segment.
         for n in 0..12_u8 {
             space.put(&[n], &[n; 3000], Durability::Buffered).unwrap();
@@ -194,9 +180,7 @@ fn what_a_failed_sync_left_in_the_cache_is_made_durable_by_the_next_process() {
 fn a_store_does_not_grow_by_being_opened() {
     let mut disk = FaultyDisk::new(0);
     let db = Db::open(options(&disk)).unwrap();
-    let space = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let space = new_keyspace(&db, "data");
     space.put(b"key", b"value", Durability::Synced).unwrap();
     db.flush().unwrap();
     std::mem::forget((db, space));
@@ -217,8 +201,7 @@ fn a_store_does_not_grow_by_being_opened() {
 fn a_directory_that_takes_no_change_is_an_error_and_stays_as_it_is() {
     let disk = FaultyDisk::new(0);
     let db = Db::open(options(&disk)).unwrap();
-    db.create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    new_keyspace(&db, "data");
     db.close().unwrap();
     let before = disk.durable_snapshot();
     let denied = |on| Failure::for_good(on, 1, Fault::Denied);
@@ -248,9 +231,7 @@ fn a_key_that_a_reader_saw_expire_does_not_come_back() {
             ..options(disk)
         };
         let db = Db::open(with_clock(&disk)).unwrap();
-        let space = db
-            .create_keyspace("data", KeyspaceOptions::default())
-            .unwrap();
+        let space = new_keyspace(&db, "data");
         space
             .put_expiring(b"key", b"value", START + 5000, Durability::Synced)
             .unwrap();
@@ -294,9 +275,7 @@ fn that_a_key_has_expired_is_not_told_where_it_cannot_be_noted() {
             ..options(&disk)
         });
         let db = db.unwrap();
-        let space = db
-            .create_keyspace("data", KeyspaceOptions::default())
-            .unwrap();
+        let space = new_keyspace(&db, "data");
         space
             .put_expiring(b"key", b"value", START + 5000, Durability::Synced)
             .unwrap();

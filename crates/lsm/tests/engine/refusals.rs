@@ -12,6 +12,8 @@ use ringwood_lsm::{
     TargetProblem, verify,
 };
 
+use crate::store_kit::{new_keyspace, run_jobs};
+
 struct Site {
     disk: FaultyDisk,
     db: Db,
@@ -29,9 +31,7 @@ fn options(disk: &FaultyDisk) -> Options {
 fn site() -> Site {
     let disk = FaultyDisk::new(7);
     let db = Db::open(options(&disk)).unwrap();
-    let space = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let space = new_keyspace(&db, "data");
     Site { disk, db, space }
 }
 
@@ -185,9 +185,7 @@ fn writers_hear_which_table_keeps_them_stopped() {
     let mut options = options(&disk);
     options.clock = Arc::clone(&clock) as _;
     let db = Db::open(options).unwrap();
-    let space = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let space = new_keyspace(&db, "data");
     // Make all tables overlap.
     let submit = || {
         let mut batch = Batch::new();
@@ -218,9 +216,7 @@ fn writers_hear_which_table_keeps_them_stopped() {
     assert!(matches!(blocked, Error::Blocked { .. }), "{blocked}");
     assert!(blocked.to_string().contains(".sst"), "{blocked}");
     disk.set_plan(FaultPlan::default());
-    while let Some(job) = db.next_job() {
-        db.run(job).unwrap();
-    }
+    run_jobs(&db);
     submit().unwrap();
 }
 
@@ -527,9 +523,7 @@ fn options_may_be_as_large_as_their_types() {
         for _ in 0..40 {
             space.put(b"k", &[7; 10_000], Durability::Synced).unwrap();
             db.flush().unwrap();
-            while let Some(job) = db.next_job() {
-                db.run(job).unwrap();
-            }
+            run_jobs(&db);
         }
         space.compact().unwrap();
         assert_eq!(space.get(b"k").unwrap().unwrap().len(), 10_000);

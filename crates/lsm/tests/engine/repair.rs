@@ -6,14 +6,13 @@ use std::time::Duration;
 
 use ringwood_env::faulty::{Class, Failure, Fault, Operation};
 use ringwood_env::{CrashMode, FaultPlan, FaultyDisk, ManualClock};
-use ringwood_lsm::{
-    Db, Durability, Error, Keyspace, KeyspaceOptions, RepairReport, repair, verify,
-};
+use ringwood_lsm::{Db, Durability, Error, Keyspace, RepairReport, repair, verify};
 
 use crate::damage::is_drawn;
 use crate::store_kit;
 use crate::store_kit::{
-    Expected, KEYS, closed_store, encrypted_store, key, options, read_everything,
+    Expected, KEYS, closed_store, encrypted_store, key, new_keyspace, options, read_everything,
+    run_jobs,
 };
 
 /// The ways to damage a file.
@@ -329,18 +328,14 @@ fn what_a_compaction_has_dropped_does_not_come_back_from_the_log() {
         let options = |disk: &FaultyDisk| store_kit::options_by(disk, &clock);
         let disk = FaultyDisk::new(1);
         let db = Db::open(options(&disk)).unwrap();
-        let data = db
-            .create_keyspace("data", KeyspaceOptions::default())
-            .unwrap();
+        let data = new_keyspace(&db, "data");
         data.put(b"a", b"stays", Durability::Synced).unwrap();
         data.put(b"k", b"goes", Durability::Synced).unwrap();
         end(&data).unwrap();
         db.flush().unwrap();
         clock.advance(Duration::from_secs(120));
         data.compact().unwrap();
-        while let Some(job) = db.next_job() {
-            db.run(job).unwrap();
-        }
+        run_jobs(&db);
         ringwood_env::Disk::sync_dir(&disk, store_kit::PATH.as_ref()).unwrap();
         let left = store_kit::after_a_crash(&disk);
         for path in files_of(&left, "MANIFEST") {

@@ -7,6 +7,8 @@ use ringwood_lsm::{
 };
 use tempfile::TempDir;
 
+use crate::store_kit::{new_keyspace, read_at, run_jobs};
+
 const ALL: (Bound<&[u8]>, Bound<&[u8]>) = (Bound::Unbounded, Bound::Unbounded);
 
 fn small(directory: &TempDir) -> Options {
@@ -158,10 +160,7 @@ fn a_snapshot_shows_its_moment_whatever_happens_after() {
             .unwrap();
     }
     keyspace.compact().unwrap();
-    let old = ReadOptions {
-        snapshot: Some(&snapshot),
-        ..ReadOptions::default()
-    };
+    let old = read_at(Some(&snapshot));
     for i in 0..1000 {
         assert_eq!(
             keyspace.get_with(&key(i), &old).unwrap().unwrap().value,
@@ -190,8 +189,8 @@ fn a_snapshot_shows_its_moment_whatever_happens_after() {
 fn keyspaces_are_apart_and_a_batch_spans_them() {
     let directory = TempDir::new().unwrap();
     let db = Db::open(small(&directory)).unwrap();
-    let a = db.create_keyspace("a", KeyspaceOptions::default()).unwrap();
-    let b = db.create_keyspace("b", KeyspaceOptions::default()).unwrap();
+    let a = new_keyspace(&db, "a");
+    let b = new_keyspace(&db, "b");
     assert!(matches!(
         db.create_keyspace("a", KeyspaceOptions::default()),
         Err(Error::KeyspaceExists { .. })
@@ -208,7 +207,7 @@ fn keyspaces_are_apart_and_a_batch_spans_them() {
         db.keyspace("a"),
         Err(Error::NoSuchKeyspace { .. })
     ));
-    let again = db.create_keyspace("a", KeyspaceOptions::default()).unwrap();
+    let again = new_keyspace(&db, "a");
     assert!(
         again.get(b"k").unwrap().is_none(),
         "a name's second life begins empty"
@@ -228,9 +227,7 @@ fn keyspaces_are_apart_and_a_batch_spans_them() {
 fn updates_of_one_key_follow_each_other() {
     let directory = TempDir::new().unwrap();
     let db = Db::open(small(&directory)).unwrap();
-    let keyspace = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let keyspace = new_keyspace(&db, "data");
     std::thread::scope(|scope| {
         for _ in 0..8 {
             scope.spawn(|| {
@@ -370,9 +367,7 @@ fn ranges_are_measured_to_within_some_blocks() {
 fn a_range_ends_behind_its_beginning() {
     let directory = tempfile::tempdir().unwrap();
     let db = Db::open(Options::new(directory.path())).unwrap();
-    let space = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let space = new_keyspace(&db, "data");
     space.put(b"b", b"", Durability::Buffered).unwrap();
     let range = |lower, upper| space.range((lower, upper), &ReadOptions::default());
     for upper in [Bound::Included(&b"a"[..]), Bound::Excluded(b"a")] {
@@ -391,9 +386,7 @@ fn what_is_synced_is_there_at_the_next_open() {
     let open = || Db::open(Options::new(directory.path())).unwrap();
     let db = open();
     let before = db.synced();
-    let space = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let space = new_keyspace(&db, "data");
     let buffered = space.put(b"a", b"", Durability::Buffered).unwrap();
     assert!(before < buffered && db.synced() < buffered);
     let synced = space.put(b"b", b"", Durability::Synced).unwrap();
@@ -412,9 +405,7 @@ fn what_is_synced_is_there_at_the_next_open() {
 fn a_large_memtable_has_every_key() {
     let directory = tempfile::tempdir().unwrap();
     let db = Db::open(Options::new(directory.path())).unwrap();
-    let data = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let data = new_keyspace(&db, "data");
     for key in (0..10_000_u32).step_by(2) {
         data.put(&key.to_le_bytes(), &[0; 1000], Durability::Buffered)
             .unwrap();
@@ -437,9 +428,7 @@ fn a_stretch_that_was_deleted_goes_without_rest() {
         ..Options::new(directory.path())
     })
     .unwrap();
-    let data = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let data = new_keyspace(&db, "data");
     for key in 0..30_000_u32 {
         data.put(&key.to_be_bytes(), b"", Durability::Buffered)
             .unwrap();
@@ -450,9 +439,7 @@ fn a_stretch_that_was_deleted_goes_without_rest() {
             .unwrap();
     }
     db.flush().unwrap();
-    while let Some(job) = db.next_job() {
-        db.run(job).unwrap();
-    }
+    run_jobs(&db);
     assert_eq!(db.statistics().keyspaces[0].table_entries, 20_000);
 }
 
@@ -461,9 +448,7 @@ fn a_get_that_may_not_wait_takes_what_the_system_has_cached() {
     use ringwood_env::{Disk, OpenMode, RealDisk};
     let directory = tempfile::tempdir().unwrap();
     let db = Db::open(Options::new(directory.path())).unwrap();
-    let data = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let data = new_keyspace(&db, "data");
     for key in 0..100 {
         data.put(
             &[key],

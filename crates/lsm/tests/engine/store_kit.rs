@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use ringwood_env::{CrashMode, FaultyDisk, ManualClock, SeededRandom};
 use ringwood_lsm::{
-    Batch, Compression, Db, Durability, Encryption, EncryptionKey, Error, KeyspaceOptions, Options,
-    ReadOptions, ValueLogOptions,
+    Batch, Compression, Db, Durability, Encryption, EncryptionKey, Error, Keyspace,
+    KeyspaceOptions, Options, ReadOptions, Snapshot, ValueLogOptions,
 };
 
 pub const PATH: &str = "/store";
@@ -61,6 +61,50 @@ pub fn options_by(disk: &FaultyDisk, clock: &Arc<ManualClock>) -> Options {
     Options {
         clock: Arc::clone(clock) as _,
         ..options(disk)
+    }
+}
+
+pub fn as_read_only(options: Options) -> Options {
+    Options {
+        read_only: true,
+        ..options
+    }
+}
+
+/// Opens a store, and checks that all of `expected` can be read.
+#[track_caller]
+pub fn open_and_read(options: Options, expected: &Expected) -> Db {
+    let db = Db::open(options).unwrap();
+    let errors = read_everything(&db, expected, &"after opening");
+    assert!(errors.is_empty(), "{errors:?}");
+    db
+}
+
+/// Returns the keyspace `data`, and creates it if necessary.
+pub fn data_keyspace(db: &Db, options: KeyspaceOptions) -> Keyspace {
+    let create = |_| db.create_keyspace("data", options);
+    db.keyspace("data").or_else(create).unwrap()
+}
+
+/// Creates a keyspace with the default options.
+#[track_caller]
+pub fn new_keyspace(db: &Db, name: &str) -> Keyspace {
+    db.create_keyspace(name, KeyspaceOptions::default())
+        .unwrap()
+}
+
+/// Runs background jobs until none is left.
+#[track_caller]
+pub fn run_jobs(db: &Db) {
+    while let Some(job) = db.next_job() {
+        db.run(job).unwrap();
+    }
+}
+
+pub fn read_at(snapshot: Option<&Snapshot>) -> ReadOptions<'_> {
+    ReadOptions {
+        snapshot,
+        ..ReadOptions::default()
     }
 }
 
@@ -216,7 +260,7 @@ pub fn read_everything(db: &Db, expected: &Expected, what: &dyn Display) -> Vec<
     errors
 }
 
-fn scan(keyspace: &ringwood_lsm::Keyspace, forward: bool) -> Result<Entries, Error> {
+fn scan(keyspace: &Keyspace, forward: bool) -> Result<Entries, Error> {
     let mut iter = keyspace.range(ALL, &ReadOptions::default())?;
     let mut found = Vec::new();
     if forward {

@@ -8,7 +8,7 @@ use ringwood_lsm::Durability::Buffered;
 use ringwood_lsm::{Db, Keyspace, KeyspaceOptions, Options, ReadOptions};
 
 use crate::store_kit;
-use crate::store_kit::key;
+use crate::store_kit::{key, new_keyspace, run_jobs};
 
 /// Creates three small tables in the bottom level, and one table above that overlaps them all, with
 /// a range delete that covers the second.
@@ -19,9 +19,7 @@ fn store(disk: &FaultyDisk, threads: usize) -> (Db, Keyspace) {
         ..store_kit::options(disk)
     })
     .unwrap();
-    let data = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let data = new_keyspace(&db, "data");
     for first in [0, 10, 20] {
         for i in first..first + 10 {
             data.put(&key(i), b"old", Buffered).unwrap();
@@ -66,9 +64,7 @@ fn l0_goes_down_once_no_more_is_on_its_way() {
     let options = KeyspaceOptions::default();
     let data = db.create_keyspace("data", options.clone()).unwrap();
     let tables_in_l0 = || {
-        while let Some(job) = db.next_job() {
-            db.run(job).unwrap();
-        }
+        run_jobs(&db);
         db.statistics().keyspaces[0].levels[0].tables
     };
     for _ in 0..options.l0_trigger {

@@ -9,7 +9,7 @@ use ringwood_lsm::{
     Db, Durability, Error, Keyspace, KeyspaceOptions, ReadOptions, reset_clock, verify,
 };
 
-use crate::store_kit::{after_a_crash, options_by as options};
+use crate::store_kit::{after_a_crash, data_keyspace, options_by as options};
 
 const START: u64 = 1_700_000_000_000;
 const HOUR: Duration = Duration::from_secs(3600);
@@ -17,9 +17,7 @@ const HOUR_MS: u64 = 3_600_000;
 const TEN_YEARS_MS: u64 = 10 * 365 * 24 * HOUR_MS;
 
 fn keyspace(db: &Db) -> Keyspace {
-    db.keyspace("data")
-        .or_else(|_| db.create_keyspace("data", KeyspaceOptions::default()))
-        .unwrap()
+    data_keyspace(db, KeyspaceOptions::default())
 }
 
 fn put(space: &Keyspace, key: &[u8], deadline: u64) {

@@ -13,7 +13,7 @@ use ringwood_lsm::{
 };
 
 use crate::oracle::world::scan;
-use crate::store_kit::{after_a_crash, encrypted_options, plain_options};
+use crate::store_kit::{after_a_crash, encrypted_options, plain_options, run_jobs};
 
 const NUMBER_KEY: &[u8] = b"number";
 
@@ -223,9 +223,7 @@ fn the_size_limit_of_the_log_flushes_unlogged_changes() {
     assert!(!store.state.is_flushed(written));
     for _ in 0..40 {
         store.log.put(b"b", b"", synced).unwrap();
-        while let Some(job) = db.next_job() {
-            db.run(job).unwrap();
-        }
+        run_jobs(&db);
     }
     assert!(store.state.is_flushed(written));
 }

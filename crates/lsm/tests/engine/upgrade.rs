@@ -12,7 +12,7 @@ use ringwood_env::faulty::{Class, Failure, Fault};
 use ringwood_env::{CrashMode, Disk, FaultPlan, FaultyDisk, OpenMode, RealDisk};
 use ringwood_lsm::{Db, Durability, Options, repair, verify};
 
-use crate::store_kit::{Expected, PATH, key, options, read_everything, value};
+use crate::store_kit::{Expected, PATH, as_read_only, key, open_and_read, options, value};
 
 fn fixture() -> FaultyDisk {
     load_fixture("format-2")
@@ -50,22 +50,12 @@ fn is_of_format(disk: &FaultyDisk, format: u32) -> bool {
     current.starts_with(format!("ringwood format {format} ").as_bytes())
 }
 
-fn open_and_read(options: Options, expected: &Expected) -> Db {
-    let db = Db::open(options).unwrap();
-    let errors = read_everything(&db, expected, &"format 2");
-    assert!(errors.is_empty(), "{errors:?}");
-    db
-}
-
 #[test]
 fn it_is_read_as_it_is() {
     let disk = fixture();
     assert!(verify(&options(&disk)).unwrap().is_clean());
     assert!(repair(&options(&disk)).unwrap().is_clean());
-    let read_only = Options {
-        read_only: true,
-        ..options(&disk)
-    };
+    let read_only = as_read_only(options(&disk));
     open_and_read(read_only, &changes()).close().unwrap();
     assert!(is_of_format(&disk, 2));
 }

@@ -12,7 +12,7 @@ use ringwood_lsm::{
 };
 
 use crate::store_kit;
-use crate::store_kit::key;
+use crate::store_kit::{data_keyspace, key};
 
 const VALUE_LEN: usize = 1000;
 const SEPARATED: Option<ValueLogOptions> = Some(ValueLogOptions {
@@ -44,10 +44,7 @@ impl Store {
             value_log,
             ..KeyspaceOptions::default()
         };
-        let data = db
-            .keyspace("data")
-            .or_else(|_| db.create_keyspace("data", options))
-            .unwrap();
+        let data = data_keyspace(&db, options);
         Self { disk, db, data }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ringwood_lsm::ReadOptions;
 use ringwood_node::{
-    ClusterInput as Input, KeyRequest, Node, PeerRequest, ReplicaExecution, ReplicaRequest,
+    ClusterInput as Input, KeyRequest, PeerRequest, ReplicaExecution, ReplicaRequest,
     ReplicaStatus, StableClocks, StoreHint,
 };
 use ringwood_protocol::causality::Path;
@@ -18,6 +18,7 @@ use ringwood_protocol::topology::{
 use ringwood_types::{Dot, DotSet, Hlc, Incarnation, PartitionId, RecordHead, Routing};
 use ringwood_wire::Encoded;
 
+use crate::builders::store_request;
 use crate::cluster_world::{Packet, World};
 use crate::control_plane::put;
 use crate::replacement::state;
@@ -37,10 +38,6 @@ fn quiet(count: usize) -> (World, PartitionId) {
     pass(&mut world, 10 * SECOND);
     let ring = world.topology(0).unwrap().ring();
     (world, ring.partition(b"key", Routing::WholeKey))
-}
-
-fn node(world: &World, at: usize) -> &Node {
-    &world.machines[at].up.as_ref().unwrap().0
 }
 
 fn decided(world: &World, partition: PartitionId) -> &Partition {
@@ -89,10 +86,7 @@ fn repair_now(world: &mut World, at: usize, partition: PartitionId) {
 /// Writes "key" on one machine. Returns the request that replicates the write.
 fn write(world: &World, at: usize) -> ReplicaRequest {
     world.write(at, "key", put());
-    ReplicaRequest::Store {
-        record: world.found(at, "key").unwrap().record,
-        deadline: None,
-    }
+    store_request(world.found(at, "key").unwrap().record)
 }
 
 /// Returns a clock with a dot that no replica has seen.
@@ -402,7 +396,7 @@ fn leftover_data_is_kept_while_a_replica_is_down_or_rebuilding() {
         let (mut world, partition) = quiet(4);
         let [a, b, c, d] = machines(&world, partition);
         let holds = |world: &World| {
-            let data = node(world, d).engine().keyspace("data").unwrap();
+            let data = world.node(d).engine().keyspace("data").unwrap();
             let all = data.range((Unbounded, Unbounded), &ReadOptions::default());
             all.unwrap().entries().next().is_some()
         };
@@ -448,7 +442,7 @@ fn handoff_node_1_hints_do_not_wait_for_a_dead_node_that_is_no_replica() {
     };
     world.machines[d].up = None;
     pass(&mut world, 15 * SECOND);
-    let holder = node(&world, a);
+    let holder = world.node(a);
     let ReplicaExecution::Pending(ticket, _) = holder
         .replica()
         .serve(holder.now(), PeerRequest::StoreHint(keep))

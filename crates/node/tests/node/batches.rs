@@ -4,10 +4,9 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use ringwood_node::{
-    BatchItem, DEFAULT_NAMESPACE as NS, KeyReply, NodeError, Policy, Request, Routing,
-};
+use ringwood_node::{BatchItem, DEFAULT_NAMESPACE as NS, KeyReply, NodeError, Policy, Routing};
 
+use crate::builders::batch_request;
 use crate::world::{World, bytes, put};
 
 fn get_item(key: &str) -> BatchItem {
@@ -170,11 +169,10 @@ fn batch_moves_to_a_blocking_thread_before_it_writes() {
     world.set(NS, "cold", "value");
     world.node().engine().flush().unwrap();
     world.restart();
-    let request = Request::Batch {
-        namespace: world.namespace(NS),
-        items: vec![put_item("new", "value"), get_item("cold"), get_item("new")],
-        durability: None,
-    };
+    let request = batch_request(
+        world.namespace(NS),
+        vec![put_item("new", "value"), get_item("cold"), get_item("new")],
+    );
     let ringwood_node::Execution::Blocking(blocking) = world.step(request) else {
         panic!("nothing of the table is in memory yet")
     };

@@ -8,8 +8,7 @@ use std::time::Duration;
 use ringwood_env::faulty::{Class, CrashMode, Delay, FaultPlan};
 use ringwood_node::{
     ConflictPolicy, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply,
-    PeerReply, PeerRequest, Policy, PullResponse, ReplicaExecution, ReplicaRequest, Reply, Request,
-    reset_clock,
+    PeerReply, PeerRequest, PullResponse, ReplicaExecution, ReplicaRequest, Reply, reset_clock,
 };
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::quorum::Failure;
@@ -17,6 +16,7 @@ use ringwood_protocol::topology::View;
 use ringwood_protocol::{Time, streaming};
 use ringwood_types::PartitionId;
 
+use crate::builders::{delete_request, increment_request, policy_with, put_request};
 use crate::hints::{delete, run, set};
 use crate::ranges::everything;
 use crate::replicated::Cluster;
@@ -155,24 +155,13 @@ fn purge_1_statuses_from_before_a_join_allow_no_purge() {
 pub(crate) fn with_namespace(name: &str, conflicts: ConflictPolicy) -> Cluster {
     let cluster = Cluster::replicas(3, 1);
     for world in &cluster.nodes {
-        world.create(
-            name,
-            Policy {
-                conflicts,
-                ..Policy::default()
-            },
-        );
+        world.create(name, policy_with(conflicts));
     }
     cluster
 }
 
 fn delete_in(cluster: &Cluster, name: &str) {
-    let request = Request::Delete {
-        namespace: cluster.nodes[0].namespace(name),
-        key: "key".into(),
-        context: None,
-        durability: None,
-    };
+    let request = delete_request(cluster.nodes[0].namespace(name), "key".into(), None);
     run(cluster, &[], request).unwrap();
 }
 
@@ -188,11 +177,7 @@ fn purge_does_not_remove_a_pending_write() {
         let stable = cluster.stable(partition);
         assert_eq!(cluster.purge_by(1, partition, &stable), 1);
         let node = cluster.nodes[0].node();
-        let request = Request::Put {
-            namespace: node.namespace(name).unwrap(),
-            put: put("key", "value"),
-            durability: None,
-        };
+        let request = put_request(node.namespace(name).unwrap(), put("key", "value"));
         let Execution::ReplicatedKey(write) =
             node.execute(node.now(), Consistency::default(), request)
         else {
@@ -214,14 +199,12 @@ fn purge_does_not_remove_a_pending_write() {
 /// Increments by one, always with the same id. Returns the new value of the counter.
 #[track_caller]
 fn count(cluster: &Cluster) -> Option<String> {
-    let request = Request::Increment {
-        namespace: cluster.nodes[0].namespace("counts"),
-        key: "key".into(),
-        by: 1,
-        id: Some("id".into()),
-        actor: None,
-        durability: None,
-    };
+    let request = increment_request(
+        cluster.nodes[0].namespace("counts"),
+        "key".into(),
+        1,
+        Some("id".into()),
+    );
     match run(cluster, &[], request).unwrap() {
         Reply::Key(KeyReply::Entry(entry)) => Some(entry.value().escape_ascii().to_string()),
         Reply::Key(KeyReply::Missing { .. }) => None,

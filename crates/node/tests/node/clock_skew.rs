@@ -5,14 +5,14 @@ use std::time::Duration;
 use ringwood_env::faulty::FaultyDisk;
 use ringwood_node::{
     ClusterInput, ConflictPolicy, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution,
-    KeyReply, Node, Payload, PeerReply, Policy, Put, Reply, Request, StableClocks, StatusRequest,
-    Ttl,
+    KeyReply, Node, Payload, PeerReply, Reply, Request, StableClocks, StatusRequest,
 };
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::{Hlc, Routing};
 
+use crate::builders::{increment_request, policy_with, put_payload, put_request};
 use crate::cluster_world::World;
-use crate::world::{START, put};
+use crate::world::{START, expiring_put, put};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -51,8 +51,7 @@ impl World {
 #[test]
 fn clocks_2_ttl_uses_the_time_of_the_majority() {
     for (wrong, others) in [(START + HOUR_MS / 2, START), (START, START + HOUR_MS / 2)] {
-        let mut world = World::of(24, 3);
-        world.steps(8000, World::at_rest);
+        let mut world = World::resting(24, 3);
         for (machine, wall) in world.machines.iter().zip([others, wrong, others]) {
             machine.clock.set_wall(wall);
         }
@@ -60,18 +59,8 @@ fn clocks_2_ttl_uses_the_time_of_the_majority() {
         world.restart(1);
         world.steps(2000, |world| world.serves(1));
         let namespace = || world.node(1).namespace(DEFAULT_NAMESPACE).unwrap();
-        let put = Put {
-            ttl: Ttl::Seconds(60),
-            ..put("key", "value")
-        };
-        let stored = world.request(
-            1,
-            Request::Put {
-                namespace: namespace(),
-                put,
-                durability: None,
-            },
-        );
+        let put = expiring_put("key", "value", 60);
+        let stored = world.request(1, put_request(namespace(), put));
         let KeyReply::Stored { deadline, .. } = stored else {
             panic!("{stored:?}")
         };
@@ -99,14 +88,10 @@ fn restart_two(world: &mut World, walls: [u64; 2]) {
 
 /// Writes a key with a TTL of one minute through the first node, and returns its expiry time.
 fn put_for_a_minute(world: &World) -> Option<u64> {
-    let request = Request::Put {
-        namespace: world.node(0).namespace(DEFAULT_NAMESPACE).unwrap(),
-        put: Put {
-            ttl: Ttl::Seconds(60),
-            ..put("key", "value")
-        },
-        durability: None,
-    };
+    let request = put_request(
+        world.node(0).namespace(DEFAULT_NAMESPACE).unwrap(),
+        expiring_put("key", "value", 60),
+    );
     match world.request(0, request) {
         KeyReply::Stored { deadline, .. } => deadline,
         other => panic!("{other:?}"),
@@ -116,8 +101,7 @@ fn put_for_a_minute(world: &World) -> Option<u64> {
 /// Returns a cluster with an expiring key, whose first node is an hour ahead of the only other one
 /// that runs.
 fn expiring_key_on_a_fast_node() -> World {
-    let mut world = World::of(24, 3);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(24, 3);
     put_for_a_minute(&world);
     restart_two(&mut world, [START + HOUR_MS, START]);
     world
@@ -158,11 +142,7 @@ fn majority_1_compaction_on_a_fast_sole_replica_keeps_a_live_value() {
     world.coordinators.insert(1);
     world.grow(2);
     world.run_for(2);
-    let payload = Payload::Put {
-        value: "value".into(),
-        content_type: String::new(),
-        deadline: Some(START + 60_000),
-    };
+    let payload = put_payload("value".into(), Some(START + 60_000));
     world.write(0, "key", payload);
     let (clock, engine) = (&world.machines[0].clock, world.node(0).engine());
     clock.set_wall(START + HOUR_MS / 2);
@@ -175,8 +155,7 @@ fn majority_1_compaction_on_a_fast_sole_replica_keeps_a_live_value() {
 
 #[test]
 fn majority_1_fast_node_with_one_peer_keeps_its_hints() {
-    let mut world = World::of(24, 3);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(24, 3);
     world.machines[2].up = None;
     put_for_a_minute(&world);
     restart_two(&mut world, [START + 500 * HOUR_MS, START]);
@@ -190,23 +169,18 @@ fn majority_1_fast_node_with_one_peer_counts_a_retried_increment_once() {
     // The fast node is the origin of the increment in one of these cases.
     for walls in [[START + 2 * HOUR_MS, START], [START, START + 2 * HOUR_MS]] {
         let mut world = World::of(24, 2);
-        let policy = Policy {
-            conflicts: ConflictPolicy::PnCounter,
-            ..Policy::default()
-        };
+        let policy = policy_with(ConflictPolicy::PnCounter);
         let (_, first) = world.machines[0].up.as_ref().unwrap();
         let create = first.create_namespace("counts", &policy).unwrap();
         world.propose(0, create).unwrap().unwrap();
         world.run_for(20);
         let count = |world: &World| {
-            let increment = Request::Increment {
-                namespace: world.node(0).namespace("counts").unwrap(),
-                key: "key".into(),
-                by: 1,
-                id: Some("id".into()),
-                actor: None,
-                durability: None,
-            };
+            let increment = increment_request(
+                world.node(0).namespace("counts").unwrap(),
+                "key".into(),
+                1,
+                Some("id".into()),
+            );
             match world.request(0, increment) {
                 KeyReply::Entry(entry) => entry.value().escape_ascii().to_string(),
                 other => panic!("{other:?}"),
@@ -220,8 +194,7 @@ fn majority_1_fast_node_with_one_peer_counts_a_retried_increment_once() {
 
 #[test]
 fn majority_2_slow_node_with_one_peer_does_not_shorten_a_ttl() {
-    let mut world = World::of(24, 3);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(24, 3);
     restart_two(&mut world, [START, START + HOUR_MS]);
     assert_eq!(put_for_a_minute(&world), Some(START + HOUR_MS + 60_000));
 }
@@ -229,8 +202,7 @@ fn majority_2_slow_node_with_one_peer_does_not_shorten_a_ttl() {
 /// Found by the simulator: the node rejected all writes of its peers and was never rebuilt.
 #[test]
 fn clocks_3_store_created_hours_behind_follows_the_corrected_clock() {
-    let mut world = World::of(24, 3);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(24, 3);
     world.machines[2].up = None;
     world.machines[2].disk = FaultyDisk::new(1);
     world.machines[2].clock.set_wall(START - 3 * HOUR_MS);
@@ -244,8 +216,7 @@ fn clocks_3_store_created_hours_behind_follows_the_corrected_clock() {
 
 #[test]
 fn clocks_3_another_wrong_clock_does_not_confirm_a_jump() {
-    let mut world = World::of(24, 3);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(24, 3);
     world.machines[1].clock.set_wall(START + 9 * HOUR_MS);
     world.restart(1);
     world.machines[2].clock.set_wall(START + 3 * HOUR_MS);
@@ -257,8 +228,7 @@ fn clocks_3_another_wrong_clock_does_not_confirm_a_jump() {
 /// fetched the key, and the repair waited for those hints.
 #[test]
 fn continuing_hints_do_not_delay_the_repair_of_a_gap() {
-    let mut world = World::of(24, 3);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(24, 3);
     (0..3000).for_each(|_| world.step());
     world.write(0, "key", Payload::Delete);
     let (partition, _) = world
@@ -278,8 +248,7 @@ fn continuing_hints_do_not_delay_the_repair_of_a_gap() {
 /// until the clock had caught up.
 #[test]
 fn starts_2_stale_disk_overtakes_a_boot_whose_clock_was_ahead() {
-    let mut world = World::of(24, 3);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(24, 3);
     let older = world.machines[2].disk.image(1);
     world.machines[2].clock.set_wall(START + HOUR_MS);
     world.restart(2);
@@ -299,8 +268,7 @@ fn starts_2_stale_disk_overtakes_a_boot_whose_clock_was_ahead() {
 /// mistake that start for a later one.
 #[test]
 fn starts_2_generations_use_the_system_clock() {
-    let mut world = World::of(24, 3);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(24, 3);
     let right = START + HOUR_MS / 2;
     world.machines[1].clock.set_wall(right + 5000);
     assert_eq!(world.node(1).engine().now(), right + 5000);

@@ -19,6 +19,7 @@ use ringwood_protocol::streaming::{Failure, Page, Source};
 use ringwood_protocol::topology::{Command, Outcome, Plan, Topology};
 use ringwood_types::{Hlc, NamespaceId, NodeId, PartitionCount, PartitionId, Routing};
 
+use crate::builders::mint_request;
 use crate::world::START;
 
 const STEP_MICROS: u64 = 5_000;
@@ -499,6 +500,22 @@ impl World {
         world
     }
 
+    /// Like [`Self::of`], and runs until [`Self::is_complete`] holds.
+    #[track_caller]
+    pub(crate) fn complete(seed: u64, count: usize) -> Self {
+        let mut world = Self::of(seed, count);
+        world.steps(4000, Self::is_complete);
+        world
+    }
+
+    /// Like [`Self::of`], and runs until [`Self::at_rest`] holds.
+    #[track_caller]
+    pub(crate) fn resting(seed: u64, count: usize) -> Self {
+        let mut world = Self::of(seed, count);
+        world.steps(8000, Self::at_rest);
+        world
+    }
+
     /// Adds nodes until there are `count`.
     pub(crate) fn grow(&mut self, count: usize) {
         for _ in self.machines.len()..count {
@@ -574,11 +591,7 @@ impl World {
     }
 
     pub(crate) fn write(&self, at: usize, key: &'static str, payload: Payload) {
-        let request = ReplicaRequest::Mint {
-            payload,
-            above: Hlc::ZERO,
-            limit: Hlc::at(START + 400),
-        };
+        let request = mint_request(payload, Hlc::at(START + 400));
         let minted = self.serve(at, key, request);
         assert!(matches!(minted, PeerReply::Minted(_)), "{minted:?}");
     }

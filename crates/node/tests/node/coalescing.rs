@@ -9,14 +9,15 @@ use std::time::Duration;
 
 use ringwood_node::{
     Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply, NodeError, PeerReply,
-    Policy, Put, Reply, Request, RoundCoordinator, Tag, Ttl, Turn, WaitingRead,
+    Policy, Reply, RoundCoordinator, Tag, Turn, WaitingRead,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Failure, Level};
 
+use crate::builders::put_request;
 use crate::hints::{delete, run, set};
 use crate::replicated::Cluster;
-use crate::world::put;
+use crate::world::expiring_put;
 
 /// The node that coordinates the reads. It is not a replica.
 const COORDINATOR: usize = 3;
@@ -294,14 +295,10 @@ fn a_follower_keeps_three_quarters_of_its_time_for_its_own_read() {
 #[test]
 fn a_follower_does_not_receive_a_value_that_expired_before_it_arrived() {
     let cluster = cluster();
-    let request = Request::Put {
-        namespace: cluster.nodes[0].namespace(DEFAULT_NAMESPACE),
-        put: Put {
-            ttl: Ttl::Seconds(5),
-            ..put("key", "brief")
-        },
-        durability: None,
-    };
+    let request = put_request(
+        cluster.nodes[0].namespace(DEFAULT_NAMESPACE),
+        expiring_put("key", "brief", 5),
+    );
     run(&cluster, &[], request).unwrap();
     let mut first = GET.start(&cluster);
     let leader = GET.wait(&cluster);

@@ -14,19 +14,19 @@ use std::time::Duration;
 
 use ringwood_env::faulty::FaultyDisk;
 use ringwood_lsm::ReadOptions;
-use ringwood_node::{JoinRequest, JoinResponse, NodeError, Payload, PeerReply, ReplicaRequest};
+use ringwood_node::{JoinRequest, JoinResponse, NodeError, Payload, PeerReply};
 use ringwood_protocol::quorum;
 use ringwood_protocol::topology::{Command, NodeState, Refused, TargetPlacement};
 use ringwood_types::{Hlc, NodeId, RecordHead, Routing};
 
 use self::stale_disks::write_at_both;
+use crate::builders::{mint_request, put_payload, store_request};
 use crate::cluster_world::{Packet, World, site};
 use crate::world::START;
 
 #[test]
 fn nodes_join_and_missing_replicas_are_placed() {
-    let mut world = World::of(1, 3);
-    world.steps(4000, World::is_complete);
+    let mut world = World::complete(1, 3);
     let views: Vec<_> = (0..3)
         .map(|at| {
             let (node, _) = world.machines[at].up.as_ref().unwrap();
@@ -37,17 +37,12 @@ fn nodes_join_and_missing_replicas_are_placed() {
 }
 
 pub(crate) fn put() -> Payload {
-    Payload::Put {
-        value: "value".into(),
-        content_type: String::new(),
-        deadline: None,
-    }
+    put_payload("value".into(), None)
 }
 
 #[test]
 fn returning_node_is_repaired_and_tombstones_are_purged() {
-    let mut world = World::of(7, 3);
-    world.steps(4000, World::is_complete);
+    let mut world = World::complete(7, 3);
     world.write(0, "stays", put());
     world.write(0, "goes", put());
     world.machines[2].up = None;
@@ -73,8 +68,7 @@ fn returning_node_is_repaired_and_tombstones_are_purged() {
 
 #[test]
 fn repairs_continue_when_status_responses_are_lost() {
-    let mut world = World::of(9, 3);
-    world.steps(4000, World::is_complete);
+    let mut world = World::complete(9, 3);
     world.restart(2);
     world.steps(2000, |world| world.serves(2));
     world.words_lost = 100;
@@ -165,8 +159,7 @@ fn cluster_3_delayed_join_request_stops_no_node() {
 /// A node is marked as permanently failed, and returns with an intact disk.
 #[test]
 fn permanently_failed_node_is_not_treated_as_stale() {
-    let mut world = World::of(21, 4);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(21, 4);
     let me = world.id(2);
     let guest = |world: &World| world.topology(0).unwrap().node(me).unwrap().guest;
     let before = guest(&world);
@@ -192,8 +185,7 @@ fn permanently_failed_node_is_not_treated_as_stale() {
 /// Runs the moves of a rebalance without any faults.
 #[test]
 fn moves_without_faults_lose_no_data() {
-    let mut world = World::of(22, 4);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(22, 4);
     let view = world.machines[0].up.as_ref().unwrap().0.view().unwrap();
     let (partition, _) = view.route(b"key", Routing::WholeKey);
     let at = |world: &World| {
@@ -214,10 +206,7 @@ fn moves_without_faults_lose_no_data() {
     let written = world.found(world.machine(a), "key").unwrap();
     for to in [b, c] {
         let record = written.record.clone();
-        let store = ReplicaRequest::Store {
-            record,
-            deadline: None,
-        };
+        let store = store_request(record);
         let stored = world.serve(world.machine(to), "key", store);
         assert!(matches!(stored, PeerReply::Stored(_)), "{stored:?}");
     }
@@ -332,8 +321,7 @@ fn data_of_a_cancelled_move_is_cleaned_up_across_a_restart() {
 
 #[test]
 fn no_node_is_marked_failed_after_an_hour_without_a_voter_majority() {
-    let mut world = World::of(33, 3);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(33, 3);
     (world.machines[1].up, world.machines[2].up) = (None, None);
     for _ in 0..36_000 {
         world.now = world.now.after(Duration::from_millis(95));
@@ -386,11 +374,7 @@ fn node_with_a_clock_ahead_assigns_no_versions() {
     world.steps(8000, World::is_complete);
     let epoch = |world: &World, at| world.topology(at).unwrap().epoch();
     world.steps(100, |world| epoch(world, 1) == epoch(world, 0));
-    let mint = || ReplicaRequest::Mint {
-        payload: put(),
-        above: Hlc::ZERO,
-        limit: Hlc::from_bits(u64::MAX),
-    };
+    let mint = || mint_request(put(), Hlc::from_bits(u64::MAX));
     let minted = |world: &World, at| matches!(world.serve(at, "key", mint()), PeerReply::Minted(_));
     let lead = |world: &World| world.machines[1].up.as_ref().unwrap().0.clock_lead();
     assert!(minted(&world, 1) && lead(&world) == Duration::ZERO);
@@ -416,8 +400,7 @@ fn node_with_a_clock_ahead_assigns_no_versions() {
 #[test]
 fn no_move_waits_for_a_dead_node() {
     for (count, leaves) in [(3, None), (5, Some(4))] {
-        let mut world = World::of(28, count);
-        world.steps(8000, World::at_rest);
+        let mut world = World::resting(28, count);
         let ids: Vec<NodeId> = (0..count).map(|at| world.id(at)).collect();
         world.machines[2].up = None;
         if let Some(at) = leaves {

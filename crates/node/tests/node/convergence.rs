@@ -14,6 +14,7 @@ use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::{Failure, Task};
 use ringwood_types::{PartitionId, RecordHead, Routing, Version};
 
+use crate::builders::put_payload;
 use crate::replicated::{Cluster, store};
 
 const REPLICAS: usize = 3;
@@ -55,11 +56,7 @@ impl Trial {
         let value = "v".repeat(self.below(60));
         let payload = match self.below(4) {
             0 => Payload::Delete,
-            _ => Payload::Put {
-                value: value.clone().into(),
-                content_type: String::new(),
-                deadline,
-            },
+            _ => put_payload(value.clone().into(), deadline),
         };
         let minter = self.below(2);
         let version = self.cluster.mint(minter, key.as_bytes(), payload.clone());

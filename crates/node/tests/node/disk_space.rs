@@ -8,6 +8,7 @@ use ringwood_node::{Payload, PeerReply, ReplicaRequest};
 use ringwood_protocol::topology::{Command, TargetPlacement};
 use ringwood_types::Hlc;
 
+use crate::builders::{mint_request, put_payload};
 use crate::cluster_world::World;
 
 const VALUE_LEN: usize = 256 << 10;
@@ -46,11 +47,7 @@ fn now(world: &World) -> u64 {
 
 /// Writes to all three replicas.
 fn write(world: &World, key: &'static str, payload: Payload) {
-    let request = ReplicaRequest::Mint {
-        payload,
-        above: Hlc::ZERO,
-        limit: Hlc::at(now(world) + 400),
-    };
+    let request = mint_request(payload, Hlc::at(now(world) + 400));
     assert!(matches!(world.serve(0, key, request), PeerReply::Minted(_)));
     let found = world.found(0, key).unwrap();
     for at in 1..3 {
@@ -71,11 +68,7 @@ fn fill(world: &World, deadline: Option<u64>) -> Vec<&'static str> {
     let value: Bytes = words.flat_map(u64::to_le_bytes).collect();
     let keys = keys(48, 2);
     for key in &keys {
-        let put = Payload::Put {
-            value: value.clone(),
-            content_type: String::new(),
-            deadline,
-        };
+        let put = put_payload(value.clone(), deadline);
         write(world, key, put);
     }
     assert!(!has_shrunk(world, 0));

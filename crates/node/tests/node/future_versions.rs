@@ -5,6 +5,7 @@ use ringwood_node::{BatchItem, Payload, PeerReply, ReplicaRequest, reset_clock};
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::{Dot, Hlc, RecordHead, Version};
 
+use crate::builders::put_payload;
 use crate::hints::delete;
 use crate::replicated::{Cluster, store};
 use crate::replicated_batches::run;
@@ -110,11 +111,7 @@ fn ahead_2_purged_tombstone_with_a_future_timestamp_is_not_refused() {
 #[test]
 fn clock_reset_keeps_expired_versions_on_a_replica() {
     let mut cluster = Cluster::replicas(3, 0);
-    let expiring = Payload::Put {
-        value: "value".into(),
-        content_type: String::new(),
-        deadline: Some(START + 1000),
-    };
+    let expiring = put_payload("value".into(), Some(START + 1000));
     let version = cluster.mint(0, b"key", expiring);
     cluster.nodes[0].pass(600);
     cluster.mint(0, b"other", Payload::Delete);

@@ -17,6 +17,7 @@ use ringwood_protocol::quorum::Failure;
 use ringwood_protocol::topology::Command;
 use ringwood_types::{Incarnation, PartitionId};
 
+use crate::builders::{batch_request, delete_request, put_request};
 use crate::replicated::Cluster;
 use crate::world::put;
 
@@ -64,22 +65,17 @@ fn carry_out<C: Coordinator>(cluster: &Cluster, down: &[usize], mut coordinator:
 
 pub(crate) fn set(cluster: &Cluster, down: &[usize], key: &str, value: &'static str) {
     let node = cluster.nodes[0].node();
-    let request = Request::Put {
-        namespace: node.namespace(DEFAULT_NAMESPACE).unwrap(),
-        put: put(key, value),
-        durability: None,
-    };
+    let request = put_request(node.namespace(DEFAULT_NAMESPACE).unwrap(), put(key, value));
     run(cluster, down, request).unwrap();
 }
 
 pub(crate) fn delete(cluster: &Cluster, down: &[usize], key: &str) {
     let node = cluster.nodes[0].node();
-    let request = Request::Delete {
-        namespace: node.namespace(DEFAULT_NAMESPACE).unwrap(),
-        key: key.to_owned().into(),
-        context: None,
-        durability: None,
-    };
+    let request = delete_request(
+        node.namespace(DEFAULT_NAMESPACE).unwrap(),
+        key.to_owned().into(),
+        None,
+    );
     run(cluster, down, request).unwrap();
 }
 
@@ -134,11 +130,7 @@ fn handoff_delivers_all_missed_writes() {
     }
     let items = (0..8).map(|n| BatchItem::Put(put(format!("batch {n}"), "value")));
     let node = cluster.nodes[0].node();
-    let batch = Request::Batch {
-        namespace: node.namespace(DEFAULT_NAMESPACE).unwrap(),
-        items: items.collect(),
-        durability: None,
-    };
+    let batch = batch_request(node.namespace(DEFAULT_NAMESPACE).unwrap(), items.collect());
     run(&cluster, &[2], batch).unwrap();
     let kept = waiting(&cluster, 0);
     assert!(
@@ -203,11 +195,7 @@ fn hints_count_only_towards_a_sloppy_quorum() {
     let node = cluster.nodes[0].node();
     let namespace = node.namespace(DEFAULT_NAMESPACE).unwrap();
     let write = |sloppy| {
-        let request = Request::Put {
-            namespace: namespace.clone(),
-            put: put("key", "value"),
-            durability: None,
-        };
+        let request = put_request(namespace.clone(), put("key", "value"));
         let consistency = Consistency {
             sloppy,
             ..Consistency::default()

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use ringwood_node::{
     ConflictPolicy, Consistency, Coordinator, Effect, Execution, KeyReply, KeyRequest, Payload,
-    PeerReply, PeerRequest, Policy, ReplicaRecord, ReplicaRequest, ReplicaStatus, Reply, Request,
-    StatusRequest,
+    PeerReply, PeerRequest, ReplicaRecord, ReplicaRequest, ReplicaStatus, Reply, StatusRequest,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
@@ -14,6 +13,7 @@ use ringwood_protocol::streaming::Task;
 use ringwood_protocol::topology::{Attestation, Command};
 use ringwood_types::{Incarnation, PartitionId, Routing};
 
+use crate::builders::{delete_request, policy_with, put_payload, put_request};
 use crate::cleanup::with_namespace;
 use crate::hints::run;
 use crate::replicated::Cluster;
@@ -71,10 +71,7 @@ fn settle(cluster: &mut Cluster, partition: PartitionId) -> Incarnation {
 fn write_of_a_settled_incarnation_is_not_acknowledged() {
     let mut cluster = Cluster::replicas(3, 2);
     for world in &cluster.nodes {
-        let policy = Policy {
-            conflicts: ConflictPolicy::Siblings,
-            ..Policy::default()
-        };
+        let policy = policy_with(ConflictPolicy::Siblings);
         world.create("all", policy);
     }
     // Node 3 replaces node 0 and has all of its data.
@@ -88,11 +85,7 @@ fn write_of_a_settled_incarnation_is_not_acknowledged() {
     // Node 4 coordinates a put. Node 0 assigns the version, and the messages to the others are
     // delayed.
     let world = &cluster.nodes[4];
-    let request = Request::Put {
-        namespace: world.namespace("all"),
-        put: put("key", "value"),
-        durability: None,
-    };
+    let request = put_request(world.namespace("all"), put("key", "value"));
     let node = world.node().clone();
     let Execution::ReplicatedKey(step) = node.execute(node.now(), Consistency::default(), request)
     else {
@@ -149,11 +142,7 @@ fn write_of_a_settled_incarnation_is_not_acknowledged() {
 fn write(cluster: &Cluster, minter: usize, others: &[usize], keys: usize) {
     for key in 0..keys {
         let key = format!("key/{key}");
-        let payload = Payload::Put {
-            value: vec![7; 100].into(),
-            content_type: String::new(),
-            deadline: None,
-        };
+        let payload = put_payload(vec![7; 100].into(), None);
         let version = cluster.mint(minter, key.as_bytes(), payload.clone());
         for &at in others {
             let store = crate::replicated::store(&payload, version);
@@ -178,12 +167,7 @@ fn moves(cluster: &mut Cluster, partition: PartitionId, to: &[usize], joins: usi
 fn purged_or_overwritten_tombstone_of_a_settled_incarnation_is_not_refused() {
     let mut cluster = with_namespace("all", ConflictPolicy::Siblings);
     let namespace = cluster.nodes[0].namespace("all");
-    let delete = Request::Delete {
-        namespace: namespace.clone(),
-        key: "key".into(),
-        context: None,
-        durability: None,
-    };
+    let delete = delete_request(namespace.clone(), "key".into(), None);
     let Ok(Reply::Key(KeyReply::Deleted { context, .. })) = run(&cluster, &[], delete) else {
         panic!("nothing is in the way");
     };
@@ -211,11 +195,7 @@ fn purged_or_overwritten_tombstone_of_a_settled_incarnation_is_not_refused() {
 
     let mut put = put("key", "value");
     put.context = Some(context.as_str().to_owned());
-    let replaces = Request::Put {
-        namespace: namespace.clone(),
-        put,
-        durability: None,
-    };
+    let replaces = put_request(namespace.clone(), put);
     run(&cluster, &[], replaces).unwrap();
     let repaired = ask(1, repair);
     assert!(matches!(repaired, PeerReply::Stored(_)), "{repaired:?}");
@@ -359,21 +339,14 @@ fn incarnation_of_a_stale_disk_can_be_settled() {
 fn two_large_siblings_do_not_block_repairs() {
     let cluster = Cluster::replicas(3, 0);
     for world in &cluster.nodes {
-        let policy = Policy {
-            conflicts: ConflictPolicy::Siblings,
-            ..Policy::default()
-        };
+        let policy = policy_with(ConflictPolicy::Siblings);
         world.create("all", policy);
     }
     let until = Time::ZERO.after(Duration::from_secs(10));
     for at in 0..2 {
         let world = &cluster.nodes[at];
         let node = world.node().clone();
-        let request = |len| Request::Put {
-            namespace: world.namespace("all"),
-            put: put("key", vec![7; len]),
-            durability: None,
-        };
+        let request = |len| put_request(world.namespace("all"), put("key", vec![7; len]));
         let refused = world.ask(request(8 << 20));
         let Err(ringwood_node::NodeError::ValueTooLarge { limit, .. }) = refused else {
             panic!("no replica is asked for what none takes: {refused:?}");

@@ -12,6 +12,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Level;
 use ringwood_types::NodeId;
 
+use crate::builders::{batch_request, put_request};
 use crate::hints::set;
 use crate::replicated::Cluster;
 use crate::world::put;
@@ -124,11 +125,10 @@ impl Fixture {
     }
 
     fn put(&mut self, key: &str) {
-        self.start(Request::Put {
-            namespace: self.cluster.nodes[0].namespace(DEFAULT_NAMESPACE),
-            put: put(key, "new"),
-            durability: None,
-        });
+        self.start(put_request(
+            self.cluster.nodes[0].namespace(DEFAULT_NAMESPACE),
+            put(key, "new"),
+        ));
     }
 
     fn turn(&mut self) {
@@ -182,11 +182,10 @@ impl Fixture {
 fn lane_1_puts_and_batches_leave_after_one_sync_in_one_frame_per_peer() {
     let mut fixture = Fixture::new();
     (0..20).for_each(|number| fixture.put(&format!("key-{number}")));
-    fixture.start(Request::Batch {
-        namespace: fixture.cluster.nodes[0].namespace(DEFAULT_NAMESPACE),
-        items: vec![BatchItem::Put(put("item", "new"))],
-        durability: None,
-    });
+    fixture.start(batch_request(
+        fixture.cluster.nodes[0].namespace(DEFAULT_NAMESPACE),
+        vec![BatchItem::Put(put("item", "new"))],
+    ));
     fixture.turn();
     fixture.turn();
     assert!(fixture.io.batches.is_empty() && fixture.lane.pending_write().is_some());

@@ -21,6 +21,7 @@ use ringwood_strong::client;
 use ringwood_strong::model::MANIFEST_CONTENT_TYPE;
 use ringwood_types::NodeId;
 
+use crate::builders::policy_with;
 use crate::world::{flush_with_live_data, run};
 
 const CHUNK_LEN: usize = 100;
@@ -92,10 +93,7 @@ fn put(key: impl Into<Bytes>) -> Put {
 }
 
 fn siblings() -> Policy {
-    Policy {
-        conflicts: ConflictPolicy::Siblings,
-        ..Policy::default()
-    }
+    policy_with(ConflictPolicy::Siblings)
 }
 
 impl Store {
@@ -424,10 +422,7 @@ fn clients_cannot_forge_a_manifest_or_upload_a_counter() {
     ));
     assert!(is_refused(store.begin(forged, None).err()));
     let conflicts = ConflictPolicy::PnCounter;
-    let counters = Store::new(Policy {
-        conflicts,
-        ..Policy::default()
-    });
+    let counters = Store::new(policy_with(conflicts));
     let error = counters.begin(put("k"), None).unwrap_err();
     assert!(matches!(error, NodeError::WrongNamespaceType { .. }));
 }

@@ -3,6 +3,7 @@
 
 mod anti_entropy;
 mod batches;
+mod builders;
 mod cleanup;
 mod clock_skew;
 mod cluster_world;

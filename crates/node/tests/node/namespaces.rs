@@ -8,11 +8,12 @@ use ringwood_env::faulty::{Class, Failure, Fault, FaultPlan};
 use ringwood_lsm::ReadOptions;
 use ringwood_node::{
     Cluster, ConflictPolicy, DEFAULT_NAMESPACE as NS, DefaultLevel, Mode, Node, NodeError, Outcome,
-    Policy, PolicyChange, Request, Scan,
+    Policy, PolicyChange, Request,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::topology::{Generation, View};
 
+use crate::builders::{batch_request, delete_request, put_request, scan_all};
 use crate::cluster_world::site;
 use crate::world::{World, bytes, put};
 
@@ -37,13 +38,6 @@ fn stored_keys(node: &Node) -> usize {
         iter.next().unwrap();
     }
     count
-}
-
-fn all(limit: usize) -> Scan {
-    Scan {
-        limit,
-        ..Scan::default()
-    }
 }
 
 #[test]
@@ -143,11 +137,11 @@ fn namespaces_are_isolated() {
     world.node().namespace_admin().remove("b").unwrap();
     for name in ["a", "c"] {
         assert_eq!(world.get(name, "7"), Some(name.into()));
-        assert_eq!(world.keys(name, all(7)).len(), 50);
+        assert_eq!(world.keys(name, scan_all(7)).len(), 50);
     }
     world.delete("a", "7");
     assert_eq!(world.get("c", "7"), Some(b"c".into()));
-    assert!(world.keys(NS, all(10)).is_empty());
+    assert!(world.keys(NS, scan_all(10)).is_empty());
 }
 
 #[test]
@@ -166,26 +160,13 @@ fn drop_removes_the_keys_and_retires_the_namespace_id() {
             namespace: old.clone(),
             key: key(),
         },
-        Request::Put {
-            namespace: old.clone(),
-            put: put("1", ""),
-            durability: None,
-        },
-        Request::Delete {
-            namespace: old.clone(),
-            key: key(),
-            context: None,
-            durability: None,
-        },
+        put_request(old.clone(), put("1", "")),
+        delete_request(old.clone(), key(), None),
         Request::Scan {
             namespace: old.clone(),
-            scan: all(1),
+            scan: scan_all(1),
         },
-        Request::Batch {
-            namespace: old.clone(),
-            items: vec![],
-            durability: None,
-        },
+        batch_request(old.clone(), vec![]),
     ] {
         assert!(matches!(
             world.ask(request),
@@ -213,11 +194,10 @@ fn no_write_is_applied_after_a_namespace_drop() {
                 scope.spawn(move || {
                     for n in 0.. {
                         let was_dropped = dropped.load(Ordering::SeqCst);
-                        let result = world.ask(Request::Put {
-                            namespace: namespace.clone(),
-                            put: put(format!("{writer}/{n}"), "value"),
-                            durability: None,
-                        });
+                        let result = world.ask(put_request(
+                            namespace.clone(),
+                            put(format!("{writer}/{n}"), "value"),
+                        ));
                         match result {
                             Ok(_) => assert!(!was_dropped),
                             Err(NodeError::NoSuchNamespace { .. }) => break,
@@ -348,10 +328,7 @@ fn namespace_count_is_limited_and_the_list_is_paged() {
     );
     one_more(&world).unwrap();
 
-    let page = Scan {
-        limit: 1,
-        ..Scan::default()
-    };
+    let page = scan_all(1);
     for key in ["a", "b"] {
         world.set(NS, key, "v");
     }

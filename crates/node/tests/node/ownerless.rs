@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringwood_env::faulty::CrashMode;
 use ringwood_node::{
     BatchItem, ConflictPolicy, Consistency, DEFAULT_NAMESPACE, GroupRequest, KeyReply, NodeError,
-    Outcome, PeerReply, PeerRequest, Policy, Put, Reply, Request, StatusRequest, Ttl, WriteGroup,
+    Outcome, PeerReply, PeerRequest, Policy, Reply, StatusRequest, WriteGroup,
 };
 use ringwood_protocol::intents::floor::PromiseRequest;
 use ringwood_protocol::quorum::{Failure, Level};
@@ -17,8 +17,10 @@ use ringwood_protocol::topology::Command;
 use ringwood_types::Epoch;
 
 use crate::replicated::Cluster;
-use crate::world::{bytes, put};
+use crate::world::{bytes, expiring_put, put};
 use outage::{Outage, REPLICAS};
+
+use crate::builders::{batch_request, delete_request, policy_with, put_request};
 
 /// Returns the first request of a kind that was sent, with its recipient.
 fn first_sent(outage: &Outage, is_wanted: fn(&WriteGroup) -> bool) -> (usize, GroupRequest) {
@@ -47,16 +49,12 @@ fn puts_deletes_and_batches_survive_a_crash_of_their_holders_and_arrive() {
     assert_eq!((answered.counts(), answered.hints()), ((0, 3), 2));
     outage.put(4, "key", "second").unwrap();
     outage.delete(4, "deleted");
-    let expiring = Put {
-        ttl: Ttl::Seconds(5),
-        ..put("expiring", "value")
-    };
+    let expiring = expiring_put("expiring", "value", 5);
     let items = [put("a", "1"), put("b", "2"), put("a", "3"), expiring];
-    let batch = Request::Batch {
-        namespace: outage.node(3).namespace(DEFAULT_NAMESPACE).unwrap(),
-        items: items.map(BatchItem::Put).into(),
-        durability: None,
-    };
+    let batch = batch_request(
+        outage.node(3).namespace(DEFAULT_NAMESPACE).unwrap(),
+        items.map(BatchItem::Put).into(),
+    );
     let Ok(Reply::Batch(results)) = outage.run(3, Level::Quorum, batch) else {
         panic!("the batch failed");
     };
@@ -177,17 +175,10 @@ fn intent_supersedes_the_unanswered_mint_requests_of_its_write() {
 #[test]
 fn failures_report_their_cause_and_outcome() {
     let mut outage = Outage::new();
-    let policy = Policy {
-        conflicts: ConflictPolicy::Siblings,
-        ..Policy::default()
-    };
+    let policy = policy_with(ConflictPolicy::Siblings);
     let namespace = outage.cluster.nodes[3].create("carts", policy);
     outage.down = REPLICAS;
-    let request = Request::Put {
-        namespace,
-        put: put("key", "value"),
-        durability: None,
-    };
+    let request = put_request(namespace, put("key", "value"));
     let siblings = outage.run(3, Level::Quorum, request);
     assert_fails(siblings, Outcome::NotApplied, "only last-write-wins");
     let request = outage.put_request(3, "key", "value");
@@ -214,12 +205,11 @@ fn intents_of_a_dropped_namespace_are_deleted() {
         world.create("brief", Policy::default());
     }
     outage.down = REPLICAS;
-    let request = Request::Delete {
-        namespace: outage.node(3).namespace("brief").unwrap(),
-        key: bytes("key"),
-        context: None,
-        durability: None,
-    };
+    let request = delete_request(
+        outage.node(3).namespace("brief").unwrap(),
+        bytes("key"),
+        None,
+    );
     outage.run(3, Level::Quorum, request).unwrap();
     let holder = &outage.cluster.nodes[3];
     std::thread::scope(|scope| {

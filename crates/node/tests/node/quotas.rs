@@ -5,10 +5,11 @@ use std::time::Duration;
 use ringwood_env::{Random, SeededRandom};
 use ringwood_node::large::{LargeIo, Upload, UploadOptions};
 use ringwood_node::{
-    BatchItem, DEFAULT_NAMESPACE as NS, Execution, Node, NodeError, Payload, Policy, PolicyChange,
-    Put, Reply, Request,
+    BatchItem, DEFAULT_NAMESPACE as NS, Execution, Node, NodeError, Policy, PolicyChange, Put,
+    Reply, Request,
 };
 
+use crate::builders::{put_payload, put_request};
 use crate::replicated::{Cluster, store};
 use crate::world::{World, bytes, flush_with_live_data, put, run};
 
@@ -184,11 +185,7 @@ fn full_namespace_rejects_puts_until_space_is_freed() {
     world.restart();
     world.node().maintenance().sweep(world.node().now());
     assert!(is_full(put_one(&world, 1000)), "also after a restart");
-    let request = |len| Request::Put {
-        namespace: world.namespace("full"),
-        put: put("8", vec![1; len]),
-        durability: None,
-    };
+    let request = |len| put_request(world.namespace("full"), put("8", vec![1; len]));
     let step = world.step(request(10));
     assert!(
         matches!(step, Execution::Blocking(_)),
@@ -386,11 +383,7 @@ fn cluster_quota_counts_replicated_bytes_once_on_every_node() {
         let value = (0..8000)
             .flat_map(|_| random.next_u64().to_le_bytes())
             .collect();
-        let payload = Payload::Put {
-            value,
-            content_type: String::new(),
-            deadline: None,
-        };
+        let payload = put_payload(value, None);
         let version = cluster.mint(0, key, payload.clone());
         cluster.serve(1, key, store(&payload, version));
         cluster.share_quotas();
@@ -428,11 +421,7 @@ fn node_compacts_its_small_share_of_a_full_namespace() {
     let random = SeededRandom::new(1);
     for (at, words) in [(0, 30_000), (1, 500), (1, 500)] {
         let value = (0..words).flat_map(|_| random.next_u64().to_le_bytes());
-        let payload = Payload::Put {
-            value: value.collect(),
-            content_type: String::new(),
-            deadline: None,
-        };
+        let payload = put_payload(value.collect(), None);
         cluster.mint(at, b"key", payload);
         cluster.nodes[at].node().engine().flush().unwrap();
         (0..30).for_each(|_| cluster.share_quotas());
@@ -471,11 +460,7 @@ fn refused_upload_makes_the_other_nodes_compact() {
     let random = SeededRandom::new(1);
     for words in [8000, 1] {
         let value = (0..words).flat_map(|_| random.next_u64().to_le_bytes());
-        let payload = Payload::Put {
-            value: value.collect(),
-            content_type: String::new(),
-            deadline: None,
-        };
+        let payload = put_payload(value.collect(), None);
         cluster.mint(1, b"key", payload);
         match words {
             1 => flush_with_live_data(cluster.nodes[1].node()),

@@ -5,6 +5,7 @@ use ringwood_node::{JoinRequest, Payload, PeerReply, ReplicaRecord, ReplicaReque
 use ringwood_protocol::topology::{Command, TargetPlacement};
 use ringwood_types::Routing;
 
+use crate::builders::store_request;
 use crate::cluster_world::{Packet, World, site};
 use crate::control_plane::put;
 use crate::world::START;
@@ -18,10 +19,7 @@ fn put_back(world: &mut World, at: usize, copy: FaultyDisk) {
 
 fn store_at(world: &World, key: &'static str, written: &ReplicaRecord, others: &[usize]) {
     for &at in others {
-        let store = ReplicaRequest::Store {
-            record: written.record.clone(),
-            deadline: None,
-        };
+        let store = store_request(written.record.clone());
         let stored = world.serve(at, key, store);
         assert!(matches!(stored, PeerReply::Stored(_)), "{stored:?}");
     }
@@ -30,8 +28,7 @@ fn store_at(world: &World, key: &'static str, written: &ReplicaRecord, others: &
 /// Invariants 1 and 7: the disk has lost acknowledged writes, and would assign the same dots again.
 #[test]
 fn cluster_2_disk_that_lacks_entire_partitions_is_stale() {
-    let mut world = World::of(24, 4);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(24, 4);
     let view = world.machines[0].up.as_ref().unwrap().0.view().unwrap();
     let (partition, _) = view.route(b"key", Routing::WholeKey);
     let replicas = |world: &World| {
@@ -70,8 +67,7 @@ fn cluster_2_disk_that_lacks_entire_partitions_is_stale() {
 /// Invariant 10: all replicas, including this one, have seen the delete and purged its tombstone.
 #[test]
 fn cluster_2_disk_that_lacks_purged_deletes_is_stale() {
-    let mut world = World::of(25, 3);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(25, 3);
     world.write(0, "key", put());
     let written = world.found(0, "key").unwrap();
     store_at(&world, "key", &written, &[1, 2]);
@@ -119,8 +115,7 @@ fn cluster_3_delayed_join_request_does_not_readmit_a_node_that_is_down() {
 /// The leader assumes that the node still has all committed entries.
 #[test]
 fn disk_that_lacks_committed_entries_receives_them_again() {
-    let mut world = World::of(27, 3);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(27, 3);
     let leader = |world: &World| world.machines[0].up.as_ref().unwrap().1.status().leader;
     let leads = leader(&world).unwrap();
     let other = (1..3).find(|at| world.id(*at) != leads).unwrap();
@@ -141,8 +136,7 @@ fn disk_that_lacks_committed_entries_receives_them_again() {
 /// starts-2: the clock was an hour ahead and is corrected, and then the node loses its disk.
 #[test]
 fn boot_with_an_empty_disk_has_a_higher_generation_than_all_earlier_ones() {
-    let mut world = World::of(29, 3);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(29, 3);
     world.machines[2].clock.set_wall(START + 3_000_000);
     world.restart(2);
     world.steps(4000, |world| world.serves(2));

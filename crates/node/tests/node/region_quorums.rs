@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use ringwood_node::{
     ConflictPolicy, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply,
-    KeyRequest, NodeError, Outcome, PeerReply, PeerRequest, Policy, ReplicaRequest, Reply, Request,
-    Scan,
+    KeyRequest, NodeError, Outcome, PeerReply, PeerRequest, ReplicaRequest, Reply, Request,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Health, Level};
 
+use crate::builders::{policy_with, put_request, scan_all};
 use crate::replicated::Cluster;
 use crate::world::{bytes, put};
 
@@ -57,21 +57,17 @@ pub(crate) fn run(
     }
 }
 
-fn put_request(cluster: &Cluster, at: usize, key: &str, len: usize) -> Request {
-    Request::Put {
-        namespace: cluster.nodes[at].namespace(DEFAULT_NAMESPACE),
-        put: put(key, vec![7; len]),
-        durability: None,
-    }
+fn sized_put(cluster: &Cluster, at: usize, key: &str, len: usize) -> Request {
+    put_request(
+        cluster.nodes[at].namespace(DEFAULT_NAMESPACE),
+        put(key, vec![7; len]),
+    )
 }
 
 /// Creates the namespace `counters` on every node.
 pub(crate) fn create_counters(cluster: &Cluster) {
     for world in &cluster.nodes {
-        let policy = Policy {
-            conflicts: ConflictPolicy::PnCounter,
-            ..Policy::default()
-        };
+        let policy = policy_with(ConflictPolicy::PnCounter);
         world.create("counters", policy);
     }
 }
@@ -93,10 +89,7 @@ pub(crate) fn increment(cluster: &Cluster, at: usize, key: &str, id: Option<&str
 fn scanned_keys(cluster: &Cluster, at: usize, level: Level) -> usize {
     let request = Request::Scan {
         namespace: cluster.nodes[at].namespace(DEFAULT_NAMESPACE),
-        scan: Scan {
-            limit: 10,
-            ..Scan::default()
-        },
+        scan: scan_all(10),
     };
     match run(cluster, (at, level), request, |_, _| {}) {
         Ok(Reply::Page(page)) => page.entries.len(),
@@ -116,7 +109,7 @@ fn is_found(cluster: &Cluster, at: usize, level: Level) -> bool {
 #[test]
 fn a_local_write_is_visible_in_its_region_and_at_each_quorum() {
     let cluster = Cluster::in_regions(&REGIONS);
-    let request = put_request(&cluster, US, "key", 1);
+    let request = sized_put(&cluster, US, "key", 1);
     let stays_local = |to: usize, _: &PeerRequest| assert_eq!(REGIONS[to], "us");
     run(&cluster, (US, Level::Quorum), request, stays_local).unwrap();
     assert_eq!(scanned_keys(&cluster, US + 1, Level::Quorum), 1);
@@ -133,12 +126,12 @@ fn a_write_that_needs_a_region_that_is_down_is_refused_with_its_name() {
     let down = [US, US + 1].map(|at| (cluster.id(at), Health::Down));
     (cluster.nodes[EU].node().placement()).set_health(down.into());
     for level in [Level::EachQuorum, Level::All] {
-        let request = put_request(&cluster, EU, "key", 1);
+        let request = sized_put(&cluster, EU, "key", 1);
         let error = run(&cluster, (EU, level), request, |_, sent| panic!("{sent:?}")).unwrap_err();
         assert_eq!(error.outcome(), Outcome::NotApplied);
         assert!(error.to_string().contains("in region us:"), "{error}");
     }
-    let request = put_request(&cluster, EU, "key", 1);
+    let request = sized_put(&cluster, EU, "key", 1);
     run(&cluster, (EU, Level::Quorum), request, |_, _| {}).unwrap();
 }
 
@@ -157,7 +150,7 @@ fn a_large_value_is_sent_to_another_region_only_if_it_is_not_shipped() {
                 _ => {}
             }
         };
-        let request = put_request(&cluster, EU, "key", 64 << 10);
+        let request = sized_put(&cluster, EU, "key", 64 << 10);
         run(&cluster, (EU, Level::EachQuorum), request, observe).unwrap();
         assert_eq!(values_sent, if is_shipped { 0 } else { 2 });
         assert!(is_found(&cluster, US, Level::Quorum));

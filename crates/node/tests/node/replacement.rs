@@ -11,8 +11,7 @@ const SOON: usize = 4000;
 
 /// Returns three replicas with one key, and a fourth node without partitions.
 fn with_a_spare() -> World {
-    let mut world = World::of(31, 3);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(31, 3);
     world.write(0, "key", put());
     world.grow(4);
     world

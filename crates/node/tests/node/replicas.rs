@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ringwood_node::{
     Cluster, DEFAULT_NAMESPACE, Durability, KeyRequest, NodeError, NodeInfo, Payload, PeerReply,
-    PeerRequest, PolicyChange, Put, ReplicaExecution, ReplicaRecord, ReplicaRequest, Request, Scan,
+    PeerRequest, PolicyChange, Put, ReplicaExecution, ReplicaRecord, ReplicaRequest, Request,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
@@ -17,6 +17,7 @@ use ringwood_types::{
     ClusterId, Dot, Hlc, Incarnation, NamespaceId, Record, RecordHead, Routing, Version,
 };
 
+use crate::builders::{mint_request, put_payload, scan_all, store_request, version_at};
 use crate::world::{START, World};
 
 const OTHERS: Incarnation = Incarnation::new(77);
@@ -90,19 +91,11 @@ pub(crate) fn settle(world: &World, serving: ReplicaExecution) -> PeerReply {
 }
 
 pub(crate) fn put(value: &'static str) -> Payload {
-    Payload::Put {
-        value: value.into(),
-        content_type: String::new(),
-        deadline: None,
-    }
+    put_payload(value.into(), None)
 }
 
 pub(crate) fn mint(payload: Payload) -> ReplicaRequest {
-    ReplicaRequest::Mint {
-        payload,
-        above: Hlc::ZERO,
-        limit: Hlc::at(START + 10_000),
-    }
+    mint_request(payload, Hlc::at(START + 10_000))
 }
 
 pub(crate) fn minted(reply: &PeerReply) -> Version {
@@ -113,13 +106,7 @@ pub(crate) fn minted(reply: &PeerReply) -> Version {
 }
 
 fn arrives(counter: u64, millis: u64, value: &str) -> ReplicaRequest {
-    let version = Version {
-        time: Hlc::at(millis),
-        dot: Dot {
-            incarnation: OTHERS,
-            counter,
-        },
-    };
+    let version = version_at(millis, OTHERS, counter);
     stored(version, value)
 }
 
@@ -129,10 +116,7 @@ pub(crate) fn stored(version: Version, value: &str) -> ReplicaRequest {
         content_type: "",
         value: value.as_bytes(),
     };
-    ReplicaRequest::Store {
-        record: record.to_vec().into(),
-        deadline: None,
-    }
+    store_request(record.to_vec().into())
 }
 
 fn found(world: &World, key: &'static str) -> Option<Version> {
@@ -231,10 +215,7 @@ fn member_without_a_view_serves_nothing() {
     assert!(matches!(refused, Err(NodeError::NoView)), "{refused:?}");
     let refused = world.ask(Request::Scan {
         namespace: world.namespace(DEFAULT_NAMESPACE),
-        scan: Scan {
-            limit: 9,
-            ..Scan::default()
-        },
+        scan: scan_all(9),
     });
     assert!(matches!(refused, Err(NodeError::NoView)), "{refused:?}");
     let view = View::new(&topology(&world));
@@ -291,13 +272,7 @@ fn malformed_replica_requests_are_rejected() {
             );
         }
     }
-    let version = Version {
-        time: Hlc::at(START),
-        dot: Dot {
-            incarnation: OTHERS,
-            counter: 1,
-        },
-    };
+    let version = version_at(START, OTHERS, 1);
     for (record, deadline) in [
         (Bytes::from_static(&[1, 3, 0, 0]), None),
         (Bytes::from_static(b"no record"), None),

@@ -21,6 +21,7 @@ use ringwood_types::{
     Version,
 };
 
+use crate::builders::mint_request;
 use crate::world::{START, World};
 
 pub(crate) const FIRST: NamespaceId = NamespaceId::new(1);
@@ -473,11 +474,7 @@ pub(crate) fn content(world: &World) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 /// Returns a request that mints a write.
 pub(crate) fn mint(payload: Payload) -> ReplicaRequest {
-    ReplicaRequest::Mint {
-        payload,
-        above: Hlc::ZERO,
-        limit: Hlc::at(START * 2),
-    }
+    mint_request(payload, Hlc::at(START * 2))
 }
 
 /// Returns a request that stores a write with this version.

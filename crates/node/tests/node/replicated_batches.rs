@@ -7,11 +7,12 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use ringwood_node::{
     BatchItem, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution, KeyReply, NodeError,
-    PeerReply, Put, Reply, Request,
+    PeerReply, Put, Reply,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::Failure;
 
+use crate::builders::batch_request;
 use crate::replicated::Cluster;
 
 type Results = Vec<Result<KeyReply, NodeError>>;
@@ -26,11 +27,7 @@ pub(crate) fn run(
     choices: &mut impl Iterator<Item = usize>,
 ) -> Results {
     let node = cluster.nodes[at].node();
-    let request = Request::Batch {
-        namespace: node.namespace(DEFAULT_NAMESPACE).unwrap(),
-        items,
-        durability: None,
-    };
+    let request = batch_request(node.namespace(DEFAULT_NAMESPACE).unwrap(), items);
     let Execution::ReplicatedBatch(batch) =
         node.execute(node.now(), Consistency::default(), request)
     else {

@@ -11,7 +11,8 @@ use ringwood_node::{
     Outcome, Policy, Put, Reply, Request, Ttl, reset_clock,
 };
 
-use crate::world::{START, World, bytes, put};
+use crate::builders::delete_request;
+use crate::world::{START, World, bytes, expiring_put, put};
 
 #[test]
 fn value_is_readable_until_it_is_deleted() {
@@ -113,10 +114,7 @@ fn size_limits_are_exact_and_a_rejection_has_no_effect() {
         refused(NS, unprintable),
         NodeError::InvalidContentType { .. }
     ));
-    let ill_timed = Put {
-        ttl: Ttl::Seconds(0),
-        ..put("k", "v")
-    };
+    let ill_timed = expiring_put("k", "v", 0);
     assert!(matches!(
         refused(NS, ill_timed),
         NodeError::InvalidTtl { .. }
@@ -319,12 +317,7 @@ fn context_is_valid_only_for_its_key() {
             world.put(NS, with(bad)),
             Err(NodeError::InvalidContext(_))
         ));
-        let delete = Request::Delete {
-            namespace: world.namespace(NS),
-            key: bytes("key"),
-            context: Some(bad.into()),
-            durability: None,
-        };
+        let delete = delete_request(world.namespace(NS), bytes("key"), Some(bad.into()));
         assert!(matches!(
             world.ask(delete),
             Err(NodeError::InvalidContext(_))

@@ -9,15 +9,13 @@ use ringwood_node::{
     CursorError, DEFAULT_NAMESPACE as NS, NodeError, Page, Policy, Put, Routing, Scan, Ttl,
 };
 
+use crate::builders::scan_all;
 use crate::world::{World, bytes, put};
 
 mod short_pages;
 
 fn scan(limit: usize) -> Scan {
-    Scan {
-        limit,
-        ..Scan::default()
-    }
+    scan_all(limit)
 }
 
 fn fill(world: &World, count: usize) -> Vec<Bytes> {

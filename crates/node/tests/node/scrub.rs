@@ -5,14 +5,11 @@ use ringwood_node::{Payload, ScrubRequest, ScrubResponse, ScrubStep};
 use ringwood_protocol::causality::Path;
 use ringwood_wire::Encoded;
 
+use crate::builders::put_payload;
 use crate::replicated::{Cluster, store};
 
 fn value(len: usize) -> Payload {
-    Payload::Put {
-        value: vec![7; len].into(),
-        content_type: String::new(),
-        deadline: None,
-    }
+    put_payload(vec![7; len].into(), None)
 }
 
 #[derive(Debug, Default)]

@@ -18,6 +18,7 @@ use ringwood_protocol::topology::{Command, RegionId, View};
 use ringwood_types::{Epoch, Hlc};
 use ringwood_wire::Encoded;
 
+use crate::builders::put_payload;
 use crate::region_quorums::{create_counters, increment, run};
 use crate::replicated::{Cluster, FIRST, content, mint, store};
 use crate::world::{START, bytes};
@@ -145,11 +146,7 @@ impl Link {
 }
 
 fn value(value: impl AsRef<[u8]>) -> Payload {
-    Payload::Put {
-        value: bytes(value),
-        content_type: String::new(),
-        deadline: None,
-    }
+    put_payload(bytes(value), None)
 }
 
 #[test]

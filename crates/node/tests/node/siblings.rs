@@ -11,13 +11,14 @@ use ringwood_env::faulty::CrashMode;
 use ringwood_env::{Random, SeededRandom};
 use ringwood_node::{
     ConflictPolicy, Consistency, Coordinator, Effect, Execution, KeyReply, NodeError, PeerReply,
-    PeerRequest, Policy, Put, Reply, Request, Scan, reset_clock,
+    PeerRequest, Put, Reply, Request, Scan, reset_clock,
 };
 use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Failure, Level};
 use ringwood_protocol::streaming::Task;
 use ringwood_types::PartitionId;
 
+use crate::builders::{delete_request, increment_request, policy_with, put_request};
 use crate::replicated::Cluster;
 use crate::world::{START, World, put};
 
@@ -36,10 +37,7 @@ impl Trial {
     fn new(seed: u64, conflicts: ConflictPolicy) -> Self {
         let cluster = Cluster::replicas(3, 1);
         for world in &cluster.nodes {
-            let policy = Policy {
-                conflicts,
-                ..Policy::default()
-            };
+            let policy = policy_with(conflicts);
             world.create("all", policy);
         }
         Self {
@@ -264,20 +262,14 @@ fn siblings(seed: u64) {
         let is_delete = what == 9;
         let value = format!("{step}");
         let reply = trial.key_reply(|world| match is_delete {
-            true => Request::Delete {
-                namespace: world.namespace("all"),
-                key: key(at),
-                context: known.context.clone(),
-                durability: None,
-            },
-            false => Request::Put {
-                namespace: world.namespace("all"),
-                put: Put {
+            true => delete_request(world.namespace("all"), key(at), known.context.clone()),
+            false => put_request(
+                world.namespace("all"),
+                Put {
                     context: known.context.clone(),
                     ..put(key(at), &value)
                 },
-                durability: None,
-            },
+            ),
         });
         let read = match is_delete && known.context.is_none() {
             true => model.known(at),
@@ -316,13 +308,8 @@ fn counters(seed: u64) {
         let by = i64::try_from(trial.below(9)).unwrap() - 3;
         match trial.below(10) {
             0..=4 => {
-                let reply = trial.key_reply(|world| Request::Increment {
-                    namespace: world.namespace("all"),
-                    key: key(at),
-                    by,
-                    id: None,
-                    actor: None,
-                    durability: None,
+                let reply = trial.key_reply(|world| {
+                    increment_request(world.namespace("all"), key(at), by, None)
                 });
                 *model.entry(at).or_insert(0) += by;
                 assert_eq!(
@@ -332,19 +319,12 @@ fn counters(seed: u64) {
                 );
             }
             5 => {
-                trial.key_reply(|world| Request::Delete {
-                    namespace: world.namespace("all"),
-                    key: key(at),
-                    context: None,
-                    durability: None,
-                });
+                trial.key_reply(|world| delete_request(world.namespace("all"), key(at), None));
                 model.remove(&at);
             }
             6 => {
-                trial.key_reply(|world| Request::Put {
-                    namespace: world.namespace("all"),
-                    put: put(key(at), by.to_string()),
-                    durability: None,
+                trial.key_reply(|world| {
+                    put_request(world.namespace("all"), put(key(at), by.to_string()))
                 });
                 model.insert(at, by);
             }
@@ -384,22 +364,13 @@ fn sets(seed: u64) {
         let element = Bytes::from(format!("set\0{at}"));
         match trial.below(10) {
             0..=3 => {
-                trial.key_reply(|world| Request::Put {
-                    namespace: world.namespace("all"),
-                    put: put(element, ""),
-                    durability: None,
-                });
+                trial.key_reply(|world| put_request(world.namespace("all"), put(element, "")));
                 model.insert(at, step);
             }
             4 | 5 => {
                 let seen = read.clone().filter(|_| trial.below(3) > 0);
                 let context = seen.as_ref().map(|(context, _)| context.clone());
-                trial.key_reply(|world| Request::Delete {
-                    namespace: world.namespace("all"),
-                    key: element,
-                    context,
-                    durability: None,
-                });
+                trial.key_reply(|world| delete_request(world.namespace("all"), element, context));
                 let is_newer = |added: &usize| seen.is_some_and(|(_, seen)| *added > seen);
                 if !model.get(&at).is_some_and(is_newer) {
                     model.remove(&at);
@@ -441,10 +412,7 @@ fn set_removal_keeps_concurrently_added_elements() {
 #[test]
 fn standalone_node_handles_multi_value_keys_like_a_cluster() {
     let mut world = World::new();
-    let of = |conflicts| Policy {
-        conflicts,
-        ..Policy::default()
-    };
+    let of = |conflicts| policy_with(conflicts);
     world.create("siblings", of(ConflictPolicy::Siblings));
     world.create("counters", of(ConflictPolicy::PnCounter));
     let values = |world: &World| {
@@ -472,14 +440,12 @@ fn standalone_node_handles_multi_value_keys_like_a_cluster() {
     let partition = PartitionId::new(0);
     assert!(values(&world).0.is_empty() && partition.index() == 0);
     for by in [5, -2] {
-        let counted = world.ask(Request::Increment {
-            namespace: world.namespace("counters"),
-            key: key(0),
+        let counted = world.ask(increment_request(
+            world.namespace("counters"),
+            key(0),
             by,
-            id: None,
-            actor: None,
-            durability: None,
-        });
+            None,
+        ));
         assert!(counted.is_ok());
     }
     assert_eq!(world.get("counters", key(0)).unwrap(), b"3");
@@ -493,10 +459,7 @@ fn standalone_node_handles_multi_value_keys_like_a_cluster() {
 #[test]
 fn sibling_count_is_limited() {
     let world = World::new();
-    let policy = Policy {
-        conflicts: ConflictPolicy::Siblings,
-        ..Policy::default()
-    };
+    let policy = policy_with(ConflictPolicy::Siblings);
     world.create("all", policy);
     for n in 0..256 {
         world.set("all", key(0), n.to_string());
@@ -537,11 +500,7 @@ fn writes_on_partitioned_nodes_all_survive() {
     for at in 0..3 {
         let world = &trial.cluster.nodes[at];
         let node = world.node();
-        let request = Request::Put {
-            namespace: world.namespace("all"),
-            put: put(key(0), at.to_string()),
-            durability: None,
-        };
+        let request = put_request(world.namespace("all"), put(key(0), at.to_string()));
         let Execution::ReplicatedKey(write) = node.execute(node.now(), one, request) else {
             panic!("it has replicas")
         };
@@ -575,11 +534,8 @@ fn writes_on_partitioned_nodes_all_survive() {
 fn ahead_2_future_tombstone_is_not_purged_before_its_timestamp() {
     let mut trial = Trial::new(0, ConflictPolicy::Siblings);
     trial.cluster.nodes.iter().for_each(|node| node.pass(600));
-    trial.key_reply(|world| Request::Delete {
-        namespace: world.node().namespace("all").unwrap(),
-        key: "key".into(),
-        context: None,
-        durability: None,
+    trial.key_reply(|world| {
+        delete_request(world.node().namespace("all").unwrap(), "key".into(), None)
     });
     for world in &mut trial.cluster.nodes {
         world.stop();

@@ -8,18 +8,15 @@ use ringwood_node::{
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::quorum::{self, write::Answer};
 use ringwood_protocol::streaming::{Failure, Task};
-use ringwood_types::{Dot, Hlc, Incarnation, Record, Routing, Version};
+use ringwood_types::{Incarnation, Record, Routing};
 
+use crate::builders::{put_payload, store_request, version_at};
 use crate::hints::set;
 use crate::replicated::{Cluster, content, mint, store};
 use crate::world::{START, put};
 
 fn value(value: &'static str) -> Payload {
-    Payload::Put {
-        value: value.into(),
-        content_type: String::new(),
-        deadline: None,
-    }
+    put_payload(value.into(), None)
 }
 
 #[test]
@@ -84,10 +81,7 @@ fn write_already_fetched_by_repair_is_synced_before_it_is_acknowledged() {
     while read(1) != read(0) {
         assert_eq!(next_page().ended, None, "there are more pages");
     }
-    let store = ReplicaRequest::Store {
-        record: read(0).unwrap().record,
-        deadline: None,
-    };
+    let store = store_request(read(0).unwrap().record);
     let answer = cluster.serve(1, key, store);
     assert_eq!(answer, PeerReply::Stored(Answer::Held));
     for seed in 0..8 {
@@ -120,10 +114,7 @@ fn write_for_a_later_epoch_is_not_cleaned_up() {
             .unwrap()
     );
     cluster.begin_join(partition, &[0, 1]);
-    let store = ReplicaRequest::Store {
-        record: found.record,
-        deadline: None,
-    };
+    let store = store_request(found.record);
     let answer = cluster.serve_in(cluster.topology.epoch(), 1, key.as_bytes(), store);
     assert_eq!(answer, PeerReply::Stored(Answer::Held));
     assert!(
@@ -150,17 +141,8 @@ fn sole_replica_write_is_not_overtaken_by_replicated_versions() {
         cluster.begin_join(partition, &[0, 1]);
     }
     cluster.tell_all();
-    let version = Version {
-        time: Hlc::at(START - 1000),
-        dot: Dot {
-            incarnation: Incarnation::new(77),
-            counter: 1,
-        },
-    };
-    let older = ReplicaRequest::Store {
-        record: Record::tombstone(version).to_vec().into(),
-        deadline: None,
-    };
+    let version = version_at(START - 1000, Incarnation::new(77), 1);
+    let older = store_request(Record::tombstone(version).to_vec().into());
     let answer = cluster.serve(0, b"key", older);
     assert!(
         matches!(answer, PeerReply::Stored(Answer::Older(_))),
@@ -354,11 +336,7 @@ fn write_that_loses_on_arrival_is_counted_once() {
 fn chunk_estimates_the_remaining_bytes() {
     let cluster = Cluster::replicas(2, 0);
     for n in 0..4000 {
-        let payload = Payload::Put {
-            value: format!("{n:500}").into(),
-            content_type: String::new(),
-            deadline: None,
-        };
+        let payload = put_payload(format!("{n:500}").into(), None);
         cluster.mint(0, format!("key {n}").as_bytes(), payload);
     }
     let (from, to) = (cluster.nodes[0].node(), cluster.nodes[1].node());

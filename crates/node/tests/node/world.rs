@@ -14,6 +14,8 @@ use ringwood_node::{
 };
 use ringwood_types::{PartitionCount, Routing, Version};
 
+use crate::builders::{batch_request, delete_request, put_request};
+
 pub(crate) const START: u64 = 1_750_000_000_000;
 
 pub(crate) struct World {
@@ -140,11 +142,7 @@ impl World {
     }
 
     pub(crate) fn put(&self, namespace: &str, put: Put) -> Result<KeyReply, NodeError> {
-        key_reply(self.ask(Request::Put {
-            namespace: self.namespace(namespace),
-            put,
-            durability: None,
-        }))
+        key_reply(self.ask(put_request(self.namespace(namespace), put)))
     }
 
     /// Sets a key and returns its new version.
@@ -161,20 +159,12 @@ impl World {
     }
 
     pub(crate) fn set_for(&self, namespace: &str, key: &str, value: &str, seconds: i64) {
-        let put = Put {
-            ttl: Ttl::Seconds(seconds),
-            ..put(key, value)
-        };
+        let put = expiring_put(key, value, seconds);
         self.put(namespace, put).unwrap();
     }
 
     pub(crate) fn delete(&self, namespace: &str, key: impl AsRef<[u8]>) -> Version {
-        let reply = self.ask(Request::Delete {
-            namespace: self.namespace(namespace),
-            key: bytes(key),
-            context: None,
-            durability: None,
-        });
+        let reply = self.ask(delete_request(self.namespace(namespace), bytes(key), None));
         match key_reply(reply).unwrap() {
             KeyReply::Deleted { version, .. } => version,
             other => panic!("{other:?}"),
@@ -203,11 +193,7 @@ impl World {
         namespace: &str,
         items: Vec<BatchItem>,
     ) -> Result<Vec<Result<KeyReply, NodeError>>, NodeError> {
-        let reply = self.ask(Request::Batch {
-            namespace: self.namespace(namespace),
-            items,
-            durability: None,
-        })?;
+        let reply = self.ask(batch_request(self.namespace(namespace), items))?;
         match reply {
             Reply::Batch(results) => Ok(results),
             other => panic!("{other:?}"),
@@ -312,5 +298,12 @@ pub(crate) fn run<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(value) => value,
         Poll::Pending => unreachable!("the future has yielded"),
+    }
+}
+
+pub(crate) fn expiring_put(key: &str, value: &str, seconds: i64) -> Put {
+    Put {
+        ttl: Ttl::Seconds(seconds),
+        ..put(key, value)
     }
 }

@@ -11,6 +11,7 @@ use ringwood_protocol::quorum::write::Answer;
 use ringwood_protocol::topology::View;
 use ringwood_types::{Dot, Hlc, Incarnation, PartitionId, RecordHead, Routing, Version};
 
+use crate::builders::version_at;
 use crate::replicas::{
     FIRST, buffered_replica, minted, put, replica, serve, settle, stored, topology,
 };
@@ -71,13 +72,7 @@ fn found(world: &World, key: &Bytes) -> Option<(Version, Option<Bytes>)> {
 
 /// Builds a version that another node has assigned.
 fn theirs(millis: u64, counter: u64) -> Version {
-    Version {
-        time: Hlc::at(millis),
-        dot: Dot {
-            incarnation: Incarnation::new(77),
-            counter,
-        },
-    }
+    version_at(millis, Incarnation::new(77), counter)
 }
 
 /// Returns the version of the write that is followed by `behind` more writes in its group.

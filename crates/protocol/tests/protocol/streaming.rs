@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use crate::topology::cluster::{Cluster, P0, new_node, node, start_of};
+use crate::topology::cluster::{
+    Cluster, P0, new_incarnation, new_node, node, p0_rebuilt, start_of,
+};
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::streaming::{
@@ -107,12 +109,7 @@ fn transfer_1_a_joiner_takes_everything_from_the_leaver_or_from_enough_others() 
         cluster.must(cluster.streamed(enough.clone()));
     }
     // The leaving replica loses its disk and stops being a source.
-    let start = start_of(2);
-    cluster.must(Command::NewIncarnation {
-        node: node(2),
-        start,
-        partitions: None,
-    });
+    cluster.must(new_incarnation(2, start_of(2)));
     let epoch = cluster.epoch();
     let task = Task::of(&cluster.topology, P0, node(4)).unwrap();
     let others = run(task, |source, _, _| last_page(source, epoch));
@@ -149,23 +146,13 @@ fn transfer_1_remaining_replicas_pull_from_the_leaver() {
 #[test]
 fn transfer_1_a_rebuild_streams_from_enough_in_sync_replicas() {
     let mut cluster = Cluster::of(3);
-    let start = start_of(2);
-    cluster.must(Command::NewIncarnation {
-        node: node(2),
-        start,
-        partitions: None,
-    });
+    cluster.must(new_incarnation(2, start_of(2)));
     let epoch = cluster.epoch();
     let task = Task::of(&cluster.topology, P0, node(2)).unwrap();
     let run = run(task, |source, _, _| last_page(source, epoch));
     assert_eq!(run.asked, [(1, Path::Full), (3, Path::Full)]);
     let fence = cluster.word(&[1, 3]);
-    cluster.must(Command::Rebuilt {
-        partition: P0,
-        incarnation: cluster.on(2).incarnation,
-        compared: run.done,
-        fence,
-    });
+    cluster.must(p0_rebuilt(cluster.on(2).incarnation, run.done, fence));
     assert_eq!(Task::of(&cluster.topology, P0, node(2)), None);
 }
 
@@ -174,11 +161,7 @@ fn transfer_1_a_rebuild_streams_from_enough_in_sync_replicas() {
 fn transfer_1_a_rebuild_continues_when_its_sources_change() {
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
-    cluster.must(Command::NewIncarnation {
-        node: node(2),
-        start: start_of(2),
-        partitions: None,
-    });
+    cluster.must(new_incarnation(2, start_of(2)));
     let task = |cluster: &Cluster| Task::of(&cluster.topology, P0, node(2)).unwrap();
     let now = Time::ZERO;
     let mut transfer = Transfer::new(now, task(&cluster), 0);
@@ -200,12 +183,7 @@ fn transfer_1_a_rebuild_continues_when_its_sources_change() {
         panic!("it has asked enough");
     };
     let fence = cluster.word(&[1, 4]);
-    cluster.must(Command::Rebuilt {
-        partition: P0,
-        incarnation: cluster.on(2).incarnation,
-        compared,
-        fence,
-    });
+    cluster.must(p0_rebuilt(cluster.on(2).incarnation, compared, fence));
 }
 
 #[test]

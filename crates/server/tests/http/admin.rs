@@ -3,16 +3,15 @@
 
 use serde_json::json;
 
-use crate::Running;
 use crate::client::Client;
+use crate::{Running, started};
 
 const CHECKPOINT: &str = "/v1/cluster/nodes/self/checkpoint";
 const VERIFY: &str = "/v1/cluster/nodes/self/verify";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_checkpoint_is_a_store_of_its_own_and_made_while_serving() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     client.put("/kv/before", b"x").await;
     let parent = tempfile::tempdir().unwrap();
     let to = parent.path().join("copy");
@@ -23,10 +22,7 @@ async fn a_checkpoint_is_a_store_of_its_own_and_made_while_serving() {
     );
     client.put("/kv/after", b"x").await;
     let again = client.json("POST", CHECKPOINT, &json!({"to": to})).await;
-    assert_eq!(
-        (again.status, again.code().as_str()),
-        (409, "TARGET_EXISTS")
-    );
+    again.assert_problem(409, "TARGET_EXISTS");
 
     let copy = ringwood_node::Node::open(ringwood_node::NodeConfig::new(&to)).unwrap();
     let copy = Running::over(copy, parent, Default::default());
@@ -37,8 +33,7 @@ async fn a_checkpoint_is_a_store_of_its_own_and_made_while_serving() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bad_checkpoints_are_refused_and_leave_nothing() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (server, mut client) = started().await;
     for (body, status, code) in [
         (json!({"to": "copy"}), 400, "PATH_INVALID"),
         (json!({"to": ""}), 400, "PATH_INVALID"),
@@ -73,8 +68,7 @@ async fn bad_checkpoints_are_refused_and_leave_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_node_tells_where_it_is_and_verifies_itself() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (server, mut client) = started().await;
     let node = client.get("/v1/cluster/nodes/self").await.json();
     assert_eq!(node["data_dir"], server.directory.path().to_str().unwrap());
     assert_eq!(node["state"], "ready");

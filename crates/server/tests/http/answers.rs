@@ -9,19 +9,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use crate::Running;
 use crate::client::{Client, Http2, request};
+use crate::{Running, config_with, started};
 
 const VALUE_LEN: usize = 200 << 10;
 /// An upper bound on every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(20);
-
-fn config(limits: Limits) -> ServerConfig {
-    ServerConfig {
-        limits,
-        ..ServerConfig::default()
-    }
-}
 
 /// Limits with memory for four large responses.
 fn small() -> Limits {
@@ -33,7 +26,7 @@ fn small() -> Limits {
 }
 
 async fn with_values(limits: Limits) -> (Running, Client) {
-    let server = Running::with(config(limits)).await;
+    let server = Running::with(config_with(limits)).await;
     let mut client = Client::connect(server.address).await;
     for n in 0..8 {
         let value = vec![n; VALUE_LEN];
@@ -74,7 +67,7 @@ async fn streams_that_nobody_reads_hold_no_more_than_their_part() {
         "three quarters of the budget"
     );
     let full = client.get("/kv/0").await;
-    assert_eq!((full.status, full.code().as_str()), (503, "OVERLOADED"));
+    full.assert_problem(503, "OVERLOADED");
     assert_eq!(full.header("retry-after"), Some("1"));
     assert_eq!(client.get("/kv/short").await.body, b"x");
     assert_eq!(client.put("/kv/short", b"y").await.status, 204);
@@ -106,7 +99,7 @@ async fn write_without_memory_for_its_response_is_reported_as_applied() {
     let elements = Vec::from_iter((0..100).map(|n| format!("{n:0500}")));
     let body = serde_json::json!({ "add": elements }).to_string();
     let answer = (client.call("POST", "/v1/sets/tags", &[], body.as_bytes())).await;
-    assert_eq!((answer.status, answer.code().as_str()), (503, "OVERLOADED"));
+    answer.assert_problem(503, "OVERLOADED");
     assert_eq!(answer.json()["outcome"], "applied");
 }
 
@@ -201,8 +194,7 @@ async fn who_takes_a_few_bytes_now_and_then_is_cut_off() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_reads_no_more_than_a_page_does() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     client.put("/kv/large", &vec![7; 1 << 20]).await;
     let items = vec![serde_json::json!({"op": "get", "key": "large"}); 100];
     let batch = serde_json::json!({ "items": items });
@@ -239,7 +231,7 @@ async fn a_silent_http2_connection_is_told_goodbye() {
         idle_timeout: Duration::from_millis(500),
         ..Limits::default()
     };
-    let server = Running::with(config(limits)).await;
+    let server = Running::with(config_with(limits)).await;
     let mut stream = TcpStream::connect(server.address).await.unwrap();
     stream
         .write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0")

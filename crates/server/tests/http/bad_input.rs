@@ -5,14 +5,8 @@ use std::time::Duration;
 use ringwood_server::{Limits, ServerConfig};
 use serde_json::json;
 
-use crate::Running;
 use crate::client::{Client, request};
-
-async fn started() -> (Running, Client) {
-    let server = Running::start().await;
-    let client = Client::connect(server.address).await;
-    (server, client)
-}
+use crate::{Running, config_with, started};
 
 /// Like [`started`], with large values turned off.
 async fn started_without_large_values() -> (Running, Client) {
@@ -24,15 +18,12 @@ async fn started_without_large_values() -> (Running, Client) {
 }
 
 fn hasty() -> ServerConfig {
-    ServerConfig {
-        limits: Limits {
-            head_timeout: Duration::from_millis(300),
-            body_timeout: Duration::from_millis(300),
-            idle_timeout: Duration::from_secs(600),
-            ..Limits::default()
-        },
-        ..ServerConfig::default()
-    }
+    config_with(Limits {
+        head_timeout: Duration::from_millis(300),
+        body_timeout: Duration::from_millis(300),
+        idle_timeout: Duration::from_secs(600),
+        ..Limits::default()
+    })
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -262,10 +253,7 @@ async fn bad_json_and_bad_namespaces_are_refused_whole() {
     assert_eq!(client.get("/kv/a").await.status, 404);
     client.put("/kv/bytes", b"\xff").await;
     let answer = client.get("/v1/kv/bytes?encoding=utf8").await;
-    assert_eq!(
-        (answer.status, answer.code().as_str()),
-        (422, "VALUE_NOT_UTF8")
-    );
+    answer.assert_problem(422, "VALUE_NOT_UTF8");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -637,10 +625,7 @@ async fn numbers_are_written_without_a_plus() {
         );
     }
     let answer = client.put("/kv/a?ttl=%2B5", b"x").await;
-    assert_eq!(
-        (answer.status, answer.code().as_str()),
-        (422, "TTL_INVALID")
-    );
+    answer.assert_problem(422, "TTL_INVALID");
     for range in ["bytes=+0-1", "bytes=0-+1", "bytes=-+1"] {
         let answer = client.call("GET", "/kv/a", &[("Range", range)], b"").await;
         assert_eq!(answer.status, 200, "{range}: nonsense is ignored");
@@ -650,8 +635,7 @@ async fn numbers_are_written_without_a_plus() {
 /// The client resets an HTTP/2 stream with the code `NO_ERROR`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cut_http2_body_changes_nothing() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (server, mut client) = started().await;
     assert_eq!(client.put("/kv/a", b"before").await.status, 204);
     let literal = |name: &str, value: &str| {
         let text =

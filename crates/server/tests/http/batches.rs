@@ -5,9 +5,9 @@ use std::time::Duration;
 use ringwood_server::{Limits, ServerConfig};
 use serde_json::{Value, json};
 
-use crate::Running;
 use crate::client::Client;
 use crate::cluster::cluster;
+use crate::{Running, config_with};
 
 async fn batch(client: &mut Client, path: &str, items: &[Value]) -> Value {
     let answer = client.json("POST", path, &json!({"items": items})).await;
@@ -83,10 +83,7 @@ async fn a_batch_says_of_every_item_how_many_replicas_it_lacked() {
         request_timeout: Duration::from_secs(3),
         ..Limits::default()
     };
-    let config = ServerConfig {
-        limits,
-        ..ServerConfig::default()
-    };
+    let config = config_with(limits);
     let mut members = cluster(3, config).await;
     let mut a = members[0].client().await;
     members[2].cut_off().await;

@@ -53,6 +53,12 @@ impl Answer {
         code
     }
 
+    /// Asserts that the response is a problem with this status and code.
+    #[track_caller]
+    pub(crate) fn assert_problem(&self, status: u16, code: &str) {
+        assert_eq!((self.status, self.code().as_str()), (status, code));
+    }
+
     /// Returns the status, code and outcome of a failed write.
     pub(crate) fn refusal(&self) -> (u16, String, String) {
         let outcome = self.json()["outcome"].as_str().unwrap_or("none").to_owned();

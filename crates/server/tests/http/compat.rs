@@ -2,13 +2,11 @@
 
 use serde_json::json;
 
-use crate::Running;
-use crate::client::Client;
+use crate::started;
 
 #[tokio::test]
 async fn batch_stores_entries_and_range_lists_their_keys() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     let entries = json!({"entries": [
         {"key": "a", "value": "b25l"},
         {"key": "b", "value": "two", "encoding": "utf8", "ttl": 60},
@@ -36,8 +34,7 @@ async fn batch_stores_entries_and_range_lists_their_keys() {
 
 #[tokio::test]
 async fn batch_needs_exactly_one_valid_list() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     for body in [
         json!({}),
         json!({"items": [], "entries": []}),
@@ -51,8 +48,7 @@ async fn batch_needs_exactly_one_valid_list() {
 
 #[tokio::test]
 async fn delete_reports_its_tombstone_and_a_miss_names_its_key() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     for path in ["/api/v1/keys/a%22b", "/api/v1/kv/a%22b"] {
         client.put(path, b"x").await;
         let deleted = client.delete(path).await.json();

@@ -5,13 +5,12 @@ use std::time::Duration;
 use http_body_util::BodyExt;
 use ringwood_server::{BindError, Limits, Server, ServerConfig, Tokens};
 
-use crate::Running;
 use crate::client::{Client, Http2, request};
+use crate::{Running, config_with, started};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pipelined_requests_are_answered_in_their_order() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     let mut sent = Vec::new();
     for n in 0..50 {
         let path = format!("/kv/{n}");
@@ -32,8 +31,7 @@ async fn pipelined_requests_are_answered_in_their_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_answer_does_not_wait_for_what_comes_next() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     client
         .send(b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n\r\nGET /li")
         .await;
@@ -71,11 +69,7 @@ async fn one_connection_too_many_is_told_and_closed() {
         connections: 2,
         ..Limits::default()
     };
-    let config = ServerConfig {
-        limits,
-        ..ServerConfig::default()
-    };
-    let server = Running::with(config).await;
+    let server = Running::with(config_with(limits)).await;
     let mut first = Client::connect(server.address).await;
     let mut second = Client::connect(server.address).await;
     assert_eq!(first.get("/livez").await.status, 200);
@@ -99,11 +93,7 @@ async fn requests_beyond_the_limit_are_told_to_come_back() {
         requests: 1,
         ..Limits::default()
     };
-    let config = ServerConfig {
-        limits,
-        ..ServerConfig::default()
-    };
-    let server = Running::with(config).await;
+    let server = Running::with(config_with(limits)).await;
     let mut slow = Client::connect(server.address).await;
     slow.send(b"PUT /kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 5\r\n\r\nhe")
         .await;
@@ -130,11 +120,7 @@ async fn silence_ends_a_connection_after_its_time() {
         idle_timeout: Duration::from_millis(300),
         ..Limits::default()
     };
-    let config = ServerConfig {
-        limits,
-        ..ServerConfig::default()
-    };
-    let server = Running::with(config).await;
+    let server = Running::with(config_with(limits)).await;
     let mut client = Client::connect(server.address).await;
     assert_eq!(client.get("/livez").await.status, 200);
     assert!(!client.is_closed_within(Duration::from_millis(150)).await);

@@ -7,9 +7,9 @@ use ringwood_server::{ServerConfig, Tokens};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::Running;
 use crate::client::Client;
 use crate::members::Whole;
+use crate::{Running, started};
 
 const HISTORY: &str = "/v1/cluster/history";
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -79,8 +79,7 @@ async fn files_need_no_token_and_are_revalidated() {
 
 #[tokio::test]
 async fn other_paths_methods_and_hosts_are_refused() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     for path in [
         "/ui/../v1/cluster",
         "/ui/lib/",
@@ -98,8 +97,7 @@ async fn other_paths_methods_and_hosts_are_refused() {
 
 #[tokio::test]
 async fn history_checks_its_parameters() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     for (query, points) in [("", 300), ("?seconds=1", 1), ("?seconds=600", 300)] {
         let history = client.get(&format!("{HISTORY}{query}")).await.json();
         assert_eq!(

@@ -2,14 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::Running;
 use crate::client::Client;
-
-async fn started() -> (Running, Client) {
-    let server = Running::start().await;
-    let client = Client::connect(server.address).await;
-    (server, client)
-}
+use crate::{Running, started};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn raw_values_come_back_as_they_went_with_their_type_and_version() {
@@ -387,8 +381,7 @@ async fn acknowledged_writes_are_there_after_a_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_alone_takes_the_replicas_that_it_has_or_will_have() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     for (replicas, status) in [(0, 422), (1, 201), (2, 422), (3, 201), (5, 422)] {
         let body = json!({ "name": format!("n{replicas}"), "policy": { "replicas": replicas } });
         let made = client.json("POST", "/v1/namespaces", &body).await;

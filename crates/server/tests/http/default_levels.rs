@@ -3,9 +3,9 @@
 use ringwood_server::ServerConfig;
 use serde_json::{Value, json};
 
-use crate::Running;
 use crate::client::Client;
 use crate::cluster::{Member, cluster};
+use crate::started;
 
 const TOO_FEW: &str = "INSUFFICIENT_REPLICAS";
 
@@ -115,8 +115,7 @@ async fn read_and_write_levels_apply_separately() {
 
 #[tokio::test]
 async fn policy_shows_the_levels_until_they_are_removed() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     let mut set = async |change| client.json("PUT", "/v1/namespaces/default", &change).await;
     let both = set(json!({"read_consistency": "eventual", "write_consistency": "all"})).await;
     assert_eq!(both.json()["policy"]["read_consistency"], "one");

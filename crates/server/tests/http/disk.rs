@@ -9,7 +9,7 @@ use ringwood_node::Node;
 use ringwood_server::{Limits, ServerConfig};
 
 use crate::client::Client;
-use crate::{Running, settings};
+use crate::{Running, config_with, settings, started};
 
 fn node_on(disk: &FaultyDisk) -> Node {
     let mut settings = settings(&tempfile::tempdir().unwrap());
@@ -111,7 +111,7 @@ async fn after_a_failed_sync_nothing_is_promised_and_reads_go_on() {
     assert_eq!(answer.json()["retryable"], false);
     assert_eq!(client.get("/kv/before").await.body, b"x");
     let ready = client.get("/readyz").await;
-    assert_eq!((ready.status, ready.code().as_str()), (503, "STORE_FAILED"));
+    ready.assert_problem(503, "STORE_FAILED");
     assert_eq!(client.get("/livez").await.status, 200);
     let node = client.get("/v1/cluster/nodes/self").await.json();
     assert_eq!(node["state"], "failed");
@@ -186,10 +186,7 @@ async fn a_write_that_takes_too_long_may_have_happened() {
         request_timeout: Duration::from_millis(200),
         ..Limits::default()
     };
-    let config = ServerConfig {
-        limits,
-        ..ServerConfig::default()
-    };
+    let config = config_with(limits);
     let server = serving(&disk, config);
     let mut client = Client::connect(server.address).await;
     client.put("/kv/warm", b"x").await;
@@ -204,8 +201,7 @@ async fn a_write_that_takes_too_long_may_have_happened() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_whose_strong_driver_is_blocked_is_not_ready() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (server, mut client) = started().await;
     let (release, released) = std::sync::mpsc::channel::<()>();
     let strong = &server.ring.strong;
     let block = strong.inspect(move |_| tokio::task::block_in_place(|| released.recv()));

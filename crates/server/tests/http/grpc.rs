@@ -185,3 +185,11 @@ async fn wait_for_metric(address: SocketAddr, line: &str) {
         sleep(Duration::from_millis(20)).await;
     }
 }
+
+/// Starts a server with a strong namespace, and connects to it.
+async fn start_strong() -> (Running, Channel) {
+    let server = Running::start().await;
+    let channel = Channel::connect(server.address).await;
+    channel.create_strong().await;
+    (server, channel)
+}

@@ -2,8 +2,7 @@
 
 use serde_json::json;
 
-use crate::Running;
-use crate::client::Client;
+use crate::started;
 
 const JSON: &[(&str, &str)] = &[("Content-Type", "application/json")];
 
@@ -16,12 +15,6 @@ fn saved_forms(text: &str) -> Vec<Vec<u8>> {
         forms.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());
     }
     forms
-}
-
-async fn started() -> (Running, Client) {
-    let server = Running::start().await;
-    let client = Client::connect(server.address).await;
-    (server, client)
 }
 
 #[tokio::test]

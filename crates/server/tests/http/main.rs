@@ -40,7 +40,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ringwood_node::{Node, NodeConfig};
-use ringwood_server::{ReplicationDriver, Server, ServerConfig};
+use ringwood_server::{Limits, ReplicationDriver, Server, ServerConfig};
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -51,6 +51,21 @@ pub(crate) fn settings(directory: &TempDir) -> NodeConfig {
     settings.engine.memory_budget = 16 << 20;
     settings.engine.log_segment_len = 4 << 20;
     settings
+}
+
+/// Returns the default server configuration with other limits.
+pub(crate) fn config_with(limits: Limits) -> ServerConfig {
+    ServerConfig {
+        limits,
+        ..ServerConfig::default()
+    }
+}
+
+/// Starts a server and connects to it.
+pub(crate) async fn started() -> (Running, client::Client) {
+    let server = Running::start().await;
+    let client = client::Client::connect(server.address).await;
+    (server, client)
 }
 
 /// A running server with its own temporary directory.

@@ -2,8 +2,8 @@
 
 use ringwood_server::{BindError, Server, ServerConfig};
 
-use crate::Running;
 use crate::client::Client;
+use crate::{Running, started};
 
 const FOREIGN: (&str, &str) = ("Host", "evil.example:7400");
 
@@ -21,8 +21,7 @@ async fn answered(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_host_that_is_not_ours_reaches_no_route() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     client.put("/kv/a", b"secret").await;
     let rebound = format!("Host: {}\r\nOrigin: http://{}\r\n", FOREIGN.1, FOREIGN.1);
     let plain = format!("Host: {}\r\n", FOREIGN.1);
@@ -53,8 +52,7 @@ async fn a_host_that_is_not_ours_reaches_no_route() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_does_not_name_one_host_is_refused() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     for head in [
         "",
         "Host: localhost\r\nHost: localhost\r\n",
@@ -113,8 +111,7 @@ async fn hosts_that_are_listed_are_served_and_bad_lists_are_not() {
 
 #[tokio::test]
 async fn health_checks_accept_any_host_or_none() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     for head in ["", "Host: 10.1.2.3:7400\r\n", "Host: balancer.example\r\n"] {
         for path in ["/livez", "/readyz"] {
             let answer = answered(&mut client, "GET", path, head).await;
@@ -159,8 +156,7 @@ async fn over_http2_the_authority_is_the_host() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_stored_runs_no_script_and_is_not_guessed_at() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     let html = [("Content-Type", "text/html")];
     client
         .call("PUT", "/kv/page", &html, b"<script>alert(1)</script>")

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use ringwood_server::{Limits, ServerConfig};
+use ringwood_server::Limits;
 use serde_json::json;
 
-use crate::Running;
 use crate::client::{Answer, Client};
+use crate::{Running, config_with, started};
 
 async fn with_namespace(policy: serde_json::Value) -> (Running, Client) {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (server, mut client) = started().await;
     let body = json!({"name": "tenant", "policy": policy});
     let made = client.json("POST", "/v1/namespaces", &body).await;
     assert_eq!(made.status, 201, "{made:?}");
@@ -59,10 +58,7 @@ async fn a_tenant_over_its_rate_is_told_when_to_come_back() {
         "/v1/namespaces/tenant/kv?limit=1",
     ] {
         let refused = client.get(path).await;
-        assert_eq!(
-            (refused.status, refused.code().as_str()),
-            (429, "RATE_LIMITED")
-        );
+        refused.assert_problem(429, "RATE_LIMITED");
         assert!(refused.json().get("outcome").is_none(), "reads have none");
     }
     let free = json!({"requests_per_second": null});
@@ -163,11 +159,7 @@ async fn bodies_beyond_their_memory_wait_and_are_told_to_come_back() {
         request_timeout: Duration::from_millis(300),
         ..Limits::default()
     };
-    let config = ServerConfig {
-        limits,
-        ..ServerConfig::default()
-    };
-    let server = Running::with(config).await;
+    let server = Running::with(config_with(limits)).await;
     let mut slow = Client::connect(server.address).await;
     slow.send(b"PUT /kv/slow HTTP/1.1\r\nHost: localhost\r\nContent-Length: 65536\r\n\r\n")
         .await;
@@ -192,11 +184,7 @@ async fn a_body_that_is_announced_gets_no_memory_before_it_comes() {
         request_timeout: Duration::from_millis(300),
         ..Limits::default()
     };
-    let config = ServerConfig {
-        limits,
-        ..ServerConfig::default()
-    };
-    let server = Running::with(config).await;
+    let server = Running::with(config_with(limits)).await;
     let mut slow = Vec::new();
     for _ in 0..8 {
         let mut client = Client::connect(server.address).await;

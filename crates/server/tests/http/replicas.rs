@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::client::{Answer, request};
 use crate::cluster::{Member, SKEW_MS, cluster};
+use crate::config_with;
 
 async fn three() -> Vec<Member> {
     cluster(3, ServerConfig::default()).await
@@ -26,10 +27,7 @@ async fn three_within(limit: Duration) -> Vec<Member> {
         request_timeout: limit,
         ..Limits::default()
     };
-    let config = ServerConfig {
-        limits,
-        ..ServerConfig::default()
-    };
+    let config = config_with(limits);
     cluster(3, config).await
 }
 
@@ -230,10 +228,7 @@ async fn a_node_that_is_behind_catches_up_or_says_so() {
         request_timeout: Duration::from_secs(2),
         ..Limits::default()
     };
-    let config = ServerConfig {
-        limits,
-        ..ServerConfig::default()
-    };
+    let config = config_with(limits);
     let members = cluster(2, config).await;
     let mut a = members[0].client().await;
     assert_eq!(replicas(&a.put("/kv/k", b"two").await), (2, 2));

@@ -2,13 +2,12 @@
 
 use serde_json::Value;
 
-use crate::Running;
 use crate::client::Client;
+use crate::{Running, started};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn health_and_the_first_page_answer() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     assert_eq!(client.get("/livez").await.body, b"ok\n");
     assert_eq!(client.get("/readyz").await.body, b"ready\n");
     let page = String::from_utf8(client.get("/").await.body).unwrap();
@@ -24,8 +23,7 @@ async fn health_and_the_first_page_answer() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_count_what_happened() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     client.put("/kv/a", b"x").await;
     client.get("/kv/a").await;
     client.get("/kv/a").await;
@@ -95,8 +93,7 @@ fn check_format(text: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn everything_described_is_there() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (server, mut client) = started().await;
     let description = client.get("/openapi.json").await.json();
     for (path, operations) in description["paths"].as_object().unwrap() {
         let path = path.replace("{ns}", "s").replace("{key}", "k");
@@ -137,8 +134,7 @@ async fn check_known(server: &Running, method: &str, path: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn request_ids_come_back_or_are_made() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     let given = [("X-Request-Id", "trace-7")];
     let answer = client.call("GET", "/kv/none", &given, b"").await;
     assert_eq!(answer.header("x-request-id"), Some("trace-7"));

@@ -7,7 +7,7 @@ use ringwood_server::ServerConfig;
 use serde_json::{Value, json};
 
 use crate::client::{Answer, Client};
-use crate::{Running, settings};
+use crate::{Running, settings, started};
 
 async fn change(client: &mut Client, prefer: &str, body: Value) -> Answer {
     let (headers, body) = ([("Prefer", prefer)], body.to_string());
@@ -18,8 +18,7 @@ async fn change(client: &mut Client, prefer: &str, body: Value) -> Answer {
 
 #[tokio::test]
 async fn minimal_change_does_not_read_the_set() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (server, mut client) = started().await;
     for body in [json!({"add": ["a", "b"]}), json!({"remove": ["a"]})] {
         let answer = change(&mut client, "return=minimal", body).await;
         assert_eq!((answer.status, answer.body.len()), (204, 0));

@@ -3,9 +3,9 @@
 use ringwood_server::ServerConfig;
 use serde_json::{Value, json};
 
-use crate::Running;
 use crate::client::{Answer, Client};
 use crate::cluster::cluster;
+use crate::started;
 
 const CARTS: &str = "/v1/namespaces/carts/raw/ada";
 
@@ -15,12 +15,6 @@ async fn make(client: &mut Client, name: &str, conflicts: &str) {
         client.json("POST", "/v1/namespaces", &body).await.status,
         201
     );
-}
-
-async fn started() -> (Running, Client) {
-    let server = Running::start().await;
-    let client = Client::connect(server.address).await;
-    (server, client)
 }
 
 async fn put(client: &mut Client, value: &[u8], context: Option<&str>) -> Answer {
@@ -44,7 +38,7 @@ async fn siblings_are_told_apart_from_values_and_resolved_with_their_context() {
         assert_eq!(put(&mut client, value, None).await.status, 204);
     }
     let raw = client.get(CARTS).await;
-    assert_eq!((raw.status, raw.code().as_str()), (409, "SIBLINGS"));
+    raw.assert_problem(409, "SIBLINGS");
     assert_eq!(raw.json()["values"].as_array().unwrap().len(), 2);
     let found = client
         .get("/v1/namespaces/carts/kv/ada?encoding=utf8")

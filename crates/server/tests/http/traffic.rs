@@ -7,10 +7,10 @@ use ringwood_server::ServerConfig;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::Running;
 use crate::client::Client;
 use crate::cluster::cluster;
 use crate::members::Whole;
+use crate::{Running, started};
 
 const HOT_KEYS: &str = "/v1/cluster/hot-keys";
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -74,8 +74,7 @@ async fn standalone_node_lists_binary_keys_long_keys_and_sets() {
 
 #[tokio::test]
 async fn hot_keys_limit_is_checked() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     let idle = client.get(&format!("{HOT_KEYS}?limit=100")).await.json();
     assert_eq!(idle["keys"], json!([]));
     for limit in ["0", "101", "many"] {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::Result;
-use cargo_metadata::{DependencyKind, MetadataCommand};
+use cargo_metadata::DependencyKind;
 
 use super::finding::Finding;
 
@@ -145,10 +145,7 @@ const ONLY_IN: &[(&str, &[&str], &str)] = &[
 pub(crate) type Dependencies = BTreeMap<String, Vec<String>>;
 
 pub(crate) fn read(root: &Path) -> Result<Dependencies> {
-    let metadata = MetadataCommand::new()
-        .manifest_path(root.join("Cargo.toml"))
-        .no_deps()
-        .exec()?;
+    let metadata = crate::cargo::metadata(root)?;
     let packages = metadata.workspace_packages().into_iter().map(|package| {
         let used = package.dependencies.iter();
         let used = used.filter(|one| one.kind == DependencyKind::Normal);

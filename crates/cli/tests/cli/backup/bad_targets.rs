@@ -25,7 +25,7 @@ fn damaged_object_is_named_and_no_data_is_overwritten() {
     fs::remove_file(segment).unwrap();
     let overwrite = "-o json restore URL --overwrite --yes";
     let restore = site.fails(&node, overwrite, 1, &format!("{name} is missing"));
-    assert!(restore.err.contains("Nothing was changed"), "{restore:?}");
+    restore.assert_stderr("Nothing was changed");
     assert_eq!(restore.json()["state"], "failed");
     assert_eq!(contents(&node), before);
 

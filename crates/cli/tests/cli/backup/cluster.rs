@@ -176,7 +176,7 @@ fn checkpoints_of_five_nodes_give_back_all_keys() {
 
     let new = site.node("new");
     let list = site.run(&new, "backup list URL");
-    assert!(list.err.contains("rescued without"), "{list:?}");
+    list.assert_stderr("rescued without");
     let id = all.json()["backup"]["id"].take();
     site.run(&new, &format!("restore URL --id {}", id.as_str().unwrap()));
     let expected = (0..KEYS).map(|number| (key(number), value(number, 20)));

@@ -127,8 +127,7 @@ fn restore_replaces_data_only_when_told_to() {
     );
     assert_eq!(contents(&node), changed);
 
-    let all = with_variable("restore URL --overwrite --yes");
-    assert_eq!(all.code, 0, "{all:?}");
+    with_variable("restore URL --overwrite --yes").assert_ok();
     assert_eq!(contents(&node), backed_up);
 
     // A global option may also precede the command.

@@ -91,7 +91,7 @@ fn backup_after_a_failed_verification_uploads_the_damaged_data_again() {
     site.run(&node, SCHEDULE);
     site.run(&node, "backup verify URL");
     assert_eq!(site.backups(&node).len(), 1);
-    assert!(list.err.contains("has a damaged object"), "{list:?}");
+    list.assert_stderr("has a damaged object");
 }
 
 #[test]

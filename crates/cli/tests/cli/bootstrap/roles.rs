@@ -31,5 +31,5 @@ fn coordinator_serves_clients_without_holding_partitions() {
 
     coordinator.kill();
     let ran = run(ringwood(&["recover", "--yes", "--data-dir"]).arg(directory.path().join("c1")));
-    assert!(ran.err.contains("c1 is a coordinator"), "{ran:?}");
+    ran.assert_stderr("c1 is a coordinator");
 }

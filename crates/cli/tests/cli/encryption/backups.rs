@@ -55,5 +55,5 @@ fn node_that_lost_its_backup_key_fails_its_schedule_and_warns_of_a_plain_backup(
     });
     site.run(&node, "backup schedule --off");
     let created = site.run(&node, "backup create file:plain");
-    assert!(created.err.contains("but the backup is not"), "{created:?}");
+    created.assert_stderr("but the backup is not");
 }

@@ -36,7 +36,7 @@ fn key_file_is_private_is_never_overwritten_and_is_never_printed() {
     let list = site.run(None, "-o json encryption list-keys @key");
     let keys = list.json()["keys"].take();
     assert!(keys[0]["id"] == second && keys[1]["id"] == first, "{keys}");
-    assert!(list.err.contains("chmod o-r"), "{list:?}");
+    list.assert_stderr("chmod o-r");
 
     let node = site.start("data", "--encryption-key-file @key");
     assert!(node.log().contains("chmod o-r"), "{}", node.log());
@@ -109,7 +109,7 @@ fn offline_command_with_a_key_leaves_a_plain_directory_plain() {
     site.fails(&node, "encryption rotate-master-key", 4, "not encrypted");
     drop(node);
     let copied = site.run(None, "checkpoint @data @copy --encryption-key-file @key");
-    assert!(copied.err.contains("is not encrypted"), "{copied:?}");
+    copied.assert_stderr("is not encrypted");
     site.run(None, "verify @data");
 }
 

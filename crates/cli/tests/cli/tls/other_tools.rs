@@ -38,8 +38,7 @@ impl Ca {
 
     #[track_caller]
     fn must(&self, command: &str) {
-        let ran = self.run(command);
-        assert_eq!(ran.code, 0, "{ran:?}");
+        self.run(command).assert_ok();
     }
 
     fn path(&self, file: &str) -> String {

@@ -2,11 +2,12 @@
 
 use std::ops::Bound;
 
-use ringwood_lsm::{Db, Keyspace, ReadOptions, Snapshot};
+use ringwood_lsm::{Db, Keyspace, Snapshot};
 
 use super::writer::Writer;
 use crate::oracle::model::{Entry, State};
 use crate::oracle::world::{ALL, Found, walk};
+use crate::store_kit::read_at;
 
 /// Runs `read`, and returns its result with the store's time before and after.
 pub fn timed<T>(db: &Db, read: impl FnOnce() -> T) -> (T, u64, u64) {
@@ -48,10 +49,7 @@ pub fn compare_range(
     snapshot: Option<&Snapshot>,
     states: &[&State],
 ) {
-    let options = ReadOptions {
-        snapshot,
-        ..ReadOptions::default()
-    };
+    let options = read_at(snapshot);
     for forward in [true, false] {
         let read = || walk(space, bounds, &options, forward).unwrap();
         let (found, before, after) = timed(db, read);

@@ -6,10 +6,11 @@ use std::thread;
 use std::time::Duration;
 
 use ringwood_env::SeededRandom;
-use ringwood_lsm::{Db, Durability, Encryption, KeyspaceOptions, Options};
+use ringwood_lsm::{Db, Durability, Encryption, Options};
 
 use super::reader::batches_in;
 use super::site::Site;
+use crate::store_kit::new_keyspace;
 
 /// Runs random maintenance until the site is done. Checkpoints are created in `directory`.
 pub fn keep(site: &Site, random: &SeededRandom, directory: &Path) {
@@ -43,9 +44,7 @@ pub fn keep(site: &Site, random: &SeededRandom, directory: &Path) {
 /// Creates, fills and drops a temporary keyspace, which must leave no data behind.
 fn come_and_go(db: &Db) {
     const NAME: &str = "passing";
-    let space = db
-        .create_keyspace(NAME, KeyspaceOptions::default())
-        .unwrap();
+    let space = new_keyspace(db, NAME);
     let value = [7; 1000];
     for n in 0..100_u32 {
         let key = n.to_be_bytes();

@@ -5,11 +5,12 @@ use std::thread;
 use std::time::Duration;
 
 use ringwood_env::SeededRandom;
-use ringwood_lsm::{Keyspace, ReadOptions, Snapshot};
+use ringwood_lsm::{Keyspace, Snapshot};
 
 use super::site::Site;
 use super::writer::{COUNT, ENTRY, FLOOR, keys_of, own_key};
 use crate::oracle::world::walk;
+use crate::store_kit::read_at;
 
 /// Reads until the site is done.
 pub fn read(site: &Site, random: &SeededRandom) {
@@ -75,10 +76,7 @@ fn batches_at(
 ) -> u64 {
     let [start, end] = keys_of(writer);
     let bounds = (Bound::Included(&start[..]), Bound::Excluded(&end[..]));
-    let options = ReadOptions {
-        snapshot,
-        ..ReadOptions::default()
-    };
+    let options = read_at(snapshot);
     let (mut count, mut floor, mut entries) = (0, 0, Vec::new());
     for (key, value, _) in walk(journal, bounds, &options, forward).unwrap() {
         let number = number(&value);
@@ -99,10 +97,7 @@ fn batches_at(
 }
 
 fn number_at(space: &Keyspace, key: &[u8], snapshot: Option<&Snapshot>) -> u64 {
-    let options = ReadOptions {
-        snapshot,
-        ..ReadOptions::default()
-    };
+    let options = read_at(snapshot);
     let found = space.get_with(key, &options).unwrap();
     found.map_or(0, |found| number(&found.value))
 }

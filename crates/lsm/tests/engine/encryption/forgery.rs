@@ -1,10 +1,10 @@
 //! Tests of deliberate changes that keep every checksum valid.
 
-use ringwood_lsm::{CorruptionKind, Durability, KeyspaceOptions, repair, verify};
+use ringwood_lsm::{CorruptionKind, Durability, repair, verify};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::*;
-use crate::store_kit::{closed_store, encrypted_options, options};
+use crate::store_kit::{closed_store, encrypted_options, new_keyspace, options};
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap())
@@ -32,9 +32,7 @@ fn assert_altered<T: std::fmt::Debug>(outcome: Result<T>, what: &str) {
 fn killed_store() -> FaultyDisk {
     let disk = FaultyDisk::new(0);
     let db = Db::open(encrypted_options(&disk)).unwrap();
-    let data = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let data = new_keyspace(&db, "data");
     data.put(b"key", b"value", Durability::Synced).unwrap();
     disk.image(0)
 }

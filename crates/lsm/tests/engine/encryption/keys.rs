@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use ringwood_env::{CrashMode, DirEntry, Disk, DiskFile, DiskLock, FaultPlan, OpenMode};
 use ringwood_lsm::{
-    CorruptionKind, Durability, EncryptionKey, KeyspaceOptions, master_key_id, repair, reset_clock,
-    verify,
+    CorruptionKind, Durability, EncryptionKey, master_key_id, repair, reset_clock, verify,
 };
 
 use super::*;
-use crate::store_kit::{closed_store, encrypted_options, encrypted_store, options};
+use crate::store_kit::{
+    as_read_only, closed_store, encrypted_options, encrypted_store, new_keyspace, options,
+};
 
 const KEYRING: &str = "/store/KEYRING";
 
@@ -21,10 +22,7 @@ fn with_key(disk: &FaultyDisk, key: &EncryptionKey) -> Options {
 /// Checks that every entry point reports `expected` and changes nothing.
 fn assert_refused(disk: &FaultyDisk, options: &Options, expected: EncryptionProblem) {
     let before = contents(disk);
-    let read_only = Options {
-        read_only: true,
-        ..options.clone()
-    };
+    let read_only = as_read_only(options.clone());
     assert_eq!(problem(Db::open(options.clone())), expected);
     assert_eq!(problem(Db::open(read_only)), expected);
     assert_eq!(problem(verify(options)), expected);
@@ -111,10 +109,7 @@ fn a_plain_store_is_encrypted_only_by_a_writer_that_asks_for_it() {
     let before = contents(&disk);
     assert!(verify(&converting(&disk)).unwrap().is_clean());
     assert!(repair(&converting(&disk)).unwrap().is_clean());
-    let read_only = Options {
-        read_only: true,
-        ..converting(&disk)
-    };
+    let read_only = as_read_only(converting(&disk));
     let db = open_and_read(read_only, &expected);
     assert!(db.encryption_status().is_none());
     assert_eq!(
@@ -185,9 +180,7 @@ fn a_crash_at_any_call_of_an_open_with_a_previous_key_leaves_one_of_the_keys() {
 #[test]
 fn the_largest_batch_fits_with_its_tag() {
     let db = Db::open(encrypted_options(&FaultyDisk::new(0))).unwrap();
-    let data = db
-        .create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    let data = new_keyspace(&db, "data");
     let put = |len| data.put(b"k", &vec![7; len], Durability::Synced);
     let Err(Error::BatchTooLarge { len, limit }) = put(40_000) else {
         panic!("a segment has 32 KiB");

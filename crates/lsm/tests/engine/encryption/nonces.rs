@@ -8,7 +8,7 @@ use ringwood_env::{CrashMode, FaultPlan};
 use ringwood_lsm::{Durability, KeyspaceOptions};
 
 use super::*;
-use crate::store_kit::encrypted_options;
+use crate::store_kit::{encrypted_options, new_keyspace};
 
 /// The tag of every pair of label and position that was seen.
 #[derive(Default)]
@@ -66,8 +66,7 @@ impl Ledger {
 fn cipher_1_holds_across_recycled_segments_lost_tails_failed_appends_and_copies() {
     let original = FaultyDisk::new(0);
     let db = Db::open(encrypted_options(&original)).unwrap();
-    db.create_keyspace("data", KeyspaceOptions::default())
-        .unwrap();
+    new_keyspace(&db, "data");
     db.checkpoint(Path::new("/copy")).unwrap();
     db.close().unwrap();
     let mut ledger = Ledger::default();

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ringwood_env::{CrashMode, FaultPlan, ManualClock, SeededRandom};
-use ringwood_lsm::{Durability, KeyspaceOptions, ReadOptions, repair, verify};
+use ringwood_lsm::{Durability, ReadOptions, repair, verify};
 
 use super::*;
-use crate::store_kit::{closed_store, encrypted_options, encrypted_store, options};
+use crate::store_kit::{
+    closed_store, encrypted_options, encrypted_store, new_keyspace, options, run_jobs,
+};
 
 /// Parts of the keys, the values and a keyspace's name in a `closed_store`.
 const MARKERS: [&[u8]; 4] = [b"key-00", b"value-", b"of all", b"plain\x80"];
@@ -24,9 +26,7 @@ fn run_a_job(db: &Db) {
 
 /// Stores `count` incompressible values of 100 kB in a new keyspace, and flushes them.
 fn add_large_values(db: &Db, count: u8) -> Vec<u8> {
-    let large = db
-        .create_keyspace("large", KeyspaceOptions::default())
-        .unwrap();
+    let large = new_keyspace(db, "large");
     let mut value = vec![0; 100_000];
     SeededRandom::new(1).fill(&mut value);
     for i in 0..count {
@@ -181,9 +181,7 @@ fn a_checkpoint_keeps_the_old_key_while_a_rewrite_overtakes_it() {
     db.checkpoint_with(Path::new("/copy"), |progress| {
         if progress.tables_done == 3 {
             db.rotate_data_key().unwrap();
-            while let Some(job) = db.next_job() {
-                db.run(job).unwrap();
-            }
+            run_jobs(&db);
             let rewrite = db.encryption_status().unwrap().rewrite.unwrap();
             assert_eq!(rewrite.files_done, rewrite.files);
         }

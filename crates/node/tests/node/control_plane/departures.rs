@@ -46,8 +46,7 @@ fn node_that_has_left_learns_of_it_while_running() {
 #[test]
 fn metadata_group_survives_a_leave_right_after_a_crash() {
     for (dead, leaves) in [(1, 0), (1, 2), (2, 1)] {
-        let mut world = World::of(7, 3);
-        world.steps(8000, World::at_rest);
+        let mut world = World::resting(7, 3);
         let (node, failed) = (world.id(leaves), world.id(dead));
         world.machines[dead].up = None;
         let leave = Command::Leave { node, fewer: true };
@@ -73,8 +72,7 @@ fn metadata_group_survives_a_leave_right_after_a_crash() {
 #[test]
 fn voters_1_metadata_group_survives_a_crash_right_after_a_leave() {
     for (dead, leaves) in [(1, 2), (2, 1)] {
-        let mut world = World::of(7, 3);
-        world.steps(8000, World::at_rest);
+        let mut world = World::resting(7, 3);
         let node = world.id(leaves);
         let leave = Command::Leave { node, fewer: true };
         world.propose(0, leave).unwrap().unwrap();
@@ -87,8 +85,7 @@ fn voters_1_metadata_group_survives_a_crash_right_after_a_leave() {
 #[test]
 fn voters_2_permanently_failed_voter_returns_and_completes_a_majority() {
     for dies in [0, 1] {
-        let mut world = World::of(7, 3);
-        world.steps(8000, World::at_rest);
+        let mut world = World::resting(7, 3);
         let (node, by_operator) = (world.id(2), true);
         world.machines[2].up = None;
         let given_up = Command::MarkPermanentlyFailed { node, by_operator };
@@ -100,7 +97,7 @@ fn voters_2_permanently_failed_voter_returns_and_completes_a_majority() {
     }
 }
 
-fn voters(world: &World, at: usize) -> Vec<NodeId> {
+pub(super) fn voters(world: &World, at: usize) -> Vec<NodeId> {
     let (_, cluster) = world.machines[at].up.as_ref().unwrap();
     cluster.status().members.voters().to_vec()
 }
@@ -131,8 +128,7 @@ pub(super) fn must_decide(world: &mut World, at: usize) {
 /// The leaving node holds no partitions. Another voter is down, and so is its possible successor.
 #[test]
 fn leaving_node_stays_while_its_vote_is_needed() {
-    let mut world = World::of(7, 4);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(7, 4);
     let node = *voters(&world, 0)
         .iter()
         .find(|&&one| one != world.id(0))

@@ -89,8 +89,7 @@ fn new_node_that_missed_its_join_response_joins_after_it_was_marked_failed() {
 
 #[test]
 fn cluster_3_name_is_taken_over_from_a_new_address_only_when_its_node_is_down() {
-    let mut world = World::of(5, 3);
-    world.steps(4000, World::is_complete);
+    let mut world = World::complete(5, 3);
     let old = world.id(2);
     let incarnations = |world: &World| -> Vec<Incarnation> {
         let partitions = world.topology(0).unwrap().partitions().iter();

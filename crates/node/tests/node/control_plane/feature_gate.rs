@@ -31,17 +31,13 @@ fn mixed_cluster() -> World {
     world
 }
 
-fn node(world: &World, at: usize) -> &Node {
-    &world.machines[at].up.as_ref().unwrap().0
-}
-
 fn supports(world: &World, at: usize) -> bool {
-    node(world, at).supports(Feature::OwnerlessWrites)
+    world.node(at).supports(Feature::OwnerlessWrites)
 }
 
 /// Returns whether earlier releases refuse the store of a machine.
 fn has_new_format(world: &World, at: usize) -> bool {
-    let system = node(world, at).engine().keyspace("system").unwrap();
+    let system = world.node(at).engine().keyspace("system").unwrap();
     let identity = system.get(b"identity").unwrap().unwrap();
     identity.starts_with(br#"{"format":8,"#)
 }
@@ -125,7 +121,7 @@ fn strong_namespace_is_refused_until_the_last_member_is_upgraded() {
     assert_eq!(outcome, Some(Err(Refused::NotUpgraded { feature })));
 
     world.outdated.clear();
-    world.steps(4000, |world| node(world, 1).supports(feature));
+    world.steps(4000, |world| world.node(1).supports(feature));
     world.propose(1, create).unwrap().unwrap();
     assert_eq!(world.topology(1).unwrap().groups().len(), 1);
 }

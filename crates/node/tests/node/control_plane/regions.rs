@@ -9,6 +9,7 @@ use ringwood_node::{
 };
 use ringwood_protocol::topology::{Command, Generation, Home, NodeState, RegionRefusal, Settings};
 
+use super::departures::voters;
 use crate::cluster_world::World;
 
 const EU: Range<usize> = 0..3;
@@ -21,11 +22,6 @@ fn put(value: &'static str) -> Payload {
         content_type,
         deadline,
     }
-}
-
-fn voters(world: &World, at: usize) -> Vec<ringwood_types::NodeId> {
-    let (_, cluster) = world.machines[at].up.as_ref().unwrap();
-    cluster.status().members.voters().to_vec()
 }
 
 fn assert_damage_is_refused(plan: &[u8]) {

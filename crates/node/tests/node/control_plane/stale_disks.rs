@@ -5,6 +5,7 @@ use ringwood_env::faulty::FaultyDisk;
 use ringwood_node::{OfflineMember, PeerReply, ReplicaRecord, ReplicaRequest, StopReason};
 
 use super::put;
+use crate::builders::store_request;
 use crate::cluster_world::World;
 
 #[test]
@@ -34,8 +35,7 @@ fn cluster_2_boots_are_registered_and_a_stale_disk_is_detected() {
 /// The first node never joined, so it has no earlier bootstrap state that lists its peers.
 #[test]
 fn readmitted_first_node_finds_its_cluster_after_a_crash() {
-    let mut world = World::of(3, 3);
-    world.steps(8000, World::at_rest);
+    let mut world = World::resting(3, 3);
     let image = world.machines[0].disk.image(5);
     world.restart(0);
     world.steps(4000, |world| world.serves(0));
@@ -53,8 +53,7 @@ fn readmitted_first_node_finds_its_cluster_after_a_crash() {
 #[test]
 fn cluster_2_stale_disk_serves_nothing_before_readmission() {
     for was_restarted_since in [true, false] {
-        let mut world = World::of(8, 3);
-        world.steps(4000, World::is_complete);
+        let mut world = World::complete(8, 3);
         let image = world.machines[2].disk.image(5);
         if was_restarted_since {
             world.restart(2);
@@ -71,8 +70,7 @@ fn cluster_2_stale_disk_serves_nothing_before_readmission() {
 /// loss.
 #[test]
 fn stale_disk_that_only_replicated_writes_is_detected() {
-    let mut world = World::of(9, 3);
-    world.steps(4000, World::is_complete);
+    let mut world = World::complete(9, 3);
     let image = world.machines[2].disk.image(5);
     let written = write_at_both(&world, 0, 2);
     put_back(&mut world, 2, image);
@@ -84,10 +82,7 @@ fn stale_disk_that_only_replicated_writes_is_detected() {
 pub(super) fn write_at_both(world: &World, minter: usize, other: usize) -> ReplicaRecord {
     world.write(minter, "key", put());
     let written = world.found(minter, "key").unwrap();
-    let store = ReplicaRequest::Store {
-        record: written.record.clone(),
-        deadline: None,
-    };
+    let store = store_request(written.record.clone());
     let stored = world.asked_by(minter, other, "key", store);
     assert!(matches!(stored, PeerReply::Stored(_)), "{stored:?}");
     written
@@ -118,8 +113,7 @@ fn until_it_tells(world: &mut World, written: &ReplicaRecord) {
 /// older-1: all watermarks are lost, but the dots that the node assigned still reveal the loss.
 #[test]
 fn stale_disk_is_detected_when_all_nodes_restart_together() {
-    let mut world = World::of(10, 3);
-    world.steps(4000, World::is_complete);
+    let mut world = World::complete(10, 3);
     let image = world.machines[2].disk.image(5);
     let written = write_at_both(&world, 2, 0);
     put_back(&mut world, 2, image);
@@ -135,8 +129,7 @@ fn stale_disk_is_detected_when_all_nodes_restart_together() {
 /// older-1: several peers respond, but only one knows of the write that the copy lacks.
 #[test]
 fn copied_directory_waits_for_the_only_peer_with_evidence() {
-    let mut world = World::of(13, 3);
-    world.steps(4000, World::is_complete);
+    let mut world = World::complete(13, 3);
     let copy = world.machines[2].disk.copied(5);
     let written = write_at_both(&world, 0, 2);
     world.machines[0].up = None;
@@ -181,8 +174,7 @@ fn copy_disks(world: &mut World, in_order: bool, vouched: bool) -> usize {
 
 #[test]
 fn cluster_resumes_from_complete_copies_of_all_disks() {
-    let mut world = World::of(14, 3);
-    world.steps(4000, World::is_complete);
+    let mut world = World::complete(14, 3);
     write_at_both(&world, 0, 2);
     assert_eq!(copy_disks(&mut world, true, false), 3);
     assert_eq!(copy_disks(&mut world, false, true), 3);
@@ -245,8 +237,7 @@ fn cluster_2_two_processes_from_one_disk_do_not_both_run() {
 #[test]
 fn cluster_2_one_of_two_copies_started_in_the_same_second_survives() {
     for steps_between in [0, 20, 150] {
-        let mut world = World::of(4, 3);
-        world.steps(8000, World::at_rest);
+        let mut world = World::resting(4, 3);
         world.machines[2].up.take().unwrap().0.close().unwrap();
         let copies = [5, 6].map(|seed| {
             let at = world.add_machine();

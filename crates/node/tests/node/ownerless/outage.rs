@@ -13,6 +13,7 @@ use ringwood_protocol::Time;
 use ringwood_protocol::quorum::{Failure, Level};
 use ringwood_wire::Encoded;
 
+use crate::builders::{delete_request, put_request};
 use crate::replicated::Cluster;
 use crate::world::{bytes, put};
 
@@ -125,11 +126,10 @@ impl Outage {
     }
 
     pub(super) fn put_request(&self, at: usize, key: &str, value: &str) -> Request {
-        Request::Put {
-            namespace: self.node(at).namespace(DEFAULT_NAMESPACE).unwrap(),
-            put: put(key, value),
-            durability: None,
-        }
+        put_request(
+            self.node(at).namespace(DEFAULT_NAMESPACE).unwrap(),
+            put(key, value),
+        )
     }
 
     pub(super) fn put(&self, at: usize, key: &str, value: &str) -> Result<Reply, NodeError> {
@@ -137,12 +137,11 @@ impl Outage {
     }
 
     pub(super) fn delete(&self, at: usize, key: &str) {
-        let request = Request::Delete {
-            namespace: self.node(at).namespace(DEFAULT_NAMESPACE).unwrap(),
-            key: bytes(key),
-            context: None,
-            durability: None,
-        };
+        let request = delete_request(
+            self.node(at).namespace(DEFAULT_NAMESPACE).unwrap(),
+            bytes(key),
+            None,
+        );
         self.run(at, Level::Quorum, request).unwrap();
     }
 

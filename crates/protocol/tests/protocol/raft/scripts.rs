@@ -208,9 +208,7 @@ fn joint_change(planted: Planted) {
 
 #[test]
 fn raft_4_two_voters_change_jointly_and_neither_is_required() {
-    let mut small = Small::new(3, 3, true, None);
-    small.elect(1, &[2]);
-    small.talk(&[1, 2, 3]);
+    let mut small = three_led_by_1();
     let two = [node(2), node(3)];
     for (id, change, voters) in [
         (1, Change::DemoteTwo(two), 1),
@@ -310,9 +308,7 @@ fn a_member_that_is_empty_gets_a_snapshot_whose_members_lack_it() {
 
 #[test]
 fn a_member_with_an_empty_disk_receives_the_whole_log() {
-    let mut small = Small::new(3, 3, true, None);
-    small.elect(1, &[2]);
-    small.talk(&[1, 2, 3]);
+    let mut small = three_led_by_1();
     small.wake(1);
     small.talk(&[1, 2, 3]);
     assert_eq!(small.applied(3), small.applied(1));
@@ -397,9 +393,7 @@ fn a_learner_that_never_responded_is_not_promoted() {
 fn raft_4_voters_do_not_shrink_to_an_unresponsive_quorum() {
     // Node 3 has either just missed a commit, or has missed none and has long been unresponsive.
     for just_now in [true, false] {
-        let mut small = Small::new(3, 3, true, None);
-        small.elect(1, &[2]);
-        small.talk(&[1, 2, 3]);
+        let mut small = three_led_by_1();
         if just_now {
             small.propose(1, 9);
         } else {
@@ -417,9 +411,7 @@ fn raft_4_voters_do_not_shrink_to_an_unresponsive_quorum() {
 /// A late response acknowledges an entry that was on the lost disk.
 #[test]
 fn raft_2_acks_from_before_a_disk_loss_are_ignored() {
-    let mut small = Small::new(3, 3, true, None);
-    small.elect(1, &[2]);
-    small.talk(&[1, 2, 3]);
+    let mut small = three_led_by_1();
     small.propose(1, 5);
     small.pass(1, 3);
     small.write_all(3);
@@ -444,9 +436,7 @@ fn raft_2_acks_from_before_a_disk_loss_are_ignored() {
 
 #[test]
 fn a_removed_leader_leads_until_that_is_committed_and_no_longer() {
-    let mut small = Small::new(3, 3, true, None);
-    small.elect(1, &[2]);
-    small.talk(&[1, 2, 3]);
+    let mut small = three_led_by_1();
     small.wake(1);
     small.talk(&[1, 2, 3]);
     small.change(1, 1, Change::Remove(node(1)));
@@ -490,9 +480,7 @@ fn a_node_removed_by_an_uncommitted_change_still_stands_for_election() {
 
 #[test]
 fn raft_5_a_deposed_leader_answers_no_read() {
-    let mut small = Small::new(3, 3, true, None);
-    small.elect(1, &[2]);
-    small.talk(&[1, 2, 3]);
+    let mut small = three_led_by_1();
     small.wake(1);
     small.talk(&[1, 2, 3]);
     small.elect(2, &[3]);
@@ -515,9 +503,7 @@ fn raft_5_a_deposed_leader_answers_no_read() {
 
 #[test]
 fn raft_5_a_response_to_an_earlier_round_confirms_no_later_read() {
-    let mut small = Small::new(3, 3, true, None);
-    small.elect(1, &[2]);
-    small.talk(&[1, 2, 3]);
+    let mut small = three_led_by_1();
     small.wake(1);
     small.talk(&[1, 2, 3]);
     let first = small.read(1, 1);
@@ -548,9 +534,7 @@ fn raft_5_a_response_to_an_earlier_round_confirms_no_later_read() {
 
 #[test]
 fn leadership_transfers_to_an_up_to_date_voter() {
-    let mut small = Small::new(3, 3, true, None);
-    small.elect(1, &[2]);
-    small.talk(&[1, 2, 3]);
+    let mut small = three_led_by_1();
     small.transfer(1, 3);
     small.propose(1, 4);
     assert_eq!(
@@ -616,4 +600,12 @@ mod plants {
             assert!(told.is_err(), "{defect:?} is not found");
         }
     }
+}
+
+/// Returns three voters that have elected node 1 and exchanged all messages.
+fn three_led_by_1() -> Small {
+    let mut small = Small::new(3, 3, true, None);
+    small.elect(1, &[2]);
+    small.talk(&[1, 2, 3]);
+    small
 }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::world::{Plan, World};
+use crate::variable;
 
 /// Coverage probes that a sweep of about a hundred seeds must reach.
 const SOMETIMES: &[&str] = &[
@@ -27,10 +28,6 @@ const SOMETIMES: &[&str] = &[
 
 /// The number of seeds that reaches all probes.
 const SEEDS: u64 = 120;
-
-fn variable(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
-}
 
 #[test]
 fn seeded_worlds_stay_safe_and_converge() {

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::{
-    Body, Change, Effect, Entry, HardState, Index, Input, Members, Message, Outcome, Persist,
-    ProposalId, RaftNode, ReadId, Role, Snapshot, Stored, Term, Tuning,
+    Body, Change, Effect, Entry, Index, Input, Members, Message, Outcome, Persist, ProposalId,
+    RaftNode, ReadId, Role, Stored, Term, Tuning,
 };
 use ringwood_types::NodeId;
 
 use super::order;
+use super::world::member::write;
 use crate::search::fingerprint;
 
 #[cfg(feature = "plant")]
@@ -64,22 +65,8 @@ fn tuning() -> Tuning {
 impl Small {
     /// `voters` of `nodes` nodes, numbered from 1.
     pub fn new(nodes: u64, voters: u64, quick_disks: bool, planted: Planted) -> Self {
-        let (index, term) = (Index::new(1), Term::new(1));
-        let first = Stored {
-            hard: HardState {
-                term,
-                vote: None,
-                commit: index,
-                stands_from: Index::ZERO,
-            },
-            snapshot: Snapshot {
-                index,
-                term,
-                members: Members::of_voters((1..=voters).map(NodeId::new)),
-                state: Arc::from([]),
-            },
-            entries: Vec::new(),
-        };
+        let mut first = Stored::bootstrapped(NodeId::new(1), Arc::from([]));
+        first.snapshot.members = Members::of_voters((1..=voters).map(NodeId::new));
         let mut small = Self {
             nodes: BTreeMap::new(),
             net: Vec::new(),
@@ -155,7 +142,7 @@ impl Small {
         let Some(batch) = one.queue.pop_front() else {
             return;
         };
-        write(&mut one.durable, &batch);
+        write(&mut one.durable, &batch, None);
         for (to, message) in batch.then_send {
             self.fly(node, to.get(), message);
         }
@@ -172,7 +159,7 @@ impl Small {
         let one = self.nodes.get_mut(&node).unwrap();
         let mut durable = one.durable.clone();
         for batch in one.queue.drain(..).take(kept) {
-            write(&mut durable, &batch);
+            write(&mut durable, &batch, None);
         }
         self.restart(node, durable);
     }
@@ -394,24 +381,5 @@ impl Small {
 
     fn fail(&mut self, why: String) {
         self.violation.get_or_insert(why);
-    }
-}
-
-fn write(durable: &mut Stored, batch: &Persist) {
-    durable.hard = batch.hard.unwrap_or(durable.hard);
-    if let Some(snapshot) = &batch.snapshot {
-        let place = |entry: &Entry| (entry.index, entry.term);
-        let same = durable
-            .entries
-            .iter()
-            .any(|entry| place(entry) == (snapshot.index, snapshot.term));
-        durable
-            .entries
-            .retain(|entry| same && entry.index > snapshot.index);
-        durable.snapshot = snapshot.clone();
-    }
-    if let Some(first) = batch.entries.first() {
-        durable.entries.retain(|entry| entry.index < first.index);
-        durable.entries.extend(batch.entries.iter().cloned());
     }
 }

@@ -7,7 +7,7 @@
 mod drive;
 mod events;
 mod history;
-mod member;
+pub mod member;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use std::time::Duration;
 use ringwood_protocol::Time;
 use ringwood_protocol::raft::{
     Effect, Entry, HardState, Index, Input, Members, Message, Outcome, Payload, Persist,
-    ProposalId, ReadId, Role, Snapshot, Stored, Term, Tuning,
+    ProposalId, ReadId, Role, Snapshot, Stored, Tuning,
 };
 use ringwood_types::NodeId;
 
@@ -182,22 +182,9 @@ impl World {
     }
 
     fn first_stored(&self, voters: u64) -> Stored {
-        let (index, term) = (Index::new(1), Term::new(1));
-        Stored {
-            hard: HardState {
-                term,
-                vote: None,
-                commit: index,
-                stands_from: Index::ZERO,
-            },
-            snapshot: Snapshot {
-                index,
-                term,
-                members: Members::of_voters((1..=voters).map(NodeId::new)),
-                state: SnapshotState { digest: 0 }.encode(),
-            },
-            entries: Vec::new(),
-        }
+        let mut first = Stored::bootstrapped(NodeId::new(1), SnapshotState { digest: 0 }.encode());
+        first.snapshot.members = Members::of_voters((1..=voters).map(NodeId::new));
+        first
     }
 
     fn go(&mut self) {

@@ -12,6 +12,8 @@ use ringwood_protocol::Time;
 use ringwood_protocol::swim::{State, Tuning};
 use ringwood_types::NodeId;
 
+use crate::variable;
+
 /// The measurements of one run.
 struct Figures {
     /// The time from a failure until the first and the last node see it as suspicious, and as down.
@@ -22,10 +24,6 @@ struct Figures {
     busy: u64,
     false_suspicions: usize,
     false_downs: usize,
-}
-
-fn variable(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
 }
 
 fn run(seed: u64, nodes: u64, loss: u64, deaths: u64) -> Figures {

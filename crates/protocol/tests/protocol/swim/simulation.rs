@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use super::world::{Plan, World};
+use crate::variable;
 
 /// Coverage probes that a sweep of a few dozen seeds must reach.
 const SOMETIMES: &[&str] = &[
@@ -24,10 +25,6 @@ const SOMETIMES: &[&str] = &[
     "slow nodes",
     "suspicions",
 ];
-
-fn variable(name: &str, otherwise: u64) -> u64 {
-    std::env::var(name).map_or(otherwise, |text| text.parse().unwrap())
-}
 
 #[test]
 fn seeded_worlds_stay_right_and_converge() {

@@ -36,6 +36,35 @@ pub fn start_of(n: u64) -> u64 {
     n * 1000
 }
 
+/// Gives node `n` a new incarnation in all its partitions.
+pub fn new_incarnation(n: u64, start: u64) -> Command {
+    Command::NewIncarnation {
+        node: node(n),
+        start,
+        partitions: None,
+    }
+}
+
+pub fn p0_rebuilt(
+    incarnation: Incarnation,
+    compared: Vec<Attestation>,
+    fence: Vec<Attestation>,
+) -> Command {
+    Command::Rebuilt {
+        partition: P0,
+        incarnation,
+        compared,
+        fence,
+    }
+}
+
+pub fn mark_failed(n: u64, by_operator: bool) -> Command {
+    Command::MarkPermanentlyFailed {
+        node: node(n),
+        by_operator,
+    }
+}
+
 pub fn origin(partitions: u32) -> Origin {
     let namespace = |id, name: &str| Namespace {
         id: NamespaceId::new(id),
@@ -90,13 +119,17 @@ impl Cluster {
         }
     }
 
-    pub fn try_to(&mut self, command: Command) -> Outcome {
+    fn apply(&mut self, command: Command) -> Outcome {
         self.number += 1;
         let id = CommandId {
             proposer: node(1),
             number: self.number,
         };
-        let outcome = self.topology.apply(&Request { id, command });
+        self.topology.apply(&Request { id, command })
+    }
+
+    pub fn try_to(&mut self, command: Command) -> Outcome {
+        let outcome = self.apply(command);
         self.topology.check().unwrap();
         outcome
     }
@@ -228,12 +261,7 @@ impl Cluster {
 /// Variants for large clusters, which skip the invariant check after each command.
 impl Cluster {
     pub fn must_quietly(&mut self, command: Command) {
-        self.number += 1;
-        let id = CommandId {
-            proposer: node(1),
-            number: self.number,
-        };
-        self.topology.apply(&Request { id, command }).unwrap();
+        self.apply(command).unwrap();
     }
 
     pub fn finish_quietly(&mut self, partition: PartitionId) {

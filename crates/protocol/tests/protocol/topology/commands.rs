@@ -1,6 +1,8 @@
 //! Tests the effect and the preconditions of each topology command.
 
-use super::cluster::{Cluster, DRAWN, P0, new_node, node, origin, start_of};
+use super::cluster::{
+    Cluster, DRAWN, P0, mark_failed, new_incarnation, new_node, node, origin, start_of,
+};
 use ringwood_protocol::topology::{
     Command, CommandId, DEFAULT_NAMESPACE, NodeChange, NodeState, Partition, Refused, Request,
     Settings, TargetPlacement, Topology,
@@ -33,12 +35,7 @@ fn a_standalone_node_bootstraps_a_cluster() {
 fn topology_26_the_first_incarnation_is_never_issued_again() {
     let mut cluster = Cluster::of(3);
     for _ in 0..5 {
-        let start = start_of(2);
-        cluster.must(Command::NewIncarnation {
-            node: node(2),
-            start,
-            partitions: None,
-        });
+        cluster.must(new_incarnation(2, start_of(2)));
     }
     let with_it = cluster
         .p0()
@@ -66,11 +63,7 @@ fn a_start_with_a_stale_boot_id_is_rejected() {
     };
     assert_eq!(cluster.refuses(damaged), Refused::AnotherStart);
     let incarnation = cluster.on(2).incarnation;
-    cluster.must(Command::NewIncarnation {
-        node: node(2),
-        start: 7,
-        partitions: None,
-    });
+    cluster.must(new_incarnation(2, 7));
     assert_ne!(cluster.on(2).incarnation, incarnation);
 }
 
@@ -85,10 +78,7 @@ fn topology_20_nodes_come_and_go_along_legal_edges() {
         node: node(n),
         fewer,
     };
-    let failed = |n, by_operator| Command::MarkPermanentlyFailed {
-        node: node(n),
-        by_operator,
-    };
+    let failed = |n, by_operator| mark_failed(n, by_operator);
     let one_too_many = Refused::TooFewNodes {
         left: 2,
         replicas: 3,

@@ -7,7 +7,7 @@ use ringwood_protocol::topology::{
 };
 use ringwood_types::ClusterId;
 
-use super::cluster::{Cluster, new_node, node, origin};
+use super::cluster::{Cluster, mark_failed, new_node, node, origin};
 
 /// Returns a cluster of one node, as an earlier release creates it.
 fn old_cluster() -> Cluster {
@@ -195,10 +195,7 @@ fn coordinator_gets_no_replicas_and_does_not_count_as_a_data_node() {
 fn coordinator_can_be_removed_from_an_under_replicated_cluster() {
     let mut cluster = Cluster::new(4);
     cluster.must(add_coordinator(9));
-    let fail = |n| Command::MarkPermanentlyFailed {
-        node: node(n),
-        by_operator: true,
-    };
+    let fail = |n| mark_failed(n, true);
     assert_eq!(cluster.refuses(fail(1)), Refused::LastNode);
     cluster.must(fail(9));
     let (node, fewer) = (node(9), false);

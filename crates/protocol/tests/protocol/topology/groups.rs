@@ -8,7 +8,7 @@ use ringwood_protocol::topology::{
 use ringwood_types::{ClusterId, NamespaceId, NodeId};
 
 use super::cluster::history::History;
-use super::cluster::{Cluster, P0, new_node, node, origin, start_of};
+use super::cluster::{Cluster, P0, mark_failed, new_incarnation, new_node, node, origin, start_of};
 
 const GROUP: GroupId = GroupId {
     namespace: NamespaceId::new(9),
@@ -59,10 +59,7 @@ fn move_to(cluster: &mut Cluster, nodes: &[u64]) {
 }
 
 fn fail(n: u64) -> Command {
-    Command::MarkPermanentlyFailed {
-        node: node(n),
-        by_operator: true,
-    }
+    mark_failed(n, true)
 }
 
 fn remove(n: u64) -> Command {
@@ -167,11 +164,7 @@ fn delayed_report_does_not_replace_a_later_one() {
 fn wiped_disk_is_a_new_member_and_two_of_them_make_the_group_stuck() {
     let mut cluster = cluster_with_group();
     for (n, is_stuck) in [(2, false), (3, true)] {
-        cluster.must(Command::NewIncarnation {
-            node: node(n),
-            start: 7,
-            partitions: None,
-        });
+        cluster.must(new_incarnation(n, 7));
         let group = group(&cluster);
         let wiped = group.target.iter().find(|one| one.node == node(n)).unwrap();
         assert!(!group.voters.contains(wiped) && !group.may_found(*wiped));

@@ -1,21 +1,15 @@
 //! The homes of strong namespaces: voters and learners, switchover, failover and recovery.
 
 use ringwood_protocol::topology::{
-    Command, CommandId, Generation, Group, GroupMember, Home, HomeRefusal, NewNode, Refused,
-    RegionRefusal, Request, Survivor, Topology,
+    Command, CommandId, Generation, Group, GroupMember, Home, HomeRefusal, Refused, RegionRefusal,
+    Request, Survivor, Topology,
 };
 use ringwood_types::NamespaceId;
 
-use super::cluster::{Cluster, new_node, node, origin};
+use super::cluster::{Cluster, node, origin};
+use super::regions::node_in;
 
 const LOCKS: NamespaceId = NamespaceId::new(9);
-
-fn node_in(region: &str, n: u64) -> NewNode {
-    NewNode {
-        region: region.into(),
-        ..new_node(n)
-    }
-}
 
 /// Returns a cluster with nodes 1 to 3 in `eu`, 4 to 6 in `us`, and a namespace whose home is `eu`.
 fn two_regions() -> Cluster {

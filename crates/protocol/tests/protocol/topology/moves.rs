@@ -1,7 +1,9 @@
 //! Tests the preconditions of each stage of moves, rebuilds and incarnation GC (rules 11, 13, 14
 //! and 22).
 
-use super::cluster::{Cluster, P0, new_node, node, start_of};
+use super::cluster::{
+    Cluster, P0, mark_failed, new_incarnation, new_node, node, p0_rebuilt, start_of,
+};
 use ringwood_protocol::topology::{Command, NodeState, Refused, RetirementStage, Stage};
 use ringwood_types::Incarnation;
 
@@ -114,12 +116,7 @@ fn a_joiner_streams_only_from_in_sync_replicas() {
     cluster.must(Command::AddNode { node: new_node(4) });
     cluster.want(&[1, 3, 4]);
     cluster.must(Command::Begin { partition: P0 });
-    let start = start_of(2);
-    cluster.must(Command::NewIncarnation {
-        node: node(2),
-        start,
-        partitions: None,
-    });
+    cluster.must(new_incarnation(2, start_of(2)));
     assert_eq!(
         few(cluster.refuses(cluster.streamed(cluster.word(&[2])))),
         (0, 2)
@@ -141,11 +138,7 @@ fn topology_4_a_joiner_that_is_wiped_begins_again() {
     let (began, first) = (cluster.began(), cluster.on(4).incarnation);
     cluster.must(stale.clone());
     let start = start_of(4);
-    cluster.must(Command::NewIncarnation {
-        node: node(4),
-        start,
-        partitions: None,
-    });
+    cluster.must(new_incarnation(4, start));
     let moves = cluster.p0().transition.clone().unwrap();
     assert_eq!(moves.stage, Stage::Join);
     assert!(moves.began > began && cluster.on(4).incarnation != first);
@@ -158,20 +151,15 @@ fn topology_4_a_joiner_that_is_wiped_begins_again() {
     // until it is in sync.
     cluster.must(cluster.streamed(cluster.word(&[2])));
     cluster.must(cluster.read_new(cluster.word(&[1, 3])));
-    cluster.must(Command::NewIncarnation {
-        node: node(4),
-        start,
-        partitions: None,
-    });
+    cluster.must(new_incarnation(4, start));
     assert!(cluster.on(4).rebuilding);
     let refused = cluster.refuses(cluster.use_new(cluster.everybody()));
     assert_eq!(refused, Refused::Rebuilding { node: node(4) });
-    let rebuilt = Command::Rebuilt {
-        partition: P0,
-        incarnation: cluster.on(4).incarnation,
-        compared: cluster.word(&[1, 3]),
-        fence: cluster.word(&[1, 3]),
-    };
+    let rebuilt = p0_rebuilt(
+        cluster.on(4).incarnation,
+        cluster.word(&[1, 3]),
+        cluster.word(&[1, 3]),
+    );
     cluster.must(rebuilt);
     cluster.must(cluster.use_new(cluster.everybody()));
 }
@@ -230,12 +218,7 @@ fn topology_21_fewer_replicas_only_when_those_that_stay_have_everything() {
     );
     cluster.must(cluster.streamed(cluster.word(&[1, 2])));
     cluster.must(cluster.read_new(vec![]));
-    let start = start_of(2);
-    cluster.must(Command::NewIncarnation {
-        node: node(2),
-        start,
-        partitions: None,
-    });
+    cluster.must(new_incarnation(2, start_of(2)));
     let refused = cluster.refuses(cluster.use_new(cluster.everybody()));
     assert_eq!(refused, Refused::Rebuilding { node: node(2) });
     cluster.must(cluster.abort());
@@ -256,11 +239,7 @@ fn topology_21_there_is_no_way_back_to_replicas_that_have_lost_everything() {
     cluster.must(cluster.streamed(cluster.word(&[1])));
     cluster.must(cluster.read_new(vec![]));
     let start = start_of(1);
-    let wiped = Command::NewIncarnation {
-        node: node(1),
-        start,
-        partitions: None,
-    };
+    let wiped = new_incarnation(1, start);
     cluster.must(wiped);
     let refused = cluster.refuses(cluster.abort());
     assert_eq!(refused, Refused::Rebuilding { node: node(1) });
@@ -274,12 +253,7 @@ fn topology_21_a_smaller_set_is_read_only_when_in_sync() {
     cluster.want(&[1]);
     cluster.must(Command::Begin { partition: P0 });
     cluster.must(cluster.streamed(cluster.word(&[1])));
-    let start = start_of(1);
-    cluster.must(Command::NewIncarnation {
-        node: node(1),
-        start,
-        partitions: None,
-    });
+    cluster.must(new_incarnation(1, start_of(1)));
     let refused = cluster.refuses(cluster.read_new(vec![]));
     assert_eq!(refused, Refused::Rebuilding { node: node(1) });
 }
@@ -290,23 +264,14 @@ fn topology_26_a_replica_serves_again_after_rebuilding_from_enough_sources() {
     let before = cluster.epoch();
     let old = cluster.on(2).incarnation;
     let start = start_of(2) + 1;
-    cluster.must(Command::NewIncarnation {
-        node: node(2),
-        start,
-        partitions: None,
-    });
+    cluster.must(new_incarnation(2, start));
     let replica = cluster.on(2);
     assert!(replica.rebuilding && replica.incarnation != old);
     assert_eq!(
         cluster.p0().retired(old).unwrap().stage,
         RetirementStage::Retired
     );
-    let rebuilt = |compared, fence| Command::Rebuilt {
-        partition: P0,
-        incarnation: replica.incarnation,
-        compared,
-        fence,
-    };
+    let rebuilt = |compared, fence| p0_rebuilt(replica.incarnation, compared, fence);
     let both = cluster.word(&[1, 3]);
     let one = cluster.word(&[1]);
     assert_eq!(
@@ -319,12 +284,7 @@ fn topology_26_a_replica_serves_again_after_rebuilding_from_enough_sources() {
         cluster.word_at(3, cluster.epoch()),
     ];
     assert_eq!(few(cluster.refuses(rebuilt(early, both.clone()))), (1, 2));
-    let of_old = Command::Rebuilt {
-        partition: P0,
-        incarnation: old,
-        compared: both.clone(),
-        fence: both.clone(),
-    };
+    let of_old = p0_rebuilt(old, both.clone(), both.clone());
     assert!(matches!(
         cluster.refuses(of_old),
         Refused::UnknownIncarnation { .. }
@@ -341,12 +301,11 @@ fn topology_26_a_replica_serves_again_after_rebuilding_from_enough_sources() {
             partitions: Some(vec![P0]),
         });
     }
-    let stale = Command::Rebuilt {
-        partition: P0,
-        incarnation: cluster.on(1).incarnation,
-        compared: vec![cluster.word(&[2])[0], word_of_3],
-        fence: cluster.word(&[2]),
-    };
+    let stale = p0_rebuilt(
+        cluster.on(1).incarnation,
+        vec![cluster.word(&[2])[0], word_of_3],
+        cluster.word(&[2]),
+    );
     assert_eq!(few(cluster.refuses(stale)), (1, 2));
 }
 
@@ -361,18 +320,14 @@ fn too_few_sources_require_an_operator_to_accept_the_loss() {
         Refused::NothingLost { partition: P0 }
     );
     for n in [1, 2] {
-        let start = start_of(n);
-        cluster.must(Command::NewIncarnation {
-            node: node(n),
-            start,
-            partitions: None,
-        });
+        cluster.must(new_incarnation(n, start_of(n)));
     }
-    let rebuilt = |cluster: &Cluster, n, from: &[u64]| Command::Rebuilt {
-        partition: P0,
-        incarnation: cluster.on(n).incarnation,
-        compared: cluster.word(from),
-        fence: cluster.word(from),
+    let rebuilt = |cluster: &Cluster, n, from: &[u64]| {
+        p0_rebuilt(
+            cluster.on(n).incarnation,
+            cluster.word(from),
+            cluster.word(from),
+        )
     };
     assert_eq!(few(cluster.refuses(rebuilt(&cluster, 1, &[3]))), (1, 2));
     cluster.must(lost.clone());
@@ -393,12 +348,7 @@ fn only_a_partition_that_cannot_be_rebuilt_is_stuck() {
     let mut cluster = Cluster::of(3);
     let is_stuck = |cluster: &Cluster| cluster.topology.is_stuck(cluster.p0());
     let lose = |cluster: &mut Cluster, n| {
-        let start = start_of(n);
-        cluster.must(Command::NewIncarnation {
-            node: node(n),
-            start,
-            partitions: None,
-        });
+        cluster.must(new_incarnation(n, start_of(n)));
         is_stuck(cluster)
     };
     assert!(!lose(&mut cluster, 1), "two are enough to rebuild from");
@@ -428,10 +378,7 @@ fn a_failed_leaving_node_with_the_last_copy_may_return() {
 fn replacing_a_failed_sole_replica_requires_accepting_the_loss() {
     let mut cluster = Cluster::new(1);
     cluster.must(Command::AddNode { node: new_node(2) });
-    let dead = |by_operator| Command::MarkPermanentlyFailed {
-        node: node(1),
-        by_operator,
-    };
+    let dead = |by_operator| mark_failed(1, by_operator);
     cluster.must(dead(false));
     let remove = Command::Remove {
         node: node(1),
@@ -502,11 +449,7 @@ fn an_unclean_start_closes_the_old_incarnation_in_one_commit() {
     cluster.must(forget(cluster.word(&[1, 2, 3])));
     assert!(cluster.p0().retired(first).is_none());
     // If the minter goes before that, its dots are settled like any others.
-    cluster.must(Command::NewIncarnation {
-        node: node(2),
-        start: 79,
-        partitions: None,
-    });
+    cluster.must(new_incarnation(2, 79));
     for gone in [second.incarnation, third] {
         assert_eq!(
             cluster.p0().retired(gone).unwrap().stage,
@@ -519,12 +462,7 @@ fn an_unclean_start_closes_the_old_incarnation_in_one_commit() {
 fn an_incarnation_is_settled_stage_by_stage() {
     let mut cluster = Cluster::of(3);
     let gone = cluster.on(2).incarnation;
-    let start = start_of(2);
-    cluster.must(Command::NewIncarnation {
-        node: node(2),
-        start,
-        partitions: None,
-    });
+    cluster.must(new_incarnation(2, start_of(2)));
     let retired = cluster.epoch();
     let close = |clear: &[(u64, ringwood_types::Epoch)]| Command::Close {
         closing: vec![(P0, gone)],
@@ -575,12 +513,7 @@ fn settling_waits_for_a_joiner_too() {
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
     let gone = cluster.on(2).incarnation;
-    let start = start_of(2);
-    cluster.must(Command::NewIncarnation {
-        node: node(2),
-        start,
-        partitions: None,
-    });
+    cluster.must(new_incarnation(2, start_of(2)));
     let clear = (1..=4).map(|n| (node(n), cluster.epoch())).collect();
     cluster.must(Command::Close {
         closing: vec![(P0, gone)],

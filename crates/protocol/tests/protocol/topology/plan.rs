@@ -5,7 +5,7 @@ use std::mem::size_of;
 use std::time::{Duration, Instant};
 
 use super::cluster;
-use super::cluster::{Cluster, P0, new_node, node};
+use super::cluster::{Cluster, P0, mark_failed, new_incarnation, new_node, node};
 use ringwood_protocol::topology::placement::{Goal, Shortage};
 use ringwood_protocol::topology::{
     Command, MoveReason, Node, NodeChange, Partition, Plan, Refused, Replica, View,
@@ -34,11 +34,7 @@ fn a_move_is_not_cancelled_while_a_replica_is_rebuilding() {
     add(&mut cluster, 4, "");
     cluster.want(&[1, 3, 4]);
     cluster.must(Command::Begin { partition: P0 });
-    cluster.must(Command::NewIncarnation {
-        node: node(1),
-        start: cluster::start_of(1),
-        partitions: None,
-    });
+    cluster.must(new_incarnation(1, cluster::start_of(1)));
     cluster.must(Command::Cancel { from: None });
     assert!(cluster.topology.partition(P0).unwrap().joiner().is_some());
 }
@@ -103,10 +99,7 @@ fn a_plan_lists_moves_reasons_and_duration() {
         plan.is_empty(),
         "a node that came is used when balance is asked for"
     );
-    cluster.must(Command::MarkPermanentlyFailed {
-        node: node(3),
-        by_operator: false,
-    });
+    cluster.must(mark_failed(3, false));
     let plan = Plan::new(&cluster.topology, Goal::Repair, &[MIB]);
     assert_eq!(whys(&plan), [(Some(3), Some(4), MoveReason::Dead)]);
     assert_eq!(plan.loads[&node(3)].bytes_out, 0, "the dead send nothing");
@@ -129,10 +122,7 @@ fn a_plan_lists_moves_reasons_and_duration() {
 #[test]
 fn a_failed_node_keeps_replicas_that_no_node_can_take() {
     let mut cluster = Cluster::of(3);
-    cluster.must(Command::MarkPermanentlyFailed {
-        node: node(3),
-        by_operator: false,
-    });
+    cluster.must(mark_failed(3, false));
     let plan = Plan::new(&cluster.topology, Goal::Repair, &[]);
     assert!(
         plan.is_empty(),

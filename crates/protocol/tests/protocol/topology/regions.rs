@@ -9,7 +9,7 @@ use ringwood_protocol::topology::{
 };
 use ringwood_types::{ClusterId, Incarnation, NodeId};
 
-use super::cluster::{Cluster, P0, new_node, node, origin, start_of};
+use super::cluster::{Cluster, P0, new_incarnation, new_node, node, origin, p0_rebuilt, start_of};
 
 pub const US: RegionId = RegionId::new(1);
 
@@ -73,20 +73,11 @@ impl Cluster {
     }
 
     pub fn rebuilt_from(&self, n: u64, sources: &[u64]) -> Command {
-        Command::Rebuilt {
-            partition: P0,
-            incarnation: self.on(n).incarnation,
-            compared: self.word(sources),
-            fence: self.everybody(),
-        }
+        p0_rebuilt(self.on(n).incarnation, self.word(sources), self.everybody())
     }
 
     pub fn lose_disk_of(&mut self, n: u64) {
-        self.must(Command::NewIncarnation {
-            node: node(n),
-            start: start_of(n),
-            partitions: None,
-        });
+        self.must(new_incarnation(n, start_of(n)));
     }
 
     fn readers_of_p0(&self) -> Vec<u64> {
@@ -214,12 +205,11 @@ fn regions_2_lost_replica_is_rebuilt_from_its_own_region() {
     let remote = cluster.rebuilt_from(4, &[1, 2, 3, 5]);
     assert_eq!(cluster.refuses(remote), too_few(1, 2));
     // The serve fence includes the other region.
-    let local_fence = Command::Rebuilt {
-        partition: P0,
-        incarnation: cluster.on(4).incarnation,
-        compared: cluster.word(&[5, 6]),
-        fence: cluster.word(&[5, 6]),
-    };
+    let local_fence = p0_rebuilt(
+        cluster.on(4).incarnation,
+        cluster.word(&[5, 6]),
+        cluster.word(&[5, 6]),
+    );
     assert_eq!(cluster.refuses(local_fence), too_few(2, 5));
     cluster.must(cluster.rebuilt_from(4, &[5, 6]));
 }

@@ -8,8 +8,9 @@ use ringwood_env::FaultyDisk;
 use ringwood_env::faulty::{Class, FaultPlan};
 use ringwood_server::{Limits, ServerConfig};
 
+use super::start_strong;
 use super::*;
-use crate::{Running, disk};
+use crate::{Running, config_with, disk};
 
 const PUT: &str = "/ringwood.v1.KvService/Put";
 
@@ -32,13 +33,6 @@ fn frame(flag: u8, message: &[u8]) -> Vec<u8> {
     [&[flag][..], &len, message].concat()
 }
 
-fn config(limits: Limits) -> ServerConfig {
-    ServerConfig {
-        limits,
-        ..ServerConfig::default()
-    }
-}
-
 #[tokio::test]
 async fn malformed_and_oversized_messages_apply_nothing() {
     let limits = Limits {
@@ -46,7 +40,7 @@ async fn malformed_and_oversized_messages_apply_nothing() {
         value_len: 1 << 10,
         ..Limits::default()
     };
-    let server = Running::with(config(limits)).await;
+    let server = Running::with(config_with(limits)).await;
     let channel = Channel::connect(server.address).await;
     let message = put("", "a", "x").encode_to_vec();
     let good = frame(0, &message);
@@ -95,9 +89,7 @@ async fn malformed_and_oversized_messages_apply_nothing() {
 
 #[tokio::test]
 async fn options_that_cannot_be_honoured_apply_nothing() {
-    let server = Running::start().await;
-    let channel = Channel::connect(server.address).await;
-    channel.create_strong().await;
+    let (_server, channel) = start_strong().await;
     let invalid = (Code::InvalidArgument, "PARAMETER_INVALID");
     let other_kind = (Code::FailedPrecondition, "OTHER_KIND");
     type Mistake = fn(&mut pb::PutRequest);
@@ -179,7 +171,7 @@ async fn unread_stream_is_reset_and_its_channel_keeps_working() {
         answer_rate: 64 << 20,
         ..Limits::default()
     };
-    let server = Running::with(config(limits)).await;
+    let server = Running::with(config_with(limits)).await;
     let mut http = Client::connect(server.address).await;
     for key in 0..4 {
         http.put(&format!("/kv/{key}"), &vec![7; 100_000]).await;

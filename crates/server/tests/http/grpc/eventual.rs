@@ -6,6 +6,7 @@ use pb::cluster_service_client::ClusterServiceClient;
 use pb::counter_service_client::CounterServiceClient;
 use pb::set_service_client::SetServiceClient;
 
+use super::start_strong;
 use super::*;
 use crate::Running;
 
@@ -60,9 +61,7 @@ async fn context_of_a_get_replaces_all_siblings() {
 
 #[tokio::test]
 async fn invalid_batch_item_fails_alone_in_both_modes() {
-    let server = Running::start().await;
-    let channel = Channel::connect(server.address).await;
-    channel.create_strong().await;
+    let (_server, channel) = start_strong().await;
     let put = |key| {
         Some(Operation::Put(batch_item::Put {
             key: bytes(key),
@@ -113,9 +112,7 @@ async fn invalid_batch_item_fails_alone_in_both_modes() {
 
 #[tokio::test]
 async fn scan_resumes_from_the_cursor_of_any_page_in_both_modes() {
-    let server = Running::start().await;
-    let channel = Channel::connect(server.address).await;
-    channel.create_strong().await;
+    let (_server, channel) = start_strong().await;
     let keys = |pages: &[pb::ScanResponse]| {
         let entries = pages.iter().flat_map(|page| &page.entries);
         Vec::from_iter(entries.map(|entry| entry.key.clone()))
@@ -147,9 +144,7 @@ async fn scan_resumes_from_the_cursor_of_any_page_in_both_modes() {
 
 #[tokio::test]
 async fn repeated_increment_counts_once_in_both_modes() {
-    let server = Running::start().await;
-    let channel = Channel::connect(server.address).await;
-    channel.create_strong().await;
+    let (_server, channel) = start_strong().await;
     let mut counters = CounterServiceClient::new(channel);
     for namespace in ["", "s"] {
         for (id, delta, total) in [("1", Some(5), 5), ("1", Some(5), 5), ("2", None, 6)] {

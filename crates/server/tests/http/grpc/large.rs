@@ -2,6 +2,7 @@
 
 use tonic::codegen::tokio_stream;
 
+use super::start_strong;
 use super::*;
 use crate::Running;
 use crate::large::{LEN, value};
@@ -48,9 +49,7 @@ impl Channel {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn streams_carry_values_of_any_size() {
-    let server = Running::start().await;
-    let channel = Channel::connect(server.address).await;
-    channel.create_strong().await;
+    let (_server, channel) = start_strong().await;
     for (namespace, len) in [("default", 0), ("default", LEN), ("s", 400_000), ("s", LEN)] {
         let value = &value(1)[..len];
         let mut messages = pieces(namespace, value);
@@ -101,9 +100,7 @@ async fn stream_that_closes_early_leaves_the_old_value() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unary_reads_report_a_size_only_to_a_client_that_asks() {
-    let server = Running::start().await;
-    let channel = Channel::connect(server.address).await;
-    channel.create_strong().await;
+    let (_server, channel) = start_strong().await;
     for namespace in ["default", "s"] {
         let mut messages = pieces(namespace, &value(1));
         messages[0].size = Some(LEN as u64);

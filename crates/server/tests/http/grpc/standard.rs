@@ -12,7 +12,7 @@ use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
 use super::strong::{events, watch};
 use super::*;
-use crate::Running;
+use crate::{Running, config_with};
 
 const TOKEN: &str = "0123456789abcdef";
 
@@ -140,11 +140,7 @@ async fn idle_streams_outlast_the_timeouts_and_end_at_shutdown() {
         idle_timeout: short,
         ..Limits::default()
     };
-    let config = ServerConfig {
-        limits,
-        ..ServerConfig::default()
-    };
-    let server = Running::with(config).await;
+    let server = Running::with(config_with(limits)).await;
     let channel = Channel::connect(server.address).await;
     let mut health = HealthClient::new(channel.clone());
     let states = health.watch(HealthCheckRequest::default()).await;

@@ -8,15 +8,8 @@ use pb::transaction_service_client::TransactionServiceClient;
 use pb::watch_service_client::WatchServiceClient;
 use serde_json::json;
 
+use super::start_strong;
 use super::*;
-use crate::Running;
-
-async fn start() -> (Running, Channel) {
-    let server = Running::start().await;
-    let channel = Channel::connect(server.address).await;
-    channel.create_strong().await;
-    (server, channel)
-}
 
 fn check(subject: Subject) -> pb::Check {
     pb::Check {
@@ -72,7 +65,7 @@ fn lock(lease_id: u64, wait_ms: u32) -> pb::AcquireLockRequest {
 
 #[tokio::test]
 async fn checked_put_applies_once_and_is_replayed_with_its_idempotency_key() {
-    let (_server, channel) = start().await;
+    let (_server, channel) = start_strong().await;
     let first = channel.put(put("s", "a", "one")).await.unwrap().revision;
     let mut request = put("s", "a", "two");
     request.checks = vec![check(Subject::Revision(first))];
@@ -104,7 +97,7 @@ async fn checked_put_applies_once_and_is_replayed_with_its_idempotency_key() {
 async fn transaction_runs_the_branch_that_its_conditions_select() {
     use pb::operation::{DeleteRange, Get, Increment, Kind};
     use pb::operation_result::Kind as Done;
-    let (_server, channel) = start().await;
+    let (_server, channel) = start_strong().await;
     channel.put(put("s", "n", "1")).await.unwrap();
     let scan = pb::ScanRequest {
         namespace: "s".into(),
@@ -159,7 +152,7 @@ async fn transaction_runs_the_branch_that_its_conditions_select() {
 
 #[tokio::test]
 async fn watch_resumes_from_its_cursor_and_reports_the_end_of_a_lease() {
-    let (server, channel) = start().await;
+    let (server, channel) = start_strong().await;
     let lease_id = grant(&channel).await;
     let mut stream = watch(&channel, "").await;
     let mut request = put("s", "a", "one");
@@ -207,7 +200,7 @@ async fn watch_resumes_from_its_cursor_and_reports_the_end_of_a_lease() {
 
 #[tokio::test]
 async fn collection_shows_its_type_and_no_data() {
-    let (server, channel) = start().await;
+    let (server, channel) = start_strong().await;
     let list = json!({"type": "list", "elements": [{"value": "x"}], "encoding": "utf8"});
     let mut http = Client::connect(server.address).await;
     let stored = http.json("PUT", "/v1/namespaces/s/collections/a", &list);
@@ -228,7 +221,7 @@ async fn collection_shows_its_type_and_no_data() {
 
 #[tokio::test]
 async fn deadline_and_cancellation_end_the_wait_for_a_lock() {
-    let (server, channel) = start().await;
+    let (server, channel) = start_strong().await;
     let (holder, waiter) = (grant(&channel).await, grant(&channel).await);
     let mut locks = LockServiceClient::new(channel.clone());
     let token = locks

@@ -97,7 +97,7 @@ async fn cursor_behind_the_history_is_reported_as_compacted() {
         strong.put("a", "").await;
         let answer = strong.another().await.get(&path).await;
         if answer.status != 200 {
-            assert_eq!((answer.status, &*answer.code()), (410, "HISTORY_COMPACTED"));
+            answer.assert_problem(410, "HISTORY_COMPACTED");
             break;
         }
         patience.check();
