@@ -9,22 +9,12 @@ use ringwood_wire::{Encoded, Reader, Writer};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RegionId(u8);
 
+ringwood_types::wraps_number!(RegionId(u8));
+
 impl RegionId {
     /// The region of the node that founded the cluster. A cluster without regions has only this
     /// one.
     pub const FIRST: Self = Self(0);
-
-    /// Wraps a number.
-    #[must_use]
-    pub const fn new(number: u8) -> Self {
-        Self(number)
-    }
-
-    /// Returns the number.
-    #[must_use]
-    pub const fn get(self) -> u8 {
-        self.0
-    }
 }
 
 impl fmt::Display for RegionId {

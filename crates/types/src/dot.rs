@@ -7,19 +7,7 @@ use core::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(u64);
 
-impl Incarnation {
-    /// Wraps a number.
-    #[must_use]
-    pub const fn new(n: u64) -> Self {
-        Self(n)
-    }
-
-    /// Returns the number.
-    #[must_use]
-    pub const fn get(self) -> u64 {
-        self.0
-    }
-}
+crate::wraps_number!(Incarnation(u64));
 
 impl fmt::Display for Incarnation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -6,22 +6,12 @@ use core::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NamespaceId(u32);
 
+crate::wraps_number!(NamespaceId(u32));
+
 impl NamespaceId {
     /// The largest id that is issued. The next number is needed as the end of this namespace's key
     /// range.
     pub const MAX: Self = Self(u32::MAX - 1);
-
-    /// Wraps a number.
-    #[must_use]
-    pub const fn new(n: u32) -> Self {
-        Self(n)
-    }
-
-    /// Returns the number.
-    #[must_use]
-    pub const fn get(self) -> u32 {
-        self.0
-    }
 
     /// Returns the next id, or `None` if all ids are used.
     #[must_use]
@@ -40,19 +30,9 @@ impl fmt::Display for NamespaceId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionId(u16);
 
+crate::wraps_number!(PartitionId(u16));
+
 impl PartitionId {
-    /// Wraps a number.
-    #[must_use]
-    pub const fn new(n: u16) -> Self {
-        Self(n)
-    }
-
-    /// Returns the number.
-    #[must_use]
-    pub const fn get(self) -> u16 {
-        self.0
-    }
-
     /// Returns the id as an index into a table of all partitions.
     #[must_use]
     pub const fn index(self) -> usize {
@@ -70,19 +50,9 @@ impl fmt::Display for PartitionId {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(u64);
 
+crate::wraps_number!(Epoch(u64));
+
 impl Epoch {
-    /// Wraps a number.
-    #[must_use]
-    pub const fn new(n: u64) -> Self {
-        Self(n)
-    }
-
-    /// Returns the number.
-    #[must_use]
-    pub const fn get(self) -> u64 {
-        self.0
-    }
-
     /// Returns the next epoch.
     ///
     /// # Panics
@@ -103,19 +73,7 @@ impl fmt::Display for Epoch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(u64);
 
-impl NodeId {
-    /// Wraps a number.
-    #[must_use]
-    pub const fn new(n: u64) -> Self {
-        Self(n)
-    }
-
-    /// Returns the number.
-    #[must_use]
-    pub const fn get(self) -> u64 {
-        self.0
-    }
-}
+crate::wraps_number!(NodeId(u64));
 
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -127,19 +85,7 @@ impl fmt::Display for NodeId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(u128);
 
-impl ClusterId {
-    /// Wraps a number.
-    #[must_use]
-    pub const fn new(n: u128) -> Self {
-        Self(n)
-    }
-
-    /// Returns the number.
-    #[must_use]
-    pub const fn get(self) -> u128 {
-        self.0
-    }
-}
+crate::wraps_number!(ClusterId(u128));
 
 impl fmt::Display for ClusterId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -33,6 +33,7 @@ pub mod sort;
 pub mod version;
 
 mod deprecated;
+mod number;
 
 pub use bytes::hexadecimal;
 pub use clock::DotSet;

@@ -5,7 +5,6 @@
 //! kind.
 
 use alloc::vec::Vec;
-use core::fmt;
 
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{
@@ -148,7 +147,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn assert_round_trip<T: Encoded + PartialEq + fmt::Debug>(value: &T) {
+    fn assert_round_trip<T: Encoded + PartialEq + core::fmt::Debug>(value: &T) {
         let bytes = value.to_vec();
         assert_eq!(T::decode(&bytes).as_ref(), Ok(value));
         for cut in 0..bytes.len() {

@@ -213,10 +213,13 @@ impl fmt::Display for Kind {
 }
 
 /// The reason why a message is refused without being executed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum NotUnderstood {
     /// The kind belongs to a later protocol version than the negotiated one.
+    #[error(
+        "message kind {kind} requires protocol version {since}, but version {version} was negotiated"
+    )]
     Newer {
         /// The number of the kind.
         kind: u16,
@@ -226,53 +229,30 @@ pub enum NotUnderstood {
         version: u16,
     },
     /// The kind is obsolete.
+    #[error("message kind {kind} is obsolete")]
     Retired {
         /// The number of the kind.
         kind: u16,
     },
     /// The header's class or version does not match the table.
+    #[error("a message of kind {kind} has the wrong class or version")]
     NotAsKnown {
         /// The number of the kind.
         kind: u16,
     },
     /// The kind does not exist in the negotiated version or an earlier one.
+    #[error("unknown message kind {kind}")]
     Unknown {
         /// The number of the kind.
         kind: u16,
     },
     /// The receiver does not serve this kind of request, or could not decode it.
+    #[error("a request of kind {kind} is unsupported or malformed")]
     NotAnswered {
         /// The number of the kind.
         kind: u16,
     },
 }
-
-impl fmt::Display for NotUnderstood {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Newer {
-                kind,
-                since,
-                version,
-            } => write!(
-                f,
-                "message kind {kind} requires protocol version {since}, but version {version} was negotiated"
-            ),
-            Self::Retired { kind } => {
-                write!(f, "message kind {kind} is obsolete")
-            }
-            Self::NotAsKnown { kind } => {
-                write!(f, "a message of kind {kind} has the wrong class or version")
-            }
-            Self::Unknown { kind } => write!(f, "unknown message kind {kind}"),
-            Self::NotAnswered { kind } => {
-                write!(f, "a request of kind {kind} is unsupported or malformed")
-            }
-        }
-    }
-}
-
-impl core::error::Error for NotUnderstood {}
 
 /// The body of [`Kind::NotUnderstood`].
 impl Encoded for NotUnderstood {

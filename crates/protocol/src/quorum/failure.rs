@@ -1,37 +1,47 @@
 //! The ways in which a request to a single replica can fail.
 
-use core::fmt;
-
 use ringwood_types::{Epoch, Hlc};
 
 /// The reason why a request to a replica failed. It determines whether the request may have taken
 /// effect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Failure {
     /// The request could not be sent, or the replica is known to be down.
+    #[error("unreachable")]
     Unreachable,
     /// The request was sent, but no response arrived. It may have taken effect, or may still do so.
+    #[error("did not answer")]
     NoResponse,
     /// The replica has applied this later epoch.
+    #[error("is already at epoch {0}")]
     Fenced(Epoch),
     /// The replica's disk is full.
+    #[error("disk is full")]
     DiskFull,
     /// The replica is overloaded.
+    #[error("overloaded")]
     Overloaded,
     /// The replica's hybrid time, given here, is above the request's timestamp limit.
+    #[error("clock is too far ahead")]
     AboveLimit(Hlc),
     /// The key has a version with this timestamp, which is above the limit. A wrong clock wrote it.
+    #[error("the key has a version with a future timestamp")]
     KeyAhead(Hlc),
     /// The replica rejected the request, for example because it is not an owner, it is rebuilding,
     /// or a timestamp is too far ahead.
+    #[error("refused")]
     Refused,
     /// The replica's disk failed during the request. The request may have taken effect.
+    #[error("disk failed")]
     DiskFailed,
     /// The key has the maximum number of siblings.
+    #[error("the key has too many siblings")]
     TooManyVersions,
     /// The replica's share of the counter would overflow 64 bits.
+    #[error("counter overflow: the value does not fit in 64 bits")]
     Overflow,
     /// Another region is further behind the replica than the cluster allows.
+    #[error("another region is too far behind")]
     RegionLagging,
 }
 
@@ -40,24 +50,5 @@ impl Failure {
     #[must_use]
     pub const fn did_nothing(self) -> bool {
         !matches!(self, Self::NoResponse | Self::DiskFailed)
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreachable => f.write_str("unreachable"),
-            Self::NoResponse => f.write_str("did not answer"),
-            Self::Fenced(epoch) => write!(f, "is already at epoch {}", epoch.get()),
-            Self::DiskFull => f.write_str("disk is full"),
-            Self::Overloaded => f.write_str("overloaded"),
-            Self::AboveLimit(_) => f.write_str("clock is too far ahead"),
-            Self::KeyAhead(_) => f.write_str("the key has a version with a future timestamp"),
-            Self::Refused => f.write_str("refused"),
-            Self::DiskFailed => f.write_str("disk failed"),
-            Self::TooManyVersions => f.write_str("the key has too many siblings"),
-            Self::RegionLagging => f.write_str("another region is too far behind"),
-            Self::Overflow => f.write_str("counter overflow: the value does not fit in 64 bits"),
-        }
     }
 }

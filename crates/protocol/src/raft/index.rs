@@ -4,21 +4,11 @@
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Index(u64);
 
+ringwood_types::wraps_number!(Index(u64));
+
 impl Index {
     /// Before the first entry.
     pub const ZERO: Self = Self(0);
-
-    /// Creates the index `n`.
-    #[must_use]
-    pub const fn new(n: u64) -> Self {
-        Self(n)
-    }
-
-    /// Returns the index as an integer.
-    #[must_use]
-    pub const fn get(self) -> u64 {
-        self.0
-    }
 
     /// Returns the next index.
     #[must_use]
@@ -49,21 +39,11 @@ impl Index {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Term(u64);
 
+ringwood_types::wraps_number!(Term(u64));
+
 impl Term {
     /// Before the first election.
     pub const ZERO: Self = Self(0);
-
-    /// Creates the term `n`.
-    #[must_use]
-    pub const fn new(n: u64) -> Self {
-        Self(n)
-    }
-
-    /// Returns the term as an integer.
-    #[must_use]
-    pub const fn get(self) -> u64 {
-        self.0
-    }
 
     /// Returns the next term.
     #[must_use]

@@ -13,19 +13,9 @@ use super::index::{Index, Term};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Round(u64);
 
+ringwood_types::wraps_number!(Round(u64));
+
 impl Round {
-    /// Creates the round `n`.
-    #[must_use]
-    pub const fn new(n: u64) -> Self {
-        Self(n)
-    }
-
-    /// Returns the round as an integer.
-    #[must_use]
-    pub const fn get(self) -> u64 {
-        self.0
-    }
-
     /// Returns the next round.
     #[must_use]
     pub const fn next(self) -> Self {

@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use ringwood_types::NodeId;
-use ringwood_wire::{Encoded, Reader, Writer};
+use ringwood_wire::{Encoded, Reader, Writer, encoded_fields, encoded_variants};
 
 use super::liveness::Liveness;
 use super::message::{Body, Claim, GossipUpdate, Message};
@@ -27,19 +27,16 @@ pub const MESSAGE_LEN_MAX: usize = 1300;
 /// Exclusive upper bound of a reported silence (about 34 years), so that sums cannot overflow.
 const SILENCE_MS_END: u64 = 1 << 40;
 
-impl Encoded for Liveness {
-    fn write(&self, to: &mut Writer) {
-        to.varint(self.generation);
-        to.varint(self.refutation);
-    }
+encoded_fields!(Liveness { generation, refutation });
 
-    fn read(from: &mut Reader<'_>) -> Option<Self> {
-        Some(Self {
-            generation: from.varint()?,
-            refutation: from.varint()?,
-        })
-    }
-}
+encoded_variants!(Body {
+    1 => Ping { number },
+    2 => Ack { number },
+    3 => PingFor { number, target },
+    4 => Nack { number },
+    5 => Gossip {},
+    6 => Compare { digest as u64, is_answer },
+});
 
 impl Encoded for GossipUpdate {
     fn write(&self, to: &mut Writer) {
@@ -81,31 +78,7 @@ impl Encoded for GossipUpdate {
 impl Encoded for Message {
     fn write(&self, to: &mut Writer) {
         self.liveness.write(to);
-        match self.body {
-            Body::Ping { number } => {
-                to.u8(1);
-                to.varint(number);
-            }
-            Body::Ack { number } => {
-                to.u8(2);
-                to.varint(number);
-            }
-            Body::PingFor { number, target } => {
-                to.u8(3);
-                to.varint(number);
-                target.write(to);
-            }
-            Body::Nack { number } => {
-                to.u8(4);
-                to.varint(number);
-            }
-            Body::Gossip => to.u8(5),
-            Body::Compare { digest, is_answer } => {
-                to.u8(6);
-                to.u64(digest);
-                to.bool(is_answer);
-            }
-        }
+        self.body.write(to);
         self.updates.iter().for_each(|update| update.write(to));
     }
 
@@ -114,27 +87,7 @@ impl Encoded for Message {
             return None;
         }
         let liveness = Liveness::read(from)?;
-        let body = match from.u8()? {
-            1 => Body::Ping {
-                number: from.varint()?,
-            },
-            2 => Body::Ack {
-                number: from.varint()?,
-            },
-            3 => Body::PingFor {
-                number: from.varint()?,
-                target: NodeId::read(from)?,
-            },
-            4 => Body::Nack {
-                number: from.varint()?,
-            },
-            5 => Body::Gossip,
-            6 => Body::Compare {
-                digest: from.u64()?,
-                is_answer: from.bool()?,
-            },
-            _ => return None,
-        };
+        let body = Body::read(from)?;
         let mut rumors = Vec::new();
         while !from.is_empty() {
             rumors.push(GossipUpdate::read(from)?);

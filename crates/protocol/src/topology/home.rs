@@ -1,7 +1,5 @@
 //! The home of a strong namespace: the region or regions whose replicas vote in its groups.
 
-use core::fmt;
-
 use super::region::Regions;
 use crate::region::RegionId;
 
@@ -44,29 +42,22 @@ impl Home {
 }
 
 /// The reason why a namespace cannot have a home.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HomeRefusal {
     /// The namespace is eventual.
+    #[error(
+        "only a strong namespace has a home; an eventual namespace takes writes in every region"
+    )]
     NotStrong,
     /// The region is unknown, stores no data or is still filling.
+    #[error(
+        "the home must be a region that is serving; give the region replicas, and wait until it has copied the data"
+    )]
     NotServing,
     /// The cluster cannot spread the voters over three regions.
+    #[error(
+        "the home `all` needs two regions that are serving, and a data node in a third region to break ties; add them, or choose one region as the home"
+    )]
     TooFewRegions,
-}
-
-impl fmt::Display for HomeRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::NotStrong => {
-                "only a strong namespace has a home; an eventual namespace takes writes in every region"
-            }
-            Self::NotServing => {
-                "the home must be a region that is serving; give the region replicas, and wait until it has copied the data"
-            }
-            Self::TooFewRegions => {
-                "the home `all` needs two regions that are serving, and a data node in a third region to break ties; add them, or choose one region as the home"
-            }
-        })
-    }
 }

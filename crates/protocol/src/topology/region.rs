@@ -9,7 +9,6 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 
 use ringwood_types::{NamespaceId, NodeId, PartitionId};
 
@@ -220,82 +219,59 @@ pub fn is_region_name(name: &str) -> bool {
 }
 
 /// The reason why a command about regions was rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RegionRefusal {
     /// The name is invalid or reserved.
+    #[error(
+        "a region name must have 1 to 63 characters from a-z, 0-9, '.', '_' and '-', and start with a letter or a digit; `all` and `default` are reserved"
+    )]
     InvalidName,
     /// No region has that name.
+    #[error(
+        "there is no such region; a region exists once a node has joined with its name in `--region`"
+    )]
     Unknown,
     /// A joining node names no region, but the cluster has several.
+    #[error("the cluster has several regions; start the node with `--region`")]
     NameRequired,
     /// The command involves a node of a different region.
+    #[error(
+        "node {node} is in another region; a node cannot change its region, and only a node of the same region can take its place"
+    )]
     AnotherRegion {
         /// The node.
         node: NodeId,
     },
     /// The replica counts are out of range.
+    #[error(
+        "all regions together may have at most {REPLICAS_MAX} replicas, each region may be listed once, a region needs a data node before it gets replicas, and a region that has replicas must keep at least one; use `region remove` to give up a region"
+    )]
     InvalidReplicas,
     /// The total number of replicas cannot be set, because several regions have replicas.
+    #[error("several regions have replicas; set `region_replicas` instead of `replicas`")]
     ReplicasPerRegion,
     /// It is the last region that is serving.
+    #[error("no other region has all data; add another region and wait until it is serving")]
     LastRegion,
     /// A strong namespace depends on the region.
+    #[error(
+        "strong namespace {namespace} has its home or most of its voters in that region; move its home to another region first"
+    )]
     IsHome {
         /// The namespace.
         namespace: NamespaceId,
     },
     /// The region has not copied all data yet.
+    #[error("the region has not finished copying partition {partition}")]
     NotFilled {
         /// A partition that is incomplete.
         partition: PartitionId,
     },
     /// The cluster has [`REGIONS_MAX`] regions, or all ids are used up.
+    #[error("a cluster may have {REGIONS_MAX} regions at once, and 256 in its lifetime")]
     TooMany,
     /// The command requires a region that has all data.
+    #[error("the region does not have all data, because it is still filling or has no replicas")]
     NotServing,
-}
-
-impl fmt::Display for RegionRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::InvalidName => f.write_str(
-                "a region name must have 1 to 63 characters from a-z, 0-9, '.', '_' and '-', and start with a letter or a digit; `all` and `default` are reserved",
-            ),
-            Self::Unknown => f.write_str(
-                "there is no such region; a region exists once a node has joined with its name in `--region`",
-            ),
-            Self::NameRequired => {
-                f.write_str("the cluster has several regions; start the node with `--region`")
-            }
-            Self::AnotherRegion { node } => write!(
-                f,
-                "node {node} is in another region; a node cannot change its region, and only a node of the same region can take its place"
-            ),
-            Self::InvalidReplicas => write!(
-                f,
-                "all regions together may have at most {REPLICAS_MAX} replicas, each region may be listed once, a region needs a data node before it gets replicas, and a region that has replicas must keep at least one; use `region remove` to give up a region"
-            ),
-            Self::ReplicasPerRegion => f.write_str(
-                "several regions have replicas; set `region_replicas` instead of `replicas`",
-            ),
-            Self::LastRegion => f.write_str(
-                "no other region has all data; add another region and wait until it is serving",
-            ),
-            Self::IsHome { namespace } => write!(
-                f,
-                "strong namespace {namespace} has its home or most of its voters in that region; move its home to another region first"
-            ),
-            Self::NotFilled { partition } => {
-                write!(f, "the region has not finished copying partition {partition}")
-            }
-            Self::NotServing => f.write_str(
-                "the region does not have all data, because it is still filling or has no replicas",
-            ),
-            Self::TooMany => write!(
-                f,
-                "a cluster may have {REGIONS_MAX} regions at once, and 256 in its lifetime"
-            ),
-        }
-    }
 }

@@ -27,6 +27,7 @@ use tonic::{Code, Status, Streaming};
 use tonic_types::StatusExt;
 
 use crate::client::Client;
+use crate::Running;
 
 /// An upper bound on every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(30);

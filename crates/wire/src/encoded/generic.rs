@@ -151,7 +151,7 @@ impl<A: Encoded, B: Encoded> Encoded for (A, B) {
 }
 
 /// Encodes a struct as its fields, in the given order. The compiler checks that all fields are
-/// listed.
+/// listed. Fields after `without` are not encoded, and a read gives them the stated values.
 ///
 /// ```
 /// struct Range { start: u64, len: Option<u32> }
@@ -159,22 +159,22 @@ impl<A: Encoded, B: Encoded> Encoded for (A, B) {
 /// ```
 #[macro_export]
 macro_rules! encoded_fields {
-    ($name:ident { $($field:ident),* $(,)? }) => {
+    ($name:ident { $($field:ident),* $(,)? } $(without { $($other:ident: $value:expr),* })?) => {
         impl $crate::Encoded for $name {
             fn write(&self, to: &mut $crate::Writer) {
-                let Self { $($field),* } = self;
+                let Self { $($field,)* $($($other: _,)*)? } = self;
                 $($crate::Encoded::write($field, to);)*
             }
 
             fn read(from: &mut $crate::Reader<'_>) -> Option<Self> {
-                Some(Self { $($field: $crate::Encoded::read(from)?),* })
+                Some(Self { $($field: $crate::Encoded::read(from)?,)* $($($other: $value,)*)? })
             }
         }
     };
 }
 
 /// Encodes an enum as a tag byte, which must never change, followed by the variant's fields in the
-/// given order.
+/// given order. `field as u64` selects eight bytes instead of a varint.
 ///
 /// ```
 /// enum Shape { Dot, Circle { radius: u64 } }
@@ -182,20 +182,28 @@ macro_rules! encoded_fields {
 /// ```
 #[macro_export]
 macro_rules! encoded_variants {
-    ($name:ident { $($tag:literal => $variant:ident { $($field:ident),* $(,)? }),* $(,)? }) => {
+    (@write $to:ident, $field:ident) => { $crate::Encoded::write($field, $to) };
+    (@write $to:ident, $field:ident $width:ident) => { $to.$width(*$field) };
+    (@read $from:ident) => { $crate::Encoded::read($from)? };
+    (@read $from:ident $width:ident) => { $from.$width()? };
+    ($name:ident {
+        $($tag:literal => $variant:ident { $($field:ident $(as $width:ident)?),* $(,)? }),* $(,)?
+    }) => {
         impl $crate::Encoded for $name {
             fn write(&self, to: &mut $crate::Writer) {
                 match self {$(
                     Self::$variant { $($field),* } => {
                         to.u8($tag);
-                        $($crate::Encoded::write($field, to);)*
+                        $($crate::encoded_variants!(@write to, $field $($width)?);)*
                     }
                 )*}
             }
 
             fn read(from: &mut $crate::Reader<'_>) -> Option<Self> {
                 match from.u8()? {
-                    $($tag => Some(Self::$variant { $($field: $crate::Encoded::read(from)?),* }),)*
+                    $($tag => Some(Self::$variant {
+                        $($field: $crate::encoded_variants!(@read from $($width)?)),*
+                    }),)*
                     _ => None,
                 }
             }

@@ -1,6 +1,5 @@
 //! The inputs, effects and outcomes of a quorum read, and the trait for mergeable replica states.
 
-use core::fmt;
 use core::time::Duration;
 
 use ringwood_types::{Epoch, NodeId};
@@ -211,30 +210,21 @@ pub enum Outcome<S> {
 }
 
 /// The reason why a read failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum ReadFailure {
     /// The partition cannot satisfy the consistency level.
+    #[error("{0}")]
     Impossible(Impossible),
     /// Only this many readable replicas are up.
+    #[error("too few readable replicas are up ({0})")]
     TooFewUp(usize),
     /// Too few replicas responded, and none remains to be queried.
+    #[error("too few replicas answered")]
     TooFewAnswered,
     /// The result could not be made durable on enough replicas, so a later read might miss it.
+    #[error("read repair could not store the result on enough replicas")]
     NotRepaired,
     /// The deadline passed.
+    #[error("the request timed out")]
     Deadline,
-}
-
-impl fmt::Display for ReadFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Impossible(impossible) => impossible.fmt(f),
-            Self::TooFewUp(up) => write!(f, "too few readable replicas are up ({up})"),
-            Self::TooFewAnswered => f.write_str("too few replicas answered"),
-            Self::NotRepaired => {
-                f.write_str("read repair could not store the result on enough replicas")
-            }
-            Self::Deadline => f.write_str("the request timed out"),
-        }
-    }
 }

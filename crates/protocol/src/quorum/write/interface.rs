@@ -1,6 +1,5 @@
 //! The request, inputs, effects and outcomes of a quorum write.
 
-use core::fmt;
 use core::time::Duration;
 
 use ringwood_types::{Epoch, Hlc, NodeId, Version};
@@ -240,11 +239,13 @@ pub enum Outcome {
 }
 
 /// The reason why a write was not acknowledged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum WriteFailure {
     /// The partition cannot satisfy the consistency level.
+    #[error("{0}")]
     Impossible(Impossible),
     /// More replicas are needed than are up.
+    #[error("{needed} replicas are needed, but only {up} are up")]
     TooFewUp {
         /// The required number of replicas.
         needed: usize,
@@ -252,29 +253,16 @@ pub enum WriteFailure {
         up: usize,
     },
     /// No replica was able to mint the version.
+    #[error("no eligible replica accepted the write")]
     NobodyMints,
     /// Too few replicas acknowledged the write, and no further response is expected.
+    #[error("too few replicas acknowledged the write")]
     TooFewAnswered,
     /// The deadline passed.
+    #[error("the request timed out")]
     Deadline,
     /// Concurrent writes of the key had a later timestamp in every round. Only a sloppy write that
     /// reaches too few replicas for a final version can fail in this way.
+    #[error("concurrent writes to the same key superseded every attempt")]
     Contended,
-}
-
-impl fmt::Display for WriteFailure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Impossible(impossible) => impossible.fmt(f),
-            Self::TooFewUp { needed, up } => {
-                write!(f, "{needed} replicas are needed, but only {up} are up")
-            }
-            Self::NobodyMints => f.write_str("no eligible replica accepted the write"),
-            Self::TooFewAnswered => f.write_str("too few replicas acknowledged the write"),
-            Self::Deadline => f.write_str("the request timed out"),
-            Self::Contended => {
-                f.write_str("concurrent writes to the same key superseded every attempt")
-            }
-        }
-    }
 }

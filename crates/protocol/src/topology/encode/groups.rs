@@ -37,39 +37,19 @@ impl Topology {
     }
 }
 
-impl Encoded for Group {
-    fn write(&self, to: &mut Writer) {
-        self.id.write(to);
-        self.home.write(to);
-        self.generation.write(to);
-        self.founders.write(to);
-        self.former_founders.write(to);
-        self.target.write(to);
-        self.target_since.write(to);
-        self.voters.write(to);
-        self.reported_index.write(to);
-        self.reported_epoch.write(to);
-        self.hosts.write(to);
-    }
-
-    fn read(from: &mut Reader<'_>) -> Option<Self> {
-        Some(Self {
-            id: Encoded::read(from)?,
-            home: Encoded::read(from)?,
-            generation: Encoded::read(from)?,
-            founders: Encoded::read(from)?,
-            former_founders: Encoded::read(from)?,
-            target: Encoded::read(from)?,
-            target_since: Encoded::read(from)?,
-            voters: Encoded::read(from)?,
-            reported_index: Encoded::read(from)?,
-            reported_epoch: Encoded::read(from)?,
-            hosts: Encoded::read(from)?,
-            region: Home::default(),
-            learners: Vec::new(),
-        })
-    }
-}
+encoded_fields!(Group {
+    id,
+    home,
+    generation,
+    founders,
+    former_founders,
+    target,
+    target_since,
+    voters,
+    reported_index,
+    reported_epoch,
+    hosts,
+} without { region: Home::default(), learners: Vec::new() });
 
 impl Encoded for Generation {
     fn write(&self, to: &mut Writer) {

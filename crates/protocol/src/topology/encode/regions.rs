@@ -80,61 +80,28 @@ impl Encoded for NewNode {
     }
 }
 
-impl Encoded for Node {
-    fn write(&self, to: &mut Writer) {
-        self.id.write(to);
-        self.name.write(to);
-        self.peer_address.write(to);
-        self.client_address.write(to);
-        self.zone.write(to);
-        self.weight.write(to);
-        self.state.write(to);
-        self.since.write(to);
-        self.start.write(to);
-        self.guest.write(to);
-    }
+encoded_fields!(Node {
+    id,
+    name,
+    peer_address,
+    client_address,
+    zone,
+    weight,
+    state,
+    since,
+    start,
+    guest,
+} without { region: RegionId::FIRST });
 
-    fn read(from: &mut Reader<'_>) -> Option<Self> {
-        Some(Self {
-            id: Encoded::read(from)?,
-            name: Encoded::read(from)?,
-            peer_address: Encoded::read(from)?,
-            client_address: Encoded::read(from)?,
-            zone: Encoded::read(from)?,
-            weight: Encoded::read(from)?,
-            state: Encoded::read(from)?,
-            since: Encoded::read(from)?,
-            start: Encoded::read(from)?,
-            guest: Encoded::read(from)?,
-            region: RegionId::FIRST,
-        })
-    }
-}
-
-impl Encoded for Partition {
-    fn write(&self, to: &mut Writer) {
-        self.epoch.write(to);
-        self.members_since.write(to);
-        self.replicas.write(to);
-        self.wanted.write(to);
-        self.loss_accepted.write(to);
-        self.transition.write(to);
-        self.gone.write(to);
-    }
-
-    fn read(from: &mut Reader<'_>) -> Option<Self> {
-        Some(Self {
-            epoch: Encoded::read(from)?,
-            members_since: Encoded::read(from)?,
-            replicas: Encoded::read(from)?,
-            wanted: Encoded::read(from)?,
-            loss_accepted: Encoded::read(from)?,
-            transition: Encoded::read(from)?,
-            gone: Encoded::read(from)?,
-            spared: Vec::new(),
-        })
-    }
-}
+encoded_fields!(Partition {
+    epoch,
+    members_since,
+    replicas,
+    wanted,
+    loss_accepted,
+    transition,
+    gone,
+} without { spared: Vec::new() });
 
 encoded_fields!(Regions {
     all,
