@@ -5,7 +5,7 @@ use std::process::Command;
 
 use ringwood_testkit::signal;
 
-use crate::support::{Server, ringwood, run, spawn_piped};
+use crate::support::{Server, must, ringwood, run, spawn_piped};
 
 #[test]
 fn values_go_in_and_out_byte_for_byte() {
@@ -126,21 +126,10 @@ fn partial_batch_exits_with_6() {
 #[test]
 fn status_and_bench_print_json() {
     let (_directory, server) = Server::temporary();
-    let bench = server.run(&[
-        "-o",
-        "json",
-        "bench",
-        "e",
-        "--records",
-        "200",
-        "--operations",
-        "300",
-        "--connections",
-        "3",
-        "--buffered",
-        "--keep",
-    ]);
-    assert_eq!(bench.code, 0, "{bench:?}");
+    let bench = must(
+        &server,
+        "-o json bench e --records 200 --operations 300 --connections 3 --buffered --keep",
+    );
     let report = bench.json();
     let counts: u64 = report["run"]["operations"]
         .as_object()

@@ -5,7 +5,7 @@ use std::time::Duration;
 use ringwood_env::faulty::FaultyDisk;
 use ringwood_node::{
     ClusterInput, ConflictPolicy, Consistency, Coordinator, DEFAULT_NAMESPACE, Effect, Execution,
-    KeyReply, Node, Payload, PeerReply, Reply, Request, StableClocks, StatusRequest,
+    KeyReply, Payload, PeerReply, Reply, Request, StableClocks, StatusRequest,
 };
 use ringwood_protocol::quorum::Failure;
 use ringwood_types::{Hlc, Routing};
@@ -17,10 +17,6 @@ use crate::world::{START, expiring_put, put};
 const HOUR_MS: u64 = 3_600_000;
 
 impl World {
-    fn node(&self, at: usize) -> &Node {
-        &self.machines[at].up.as_ref().unwrap().0
-    }
-
     /// Returns the reply that a client gets from the node at `at`.
     fn request(&self, at: usize, request: Request) -> KeyReply {
         let node = self.node(at);

@@ -508,6 +508,10 @@ impl World {
         world
     }
 
+    pub(crate) fn node(&self, at: usize) -> &Node {
+        &self.machines[at].up.as_ref().unwrap().0
+    }
+
     /// Like [`Self::of`], and runs until [`Self::at_rest`] holds.
     #[track_caller]
     pub(crate) fn resting(seed: u64, count: usize) -> Self {

@@ -27,7 +27,10 @@ pub const MESSAGE_LEN_MAX: usize = 1300;
 /// Exclusive upper bound of a reported silence (about 34 years), so that sums cannot overflow.
 const SILENCE_MS_END: u64 = 1 << 40;
 
-encoded_fields!(Liveness { generation, refutation });
+encoded_fields!(Liveness {
+    generation,
+    refutation
+});
 
 encoded_variants!(Body {
     1 => Ping { number },

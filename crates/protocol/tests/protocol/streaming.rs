@@ -85,8 +85,7 @@ fn nodes(run: &Run) -> Vec<u64> {
 fn moving() -> Cluster {
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
-    cluster.want(&[1, 3, 4]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 3, 4]);
     cluster
 }
 
@@ -132,8 +131,7 @@ fn transfer_1_a_source_behind_the_epoch_is_read_again() {
 #[test]
 fn transfer_1_remaining_replicas_pull_from_the_leaver() {
     let mut cluster = Cluster::of(3);
-    cluster.want(&[1, 2]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 2]);
     let epoch = cluster.epoch();
     for stays in [1, 2] {
         let task = Task::of(&cluster.topology, P0, node(stays)).unwrap();
@@ -171,8 +169,7 @@ fn transfer_1_a_rebuild_continues_when_its_sources_change() {
     transfer.handle(now, Input::Asked { number, result });
     assert_eq!(ask(&mut transfer).1.node, node(3));
     assert!(!transfer.update_task(&task(&cluster)), "nothing is new");
-    cluster.want(&[1, 2, 4]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 2, 4]);
     cluster.finish();
     assert!(transfer.update_task(&task(&cluster)));
     let (number, source) = ask(&mut transfer);

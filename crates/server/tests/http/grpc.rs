@@ -26,8 +26,8 @@ use tonic::codegen::{BoxFuture, Service};
 use tonic::{Code, Status, Streaming};
 use tonic_types::StatusExt;
 
-use crate::client::Client;
 use crate::Running;
+use crate::client::Client;
 
 /// An upper bound on every wait in these tests.
 const PATIENCE: Duration = Duration::from_secs(30);

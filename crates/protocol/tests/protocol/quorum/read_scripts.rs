@@ -6,6 +6,13 @@ use ringwood_types::Epoch;
 use super::driver::reads::{Latest, ReadPlan, ReadScript, Values};
 use super::driver::{moving, settled};
 
+/// Starts a read and skips its first requests.
+fn started(plan: &ReadPlan) -> ReadScript<Latest> {
+    let mut read = plan.read();
+    read.skip_effects();
+    read
+}
+
 fn three() -> ReadPlan {
     ReadPlan::new(settled(1, &[1, 2, 3]))
 }
@@ -24,8 +31,7 @@ fn the_preferred_replicas_are_queried_and_agree() {
 
 #[test]
 fn stale_replicas_are_repaired_after_the_reply() {
-    let mut read: ReadScript<Latest> = three().read();
-    read.skip_effects();
+    let mut read = started(&three());
     read.state(1, &[4]);
     read.state(2, &[5]);
     read.expect("found 5 [1, 2]; repair n1 5; over");
@@ -49,8 +55,7 @@ fn siblings_are_merged_and_repaired_on_both_replicas() {
 fn read_2_a_stale_replica_does_not_resurrect_a_purged_key() {
     let mut plan = three();
     plan.digests = true;
-    let mut read: ReadScript<Latest> = plan.read();
-    read.skip_effects();
+    let mut read = started(&plan);
     read.state(1, &[5]);
     read.digest(2, &[]);
     read.expect("exact n2");
@@ -97,8 +102,7 @@ fn a_digest_counts_when_the_state_includes_it() {
     read.state(1, &[5]);
     read.expect("found 5 [1, 2]; repair n2 5; over");
     // The replica is ahead, so its state is fetched.
-    let mut read: ReadScript<Latest> = plan.read();
-    read.skip_effects();
+    let mut read = started(&plan);
     read.state(1, &[5]);
     read.digest(2, &[6]);
     read.expect("read n2");
@@ -122,8 +126,7 @@ fn a_state_that_does_not_come_is_fetched_elsewhere() {
     read.state(1, &[4]);
     read.expect("repair n1 5; over");
     // Or fails at once.
-    let mut read: ReadScript<Latest> = plan.read();
-    read.skip_effects();
+    let mut read = started(&plan);
     read.digest(2, &[5]);
     read.failed(1, Failure::Unreachable);
     read.expect("read n2; digest n3");
@@ -153,8 +156,7 @@ fn another_replica_is_queried_after_a_failure_or_the_hedge_delay() {
     read.failed(3, Failure::NoResponse);
     read.expect("refused 1/2: TooFewAnswered; over");
 
-    let mut read: ReadScript<Latest> = three().read();
-    read.skip_effects();
+    let mut read = started(&three());
     read.state(2, &[5]);
     read.at(19);
     read.expect("");
@@ -220,16 +222,13 @@ fn read_1_rebuilding_and_pending_replicas_are_not_asked() {
 
 #[test]
 fn read_3_a_monotonic_read_is_durable_before_it_is_answered() {
-    let mut plan = three();
-    plan.monotonic = true;
-    let mut read: ReadScript<Latest> = plan.read();
-    read.skip_effects();
+    let plan = monotonic();
+    let mut read = started(&plan);
     read.state(1, &[5]);
     read.state(2, &[5]);
     read.expect("found 5 [1, 2]; over");
 
-    let mut read: ReadScript<Latest> = plan.read();
-    read.skip_effects();
+    let mut read = started(&plan);
     read.state(1, &[5]);
     read.state(2, &[4]);
     read.expect("repair n2 5");
@@ -237,8 +236,7 @@ fn read_3_a_monotonic_read_is_durable_before_it_is_answered() {
     read.expect("found 5 [1, 2]; over");
 
     // If the stale replica rejects the repair, another one is repaired.
-    let mut read: ReadScript<Latest> = plan.read();
-    read.skip_effects();
+    let mut read = started(&plan);
     read.state(1, &[5]);
     read.state(2, &[4]);
     read.expect("repair n2 5");
@@ -249,8 +247,7 @@ fn read_3_a_monotonic_read_is_durable_before_it_is_answered() {
     read.repaired(3);
     read.expect("found 5 [1, 2, 3]; repair n2 5; over");
 
-    let mut read: ReadScript<Latest> = plan.read();
-    read.skip_effects();
+    let mut read = started(&plan);
     read.state(1, &[5]);
     read.state(2, &[4]);
     read.not_repaired(2, Failure::DiskFull);
@@ -261,10 +258,8 @@ fn read_3_a_monotonic_read_is_durable_before_it_is_answered() {
 /// The stale replica reads quickly but writes slowly. Another replica may already store the result.
 #[test]
 fn a_read_does_not_wait_for_one_slow_disk() {
-    let mut plan = three();
-    plan.monotonic = true;
-    let mut read: ReadScript<Latest> = plan.read();
-    read.skip_effects();
+    let plan = monotonic();
+    let mut read = started(&plan);
     read.state(1, &[5]);
     read.state(2, &[4]);
     read.expect("repair n2 5");
@@ -290,8 +285,7 @@ fn read_3_during_a_move_both_sets_are_repaired() {
     read.expect("found 5 [1, 2]; over");
 
     // An absent key needs no repair.
-    let mut read: ReadScript<Latest> = plan.read();
-    read.skip_effects();
+    let mut read = started(&plan);
     read.state(1, &[]);
     read.state(2, &[]);
     read.expect("found 0 [1, 2]; over");
@@ -299,8 +293,7 @@ fn read_3_during_a_move_both_sets_are_repaired() {
 
 #[test]
 fn a_fenced_read_goes_on_in_the_later_epoch() {
-    let mut read: ReadScript<Latest> = three().read();
-    read.skip_effects();
+    let mut read = started(&three());
     read.state(1, &[5]);
     read.failed(2, Failure::Fenced(Epoch::new(4)));
     read.expect("read n3");
@@ -321,10 +314,8 @@ fn a_fenced_read_goes_on_in_the_later_epoch() {
 /// read-3: a repair from an earlier attempt may lack versions found since.
 #[test]
 fn a_fenced_repair_goes_on_in_the_later_epoch() {
-    let mut plan = three();
-    plan.monotonic = true;
-    let mut read: ReadScript<Latest> = plan.read();
-    read.skip_effects();
+    let plan = monotonic();
+    let mut read = started(&plan);
     read.state(1, &[5]);
     read.state(2, &[4]);
     read.not_repaired(2, Failure::Fenced(Epoch::new(4)));
@@ -341,10 +332,15 @@ fn a_fenced_repair_goes_on_in_the_later_epoch() {
 
 #[test]
 fn an_abandoned_read_ends_immediately() {
-    let mut read: ReadScript<Latest> = three().read();
-    read.skip_effects();
+    let mut read = started(&three());
     read.abandon();
     read.state(1, &[5]);
     read.state(2, &[4]);
     read.expect("over");
+}
+
+fn monotonic() -> ReadPlan {
+    let mut plan = three();
+    plan.monotonic = true;
+    plan
 }

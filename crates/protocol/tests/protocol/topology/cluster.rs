@@ -154,6 +154,13 @@ impl Cluster {
         self.must(Command::ApplyPlan { based_on, wanted });
     }
 
+    /// Sets the target placement of the partition and begins its first move.
+    #[track_caller]
+    pub fn begin_move(&mut self, nodes: &[u64]) {
+        self.want(nodes);
+        self.must(Command::Begin { partition: P0 });
+    }
+
     pub fn p0(&self) -> &Partition {
         &self.topology.partitions()[0]
     }

@@ -110,8 +110,7 @@ fn topology_20_nodes_come_and_go_along_legal_edges() {
     assert_eq!(state(&cluster, 2), NodeState::Removing);
     let back = cluster.refuses(Command::Returned { node: node(2) });
     assert_eq!(back, Refused::NodeDeparting { node: node(2) });
-    cluster.want(&[1, 3, 4]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 3, 4]);
     cluster.must(cluster.streamed(cluster.word(&[1, 3])));
     cluster.must(cluster.read_new(cluster.word(&[1, 3])));
     cluster.must(cluster.use_new(cluster.word(&[1, 3])));
@@ -274,8 +273,7 @@ fn a_forced_new_cluster_keeps_its_data_and_admits_nodes() {
     // One partition on its way from 3 to 4.
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
-    cluster.want(&[1, 2, 4]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 2, 4]);
     let other = ClusterId::new(77);
     for survivor in [1, 3, 4] {
         let before = &cluster.topology;
@@ -323,8 +321,7 @@ fn a_forced_new_cluster_keeps_its_data_and_admits_nodes() {
 fn topology_26_a_forced_new_cluster_reissues_no_incarnation_or_namespace_id() {
     let grow = |cluster: &mut Cluster, replicas: &[u64]| {
         cluster.must(Command::AddNode { node: new_node(4) });
-        cluster.want(replicas);
-        cluster.must(Command::Begin { partition: P0 });
+        cluster.begin_move(replicas);
         let create = Command::CreateNamespace {
             name: "late".into(),
             policy: (*b"{}").into(),

@@ -53,8 +53,7 @@ fn reached_target(cluster: &Cluster) -> Command {
 }
 
 fn move_to(cluster: &mut Cluster, nodes: &[u64]) {
-    cluster.want(nodes);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(nodes);
     cluster.finish();
 }
 

@@ -20,8 +20,7 @@ fn one_node_becomes_three_and_every_stage_waits_for_its_barrier() {
     for n in [2, 3, 4] {
         cluster.must(Command::AddNode { node: new_node(n) });
     }
-    cluster.want(&[1, 2, 3]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 2, 3]);
     assert_eq!(cluster.nodes_of_p0(), [1]);
     assert_eq!(cluster.on(2).node, node(2));
     let again = cluster.refuses(Command::Begin { partition: P0 });
@@ -114,8 +113,7 @@ fn a_move_replaces_the_leaver_and_settles_its_incarnation() {
 fn a_joiner_streams_only_from_in_sync_replicas() {
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
-    cluster.want(&[1, 3, 4]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 3, 4]);
     cluster.must(new_incarnation(2, start_of(2)));
     assert_eq!(
         few(cluster.refuses(cluster.streamed(cluster.word(&[2])))),
@@ -132,8 +130,7 @@ fn a_joiner_streams_only_from_in_sync_replicas() {
 fn topology_4_a_joiner_that_is_wiped_begins_again() {
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
-    cluster.want(&[1, 3, 4]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 3, 4]);
     let stale = cluster.streamed(cluster.word(&[2]));
     let (began, first) = (cluster.began(), cluster.on(4).incarnation);
     cluster.must(stale.clone());
@@ -169,8 +166,7 @@ fn an_abort_takes_one_commit_before_read_new_and_two_after() {
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
     for streamed in [false, true] {
-        cluster.want(&[1, 3, 4]);
-        cluster.must(Command::Begin { partition: P0 });
+        cluster.begin_move(&[1, 3, 4]);
         if streamed {
             cluster.must(cluster.streamed(cluster.word(&[2])));
         }
@@ -183,8 +179,7 @@ fn an_abort_takes_one_commit_before_read_new_and_two_after() {
             "plans made for it are void"
         );
     }
-    cluster.want(&[1, 3, 4]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 3, 4]);
     cluster.must(cluster.streamed(cluster.word(&[2])));
     cluster.must(cluster.read_new(cluster.word(&[1, 3])));
     let read = cluster.epoch();
@@ -210,8 +205,7 @@ fn an_abort_takes_one_commit_before_read_new_and_two_after() {
 #[test]
 fn topology_21_fewer_replicas_only_when_those_that_stay_have_everything() {
     let mut cluster = Cluster::of(3);
-    cluster.want(&[1, 2]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 2]);
     assert_eq!(
         few(cluster.refuses(cluster.streamed(cluster.word(&[1])))),
         (1, 2)
@@ -234,8 +228,7 @@ fn topology_21_fewer_replicas_only_when_those_that_stay_have_everything() {
 fn topology_21_there_is_no_way_back_to_replicas_that_have_lost_everything() {
     let mut cluster = Cluster::new(1);
     cluster.must(Command::AddNode { node: new_node(2) });
-    cluster.want(&[2]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[2]);
     cluster.must(cluster.streamed(cluster.word(&[1])));
     cluster.must(cluster.read_new(vec![]));
     let start = start_of(1);
@@ -250,8 +243,7 @@ fn topology_21_there_is_no_way_back_to_replicas_that_have_lost_everything() {
 #[test]
 fn topology_21_a_smaller_set_is_read_only_when_in_sync() {
     let mut cluster = Cluster::of(2);
-    cluster.want(&[1]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1]);
     cluster.must(cluster.streamed(cluster.word(&[1])));
     cluster.must(new_incarnation(1, start_of(1)));
     let refused = cluster.refuses(cluster.read_new(vec![]));
@@ -388,8 +380,7 @@ fn replacing_a_failed_sole_replica_requires_accepting_the_loss() {
         cluster.refuses(remove.clone()),
         Refused::LastCopy { partition: P0 }
     );
-    cluster.want(&[2]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[2]);
     assert_eq!(few(cluster.refuses(cluster.streamed(vec![]))), (0, 1));
     cluster.must(Command::AcceptLoss {
         partitions: vec![P0],
@@ -519,8 +510,7 @@ fn settling_waits_for_a_joiner_too() {
         closing: vec![(P0, gone)],
         clear,
     });
-    cluster.want(&[1, 3, 4]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 3, 4]);
     let settle = |agreed| Command::Settle {
         partition: P0,
         incarnation: gone,

@@ -32,8 +32,7 @@ fn add(cluster: &mut Cluster, n: u64, zone: &str) {
 fn a_move_is_not_cancelled_while_a_replica_is_rebuilding() {
     let mut cluster = Cluster::of(3);
     add(&mut cluster, 4, "");
-    cluster.want(&[1, 3, 4]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 3, 4]);
     cluster.must(new_incarnation(1, cluster::start_of(1)));
     cluster.must(Command::Cancel { from: None });
     assert!(cluster.topology.partition(P0).unwrap().joiner().is_some());

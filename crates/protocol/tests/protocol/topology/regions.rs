@@ -192,8 +192,7 @@ fn regions_1_filling_region_that_shrinks_copies_again() {
         cluster.must(cluster.rebuilt_from(n, &[1, 2]));
     }
     cluster.must(set_replicas(&[("us", 1)]));
-    cluster.want(&[1, 2, 3, 4]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 2, 3, 4]);
     assert_eq!(cluster.nodes_of_p0(), [1, 2, 3, 4]);
     assert_eq!(cluster.topology.fill_progress(US), (0, 1));
 }
@@ -253,8 +252,7 @@ fn regions_2_move_counts_sources_and_barriers_in_its_region() {
     cluster.must(join("us", 7));
     cluster.must(join("eu", 8));
     // The lists pair a joining and a leaving node of different regions.
-    cluster.want(&[1, 2, 7, 4, 5, 8]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 2, 7, 4, 5, 8]);
     let moves = cluster.p0().transition.clone().unwrap();
     assert_eq!(moves.joins.unwrap().node, node(8));
     assert_eq!(moves.leaves, Some(node(3)));
@@ -316,8 +314,7 @@ fn membership_changes_and_plans_respect_regions() {
 fn regions_3_removed_region_returns_only_as_a_new_one() {
     let mut cluster = Cluster::stretched();
     cluster.must(join("us", 7));
-    cluster.want(&[1, 2, 3, 4, 5, 7]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 2, 3, 4, 5, 7]);
     let retired = [4, 5, 6, 7].map(|n| cluster.on(n).incarnation);
     cluster.must(remove("us"));
     assert_eq!(cluster.nodes_of_p0(), [1, 2, 3]);
