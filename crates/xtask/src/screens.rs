@@ -62,6 +62,20 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
+/// Waits for a command, which must succeed and restore the terminal.
+fn finish(terminal: &mut Terminal, arguments: &[&str]) -> Result<()> {
+    ensure!(
+        terminal.wait()?,
+        "{arguments:?} failed\n{}",
+        terminal.text()
+    );
+    ensure!(
+        terminal.is_clean(),
+        "{arguments:?} did not restore the terminal"
+    );
+    Ok(())
+}
+
 /// The server, directory and terminal width of one capture.
 struct Stage<'a> {
     binary: &'a Path,
@@ -79,15 +93,7 @@ impl Stage<'_> {
     /// Runs a command to completion and returns its screen.
     fn capture(&self, arguments: &[&str]) -> Result<String> {
         let mut terminal = self.start(arguments)?;
-        ensure!(
-            terminal.wait()?,
-            "{arguments:?} failed\n{}",
-            terminal.text()
-        );
-        ensure!(
-            terminal.is_clean(),
-            "{arguments:?} did not restore the terminal"
-        );
+        finish(&mut terminal, arguments)?;
         Ok(titled(arguments, &terminal.text()))
     }
 
@@ -97,15 +103,7 @@ impl Stage<'_> {
         terminal.wait_for(text)?;
         thread::sleep(after);
         let passing = terminal.text();
-        ensure!(
-            terminal.wait()?,
-            "{arguments:?} failed\n{}",
-            terminal.text()
-        );
-        ensure!(
-            terminal.is_clean(),
-            "{arguments:?} did not restore the terminal"
-        );
+        finish(&mut terminal, arguments)?;
         let end = terminal.text();
         Ok(format!(
             "{}\n\n(when finished:)\n\n{end}",

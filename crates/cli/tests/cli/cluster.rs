@@ -266,7 +266,7 @@ fn accept_loss_resumes_partitions_after_two_lost_disks() {
         summary(&nodes[0])["partitions_stuck"].as_u64() > Some(0)
     });
     let reported = nodes[0].run(&["status"]);
-    assert!(reported.out.contains("accept-loss"), "{reported:?}");
+    reported.assert_stdout("accept-loss");
     let asked = nodes[0].run(&["cluster", "accept-loss"]);
     asked.assert_exit(2, "acknowledged writes");
     let accepted = nodes[0].run(&["cluster", "accept-loss", "--yes"]);

@@ -182,7 +182,7 @@ fn status_and_bench_print_json() {
         "{page:?}"
     );
     let all = server.run(&["status", "--all"]);
-    assert!(all.out.contains("ringwood_keys_put_total"), "{all:?}");
+    all.assert_stdout("ringwood_keys_put_total");
 }
 
 #[test]
@@ -298,7 +298,7 @@ put never reached
             "{reported} is missing in {ran:?}"
         );
     }
-    assert!(ran.out.contains("Store a value under a key"), "{ran:?}");
+    ran.assert_stdout("Store a value under a key");
     assert!(
         !ran.out.contains("ringwood>") && !ran.err.contains("Tab"),
         "{ran:?}"
@@ -397,10 +397,7 @@ fn namespace_limits_are_enforced() {
         refused.assert_exit(5, "RATE_LIMITED");
     }
     let listed = server.run(&["namespace", "list"]);
-    assert!(
-        listed.out.contains("3 requests/s, at most 1.0 MiB"),
-        "{listed:?}"
-    );
+    listed.assert_stdout("3 requests/s, at most 1.0 MiB");
     let set = [
         "namespace",
         "set",

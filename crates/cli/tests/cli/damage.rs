@@ -356,7 +356,7 @@ fn reset_clock_requires_a_stopped_node() {
     refused.assert_exit(1, "in use");
     server.kill();
     let ran = reset().assert_ok();
-    assert!(ran.out.contains("nothing to take back"), "{ran:?}");
+    ran.assert_stdout("nothing to take back");
 }
 
 #[test]

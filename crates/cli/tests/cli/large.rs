@@ -212,7 +212,8 @@ fn ndjson_carries_large_values_and_csv_lists_them_as_skipped() {
     );
 
     let csv = run(&server, here, "-n from export csv", 6);
-    assert!(csv.err.contains("skipped k: has a value of 2.0 MiB") && csv.out.contains("last"));
+    csv.assert_stderr("skipped k: has a value of 2.0 MiB");
+    csv.assert_stdout("last");
 
     // The lines are the small sibling, three parts and the last key.
     let exported = fs::read_to_string(here.join("all")).unwrap();

@@ -41,7 +41,7 @@ fn commands_keep_to_the_limits_of_the_server() {
     }
     check(&["namespace", "list"], 26);
     let status = server.run(&["status"]);
-    assert!(status.out.contains("in 26 namespaces"), "{status:?}");
+    status.assert_stdout("in 26 namespaces");
     let bench = [
         "bench",
         "e",
@@ -118,12 +118,7 @@ fn status_and_repl_handle_thousands_of_namespaces() {
     }
     writer.join().unwrap();
     let status = server.run(&["status"]);
-    assert!(
-        status
-            .out
-            .contains("in 3,000 namespaces: default, n0001, n0002, …"),
-        "{status:?}"
-    );
+    status.assert_stdout("in 3,000 namespaces: default, n0001, n0002, …");
     let status = server.run(&["status", "-o", "json"]);
     assert_eq!(status.json()["namespaces"].as_array().unwrap().len(), COUNT);
     let ran = server.run_with(&["repl"], b"use n2999\nput k v\n");

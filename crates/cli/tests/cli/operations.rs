@@ -45,14 +45,14 @@ fn cluster_serves_new_namespaces_and_replaces_a_node_that_has_just_died() {
     must(&nodes[0], "put key value");
     let spare = join("n4");
     let status = must(&spare, "cluster status");
-    assert!(status.out.contains("no keys on this node"), "{status:?}");
+    status.assert_stdout("no keys on this node");
     must(
         &spare,
         "cluster settings --gossip-interval=0.2 --suspicion-threshold=1",
     );
     nodes[2].kill();
     let status = must(&spare, "status");
-    assert!(status.out.contains("Not responding:"), "{status:?}");
+    status.assert_stdout("Not responding:");
 
     must(&spare, "cluster replace n3 n4");
     wait_until("the dead node is removed", || {
@@ -69,10 +69,7 @@ fn cluster_serves_new_namespaces_and_replaces_a_node_that_has_just_died() {
     nodes[0].kill();
     nodes[1].kill();
     let status = must(&spare, "status");
-    assert!(
-        status.out.contains("256 of 256 partitions have too few"),
-        "{status:?}"
-    );
+    status.assert_stdout("256 of 256 partitions have too few");
 }
 
 /// All nodes race to create the same namespaces, and each writes as soon as it has its response.

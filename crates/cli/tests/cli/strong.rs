@@ -61,7 +61,7 @@ fn read_line(from: &mut impl BufRead) -> String {
 fn conditional_writes_exit_with_4_and_change_nothing() {
     let strong = Strong::start("4");
     let listed = strong.server.run(&["namespace", "list"]);
-    assert!(listed.out.contains("strong, 4 shards"), "{listed:?}");
+    listed.assert_stdout("strong, 4 shards");
     assert_eq!(strong.run(&["put", "k", "1", "--if-absent"]).code, 0);
     let first = strong.run(&["get", "k", "-o", "json"]).json();
     let first = first["revision"].as_str().unwrap();

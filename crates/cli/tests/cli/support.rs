@@ -56,6 +56,12 @@ impl Ran {
         self.assert_stderr(message);
     }
 
+    /// Asserts that stdout contains `text`.
+    #[track_caller]
+    pub(crate) fn assert_stdout(&self, text: &str) {
+        assert!(self.out.contains(text), "no {text:?} in {self:?}");
+    }
+
     /// Asserts that stderr contains `message`.
     #[track_caller]
     pub(crate) fn assert_stderr(&self, message: &str) {

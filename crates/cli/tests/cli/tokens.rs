@@ -259,10 +259,7 @@ fn invalid_token_files_are_rejected_without_leaking_tokens() {
     let file = secret(directory.path(), "good", TOKEN);
     let mut command = ringwood(&["config", "show", "--origin"]);
     let shown = run(command.env("RINGWOOD_HTTP_TOKEN_FILE", &file)).assert_ok();
-    assert!(
-        shown.out.contains("environment RINGWOOD_HTTP_TOKEN_FILE"),
-        "{shown:?}"
-    );
+    shown.assert_stdout("environment RINGWOOD_HTTP_TOKEN_FILE");
     assert!(!shown.out.contains(TOKEN), "{shown:?}");
     // RINGWOOD_TOKEN_FILE is for clients, and a server must not read it.
     let mut command = ringwood(&["config", "show"]);

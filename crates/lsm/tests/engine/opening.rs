@@ -10,7 +10,7 @@ use ringwood_env::faulty::{Class, Failure, Fault, Operation};
 use ringwood_env::{Disk, FaultPlan, FaultyDisk, ManualClock, RealDisk};
 use ringwood_lsm::{CorruptionKind, Db, Durability, Error, KeyspaceOptions, Options, SeqNo};
 
-use crate::store_kit::{after_a_crash, as_read_only, key, options, options_by};
+use crate::store_kit::{after_a_crash, as_read_only, key, options, options_at, options_by};
 
 const DAY: Duration = Duration::from_hours(24);
 
@@ -139,11 +139,7 @@ fn of_directories_that_cannot_be_listed_only_others_above_the_store_are_passed()
         let failure = Failure::once(Class::Only(Operation::List), 1, fault);
         disk.set_plan(FaultPlan::fail(failure.of(directory)));
         let path = "above/store".into();
-        Db::open(Options {
-            path,
-            ..options(&disk)
-        })
-        .is_ok()
+        Db::open(options_at(&disk, path)).is_ok()
     };
     assert!(opens("above", Fault::Denied));
     assert!(!opens("above", Fault::Io));

@@ -64,6 +64,14 @@ pub fn options_by(disk: &FaultyDisk, clock: &Arc<ManualClock>) -> Options {
     }
 }
 
+/// Like [`options`], for a store at another path.
+pub fn options_at(disk: &FaultyDisk, path: std::path::PathBuf) -> Options {
+    Options {
+        path,
+        ..options(disk)
+    }
+}
+
 pub fn as_read_only(options: Options) -> Options {
     Options {
         read_only: true,

@@ -13,7 +13,7 @@ use ringwood_lsm::{
 };
 
 use crate::oracle::world::scan;
-use crate::store_kit::{after_a_crash, encrypted_options, plain_options, run_jobs};
+use crate::store_kit::{after_a_crash, encrypted_options, options_at, plain_options, run_jobs};
 
 const NUMBER_KEY: &[u8] = b"number";
 
@@ -203,10 +203,7 @@ fn feeds_and_recovery_omit_unlogged_changes_but_a_checkpoint_has_them() {
         assert_eq!(rows_of(&recovered.state).len(), 0);
 
         db.checkpoint(Path::new("/copy")).unwrap();
-        let copy = Store::open(Options {
-            path: "/copy".into(),
-            ..options(&after_a_crash(&disk))
-        });
+        let copy = Store::open(options_at(&after_a_crash(&disk), "/copy".into()));
         assert_eq!(rows_of(&copy.state).len(), 2);
     }
 }

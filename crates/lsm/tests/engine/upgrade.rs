@@ -10,9 +10,11 @@ use std::path::Path;
 
 use ringwood_env::faulty::{Class, Failure, Fault};
 use ringwood_env::{CrashMode, Disk, FaultPlan, FaultyDisk, OpenMode, RealDisk};
-use ringwood_lsm::{Db, Durability, Options, repair, verify};
+use ringwood_lsm::{Db, Durability, repair, verify};
 
-use crate::store_kit::{Expected, PATH, as_read_only, key, open_and_read, options, value};
+use crate::store_kit::{
+    Expected, PATH, as_read_only, key, open_and_read, options, options_at, value,
+};
 
 fn fixture() -> FaultyDisk {
     load_fixture("format-2")
@@ -75,10 +77,7 @@ fn it_is_written_to_copied_compacted_and_opened_again() {
         if compacts {
             data.compact().unwrap();
         }
-        let copy = Options {
-            path: format!("/copy-{compacts}").into(),
-            ..options(&disk)
-        };
+        let copy = options_at(&disk, format!("/copy-{compacts}").into());
         db.checkpoint(&copy.path).unwrap();
         db.close().unwrap();
         for options in [options(&disk), copy] {

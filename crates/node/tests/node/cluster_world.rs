@@ -8,8 +8,8 @@ use ringwood_env::{ManualClock, Random, SeededRandom};
 use ringwood_lsm::Ticket;
 use ringwood_node::{
     Cluster, ClusterEffect as Effect, ClusterInput as Input, ClusterMessage, ClusterParams,
-    JoinRequest, JoinResponse, KeyRequest, Node, NodeConfig, NodeInfo, Payload, PeerReply,
-    PeerRequest, ProposeRequest, ProposeResponse, ReplicaExecution, ReplicaRecord, ReplicaRequest,
+    JoinRequest, JoinResponse, Node, NodeConfig, NodeInfo, Payload, PeerReply, PeerRequest,
+    ProposeRequest, ProposeResponse, ReplicaExecution, ReplicaRecord, ReplicaRequest,
     ReplicaStatus, StableClocks, StopReason,
 };
 use ringwood_protocol::Time;
@@ -17,9 +17,10 @@ use ringwood_protocol::causality::Path;
 use ringwood_protocol::quorum;
 use ringwood_protocol::streaming::{Failure, Page, Source};
 use ringwood_protocol::topology::{Command, Outcome, Plan, Topology};
-use ringwood_types::{Hlc, NamespaceId, NodeId, PartitionCount, PartitionId, Routing};
+use ringwood_types::{Hlc, NodeId, PartitionCount, PartitionId, Routing};
 
 use crate::builders::mint_request;
+use crate::replicated::about_in;
 use crate::world::START;
 
 const STEP_MICROS: u64 = 5_000;
@@ -560,12 +561,7 @@ impl World {
     ) -> PeerReply {
         let view = self.machines[by].up.as_ref().unwrap().0.view().unwrap();
         let (_, replicas) = view.route(key.as_bytes(), Routing::WholeKey);
-        let request = PeerRequest::Key(KeyRequest {
-            epoch: replicas.epoch(),
-            namespace: NamespaceId::new(1),
-            key: key.into(),
-            request,
-        });
+        let request = about_in(replicas.epoch(), key.as_bytes(), request);
         self.exchange(by, at, request)
     }
 

@@ -18,6 +18,7 @@ use ringwood_types::{
 };
 
 use crate::builders::{mint_request, put_payload, scan_all, store_request, version_at};
+use crate::replicated::about_in;
 use crate::world::{START, World};
 
 const OTHERS: Incarnation = Incarnation::new(77);
@@ -66,12 +67,7 @@ pub(crate) fn serve(
     let key = key.into();
     let view = node.view().unwrap();
     let (_, replicas) = view.route(&key, Routing::WholeKey);
-    let request = PeerRequest::Key(KeyRequest {
-        epoch: replicas.epoch(),
-        namespace: FIRST,
-        key,
-        request,
-    });
+    let request = about_in(replicas.epoch(), &key, request);
     match node.replica().serve(node.now(), request) {
         ReplicaExecution::Blocking(deferred) => deferred.run(node.now()),
         other => other,
@@ -318,14 +314,8 @@ fn reads_and_mints_of_a_later_epoch_wait_until_that_is_known() {
     later.apply(&topology::Request { id, command }).unwrap();
     let later = Arc::new(View::new(&later));
     let (_, replicas) = later.route(b"a", Routing::WholeKey);
-    let [request, write] = [ReplicaRequest::Read, mint(put("later"))].map(|request| {
-        PeerRequest::Key(KeyRequest {
-            epoch: replicas.epoch(),
-            namespace: FIRST,
-            key: "a".into(),
-            request,
-        })
-    });
+    let [request, write] = [ReplicaRequest::Read, mint(put("later"))]
+        .map(|request| about_in(replicas.epoch(), b"a", request));
     let early = |serving| match serving {
         ReplicaExecution::Early(deferred) => deferred,
         other => panic!("{other:?}"),

@@ -451,7 +451,7 @@ impl Cluster {
     }
 }
 
-fn about_in(epoch: Epoch, key: &[u8], request: ReplicaRequest) -> PeerRequest {
+pub(crate) fn about_in(epoch: Epoch, key: &[u8], request: ReplicaRequest) -> PeerRequest {
     PeerRequest::Key(KeyRequest {
         epoch,
         namespace: FIRST,

@@ -279,9 +279,7 @@ async fn cursors_serve_the_range_they_were_given_out_for() {
             .code(),
         "CURSOR_INVALID"
     );
-    client
-        .json("POST", "/v1/namespaces", &json!({"name": "other"}))
-        .await;
+    client.create_namespace(&json!({"name": "other"})).await;
     let elsewhere = client
         .get(&format!("/v1/namespaces/other/kv?limit=3&cursor={cursor}"))
         .await;

@@ -121,7 +121,7 @@ async fn coordinated_batches_count_their_keys() {
     let standalone = Running::start().await;
     let mut client = Client::connect(standalone.address).await;
     let siblings = json!({"name": "carts", "policy": {"conflicts": "siblings"}});
-    client.json("POST", "/v1/namespaces", &siblings).await;
+    client.create_namespace(&siblings).await;
     let items = [
         put(1, "a"),
         put(2, "b"),

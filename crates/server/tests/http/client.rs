@@ -119,6 +119,12 @@ impl Client {
         self.call("DELETE", path, &[], b"").await
     }
 
+    /// Creates a namespace, which must succeed.
+    pub(crate) async fn create_namespace(&mut self, body: &Value) {
+        let created = self.json("POST", "/v1/namespaces", body).await;
+        assert_eq!(created.status, 201, "{}", created.json());
+    }
+
     /// Sends JSON.
     pub(crate) async fn json(&mut self, method: &str, path: &str, body: &Value) -> Answer {
         let headers = [("Content-Type", "application/json")];

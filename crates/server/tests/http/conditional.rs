@@ -153,9 +153,7 @@ async fn compressed_body_is_rejected_with_the_accepted_coding() {
 #[tokio::test]
 async fn administrative_writes_reject_preconditions() {
     let (_server, mut client, _) = started().await;
-    client
-        .json("POST", "/v1/namespaces", &json!({"name": "pets"}))
-        .await;
+    client.create_namespace(&json!({"name": "pets"})).await;
     for (method, path, body) in [
         ("PUT", "/v1/namespaces/pets", &br#"{"default_ttl":1}"#[..]),
         ("DELETE", "/v1/namespaces/pets", b""),

@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ringwood_server::{ServerConfig, Tokens};
+use ringwood_server::Tokens;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::client::Client;
 use crate::members::Whole;
-use crate::{Running, started};
+use crate::{Running, config_with_tokens, started};
 
 const HISTORY: &str = "/v1/cluster/history";
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -42,10 +42,7 @@ fn peak(history: &Value, series: &str) -> Option<f64> {
 
 #[tokio::test]
 async fn files_need_no_token_and_are_revalidated() {
-    let config = ServerConfig {
-        tokens: Some(Tokens::parse(b"0123456789abcdef").unwrap()),
-        ..ServerConfig::default()
-    };
+    let config = config_with_tokens(Tokens::parse(b"0123456789abcdef").unwrap());
     let server = Running::with(config).await;
     let mut client = Client::connect(server.address).await;
     assert_eq!(client.get(HISTORY).await.status, 401);
@@ -122,10 +119,7 @@ async fn member_reports_the_load_of_its_peer_and_then_its_absence() {
     let mut client = Client::connect(first.address).await;
     let policy = json!({"bytes_max": 1 << 30, "requests_per_second": 100_000});
     let body = json!({"name": "limited", "policy": policy});
-    assert_eq!(
-        client.json("POST", "/v1/namespaces", &body).await.status,
-        201
-    );
+    client.create_namespace(&body).await;
 
     let path = "/v1/namespaces/limited/raw/k";
     let is_used = |reply: &Value| {

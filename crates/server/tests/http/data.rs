@@ -349,9 +349,7 @@ async fn namespaces_keep_their_keys_and_policies_apart() {
         client.get("/v1/namespaces/pets/raw/cat").await.code(),
         "NAMESPACE_NOT_FOUND"
     );
-    client
-        .json("POST", "/v1/namespaces", &json!({"name": "pets"}))
-        .await;
+    client.create_namespace(&json!({"name": "pets"})).await;
     assert_eq!(
         client.get("/v1/namespaces/pets/raw/cat").await.code(),
         "KEY_NOT_FOUND"

@@ -27,8 +27,7 @@ async fn start(config: ServerConfig, policy: Value) -> (Running, Client, &'stati
     let server = Running::with(config).await;
     let mut client = Client::connect(server.address).await;
     let body = json!({"name": "n", "policy": policy});
-    let created = client.json("POST", "/v1/namespaces", &body).await;
-    assert_eq!(created.status, 201, "{}", created.json());
+    client.create_namespace(&body).await;
     (server, client, "/v1/namespaces/n/raw/k")
 }
 

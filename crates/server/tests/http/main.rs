@@ -40,7 +40,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use ringwood_node::{Node, NodeConfig};
-use ringwood_server::{Limits, ReplicationDriver, Server, ServerConfig};
+use ringwood_server::{Limits, ReplicationDriver, Server, ServerConfig, Tokens};
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -57,6 +57,13 @@ pub(crate) fn settings(directory: &TempDir) -> NodeConfig {
 pub(crate) fn config_with(limits: Limits) -> ServerConfig {
     ServerConfig {
         limits,
+        ..ServerConfig::default()
+    }
+}
+
+pub(crate) fn config_with_tokens(tokens: Tokens) -> ServerConfig {
+    ServerConfig {
+        tokens: Some(tokens),
         ..ServerConfig::default()
     }
 }

@@ -162,8 +162,7 @@ impl Whole {
         nodes[0].until(is_settled).await;
         let body = json!({"name": "s", "policy": {"mode": "strong", "shards": shards}});
         let mut client = Client::connect(nodes[0].address).await;
-        let created = client.json("POST", "/v1/namespaces", &body).await;
-        assert_eq!(created.status, 201, "{}", created.json());
+        client.create_namespace(&body).await;
         nodes[0].until(is_settled).await;
         nodes
     }

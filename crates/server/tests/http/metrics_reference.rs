@@ -141,10 +141,7 @@ async fn scrape_member(names: &BTreeSet<String>) -> Families {
 
     let mut client = Client::connect(first.address).await;
     let strong = json!({"name": "locks", "policy": {"mode": "strong"}});
-    assert_eq!(
-        client.json("POST", "/v1/namespaces", &strong).await.status,
-        201
-    );
+    client.create_namespace(&strong).await;
     let mut redis = resp::Redis::connect(first.resp_address).await;
     redis.fails("SELECT missing", "ERR").await;
     let target = tempfile::tempdir().unwrap();

@@ -11,8 +11,7 @@ use crate::{Running, config_with, started};
 async fn with_namespace(policy: serde_json::Value) -> (Running, Client) {
     let (server, mut client) = started().await;
     let body = json!({"name": "tenant", "policy": policy});
-    let made = client.json("POST", "/v1/namespaces", &body).await;
-    assert_eq!(made.status, 201, "{made:?}");
+    client.create_namespace(&body).await;
     (server, client)
 }
 

@@ -11,10 +11,7 @@ const CARTS: &str = "/v1/namespaces/carts/raw/ada";
 
 async fn make(client: &mut Client, name: &str, conflicts: &str) {
     let body = json!({ "name": name, "policy": { "conflicts": conflicts } });
-    assert_eq!(
-        client.json("POST", "/v1/namespaces", &body).await.status,
-        201
-    );
+    client.create_namespace(&body).await;
 }
 
 async fn put(client: &mut Client, value: &[u8], context: Option<&str>) -> Answer {

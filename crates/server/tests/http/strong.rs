@@ -40,8 +40,7 @@ impl Strong {
         let mut strong = Self::connect(address, name).await;
         policy["mode"] = "strong".into();
         let body = json!({"name": name, "policy": policy});
-        let created = strong.client.json("POST", "/v1/namespaces", &body).await;
-        assert_eq!(created.status, 201, "{}", created.json());
+        strong.client.create_namespace(&body).await;
         strong
     }
 

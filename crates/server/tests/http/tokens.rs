@@ -1,9 +1,9 @@
 //! Bearer tokens: the accepted credentials, and that every route checks them.
 
-use ringwood_server::{ServerConfig, Tokens};
+use ringwood_server::Tokens;
 
-use crate::Running;
 use crate::client::{Client, Http2};
+use crate::{Running, config_with_tokens};
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 const OTHER: &str = "the-next-one-while-both-are-good";
@@ -14,10 +14,7 @@ fn bearer(token: &str) -> String {
 
 async fn guarded() -> (Running, Tokens) {
     let tokens = Tokens::parse(format!("{TOKEN}\n{OTHER}\n").as_bytes()).unwrap();
-    let config = ServerConfig {
-        tokens: Some(tokens.clone()),
-        ..ServerConfig::default()
-    };
+    let config = config_with_tokens(tokens.clone());
     (Running::with(config).await, tokens)
 }
 

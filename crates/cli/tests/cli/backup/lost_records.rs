@@ -28,7 +28,7 @@ fn repair_without(site: &Site, node: Server, keyspace: &str) -> Ran {
 fn repair_names_the_keyspace_of_a_loss() {
     let site = Site::new();
     let repaired = repair_without(&site, site.node("data"), "system");
-    assert!(repaired.out.contains("keyspace system"), "{repaired:?}");
+    repaired.assert_stdout("keyspace system");
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn shard_without_its_record_is_unavailable_until_it_is_restored() {
 
     let node = site.node("copy");
     let read = node.run(&["-n", "s", "get", "k"]);
-    assert!(read.err.contains("lost in a repair"), "{read:?}");
+    read.assert_stderr("lost in a repair");
     assert!(
         repaired.code == 6 && repaired.out.contains("s: 0, 1"),
         "{repaired:?}"

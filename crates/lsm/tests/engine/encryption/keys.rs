@@ -11,6 +11,7 @@ use ringwood_lsm::{
 use super::*;
 use crate::store_kit::{
     as_read_only, closed_store, encrypted_options, encrypted_store, new_keyspace, options,
+    options_at,
 };
 
 const KEYRING: &str = "/store/KEYRING";
@@ -145,10 +146,7 @@ fn a_new_master_key_replaces_one_file_and_leaves_checkpoints_alone() {
         EncryptionProblem::WrongKey { needed, given },
     );
     open_and_read(with_key(&disk, &new), &expected);
-    let copy = Options {
-        path: "/copy".into(),
-        ..options(&disk)
-    };
+    let copy = options_at(&disk, "/copy".into());
     open_and_read(copy, &expected);
 }
 

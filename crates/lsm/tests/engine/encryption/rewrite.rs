@@ -10,7 +10,7 @@ use ringwood_lsm::{Durability, ReadOptions, repair, verify};
 
 use super::*;
 use crate::store_kit::{
-    closed_store, encrypted_options, encrypted_store, new_keyspace, options, run_jobs,
+    closed_store, encrypted_options, encrypted_store, new_keyspace, options, options_at, run_jobs,
 };
 
 /// Parts of the keys, the values and a keyspace's name in a `closed_store`.
@@ -188,10 +188,7 @@ fn a_checkpoint_keeps_the_old_key_while_a_rewrite_overtakes_it() {
     })
     .unwrap();
     db.wait_for_rewrite().unwrap();
-    let copy = Options {
-        path: "/copy".into(),
-        ..options(&disk)
-    };
+    let copy = options_at(&disk, "/copy".into());
     open_and_read(copy, &expected).wait_for_rewrite().unwrap();
 }
 

@@ -3,9 +3,7 @@
 
 use std::sync::Arc;
 
-use ringwood_node::{
-    DEFAULT_NAMESPACE, HintDelivery, KeyRequest, PeerReply, PeerRequest, ReplicaRequest, Shipper,
-};
+use ringwood_node::{DEFAULT_NAMESPACE, HintDelivery, PeerReply, ReplicaRequest, Shipper};
 use ringwood_protocol::Time;
 use ringwood_protocol::causality::Path;
 use ringwood_protocol::quorum::Failure;
@@ -15,7 +13,7 @@ use ringwood_types::{ClusterId, Epoch};
 use ringwood_wire::Encoded;
 
 use crate::control_plane::put;
-use crate::replicated::{Cluster, FIRST, store};
+use crate::replicated::{Cluster, about_in, store};
 
 /// The node that remains a replica, and the node whose writes arrive late.
 const SURVIVOR: usize = 0;
@@ -59,12 +57,7 @@ fn mint_late(cluster: &Cluster, key: &str) -> ReplicaRequest {
 
 /// Delivers a write to the survivor as a hint, and returns whether it was accepted.
 fn deliver_hint(cluster: &Cluster, key: &'static str, request: ReplicaRequest) -> bool {
-    let hint = PeerRequest::Key(KeyRequest {
-        epoch: Epoch::default(),
-        namespace: FIRST,
-        key: key.into(),
-        request,
-    });
+    let hint = about_in(Epoch::default(), key.as_bytes(), request);
     let delivery = HintDelivery {
         epoch: cluster.nodes[FORMER].node().view().unwrap().epoch(),
         partition: cluster.partition_of(key.as_bytes()),

@@ -58,6 +58,13 @@ pub fn p0_rebuilt(
     }
 }
 
+pub fn leave_command(n: u64) -> Command {
+    Command::Leave {
+        node: node(n),
+        fewer: false,
+    }
+}
+
 pub fn mark_failed(n: u64, by_operator: bool) -> Command {
     Command::MarkPermanentlyFailed {
         node: node(n),

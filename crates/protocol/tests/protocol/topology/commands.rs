@@ -1,7 +1,8 @@
 //! Tests the effect and the preconditions of each topology command.
 
 use super::cluster::{
-    Cluster, DRAWN, P0, mark_failed, new_incarnation, new_node, node, origin, start_of,
+    Cluster, DRAWN, P0, leave_command, mark_failed, new_incarnation, new_node, node, origin,
+    start_of,
 };
 use ringwood_protocol::topology::{
     Command, CommandId, DEFAULT_NAMESPACE, NodeChange, NodeState, Partition, Refused, Request,
@@ -258,10 +259,7 @@ fn a_node_does_not_replace_replicas_of_partitions_it_hosts() {
         replicas: 3,
     };
     assert_eq!(cluster.refuses(replace.clone()), refused);
-    let leave = Command::Leave {
-        node: node(3),
-        fewer: false,
-    };
+    let leave = leave_command(3);
     assert_eq!(cluster.refuses(leave), refused);
     // A fourth node can take over the third replica.
     cluster.must(Command::AddNode { node: new_node(4) });

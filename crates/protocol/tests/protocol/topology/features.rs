@@ -7,7 +7,7 @@ use ringwood_protocol::topology::{
 };
 use ringwood_types::ClusterId;
 
-use super::cluster::{Cluster, mark_failed, new_node, node, origin};
+use super::cluster::{Cluster, leave_command, mark_failed, new_node, node, origin};
 
 /// Returns a cluster of one node, as an earlier release creates it.
 fn old_cluster() -> Cluster {
@@ -168,10 +168,7 @@ fn coordinator_gets_no_replicas_and_does_not_count_as_a_data_node() {
     for goal in [Goal::Repair, Goal::Balance] {
         assert!(Plan::new(&cluster.topology, goal, &[]).is_empty());
     }
-    let leave = |n| Command::Leave {
-        node: node(n),
-        fewer: false,
-    };
+    let leave = |n| leave_command(n);
     let (left, replicas) = (2, 3);
     let too_few = Refused::TooFewNodes { left, replicas };
     assert_eq!(cluster.refuses(leave(3)), too_few);

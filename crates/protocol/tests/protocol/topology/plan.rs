@@ -5,7 +5,7 @@ use std::mem::size_of;
 use std::time::{Duration, Instant};
 
 use super::cluster;
-use super::cluster::{Cluster, P0, mark_failed, new_incarnation, new_node, node};
+use super::cluster::{Cluster, P0, leave_command, mark_failed, new_incarnation, new_node, node};
 use ringwood_protocol::topology::placement::{Goal, Shortage};
 use ringwood_protocol::topology::{
     Command, MoveReason, Node, NodeChange, Partition, Plan, Refused, Replica, View,
@@ -72,10 +72,7 @@ fn a_plan_lists_moves_reasons_and_duration() {
     }
     assert!(cluster.topology.shortages().is_empty());
     add(&mut cluster, 4, "");
-    cluster.must(Command::Leave {
-        node: node(2),
-        fewer: false,
-    });
+    cluster.must(leave_command(2));
     let plan = Plan::new(&cluster.topology, Goal::Repair, &[]);
     assert_eq!(whys(&plan), [(Some(2), Some(4), MoveReason::Leaves)]);
     assert_eq!((plan.bytes, plan.time), (0, Duration::ZERO));

@@ -9,7 +9,9 @@ use ringwood_protocol::topology::{
 };
 use ringwood_types::{ClusterId, Incarnation, NodeId};
 
-use super::cluster::{Cluster, P0, new_incarnation, new_node, node, origin, p0_rebuilt, start_of};
+use super::cluster::{
+    Cluster, P0, leave_command, new_incarnation, new_node, node, origin, p0_rebuilt, start_of,
+};
 
 pub const US: RegionId = RegionId::new(1);
 
@@ -284,10 +286,7 @@ fn membership_changes_and_plans_respect_regions() {
     let mut cluster = Cluster::stretched();
     cluster.must(join("eu", 7));
     cluster.must(join("tie", 8));
-    let leave = |n| Command::Leave {
-        node: node(n),
-        fewer: false,
-    };
+    let leave = |n| leave_command(n);
     let (left, replicas) = (2, 3);
     assert_eq!(
         cluster.refuses(leave(4)),

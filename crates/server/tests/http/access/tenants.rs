@@ -3,6 +3,7 @@
 use ringwood_api::json::{Role as ApiRole, TokenBody};
 
 use super::*;
+use crate::config_with_tokens;
 use crate::members::{self, Whole};
 
 fn keys(items: &Value) -> Vec<String> {
@@ -189,10 +190,7 @@ async fn sdk_routes_with_a_scoped_token_by_a_ring_without_other_namespaces() {
     use ringwood_client::admin::PolicySpec;
     use ringwood_client::{Client, Code, Method};
 
-    let config = ServerConfig {
-        tokens: Some(Tokens::parse(ROOT.as_bytes()).unwrap()),
-        ..ServerConfig::default()
-    };
+    let config = config_with_tokens(Tokens::parse(ROOT.as_bytes()).unwrap());
     let node = Whole::with(members::config("n1", None), config).await;
     let connect = |token: &str| {
         let builder = Client::builder([node.address.to_string()]).token(token);

@@ -1,7 +1,7 @@
 //! Health checks, reflection, access control and shutdown.
 
 use prost::Message;
-use ringwood_server::{Limits, ServerConfig, Tokens};
+use ringwood_server::{Limits, Tokens};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
@@ -12,7 +12,7 @@ use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
 use super::strong::{events, watch};
 use super::*;
-use crate::{Running, config_with};
+use crate::{Running, config_with, config_with_tokens};
 
 const TOKEN: &str = "0123456789abcdef";
 
@@ -59,10 +59,7 @@ async fn reflect(channel: &Channel, request: MessageRequest) -> Result<MessageRe
 #[tokio::test]
 async fn token_1_every_method_exists_and_needs_a_token_except_health() {
     let tokens = Tokens::parse(TOKEN.as_bytes()).unwrap();
-    let config = ServerConfig {
-        tokens: Some(tokens.clone()),
-        ..ServerConfig::default()
-    };
+    let config = config_with_tokens(tokens.clone());
     let server = Running::with(config).await;
     let anonymous = Channel::connect(server.address).await;
     let known = anonymous.with("authorization", &format!("Bearer {TOKEN}"));

@@ -6,10 +6,7 @@ use super::*;
 async fn fill(node: &Whole) {
     let mut client = Client::connect(node.address).await;
     let body = json!({"name": "locks", "policy": {"mode": "strong", "shards": 2}});
-    assert_eq!(
-        client.json("POST", "/v1/namespaces", &body).await.status,
-        201
-    );
+    client.create_namespace(&body).await;
     for number in 0..8 {
         until_ok(node, "PUT", number).await;
     }

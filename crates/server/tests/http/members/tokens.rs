@@ -8,15 +8,12 @@ use ringwood_client::{Client, Code, Routing};
 use ringwood_server::{MemberConfig, ServerConfig, Tokens};
 
 use super::{Whole, config};
-use crate::Running;
+use crate::{Running, config_with_tokens};
 
 const ROOT: &str = "0123456789abcdef0123456789abcdef";
 
 fn guarded() -> ServerConfig {
-    ServerConfig {
-        tokens: Some(Tokens::parse(ROOT.as_bytes()).unwrap()),
-        ..ServerConfig::default()
-    }
+    config_with_tokens(Tokens::parse(ROOT.as_bytes()).unwrap())
 }
 
 fn client(address: SocketAddr, token: &str) -> Client {

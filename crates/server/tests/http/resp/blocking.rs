@@ -125,8 +125,7 @@ async fn waiter_wakes_in_a_namespace_without_history() {
     let (server, mut redis) = start(config()).await;
     let namespace = json!({"name": "redis", "policy": {"mode": "strong", "history_seconds": 0}});
     let mut http = Client::connect(server.address).await;
-    let created = http.json("POST", "/v1/namespaces", &namespace).await;
-    assert_eq!(created.status, 201);
+    http.create_namespace(&namespace).await;
     let mut waiter = block((server.address, server.resp_address), "BLPOP jobs 20", 1).await;
     redis.expect(&[("RPUSH jobs a", "1")]).await;
     assert_eq!(waiter.reply().await, "[jobs a]");

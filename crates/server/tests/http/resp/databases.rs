@@ -9,8 +9,7 @@ use crate::client::Client;
 async fn create(server: &Running, name: &str, policy: Value) {
     let namespace = json!({"name": name, "policy": policy});
     let mut http = Client::connect(server.address).await;
-    let created = http.json("POST", "/v1/namespaces", &namespace).await;
-    assert_eq!(created.status, 201);
+    http.create_namespace(&namespace).await;
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use super::*;
 async fn create(server: &Running, name: &str, policy: serde_json::Value) -> Client {
     let mut http = Client::connect(server.address).await;
     let body = json!({"name": name, "policy": policy});
-    assert_eq!(http.json("POST", "/v1/namespaces", &body).await.status, 201);
+    http.create_namespace(&body).await;
     http
 }
 

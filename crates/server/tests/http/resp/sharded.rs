@@ -13,7 +13,7 @@ async fn sharded() -> (Running, Redis) {
     let policy = json!({"mode": "strong", "shards": 8, "value_len_max": 1000});
     let body = json!({"name": "s", "policy": policy});
     let mut http = Client::connect(server.address).await;
-    assert_eq!(http.json("POST", "/v1/namespaces", &body).await.status, 201);
+    http.create_namespace(&body).await;
     let redis = select(server.resp_address).await;
     (server, redis)
 }

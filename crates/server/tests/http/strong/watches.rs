@@ -5,6 +5,7 @@ use ringwood_server::{ServerConfig, Tokens};
 
 use super::*;
 use crate::client::Http2;
+use crate::config_with_tokens;
 
 #[tokio::test]
 async fn watch_delivers_each_change_of_its_keys_once_and_resumes_from_a_cursor() {
@@ -188,10 +189,7 @@ async fn stream_ends_with_its_reason_when_the_namespace_is_dropped_or_the_server
 async fn token_1_stream_ends_when_its_token_is_removed() {
     let (old, new) = ("0123456789abcdef", "fedcba9876543210");
     let tokens = Tokens::parse(old.as_bytes()).unwrap();
-    let config = ServerConfig {
-        tokens: Some(tokens.clone()),
-        ..ServerConfig::default()
-    };
+    let config = config_with_tokens(tokens.clone());
     let server = Running::with(config).await;
     let send = async |token: &str, method: &str, path: &str, body: &str| {
         let mut client = Client::connect(server.address).await;
