@@ -5,7 +5,6 @@
 //! kind.
 
 use alloc::vec::Vec;
-use core::fmt;
 
 use ringwood_types::bytes::{Reader, Writer};
 use ringwood_types::{
@@ -53,19 +52,12 @@ pub trait Encoded: Sized {
 }
 
 /// The bytes are not a valid encoding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("malformed data after byte {at}")]
 pub struct Malformed {
     /// The number of bytes consumed before decoding failed.
     pub at: usize,
 }
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "malformed data after byte {}", self.at)
-    }
-}
-
-impl core::error::Error for Malformed {}
 
 impl Encoded for PartitionCount {
     #[inline]
@@ -155,7 +147,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn assert_round_trip<T: Encoded + PartialEq + fmt::Debug>(value: &T) {
+    fn assert_round_trip<T: Encoded + PartialEq + core::fmt::Debug>(value: &T) {
         let bytes = value.to_vec();
         assert_eq!(T::decode(&bytes).as_ref(), Ok(value));
         for cut in 0..bytes.len() {

@@ -41,7 +41,7 @@ fn commands_keep_to_the_limits_of_the_server() {
     }
     check(&["namespace", "list"], 26);
     let status = server.run(&["status"]);
-    assert!(status.out.contains("in 26 namespaces"), "{status:?}");
+    status.assert_stdout("in 26 namespaces");
     let bench = [
         "bench",
         "e",
@@ -52,15 +52,13 @@ fn commands_keep_to_the_limits_of_the_server() {
         "--rate",
         "1k",
     ];
-    let ran = server.run(&bench);
-    assert_eq!(ran.code, 0, "{ran:?}");
+    server.run(&bench).assert_ok();
     check(&["scan", "bench/"], 0);
 }
 
 #[test]
 fn commands_follow_the_cursor_of_an_empty_page() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(&directory.path().join("data"));
+    let (directory, server) = Server::temporary();
     let delete = |n| format!("{{\"op\":\"delete\",\"key\":\"bench/{n:05}\"}}\n");
     let put = |n| format!("{{\"op\":\"put\",\"key\":\"bench/z{n}\",\"value\":\"dg==\"}}\n");
     // The first page ends after 10,000 of the deleted keys.
@@ -120,12 +118,7 @@ fn status_and_repl_handle_thousands_of_namespaces() {
     }
     writer.join().unwrap();
     let status = server.run(&["status"]);
-    assert!(
-        status
-            .out
-            .contains("in 3,000 namespaces: default, n0001, n0002, …"),
-        "{status:?}"
-    );
+    status.assert_stdout("in 3,000 namespaces: default, n0001, n0002, …");
     let status = server.run(&["status", "-o", "json"]);
     assert_eq!(status.json()["namespaces"].as_array().unwrap().len(), COUNT);
     let ran = server.run_with(&["repl"], b"use n2999\nput k v\n");

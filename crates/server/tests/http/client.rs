@@ -53,6 +53,12 @@ impl Answer {
         code
     }
 
+    /// Asserts that the response is a problem with this status and code.
+    #[track_caller]
+    pub(crate) fn assert_problem(&self, status: u16, code: &str) {
+        assert_eq!((self.status, self.code().as_str()), (status, code));
+    }
+
     /// Returns the status, code and outcome of a failed write.
     pub(crate) fn refusal(&self) -> (u16, String, String) {
         let outcome = self.json()["outcome"].as_str().unwrap_or("none").to_owned();
@@ -111,6 +117,12 @@ impl Client {
 
     pub(crate) async fn delete(&mut self, path: &str) -> Answer {
         self.call("DELETE", path, &[], b"").await
+    }
+
+    /// Creates a namespace, which must succeed.
+    pub(crate) async fn create_namespace(&mut self, body: &Value) {
+        let created = self.json("POST", "/v1/namespaces", body).await;
+        assert_eq!(created.status, 201, "{}", created.json());
     }
 
     /// Sends JSON.

@@ -3,13 +3,13 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ringwood_server::{ServerConfig, Tokens};
+use ringwood_server::Tokens;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::Running;
 use crate::client::Client;
 use crate::members::Whole;
+use crate::{Running, config_with_tokens, started};
 
 const HISTORY: &str = "/v1/cluster/history";
 const STATS: &str = "/v1/cluster/node-stats";
@@ -44,10 +44,7 @@ fn peak(history: &Value, series: &str) -> Option<f64> {
 
 #[tokio::test]
 async fn files_need_no_token_and_are_revalidated() {
-    let config = ServerConfig {
-        tokens: Some(Tokens::parse(b"0123456789abcdef").unwrap()),
-        ..ServerConfig::default()
-    };
+    let config = config_with_tokens(Tokens::parse(b"0123456789abcdef").unwrap());
     let server = Running::with(config).await;
     let mut client = Client::connect(server.address).await;
     assert_eq!(client.get(HISTORY).await.status, 401);
@@ -81,8 +78,7 @@ async fn files_need_no_token_and_are_revalidated() {
 
 #[tokio::test]
 async fn other_paths_methods_and_hosts_are_refused() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     for path in [
         "/ui/../v1/cluster",
         "/ui/lib/",
@@ -100,8 +96,7 @@ async fn other_paths_methods_and_hosts_are_refused() {
 
 #[tokio::test]
 async fn reports_check_their_parameters() {
-    let server = Running::start().await;
-    let mut client = Client::connect(server.address).await;
+    let (_server, mut client) = started().await;
     for (query, points) in [("", 300), ("?seconds=1", 1), ("?seconds=600", 300)] {
         let history = client.get(&format!("{HISTORY}{query}")).await.json();
         assert_eq!(
@@ -129,10 +124,7 @@ async fn member_reports_the_load_of_its_peer_and_then_its_absence() {
     let mut client = Client::connect(first.address).await;
     let policy = json!({"bytes_max": 1 << 30, "requests_per_second": 100_000});
     let body = json!({"name": "limited", "policy": policy});
-    assert_eq!(
-        client.json("POST", "/v1/namespaces", &body).await.status,
-        201
-    );
+    client.create_namespace(&body).await;
 
     let path = "/v1/namespaces/limited/raw/k";
     let is_used = |reply: &Value| {

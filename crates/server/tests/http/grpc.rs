@@ -26,6 +26,7 @@ use tonic::codegen::{BoxFuture, Service};
 use tonic::{Code, Status, Streaming};
 use tonic_types::StatusExt;
 
+use crate::Running;
 use crate::client::Client;
 
 /// An upper bound on every wait in these tests.
@@ -184,4 +185,12 @@ async fn wait_for_metric(address: SocketAddr, line: &str) {
         assert!(Instant::now() < until, "{line} is missing in\n{page}");
         sleep(Duration::from_millis(20)).await;
     }
+}
+
+/// Starts a server with a strong namespace, and connects to it.
+async fn start_strong() -> (Running, Channel) {
+    let server = Running::start().await;
+    let channel = Channel::connect(server.address).await;
+    channel.create_strong().await;
+    (server, channel)
 }

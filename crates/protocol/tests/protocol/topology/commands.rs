@@ -1,6 +1,9 @@
 //! Tests the effect and the preconditions of each topology command.
 
-use super::cluster::{Cluster, DRAWN, P0, new_node, node, origin, start_of};
+use super::cluster::{
+    Cluster, DRAWN, P0, leave_command, mark_failed, new_incarnation, new_node, node, origin,
+    start_of,
+};
 use ringwood_protocol::topology::{
     Command, CommandId, DEFAULT_NAMESPACE, NodeChange, NodeState, Partition, Refused, Request,
     Settings, TargetPlacement, Topology,
@@ -33,12 +36,7 @@ fn a_standalone_node_bootstraps_a_cluster() {
 fn topology_26_the_first_incarnation_is_never_issued_again() {
     let mut cluster = Cluster::of(3);
     for _ in 0..5 {
-        let start = start_of(2);
-        cluster.must(Command::NewIncarnation {
-            node: node(2),
-            start,
-            partitions: None,
-        });
+        cluster.must(new_incarnation(2, start_of(2)));
     }
     let with_it = cluster
         .p0()
@@ -66,11 +64,7 @@ fn a_start_with_a_stale_boot_id_is_rejected() {
     };
     assert_eq!(cluster.refuses(damaged), Refused::AnotherStart);
     let incarnation = cluster.on(2).incarnation;
-    cluster.must(Command::NewIncarnation {
-        node: node(2),
-        start: 7,
-        partitions: None,
-    });
+    cluster.must(new_incarnation(2, 7));
     assert_ne!(cluster.on(2).incarnation, incarnation);
 }
 
@@ -85,10 +79,7 @@ fn topology_20_nodes_come_and_go_along_legal_edges() {
         node: node(n),
         fewer,
     };
-    let failed = |n, by_operator| Command::MarkPermanentlyFailed {
-        node: node(n),
-        by_operator,
-    };
+    let failed = |n, by_operator| mark_failed(n, by_operator);
     let one_too_many = Refused::TooFewNodes {
         left: 2,
         replicas: 3,
@@ -120,8 +111,7 @@ fn topology_20_nodes_come_and_go_along_legal_edges() {
     assert_eq!(state(&cluster, 2), NodeState::Removing);
     let back = cluster.refuses(Command::Returned { node: node(2) });
     assert_eq!(back, Refused::NodeDeparting { node: node(2) });
-    cluster.want(&[1, 3, 4]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 3, 4]);
     cluster.must(cluster.streamed(cluster.word(&[1, 3])));
     cluster.must(cluster.read_new(cluster.word(&[1, 3])));
     cluster.must(cluster.use_new(cluster.word(&[1, 3])));
@@ -269,10 +259,7 @@ fn a_node_does_not_replace_replicas_of_partitions_it_hosts() {
         replicas: 3,
     };
     assert_eq!(cluster.refuses(replace.clone()), refused);
-    let leave = Command::Leave {
-        node: node(3),
-        fewer: false,
-    };
+    let leave = leave_command(3);
     assert_eq!(cluster.refuses(leave), refused);
     // A fourth node can take over the third replica.
     cluster.must(Command::AddNode { node: new_node(4) });
@@ -284,8 +271,7 @@ fn a_forced_new_cluster_keeps_its_data_and_admits_nodes() {
     // One partition on its way from 3 to 4.
     let mut cluster = Cluster::of(3);
     cluster.must(Command::AddNode { node: new_node(4) });
-    cluster.want(&[1, 2, 4]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 2, 4]);
     let other = ClusterId::new(77);
     for survivor in [1, 3, 4] {
         let before = &cluster.topology;
@@ -333,8 +319,7 @@ fn a_forced_new_cluster_keeps_its_data_and_admits_nodes() {
 fn topology_26_a_forced_new_cluster_reissues_no_incarnation_or_namespace_id() {
     let grow = |cluster: &mut Cluster, replicas: &[u64]| {
         cluster.must(Command::AddNode { node: new_node(4) });
-        cluster.want(replicas);
-        cluster.must(Command::Begin { partition: P0 });
+        cluster.begin_move(replicas);
         let create = Command::CreateNamespace {
             name: "late".into(),
             policy: (*b"{}").into(),

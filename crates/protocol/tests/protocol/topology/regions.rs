@@ -9,7 +9,9 @@ use ringwood_protocol::topology::{
 };
 use ringwood_types::{ClusterId, Incarnation, NodeId};
 
-use super::cluster::{Cluster, P0, new_node, node, origin, start_of};
+use super::cluster::{
+    Cluster, P0, leave_command, new_incarnation, new_node, node, origin, p0_rebuilt, start_of,
+};
 
 pub const US: RegionId = RegionId::new(1);
 
@@ -73,20 +75,11 @@ impl Cluster {
     }
 
     pub fn rebuilt_from(&self, n: u64, sources: &[u64]) -> Command {
-        Command::Rebuilt {
-            partition: P0,
-            incarnation: self.on(n).incarnation,
-            compared: self.word(sources),
-            fence: self.everybody(),
-        }
+        p0_rebuilt(self.on(n).incarnation, self.word(sources), self.everybody())
     }
 
     pub fn lose_disk_of(&mut self, n: u64) {
-        self.must(Command::NewIncarnation {
-            node: node(n),
-            start: start_of(n),
-            partitions: None,
-        });
+        self.must(new_incarnation(n, start_of(n)));
     }
 
     fn readers_of_p0(&self) -> Vec<u64> {
@@ -201,8 +194,7 @@ fn regions_1_filling_region_that_shrinks_copies_again() {
         cluster.must(cluster.rebuilt_from(n, &[1, 2]));
     }
     cluster.must(set_replicas(&[("us", 1)]));
-    cluster.want(&[1, 2, 3, 4]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 2, 3, 4]);
     assert_eq!(cluster.nodes_of_p0(), [1, 2, 3, 4]);
     assert_eq!(cluster.topology.fill_progress(US), (0, 1));
 }
@@ -214,12 +206,11 @@ fn regions_2_lost_replica_is_rebuilt_from_its_own_region() {
     let remote = cluster.rebuilt_from(4, &[1, 2, 3, 5]);
     assert_eq!(cluster.refuses(remote), too_few(1, 2));
     // The serve fence includes the other region.
-    let local_fence = Command::Rebuilt {
-        partition: P0,
-        incarnation: cluster.on(4).incarnation,
-        compared: cluster.word(&[5, 6]),
-        fence: cluster.word(&[5, 6]),
-    };
+    let local_fence = p0_rebuilt(
+        cluster.on(4).incarnation,
+        cluster.word(&[5, 6]),
+        cluster.word(&[5, 6]),
+    );
     assert_eq!(cluster.refuses(local_fence), too_few(2, 5));
     cluster.must(cluster.rebuilt_from(4, &[5, 6]));
 }
@@ -263,8 +254,7 @@ fn regions_2_move_counts_sources_and_barriers_in_its_region() {
     cluster.must(join("us", 7));
     cluster.must(join("eu", 8));
     // The lists pair a joining and a leaving node of different regions.
-    cluster.want(&[1, 2, 7, 4, 5, 8]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 2, 7, 4, 5, 8]);
     let moves = cluster.p0().transition.clone().unwrap();
     assert_eq!(moves.joins.unwrap().node, node(8));
     assert_eq!(moves.leaves, Some(node(3)));
@@ -296,10 +286,7 @@ fn membership_changes_and_plans_respect_regions() {
     let mut cluster = Cluster::stretched();
     cluster.must(join("eu", 7));
     cluster.must(join("tie", 8));
-    let leave = |n| Command::Leave {
-        node: node(n),
-        fewer: false,
-    };
+    let leave = |n| leave_command(n);
     let (left, replicas) = (2, 3);
     assert_eq!(
         cluster.refuses(leave(4)),
@@ -326,8 +313,7 @@ fn membership_changes_and_plans_respect_regions() {
 fn regions_3_removed_region_returns_only_as_a_new_one() {
     let mut cluster = Cluster::stretched();
     cluster.must(join("us", 7));
-    cluster.want(&[1, 2, 3, 4, 5, 7]);
-    cluster.must(Command::Begin { partition: P0 });
+    cluster.begin_move(&[1, 2, 3, 4, 5, 7]);
     let retired = [4, 5, 6, 7].map(|n| cluster.on(n).incarnation);
     cluster.must(remove("us"));
     assert_eq!(cluster.nodes_of_p0(), [1, 2, 3]);
