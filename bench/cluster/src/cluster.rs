@@ -33,6 +33,7 @@ pub(crate) enum Program {
 pub(crate) struct Cluster {
     program: Program,
     nodes: Vec<Process>,
+    commands: Vec<Command>,
     /// Where clients reach each.
     addresses: Vec<SocketAddr>,
 }
@@ -56,6 +57,7 @@ impl Cluster {
         let mut cluster = Self {
             program,
             nodes: Vec::new(),
+            commands: Vec::new(),
             addresses,
         };
         for at in 0..nodes {
@@ -79,6 +81,7 @@ impl Cluster {
             command.args(flags);
             let log = directory.join(format!("{program:?}-{at}.log"));
             cluster.nodes.push(Process::logged(&mut command, &log)?);
+            cluster.commands.push(command);
         }
         cluster.until_whole()?;
         Ok(cluster)
@@ -116,7 +119,17 @@ impl Cluster {
         self.addresses.iter().map(of).sum()
     }
 
-    fn until_whole(&self) -> Result<()> {
+    pub(crate) fn stop(&mut self, node: usize) -> Result<()> {
+        self.nodes[node].stop().map(drop)
+    }
+
+    /// Starts a stopped node with additional flags, without waiting for it.
+    pub(crate) fn restart(&mut self, node: usize, flags: &[&str]) -> Result<()> {
+        self.nodes[node] = Process::spawn(self.commands[node].args(flags))?;
+        Ok(())
+    }
+
+    pub(crate) fn until_whole(&self) -> Result<()> {
         let works = |node| -> Result<()> {
             if self.program == Program::Single {
                 // The probe needs no token.

@@ -4,6 +4,7 @@
 //! $ cargo run --release -- targets
 //! $ cargo run --release -- clients
 //! $ cargo run --release -- security
+//! $ cargo run --release -- neighbours
 //! $ cargo run --release -- speed
 //! $ cargo run --release -- cost
 //! $ cargo run --release -- availability
@@ -49,6 +50,8 @@ enum What {
     Clients(targets::clients::Arguments),
     /// The cost of TLS, encryption, the audit log and scoped tokens, each beside a node without it.
     Security(targets::security::Arguments),
+    /// The latency of a light client beside heavy work, and the throughput under overload.
+    Neighbours(targets::neighbours::Arguments),
     /// Puts and gets a second, and how long they take, beside `etcd`, which must be installed.
     Speed(speed::Arguments),
     /// What a put takes of the processors: alone, replicated, and over ten times the memory.
@@ -64,6 +67,9 @@ fn main() -> Result<()> {
         What::Targets(what) => targets::measure(&what, &arguments.binary, data.path()),
         What::Clients(what) => targets::clients::measure(&what, &arguments.binary, data.path()),
         What::Security(what) => targets::security::measure(&what, &arguments.binary, data.path()),
+        What::Neighbours(what) => {
+            targets::neighbours::measure(&what, &arguments.binary, data.path())
+        }
         What::Speed(what) => speed::measure(&what, &arguments.binary, data.path()),
         What::Cost(what) => cost::measure(&what, &arguments.binary, data.path()),
         What::Availability(what) => availability::measure(&what, &arguments.binary, data.path()),

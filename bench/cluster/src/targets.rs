@@ -11,6 +11,7 @@
 pub(crate) mod clients;
 mod connection;
 mod generator;
+pub(crate) mod neighbours;
 mod redis;
 mod requests;
 mod rounds;
@@ -186,6 +187,15 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
     Ok(())
 }
 
+/// Returns the name and version of a program, if it is installed.
+fn version(program: &Path) -> Option<String> {
+    let output = Command::new(program).arg("--version").output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
+    let mut words = text.split([' ', '=', '\n']);
+    let name = words.next()?;
+    Some(format!("{name} {}", words.find(|word| word.contains('.'))?))
+}
+
 impl Arguments {
     /// Returns the selected loads and the loads that they depend on, in order.
     fn loads(&self) -> impl Iterator<Item = Load> {
@@ -217,13 +227,6 @@ impl Arguments {
 
     /// Returns the name and version of each program that is installed.
     fn versions(&self, builds: &[(String, &Path)]) -> Vec<String> {
-        let version = |program: &Path| {
-            let output = Command::new(program).arg("--version").output().ok()?;
-            let text = String::from_utf8(output.stdout).ok()?;
-            let mut words = text.split([' ', '=', '\n']);
-            let name = words.next()?;
-            Some(format!("{name} {}", words.find(|word| word.contains('.'))?))
-        };
         let peers = [&self.etcd, &self.valkey].into_iter().chain(&self.kvrocks);
         let programs = builds
             .iter()
@@ -322,12 +325,12 @@ impl Arguments {
         };
         let seed = ((round as u64) << 8) | load as u64;
         let mut requests = Requests::random(load.operation(), keys, seed);
-        requests.is_mix = load == Load::Mix;
+        requests.put_one_in = (load == Load::Mix).then_some(5);
 
         eprint!("round {}, {}, ", round + 1, load.name());
         let mut commit_thread_us = None;
         let mut sample = system.sample(load.operation().weight(), || {
-            let before = requests.is_mix.then(|| system.commit_thread_time());
+            let before = (load == Load::Mix).then(|| system.commit_thread_time());
             let tally = generator::run(&system.cluster, connections, requests, pace)?;
             if let Some(before) = before {
                 let used = system.commit_thread_time()? - before?;

@@ -9,6 +9,7 @@ pub mod cluster;
 pub mod counts;
 pub mod engines;
 pub mod http;
+pub mod neighbours;
 pub mod readme;
 
 use std::fs;
@@ -23,7 +24,7 @@ use serde::de::DeserializeOwned;
 pub const DIRECTORY: &str = "docs/benchmarks";
 
 /// The kinds of results there are.
-pub const NAMES: [&str; 7] = [
+pub const NAMES: [&str; 8] = [
     engines::Run::NAME,
     http::Run::NAME,
     counts::Run::NAME,
@@ -31,6 +32,7 @@ pub const NAMES: [&str; 7] = [
     cluster::StrongRun::NAME,
     cluster::ClientsRun::NAME,
     cluster::SecurityRun::NAME,
+    neighbours::Run::NAME,
 ];
 
 /// A kind of result.
@@ -85,6 +87,7 @@ pub fn rendered(name: &str, json: &str) -> Result<Vec<Rendered>> {
         cluster::StrongRun::NAME => rendered_of::<cluster::StrongRun>(json),
         cluster::ClientsRun::NAME => rendered_of::<cluster::ClientsRun>(json),
         cluster::SecurityRun::NAME => rendered_of::<cluster::SecurityRun>(json),
+        neighbours::Run::NAME => rendered_of::<neighbours::Run>(json),
         _ => panic!("{name} is no kind of result"),
     }
 }

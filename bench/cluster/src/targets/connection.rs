@@ -36,6 +36,8 @@ pub(super) struct Connection {
     input: Vec<u8>,
     /// The number of bytes at the start of `input` that are received and not yet consumed.
     received: usize,
+    /// The size of the latest HTTP or Redis response.
+    pub(super) response_len: usize,
     /// The HTTP/2 stream id of the next gRPC call.
     next_call: u32,
     /// The bytes of the gRPC response that have arrived in earlier frames.
@@ -70,6 +72,7 @@ impl Connection {
             output: Vec::new(),
             input: vec![0; RECEIVE_LEN],
             received: 0,
+            response_len: 0,
             next_call: 1,
             message_len: 0,
             swap: (operation == Operation::CompareAndSet).then(|| Swap::new(number)),
@@ -118,7 +121,7 @@ impl Connection {
             Protocol::Grpc => return self.consume_frames(),
         };
         if outcome.is_some() {
-            self.received = 0;
+            self.response_len = std::mem::take(&mut self.received);
         }
         Ok(match (outcome, &mut self.swap) {
             (Some(Ok(())), Some(swap)) => Some(swap.on_http_response(input)),
@@ -191,7 +194,12 @@ fn parse_http(input: &[u8], operation: Operation) -> Result<Option<Outcome>> {
     let succeeded = input.starts_with(b"HTTP/1.1 2")
         && (operation != Operation::Batch || has_no_failed_items(body));
     Ok(Some(if succeeded {
-        check_len(body.len(), operation.min_response_len())
+        // A long page may end early if it has a cursor.
+        let has_cursor = || body.windows(10).rev().any(|text| text == br#""cursor":""#);
+        match check_len(body.len(), operation.min_response_len()) {
+            Err(_) if operation == Operation::LongPage && has_cursor() => Ok(()),
+            outcome => outcome,
+        }
     } else {
         Err(String::from_utf8_lossy(&body[..body.len().min(400)]).into())
     }))

@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::num::NonZeroU64;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -31,6 +32,8 @@ pub(super) enum Pace {
     Lone(Duration),
     /// An open loop that sends this many requests per second for this long.
     Fixed(f64, Duration),
+    /// Like `Fixed`, but drops the requests that still wait for a connection at the end.
+    Overload(f64, Duration),
 }
 
 impl Pace {
@@ -40,7 +43,8 @@ impl Pace {
         match self {
             Self::Count(count) => (number < count).then_some(now),
             Self::Saturate(duration) | Self::Lone(duration) => (now < duration).then_some(now),
-            Self::Fixed(rate, duration) => {
+            Self::Overload(_, duration) if now >= duration => None,
+            Self::Fixed(rate, duration) | Self::Overload(rate, duration) => {
                 Some(Duration::from_secs_f64(number as f64 / rate)).filter(|&due| due < duration)
             }
         }
@@ -52,9 +56,47 @@ impl Pace {
 pub(super) struct Tally {
     /// The latencies of the successful requests, in ascending order.
     pub(super) latencies: Vec<Duration>,
+    /// The total size of the successful HTTP and Redis responses.
+    pub(super) bytes: usize,
     pub(super) failed: u64,
     pub(super) first_failure: Option<String>,
     pub(super) elapsed: Duration,
+}
+
+impl Tally {
+    /// Returns the number of successful requests per second.
+    pub(super) fn rate(&self) -> f64 {
+        self.latencies.len() as f64 / self.elapsed.as_secs_f64()
+    }
+
+    pub(super) fn percentile_ms(&self, percent: usize) -> f64 {
+        self.latencies[self.latencies.len() * percent / 100].as_secs_f64() * 1e3
+    }
+
+    /// Prints the first failure. Returns it as an error if no request has succeeded.
+    pub(super) fn report_failures(&self) -> Result<()> {
+        if let Some(failure) = &self.first_failure {
+            ensure!(
+                !self.latencies.is_empty(),
+                "every request failed: {failure}"
+            );
+            eprintln!("{} requests failed; the first: {failure}", self.failed);
+        }
+        Ok(())
+    }
+}
+
+/// The settings that most loads leave at their defaults.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Options<'a> {
+    /// Use HTTPS.
+    pub(super) tls: Option<&'a Connector>,
+    /// Connect only to this many nodes, starting with the first.
+    pub(super) nodes: Option<usize>,
+    /// No request becomes due after this time, which another thread may set.
+    pub(super) end: Option<&'a OnceLock<Instant>>,
+    /// Replace a broken connection and count its request as failed, instead of ending the load.
+    pub(super) reconnects: bool,
 }
 
 /// Sends requests over `connections` that are spread over the cluster, and awaits all responses.
@@ -64,46 +106,51 @@ pub(super) fn run(
     requests: Requests,
     pace: Pace,
 ) -> Result<Tally> {
-    run_with(cluster, connections, requests, pace, None)
+    run_with(cluster, connections, requests, pace, Options::default())
 }
 
-/// Like [`run`]. With `tls`, the connections use HTTPS.
+/// Like [`run`], with options.
 pub(super) fn run_with(
     cluster: &Cluster,
     connections: usize,
     mut requests: Requests,
     pace: Pace,
-    tls: Option<&Connector>,
+    options: Options<'_>,
 ) -> Result<Tally> {
     // By default, the kernel may delay a timer by 50 µs, which would count as latency.
     rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;
     let poller = epoll::create(epoll::CreateFlags::CLOEXEC)?;
-    // Each connection, and the time at which its request in flight was due.
-    let mut slots = Vec::new();
-    for number in 0..connections {
-        let mut connection = Connection::open(
-            cluster.program(),
-            cluster.address(number),
-            requests.operation,
-            number,
-        )?;
-        connection.tls = (tls.map(|tls| tls.connect(&mut connection.stream))).transpose()?;
+    let operation = requests.operation;
+    let open = |number: usize| -> Result<Connection> {
+        let server = cluster.address(options.nodes.map_or(number, |nodes| number % nodes));
+        let mut connection = Connection::open(cluster.program(), server, operation, number)?;
+        connection.tls =
+            (options.tls.map(|tls| tls.connect(&mut connection.stream))).transpose()?;
         let token = epoll::EventData::new_u64(number as u64);
         epoll::add(&poller, &connection.stream, token, epoll::EventFlags::IN)?;
-        slots.push((connection, Duration::ZERO));
-    }
+        Ok(connection)
+    };
+    // Each connection, and the time at which its request in flight was due.
+    let slots = (0..connections).map(|number| Ok((open(number)?, None)));
+    let mut slots = slots.collect::<Result<Vec<_>>>()?;
     let mut idle: VecDeque<usize> = (0..connections).collect();
     let mut events = Vec::with_capacity(connections);
     let mut tally = Tally::default();
     let (start, mut sent) = (Instant::now(), 0);
     loop {
         let now = start.elapsed();
-        let until_due = match (pace.due(sent, now), idle.front()) {
+        let end = options.end.and_then(OnceLock::get);
+        let due = (pace.due(sent, now)).filter(|&due| end.is_none_or(|&end| start + due < end));
+        let until_due = match (due, idle.front()) {
             _ if matches!(pace, Pace::Lone(_)) && idle.len() < connections => None,
             (Some(due), Some(&number)) if due <= now => {
                 idle.pop_front();
-                slots[number].0.send(&mut requests)?;
-                slots[number].1 = due;
+                let result = slots[number].0.send(&mut requests);
+                // A broken connection also fails its next read, which replaces it.
+                if !options.reconnects {
+                    result?;
+                }
+                slots[number].1 = Some(due);
                 sent += 1;
                 continue;
             }
@@ -121,10 +168,22 @@ pub(super) fn run_with(
         for event in events.drain(..) {
             let number = event.data.u64() as usize;
             let (connection, due) = &mut slots[number];
-            match connection.receive()? {
-                None => continue,
-                Some(Ok(())) => tally.latencies.push(start.elapsed() - *due),
-                Some(Err(failure)) => {
+            let outcome = match connection.receive() {
+                Ok(None) => continue,
+                Ok(Some(outcome)) => outcome,
+                Err(error) if options.reconnects => {
+                    *connection = open(number)?;
+                    Err(error.to_string())
+                }
+                Err(error) => return Err(error),
+            };
+            let Some(due) = due.take() else { continue };
+            match outcome {
+                Ok(()) => {
+                    tally.latencies.push(start.elapsed() - due);
+                    tally.bytes += connection.response_len;
+                }
+                Err(failure) => {
                     tally.failed += 1;
                     tally.first_failure.get_or_insert(failure);
                 }

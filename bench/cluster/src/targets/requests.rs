@@ -41,6 +41,8 @@ pub(super) enum Operation {
     Batch,
     /// Reads a first page of the default namespace, starting at any key.
     Page,
+    /// Like `Page`, with up to [`BATCH_KEYS`] entries.
+    LongPage,
     /// Puts a key of [`GROUPED_NAMESPACE`].
     GroupPut,
     /// Reads the first page of one routing group.
@@ -81,6 +83,7 @@ impl Operation {
             | Self::CompareAndSet
             | Self::GrpcPut => 0,
             Self::Get | Self::StrongGet | Self::GrpcGet => VALUE_LEN,
+            Self::LongPage => BATCH_KEYS as usize * VALUE_LEN,
             Self::Page | Self::GroupPage => PAGE_KEYS as usize * VALUE_LEN,
         }
     }
@@ -89,8 +92,10 @@ impl Operation {
 /// An endless sequence of requests.
 pub(super) struct Requests {
     pub(super) operation: Operation,
-    /// Whether each request is drawn from 80 % gets and 20 % puts.
-    pub(super) is_mix: bool,
+    /// If set, one in this many requests is a put, and the others are gets.
+    pub(super) put_one_in: Option<u64>,
+    /// The namespace of `Put` and `Get` over HTTP, unless it is the default one.
+    pub(super) namespace: Option<&'static str>,
     keys: u64,
     /// The next key, if keys are used in order and not at random.
     next_key: Option<u64>,
@@ -107,7 +112,8 @@ impl Requests {
         LazyLock::force(&TEXT);
         Self {
             operation,
-            is_mix: false,
+            put_one_in: None,
+            namespace: None,
             keys,
             next_key: None,
             random: seed,
@@ -135,8 +141,8 @@ impl Requests {
 
     /// Chooses the kind of the next request.
     pub(super) fn next_operation(&mut self) -> Operation {
-        if self.is_mix {
-            self.operation = match self.draw() % 5 {
+        if let Some(period) = self.put_one_in {
+            self.operation = match self.draw() % period {
                 0 => Operation::Put,
                 _ => Operation::Get,
             };
@@ -150,11 +156,11 @@ impl Requests {
         let group = key % GROUPED_KEYS / GROUP_KEYS;
         let body = match self.operation {
             Operation::Put => {
-                write!(out, "PUT /kv/key-{key:08}")?;
+                self.start_line("PUT", key, out)?;
                 self.value()
             }
             Operation::Get => {
-                write!(out, "GET /kv/key-{key:08}")?;
+                self.start_line("GET", key, out)?;
                 &[]
             }
             Operation::Batch => {
@@ -162,9 +168,13 @@ impl Requests {
                 self.batch(key)?;
                 &self.scratch
             }
-            Operation::Page => {
-                let start = key.min(self.keys - PAGE_KEYS);
-                write!(out, "GET /v1/kv?start=key-{start:08}&limit={PAGE_KEYS}")?;
+            Operation::Page | Operation::LongPage => {
+                let limit = match self.operation {
+                    Operation::Page => PAGE_KEYS,
+                    _ => BATCH_KEYS,
+                };
+                let start = key.min(self.keys - limit);
+                write!(out, "GET /v1/kv?start=key-{start:08}&limit={limit}")?;
                 &[]
             }
             Operation::GroupPut => {
@@ -238,6 +248,13 @@ impl Requests {
         };
         out.extend(grpc::request(call, path, &message)?);
         Ok(())
+    }
+
+    fn start_line(&self, method: &str, key: u64, out: &mut Vec<u8>) -> std::io::Result<()> {
+        match self.namespace {
+            Some(name) => write!(out, "{method} /v1/namespaces/{name}/raw/key-{key:08}"),
+            None => write!(out, "{method} /kv/key-{key:08}"),
+        }
     }
 
     fn batch(&mut self, first_key: u64) -> Result<()> {

@@ -123,7 +123,11 @@ impl Contender {
     fn run(&self, requests: Requests, pace: Pace) -> Result<Tally> {
         let requests = requests.with_token(self.token.as_deref());
         let (cluster, tls) = (&self.system.cluster, self.tls.as_ref());
-        let tally = generator::run_with(cluster, CONNECTIONS, requests, pace, tls)?;
+        let options = generator::Options {
+            tls,
+            ..Default::default()
+        };
+        let tally = generator::run_with(cluster, CONNECTIONS, requests, pace, options)?;
         let failure = tally.first_failure.as_deref().unwrap_or_default();
         ensure!(tally.failed == 0, "{} failed: {failure}", self.system);
         Ok(tally)

@@ -26,7 +26,7 @@ pub(super) struct System {
     pub(super) nodes: usize,
     pub(super) cluster: Cluster,
     /// Declared after `cluster`, so that it is removed after the servers have stopped.
-    _directory: TempDir,
+    pub(super) directory: TempDir,
 }
 
 impl System {
@@ -45,7 +45,7 @@ impl System {
             name: name.into(),
             nodes,
             cluster,
-            _directory: directory,
+            directory,
         };
         if program == Program::Ringwood && nodes > 1 {
             system.rebalance()?;
@@ -89,19 +89,14 @@ impl System {
     ) -> Result<Sample> {
         self.with_cpu_time(|| {
             let tally = load()?;
-            let succeeded = tally.latencies.len();
-            if let Some(failure) = tally.first_failure {
-                ensure!(succeeded > 0, "every request failed: {failure}");
-                eprintln!("{} requests failed; the first: {failure}", tally.failed);
-            }
-            let operations = succeeded as u64 * weight;
-            let percentile = |p: usize| tally.latencies[succeeded * p / 100].as_secs_f64() * 1e3;
+            tally.report_failures()?;
+            let operations = tally.latencies.len() as u64 * weight;
             let sample = Sample {
                 per_second: operations as f64 / tally.elapsed.as_secs_f64(),
                 cpu_us: 0.0,
                 commit_thread_us: None,
-                p50_ms: percentile(50),
-                p99_ms: percentile(99),
+                p50_ms: tally.percentile_ms(50),
+                p99_ms: tally.percentile_ms(99),
                 failed: tally.failed,
             };
             Ok((sample, operations))
@@ -161,7 +156,7 @@ impl System {
     }
 
     /// Creates a namespace, and waits until every node knows it.
-    fn create_namespace(&self, name: &str, policy: &Value) -> Result<()> {
+    pub(super) fn create_namespace(&self, name: &str, policy: &Value) -> Result<()> {
         let namespace = json!({"name": name, "policy": policy});
         self.call(0, "POST", "/v1/namespaces", &namespace.to_string())?;
         let path = format!("/v1/namespaces/{name}");
@@ -200,7 +195,7 @@ impl System {
         .with_context(|| format!("cannot rebalance {self}"))
     }
 
-    fn call(&self, node: usize, method: &str, path: &str, body: &str) -> Result<Value> {
+    pub(super) fn call(&self, node: usize, method: &str, path: &str, body: &str) -> Result<Value> {
         let mut http = Http::connect(self.cluster.address(node), PATIENCE)?;
         Ok(serde_json::from_slice(&http.ask(
             method,

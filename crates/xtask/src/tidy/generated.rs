@@ -90,7 +90,8 @@ mod tests {
                 "docs/benchmarks/cluster.json",
                 "docs/benchmarks/strong.json",
                 "docs/benchmarks/clients.json",
-                "docs/benchmarks/security.json"
+                "docs/benchmarks/security.json",
+                "docs/benchmarks/neighbours.json"
             ]
         );
     }
