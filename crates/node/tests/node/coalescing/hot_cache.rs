@@ -1,8 +1,10 @@
 //! Reads with a bound on staleness, and the hot key cache that serves them.
 
 use ringwood_env::SeededRandom;
+use ringwood_node::{Put, Request, Ttl};
 
 use super::*;
+use crate::world::put;
 
 const LONG: Duration = Duration::from_secs(50);
 
