@@ -22,7 +22,7 @@ use clap::ValueEnum;
 use ringwood_client::admin::Limits;
 use ringwood_client::blocking::Wait;
 use ringwood_client::unstable_admin::{Admin, Data};
-use ringwood_client::{Consistency, Namespace, Routing};
+use ringwood_client::{Consistency, Method, Namespace, Routing};
 use ringwood_node::DEFAULT_NAMESPACE;
 use serde::de::DeserializeOwned;
 
@@ -259,6 +259,12 @@ impl Client {
     /// Returns the SDK's administrative calls.
     pub(crate) const fn admin(&self) -> Admin<'_> {
         Admin(&self.sdk)
+    }
+
+    /// Returns the undecoded response of a route, for the debug bundle.
+    pub(crate) async fn get_text(&self, path: &str) -> Result<String> {
+        let response = self.sdk.request(Method::Get, path).text().await?;
+        Ok(String::from_utf8_lossy(response.body()).into_owned())
     }
 
     /// Returns the SDK's data calls that keep the server's response bodies.

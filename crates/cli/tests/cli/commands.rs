@@ -252,7 +252,7 @@ fn interrupted_bench_deletes_its_records() {
 
 #[test]
 fn a_prompt_without_a_terminal_runs_every_line() {
-    let (_directory, server) = Server::temporary();
+    let (directory, server) = Server::temporary();
     let lines = b"# comments and empty lines are nothing
 
 put 'a key' \"a value\"

@@ -220,7 +220,7 @@ fn the_size_limit_of_the_log_flushes_unlogged_changes() {
     assert!(!store.state.is_flushed(written));
     for _ in 0..40 {
         store.log.put(b"b", b"", synced).unwrap();
-        run_jobs(&db);
+        run_jobs(db);
     }
     assert!(store.state.is_flushed(written));
 }

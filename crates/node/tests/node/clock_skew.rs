@@ -12,7 +12,7 @@ use ringwood_types::{Hlc, Routing};
 
 use crate::builders::{increment_request, policy_with, put_payload, put_request};
 use crate::cluster_world::World;
-use crate::world::{START, expiring_put, put};
+use crate::world::{START, expiring_put};
 
 const HOUR_MS: u64 = 3_600_000;
 

@@ -26,7 +26,7 @@ use crate::world::START;
 
 #[test]
 fn nodes_join_and_missing_replicas_are_placed() {
-    let mut world = World::complete(1, 3);
+    let world = World::complete(1, 3);
     let views: Vec<_> = (0..3)
         .map(|at| {
             let (node, _) = world.machines[at].up.as_ref().unwrap();

@@ -108,7 +108,7 @@ fn connect(client: &Client, named: &[Named], node: &NodeRow, timeout: Duration) 
             "{} leads to another node or program; name the node with --url",
             server.base()
         );
-        Err(ClientError::new(Code::Unavailable, detail))
+        Err(ClientError::new(Code::Unavailable, &detail))
     };
     // The advertised address comes first, because --url may name a load balancer.
     advertised().or_else(|error| given.map(|(server, _)| server.clone()).ok_or(error))

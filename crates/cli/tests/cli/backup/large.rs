@@ -32,7 +32,7 @@ fn large_values_of_a_cluster_are_backed_up_rescued_and_restored() {
 
     nodes.iter_mut().for_each(Server::kill);
     let mut rescue = ringwood(&site.words("-o json backup rescue URL"));
-    run(rescue.args(["n0", "n1", "n2"].map(|name| site.path(name)))).assert_ok();
+    let rescued = run(rescue.args(["n0", "n1", "n2"].map(|name| site.path(name)))).assert_ok();
     let rescued = rescued.json()["backup"]["id"].as_str().unwrap().to_owned();
 
     let limited = Server::start_with(&site.path("limited"), &["--set", "limits.object_len=2MiB"]);
