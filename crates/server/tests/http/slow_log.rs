@@ -93,6 +93,11 @@ async fn slow_disk_of_a_replica_differs_from_a_frozen_replica() {
     );
     let is_silent = |step: &Value| step["node"] == "n2" && step["unanswered"] == true;
     assert!(logged["steps"].as_array().unwrap().iter().any(is_silent));
+    let mut client = Client::connect(first.address).await;
+    for (node, is_empty) in [("n1", false), ("n2", true)] {
+        let log = client.get(&format!("{SLOW_LOG}?node={node}")).await.json();
+        assert_eq!(log["requests"].as_array().unwrap().is_empty(), is_empty);
+    }
 }
 
 #[tokio::test]

@@ -24,8 +24,9 @@ guarded!(Status {
         Target::NONE;
     ClusterEvents: fn events(node: Option<&str>, limit: Option<usize>) -> EventsReply, Target::NONE;
     NodeConfig: fn config() -> ConfigReply, Target::NONE;
-    ClusterSlowRequests: fn slow_requests(namespace: Option<&Namespace>, limit: Option<usize>)
-        -> SlowRequestsReply, Target::NONE;
+    ClusterSlowRequests: fn slow_requests(
+        namespace: Option<&Namespace>, node: Option<&str>, limit: Option<usize>
+    ) -> SlowRequestsReply, Target::NONE;
     ClusterQuotas: fn quotas() -> QuotasReply, Target::NONE;
 });
 

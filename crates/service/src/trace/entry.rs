@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use ringwood_api::error::Code;
 use ringwood_api::json::{RequestTrace, TraceStep};
 use ringwood_node::Node;
 use ringwood_types::{NamespaceId, NodeId};
@@ -140,11 +141,13 @@ impl Entry {
         let candidates = totals
             .into_iter()
             .filter(|(_, (total, _))| *total >= longest / 3 * 2);
+        let code = self.error.as_deref().and_then(Code::from_name);
+        let has_failed = code.is_some_and(|code| code.status() >= 500);
         // A success did not need a silent replica. A leader's time includes that of its followers,
         // and a replica's time includes that of its disk.
         let cause = candidates.max_by_key(|&((kind, _), (total, is_unanswered))| {
             (
-                is_unanswered == self.error.is_some(),
+                kind > WaitKind::Leader && is_unanswered == has_failed,
                 kind.max(WaitKind::Leader),
                 total,
             )
@@ -266,7 +269,16 @@ pub(super) mod tests {
         let mut entry = put(&[(Replica, 2, 0, 99), (Replica, 3, 0, 99)]);
         entry.steps[1].is_unanswered = true;
         assert_eq!(cause(&entry), Some((Replica, 2)));
+        entry.error = Some("KEY_NOT_FOUND".into());
+        assert_eq!(cause(&entry), Some((Replica, 2)));
         entry.error = Some("UNAVAILABLE".into());
+        assert_eq!(cause(&entry), Some((Replica, 3)));
+    }
+
+    #[test]
+    fn follower_that_was_silent_until_the_end_is_blamed_before_its_leader() {
+        let mut entry = put(&[(Leader, 1, 0, 99), (Replica, 3, 0, 99)]);
+        entry.steps[1].is_unanswered = true;
         assert_eq!(cause(&entry), Some((Replica, 3)));
     }
 

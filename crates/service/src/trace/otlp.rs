@@ -29,7 +29,7 @@ const QUEUE_LEN: usize = 1024;
 /// The most requests in one message.
 const BATCH_LEN: usize = 128;
 /// The pause after a message that was not full, or has failed.
-const PAUSE: Duration = Duration::from_millis(200);
+const PAUSE: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The URL of a collector. A URL without a path gets `/v1/traces`.

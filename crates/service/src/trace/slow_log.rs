@@ -1,7 +1,7 @@
 //! The slow log of one node, and the messages with which another node reads it.
 //!
 //! ```text
-//! SlowLogRequest  limit u16 | optional namespace u32 | optional token varint
+//! SlowLogRequest  limit u16 | optional namespace u32 | optional token varint | optional node u64
 //! SlowLogReport   now varint | list of entries | list of slow syncs
 //! ```
 
@@ -16,11 +16,19 @@ use ringwood_wire::{Kind, RpcRequest, encoded_fields};
 use super::entry::{Entry, Period};
 use crate::auth::{Principal, Role};
 
-/// The most recent slow requests, newest first.
+/// The most recent slow requests.
 #[derive(Default)]
 pub(crate) struct SlowLog {
-    entries: Mutex<VecDeque<Entry>>,
+    entries: Mutex<Entries>,
     total: AtomicU64,
+}
+
+#[derive(Default)]
+struct Entries {
+    /// Newest first.
+    list: VecDeque<Entry>,
+    /// The number of entries of each namespace that has any.
+    counts: BTreeMap<Option<NamespaceId>, usize>,
 }
 
 /// Selects entries of a slow log.
@@ -29,6 +37,8 @@ pub(crate) struct SlowLogRequest {
     limit: u16,
     namespace: Option<NamespaceId>,
     token: Option<u64>,
+    /// Selects the entries of one node. The others report only their slow syncs.
+    pub(crate) node: Option<NodeId>,
 }
 
 /// One node's part of the cluster's slow log.
@@ -42,12 +52,25 @@ pub struct SlowLogReport {
 }
 
 impl SlowLog {
-    /// Adds an entry, and keeps `len_max` entries at most.
+    /// Adds an entry, and keeps `len_max` entries at most. The namespace with the most entries loses
+    /// its oldest one, so that a heavy tenant does not displace the requests that it has delayed.
     pub(super) fn push(&self, mut entry: Entry, len_max: usize) {
-        let mut entries = self.lock();
+        let Entries { list, counts } = &mut *self.lock();
         entry.serial = self.total.fetch_add(1, Relaxed);
-        entries.push_front(entry);
-        entries.truncate(len_max);
+        *counts.entry(entry.namespace).or_default() += 1;
+        list.push_front(entry);
+        if list.len() > len_max {
+            let most = counts.values().max();
+            let oldest = list
+                .iter()
+                .rposition(|one| counts.get(&one.namespace) == most);
+            if let Some(evicted) = oldest.and_then(|at| list.remove(at)) {
+                counts
+                    .entry(evicted.namespace)
+                    .and_modify(|count| *count -= 1);
+                counts.retain(|_, count| *count > 0);
+            }
+        }
     }
 
     /// Returns the newest entries that both `request` and `is_wanted` select.
@@ -56,7 +79,7 @@ impl SlowLog {
         request: SlowLogRequest,
         is_wanted: fn(&Entry) -> bool,
     ) -> Vec<Entry> {
-        let entries = self.lock();
+        let entries = &self.lock().list;
         let selected = entries
             .iter()
             .filter(|entry| request.selects(entry) && is_wanted(entry));
@@ -67,11 +90,16 @@ impl SlowLog {
     /// Counts those entries, without a limit.
     pub(crate) fn count(&self, request: SlowLogRequest, is_wanted: fn(&Entry) -> bool) -> usize {
         let is_counted = |entry: &&Entry| request.selects(entry) && is_wanted(entry);
-        self.lock().iter().filter(is_counted).count()
+        self.lock().list.iter().filter(is_counted).count()
     }
 
     pub(crate) fn remove(&self, is_removed: fn(&Entry) -> bool) {
-        self.lock().retain(|entry| !is_removed(entry));
+        let Entries { list, counts } = &mut *self.lock();
+        list.retain(|entry| !is_removed(entry));
+        counts.clear();
+        for entry in list {
+            *counts.entry(entry.namespace).or_default() += 1;
+        }
     }
 
     /// Returns the number of entries that were ever added.
@@ -79,7 +107,7 @@ impl SlowLog {
         self.total.load(Relaxed)
     }
 
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Entry>> {
+    fn lock(&self) -> MutexGuard<'_, Entries> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -99,12 +127,14 @@ impl SlowLogRequest {
             limit: limit.try_into().unwrap_or(u16::MAX),
             namespace: scope.map(|scope| scope.namespace_id).or(namespace),
             token: (!sees_others).then(|| token_of(principal).unwrap_or(0)),
+            node: None,
         }
     }
 
     fn selects(self, entry: &Entry) -> bool {
         (self.namespace.is_none() || self.namespace == entry.namespace)
             && (self.token.is_none() || self.token == entry.token)
+            && self.node.is_none_or(|node| node == entry.node)
     }
 }
 
@@ -157,7 +187,8 @@ pub(super) fn token_of(principal: &Principal) -> Option<u64> {
 encoded_fields!(SlowLogRequest {
     limit,
     namespace,
-    token
+    token,
+    node
 });
 encoded_fields!(SlowLogReport {
     now,
@@ -180,13 +211,21 @@ mod tests {
     use crate::waits::WaitKind;
 
     #[test]
-    fn log_keeps_its_newest_entries() {
+    fn log_keeps_its_newest_entries_and_those_of_a_quiet_namespace() {
         let log = SlowLog::default();
+        let namespace = Some(NamespaceId::new(1));
+        log.push(
+            Entry {
+                namespace,
+                ..put(&[])
+            },
+            3,
+        );
         (0..10).for_each(|_| log.push(put(&[]), 3));
         let kept = log.newest(SlowLogRequest::new(&Principal::Anonymous, None, 50), |_| {
             true
         });
-        assert!(kept.iter().map(|entry| entry.serial).eq([9, 8, 7]));
+        assert!(kept.iter().map(|entry| entry.serial).eq([10, 9, 0]));
     }
 
     #[test]

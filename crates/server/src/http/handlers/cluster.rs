@@ -41,7 +41,7 @@ actions! {
     /// List the most recent slow requests
     GET "/v1/cluster/slow-requests" => slow_requests,
         "cluster_slow_requests" Monitor ClusterSlowRequests, reply: json::<SlowRequestsReply>(),
-        query: "limit namespace";
+        query: "limit namespace node";
     /// Find the replicas of a key
     GET "/v1/cluster/where" => locate,
         "cluster_where" AdminRead ClusterWhere, reply: json::<WhereReply>(),
@@ -112,6 +112,7 @@ async fn hot_keys(call: &mut Call<'_>) -> Result<FullResponse> {
 async fn slow_requests(call: &mut Call<'_>) -> Result<FullResponse> {
     let limit = params::limit_up_to(&mut call.query, SlowLogReport::ENTRIES_MAX as u64)?;
     let name = call.query.take("namespace")?;
+    let node = call.query.take("node")?;
     call.query.finish()?;
     let (service, context) = (&call.app.service, &call.context);
     let namespace = match name.as_deref() {
@@ -124,7 +125,7 @@ async fn slow_requests(call: &mut Call<'_>) -> Result<FullResponse> {
     };
     let reply = service
         .status()
-        .slow_requests(context, namespace.as_deref(), limit)
+        .slow_requests(context, namespace.as_deref(), node.as_deref(), limit)
         .await?;
     Ok(json::ok(&reply))
 }

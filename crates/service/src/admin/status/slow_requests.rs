@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use ringwood_api::json::SlowRequestsReply;
 use ringwood_node::Namespace;
 use ringwood_protocol::quorum::Failure;
+use ringwood_wire::Kind;
 
 use super::Status;
 use crate::admin::snapshot::ClusterSnapshot;
@@ -19,22 +20,42 @@ impl Status<'_> {
     /// Lists the newest slow requests that the caller may see: `limit` requests, or 50.
     ///
     /// # Errors
-    /// `UNAVAILABLE` if this node has no topology.
+    /// `NODE_NOT_FOUND`, or `UNAVAILABLE` if this node has no topology.
     pub async fn slow_requests(
         self,
         context: &RequestContext<'_>,
         namespace: Option<&Namespace>,
+        node: Option<&str>,
         limit: Option<usize>,
     ) -> Result<SlowRequestsReply> {
         let (backend, limit) = (self.backend, limit.unwrap_or(DEFAULT_LIMIT));
-        let request = SlowLogRequest::new(context.principal(), namespace.map(Namespace::id), limit);
+        let mut request =
+            SlowLogRequest::new(context.principal(), namespace.map(Namespace::id), limit);
         let snapshot = ClusterSnapshot::take(backend).await?;
+        if let Some(name) = node {
+            request.node = Some(snapshot.find(name)?.id);
+        }
         let (driver, me) = (&backend.replication, backend.node.identity().node);
         let mut reports =
             BTreeMap::from([(me, driver.tracer.report(request, &driver.disk_monitor))]);
         let mut reply = SlowRequestsReply::default();
-        let (live, mut answers) = snapshot.peers_to_ask(me);
+        let (mut live, mut answers) = snapshot.peers_to_ask(me);
         if let Some(member) = backend.member() {
+            let all_support = Kind::SlowLogRequest.is_known_in(snapshot.topology.protocol());
+            let supports = |node, kind| all_support || member.peers().supports(node, kind);
+            // The version of a node is known only once the link to it is open.
+            let mut unknown = live.clone();
+            unknown.retain(|&node| !supports(node, Kind::AskReport));
+            member.reports(&unknown).await;
+            for node in live.extract_if(.., |node| !supports(*node, Kind::SlowLogRequest)) {
+                answers.push((
+                    node,
+                    Err(match supports(node, Kind::AskReport) {
+                        true => Failure::Refused,
+                        false => Failure::Unreachable,
+                    }),
+                ));
+            }
             answers.extend(member.slow_logs(&live, request).await);
         }
         for (node, answer) in answers {
