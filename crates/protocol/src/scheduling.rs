@@ -47,6 +47,8 @@ const SHORT_HOLD: Duration = Duration::from_millis(10);
 const SLICE_HOLD: Duration = Duration::from_millis(100);
 /// A namespace may run short requests of this cost even if the window is full.
 const SHORT_ALLOWANCE: u32 = 4;
+/// The latency of a namespace with this many waiting requests does not reduce the share.
+const STANDING_QUEUE: usize = 16;
 /// A namespace with fewer waiting requests is never refused.
 const LONG_QUEUE: usize = 64;
 /// The windows grow by their base size for each such number of cores.
@@ -195,6 +197,10 @@ impl<W> Scheduler<W> {
         self.next_round.get_or_insert_with(|| now.after(ROUND));
         let mut pause = Duration::ZERO;
         match (pool, started_at.map(|at| now.since(at))) {
+            // A smaller window would only move the delay of such a namespace into its queue.
+            (Pool::Short, Some(_)) if self.queue_len(ticket.work) >= STANDING_QUEUE => {
+                self.controller.note_activity(now, ticket.work.namespace);
+            }
             (Pool::Short, Some(took)) => self.controller.observe(now, ticket.work.namespace, took),
             (Pool::Bulk | Pool::Background, Some(took)) => pause = self.share().pause_after(took),
             _ => {}
@@ -263,8 +269,7 @@ impl<W> Scheduler<W> {
     /// Returns whether the namespace of `work` has so many waiting requests that it may be refused.
     #[must_use]
     pub fn has_long_queue(&self, work: Work) -> bool {
-        let backlog = Pool::of(work).and_then(|pool| self.queues[pool as usize].backlog(work));
-        backlog.is_some_and(|(len, _)| len >= LONG_QUEUE)
+        self.queue_len(work) >= LONG_QUEUE
     }
 
     /// Returns how many pieces of work of `class` are waiting, and how many are in its windows.
@@ -275,6 +280,11 @@ impl<W> Scheduler<W> {
         queues.fold((0, 0), |sum, one| {
             (sum.0 + one.queued(), sum.1 + one.running())
         })
+    }
+
+    fn queue_len(&self, work: Work) -> usize {
+        let backlog = Pool::of(work).and_then(|pool| self.queues[pool as usize].backlog(work));
+        backlog.map_or(0, |(len, _)| len)
     }
 
     fn window(&self, pool: Pool) -> u32 {

@@ -112,6 +112,12 @@ impl Controller {
         self.active.with(Some(namespace)) == Active::Several
     }
 
+    /// Keeps a namespace active without measuring its request.
+    pub(super) fn note_activity(&mut self, now: Time, namespace: NamespaceId) {
+        self.latencies.entry(namespace).or_default().seen_at = now;
+        self.active = self.active.with(Some(namespace));
+    }
+
     /// Records the latency of a short request.
     pub(super) fn observe(&mut self, now: Time, namespace: NamespaceId, took: Duration) {
         let latency = self.latencies.entry(namespace).or_default();
@@ -126,7 +132,7 @@ impl Controller {
         if took > target {
             self.round.late += 1;
             if self.round.late * LATE_ONE_IN >= self.previous_samples {
-                self.own = self.own.min(self.base.cut(target, took));
+                self.own = self.own.min(self.base.cut(target, took, self.round.late));
                 self.round.has_cut = true;
             }
         }
@@ -199,9 +205,11 @@ impl Latency {
         }
         self.history.sort_unstable();
         let median = self.history[ROUNDS_PER_TARGET / 2];
+        // A namespace may have its slow requests in only some of the rounds.
+        let high = self.history[ROUNDS_PER_TARGET * 3 / 4];
         self.learned = match mem::take(&mut self.rounds_at_minimum) > ROUNDS_PER_TARGET / 2 {
-            true => median * 3 / 2,
-            false => self.learned.min(median * 3),
+            true => (median * 3 / 2).max(high * 9 / 8),
+            false => self.learned.min(high * 2),
         };
         self.history.clear();
     }

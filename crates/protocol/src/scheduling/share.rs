@@ -60,10 +60,12 @@ impl Share {
         Self(self.0 + 1 + self.0 / 8).min(Self::FULL)
     }
 
-    /// Halves the share, and divides it by the factor by which `took` exceeds `target`.
-    pub(super) fn cut(self, target: Duration, took: Duration) -> Self {
+    /// Halves the share, and divides it by the factor by which `took` exceeds `target`. Each of the
+    /// `late` requests divides it by at most four, so that a rare slow request has little effect.
+    pub(super) fn cut(self, target: Duration, took: Duration, late: u32) -> Self {
+        let least = (self.0 >> (2 * late.min(3))).max(1);
         let steps = u128::from(self.0) * target.as_micros() / (2 * took.as_micros()).max(1);
-        Self(u8::try_from(steps).unwrap_or(u8::MAX).clamp(1, self.0))
+        Self(u8::try_from(steps).unwrap_or(u8::MAX).clamp(least, self.0))
     }
 }
 

@@ -3,7 +3,7 @@
 use ringwood_node::{BatchItem, Request};
 use ringwood_protocol::scheduling::Work;
 use ringwood_strong::client;
-use ringwood_strong::model::{Operation, PinnedRead, Transaction};
+use ringwood_strong::model::{Check, Condition, Operation, PinnedRead, Transaction};
 use ringwood_types::NamespaceId;
 
 /// The number of keys that a range is assumed to have.
@@ -27,12 +27,16 @@ pub(crate) fn of_write(request: &Request) -> Work {
 /// Describes a request on a strong namespace.
 ///
 /// A request that waits for another client uses no resources meanwhile, and its duration is no sign
-/// of load. It bypasses the scheduler, as keep-alives do.
+/// of load. It bypasses the scheduler, as keep-alives do. So does the claim of a waiter, whose turn
+/// would lapse in a queue.
 #[inline]
 pub(crate) fn of_strong(namespace: NamespaceId, request: &client::Request) -> Work {
     use client::Request as Strong;
     let (keys, len) = match request {
         Strong::Get { .. } => (1, 0),
+        Strong::Transact(transaction) if transaction.conditions.last().is_some_and(is_claim) => {
+            return Work::LIVENESS;
+        }
         Strong::Transact(transaction)
         | Strong::Pinned {
             read: PinnedRead::Transact { transaction },
@@ -55,4 +59,14 @@ fn keys_of(transaction: &Transaction) -> usize {
         _ => 1,
     });
     keys.sum()
+}
+
+const fn is_claim(condition: &Condition) -> bool {
+    matches!(
+        condition,
+        Condition::Key {
+            check: Check::OnBehalfOf { .. },
+            ..
+        }
+    )
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures_util::future::join_all;
 use ringwood_api::error::Outcome;
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::sleep;
@@ -14,13 +15,13 @@ fn work(namespace: u32, keys: usize) -> Work {
     Work::request(NamespaceId::new(namespace), keys, 0)
 }
 
-/// Returns a scheduler whose share a late request has cut to the minimum, and its timer.
+/// Returns a scheduler whose share late requests have cut to the minimum, and its timer.
 async fn under_pressure() -> (Arc<Scheduler>, JoinHandle<()>) {
     let scheduler = Arc::new(Scheduler::new(1, 100));
     let shared = Arc::clone(&scheduler);
     let timer = tokio::spawn(async move { shared.run(|_, _| {}).await });
     yield_now().await;
-    let late = scheduler.slice(work(1, 1)).await;
+    let late = join_all([work(1, 1); 3].map(|one| scheduler.slice(one))).await;
     sleep(Duration::from_millis(500)).await;
     drop(late);
     (scheduler, timer)
