@@ -1,10 +1,10 @@
 //! [`ValueReads`]: limits the memory of the gets that wait for replicas.
 //!
 //! The size of a value is unknown until the replicas have sent it. A get therefore reserves the size
-//! of the values that its namespace has recently returned. That estimate starts at the largest size,
-//! rises at once and falls slowly. If it is small, a get only loads it.
+//! of the values that its namespace has recently returned. That estimate is the largest size until
+//! the first result. Then it rises at once and falls slowly. If it is small, a get only loads it.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use ringwood_api::error::Code;
@@ -30,6 +30,8 @@ const SLOTS: usize = 256;
 pub(crate) struct ValueReads {
     budget: Budget,
     estimates: [AtomicUsize; SLOTS],
+    /// Whether a result has replaced the initial estimate.
+    is_measured: [AtomicBool; SLOTS],
 }
 
 /// The reservation of one get, which ends when this value is dropped.
@@ -42,6 +44,7 @@ impl ValueReads {
         Self {
             budget,
             estimates: std::array::from_fn(|_| AtomicUsize::new(initial)),
+            is_measured: [const { AtomicBool::new(false) }; SLOTS],
         }
     }
 
@@ -87,7 +90,10 @@ impl ValueReads {
     /// Records that a read has returned `len` bytes.
     #[inline]
     pub(crate) fn record(&self, namespace: NamespaceId, len: usize) {
-        if len > SMALL_LEN_MAX {
+        let is_measured = &self.is_measured[namespace.get() as usize % SLOTS];
+        if !is_measured.load(Relaxed) && !is_measured.swap(true, Relaxed) {
+            self.estimate(namespace).store(len, Relaxed);
+        } else if len > SMALL_LEN_MAX {
             self.estimate(namespace).fetch_max(len, Relaxed);
         }
     }
@@ -118,6 +124,10 @@ mod tests {
         let reads = ValueReads::new(&Limits::default());
         let (small, large) = (NamespaceId::new(1), NamespaceId::new(2));
         let (started, deadline) = (Instant::now(), Deadline::after(10 * HOLD_TIME_MAX));
+        assert!(reads.expected_len(small).is_some());
+        reads.record(small, 1);
+        assert_eq!(reads.expected_len(small), None);
+        reads.record(small, 1 << 20);
         while reads.expected_len(small).is_some() {
             drop(reads.reserve(small, &deadline).await.unwrap());
         }

@@ -72,7 +72,7 @@ pub(super) async fn upload(
             .try_take(prefix.bytes.len())
             .ok_or_else(memory_exhausted)
     };
-    let _turn = prefix.as_ref().map(turn).transpose()?;
+    let turn = prefix.as_ref().map(turn).transpose()?;
     let (len, memory) = (body_len.or(whole_len), call.app.upload_memory());
     let mut body = BodyStream::new(
         &call.app.limits,
@@ -80,6 +80,7 @@ pub(super) async fn upload(
         call.body,
         prefix,
     );
+    body.prefix_turn = turn;
     let uploaded = writer.upload(&call.context, (put, len), &mut body, memory);
     Ok(uploaded.await?)
 }

@@ -123,7 +123,7 @@ impl<'a> Database<'a> {
             && let Some(shard) = only_shard(&strong.sharding(), &commands[..1], &[])
         {
             let replies = loop {
-                let room = memory.room(strong.node());
+                let room = memory.room(strong);
                 let program = pack_within(shard, commands, protocol, Batch::Pipeline, room);
                 let enlarged = match strong.run(context, program, &[]).await {
                     Ok(ran) => break ran.output,
@@ -283,7 +283,7 @@ async fn atomically(
         let ran = match only_shard(&strong.sharding(), commands, watched) {
             None => sharded::execute(strong, context, commands, watched, protocol, memory).await,
             Some(shard) => {
-                let room = memory.room(strong.node());
+                let room = memory.room(strong);
                 let program = pack_within(shard, commands, protocol, Batch::Transaction, room);
                 let wrap = |replies: Vec<Bytes>| replies.into_iter().map(Reply::Encoded).collect();
                 (strong.run(context, program, watched).await).map(|ran| ran.output.map(wrap))

@@ -9,13 +9,13 @@
 //! - `room-1`: a connection holds no memory for replies while it waits for some.
 
 use ringwood_api::error::Code;
-use ringwood_node::Node;
 use ringwood_protocol::topology::Feature;
 use ringwood_redis::interpreter::exceeded_limit;
 use ringwood_strong::model::Error;
 use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
 
 use crate::admission::{Budget, Deadline, Reservation};
+use crate::data::strong::Strong;
 use crate::error::{Result, ServiceError};
 use crate::waits::WaitKind;
 
@@ -49,7 +49,14 @@ impl<'a> ReplyMemory<'a> {
 
     /// Returns the room for a program. It has the expected size if memory is plentiful.
     #[inline]
-    pub(super) fn room(&mut self, node: &Node) -> usize {
+    pub(super) fn room(&mut self, strong: Strong<'_>) -> usize {
+        let (node, namespace) = (strong.node(), strong.namespace());
+        if namespace.policy().requests_per_second.is_some() {
+            // A second run would count towards the rate limit again.
+            self.expected = self
+                .expected
+                .max(with_headroom(node.value_len_max(namespace)));
+        }
         if self.expected > self.room
             && let Some(spare) = self.budget.take_spare(self.expected)
         {

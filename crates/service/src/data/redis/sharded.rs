@@ -42,8 +42,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(64);
 /// An attempt that has fetched more bytes needs one of the `LARGE_ATTEMPTS` to fetch again.
 const SMALL_LEN_MAX: usize = 1 << 20;
-/// The room for the replies of one shard always suffices for a few numbers.
-const SHARD_ROOM_MIN: usize = 256;
+/// The room for the replies of one shard always suffices for a few small values.
+const SHARD_ROOM_MIN: usize = 4 << 10;
 
 /// Bounds the memory of the attempts in this process.
 static LARGE_ATTEMPTS: Semaphore = Semaphore::const_new(4);
@@ -63,7 +63,7 @@ pub(super) async fn execute(
             .ok()
             .and_then(NonZeroU32::new)
             .unwrap_or(NonZeroU32::MIN);
-        let room = match memory.room(strong.node()) {
+        let room = match memory.room(strong) {
             OUTPUT_LEN_MAX.. => OUTPUT_LEN_MAX,
             room => (room / parts.get() as usize).max(SHARD_ROOM_MIN),
         };

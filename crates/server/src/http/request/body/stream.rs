@@ -27,6 +27,8 @@ pub(crate) struct BodyStream<'a> {
     pending: Bytes,
     /// The memory of the bytes that were read before the stream began.
     prefix_memory: Option<Reservation>,
+    /// The turn for that memory, which ends with it.
+    pub(crate) prefix_turn: Option<Reservation>,
     received: usize,
     pace: Option<Pace>,
     /// The time at which the server stopped waiting for the client.
@@ -55,6 +57,7 @@ impl<'a> BodyStream<'a> {
             received: pending.len(),
             pending,
             prefix_memory,
+            prefix_turn: None,
             pace: Some(pace),
             turns: None,
             turn: None,
@@ -124,7 +127,7 @@ impl<'a> BodyStream<'a> {
         if !self.pending.is_empty() {
             return Ok(Some(take(&mut self.pending)));
         }
-        self.prefix_memory = None;
+        (self.prefix_memory, self.prefix_turn) = (None, None);
         if let Some(pace) = &mut self.pace {
             pace.waited(self.paused_at.elapsed());
         }
