@@ -144,6 +144,11 @@ impl Shard {
         self.state.unwritten_len()
     }
 
+    /// Returns the size of the writes that wait for a long evaluation or for the next turn, in bytes.
+    pub(crate) const fn held_len(&self) -> usize {
+        self.tenure.pacing.writes_len()
+    }
+
     /// Adds the state at revision `up_to` to `batch`. The group stores `up_to` as the applied index
     /// in the same batch, and calls [`written`](Self::written) before it calls this again.
     ///

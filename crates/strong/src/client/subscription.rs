@@ -9,7 +9,8 @@
 //! - `subscription-1`: a step joins only if the buffers have all events after its cursor. It ends as
 //!   soon as they have an event for it, so a buffer drops no event that a waiting step needs.
 //! - `subscription-2`: a step ends without events only if every shard has answered a poll that began
-//!   during the step, and has reached the step's cursor. An unavailable shard thus never looks idle.
+//!   during the step. An unavailable shard thus never looks idle. No step gets a page while its cursor is
+//!   ahead of a buffer, because the cursor may name a revision that does not exist.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -185,7 +186,7 @@ impl Subscription {
         };
         let page = self.read(&step);
         if !page.events.is_empty() {
-            return Next::Respond(page);
+            return self.deliver(now, step, page);
         }
         self.index.insert(&step.range, id);
         self.steps.insert(id, step);
@@ -195,10 +196,11 @@ impl Subscription {
     /// Handles the response of `shard`, and returns the steps that it ends.
     pub(crate) fn on_events(
         &mut self,
+        now: Time,
         shard: ShardId,
         events: Vec<Event>,
         through: Revision,
-    ) -> Vec<(u64, WatchPage)> {
+    ) -> Vec<(u64, Next)> {
         let at = usize::from(shard.get());
         let mut woken = BTreeSet::new();
         for event in &events {
@@ -227,7 +229,8 @@ impl Subscription {
         self.credit = self.credit.saturating_sub(overhead + len);
         let ended = woken.into_iter().filter_map(|id| {
             let step = self.remove(id)?;
-            Some((id, self.read(&step)))
+            let page = self.read(&step);
+            Some((id, self.deliver(now, step, page)))
         });
         let ended = ended.collect();
         let len_max = BUFFER_LEN / self.tails.len();
@@ -240,17 +243,13 @@ impl Subscription {
         let step = self.remove(id)?;
         let page = self.read(&step);
         // INVARIANT subscription-2
-        let mut tails = self.tails.iter().zip(&step.positions);
-        let is_confirmed =
-            tails.all(|(tail, &at)| tail.confirmed_at >= step.began && tail.through >= at);
+        let is_confirmed = self
+            .tails
+            .iter()
+            .all(|tail| tail.confirmed_at >= step.began);
         Some(match is_confirmed && now >= step.until {
-            true => Next::Respond(page),
-            false => Next::Leave(WatchRequest {
-                range: step.range,
-                cursor: Some(page.cursor),
-                len_max: step.len_max,
-                wait: step.until.since(now),
-            }),
+            true => self.deliver(now, step, page),
+            false => step.leave(now, page.cursor),
         })
     }
 
@@ -261,6 +260,25 @@ impl Subscription {
     /// Returns the steps that wait.
     pub(crate) fn waiting(&self) -> Vec<u64> {
         self.steps.keys().copied().collect()
+    }
+
+    /// INVARIANT subscription-2
+    fn deliver(&self, now: Time, step: Step, page: WatchPage) -> Next {
+        if self
+            .tails
+            .iter()
+            .zip(&step.positions)
+            .all(|(tail, &at)| tail.through >= at)
+        {
+            return Next::Respond(page);
+        }
+        let positions = self
+            .layout
+            .sharding
+            .shards()
+            .zip(step.positions.iter().copied());
+        let cursor = WatchCursor::new(&self.layout, positions);
+        step.leave(now, cursor)
     }
 
     fn remove(&mut self, id: u64) -> Option<Step> {
@@ -283,6 +301,17 @@ impl Subscription {
 
     fn add_credit(&mut self, len: usize) {
         self.credit = self.credit.saturating_add(len).min(CREDIT_MAX);
+    }
+}
+
+impl Step {
+    fn leave(self, now: Time, cursor: WatchCursor) -> Next {
+        Next::Leave(WatchRequest {
+            range: self.range,
+            cursor: Some(cursor),
+            len_max: self.len_max,
+            wait: self.until.since(now),
+        })
     }
 }
 

@@ -23,14 +23,26 @@ const STEPS_PER_TURN: usize = 8;
 pub(super) struct Pacing {
     running: Option<Running>,
     holds_writes: bool,
-    /// The tickets of the held tasks, oldest first, and the tiers that they may read.
-    pub(super) held: VecDeque<(u64, ReadTier)>,
+    /// The held tasks, oldest first. The reads wait only for the next turn.
+    reads: VecDeque<Held>,
+    writes: VecDeque<Held>,
+    /// The size of `writes`, in bytes.
+    writes_len: usize,
     /// The tickets of the tasks that wait to start a long evaluation.
     pub(super) queued: VecDeque<u64>,
     /// The result of a long evaluation, while its task runs for the last time.
     pub(super) ready: Option<Box<Evaluated<Verdict>>>,
     /// The time of the latest turn with an evaluation, and the work of that turn.
     turn: Cell<(Time, usize)>,
+}
+
+/// A held task.
+#[derive(Debug)]
+pub(super) struct Held {
+    pub(super) ticket: u64,
+    pub(super) tier: ReadTier,
+    /// The size of the request in bytes, or `None` if the task only reads.
+    pub(super) write_len: Option<usize>,
 }
 
 /// A long evaluation. Dropping this cancels it.
@@ -84,13 +96,36 @@ impl Pacing {
         work > step_work && work / STEPS_PER_TURN > step_work / sharding.count() as usize
     }
 
+    pub(super) fn hold(&mut self, held: Held) {
+        self.writes_len += held.write_len.unwrap_or(0);
+        match held.write_len {
+            Some(_) => self.writes.push_back(held),
+            None => self.reads.push_back(held),
+        }
+    }
+
+    /// Removes the oldest held task that no long evaluation holds back.
+    pub(super) fn release(&mut self) -> Option<Held> {
+        let read = self.reads.front().map_or(u64::MAX, |read| read.ticket);
+        let write = self
+            .writes
+            .pop_front_if(|write| !self.holds_writes && write.ticket < read);
+        let held = write.or_else(|| self.reads.pop_front())?;
+        self.writes_len -= held.write_len.unwrap_or(0);
+        Some(held)
+    }
+
+    pub(super) const fn writes_len(&self) -> usize {
+        self.writes_len
+    }
+
     pub(super) fn has_waiting(&self) -> bool {
-        !(self.held.is_empty() && self.queued.is_empty())
+        !(self.reads.is_empty() && self.writes.is_empty() && self.queued.is_empty())
     }
 
     /// Returns a time just after the latest turn, if a task waits only for the next one.
     pub(super) fn next_deadline(&self) -> Option<Time> {
-        let may_resume = !self.held.is_empty() && !self.holds_writes;
+        let may_resume = !(self.reads.is_empty() && (self.writes.is_empty() || self.holds_writes));
         let may_start = !self.queued.is_empty() && self.running.is_none();
         (may_resume || may_start).then(|| self.turn.get().0.after(Duration::from_micros(1)))
     }

@@ -143,7 +143,7 @@ impl Server<'_> {
         if task.long.is_some() {
             self.offload(task);
         } else if self.must_hold(&task.work) {
-            self.hold(task, tier);
+            self.hold(task, tier, false);
         } else {
             self.attempt(task, tier);
         }
@@ -177,7 +177,7 @@ impl Server<'_> {
         let Err(wait) = outcome else { return };
         match wait {
             Wait::Load => self.load(&task, run.budget),
-            Wait::Held => return self.hold(task, tier),
+            Wait::Held => return self.hold(task, tier, true),
             // The job starts at the end of the call, after the held tasks have run.
             Wait::Long => self.turn.tenure.pacing.queued.push_back(task.ticket),
             Wait::Page | Wait::Locks | Wait::Turn => {}

@@ -37,7 +37,7 @@ fn event(key: &'static str, revision: u64, len: usize) -> Event {
 fn started() -> Subscription {
     let mut shared = Subscription::new(Time::ZERO, &layout(2), &request("", 5), None);
     for shard in [A, B] {
-        shared.on_events(shard, Vec::new(), Revision::new(5));
+        shared.on_events(second(2), shard, Vec::new(), Revision::new(5));
     }
     shared
 }
@@ -60,10 +60,8 @@ fn events_end_only_their_own_steps_and_stay_for_the_next_one() {
         events: events.to_vec(),
         cursor: cursor(a),
     };
-    assert_eq!(
-        shared.on_events(A, events.to_vec(), Revision::new(8)),
-        [(1, page(&events[..2], 6))]
-    );
+    let ended = shared.on_events(second(2), A, events.to_vec(), Revision::new(8));
+    assert!(matches!(&ended[..], [(1, Next::Respond(first))] if *first == page(&events[..2], 6)));
     assert!(
         matches!(join(&mut shared, 4, "x", 6), Next::Respond(next) if next == page(&events[2..], 8))
     );
@@ -74,7 +72,7 @@ fn subscription_1_step_behind_the_buffer_leaves_and_a_waiting_step_advances() {
     let mut shared = started();
     join(&mut shared, 1, "x", 5);
     assert!(!shared.is_wasteful());
-    shared.on_events(A, vec![event("y", 6, 5 << 20)], Revision::new(6));
+    shared.on_events(second(2), A, vec![event("y", 6, 5 << 20)], Revision::new(6));
     assert!(shared.is_wasteful());
     assert!(
         matches!(join(&mut shared, 2, "y", 5), Next::Leave(own) if own.cursor == Some(cursor(5)))
@@ -95,11 +93,21 @@ fn subscription_2_silent_shard_or_future_cursor_gets_no_empty_page() {
         join(&mut shared, 1, "x", a);
         for &shard in answering {
             shared.poll(second(2), shard);
-            shared.on_events(shard, Vec::new(), Revision::new(5));
+            shared.on_events(second(2), shard, Vec::new(), Revision::new(5));
         }
         assert_eq!(
             matches!(shared.end_wait(second(6), 1).unwrap(), Next::Respond(_)),
             is_idle
         );
+    }
+}
+
+#[test]
+fn subscription_2_events_of_another_shard_do_not_hide_a_future_cursor() {
+    let mut shared = started();
+    join(&mut shared, 1, "x", 9);
+    let mut ended = shared.on_events(second(2), B, vec![event("x", 6, 0)], Revision::new(6));
+    for next in [ended.remove(0).1, join(&mut shared, 2, "x", 9)] {
+        assert!(matches!(next, Next::Leave(own) if own.cursor == Some(cursor(9))));
     }
 }

@@ -90,18 +90,20 @@ impl Clients {
         let Ok(ShardResponse::Events { events, through }) = result else {
             return self.unsubscribe(now, namespace, FAILURE_PAUSE, calls);
         };
-        let ended = shared.on_events(shard, events, through);
-        if shared.is_wasteful() {
+        let ended = shared.on_events(now, shard, events, through);
+        let (is_wasteful, is_unused) = (shared.is_wasteful(), shared.is_unused(now));
+        let call = shared.poll(now, shard);
+        for (step, next) in ended {
+            if let Some((caller, _)) = self.take_waiting(step) {
+                self.continue_watch(now, caller, next, calls);
+            }
+        }
+        if is_wasteful {
             self.unsubscribe(now, namespace, WASTE_PAUSE, calls);
-        } else if shared.is_unused(now) {
+        } else if is_unused {
             self.unsubscribe(now, namespace, Duration::ZERO, calls);
         } else {
-            let call = shared.poll(now, shard);
             self.send_poll(now, (id, namespace), call, calls);
-        }
-        for (step, page) in ended {
-            self.take_waiting(step);
-            self.outcomes.push((step, Ok(Response::Events(page))));
         }
     }
 

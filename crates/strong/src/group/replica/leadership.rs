@@ -207,7 +207,8 @@ impl Replica {
         self.leadership.as_ref().is_some_and(|leadership| {
             leadership.is_serving
                 && self.raft.accepts_proposals()
-                && leadership.unapplied_len < self.host.settings.backlog_len_max
+                && leadership.unapplied_len + self.storage.shard.held_len()
+                    < self.host.settings.backlog_len_max
                 && leadership.drains_until <= now
         })
     }

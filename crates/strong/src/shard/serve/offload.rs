@@ -12,6 +12,7 @@ use crate::shard::interface::{Barrier, Output};
 use crate::shard::job::Job;
 use crate::shard::long::{Body, LongEvaluation, LongResult};
 use crate::shard::meter::Meter;
+use crate::shard::pacing::Held;
 use crate::shard::state::Through;
 use crate::shard::tasks::{Task, Wait, Work};
 
@@ -25,7 +26,8 @@ impl Server<'_> {
         }
     }
 
-    pub(super) fn hold(&mut self, task: Task, tier: ReadTier) {
+    /// Parks `task`. With `must_expire`, even a read has to write.
+    pub(super) fn hold(&mut self, task: Task, tier: ReadTier, must_expire: bool) {
         let pacing = &mut self.turn.tenure.pacing;
         // A long part can outlast its attempt. The next attempt then takes over the evaluation.
         if let Work::Part { attempt: next, .. } = task.work
@@ -41,16 +43,25 @@ impl Server<'_> {
             *attempt = next;
             return;
         }
-        pacing.held.push_back((task.ticket, tier));
+        let write_len = match &task.work {
+            Work::Transact(one) if one.is_read_only() && !must_expire => None,
+            Work::Transact(one) => Some(one.size()),
+            _ => Some(0),
+        };
+        pacing.hold(Held {
+            ticket: task.ticket,
+            tier,
+            write_len,
+        });
         self.tasks.park(task, Wait::Held);
     }
 
     /// Resumes a held task, or else starts a long evaluation. Returns whether either was possible.
     #[cold]
     pub(super) fn resume_paced(&mut self) -> bool {
-        let may_write = self.turn.may_write();
+        let is_spent = self.turn.is_spent();
         let pacing = &mut self.turn.tenure.pacing;
-        if may_write && let Some((ticket, tier)) = pacing.held.pop_front() {
+        if !is_spent && let Some(Held { ticket, tier, .. }) = pacing.release() {
             if let Some((task, _)) = self.tasks.take(ticket) {
                 self.run(task, tier);
             }

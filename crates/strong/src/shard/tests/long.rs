@@ -218,3 +218,21 @@ fn jobs_yield_the_same_results_and_rows_as_the_lane() {
     }
     assert_eq!((short.jobs_run, long.jobs_run), (0, 300));
 }
+
+#[test]
+fn held_reads_pass_a_long_write_and_held_writes_count_as_backlog() {
+    let mut shard = Replicas::new();
+    shard.hold_jobs();
+    shard.begin(increments());
+    shard.begin([put("a", &"x".repeat(1000))]);
+    for _ in 0..20 {
+        shard.begin(gets().into_iter().take(1));
+    }
+    assert_eq!(shard.responses.len(), 15);
+    shard.pass(1);
+    shard.wait(0);
+    assert_eq!(shard.responses.len(), 20);
+    assert!(shard.leader.held_len() > 1000);
+    shard.release_job();
+    assert_eq!((shard.responses.len(), shard.leader.held_len()), (22, 0));
+}
