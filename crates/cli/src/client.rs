@@ -263,7 +263,10 @@ impl Client {
 
     /// Returns the undecoded response of a route, for the debug bundle.
     pub(crate) async fn get_text(&self, path: &str) -> Result<String> {
-        let response = self.sdk.request(Method::Get, path).text().await?;
+        let response = match path {
+            "/metrics" => return self.admin().probe(Probe::Metrics).await,
+            _ => self.sdk.request(Method::Get, path).await?,
+        };
         Ok(String::from_utf8_lossy(response.body()).into_owned())
     }
 

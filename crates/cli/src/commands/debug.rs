@@ -7,16 +7,17 @@ mod collect;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::client::Client;
-use crate::config::units::Span;
 use crate::outcome::{Outcome, UsageError};
 use crate::ui::output::{self, Format};
+
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Collect information for a bug report.
 #[derive(Subcommand, Debug)]
@@ -29,6 +30,7 @@ pub(crate) enum Command {
 /// The archive has no secrets, keys or values. It does have names, addresses, paths and request ids.
 /// The command needs the role monitor or admin. It contacts each node at its client address, or else
 /// through --url. If a node or a report is missing, it writes the rest and exits with 6.
+/// The default of --timeout is 5s.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -37,16 +39,16 @@ Examples:
 pub(crate) struct Bundle {
     /// The new archive. The default is ringwood-debug-TIME.tar.zst in the current directory.
     file: Option<PathBuf>,
-
-    /// Time to wait for each response.
-    #[arg(long, value_name = "TIME", default_value = "5s")]
-    timeout: Span,
 }
 
 impl Command {
     /// Writes the archive. It is readable only by its owner, and never replaces a file.
     pub(crate) fn run(self, client: &Client, format: Format) -> Result<Outcome> {
-        let Self::Bundle(Bundle { file, timeout }) = self;
+        let Self::Bundle(Bundle { file }) = self;
+        let timeout = match client.timeout_max() {
+            Duration::MAX => DEFAULT_TIMEOUT,
+            given => given,
+        };
         let time = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
         let folder = format!("ringwood-debug-{}", time.replace(['-', ':'], ""));
         let path = std::path::absolute(file.unwrap_or_else(|| format!("{folder}.tar.zst").into()))?;
@@ -59,7 +61,7 @@ impl Command {
         let Some(directory) = path.parent().filter(|parent| parent.is_dir()) else {
             return Err(UsageError::new(format!("the directory of {shown} does not exist")).into());
         };
-        let collect::Reports { mut files, missing } = collect::all(client, timeout.into())?;
+        let collect::Reports { mut files, missing } = collect::all(client, timeout)?;
         let manifest =
             json!({ "created_at": time, "version": env!("CARGO_PKG_VERSION"), "missing": missing });
         files.push(("manifest.json".to_owned(), format!("{manifest:#}\n")));

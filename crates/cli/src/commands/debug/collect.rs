@@ -26,8 +26,9 @@ const OF_CLUSTER: &[(&str, &str)] = &[
     ("quotas.json", "/v1/cluster/quotas"),
     ("backups.json", "/v1/backups/status"),
     ("history.json", "/v1/cluster/history"),
+    ("events.json", "/v1/cluster/events?limit=500"),
 ];
-/// The files of each node, and their routes.
+/// The files of each node, and their routes. `NODE` stands for its name.
 const OF_NODE: &[(&str, &str)] = &[
     ("status.json", "/v1/cluster/nodes/self"),
     ("config.json", "/v1/cluster/nodes/self/config"),
@@ -35,8 +36,11 @@ const OF_NODE: &[(&str, &str)] = &[
     ("stats.json", "/v1/cluster/node-stats"),
     ("cluster.json", "/v1/cluster"),
     ("nodes.json", "/v1/cluster/nodes"),
-    ("events.json", "/v1/cluster/events?limit=500"),
-    ("slow-requests.json", "/v1/cluster/slow-requests?limit=1000"),
+    ("events.json", "/v1/cluster/events?limit=500&node=NODE"),
+    (
+        "slow-requests.json",
+        "/v1/cluster/slow-requests?limit=1000&node=NODE",
+    ),
 ];
 const NODES_AT_ONCE: usize = 8;
 /// A node name may be any text, so these bytes are escaped in the name of its folder.
@@ -68,7 +72,7 @@ pub(super) fn all(client: &Client, timeout: Duration) -> Result<Reports> {
     match client.admin().nodes().wait() {
         Ok(mut members) => {
             members.nodes.retain(|node| node.state != "removed");
-            reports.fetch(&client, "cluster", OF_CLUSTER);
+            reports.fetch(&client, "cluster", OF_CLUSTER, "");
             reports.add("cluster/namespaces.json".to_owned(), namespaces(&client));
             reports.extend(in_parallel(&members.nodes, |node| {
                 of_node(&node.name, connect(&client, &named, node, timeout))
@@ -115,12 +119,10 @@ fn connect(client: &Client, named: &[Named], node: &NodeRow, timeout: Duration) 
 }
 
 fn of_node(name: &str, client: Result<Client>) -> Reports {
-    let (mut reports, folder) = (
-        Reports::default(),
-        format!("nodes/{}", utf8_percent_encode(name, ESCAPED)),
-    );
+    let name = utf8_percent_encode(name, ESCAPED).to_string();
+    let (mut reports, folder) = (Reports::default(), format!("nodes/{name}"));
     match client {
-        Ok(client) => reports.fetch(&client, &folder, OF_NODE),
+        Ok(client) => reports.fetch(&client, &folder, OF_NODE, &name),
         Err(error) => reports.add(folder, Err(error)),
     }
     reports
@@ -146,9 +148,12 @@ fn namespaces(client: &Client) -> Result<String> {
 }
 
 impl Reports {
-    fn fetch(&mut self, client: &Client, folder: &str, routes: &[(&str, &str)]) {
+    fn fetch(&mut self, client: &Client, folder: &str, routes: &[(&str, &str)], node: &str) {
         for (file, route) in routes {
-            self.add(format!("{folder}/{file}"), client.get_text(route).wait());
+            self.add(
+                format!("{folder}/{file}"),
+                client.get_text(&route.replace("NODE", node)).wait(),
+            );
         }
     }
 

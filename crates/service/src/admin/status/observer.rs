@@ -4,6 +4,7 @@
 //! A message about the cluster contains nothing that differs between observers, so that their events
 //! can be merged.
 
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use ringwood_api::json::{BackupStatus, NodeState};
@@ -21,6 +22,8 @@ use crate::telemetry::events::Facts;
 const INTERVAL: Duration = Duration::from_secs(2);
 /// A source that takes longer is left out of one observation. It may be waiting for a hung disk.
 const SOURCE_TIMEOUT: Duration = Duration::from_millis(500);
+/// In a quiet cluster, only one in this many observations wakes the lanes of strong namespaces.
+const SHARDS_EVERY: u64 = 5;
 /// Write stalls have ended after this many observations without one.
 const STALL_OBSERVATIONS: u32 = 15;
 
@@ -33,9 +36,15 @@ where
     // new, because it has just started.
     let mut known = [Some(Facts::default()), Some(Facts::default()), None, None];
     let (mut latest, mut stalls, mut since_stall) = (None, 0, u32::MAX);
-    loop {
-        if let Ok(Ok(snapshot)) = timeout(SOURCE_TIMEOUT, ClusterSnapshot::take(backend)).await {
-            latest = Some(snapshot);
+    let (hasher, mut copied) = (RandomState::new(), None);
+    for round in 0_u64.. {
+        let is_waiting = backend.state().0 == NodeState::Waiting;
+        let current = timeout(SOURCE_TIMEOUT, fingerprint(backend, hasher.clone())).await;
+        let (current, mut has_changed) = (Some((current.ok(), is_waiting)), false);
+        if current != copied
+            && let Ok(Ok(snapshot)) = timeout(SOURCE_TIMEOUT, ClusterSnapshot::take(backend)).await
+        {
+            (latest, copied, has_changed) = (Some(snapshot), current, true);
         }
         let total = backend.replication.disk_monitor.latest().stalls;
         since_stall = if total > stalls {
@@ -47,7 +56,8 @@ where
         if let Some(snapshot) = &latest
             && let Some(me) = snapshot.topology.node(backend.node.identity().node)
         {
-            let shards = match snapshot.topology.groups().is_empty() {
+            let is_due = has_changed || round.is_multiple_of(SHARDS_EVERY);
+            let shards = match snapshot.topology.groups().is_empty() || !is_due {
                 true => Ok(None),
                 false => timeout(SOURCE_TIMEOUT, backend.replication.strong.report()).await,
             };
@@ -64,7 +74,7 @@ where
                     .flatten()
                     .map(|report| of_shards(&me.name, &report)),
                 // A node that is catching up would report old changes as new ones.
-                (backend.state().0 != NodeState::Waiting).then(|| of_cluster(snapshot)),
+                (has_changed && !is_waiting).then(|| of_cluster(snapshot)),
                 jobs.ok().flatten().as_ref().map(of_backups),
             ];
             for (known, facts) in known.iter_mut().zip(observed) {
@@ -81,6 +91,20 @@ where
         }
         sleep(INTERVAL).await;
     }
+}
+
+/// Returns a hash that changes with the facts of the cluster. It costs far less than a snapshot.
+async fn fingerprint(backend: &Backend, hasher: RandomState) -> Option<u64> {
+    let Some(member) = backend.member() else {
+        let namespaces = backend.node.namespace_admin().all();
+        return Some(hasher.hash_one(Vec::from_iter(namespaces.iter().map(|one| one.id()))));
+    };
+    let hash = member.inspect(move |cluster| {
+        let states = Vec::from_iter(cluster.members().map(|one| one.state));
+        let epoch = cluster.topology().map(|topology| topology.epoch().get());
+        hasher.hash_one((epoch, cluster.status().leader, states))
+    });
+    hash.await
 }
 
 fn of_node(backend: &Backend, snapshot: &ClusterSnapshot, name: &str, is_stalling: bool) -> Facts {
