@@ -68,7 +68,7 @@ export function diagnostics(cluster, pageTest) {
     setTimeout(() => frozen.kill("SIGCONT"), 1000);
     await fetch(`${cluster.url}/kv/slow?w=3`, { method: "PUT", headers, body: "x" });
     await page.getByLabel("Filter").fill(id);
-    await press(row(page, "replica n3"), "raw_put");
+    await press(row(page, "replica n3"), "put");
     await sees(page, id);
     await row(page.getByRole("table", { name: "Waits" }), "n3")
       .locator("rect")

@@ -16,7 +16,11 @@ const key64 = (key) => Buffer.from(key).toString("base64url");
 
 const PAGES = {
   overview: "#/overview",
+  node: "#/nodes?name=n1",
   ring: "#/ring",
+  shards: "#/shards",
+  events: "#/events",
+  "slow-log": "#/slow-log",
   namespaces: "#/data",
   key: `#/data?namespace=default&key64=${key64("users/1001")}`,
   siblings: `#/data?namespace=carts&key64=${key64("cart/17")}`,

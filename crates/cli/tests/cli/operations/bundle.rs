@@ -62,7 +62,7 @@ fn bundle_has_the_running_nodes_and_no_secrets() {
     for (path, part) in [
         ("manifest.json", "nodes/n2"),
         ("cluster/namespaces.json", "default"),
-        ("nodes/n0/slow-requests.json", "raw_put"),
+        ("nodes/n0/slow-requests.json", "\"put\""),
         ("nodes/n1/config.json", "\"n1\""),
         ("nodes/n1/metrics.txt", "ringwood_build_info"),
     ] {

@@ -5,11 +5,14 @@ export interface Reports {
   "v1/backups": BackupList;
   "v1/backups/status": BackupStatus;
   "v1/cluster": ClusterReply;
+  "v1/cluster/events": EventsReply;
   "v1/cluster/history": HistoryReply;
   "v1/cluster/hot-keys": HotKeysReply;
   "v1/cluster/moves": MovesReply;
+  "v1/cluster/node-stats": NodeStatsReply;
   "v1/cluster/nodes": NodesReply;
   "v1/cluster/nodes/self": NodeReply;
+  "v1/cluster/nodes/self/config": ConfigReply;
   "v1/cluster/nodes/self/leadership": LeadershipReply;
   "v1/cluster/partitions": PartitionsReply;
   "v1/cluster/quotas": QuotasReply;
@@ -17,6 +20,7 @@ export interface Reports {
   "v1/cluster/ring": RingReply;
   "v1/cluster/settings": SettingsReply;
   "v1/cluster/shards": ShardsReply;
+  "v1/cluster/slow-requests": SlowRequestsReply;
   "v1/cluster/where": WhereReply;
   "v1/kv": PageReply;
   "v1/namespaces": NamespaceList;
@@ -100,6 +104,8 @@ export type CollectionReply = {
   type: CollectionType;
 };
 export type CollectionType = "hash" | "set" | "list" | "zset";
+export type ConfigReply = { settings: ConfigRow[] };
+export type ConfigRow = { key: string; origin: string; value: string };
 export type CounterReply = { value: number };
 export type Damage = { file: string; offset: number; what: string };
 export type DropReply = { name: string; status: string };
@@ -131,6 +137,19 @@ export type EntryReply = {
   value?: string | null;
   values?: EntryReply[] | null;
   version?: string | null;
+};
+export type EventRow = {
+  at: number;
+  kind: string;
+  message: string;
+  node?: string | null;
+  observers: string[];
+  warning: boolean;
+};
+export type EventsReply = {
+  events: EventRow[];
+  nodes_outdated: string[];
+  nodes_unreachable: string[];
 };
 export type FailedItem = {
   code: string;
@@ -283,6 +302,13 @@ export type MoveRow = {
 };
 export type MovesReply = { moves: MoveRow[]; progress?: null | Progress };
 export type NamespaceList = { cursor?: string | null; namespaces: NamespaceReply[] };
+export type NamespaceLoad = {
+  errors_per_second: number;
+  latency_p99_seconds?: number | null;
+  name: string;
+  reads_per_second: number;
+  writes_per_second: number;
+};
 export type NamespaceReply = { home?: string | null; name: string; policy: Policy };
 export type NewTokenReply = TokenRow & {
   enforced: boolean;
@@ -323,6 +349,14 @@ export type NodeRow = {
 };
 export type NodeState =
   "ready" | "disk_full" | "disk_hung" | "failed" | "waiting" | "stopping" | "unknown";
+export type NodeStats = {
+  interval_ms: number;
+  namespaces: NamespaceLoad[];
+  peers: PeerLoad[];
+  series: Record<string, (number | null)[]>;
+  start: number;
+};
+export type NodeStatsReply = { node: string; outdated: boolean; stats?: null | NodeStats };
 export type NodesReply = { nodes: NodeRow[] };
 export type Operation = "get" | "put" | "delete";
 export type PageReply = {
@@ -339,6 +373,12 @@ export type PartitionRow = {
   under_replicated: boolean;
 };
 export type PartitionsReply = { partitions: PartitionRow[] };
+export type PeerLoad = {
+  latency_p99_seconds?: number | null;
+  name: string;
+  requests_per_second: number;
+  round_trip_seconds?: number | null;
+};
 export type PlanReply = {
   based_on: number;
   bytes: number;
@@ -402,6 +442,19 @@ export type RegionRow = {
 };
 export type RegionsReply = RegionRow[];
 export type RepairReply = { away: string[]; status: string };
+export type RequestTrace = {
+  cause: string;
+  duration_us: number;
+  error?: string | null;
+  namespace?: string | null;
+  node: string;
+  operation: string;
+  protocol: string;
+  request_id: string;
+  started_at: number;
+  steps: TraceStep[];
+  trace_id?: string | null;
+};
 export type RevokeReply = { deleted: number; lease: string };
 export type RevokeTokenReply = { name: string; status: string; unconfirmed_nodes: string[] };
 export type RewriteState = {
@@ -472,6 +525,13 @@ export type ShardsSummary = {
   moving: number;
   stuck: number;
 };
+export type SlowRequestsReply = {
+  nodes_outdated: string[];
+  nodes_reporting: number;
+  nodes_unreachable: string[];
+  requests: RequestTrace[];
+  threshold_us: number;
+};
 export type TokenList = { enforced: boolean; tokens: TokenRow[] };
 export type TokenRow = {
   created_at: number;
@@ -483,6 +543,13 @@ export type TokenRow = {
   role: Role;
 };
 export type TornTail = { file: string; offset: number; skipped_bytes: number };
+export type TraceStep = {
+  duration_us: number;
+  kind: string;
+  node: string;
+  start_us: number;
+  unanswered: boolean;
+};
 export type Ttl = number | "never";
 export type TxnReply = {
   failed?: number | null;

@@ -179,7 +179,8 @@ function summary(member, cluster) {
 }
 
 /** @param {PeerLoad | NamespaceLoad} row */
-const p99 = ({ latency_p99_seconds: value }) => (value === null ? muted("–") : duration(value));
+const p99 = ({ latency_p99_seconds: value }) =>
+  typeof value !== "number" ? muted("–") : duration(value);
 
 /** @param {PeerLoad[]} peers */
 function peersCard(peers) {
@@ -191,7 +192,7 @@ function peersCard(peers) {
         title: "Round trip now",
         kind: "number",
         cell: ({ round_trip_seconds: value }) =>
-          value === null ? badge("No response", "bad") : duration(value),
+          typeof value !== "number" ? badge("No response", "bad") : duration(value),
       },
       {
         title: "Replica batches/s",
