@@ -43,15 +43,24 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
-/// Makes a node with a small `memory_budget` return freed pages after 50 ms instead of a second, in
-/// which a burst of large requests can free more than that budget. A larger node saves the page faults.
-/// `MIMALLOC_PURGE_DELAY` overrides this.
+/// Makes a node with a small `memory_budget` return free pages at once, at the cost of page faults.
+/// By default, mimalloc can keep more than such a budget after a burst of large requests.
+///
+/// Call it before the node starts its threads. `MIMALLOC_*` variables override it.
 pub(crate) fn configure(memory_budget: usize) {
-    // The bindings do not name this option.
+    // The bindings do not name these options of mimalloc 3.
     const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
-    if memory_budget < 256 << 20 {
-        // SAFETY: the call takes no pointers, and stores one word of which every value is valid.
-        unsafe { libmimalloc_sys::mi_option_set_default(PURGE_DELAY, 50) };
+    const GENERIC_COLLECT: libmimalloc_sys::mi_option_t = 34;
+    const PAGE_FULL_RETAIN: libmimalloc_sys::mi_option_t = 36;
+    if memory_budget < 128 << 20 {
+        for (option, value) in [
+            (PURGE_DELAY, 0),
+            (GENERIC_COLLECT, 100),
+            (PAGE_FULL_RETAIN, 0),
+        ] {
+            // SAFETY: the call takes no pointers, and no other thread is allocating yet.
+            unsafe { libmimalloc_sys::mi_option_set_default(option, value) };
+        }
     }
 }
 

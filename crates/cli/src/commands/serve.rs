@@ -138,6 +138,7 @@ fn serve(
     hints: bool,
 ) -> Result<Outcome> {
     let started = Instant::now();
+    memory::configure(config.node.engine.memory_budget);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()?;
@@ -320,7 +321,6 @@ async fn open(
         },
         None => None,
     };
-    memory::configure(config.engine.memory_budget);
     config.on_idle = memory::release;
     config.joins = joining.as_ref().and_then(Joining::cluster_params);
     let data_dir = config.engine.path.clone();

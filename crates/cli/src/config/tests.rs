@@ -30,12 +30,12 @@ fn default_budgets_shrink_to_the_cgroup_limit() {
         ];
         (budgets.map(|bytes| bytes >> 20), config.warnings.len())
     };
-    assert_eq!(within(32, &[]), ([12, 8, 8], 0));
-    assert_eq!(within(256, &[]), ([96, 32, 32], 0));
+    assert_eq!(within(32, &[]), ([8, 8, 8], 0));
+    assert_eq!(within(256, &[]), ([60, 20, 20], 0));
     assert_eq!(within(4096, &[]), ([512, 128, 128], 0));
     assert_eq!(
         within(256, &["storage.memory_budget=1GiB"]),
-        ([1024, 32, 32], 1)
+        ([1024, 20, 20], 1)
     );
 }
 

@@ -4,6 +4,9 @@
 //! The peak resident memory of every node must stay within that size. Every client must get a whole
 //! reply or an error that it can retry, and some clients of each load must succeed. All loads go to
 //! the same node, one after another, so memory that one load leaves behind counts against the next.
+//!
+//! The pages of the executable do not count. The kernel can reclaim them, and their number depends on
+//! the build profile.
 
 mod client;
 mod loads;
@@ -25,9 +28,9 @@ use crate::{binary, process};
 
 const CONTAINER_MIB: u64 = 256;
 const BUDGETS: [&str; 3] = [
-    "storage.memory_budget=96MiB",
-    "limits.body_bytes=32MiB",
-    "limits.answer_bytes=32MiB",
+    "storage.memory_budget=60MiB",
+    "limits.body_bytes=20MiB",
+    "limits.answer_bytes=20MiB",
 ];
 /// The connections that each client of an idle load opens, one after another.
 const IDLE_CONNECTIONS: usize = 50;
@@ -35,9 +38,6 @@ const IDLE_CONNECTIONS: usize = 50;
 /// Options of `cargo xtask memory-test`.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Arguments {
-    /// Number of nodes.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
-    nodes: u16,
     /// Run only the loads whose name contains this text.
     #[arg(long, default_value = "")]
     only: String,
@@ -63,7 +63,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
             &settings,
         )
     };
-    let nodes: Vec<_> = (1..=arguments.nodes).map(start).collect::<Result<_>>()?;
+    let nodes: Vec<_> = (1..=3).map(start).collect::<Result<_>>()?;
     let urls = Urls::default();
     urls.set(nodes.iter().map(|node| node.url().to_owned()).collect());
     urls.until_whole()?;
@@ -93,9 +93,10 @@ fn measure(load: &Load, nodes: &[Server], redis: SocketAddr) -> Result<()> {
         _ => url.trim_start_matches("http://").parse()?,
     };
     let results = apply(load, address, url);
-    let peaks = nodes
-        .iter()
-        .map(|node| Ok(usage::peak_rss_kib(node.pid())? >> 10));
+    let peaks = nodes.iter().map(|node| {
+        let mapped = usage::status_kib(node.pid(), "RssFile:")?;
+        Ok(usage::peak_rss_kib(node.pid())?.saturating_sub(mapped) >> 10)
+    });
     let peaks: Vec<u64> = peaks.collect::<Result<_>>()?;
     let count = |wanted| {
         results

@@ -147,13 +147,19 @@ impl Client {
     /// Makes a call, and reads until its trailers or `enough` bytes have arrived.
     fn grpc(&mut self, request: &Request, enough: usize) -> Result<()> {
         let sent = self.begin_grpc(request)?;
-        // The server's window for the connection is never the smaller one.
         let (mut unsent, mut window) = (request.value, DEFAULT_WINDOW - sent);
+        let mut connection_window = window;
         while self.received < enough {
-            while let len @ 1.. = unsent.len().min(window).min(PIECE_LEN) {
+            while let len @ 1.. = unsent
+                .len()
+                .min(window)
+                .min(connection_window)
+                .min(PIECE_LEN)
+            {
                 let flags = if len == unsent.len() { END_STREAM } else { 0 };
                 self.frame(DATA, flags, 1, &unsent[..len])?;
                 (unsent, window) = (&unsent[len..], window - len);
+                connection_window -= len;
             }
             let mut head = [0; 9];
             self.stream.read_exact(&mut head)?;
@@ -168,6 +174,7 @@ impl Client {
                 HEADERS if flags & END_STREAM != 0 => break,
                 RST_STREAM => bail!("the stream was reset with code {}", number(&payload)),
                 WINDOW_UPDATE if stream == 1 => window += number(&payload),
+                WINDOW_UPDATE => connection_window += number(&payload),
                 SETTINGS if flags != ACK => {
                     let initial = payload.chunks(6).find(|one| one[1] == INITIAL_WINDOW);
                     window += initial.map_or(0, |one| number(&one[2..]) - DEFAULT_WINDOW);

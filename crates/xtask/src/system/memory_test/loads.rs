@@ -70,7 +70,7 @@ pub(super) fn all() -> Vec<Load> {
     vec![
         load(Http, "gets", Prompt, 400, MB, |n| get(&format!("/kv/{}", value(n)))),
         load(Http, "strong gets", Prompt, 400, MB, |n| get(&strong_path(n))),
-        load(Http, "slow scans", Slow, 200, MB, |_| get("/v1/namespaces/default/kv?prefix=v")),
+        load(Http, "slow scans", Slow, 200, MB, |_| get("/v1/namespaces/default/kv?prefix=v1")),
         load(Http, "slow downloads", Slow, 100, 4 * MB, |_| get("/kv/large")),
         load(Http, "puts", Prompt, 200, 0, |n| put(n, MB)),
         load(Http, "uploads", Prompt, 50, 0, |n| put(n, 4 * MB)),
