@@ -52,6 +52,8 @@ pub(crate) enum NodeFormat {
     /// The store may have a dot journal, log rows with several entries, or shards whose state skips
     /// the write-ahead log. It needs release 0.11.0.
     Batches = 8,
+    /// The store may have streams, stored scripts or other Redis data that needs release 0.14.0.
+    ExtendedRedis = 9,
 }
 
 /// Raises the format of an open store.
@@ -90,7 +92,7 @@ impl FormatUpgrades {
 }
 
 const FIRST_FORMAT: u32 = NodeFormat::Baseline as u32;
-const FORMAT: u32 = NodeFormat::Batches as u32;
+const FORMAT: u32 = NodeFormat::ExtendedRedis as u32;
 
 /// A node's identity, and the parameters that were fixed when its cluster was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

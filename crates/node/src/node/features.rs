@@ -45,6 +45,19 @@ impl Node {
         self.require(Feature::Programs)?;
         Ok(self.shared.upgrade_format(NodeFormat::Programs)?)
     }
+
+    /// Like [`enable_programs`](Self::enable_programs), for a request that may store data of
+    /// [`Feature::ExtendedRedis`].
+    ///
+    /// # Errors
+    /// As [`require`](Self::require), or the errors of a synced write.
+    pub fn enable_extended_redis(&self) -> Result<(), NodeError> {
+        self.require(Feature::ExtendedRedis)?;
+        // Unlike `upgrade_format`, this leaves the dot journal of a standalone node off.
+        let (node, format) = (&self.shared, NodeFormat::ExtendedRedis);
+        let (db, system) = (node.store.db(), node.store.system());
+        Ok(node.format.raise(&node.identity, db, system, format)?)
+    }
 }
 
 impl NodeInner {

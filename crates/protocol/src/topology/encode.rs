@@ -60,6 +60,7 @@ const FORMAT_WITH_TOKENS: u8 = 6;
 const FORMAT_WITH_REGIONS: u8 = 7;
 const FORMAT_WITH_WAIT_QUEUES: u8 = 8;
 const FORMAT_WITH_BATCHES: u8 = 9;
+const FORMAT_WITH_STREAMS: u8 = 10;
 
 /// The bytes are not a command or snapshot that this version can decode. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -67,7 +68,7 @@ const FORMAT_WITH_BATCHES: u8 = 9;
 pub enum Unreadable {
     /// Another version wrote this format. The caller must stop applying the log here.
     #[error(
-        "the cluster metadata has format {0}, but this version reads formats up to {FORMAT_WITH_BATCHES}"
+        "the cluster metadata has format {0}, but this version reads formats up to {FORMAT_WITH_STREAMS}"
     )]
     Format(u8),
     /// The bytes are truncated, corrupt or inconsistent.
@@ -112,6 +113,9 @@ impl Command {
             | Self::CreateHomedNamespace { .. }
             | Self::SetHome { .. } => FORMAT_WITH_REGIONS,
             Self::CreateToken { .. } | Self::RevokeToken { .. } => FORMAT_WITH_TOKENS,
+            Self::RaiseProtocol { version } if *version >= Feature::ExtendedRedis.protocol() => {
+                FORMAT_WITH_STREAMS
+            }
             Self::RaiseProtocol { version } if *version >= Feature::BatchedLog.protocol() => {
                 FORMAT_WITH_BATCHES
             }
@@ -212,7 +216,9 @@ impl Topology {
     }
 
     fn format(&self) -> u8 {
-        if self.supports(Feature::BatchedLog) {
+        if self.supports(Feature::ExtendedRedis) {
+            FORMAT_WITH_STREAMS
+        } else if self.supports(Feature::BatchedLog) {
             FORMAT_WITH_BATCHES
         } else if self.supports(Feature::WaitQueues) {
             FORMAT_WITH_WAIT_QUEUES
@@ -298,7 +304,7 @@ impl Topology {
 /// Checks the format byte, and returns it with the bytes after it.
 fn checked(bytes: &[u8]) -> Result<(u8, &[u8]), Unreadable> {
     match bytes.split_first() {
-        Some((&format @ (FORMAT..=FORMAT_WITH_BATCHES), rest)) => Ok((format, rest)),
+        Some((&format @ (FORMAT..=FORMAT_WITH_STREAMS), rest)) => Ok((format, rest)),
         Some((&other, _)) => Err(Unreadable::Format(other)),
         None => Err(Unreadable::Malformed),
     }
@@ -624,11 +630,11 @@ mod tests {
 
     #[test]
     fn another_format_is_named() {
-        assert_eq!(Request::from_bytes(&[10, 0]), Err(Unreadable::Format(10)));
+        assert_eq!(Request::from_bytes(&[11, 0]), Err(Unreadable::Format(11)));
         assert_eq!(Request::from_bytes(&[]), Err(Unreadable::Malformed));
         assert_eq!(
-            Topology::from_snapshot(&[10]).err(),
-            Some(Unreadable::Format(10))
+            Topology::from_snapshot(&[11]).err(),
+            Some(Unreadable::Format(11))
         );
         assert_eq!(Request::from_bytes(&[1; 3]), Err(Unreadable::Malformed));
     }

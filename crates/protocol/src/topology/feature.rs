@@ -49,6 +49,9 @@ pub enum Feature {
     BatchedLog,
     /// Nodes rank work by class, and report the causes of slow requests to each other.
     Scheduling,
+    /// Redis clients use scripts, streams, publish and subscribe, and the other commands, messages
+    /// and stored kinds that were added with them.
+    ExtendedRedis,
 }
 
 impl Feature {
@@ -67,6 +70,7 @@ impl Feature {
             Self::WaitQueues | Self::PartialFailures => 9,
             Self::ConditionalReads | Self::BatchedLog => 10,
             Self::Scheduling => 11,
+            Self::ExtendedRedis => 12,
         }
     }
 
@@ -85,6 +89,7 @@ impl Feature {
             Self::WaitQueues | Self::PartialFailures => "0.10.0",
             Self::ConditionalReads | Self::BatchedLog => "0.11.0",
             Self::Scheduling => "0.12.0",
+            Self::ExtendedRedis => "0.14.0",
         }
     }
 }
@@ -107,6 +112,7 @@ impl fmt::Display for Feature {
             Self::PartialFailures => "routing around a slow disk or a cut link",
             Self::ConditionalReads => "a conditional read of a replica",
             Self::Scheduling => "scheduling across nodes",
+            Self::ExtendedRedis => "this Redis command or data type",
         })
     }
 }

@@ -37,19 +37,21 @@ pub struct Spec {
     pub summary: &'static str,
     /// The intended differences from Redis 7.2. Empty if there are none.
     pub differences: &'static str,
-    pub(super) flags: u8,
+    pub(super) flags: u16,
 }
 
 /// The command may change data.
-pub(super) const WRITE: u8 = 1;
+pub(super) const WRITE: u16 = 1;
 /// The cost does not depend on the size of a collection, or only logarithmically.
-pub(super) const FAST: u8 = 1 << 1;
+pub(super) const FAST: u16 = 1 << 1;
 /// The command waits for data.
-pub(super) const BLOCKING: u8 = 1 << 2;
+pub(super) const BLOCKING: u16 = 1 << 2;
 /// The command works in an eventual namespace.
-pub(super) const EVENTUAL: u8 = 1 << 3;
+pub(super) const EVENTUAL: u16 = 1 << 3;
 /// The table has a row for each subcommand.
-pub(super) const CONTAINER: u8 = 1 << 4;
+pub(super) const CONTAINER: u16 = 1 << 4;
+/// The command needs peer protocol 12 on every member.
+pub(super) const EXTENDED: u16 = 1 << 5;
 
 /// The data that a command needs, which determines where it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,6 +156,12 @@ impl Spec {
     #[must_use]
     pub const fn writes(&self) -> bool {
         self.flags & WRITE != 0
+    }
+
+    /// Returns whether the command needs peer protocol 12 on every member.
+    #[must_use]
+    pub const fn is_extended(&self) -> bool {
+        self.flags & EXTENDED != 0
     }
 
     /// Returns whether the command waits for data.

@@ -4,7 +4,9 @@
 //! after a slash, the intended differences from Redis 7.2. `docs/reference/redis-commands.md` is
 //! generated from the table.
 
-use super::{BLOCKING, CONTAINER, EVENTUAL, FAST, Group, KeyPositions, Scope, Spec, WRITE};
+use super::{
+    BLOCKING, CONTAINER, EVENTUAL, EXTENDED, FAST, Group, KeyPositions, Scope, Spec, WRITE,
+};
 
 const NONE: KeyPositions = KeyPositions::None;
 const ONE: KeyPositions = range(1, 1, 1);
@@ -239,6 +241,16 @@ commands! {
         Ttl "ttl" 2 Keys ONE, [FAST EVENTUAL] "Returns the seconds until a key expires.";
         Type "type" 2 Keys ONE, [FAST EVENTUAL] "Returns the type of a key.";
         Unlink "unlink" -2 Keys ALL, [WRITE FAST EVENTUAL] "Is another name for `DEL`.";
+    }
+    Stream {
+    }
+    Geo {
+    }
+    HyperLogLog {
+    }
+    Scripting {
+    }
+    PubSub {
     }
     Transactions {
         Discard "discard" 1 Connection NONE, [FAST] "Drops the commands that are queued since `MULTI`.";

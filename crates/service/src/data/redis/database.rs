@@ -122,6 +122,7 @@ impl<'a> Database<'a> {
         if let Some(strong) = self.as_strong()
             && let Some(shard) = only_shard(&strong.sharding(), &commands[..1], &[])
         {
+            check_support(strong, commands)?;
             let replies = loop {
                 let room = memory.room(strong);
                 let program = pack_within(shard, commands, protocol, Batch::Pipeline, room);
@@ -278,6 +279,7 @@ async fn atomically(
     protocol: Protocol,
     memory: &mut ReplyMemory<'_>,
 ) -> Result<Option<Vec<Reply>>> {
+    check_support(strong, commands)?;
     count_keys(strong, commands);
     loop {
         let ran = match only_shard(&strong.sharding(), commands, watched) {
@@ -294,6 +296,13 @@ async fn atomically(
             Err(error) => memory.enlarge(error, &context.deadline).await?,
         }
     }
+}
+
+/// Checks that every member of the cluster can run `commands` and store their data.
+fn check_support(strong: Strong<'_>, commands: &[Command]) -> Result<()> {
+    let specs = commands.iter().map(Command::spec);
+    let mut extended = specs.filter(|spec| spec.is_extended());
+    extended.try_for_each(|spec| strong.require_extended_redis(spec.writes()))
 }
 
 /// Adds the keys of `commands` to the node's counters and to its sample of hot keys.

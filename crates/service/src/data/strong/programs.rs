@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_node::NodeError;
+use ringwood_protocol::topology::Feature;
 use ringwood_strong::client::{Request, Response, WatchCursor, WatchRequest};
 use ringwood_strong::model::{
     Check, Condition, Error, KeyRange, OpResult, Operation, Program, ReadMode, Revision, Sharding,
@@ -50,6 +51,19 @@ impl Strong<'_> {
     /// Counts a key of a program towards the node's counters and hot keys.
     pub fn count_key(self, key: &[u8], is_write: bool) {
         (self.backend.node).count_strong_key(self.namespace, key, is_write);
+    }
+
+    /// Checks that every member supports [`Feature::ExtendedRedis`]. For a request that `writes`, it
+    /// also raises the format of the data directory.
+    ///
+    /// # Errors
+    /// `UPGRADE_REQUIRED`, or the error of a synced write.
+    pub fn require_extended_redis(self, writes: bool) -> Result<()> {
+        let node = &self.backend.node;
+        match writes {
+            true => Ok(node.enable_extended_redis()?),
+            false => Ok(node.require(Feature::ExtendedRedis)?),
+        }
     }
 
     /// Runs a program atomically, unless one of the `watched` keys has changed.
