@@ -20,6 +20,7 @@ mod keys;
 mod lcs;
 mod lists;
 mod members;
+mod notify;
 mod numbers;
 mod ranges;
 mod sets;
@@ -38,6 +39,7 @@ use ringwood_strong::program::{Halt, Interpreter, PlainPut, ROW_WORK, Store};
 use self::db::{Db, Failure, Outcome, fail};
 use crate::command::{self, Command, Group, Id, Scope, Spec};
 use crate::program::{Batch, Code, plain_set};
+use crate::pubsub::Emission;
 use crate::remote::Request;
 use crate::resp::Reply;
 
@@ -56,6 +58,7 @@ impl Interpreter for Redis {
         }
         let code = Code::unpack(code).ok_or_else(|| Error::invalid("the program is malformed"))?;
         let db = Db::new(store);
+        db.outbox.reports_events.set(code.reports_events);
         let mut buffer = BytesMut::new();
         let (mut output, mut used) = (Vec::with_capacity(code.commands.len()), 0);
         for (at, args) in code.commands.iter().enumerate() {
@@ -72,6 +75,9 @@ impl Interpreter for Redis {
             reply.encode(code.protocol, &mut buffer);
             used += size_of::<u32>() + buffer.len();
             output.push(buffer.split().freeze());
+        }
+        if db.outbox.size() > 0 {
+            output.push(Emission::pack(db.outbox.take()));
         }
         Ok(output)
     }
@@ -118,20 +124,38 @@ pub fn execute(store: &mut dyn Store, command: &Command) -> Result<Reply, Halt> 
     attempt(&Db::new(store), command.args(), 0, OUTPUT_LEN_MAX)
 }
 
+/// Like [`execute`], but appends the keyspace events of the command to `events`.
+///
+/// # Errors
+/// As for [`execute`].
+pub fn execute_with_events(
+    store: &mut dyn Store,
+    command: &Command,
+    events: &mut Vec<Emission>,
+) -> Result<Reply, Halt> {
+    let db = Db::new(store);
+    db.outbox.reports_events.set(true);
+    let reply = attempt(&db, command.args(), 0, OUTPUT_LEN_MAX)?;
+    events.extend(db.outbox.take());
+    Ok(reply)
+}
+
 /// Runs a command, and undoes it if it fails or if its reply and the `used` bytes exceed `room`.
 fn attempt(db: &Db<'_>, args: &[Bytes], used: usize, room: usize) -> Result<Reply, Halt> {
     // An argument beyond the first few usually names an element to find or to store.
     db.spend(args.len().saturating_sub(4) * ROW_WORK)?;
     db.store().mark();
+    let emitted = db.outbox.size();
     let spec = command::resolve(args).map_err(Failure::from);
     let failure = match spec.and_then(|spec| dispatch(db, spec, args)) {
-        Ok(reply) => match used + size(&reply) {
+        Ok(reply) => match used + size(&reply) + db.outbox.size() {
             needed if needed <= room => return Ok(reply),
             needed => Failure::Halt(exceeded_limit(needed).into()),
         },
         Err(failure) => failure,
     };
     db.store().undo();
+    db.outbox.truncate(emitted);
     match failure {
         Failure::Reply(error) => Ok(error.into()),
         Failure::Halt(halt) => Err(halt),
@@ -148,7 +172,15 @@ pub fn exceeded_limit(len: usize) -> Limit {
 }
 
 fn dispatch(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
+    match db.outbox.reports_events.get() {
+        true => notify::observe(db, spec, args, &|| run_in_family(db, spec, args)),
+        false => run_in_family(db, spec, args),
+    }
+}
+
+fn run_in_family(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
     match spec.group {
+        Group::PubSub if spec.writes() => notify::publish(db, spec, args),
         _ if spec.scope == Scope::Connection => misplaced(spec),
         Group::String if spec.id == Id::Lcs => lcs::run(db, args),
         Group::String => strings::run(db, spec, args),

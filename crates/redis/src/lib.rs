@@ -4,6 +4,7 @@ pub mod collection;
 pub mod command;
 pub mod interpreter;
 pub mod program;
+pub mod pubsub;
 pub mod remote;
 pub mod resp;
 pub mod session;

@@ -9,7 +9,8 @@
 //! protocol 11. The room and the numbers of arguments are varints.
 //!
 //! The arguments are separate parts, so packing copies no value. The output has one part for each
-//! command that ran: its reply, encoded for the protocol.
+//! command that ran: its reply, encoded for the protocol. One further part may hold
+//! [emissions](crate::pubsub::Emission). The top bit of the protocol byte asks for keyspace events.
 
 use bytes::Bytes;
 use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
@@ -21,6 +22,7 @@ use crate::resp::Protocol;
 
 const FORMAT: u8 = 1;
 const FORMAT_WITH_ROOM: u8 = 2;
+const REPORTS_EVENTS: u8 = 0x80;
 
 /// How the commands of a program relate to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +39,7 @@ pub enum Batch {
 pub(crate) struct Code<'a> {
     pub(crate) protocol: Protocol,
     pub(crate) batch: Batch,
+    pub(crate) reports_events: bool,
     /// The limit on the size of the replies, in bytes.
     pub(crate) room: usize,
     /// The arguments of each command.
@@ -81,6 +84,13 @@ pub fn pack_within<'a>(
     program
 }
 
+/// Makes a packed program return its keyspace events. This needs a leader with peer protocol 12.
+pub fn report_events(program: &mut Program) {
+    let mut header = Vec::from(&program.code[0][..]);
+    header[1] |= REPORTS_EVENTS;
+    program.code[0] = header.into();
+}
+
 /// Returns the key and the value if `code` is one `SET` without options.
 pub(crate) fn plain_set(code: &[Bytes]) -> Option<(&Bytes, &Bytes)> {
     let [header, name, key, value] = code else {
@@ -123,7 +133,7 @@ impl<'a> Code<'a> {
         let (header, mut args) = code.split_first()?;
         let mut header = Reader(header);
         let [format, version] = header.array()?;
-        let protocol = match version {
+        let protocol = match version & !REPORTS_EVENTS {
             2 => Protocol::Resp2,
             3 => Protocol::Resp3,
             _ => return None,
@@ -145,6 +155,7 @@ impl<'a> Code<'a> {
         args.is_empty().then_some(Self {
             protocol,
             batch,
+            reports_events: version & REPORTS_EVENTS != 0,
             room,
             commands,
         })

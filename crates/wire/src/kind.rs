@@ -114,6 +114,8 @@ kinds! {
     105 SlowLogReport, Background, since 11: "Those entries, and the times of the node's slow syncs.";
     112 DiagnosticsRequest => DiagnosticsReport, Background, since 11: "A request for the recent work or the events of a node.";
     113 DiagnosticsReport, Background, since 11: "Those figures or events.";
+    120 PubSubRequest => PubSubResponse, Background, since 12: "Published messages, and changes of the sender's subscriptions.";
+    121 PubSubResponse, Background, since 12: "The changes of the receiver's subscriptions, with a lease on them.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -374,6 +376,8 @@ mod tests {
         105 SlowLogReport Background 11
         112 DiagnosticsRequest Background 11
         113 DiagnosticsReport Background 11
+        120 PubSubRequest Background 12
+        121 PubSubResponse Background 12
     ";
 
     #[test]

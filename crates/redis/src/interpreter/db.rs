@@ -13,6 +13,7 @@ use super::numbers::index;
 use crate::collection::{Collection, Damaged, Element, Rows, Shape};
 use crate::command::End;
 use crate::command::args::WRONG_TYPE;
+use crate::pubsub::Outbox;
 use crate::resp::{ErrorReply, Reply};
 
 /// A pipeline stops after the command that reaches this part of the budget.
@@ -41,6 +42,7 @@ pub(super) struct Db<'a> {
     used: Cell<usize>,
     unreported_work: Cell<usize>,
     draws: Cell<u64>,
+    pub(super) outbox: Outbox,
 }
 
 /// The type, value and expiry of a key.
@@ -79,6 +81,7 @@ pub(super) struct KeyRows<'d> {
 
 /// The view of a [`Db`] that an open collection needs. It hides the lifetime of the store.
 trait Shared {
+    fn outbox(&self) -> &Outbox;
     fn store(&self) -> RefMut<'_, dyn Store + '_>;
     fn charge(&self, bytes: usize) -> Outcome<()>;
     fn spend(&self, work: usize) -> Result<(), Halt>;
@@ -95,6 +98,7 @@ impl<'a> Db<'a> {
             used: Cell::new(0),
             unreported_work: Cell::new(0),
             draws: Cell::new(0),
+            outbox: Outbox::default(),
         }
     }
 
@@ -287,6 +291,10 @@ impl<'a> Db<'a> {
 }
 
 impl Shared for Db<'_> {
+    fn outbox(&self) -> &Outbox {
+        &self.outbox
+    }
+
     fn store(&self) -> RefMut<'_, dyn Store + '_> {
         RefMut::map(self.store.borrow_mut(), |store| {
             &mut **store as &mut dyn Store
@@ -364,6 +372,9 @@ impl Open<'_> {
     pub(super) fn commit(&mut self) -> Outcome<()> {
         let head = self.save()?;
         let rows = self.rows();
+        if rows.exists {
+            rows.db.outbox().note_write(&rows.key);
+        }
         match (head, rows.exists) {
             (Some(head), false) => rows.create(head)?,
             (Some(head), true) => drop(rows.db.store().update(&rows.key, head)?),

@@ -251,6 +251,17 @@ commands! {
     Scripting {
     }
     PubSub {
+        PSubscribe "psubscribe" -2 Connection NONE, [EVENTUAL] "Subscribes to patterns.";
+        Publish "publish" 3 Connection NONE, [WRITE FAST EVENTUAL] "Sends a message."
+            / "Returns 0 in a script.";
+        PubSub "pubsub" -2 Connection NONE, [EVENTUAL] "Lists and counts the cluster's subscriptions.";
+        PUnsubscribe "punsubscribe" -1 Connection NONE, [EVENTUAL] "Unsubscribes from patterns.";
+        SPublish "spublish" 3 Connection NONE, [WRITE FAST EVENTUAL] "Sends a message to a shard channel.";
+        SSubscribe "ssubscribe" -2 Connection NONE, [EVENTUAL] "Subscribes to shard channels.";
+        Subscribe "subscribe" -2 Connection NONE, [EVENTUAL] "Subscribes to channels."
+            / "A transaction cannot change subscriptions.";
+        SUnsubscribe "sunsubscribe" -1 Connection NONE, [EVENTUAL] "Unsubscribes from shard channels.";
+        Unsubscribe "unsubscribe" -1 Connection NONE, [EVENTUAL] "Unsubscribes from channels.";
     }
     Transactions {
         Discard "discard" 1 Connection NONE, [FAST] "Drops the commands that are queued since `MULTI`.";
@@ -305,8 +316,6 @@ unsupported! {
     Server: "acl" "bgrewriteaof" "bgsave" "debug" "failover" "lastsave" "latency" "lolwut" "monitor"
         "psync" "replconf" "replicaof" "role" "save" "shutdown" "slaveof" "swapdb" "sync";
     Scripting: "eval" "eval_ro" "evalsha" "evalsha_ro" "fcall" "fcall_ro" "function" "script";
-    PubSub: "psubscribe" "publish" "pubsub" "punsubscribe" "spublish" "ssubscribe" "subscribe"
-        "sunsubscribe" "unsubscribe";
     Stream: "xack" "xadd" "xautoclaim" "xclaim" "xdel" "xgroup" "xinfo" "xlen" "xpending" "xrange"
         "xread" "xreadgroup" "xrevrange" "xsetid" "xtrim";
     Geo: "geoadd" "geodist" "geohash" "geopos" "georadius" "georadius_ro" "georadiusbymember"

@@ -1,0 +1,67 @@
+//! [`Emission`]: a message or a keyspace event that a program has produced.
+//!
+//! A program can run several times, and its entry may never commit, so it sends nothing itself. It
+//! appends its emissions to its output. The node of the client receives that output once, after the
+//! commit, and publishes them.
+//!
+//! The emissions are one further part of the output. It starts with a zero byte, as no reply does.
+
+use bytes::Bytes;
+use ringwood_wire::{Encoded, Writer, encoded_variants};
+
+const MARKER: u8 = 0;
+
+/// An effect of a program that is published after the commit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Emission {
+    /// A script has called `PUBLISH` or `SPUBLISH`.
+    Message {
+        /// Whether the command was `SPUBLISH`.
+        is_sharded: bool,
+        /// The channel.
+        channel: Bytes,
+        /// The content.
+        payload: Bytes,
+    },
+    /// A key has changed.
+    Event {
+        /// The letter that selects the event in `notify-keyspace-events`.
+        class: u8,
+        /// The name of the event, such as `lpush`.
+        name: Bytes,
+        /// The key.
+        key: Bytes,
+    },
+}
+
+encoded_variants!(Emission {
+    1 => Message { is_sharded, channel, payload },
+    2 => Event { class, name, key },
+});
+
+impl Emission {
+    /// Removes the emissions from the output of a program, so that only the replies remain.
+    #[inline]
+    pub fn take_from(output: &mut Vec<Bytes>) -> Option<Vec<Self>> {
+        let part = output.pop_if(|part| part.first() == Some(&MARKER))?;
+        Vec::decode(&part[1..]).ok()
+    }
+
+    /// Returns the last part of the output of a program.
+    pub(crate) fn pack(emissions: Vec<Self>) -> Bytes {
+        let mut part = Writer::new();
+        part.u8(MARKER);
+        emissions.write(&mut part);
+        part.into_vec().into()
+    }
+
+    /// Returns an upper bound on the bytes that the emission adds to the output.
+    pub(crate) fn size(&self) -> usize {
+        32 + match self {
+            Self::Message {
+                channel, payload, ..
+            } => channel.len() + payload.len(),
+            Self::Event { name, key, .. } => name.len() + key.len(),
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! [`Outbox`]: the emissions of one run of a program.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::emission::Emission;
+
+/// Collects emissions until the program ends. A new run starts with a new outbox.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    /// Whether commands produce keyspace events.
+    pub(crate) reports_events: Cell<bool>,
+    emissions: RefCell<Vec<Emission>>,
+    size: Cell<usize>,
+    /// The collections that the running command has written, if events are reported.
+    written: RefCell<Vec<Bytes>>,
+}
+
+impl Outbox {
+    /// Returns an upper bound on the encoded size, in bytes. It also serves as a mark.
+    #[inline]
+    pub(crate) fn size(&self) -> usize {
+        self.size.get()
+    }
+
+    pub(crate) fn push(&self, emission: Emission) {
+        self.size.set(self.size() + emission.size());
+        self.emissions.borrow_mut().push(emission);
+    }
+
+    /// Discards the emissions since the outbox had `size`.
+    pub(crate) fn truncate(&self, size: usize) {
+        while self.size() > size
+            && let Some(last) = self.emissions.borrow_mut().pop()
+        {
+            self.size.set(self.size() - last.size());
+        }
+    }
+
+    pub(crate) fn take(&self) -> Vec<Emission> {
+        self.size.set(0);
+        self.emissions.take()
+    }
+
+    /// Records a write to a collection, whose head may look unchanged.
+    #[inline]
+    pub(crate) fn note_write(&self, key: &Bytes) {
+        if self.reports_events.get() {
+            self.written.borrow_mut().push(key.clone());
+        }
+    }
+
+    pub(crate) fn take_written(&self) -> BTreeSet<Bytes> {
+        self.written.take().into_iter().collect()
+    }
+}
