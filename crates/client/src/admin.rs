@@ -107,6 +107,11 @@ impl PolicySpec {
         self.with("bytes_max", bytes)
     }
 
+    /// Sets whether a strong namespace deletes old keys at its quota, instead of rejecting puts.
+    pub fn evict(self, evict: bool) -> Self {
+        self.with("evict", evict)
+    }
+
     fn with(mut self, field: &str, value: impl Into<Value>) -> Self {
         self.0.insert(field.to_owned(), value.into());
         self
@@ -159,6 +164,8 @@ pub struct Policy {
     pub requests_per_second: Option<u64>,
     /// The storage quota, in bytes.
     pub bytes_max: Option<u64>,
+    /// Whether a strong namespace deletes old keys at its quota, instead of rejecting puts.
+    pub evict: bool,
 }
 
 /// A summary of the cluster, as one node sees it.

@@ -337,6 +337,6 @@ impl Strong {
 }
 
 fn is_quota_reached(namespace: &Namespace) -> bool {
-    let limit = namespace.policy().bytes_max;
+    let limit = namespace.policy().growth_limit();
     limit.is_some_and(|limit| namespace.quota_bytes() >= limit)
 }

@@ -6,6 +6,7 @@
 pub mod args;
 mod blocking;
 mod glob;
+mod options;
 mod scan;
 mod spec;
 
@@ -70,9 +71,18 @@ impl Command {
                 let keys = count.and_then(|count| rest.get(1..=usize::try_from(count).ok()?));
                 (has_destination.then(|| &args[1]), keys, 1)
             }
-            KeyPositions::Sort => (Some(&args[1]), sort_destination(&args[2..]), 1),
+            KeyPositions::Sort => (Some(&args[1]), options::destination(self.spec.id, args), 1),
         };
         (single.into_iter()).chain(many.unwrap_or_default().iter().step_by(step))
+    }
+
+    /// Returns a prefix of the further keys that `SORT` reads through patterns, if it has any. They
+    /// may be in any shard.
+    #[inline]
+    #[must_use]
+    pub fn pattern_prefix(&self) -> Option<&[u8]> {
+        matches!(self.spec.id, Id::Sort | Id::SortRo)
+            .then(|| options::pattern_prefix(self.spec.id, &self.args))?
     }
 
     /// Returns how long a blocking command may wait, or `None` for any other command. A duration
@@ -110,23 +120,6 @@ pub(crate) fn resolve(args: &[Bytes]) -> Result<&'static Spec, ErrorReply> {
         true => Ok(spec),
         false => Err(spec.arity_error()),
     }
-}
-
-/// Returns the argument of the last `STORE` among the options of `SORT`.
-fn sort_destination(mut options: &[Bytes]) -> Option<&[Bytes]> {
-    let mut destination = None;
-    while let Some((option, rest)) = options.split_first() {
-        let (values, rest) = match &*args::Keyword::new(option) {
-            b"limit" => rest.split_at_checked(2)?,
-            b"by" | b"get" | b"store" => rest.split_at_checked(1)?,
-            _ => rest.split_at(0),
-        };
-        if option.eq_ignore_ascii_case(b"store") {
-            destination = Some(values);
-        }
-        options = rest;
-    }
-    destination
 }
 
 fn unknown(args: &[Bytes]) -> ErrorReply {

@@ -15,7 +15,9 @@ mod algebra;
 mod bits;
 mod db;
 mod expiry;
+mod geo;
 mod hashes;
+mod hyperloglog;
 mod keys;
 mod lcs;
 mod lists;
@@ -185,6 +187,8 @@ fn run_in_family(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
         Group::String if spec.id == Id::Lcs => lcs::run(db, args),
         Group::String => strings::run(db, spec, args),
         Group::Bitmap => bits::run(db, spec, args),
+        Group::Geo => geo::run(db, spec, args),
+        Group::HyperLogLog => hyperloglog::run(db, spec, args),
         Group::Hash => hashes::run(db, spec, args),
         Group::List => lists::run(db, spec, args),
         Group::Set => sets::run(db, spec, args),

@@ -12,6 +12,7 @@ mod catalog;
 mod client;
 mod database;
 mod handshake;
+mod info;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -25,7 +26,8 @@ use crate::resp::{ErrorReply, Protocol, Reply};
 
 pub use client::ClientInfo;
 pub use database::Database;
-pub use server::{DatabaseSize, ServerFacts, info, info_lists_databases};
+pub use info::{DatabaseSize, info, info_lists_databases};
+pub use server::ServerFacts;
 use transaction::Queue;
 
 /// The error for a client without a valid token.
@@ -184,6 +186,8 @@ impl Session {
             (Id::Ping | Id::Echo, [text]) => copy(text),
             (Id::Ping, _) => Err(command.spec().arity_error()),
             (Id::Unwatch | Id::ReadOnly | Id::ReadWrite, _) => Ok(Reply::OK),
+            (Id::Role, _) => Ok(server::role()),
+            (Id::Wait, args) => server::wait(args, host.now(), &host.facts()),
             (Id::Time, _) => Ok(server::time(host.now())),
             (Id::Client, args) => self.client.command(args, host),
             (Id::Command, args) => catalog::command(args),

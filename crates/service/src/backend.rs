@@ -5,7 +5,7 @@
 //! a disk thread, waits for a write to become durable, or passes a coordinator to a lane.
 
 use std::future::{Future, poll_fn};
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -52,6 +52,8 @@ pub(crate) struct Backend {
     health: Health,
     /// Whether the driver of strong namespaces has left its latest probe unanswered.
     pub(crate) is_driver_blocked: AtomicBool,
+    /// The number of keys that this node has evicted from caches.
+    pub(crate) evicted_keys: AtomicU64,
     stage: watch::Receiver<Stage>,
 }
 
@@ -67,6 +69,7 @@ impl Backend {
             value_reads: ValueReads::new(&limits),
             admission: Admission::new(limits),
             member: OnceLock::new(),
+            evicted_keys: AtomicU64::new(0),
             client_tls: OnceLock::new(),
             config: OnceLock::new(),
             master_key_file: OnceLock::new(),

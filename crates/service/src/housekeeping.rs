@@ -3,8 +3,9 @@
 //! Once a second the node samples its health state, checks its data directory, releases resources
 //! that clients have abandoned, and reclaims space if the disk is full. A cluster member also
 //! exchanges quota usage with its peers. `history` samples the node's load, and `reclaim` deletes the
-//! chunks of large values that are no longer used.
+//! chunks of large values that are no longer used. `eviction` keeps caches within their quota.
 
+mod eviction;
 pub(crate) mod history;
 pub(crate) mod reclaim;
 
@@ -30,6 +31,7 @@ pub(crate) async fn run(backend: &Backend) {
     tokio::select! {
         () = sweep(backend) => {}
         () = share_quotas => {}
+        () = eviction::run(backend) => {}
         () = backend.replication.disk_monitor.run() => {}
         () = backend.replication.run_scheduler() => {}
         () = probe_driver(backend) => {}

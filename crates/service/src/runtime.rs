@@ -10,12 +10,14 @@
 //! - `strong` runs the driver of strong namespaces: their Raft groups and their requests.
 //! - `faults` finds the faults of the node and its links, for operators.
 //! - `diagnostics` reports the node's recent work and its events to other nodes.
+//! - `redis_listener` holds the `SCAN` cursors, which other nodes ask for too.
 //! - `disk_threads` runs blocking disk reads with bounded concurrency.
 
 mod diagnostics;
 mod disk_threads;
 mod faults;
 mod member;
+mod redis_listener;
 mod replication;
 mod strong;
 
@@ -23,5 +25,6 @@ pub(crate) use diagnostics::DiagnosticsRequest;
 pub use disk_threads::{DiskJobError, DiskThreads};
 pub use faults::Fault;
 pub use member::{JoinError, Joining, Member, MemberConfig};
+pub(crate) use redis_listener::{RedisListener, RedisRequest};
 pub use replication::ReplicationDriver;
 pub use strong::StrongRuntime;

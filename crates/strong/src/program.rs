@@ -14,6 +14,7 @@
 //! A run starts on the shard's lane. If it exceeds a budget of work, it is discarded and starts again
 //! on another thread. The store counts its own work, and the interpreter [reports](Store::spend) the rest.
 
+mod eviction;
 mod memory;
 #[cfg(test)]
 mod script;
@@ -26,6 +27,7 @@ use ringwood_env::UnixMillis;
 
 use crate::model::{Error, KeyRange, Kind, Limit, Record};
 
+pub use eviction::Eviction;
 pub use memory::MemoryStore;
 #[cfg(test)]
 pub(crate) use script::Script;
@@ -102,6 +104,11 @@ pub trait Store {
     /// head whose time has passed can still appear while it is locked or many keys expire at once.
     fn get(&mut self, key: &Bytes) -> Result<Option<Head>, Halt>;
 
+    /// Announces that the program will read `keys`, so that a remote store can fetch them together.
+    fn prefetch(&mut self, _keys: &[Bytes]) -> Result<(), Halt> {
+        Ok(())
+    }
+
     /// Replaces `key`, including its elements, lease and media type. A new collection has no
     /// elements. A head without an expiry time gets the namespace's default, and a time that has
     /// passed deletes the key.
@@ -141,6 +148,12 @@ pub trait Store {
     /// Deletes all keys of the shard. The time does not depend on their number. Leases stay, and
     /// watches of the shard must read their keys again.
     fn clear(&mut self) -> Result<(), Halt>;
+
+    /// Takes one step of an eviction, and returns the number of deleted keys. It must be the only
+    /// write of its transaction. A store without a quota deletes nothing.
+    fn evict(&mut self, _hand: &mut Eviction) -> Result<u64, Halt> {
+        Ok(0)
+    }
 
     /// Sets the point to which [`undo`](Self::undo) returns.
     fn mark(&mut self);

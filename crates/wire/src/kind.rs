@@ -116,6 +116,8 @@ kinds! {
     113 DiagnosticsReport, Background, since 11: "Those figures or events.";
     120 PubSubRequest => PubSubResponse, Background, since 12: "Published messages, and changes of the sender's subscriptions.";
     121 PubSubResponse, Background, since 12: "The changes of the receiver's subscriptions, with a lease on them.";
+    132 RedisRequest => RedisResponse, Requests, since 12: "A request for the address of a Redis listener, or for the position of a `SCAN` cursor.";
+    133 RedisResponse, Requests, since 12: "That address or position, if the node has it.";
 }
 
 /// The numbers of obsolete kinds, which must not be reused.
@@ -378,6 +380,8 @@ mod tests {
         113 DiagnosticsReport Background 11
         120 PubSubRequest Background 12
         121 PubSubResponse Background 12
+        132 RedisRequest Requests 12
+        133 RedisResponse Requests 12
     ";
 
     #[test]

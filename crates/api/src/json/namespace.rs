@@ -127,6 +127,9 @@ pub struct Policy {
     pub requests_per_second: Option<u64>,
     /// The approximate storage quota, in bytes. Puts are rejected once it is reached.
     pub bytes_max: Option<u64>,
+    /// Whether a strong namespace deletes old keys at its quota, instead of rejecting puts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub evict: Option<bool>,
     /// `redis` if the Redis listener created the namespace, which `FLUSHALL` then clears. The field
     /// is read-only, and is ignored in a request.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -178,6 +181,9 @@ pub struct PolicyChange {
     #[serde(default, deserialize_with = "present")]
     #[schema(value_type = Option<u64>)]
     pub bytes_max: Option<Option<u64>>,
+    /// Whether a strong namespace deletes old keys at its quota, instead of rejecting puts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub evict: Option<bool>,
 }
 
 /// Distinguishes a field that is `null` from a field that is omitted.

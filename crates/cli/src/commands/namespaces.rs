@@ -145,6 +145,9 @@ struct Policy {
     /// Approximate storage quota, such as 10GiB. Puts are rejected above it.
     #[arg(long, value_name = "SIZE|none")]
     bytes_max: Option<Limit<Bytes>>,
+    /// Use a strong namespace as a cache: delete old keys above --bytes-max.
+    #[arg(long, value_name = "true|false")]
+    evict: Option<bool>,
 }
 
 /// The point at which a write is acknowledged.
@@ -220,6 +223,7 @@ impl Policy {
                 .requests_per_second
                 .map(|limit| limit.0.map(|Rate(rate)| rate)),
             bytes_max: self.bytes_max.map(bytes),
+            evict: self.evict,
         }
     }
 }
@@ -384,6 +388,7 @@ fn row(NamespaceReply { name, policy, home }: &NamespaceReply) -> [String; 3] {
         policy
             .bytes_max
             .map(|bytes| format!("at most {}", human::bytes(bytes))),
+        (policy.evict == Some(true)).then(|| "evicts".to_owned()),
     ];
     let limits: Vec<_> = limits.into_iter().flatten().collect();
     [name.clone(), policy.durability.clone(), limits.join(", ")]

@@ -2,8 +2,8 @@
 //!
 //! The JSON form of these types is both the HTTP representation and the stored format. Releases
 //! before 0.5.0 reject a policy with the fields for default consistency levels, releases before 0.6.0
-//! reject those for strong namespaces, and releases before 0.7.0 reject `created_by`. These fields
-//! are therefore omitted while they are unset.
+//! reject those for strong namespaces, releases before 0.7.0 reject `created_by`, and releases before
+//! 0.14.0 reject `evict`. These fields are therefore omitted while they are unset.
 
 use std::time::Duration;
 
@@ -24,6 +24,9 @@ pub const TTL_SECONDS_MAX: i64 = 3_155_760_000;
 const HISTORY_SECONDS_DEFAULT: u64 = 300;
 /// The maximum of [`Policy::history_seconds`]: 30 days.
 const HISTORY_SECONDS_MAX: u64 = 2_592_000;
+
+/// The least number of bytes by which a cache may exceed its quota while eviction catches up.
+const CACHE_SLACK_MIN: u64 = 64 << 20;
 
 /// The key of a set element is the set's key, a zero byte and the element. Hashing only the first
 /// part keeps a set in one partition.
@@ -166,6 +169,9 @@ pub struct Policy {
     pub requests_per_second: Option<u64>,
     /// Approximate stored size in bytes at which puts are rejected. `None`: unlimited.
     pub bytes_max: Option<u64>,
+    /// Whether a strong namespace is a cache, which deletes old keys when it exceeds `bytes_max`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub evict: bool,
     /// The part of the server that created the namespace. Clients can neither set nor change it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_by: Option<Creator>,
@@ -188,6 +194,7 @@ impl Default for Policy {
             value_len_max: None,
             requests_per_second: None,
             bytes_max: None,
+            evict: false,
             created_by: None,
         }
     }
@@ -222,6 +229,8 @@ pub struct PolicyChange {
     /// See [`Policy::bytes_max`]. `Some(None)` (JSON `null`) removes the limit.
     #[serde(deserialize_with = "some")]
     pub bytes_max: Option<Option<u64>>,
+    /// See [`Policy::evict`].
+    pub evict: Option<bool>,
 }
 
 impl Policy {
@@ -242,6 +251,20 @@ impl Policy {
     #[must_use]
     pub fn history(&self) -> Duration {
         Duration::from_secs(self.history_seconds.unwrap_or(HISTORY_SECONDS_DEFAULT))
+    }
+
+    /// Returns the size in bytes above which keys are evicted, if the namespace is a cache.
+    #[must_use]
+    pub fn cache_bytes(&self) -> Option<u64> {
+        self.bytes_max.filter(|_| self.evict)
+    }
+
+    /// Returns the size in bytes at which the shards refuse to grow.
+    pub(crate) fn growth_limit(&self) -> Option<u64> {
+        let slack = self
+            .cache_bytes()
+            .map_or(0, |bytes| CACHE_SLACK_MIN.max(bytes / 4));
+        Some(self.bytes_max?.saturating_add(slack))
     }
 
     /// Rejects a policy that is invalid or that this version cannot honour.
@@ -309,6 +332,7 @@ impl Policy {
         let checks: &[_] = match self.mode {
             Mode::Eventual => &[
                 (self.shards.is_some(), "shards", ONLY_STRONG),
+                (self.evict, "evict", ONLY_STRONG),
                 (
                     self.history_seconds.is_some(),
                     "history_seconds",
@@ -365,6 +389,7 @@ impl Policy {
     pub(crate) fn changed(&self, change: &PolicyChange) -> Self {
         let mut policy = self.clone();
         policy.history_seconds = change.history_seconds.or(self.history_seconds);
+        policy.evict = change.evict.unwrap_or(self.evict);
         if let Some(default_ttl) = change.default_ttl {
             policy.default_ttl = default_ttl;
         }
@@ -478,6 +503,7 @@ mod tests {
         policy().check().unwrap();
         for (json, field) in [
             (r#"{"shards":2}"#, "shards"),
+            (r#"{"evict":true}"#, "evict"),
             (r#"{"history_seconds":2}"#, "history_seconds"),
             (r#"{"mode":"strong","shards":0}"#, "shards"),
             (r#"{"mode":"strong","shards":3}"#, "shards"),

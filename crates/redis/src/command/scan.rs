@@ -2,9 +2,15 @@
 
 use bytes::Bytes;
 
+use super::Id;
 use super::args::{self, Options, SYNTAX};
 use super::glob::Glob;
 use crate::resp::ErrorReply;
+
+const ONLY_HSCAN: ErrorReply =
+    ErrorReply::constant("ERR NOVALUES option can only be used in HSCAN");
+const ONLY_ZSCAN: ErrorReply =
+    ErrorReply::constant("ERR NOSCORES option can only be used in ZSCAN");
 
 /// The options that follow a cursor.
 #[derive(Debug)]
@@ -15,6 +21,8 @@ pub struct ScanOptions {
     pub count: u64,
     /// `TYPE`: the name of a type, in any letter case.
     pub type_name: Option<Bytes>,
+    /// `NOVALUES` or `NOSCORES`.
+    pub omits_values: bool,
 }
 
 impl ScanOptions {
@@ -27,26 +35,29 @@ impl ScanOptions {
         cursor.ok_or(ErrorReply::constant("ERR invalid cursor"))
     }
 
-    /// Parses the arguments after the cursor. Only `SCAN` allows the option `TYPE`.
+    /// Parses the arguments after the cursor of the command `id`.
     ///
     /// # Errors
     /// If an option is unknown or has an invalid value.
-    pub fn parse(options: &[Bytes], allows_type: bool) -> Result<Self, ErrorReply> {
+    pub fn parse(options: &[Bytes], id: Id) -> Result<Self, ErrorReply> {
         let mut parsed = Self {
             pattern: Glob::new(b"*")?,
             count: 10,
             type_name: None,
+            omits_values: false,
         };
         let mut options = Options(options);
         while let Some(option) = options.keyword() {
-            let value = options.value()?;
             match &*option {
-                b"match" => parsed.pattern = Glob::new(value)?,
-                b"count" => match args::integer(value)? {
+                b"match" => parsed.pattern = Glob::new(options.value()?)?,
+                b"count" => match args::integer(options.value()?)? {
                     ..1 => return Err(SYNTAX),
                     count => parsed.count = count.unsigned_abs(),
                 },
-                b"type" if allows_type => parsed.type_name = Some(value.clone()),
+                b"type" if id == Id::Scan => parsed.type_name = Some(options.value()?.clone()),
+                b"novalues" if id != Id::HScan => return Err(ONLY_HSCAN),
+                b"noscores" if id != Id::ZScan => return Err(ONLY_ZSCAN),
+                b"novalues" | b"noscores" => parsed.omits_values = true,
                 _ => return Err(SYNTAX),
             }
         }

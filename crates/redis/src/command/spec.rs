@@ -87,7 +87,7 @@ pub enum KeyPositions {
         /// Whether the first argument is a further key.
         has_destination: bool,
     },
-    /// The first argument, and the argument of the option `STORE`.
+    /// The first argument, and the argument of the option `STORE` or `STOREDIST`.
     Sort,
 }
 
@@ -122,6 +122,14 @@ impl Spec {
             self.id,
             Id::SlowLogGet | Id::SlowLogHelp | Id::SlowLogLen | Id::SlowLogReset
         )
+    }
+
+    /// Returns whether this is a subcommand of `container`.
+    #[must_use]
+    pub fn is_subcommand_of(&self, container: &str) -> bool {
+        self.name
+            .strip_prefix(container)
+            .is_some_and(|rest| rest.starts_with('|'))
     }
 
     /// Returns the supported commands and subcommands, family by family.

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::db::{Db, Open, Outcome, fail};
 use super::numbers::index;
 use crate::collection::{Element, Shape};
-use crate::command::ScanOptions;
 use crate::command::args::{self, SYNTAX};
+use crate::command::{Id, ScanOptions};
 use crate::resp::{Reply, format_double};
 
 /// The largest `COUNT` of a scan that has an effect.
@@ -33,13 +33,19 @@ pub(super) fn scan(db: &Db<'_>, shape: Shape, args: &[Bytes]) -> Outcome {
     } else {
         &args[3..]
     };
-    let options = ScanOptions::parse(options, false)?;
+    let id = match shape {
+        Shape::Hash => Id::HScan,
+        Shape::SortedSet => Id::ZScan,
+        _ => Id::SScan,
+    };
+    let options = ScanOptions::parse(options, id)?;
     let count = options.count.min(PAGE_LEN_MAX);
     let (next, elements) = collection.scan(cursor, count)?;
     let matching =
         (elements.into_iter()).filter(|element| options.pattern.matches(&element.member));
     let items = matching.flat_map(|element| {
         let value = match shape {
+            _ if options.omits_values => None,
             Shape::Hash => Some(element.value),
             Shape::SortedSet => Some(format_double(element.score).into()),
             Shape::Set | Shape::List => None,

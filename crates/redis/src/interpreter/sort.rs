@@ -1,8 +1,12 @@
 //! `SORT` and `SORT_RO`.
+//!
+//! A pattern of `BY` or `GET` names one key for each element, which replaces its first `*`. A later
+//! `->FIELD` selects a field of a hash. The pattern `#` stands for the element itself.
 
 use bytes::Bytes;
+use ringwood_strong::program::ROW_WORK;
 
-use super::db::{Db, Outcome, fail};
+use super::db::{Db, Failure, Outcome, fail};
 use crate::collection::{Element, Shape};
 use crate::command::Spec;
 use crate::command::args::{self, Options, SYNTAX, WRONG_TYPE};
@@ -11,13 +15,51 @@ use crate::command::args::{self, Options, SYNTAX, WRONG_TYPE};
 struct SortOptions<'a> {
     descends: bool,
     is_alpha: bool,
+    by: Option<&'a [u8]>,
     /// `BY` with a pattern that names no key.
     keeps_order: bool,
     offset: usize,
     limit: Option<usize>,
-    /// For each `GET`, whether its pattern is `#`. Any other fixed pattern yields a null.
-    gets: Vec<bool>,
+    gets: Vec<&'a [u8]>,
     destination: Option<&'a Bytes>,
+}
+
+pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
+    let options = SortOptions::parse(spec, Options(&args[2..]))?;
+    let shape = match db.head(&args[1])?.map(|head| head.shape) {
+        None => Shape::List,
+        Some(Some(shape @ (Shape::List | Shape::Set | Shape::SortedSet))) => shape,
+        Some(_) => return Err(WRONG_TYPE.into()),
+    };
+    let elements = db.open(&args[1], shape)?.all()?.into_iter();
+    let mut members: Vec<_> = elements.map(|element| element.member).collect();
+    if options.keeps_order {
+        if shape == Shape::Set {
+            members.sort();
+        }
+        if options.descends {
+            members.reverse();
+        }
+    } else {
+        members = options.sort(db, members)?;
+    }
+    members.drain(..options.offset.min(members.len()));
+    members.truncate(options.limit.unwrap_or(usize::MAX));
+    db.charge((members.len() * size_of::<Element>()).saturating_mul(options.gets.len()))?;
+    let columns = options
+        .gets
+        .iter()
+        .map(|pattern| look_up(db, pattern, &members));
+    let columns = columns.collect::<Outcome<Vec<_>>>()?;
+    let values =
+        (0..members.len()).flat_map(|row| columns.iter().map(move |column| column[row].clone()));
+    match options.destination {
+        Some(key) => {
+            let elements = values.map(Option::unwrap_or_default).map(Element::new);
+            db.replace(key, Shape::List, elements)
+        }
+        None => Ok(values.collect()),
+    }
 }
 
 impl<'a> SortOptions<'a> {
@@ -34,59 +76,73 @@ impl<'a> SortOptions<'a> {
                     parsed.limit = args::integer(&values[1])?.try_into().ok();
                 }
                 b"store" if spec.writes() => parsed.destination = Some(options.value()?),
-                name @ (b"by" | b"get") => match options.value()? {
-                    pattern if pattern.contains(&b'*') => {
-                        return fail(
-                            "ERR Ringwood does not support patterns with '*' in BY and GET; read \
-                             those keys with MGET or HGET",
-                        );
-                    }
-                    _ if name == b"by" => parsed.keeps_order = true,
-                    pattern => parsed.gets.push(pattern == "#"),
+                b"by" => match options.value()? {
+                    pattern if pattern.contains(&b'*') => parsed.by = Some(&pattern[..]),
+                    _ => parsed.keeps_order = true,
                 },
+                b"get" => parsed.gets.push(&options.value()?[..]),
                 _ => return Err(SYNTAX.into()),
             }
         }
         if parsed.gets.is_empty() {
-            parsed.gets.push(true);
+            parsed.gets.push(b"#");
         }
         Ok(parsed)
     }
+
+    /// Members with equal numbers are ordered by their bytes. Those with equal texts keep their order.
+    fn sort(&self, db: &Db<'_>, members: Vec<Bytes>) -> Outcome<Vec<Bytes>> {
+        let weights = look_up(db, self.by.unwrap_or(b"#"), &members)?;
+        let mut rows = Vec::with_capacity(members.len());
+        for (weight, member) in weights.into_iter().zip(members) {
+            if self.is_alpha {
+                rows.push((0.0, weight, member));
+                continue;
+            }
+            let weight = weight.filter(|text| !text.is_empty());
+            let Ok(number) = weight.map_or(Ok(0.0), |text| args::float(&text)) else {
+                return fail("ERR One or more scores can't be converted into double");
+            };
+            rows.push((number + 0.0, Some(member.clone()), member));
+        }
+        rows.sort_by(|a, b| {
+            let (a, b) = if self.descends { (b, a) } else { (a, b) };
+            f64::total_cmp(&a.0, &b.0).then_with(|| a.1.cmp(&b.1))
+        });
+        Ok(rows.into_iter().map(|(_, _, member)| member).collect())
+    }
 }
 
-pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
-    let options = SortOptions::parse(spec, Options(&args[2..]))?;
-    let shape = match db.head(&args[1])?.map(|head| head.shape) {
-        Some(None | Some(Shape::Hash)) => return Err(WRONG_TYPE.into()),
-        shape => shape.flatten().unwrap_or(Shape::List),
+/// Returns the value of `pattern` for each member. A key of another type has no value.
+fn look_up(db: &Db<'_>, pattern: &[u8], members: &[Bytes]) -> Outcome<Vec<Option<Bytes>>> {
+    let Some(star) = memchr::memchr(b'*', pattern) else {
+        let own = |member: &Bytes| (pattern == b"#").then(|| member.clone());
+        return Ok(members.iter().map(own).collect());
     };
-    let mut elements = db.open(&args[1], shape)?.all()?;
-    if !options.keeps_order {
-        for element in &mut elements {
-            element.score = match args::float(&element.member) {
-                _ if options.is_alpha || element.member.is_empty() => 0.0,
-                Ok(score) => score + 0.0,
-                Err(_) => return fail("ERR One or more scores can't be converted into double"),
-            };
+    let (prefix, rest) = (&pattern[..star], &pattern[star + 1..]);
+    let (suffix, field) = match memchr::memmem::find(rest, b"->") {
+        Some(arrow) if arrow + 2 < rest.len() => (&rest[..arrow], Some(&rest[arrow + 2..])),
+        _ => (rest, None),
+    };
+    let mut keys = Vec::new();
+    for member in members {
+        db.charge(pattern.len() + member.len())?;
+        keys.push(Bytes::from([prefix, &member[..], suffix].concat()));
+    }
+    db.store().prefetch(&keys)?;
+    let read = |key| -> Outcome<_> {
+        db.spend(ROW_WORK)?;
+        match field {
+            Some(field) => Ok(db
+                .open(key, Shape::Hash)?
+                .get(field)?
+                .map(|found| found.value)),
+            None => db.string(key),
         }
-        elements.sort_by(|a, b| a.score.total_cmp(&b.score).then(a.member.cmp(&b.member)));
-    } else if shape == Shape::Set {
-        elements.sort_by(|a, b| a.member.cmp(&b.member));
-    }
-    if options.descends {
-        elements.reverse();
-    }
-    let elements = elements.iter().skip(options.offset);
-    let elements = elements.take(options.limit.unwrap_or(usize::MAX));
-    db.charge((elements.len() * size_of::<Element>()).saturating_mul(options.gets.len()))?;
-    let gets = &options.gets;
-    let values =
-        elements.flat_map(|e| gets.iter().map(|is_self| is_self.then(|| e.member.clone())));
-    match options.destination {
-        Some(key) => {
-            let elements = values.map(Option::unwrap_or_default).map(Element::new);
-            db.replace(key, Shape::List, elements)
-        }
-        None => Ok(values.collect()),
-    }
+    };
+    let value = |key| match read(key) {
+        Err(Failure::Reply(error)) if error == WRONG_TYPE => Ok(None),
+        value => value,
+    };
+    keys.iter().map(value).collect()
 }

@@ -31,8 +31,8 @@ pub(super) struct Fetched {
 /// The data that a run lacked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// The head of a key.
-    Head(Bytes),
+    /// The heads of one or more keys.
+    Heads(Vec<Bytes>),
     /// Rows of a collection. The run needs the first one, and will probably need the others.
     Rows(Bytes, Vec<Bytes>),
 }

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 use ringwood_strong::model::{Error, Kind, Operation, Program, ShardId};
-use ringwood_strong::program::{Halt, Head, Store};
+use ringwood_strong::program::{Eviction, Halt, Head, Store};
 use ringwood_wire::{Encoded, encoded_variants};
 
 use super::parts::{Part, PartRange, Restore};
@@ -23,6 +23,8 @@ pub enum Request {
     /// Reads `rows` of the collection `key`, until about 1 MiB is reached. The output is a list of
     /// optional values, for at least the first row.
     ReadRows { key: Bytes, rows: Vec<Bytes> },
+    /// Takes one step of an `eviction`. The output is the next step and the number of deleted keys.
+    Evict { eviction: Eviction },
     /// Applies `writes` in order.
     Write { writes: Vec<Write> },
     /// Reads a `range` of the collection `key`. The output is its length and a [`Part`], or nothing
@@ -41,6 +43,7 @@ encoded_variants!(Request {
     3 => ReadPart { key, range },
     4 => WritePart { key, part },
     5 => Restore { restore },
+    20 => Evict { eviction },
 });
 
 /// A call of the method of [`Store`] with the same name.
@@ -119,6 +122,10 @@ impl Request {
             Self::ReadRows { key, rows } => return Ok(read_rows(store, &key, &rows)?.to_vec()),
             Self::ReadPart { key, range } => return Ok(Part::read(store, &key, range)?.to_vec()),
             Self::WritePart { key, part } => return Ok(part.write(store, &key)?.to_vec()),
+            Self::Evict { mut eviction } => {
+                let deleted = store.evict(&mut eviction)?;
+                return Ok((eviction, deleted).to_vec());
+            }
             Self::Write { writes } => writes.into_iter().try_for_each(|one| one.apply(store))?,
             Self::Restore { restore } => restore.apply(store)?,
         }

@@ -80,6 +80,9 @@ fn divide(command: &Command, sharding: &Sharding) -> Option<(Merge, Vec<(ShardId
         let copies = sharding.shards().map(|shard| (shard, command.clone()));
         return Some((merge, copies.collect()));
     }
+    if command.pattern_prefix().is_some() {
+        return None;
+    }
     let mut shards = command.keys().map(|key| sharding.of_key(key));
     let first = shards.next().unwrap_or_default();
     if shards.all(|shard| shard == first) {

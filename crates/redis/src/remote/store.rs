@@ -4,7 +4,7 @@
 //! else halts the run, and the caller fetches what is [`Wanted`] and starts again. Writes are only
 //! recorded. The caller commits them on the condition that the keys which were read are unchanged.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
@@ -129,8 +129,8 @@ impl<'a> RemoteStore<'a> {
                     base: Some(key.clone()),
                     rows: BTreeMap::new(),
                 },
-                None if key.is_empty() => Local::default(),
-                None => return self.miss(Wanted::Head(key.clone())),
+                None if !is_valid(key) => Local::default(),
+                None => return self.miss(Wanted::Heads(vec![key.clone()])),
             };
             self.state.keys.insert(key.clone(), local);
         }
@@ -211,6 +211,17 @@ impl Store for RemoteStore<'_> {
 
     fn get(&mut self, key: &Bytes) -> Result<Option<Head>, Halt> {
         Ok(self.load(key)?.head.clone())
+    }
+
+    fn prefetch(&mut self, keys: &[Bytes]) -> Result<(), Halt> {
+        let missing = BTreeSet::from_iter(
+            keys.iter()
+                .filter(|key| is_valid(key) && !self.facts.has(key)),
+        );
+        match missing.is_empty() {
+            true => Ok(()),
+            false => self.miss(Wanted::Heads(missing.into_iter().cloned().collect())),
+        }
     }
 
     fn put(&mut self, key: &Bytes, mut head: Head) -> Result<(), Halt> {
@@ -352,6 +363,10 @@ impl Store for RemoteStore<'_> {
     fn is_spent(&self) -> bool {
         false
     }
+}
+
+fn is_valid(key: &[u8]) -> bool {
+    (1..=limits::KEY_LEN_MAX).contains(&key.len())
 }
 
 fn needs_all_keys() -> Halt {

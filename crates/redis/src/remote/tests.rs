@@ -96,7 +96,8 @@ impl Shards {
     fn fetch(&mut self, wanted: Wanted, facts: &mut Facts) {
         self.fetches += 1;
         match wanted {
-            Wanted::Head(key) => {
+            Wanted::Heads(mut keys) => {
+                let key = keys.remove(0);
                 let store = self.stores.get_mut(&self.sharding.of_key(&key)).unwrap();
                 let record = store.get(&key).unwrap().map(record_of);
                 facts.add_head(key, record).unwrap();

@@ -46,6 +46,12 @@ impl ClientInfo {
         self.id
     }
 
+    /// Returns the selected database.
+    #[must_use]
+    pub fn database(&self) -> &Database {
+        &self.database
+    }
+
     pub(super) fn protocol_version(&self) -> i64 {
         match self.protocol {
             Protocol::Resp2 => 2,

@@ -1,4 +1,4 @@
-//! The commands that describe the server: `INFO`, `CONFIG GET` and `TIME`.
+//! The commands that describe the server: `CONFIG GET`, `ROLE`, `TIME` and `WAIT`.
 //!
 //! Every node presents itself as a standalone Redis primary, because it serves every key.
 
@@ -7,7 +7,7 @@ use ringwood_env::UnixMillis;
 
 use super::{help, subcommand_error};
 use crate::command::Glob;
-use crate::command::args::Keyword;
+use crate::command::args::{self, Keyword};
 use crate::resp::{ErrorReply, Reply};
 
 /// The release of Redis whose commands and replies Ringwood follows.
@@ -18,6 +18,26 @@ pub(super) const REDIS_VERSION: &str = "7.2.0";
 pub struct ServerFacts {
     /// The id of the process.
     pub process_id: u32,
+    /// Differs between nodes, and between the starts of one node.
+    pub run_id: u128,
+    /// The port of the listener.
+    pub port: u16,
+    /// The CPU time in user mode and in the kernel, in microseconds.
+    pub cpu_us: [u64; 2],
+    /// The resident memory of the process.
+    pub resident_bytes: u64,
+    /// The highest resident memory so far.
+    pub peak_resident_bytes: u64,
+    /// The storage quota of the selected database in bytes, or 0 if it has none.
+    pub quota: u64,
+    /// Whether the selected database evicts keys at its quota.
+    pub evicts: bool,
+    /// The number of followers that have every acknowledged write of the selected database.
+    pub confirmed_replicas: usize,
+    /// The total of keys that this node has evicted.
+    pub evicted_keys: u64,
+    /// The limit on open connections.
+    pub clients_max: usize,
     /// The time since the node started, in seconds.
     pub uptime_seconds: u64,
     /// The number of open connections.
@@ -34,69 +54,39 @@ pub struct ServerFacts {
     pub value_len_max: usize,
 }
 
-/// The number of keys in a numbered database.
-#[derive(Clone, Debug)]
-pub struct DatabaseSize {
-    /// The number of the database.
-    pub number: i32,
-    /// The name of its namespace.
-    pub namespace: String,
-    /// The number of keys.
-    pub keys: i64,
+impl ServerFacts {
+    /// Returns the closest value of `maxmemory-policy`.
+    pub(super) const fn eviction_policy(&self) -> &'static str {
+        if self.evicts {
+            "allkeys-lru"
+        } else {
+            "noeviction"
+        }
+    }
 }
 
-/// Returns whether `INFO` with the arguments `sections` needs the sizes of the databases.
-#[must_use]
-pub fn info_lists_databases(sections: &[Bytes]) -> bool {
-    is_selected("keyspace", sections)
+/// Returns the reply to `ROLE`: a primary without replicas.
+pub(super) fn role() -> Reply {
+    Reply::Array(vec![
+        Reply::bulk("master"),
+        Reply::Integer(0),
+        Reply::Array(Vec::new()),
+    ])
 }
 
-/// Returns the reply to `INFO` with the arguments `sections`.
-#[must_use]
-pub fn info(sections: &[Bytes], facts: &ServerFacts, databases: &[DatabaseSize]) -> Reply {
-    let server = format!(
-        "redis_version:{REDIS_VERSION}\nringwood_version:{}\nredis_mode:standalone\narch_bits:{}\n\
-         process_id:{}\nuptime_in_seconds:{}\nuptime_in_days:{}\n",
-        env!("CARGO_PKG_VERSION"),
-        usize::BITS,
-        facts.process_id,
-        facts.uptime_seconds,
-        facts.uptime_seconds / 86_400,
-    );
-    let clients = format!(
-        "connected_clients:{}\nblocked_clients:{}\n",
-        facts.clients, facts.blocked_clients
-    );
-    let stats = format!(
-        "total_connections_received:{}\ntotal_commands_processed:{}\nrejected_connections:{}\n\
-         evicted_keys:0\n",
-        facts.connections, facts.commands, facts.refused_connections
-    );
-    let line = |size: &DatabaseSize| {
-        let (number, keys, namespace) = (size.number, size.keys, &size.namespace);
-        format!("db{number}:keys={keys},namespace={namespace}\n")
-    };
-    let keyspace: String = databases.iter().map(line).collect();
-    let all = [
-        ("Server", &*server),
-        ("Clients", &clients),
-        ("Memory", "maxmemory:0\nmaxmemory_policy:noeviction\n"),
-        ("Persistence", "loading:0\nasync_loading:0\n"),
-        ("Stats", &stats),
-        ("Replication", "role:master\nconnected_slaves:0\n"),
-        ("Cluster", "cluster_enabled:0\n"),
-        ("Keyspace", &keyspace),
-    ];
-    let selected = all.iter().filter(|(title, _)| is_selected(title, sections));
-    let texts: Vec<_> = (selected.map(|(title, lines)| format!("# {title}\n{lines}"))).collect();
-    Reply::Text(texts.join("\n").replace('\n', "\r\n"))
-}
-
-fn is_selected(title: &str, sections: &[Bytes]) -> bool {
-    let names = [title, "default", "all", "everything"];
-    let selects =
-        |section: &Bytes| (names.iter()).any(|name| section.eq_ignore_ascii_case(name.as_bytes()));
-    sections.is_empty() || sections.iter().any(selects)
+/// Runs `WAIT`. A write is replicated before it is acknowledged, so there is nothing to wait for.
+pub(super) fn wait(
+    args: &[Bytes],
+    now: UnixMillis,
+    facts: &ServerFacts,
+) -> Result<Reply, ErrorReply> {
+    args::integer(&args[0])?;
+    Err(ErrorReply::constant(match args::integer(&args[1]) {
+        Err(_) => "ERR timeout is not an integer or out of range",
+        Ok(..0) => "ERR timeout is negative",
+        Ok(timeout) if timeout.checked_add_unsigned(now).is_none() => "ERR timeout is out of range",
+        Ok(_) => return Ok(Reply::count(facts.confirmed_replicas)),
+    }))
 }
 
 /// Runs `CONFIG`. `args` starts with the subcommand.
@@ -116,13 +106,15 @@ pub(super) fn config(args: &[Bytes], facts: &ServerFacts) -> Result<Reply, Error
 /// Ringwood's behaviour.
 fn settings(patterns: &[Bytes], facts: &ServerFacts) -> Result<Reply, ErrorReply> {
     let value_len_max = facts.value_len_max.to_string();
+    let (clients_max, quota) = (facts.clients_max.to_string(), facts.quota.to_string());
     let settings = [
         ("appendfsync", "always"),
         ("appendonly", "yes"),
         ("cluster-enabled", "no"),
         ("databases", "16"),
-        ("maxmemory", "0"),
-        ("maxmemory-policy", "noeviction"),
+        ("maxclients", &clients_max),
+        ("maxmemory", &quota),
+        ("maxmemory-policy", facts.eviction_policy()),
         ("notify-keyspace-events", ""),
         ("proto-max-bulk-len", &value_len_max),
         ("replica-read-only", "yes"),

@@ -89,7 +89,9 @@ impl Queue {
                 ))
             }
             id if matches!(id, Id::Auth | Id::Hello | Id::FlushAll | Id::Scan)
-                || command.spec().is_slow_log() =>
+                || command.spec().is_slow_log()
+                || command.spec().is_subcommand_of("latency")
+                || command.spec().is_subcommand_of("sentinel") =>
             {
                 Err(ErrorReply::constant(
                     "ERR Command not allowed inside a transaction",

@@ -82,6 +82,9 @@ impl BoundListener {
         );
         (app.allow_from, app.trusted_proxies) = (config.allow_from.clone(), config.trusted_proxies);
         app.service.tracer().configure(config.tracing);
+        if let Some(address) = resp_address {
+            app.service.redis().set_address(address);
+        }
         if let Some(log) = config.audit {
             app.service.set_audit_log(log);
         }
@@ -226,17 +229,17 @@ impl Server {
         permit: OwnedSemaphorePermit,
     ) {
         // With Nagle's algorithm, a pipelined response would wait for the client's delayed ACK.
-        if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, "cannot set up an accepted connection");
-            return;
-        }
+        let local = match stream.set_nodelay(true).and_then(|()| stream.local_addr()) {
+            Ok(local) => local,
+            Err(error) => return tracing::debug!(%error, "cannot set up an accepted connection"),
+        };
         let (app, stage) = (Arc::clone(&self.app), self.stage.subscribe());
         let opening = self.open(stream, client, protocol);
         if let Protocol::Resp = protocol {
             tokio::spawn(async move {
                 let _permit = permit;
                 let Some(stream) = opening.await else { return };
-                resp::connection::serve(stream, client, &app, stage).await;
+                resp::connection::serve(stream, client, local, &app, stage).await;
             });
             return;
         }

@@ -44,6 +44,7 @@ const TICK_MAX: Duration = Duration::from_secs(5);
 pub(crate) async fn serve<T>(
     stream: T,
     address: SocketAddr,
+    local_address: SocketAddr,
     app: &App,
     stage: watch::Receiver<Stage>,
 ) where
@@ -53,10 +54,12 @@ pub(crate) async fn serve<T>(
     let request_len_max = (limits.batch_len).max(limits.value_len.saturating_add(REQUEST_OVERHEAD));
     let handler = Handler {
         transport: Transport::new(stream, app, stage.clone(), &ticks, request_len_max),
-        connection: app
-            .service
-            .redis()
-            .connect(address, request_len_max, &app.responses.large),
+        connection: app.service.redis().connect(
+            address,
+            local_address,
+            request_len_max,
+            &app.responses.large,
+        ),
         parser: RequestParser::default(),
         requests: VecDeque::new(),
         request_len_max,

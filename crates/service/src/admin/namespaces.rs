@@ -137,6 +137,9 @@ impl<'a> Namespaces<'a> {
     ) -> Result<NamespaceReply<Policy>> {
         let levels = [change.read_consistency, change.write_consistency];
         self.check_default_levels(levels.map(Option::flatten))?;
+        if change.evict == Some(true) {
+            self.backend.node.enable_extended_redis()?;
+        }
         let (node, owned_name) = (self.backend.node.clone(), name.to_owned());
         let namespace = match self.backend.member() {
             None => {
@@ -290,6 +293,10 @@ impl<'a> Namespaces<'a> {
         generation: Generation,
         home: Option<Home>,
     ) -> Result<Arc<Namespace>> {
+        // An earlier release cannot decode this field.
+        if policy.evict {
+            self.backend.node.enable_extended_redis()?;
+        }
         let node = self.backend.node.clone();
         let Some(member) = self.backend.member() else {
             return self

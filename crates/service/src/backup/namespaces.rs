@@ -68,6 +68,9 @@ impl<'a> RestoredNamespaces<'a> {
             self.backend.node.namespace_admin().check(name, &policy)?;
             let levels = [policy.read_consistency, policy.write_consistency];
             Namespaces::new(self.backend).check_default_levels(levels)?;
+            if policy.evict {
+                self.backend.node.require(Feature::ExtendedRedis)?;
+            }
             if policy.created_by.is_some() || self.manifest.collections.contains(&target.source) {
                 self.backend.node.require(Feature::Programs)?;
             }
@@ -294,6 +297,7 @@ impl<'a> RestoredNamespaces<'a> {
             value_len_max: Some(policy.value_len_max),
             requests_per_second: Some(policy.requests_per_second),
             bytes_max: Some(policy.bytes_max),
+            evict: Some(policy.evict),
         };
         let admin = Namespaces::new(self.backend);
         admin

@@ -10,8 +10,8 @@
 //! | `eventual`, `sharded` | Commands in eventual namespaces, and commands that span shards |
 //! | `blocking` | Commands that wait for an element |
 //! | `reply_memory` | Reserves the memory for replies |
-//! | `scan` | `SCAN` and its cursors |
-//! | `slow_log` | `SLOWLOG` |
+//! | `scan` | `SCAN` |
+//! | `info`, `latency`, `sentinel`, `slow_log` | The commands with these names |
 //! | `clients` | The open connections, and the metrics |
 //! | `errors` | The Redis form of a [`ServiceError`](crate::ServiceError) |
 
@@ -22,13 +22,16 @@ mod connection;
 mod database;
 mod errors;
 mod eventual;
+mod info;
+mod latency;
 mod reply_memory;
 mod scan;
+mod sentinel;
 mod sharded;
 mod slow_log;
 
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::admission::{Budget, Waiters};
 use crate::backend::Backend;
@@ -43,7 +46,8 @@ pub use connection::{Connection, Flow};
 #[derive(Default)]
 pub(crate) struct RedisState {
     clients: clients::Clients,
-    cursors: scan::Cursors,
+    /// The serial number of the first entry of the slow log that `LATENCY` shows.
+    latency_from: AtomicU64,
 }
 
 impl RedisState {
@@ -63,12 +67,13 @@ pub struct Redis<'a> {
 }
 
 impl<'a> Redis<'a> {
-    /// Registers the connection of the client at `address`. A transaction may queue
+    /// Registers the connection from `address` to `local_address`. A transaction may queue
     /// `transaction_len_max` bytes. Large replies are reserved from `replies`.
     #[must_use]
     pub fn connect(
         self,
         address: SocketAddr,
+        local_address: SocketAddr,
         transaction_len_max: usize,
         replies: &'a Budget,
     ) -> Connection<'a> {
@@ -76,7 +81,19 @@ impl<'a> Redis<'a> {
             .state
             .clients
             .register(address.to_string(), self.backend.node.now());
-        Connection::new(self, client, address.ip(), transaction_len_max, replies)
+        Connection::new(
+            self,
+            client,
+            address.ip(),
+            local_address,
+            transaction_len_max,
+            replies,
+        )
+    }
+
+    /// Records the address of the listener. Only the first call has an effect.
+    pub fn set_address(self, address: SocketAddr) {
+        let _ = self.backend.replication.redis.address.set(address);
     }
 
     /// Counts a connection that the connection limit kept out.
@@ -92,5 +109,11 @@ impl<'a> Redis<'a> {
     /// Appends the metrics of the Redis listener to `page`.
     pub fn render_metrics(self, page: &mut Page) {
         self.state.clients.render(page);
+        page.single(
+            "ringwood_keys_evicted_total",
+            "counter",
+            "Keys that this node has deleted to keep a cache within its quota.",
+            self.backend.evicted_keys.load(Relaxed),
+        );
     }
 }

@@ -120,6 +120,7 @@ fn changed_limit(change: &PolicyChange) -> Option<&'static str> {
         value_len_max,
         requests_per_second,
         bytes_max,
+        evict,
         default_ttl: _,
         durability: _,
         read_consistency: _,
@@ -131,6 +132,7 @@ fn changed_limit(change: &PolicyChange) -> Option<&'static str> {
         ("value_len_max", value_len_max.is_some()),
         ("requests_per_second", requests_per_second.is_some()),
         ("bytes_max", bytes_max.is_some()),
+        ("evict", evict.is_some()),
     ];
     (limits.into_iter()).find_map(|(field, is_changed)| is_changed.then_some(field))
 }

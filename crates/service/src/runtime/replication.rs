@@ -30,6 +30,7 @@ use ringwood_types::NodeId;
 use ringwood_wire::Kind;
 use tokio::time::{Instant, sleep};
 
+use super::redis_listener::RedisListener;
 use crate::admission::Budget;
 use crate::admission::{Limits, Scheduler};
 use crate::peer::Peers;
@@ -76,6 +77,8 @@ pub struct ReplicationDriver {
     pub disk: DiskThreads,
     /// The recent load of the node, which other nodes ask for too.
     pub(crate) history: History,
+    /// The address and the cursors of the Redis listener, which other nodes ask for too.
+    pub(crate) redis: RedisListener,
     /// The recent work and the events of the node, which other nodes ask for too.
     pub(crate) diagnostics: Diagnostics,
     /// The condition of the disk, which other nodes ask for too.
@@ -107,6 +110,7 @@ impl ReplicationDriver {
             coordinators: AtomicU64::new(0),
             disk: DiskThreads::new(limits.blocking_reads, limits.blocking_queue),
             history: History::default(),
+            redis: RedisListener::default(),
             diagnostics: Diagnostics::default(),
             background: Budget::new(limits.behind_bytes),
             started: Instant::now(),

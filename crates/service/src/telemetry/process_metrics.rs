@@ -78,15 +78,25 @@ pub fn render(page: &mut Page) {
 /// The CPU time and memory of this process, as far as the operating system reports them.
 pub(crate) struct Usage {
     pub(crate) cpu_us: Option<u64>,
+    /// The part of the CPU time that was spent in the kernel.
+    pub(crate) system_us: Option<u64>,
     pub(crate) resident_bytes: Option<u64>,
+    pub(crate) peak_resident_bytes: Option<u64>,
 }
 
-/// Reads the figures that the node's history keeps.
+/// Reads the figures for the node's history and for `INFO`.
 pub(crate) fn usage() -> Usage {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
+    let (times, status) = (
+        Times::parse(&read("/proc/self/stat")),
+        read("/proc/self/status"),
+    );
+    let bytes = |name| field(&status, name).map(|kb: u64| kb * 1024);
     Usage {
-        cpu_us: Times::parse(&read("/proc/self/stat")).map(|times| times.cpu_us),
-        resident_bytes: field(&read("/proc/self/status"), "VmRSS:").map(|kb: u64| kb * 1024),
+        cpu_us: times.map(|times| times.cpu_us),
+        system_us: times.map(|times| times.system_us),
+        resident_bytes: bytes("VmRSS:"),
+        peak_resident_bytes: bytes("VmHWM:"),
     }
 }
 
@@ -94,6 +104,7 @@ pub(crate) fn usage() -> Usage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Times {
     cpu_us: u64,
+    system_us: u64,
     /// The start of the process, since the machine booted.
     start_us: u64,
 }
@@ -108,6 +119,7 @@ impl Times {
         };
         Some(Self {
             cpu_us: time(14)? + time(15)?,
+            system_us: time(15)?,
             start_us: time(22)?,
         })
     }
@@ -137,6 +149,7 @@ mod tests {
         let stat = "7 (a) b (c) S 1 7 7 0 -1 4194560 90 0 0 0 150 25 3 4 20 0 9 0 1234 5000 60";
         let times = Times {
             cpu_us: 1_750_000,
+            system_us: 250_000,
             start_us: 12_340_000,
         };
         assert_eq!(Times::parse(stat), Some(times));

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::{Halt, Head, Interpreter, PlainPut, Store};
+use super::{Eviction, Halt, Head, Interpreter, PlainPut, Store};
 use crate::model::{Error, KeyRange, Kind, Program, ShardId};
 
 /// The row keys that `dump` reads.
@@ -83,6 +83,11 @@ fn command(text: &str, store: &mut dyn Store) -> Result<String, Halt> {
             done(store.set_element(key, row.as_bytes(), value)?)
         }
         ["count"] => store.key_count()?.to_string(),
+        ["evict", bytes_max] => {
+            let mut hand = Eviction::default();
+            hand.bytes_max = bytes_max.parse().unwrap();
+            store.evict(&mut hand)?.to_string()
+        }
         ["clear"] => done(store.clear()?),
         ["dump", limit] => dump(store, limit.parse().unwrap())?,
         _ => return Err(Error::invalid("unknown command").into()),

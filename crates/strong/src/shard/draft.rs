@@ -7,6 +7,7 @@
 //! A draft never hides an overdue key. It reports the key, and the leader logs the key's deletion
 //! and evaluates again (`shard-4`).
 
+mod evict;
 mod store;
 mod undo;
 mod writes;

@@ -121,7 +121,8 @@ commands! {
         HMGet "hmget" -3 Keys ONE, [FAST] "Returns the values of several fields.";
         HMSet "hmset" -4 Keys ONE, [WRITE FAST] "Sets fields and returns `OK`.";
         HRandField "hrandfield" -2 Keys ONE, [] "Returns random fields.";
-        HScan "hscan" -3 Keys ONE, [] "Returns a page of fields with their values.";
+        HScan "hscan" -3 Keys ONE, [] "Returns a page of fields with their values."
+            / "Accepts `NOVALUES`.";
         HSet "hset" -4 Keys ONE, [WRITE FAST] "Sets fields and returns the number of new ones.";
         HSetNx "hsetnx" 4 Keys ONE, [WRITE FAST] "Sets a field if it does not exist.";
         HStrLen "hstrlen" 3 Keys ONE, [FAST] "Returns the size of a field's value.";
@@ -202,7 +203,8 @@ commands! {
         ZRevRangeByLex "zrevrangebylex" -4 Keys ONE, [] "Returns the members in a range of names, in descending order.";
         ZRevRangeByScore "zrevrangebyscore" -4 Keys ONE, [] "Returns the members in a range of scores, in descending order.";
         ZRevRank "zrevrank" -3 Keys ONE, [FAST] "Returns the position of a member, counted from the highest score.";
-        ZScan "zscan" -3 Keys ONE, [] "Returns a page of members with their scores.";
+        ZScan "zscan" -3 Keys ONE, [] "Returns a page of members with their scores."
+            / "Accepts `NOSCORES`.";
         ZScore "zscore" 3 Keys ONE, [FAST] "Returns the score of a member.";
         ZUnion "zunion" -3 Keys counted(1), [] "Returns the members that any of the sets has.";
         ZUnionStore "zunionstore" -4 Keys STORE_COUNTED, [WRITE] "Stores the result of `ZUNION`.";
@@ -232,21 +234,38 @@ commands! {
         Rename "rename" 3 Keys TWO, [WRITE] "Renames a key.";
         RenameNx "renamenx" 3 Keys TWO, [WRITE FAST] "Renames a key if the new name is free.";
         Scan "scan" -2 Connection NONE, [EVENTUAL] "Returns a page of keys."
-            / "A cursor is valid only on the node that returned it, and can expire.";
+            / "A cursor can expire, and needs the node that returned it to be running.";
         Sort "sort" -2 Keys SORT, [WRITE] "Returns or stores the elements of a list, set or sorted set in order."
-            / "The patterns of `BY` and `GET` cannot name other keys, so only `BY nosort` and `GET #` are useful. `ALPHA` compares bytes.";
+            / "With several shards, patterns can name about 10,000 keys. `ALPHA` compares bytes.";
         SortRo "sort_ro" -2 Keys ONE, [] "Is `SORT` without the option `STORE`.";
         Touch "touch" -2 Keys ALL, [FAST EVENTUAL] "Counts how many of the keys exist."
-            / "Ringwood evicts no keys, so it records no access time.";
+            / "Ringwood records no access time.";
         Ttl "ttl" 2 Keys ONE, [FAST EVENTUAL] "Returns the seconds until a key expires.";
         Type "type" 2 Keys ONE, [FAST EVENTUAL] "Returns the type of a key.";
         Unlink "unlink" -2 Keys ALL, [WRITE FAST EVENTUAL] "Is another name for `DEL`.";
+        Wait "wait" 3 Connection NONE, [EVENTUAL] "Counts the further replicas that have every acknowledged write."
+            / "Never waits. Returns a majority minus one, or 0 in an eventual namespace.";
     }
     Stream {
     }
     Geo {
+        GeoAdd "geoadd" -5 Keys ONE, [WRITE EXTENDED] "Adds or moves members.";
+        GeoDist "geodist" -4 Keys ONE, [EXTENDED] "Returns the distance between two members.";
+        GeoHash "geohash" -2 Keys ONE, [EXTENDED] "Returns the geohashes of members.";
+        GeoPos "geopos" -2 Keys ONE, [EXTENDED] "Returns the coordinates of members."
+            / "Coordinates are formatted like scores.";
+        GeoRadius "georadius" -6 Keys SORT, [WRITE EXTENDED] "Returns or stores the members near a position.";
+        GeoRadiusRo "georadius_ro" -6 Keys ONE, [EXTENDED] "Returns the members near a position.";
+        GeoRadiusByMember "georadiusbymember" -5 Keys SORT, [WRITE EXTENDED] "Returns or stores the members near a member.";
+        GeoRadiusByMemberRo "georadiusbymember_ro" -5 Keys ONE, [EXTENDED] "Returns the members near a member.";
+        GeoSearch "geosearch" -7 Keys ONE, [EXTENDED] "Returns the members in a circle or a box.";
+        GeoSearchStore "geosearchstore" -8 Keys TWO, [WRITE EXTENDED] "Stores the result of `GEOSEARCH`.";
     }
     HyperLogLog {
+        PfAdd "pfadd" -2 Keys ONE, [WRITE FAST EXTENDED] "Adds elements to a sketch.";
+        PfCount "pfcount" -2 Keys ALL, [EXTENDED] "Estimates the number of distinct elements."
+            / "Never changes the string.";
+        PfMerge "pfmerge" -2 Keys ALL, [WRITE EXTENDED] "Merges sketches into the first.";
     }
     Scripting {
     }
@@ -296,10 +315,27 @@ commands! {
         FlushDb "flushdb" -1 Database NONE, [WRITE] "Deletes all keys of the database."
             / "`SYNC` and `ASYNC` have the same effect.";
         Info "info" -1 Connection NONE, [EVENTUAL] "Returns facts about the server.";
+        Latency "latency" -2 Connection NONE, [CONTAINER EVENTUAL] "Shows the slow log as the event `command`."
+            / "Not allowed in a transaction.";
+        LatencyDoctor "latency|doctor" 2 Connection NONE, [EVENTUAL] "Summarizes the samples.";
+        LatencyHelp "latency|help" 2 Connection NONE, [EVENTUAL] "Lists the subcommands.";
+        LatencyHistogram "latency|histogram" -2 Connection NONE, [EVENTUAL] "Returns nothing, as with `latency-tracking no`.";
+        LatencyHistory "latency|history" 3 Connection NONE, [EVENTUAL] "Returns the samples.";
+        LatencyLatest "latency|latest" 2 Connection NONE, [EVENTUAL] "Returns the newest sample.";
+        LatencyReset "latency|reset" -2 Connection NONE, [EVENTUAL] "Removes the samples.";
         Memory "memory" -2 Keys NONE, [CONTAINER] "Reports sizes."
             / "`USAGE` is the only subcommand.";
         MemoryUsage "memory|usage" -3 Keys range(2, 2, 1), [] "Returns the size of a key in bytes."
             / "Estimates the stored size before compression. `SAMPLES` has no effect.";
+        Role "role" 1 Connection NONE, [FAST EVENTUAL] "Describes the node as a primary.";
+        Sentinel "sentinel" -2 Connection NONE, [CONTAINER EVENTUAL] "Finds a live node."
+            / "Not allowed in a transaction.";
+        SentinelAddress "sentinel|get-master-addr-by-name" 3 Connection NONE, [EVENTUAL] "Returns this node's address, if it can serve.";
+        SentinelMaster "sentinel|master" 3 Connection NONE, [EVENTUAL] "Describes this node.";
+        SentinelMasters "sentinel|masters" 2 Connection NONE, [EVENTUAL] "Describes this node as `mymaster` and `ringwood`.";
+        SentinelReplicas "sentinel|replicas" 3 Connection NONE, [EVENTUAL] "Returns nothing.";
+        SentinelSentinels "sentinel|sentinels" 3 Connection NONE, [EVENTUAL] "Lists the other nodes, if the token may monitor.";
+        SentinelSlaves "sentinel|slaves" 3 Connection NONE, [EVENTUAL] "Returns nothing.";
         SlowLog "slowlog" -2 Connection NONE, [CONTAINER EVENTUAL] "Reads the node's slow commands."
             / "Not allowed in a transaction.";
         SlowLogGet "slowlog|get" -2 Connection NONE, [EVENTUAL] "Returns the newest entries."
@@ -312,15 +348,12 @@ commands! {
 }
 
 unsupported! {
-    Generic: "dump" "migrate" "move" "restore" "wait" "waitaof";
-    Server: "acl" "bgrewriteaof" "bgsave" "debug" "failover" "lastsave" "latency" "lolwut" "monitor"
-        "psync" "replconf" "replicaof" "role" "save" "shutdown" "slaveof" "swapdb" "sync";
+    Generic: "dump" "migrate" "move" "restore" "waitaof";
+    Server: "acl" "bgrewriteaof" "bgsave" "debug" "failover" "lastsave" "lolwut" "monitor"
+        "psync" "replconf" "replicaof" "save" "shutdown" "slaveof" "swapdb" "sync";
     Scripting: "eval" "eval_ro" "evalsha" "evalsha_ro" "fcall" "fcall_ro" "function" "script";
     Stream: "xack" "xadd" "xautoclaim" "xclaim" "xdel" "xgroup" "xinfo" "xlen" "xpending" "xrange"
         "xread" "xreadgroup" "xrevrange" "xsetid" "xtrim";
-    Geo: "geoadd" "geodist" "geohash" "geopos" "georadius" "georadius_ro" "georadiusbymember"
-        "georadiusbymember_ro" "geosearch" "geosearchstore";
-    HyperLogLog: "pfadd" "pfcount" "pfmerge";
     Cluster: "asking" "cluster";
     Module: "module";
 }

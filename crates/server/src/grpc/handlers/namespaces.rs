@@ -129,6 +129,7 @@ fn policy(given: &pb::NamespacePolicy) -> Result<Policy> {
         value_len_max: given.value_len_max,
         requests_per_second: given.requests_per_second,
         bytes_max: given.bytes_max,
+        evict: given.evict.unwrap_or(default.evict),
         ..default
     })
 }
@@ -156,6 +157,7 @@ fn policy_change(given: &pb::NamespacePolicy) -> Result<PolicyChange> {
         value_len_max: policy.value_len_max.map(Some),
         requests_per_second: policy.requests_per_second.map(Some),
         bytes_max: policy.bytes_max.map(Some),
+        evict: given.evict,
     })
 }
 
@@ -195,6 +197,7 @@ fn describe(NamespaceReply { name, policy, home }: NamespaceReply<Policy>) -> pb
         value_len_max: policy.value_len_max,
         requests_per_second: policy.requests_per_second,
         bytes_max: policy.bytes_max,
+        evict: policy.evict.then_some(true),
     });
     let home = home.unwrap_or_default();
     pb::Namespace { name, policy, home }

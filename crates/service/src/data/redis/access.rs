@@ -43,7 +43,22 @@ pub(super) fn operation(spec: &Spec) -> Operation {
         | Time
         | Unwatch => Operation::RedisSession,
         Id::SlowLog | Id::SlowLogGet | Id::SlowLogHelp | Id::SlowLogLen => Operation::RedisSession,
-        Id::SlowLogReset => Operation::RedisSlowLogReset,
+        Id::Latency
+        | Id::LatencyDoctor
+        | Id::LatencyHelp
+        | Id::LatencyHistogram
+        | Id::LatencyHistory
+        | Id::LatencyLatest
+        | Id::Role
+        | Id::Sentinel
+        | Id::SentinelAddress
+        | Id::SentinelMaster
+        | Id::SentinelMasters
+        | Id::SentinelReplicas
+        | Id::SentinelSentinels
+        | Id::SentinelSlaves
+        | Id::Wait => Operation::RedisSession,
+        Id::SlowLogReset | Id::LatencyReset => Operation::RedisSlowLogReset,
         Id::Select => Operation::RedisSelect,
         Id::FlushAll => Operation::RedisFlushAll,
         _ if spec.writes() => Operation::RedisWrite,
@@ -63,6 +78,7 @@ pub(super) fn target<'a>(
         Operation::RedisSession | Operation::RedisFlushAll | Operation::RedisSlowLogReset
     );
     let range = match spec.id {
+        Id::Sort | Id::SortRo => command.pattern_prefix().map(Extent::Prefix),
         _ if spec.scope == Scope::Keys || is_global => None,
         // `SCAN` narrows its range to the caller's scope.
         Id::Scan | Id::Select | Id::Watch => None,
@@ -139,6 +155,8 @@ pub(super) fn check_creation(principal: &Principal, database: &Database) -> Resu
 pub(super) struct ClientView<'a> {
     redis: Redis<'a>,
     client_id: u64,
+    /// The selected database, if the client may see it.
+    database: Option<Database>,
     sees_others: bool,
     /// The reason why a token that the client has offered was refused.
     pub(super) refusal: Cell<Option<ServiceError>>,
@@ -149,6 +167,9 @@ impl<'a> ClientView<'a> {
         Self {
             redis,
             client_id: client.id(),
+            database: Some(client.database())
+                .filter(|one| principal.sees_namespace(one.namespace()))
+                .cloned(),
             sees_others: principal.may_monitor(),
             refusal: Cell::new(None),
         }
@@ -187,7 +208,25 @@ impl Host for ClientView<'_> {
                 ..ServerFacts::default()
             },
         };
+        let namespace = self
+            .database
+            .as_ref()
+            .and_then(|one| backend.node.namespace(one.namespace()).ok());
+        let policy = namespace.as_ref().map(|one| one.policy());
+        let voters = namespace
+            .as_ref()
+            .zip(backend.node.groups())
+            .and_then(|(namespace, view)| {
+                view.groups
+                    .of(namespace.id())
+                    .map(|group| group.voters.len())
+                    .min()
+            });
         ServerFacts {
+            quota: policy.and_then(|policy| policy.bytes_max).unwrap_or(0),
+            evicts: policy.is_some_and(|policy| policy.cache_bytes().is_some()),
+            confirmed_replicas: voters.unwrap_or(0) / 2,
+            clients_max: backend.admission.limits.connections,
             process_id: std::process::id(),
             uptime_seconds: self.now().saturating_sub(backend.started_at()) / 1000,
             value_len_max: backend.admission.limits.value_len,

@@ -7,7 +7,7 @@
 mod step;
 
 use std::collections::VecDeque;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -39,6 +39,8 @@ pub struct Connection<'a> {
     redis: Redis<'a>,
     session: Session,
     address: IpAddr,
+    /// The address at which the client has reached this node.
+    local_address: SocketAddr,
     /// Identifies the connection in logs.
     request_id: Arc<str>,
     token_cache: TokenCache,
@@ -70,12 +72,14 @@ impl<'a> Connection<'a> {
         redis: Redis<'a>,
         client: ClientInfo,
         address: IpAddr,
+        local_address: SocketAddr,
         transaction_len_max: usize,
         replies: &'a Budget,
     ) -> Self {
         Self {
             redis,
             address,
+            local_address,
             request_id: format!("redis-{}", client.id()).into(),
             token_cache: TokenCache::default(),
             session: Session::new(client, transaction_len_max),

@@ -320,7 +320,9 @@ fn only_shard(sharding: &Sharding, commands: &[Command], watched: &[Watched]) ->
     if sharding.count() == 1 {
         return Some(FIRST);
     }
-    if (commands.iter()).any(|command| command.spec().scope == Scope::Database) {
+    if (commands.iter())
+        .any(|one| one.spec().scope == Scope::Database || one.pattern_prefix().is_some())
+    {
         return None;
     }
     let keys = commands.iter().flat_map(Command::keys);

@@ -210,7 +210,7 @@ impl Attempt<'_> {
                     }
                     return Ok(replies);
                 }
-                Err(Wanted::Head(key)) => self.fetch_heads(key).await?,
+                Err(Wanted::Heads(keys)) => self.fetch_heads(&keys).await?,
                 Err(Wanted::Rows(key, rows)) => self.fetch_rows(key, rows).await?,
             }
             is_checked = true;
@@ -248,11 +248,13 @@ impl Attempt<'_> {
         }
     }
 
-    /// Fetches the head of `wanted`, and those of as many other keys of the commands as fit.
-    async fn fetch_heads(&mut self, wanted: Bytes) -> Result<(), Stop> {
+    /// Fetches as many heads as fit: those of `wanted`, which is sorted, and then those of the commands.
+    async fn fetch_heads(&mut self, wanted: &[Bytes]) -> Result<(), Stop> {
         let named = BTreeSet::from_iter(self.commands.iter().flat_map(Command::keys));
-        let is_missing = |key: &&Bytes| !key.is_empty() && **key != wanted && !self.facts.has(key);
-        let mut keys = vec![&wanted];
+        let is_missing = |key: &&Bytes| {
+            !key.is_empty() && wanted.binary_search(key).is_err() && !self.facts.has(key)
+        };
+        let mut keys = Vec::from_iter(wanted);
         keys.extend(named.into_iter().filter(is_missing));
         let results = loop {
             keys.truncate(self.heads_max);

@@ -43,7 +43,7 @@ pub(super) fn run(backend: &Backend, principal: &Principal, command: &Command) -
         .collect()
 }
 
-fn is_command(entry: &Entry) -> bool {
+pub(super) fn is_command(entry: &Entry) -> bool {
     entry.protocol == Protocol::Redis.name()
 }
 

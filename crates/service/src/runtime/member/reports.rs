@@ -10,12 +10,14 @@ use ringwood_node::{
     HotKeysReport, HotKeysRequest, NodeReport, ReportRequest, ShardsReport, ShardsRequest,
 };
 use ringwood_protocol::quorum::Failure;
+use ringwood_protocol::topology::Feature;
 use ringwood_types::NodeId;
 use ringwood_wire::RpcRequest;
 use tokio::time::{Instant, sleep};
 
 use super::Member;
 use crate::runtime::faults::{Fault, FaultsRequest};
+use crate::runtime::redis_listener::RedisRequest;
 use crate::task::TaskSet;
 use crate::telemetry::history::{HistoryReport, HistoryRequest};
 use crate::trace::{SlowLogReport, SlowLogRequest};
@@ -79,6 +81,30 @@ impl Member {
         request: HistoryRequest,
     ) -> Vec<(NodeId, Result<HistoryReport, Failure>)> {
         self.ask_each(nodes, request, REPORT_TIMEOUT).await
+    }
+
+    /// Asks the other active members that pass `is_wanted`, and waits up to 500 ms for the answers.
+    /// It asks none until every member knows the request.
+    pub(crate) async fn ask_redis_listeners(
+        &self,
+        request: RedisRequest,
+        is_wanted: impl Fn(NodeId) -> bool,
+    ) -> Vec<(NodeId, Result<Option<String>, Failure>)> {
+        let mut nodes = Vec::new();
+        if let Some(view) = self
+            .node
+            .view()
+            .filter(|_| self.node.supports(Feature::ExtendedRedis))
+        {
+            nodes.extend(
+                view.nodes()
+                    .iter()
+                    .filter(|node| node.state.is_active())
+                    .map(|node| node.id),
+            );
+        }
+        nodes.retain(|&node| node != self.node.identity().node && is_wanted(node));
+        self.ask_each(&nodes, request, REPORT_TIMEOUT).await
     }
 
     /// Asks other nodes for their faults, and waits up to 500 ms for the answers.

@@ -103,6 +103,12 @@ impl MemberRpcHandler {
                 let (request, driver) = (Encoded::decode(&payload).ok()?, &self.driver);
                 Some(driver.tracer.report(request, &driver.disk_monitor).to_vec())
             }
+            Kind::RedisRequest => Some(
+                self.driver
+                    .redis
+                    .answer(Encoded::decode(&payload).ok()?)
+                    .to_vec(),
+            ),
             Kind::HistoryRequest => {
                 let (request, now) = (Encoded::decode(&payload).ok()?, SystemClock.wall());
                 Some(self.driver.history.report(request, now).to_vec())

@@ -20,7 +20,7 @@ use crate::model::{
     Collection, CollectionId, DeleteCause, Error, KeyRange, Kind, LeaseId, Limit, Program, Record,
     Usage, limits, parts_len, validate_key,
 };
-use crate::program::{Halt, Head, KeyVisitor, ROW_WORK, Store};
+use crate::program::{Eviction, Halt, Head, KeyVisitor, ROW_WORK, Store};
 use crate::shard::view::malformed;
 
 /// A program is spent once it has read or written this many bytes.
@@ -256,6 +256,11 @@ impl Store for ShardStore<'_, '_> {
             draft.set_lease(lease, Some(row));
         }
         self.check_len()
+    }
+
+    fn evict(&mut self, hand: &mut Eviction) -> Result<u64, Halt> {
+        self.check_writable()?;
+        self.draft.evict(hand)
     }
 
     fn mark(&mut self) {

@@ -221,6 +221,22 @@ fn refused_command_is_undone_alone() {
 }
 
 #[test]
+fn eviction_deletes_the_older_keys_until_the_shard_fits() {
+    let mut shard = Replicas::new();
+    for key in ["e", "d", "c", "b", "a"] {
+        shard.script(&[&format!("put {key} 0 {}", "v".repeat(1000))]);
+    }
+    shard.context.is_quota_reached = true;
+    assert_eq!(shard.script(&["evict 6000"]), ["0"]);
+    assert_eq!(shard.script(&["evict 4900"]), ["1"]);
+    assert_eq!(shard.script(&["evict 2900"]), ["2"]);
+    assert_eq!(
+        shard.script(&["count,get c,get d,get e"]),
+        ["2,none,none,none"]
+    );
+}
+
+#[test]
 fn collection_can_shrink_on_a_full_disk_and_at_the_quota() {
     for (is_disk_full, error) in [(true, Error::DiskFull), (false, Error::QuotaExceeded)] {
         let mut shard = Replicas::new();

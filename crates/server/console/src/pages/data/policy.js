@@ -45,6 +45,7 @@ export function policyFacts(policy) {
     ["Default TTL", typeof policy.default_ttl === "number" && duration(policy.default_ttl)],
     ["Largest value", typeof policy.value_len_max === "number" && bytes(policy.value_len_max)],
     ["Storage quota", typeof policy.bytes_max === "number" && bytes(policy.bytes_max)],
+    ["At the quota", policy.evict === true && "Evicts old keys"],
     [
       "Rate limit",
       typeof policy.requests_per_second === "number" && `${count(policy.requests_per_second)}/s`,

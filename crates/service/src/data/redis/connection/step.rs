@@ -4,8 +4,6 @@
 //! No command reaches the session or a database before the gate has allowed it, except those that
 //! need no token. A queued command is logged when its transaction runs.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_node::Creator;
@@ -13,22 +11,17 @@ use ringwood_redis::command::args::{Keyword, SYNTAX};
 use ringwood_redis::command::{Command, Id, Scope};
 use ringwood_redis::interpreter::size;
 use ringwood_redis::resp::{Output, Reply};
-use ringwood_redis::session::{self, DatabaseSize, Host, Request, Step};
+use ringwood_redis::session::{self, Host, Request, Step};
 
 use super::{Connection, Flow, writes};
-use crate::admission::Deadline;
 use crate::auth::{Extent, Operation, Target, TokenCache};
 use crate::context::RequestContext;
 use crate::data::redis::access::{self, ClientView};
 use crate::data::redis::blocking::{Attempt, Blocked};
 use crate::data::redis::database::{Database, Watches};
-use crate::data::redis::{errors, reply_memory, scan, slow_log};
+use crate::data::redis::{errors, info, latency, reply_memory, scan, sentinel, slow_log};
 use crate::error::{Result, ServiceError};
 use crate::gate::Pass;
-
-/// How long `INFO` waits for the sizes of the databases. Clients send `INFO` to check that the
-/// server is ready, so an unavailable shard must not hold it up.
-const INFO_TIMEOUT: Duration = Duration::from_millis(250);
 
 impl<'a> Connection<'a> {
     /// Handles a request that is not a part of a pipeline.
@@ -227,12 +220,28 @@ impl<'a> Connection<'a> {
             let reply = slow_log::run(self.redis.backend, context.principal(), command);
             return Ok(Attempt::Done(reply));
         }
+        if command.spec().is_subcommand_of("latency") {
+            return Ok(Attempt::Done(latency::run(
+                self.redis,
+                context.principal(),
+                command,
+            )));
+        }
         let _permit = self.redis.backend.admission.admit()?;
         let (redis, args) = (self.redis, &command.args()[1..]);
         let selected = self.session.database().clone();
         let database = Database::open(redis, context, &selected);
         Ok(Attempt::Done(match command.spec().id {
             Id::Info => self.info(context, args).await,
+            _ if command.spec().is_subcommand_of("sentinel") => {
+                sentinel::run(
+                    redis.backend,
+                    context.principal(),
+                    command,
+                    self.local_address,
+                )
+                .await
+            }
             Id::Select => self.select(&args[0])?,
             Id::FlushAll => self.flush_all(context, args).await?,
             Id::Scan => {
@@ -333,30 +342,8 @@ impl<'a> Connection<'a> {
     }
 
     async fn info(&self, context: &RequestContext<'_>, sections: &[Bytes]) -> Reply {
-        let mut sizes = Vec::new();
-        let principal = context.principal();
-        if session::info_lists_databases(sections) && principal.prefix_scope().is_none() {
-            let context = RequestContext {
-                deadline: Deadline::after(INFO_TIMEOUT),
-                ..*context
-            };
-            for namespace in self.redis.backend.node.namespace_admin().all() {
-                let name = namespace.name().to_owned();
-                if let Some(number) = session::Database::number_of(&name)
-                    && principal.sees_namespace(&name)
-                    && let Some(keys @ 1..) =
-                        Database::of(self.redis, namespace).size(&context).await
-                {
-                    sizes.push(DatabaseSize {
-                        number,
-                        namespace: name,
-                        keys,
-                    });
-                }
-            }
-            sizes.sort_by_key(|size| size.number);
-        }
-        session::info(sections, &self.view(context).facts(), &sizes)
+        let facts = self.view(context).facts();
+        info::run(self.redis, context, sections, facts).await
     }
 }
 
