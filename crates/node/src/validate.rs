@@ -18,7 +18,7 @@ use ringwood_types::{Context, Hlc, PartitionId, context};
 
 use crate::error::NodeError;
 use crate::namespace::{Namespace, Policy, TTL_SECONDS_MAX};
-use crate::node::NodeInner;
+use crate::node::{Node, NodeInner};
 use crate::request::limits::check_key;
 use crate::request::{Put, Ttl};
 use crate::storage::large::Manifest;
@@ -56,6 +56,16 @@ impl From<&Write<'_>> for ValidatedWrite {
             deadline: write.deadline(),
             context: write.context,
         }
+    }
+}
+
+impl Node {
+    /// Charges `count` requests that use no data to the rate limit of `namespace`.
+    ///
+    /// # Errors
+    /// [`NodeError::RateLimited`].
+    pub fn admit_requests(&self, namespace: &Namespace, count: u64) -> Result<(), NodeError> {
+        Validator::new(&self.shared, namespace).admit(count)
     }
 }
 

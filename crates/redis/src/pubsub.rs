@@ -6,17 +6,22 @@
 //! | `table` | The subscriptions of one node |
 //! | `broker` | The state machine that carries subscriptions and messages between nodes |
 //! | `emission`, `outbox` | The messages and keyspace events that a program returns with its replies |
+//! | `push`, `query` | The frames that subscribers receive; the command `PUBSUB` |
 //! | `events` | The setting `notify-keyspace-events`, and the channels of keyspace events |
 
 mod broker;
 mod emission;
 mod events;
 mod outbox;
+mod push;
+mod query;
 mod table;
 mod topic;
 
 pub use broker::{Broker, PeerId, RETRY_PAUSE, Request, Response, Ticket};
 pub use emission::Emission;
-pub use events::{EventFilter, may_carry_events, revealed_prefix};
+pub use events::{EventFilter, revealed_prefix};
 pub(crate) use outbox::Outbox;
+pub use push::{encode_confirmation, encode_delivery, push_marker};
+pub use query::Query;
 pub use topic::{Family, Message, Realm, Topic, check_message};

@@ -22,9 +22,10 @@ use bytes::Bytes;
 use ringwood_env::UnixMillis;
 
 use crate::command::{Command, Id, Scope};
+use crate::pubsub::EventFilter;
 use crate::resp::{ErrorReply, Protocol, Reply};
 
-pub use client::ClientInfo;
+pub use client::{ClientInfo, Interrupt};
 pub use database::Database;
 pub use info::{DatabaseSize, info, info_lists_databases};
 pub use server::ServerFacts;
@@ -44,6 +45,10 @@ pub trait Host {
     fn now(&self) -> UnixMillis;
     /// Returns the open connections, oldest first.
     fn clients(&self) -> Vec<ClientInfo>;
+    /// Like [`Host::clients`], but includes the connections that the client may not see.
+    fn all_clients(&self) -> Vec<ClientInfo>;
+    /// Interrupts the connection `id`, if the client may. Returns whether that had an effect.
+    fn interrupt(&self, id: u64, interrupt: Interrupt) -> bool;
     /// Returns the figures for `INFO` and `CONFIG GET`.
     fn facts(&self) -> ServerFacts;
 }
@@ -109,6 +114,11 @@ impl Session {
         self.client.database = database;
     }
 
+    /// Records the number of the client's subscriptions in each [family](crate::pubsub::Family).
+    pub fn set_subscriptions(&mut self, counts: [usize; 3]) {
+        self.client.subscriptions = Some(counts).filter(|counts| *counts != [0; 3]);
+    }
+
     /// Returns the token of the last successful `AUTH`. It may have been revoked since.
     #[must_use]
     pub fn token(&self) -> Option<&[u8]> {
@@ -128,7 +138,7 @@ impl Session {
         let is_plain = |command: &Command| {
             command.spec().scope != Scope::Connection && !command.spec().blocks()
         };
-        self.queue.is_none() && request.as_ref().is_ok_and(is_plain)
+        self.queue.is_none() && !self.is_listening() && request.as_ref().is_ok_and(is_plain)
     }
 
     /// Handles one request.
@@ -137,6 +147,17 @@ impl Session {
             Ok(command) => command,
             Err(error) => return self.reject(error),
         };
+        let spec = command.spec();
+        if self.is_listening()
+            && !spec.changes_subscriptions()
+            && !matches!(spec.id, Id::Ping | Id::Quit | Id::Reset)
+        {
+            return self.reject(ErrorReply::new(format!(
+                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
+                 RESET are allowed in this context",
+                spec.name
+            )));
+        }
         let refuse = |text| Step::Reply(Reply::error(text));
         match (command.spec().id, &mut self.queue) {
             (Id::Quit, _) => Step::Quit,
@@ -182,6 +203,11 @@ impl Session {
     pub fn answer(&mut self, command: &Command, host: &impl Host) -> Option<Reply> {
         let copy = |text: &Bytes| Ok(Reply::Bulk(text.clone()));
         Some(or_error(match (command.spec().id, &command.args()[1..]) {
+            (Id::Ping, args @ ([] | [_])) if self.is_listening() => {
+                let text = args.first().cloned().unwrap_or_default();
+                Ok(Reply::Array(vec![Reply::bulk("pong"), Reply::Bulk(text)]))
+            }
+            _ if EventFilter::is_set_by(command) => return None,
             (Id::Ping, []) => Ok(Reply::Status("PONG")),
             (Id::Ping | Id::Echo, [text]) => copy(text),
             (Id::Ping, _) => Err(command.spec().arity_error()),
@@ -194,6 +220,11 @@ impl Session {
             (Id::Config, args) => server::config(args, &host.facts()),
             _ => return None,
         }))
+    }
+
+    /// Returns whether the client can only listen. In RESP2 a reply could look like a message.
+    fn is_listening(&self) -> bool {
+        self.client.subscriptions.is_some() && self.client.protocol == Protocol::Resp2
     }
 
     /// Returns an error for a request that is not run. Inside `MULTI`, it dooms the transaction.

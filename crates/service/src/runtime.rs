@@ -8,6 +8,7 @@
 //! - `member` joins a cluster and runs the cluster task: Raft, gossip, anti-entropy and hinted
 //!   handoff.
 //! - `strong` runs the driver of strong namespaces: their Raft groups and their requests.
+//! - `pubsub` carries published messages to their subscribers.
 //! - `faults` finds the faults of the node and its links, for operators.
 //! - `diagnostics` reports the node's recent work and its events to other nodes.
 //! - `redis_listener` holds the `SCAN` cursors, which other nodes ask for too.
@@ -17,6 +18,7 @@ mod diagnostics;
 mod disk_threads;
 mod faults;
 mod member;
+mod pubsub;
 mod redis_listener;
 mod replication;
 mod strong;
@@ -25,6 +27,7 @@ pub(crate) use diagnostics::DiagnosticsRequest;
 pub use disk_threads::{DiskJobError, DiskThreads};
 pub use faults::Fault;
 pub use member::{JoinError, Joining, Member, MemberConfig};
+pub(crate) use pubsub::{Hub, Mailbox};
 pub(crate) use redis_listener::{RedisListener, RedisRequest};
 pub use replication::ReplicationDriver;
 pub use strong::StrongRuntime;

@@ -133,6 +133,7 @@ impl Service {
             housekeeping::run(&self.backend),
             housekeeping::reclaim::run(&self.backend, &self.backups),
             self.backups.run(),
+            self.redis().announce_expiries(),
             follow_key_file(&self.backend)
         );
     }

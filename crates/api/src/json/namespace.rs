@@ -130,6 +130,9 @@ pub struct Policy {
     /// Whether a strong namespace deletes old keys at its quota, instead of rejecting puts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub evict: Option<bool>,
+    /// The Redis setting `notify-keyspace-events`, which `CONFIG SET` changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace_events: Option<String>,
     /// `redis` if the Redis listener created the namespace, which `FLUSHALL` then clears. The field
     /// is read-only, and is ignored in a request.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -27,6 +27,8 @@ const HISTORY_SECONDS_MAX: u64 = 2_592_000;
 
 /// The least number of bytes by which a cache may exceed its quota while eviction catches up.
 const CACHE_SLACK_MIN: u64 = 64 << 20;
+/// The letters of [`Policy::keyspace_events`].
+const EVENT_LETTERS: &str = "Ag$lshzxeKEtdn";
 
 /// The key of a set element is the set's key, a zero byte and the element. Hashing only the first
 /// part keeps a set in one partition.
@@ -172,6 +174,10 @@ pub struct Policy {
     /// Whether a strong namespace is a cache, which deletes old keys when it exceeds `bytes_max`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub evict: bool,
+    /// The letters of the Redis setting `notify-keyspace-events`. `None`: no notifications. Releases
+    /// before 0.14.0 reject the field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keyspace_events: Option<String>,
     /// The part of the server that created the namespace. Clients can neither set nor change it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub created_by: Option<Creator>,
@@ -195,6 +201,7 @@ impl Default for Policy {
             requests_per_second: None,
             bytes_max: None,
             evict: false,
+            keyspace_events: None,
             created_by: None,
         }
     }
@@ -218,6 +225,9 @@ pub struct PolicyChange {
     /// See [`Policy::write_consistency`]. `Some(None)` (JSON `null`) removes the default.
     #[serde(deserialize_with = "some")]
     pub write_consistency: Option<Option<DefaultLevel>>,
+    /// See [`Policy::keyspace_events`]. Clients change it with `CONFIG SET`.
+    #[serde(skip)]
+    pub keyspace_events: Option<Option<String>>,
     /// See [`Policy::sloppy`].
     pub sloppy: Option<bool>,
     /// See [`Policy::value_len_max`]. `Some(None)` (JSON `null`) restores the node's limit.
@@ -303,6 +313,15 @@ impl Policy {
                 "must be from 1 to 3155760000 seconds (100 years); omit it for no expiry",
             );
         }
+        if let Some(letters) = &self.keyspace_events
+            && (letters.len() > EVENT_LETTERS.len()
+                || letters.contains(|letter: char| !EVENT_LETTERS.contains(letter)))
+        {
+            return refuse(
+                "keyspace_events",
+                "must be some of the letters Ag$lshzxeKEtdn",
+            );
+        }
         if self.value_len_max == Some(0) {
             return refuse(
                 "value_len_max",
@@ -333,6 +352,11 @@ impl Policy {
             Mode::Eventual => &[
                 (self.shards.is_some(), "shards", ONLY_STRONG),
                 (self.evict, "evict", ONLY_STRONG),
+                (
+                    self.keyspace_events.is_some(),
+                    "keyspace_events",
+                    ONLY_STRONG,
+                ),
                 (
                     self.history_seconds.is_some(),
                     "history_seconds",
@@ -401,6 +425,9 @@ impl Policy {
         }
         if let Some(level) = change.write_consistency {
             policy.write_consistency = level;
+        }
+        if let Some(letters) = &change.keyspace_events {
+            policy.keyspace_events.clone_from(letters);
         }
         if let Some(sloppy) = change.sloppy {
             policy.sloppy = sloppy;

@@ -115,6 +115,12 @@ pub enum Group {
 }
 
 impl Spec {
+    /// Returns whether the command subscribes or unsubscribes.
+    #[must_use]
+    pub fn changes_subscriptions(&self) -> bool {
+        self.group == Group::PubSub && self.name.ends_with("subscribe")
+    }
+
     /// Returns whether this is a subcommand of `SLOWLOG`.
     #[must_use]
     pub fn is_slow_log(&self) -> bool {

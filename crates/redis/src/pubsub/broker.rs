@@ -88,7 +88,7 @@ impl Broker {
     /// it may be a new member.
     pub fn set_peers(&mut self, now: Duration, members: &BTreeSet<PeerId>) {
         self.peers
-            .retain(|id, peer| members.contains(id) || peer.granted_until > now);
+            .retain(|id, peer| members.contains(id) || peer.is_in_use(now));
         for &id in members {
             self.peers.entry(id).or_insert_with(|| Peer::new(now));
         }

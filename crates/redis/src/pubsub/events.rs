@@ -4,7 +4,8 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use super::topic::{Message, Realm};
+use super::topic::{Family, Message, Realm, Topic};
+use crate::command::{Command, Id};
 use crate::resp::ErrorReply;
 
 /// The letters of the setting, in the order in which Redis prints them.
@@ -30,6 +31,17 @@ impl EventFilter {
             "ERR CONFIG SET failed (possibly related to argument 'notify-keyspace-events') - \
              Invalid event class character. Use 'Ag$lshzxeKEtdn'.",
         ))
+    }
+
+    /// Returns whether `command` is `CONFIG SET notify-keyspace-events LETTERS`.
+    #[inline]
+    #[must_use]
+    pub fn is_set_by(command: &Command) -> bool {
+        let args = command.args();
+        command.spec().id == Id::Config
+            && args.len() == 4
+            && args[1].eq_ignore_ascii_case(b"set")
+            && args[2].eq_ignore_ascii_case(b"notify-keyspace-events")
     }
 
     /// Returns whether the setting contains `letter`.
@@ -78,9 +90,15 @@ impl fmt::Display for EventFilter {
     }
 }
 
-/// Returns whether a subscription to the channel or pattern `name` may receive keyspace events.
-#[must_use]
-pub fn may_carry_events(name: &[u8], is_pattern: bool) -> bool {
+impl Topic {
+    /// Returns whether a subscriber of the topic may receive keyspace events.
+    #[must_use]
+    pub fn may_carry_events(&self) -> bool {
+        may_carry_events(&self.name, self.family == Family::Pattern)
+    }
+}
+
+fn may_carry_events(name: &[u8], is_pattern: bool) -> bool {
     let fixed = fixed_start(name, is_pattern);
     fixed.starts_with(b"__key") || (is_pattern && b"__key".starts_with(fixed))
 }

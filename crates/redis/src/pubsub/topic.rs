@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use ringwood_wire::{encoded_fields, encoded_variants};
 
+use crate::command::Id;
 use crate::resp::ErrorReply;
 
 /// The maximum size of a channel or a pattern that a client names, in bytes.
@@ -90,6 +91,18 @@ impl Realm {
     #[must_use]
     pub fn reaches(&self, other: &Self) -> bool {
         (self.is_shared && other.is_shared) || self.namespace == other.namespace
+    }
+}
+
+impl Family {
+    /// Returns the family of a command that subscribes or unsubscribes.
+    #[must_use]
+    pub const fn of(command: Id) -> Self {
+        match command {
+            Id::PSubscribe | Id::PUnsubscribe => Self::Pattern,
+            Id::SSubscribe | Id::SUnsubscribe => Self::Sharded,
+            _ => Self::Channel,
+        }
     }
 }
 

@@ -1,8 +1,11 @@
 //! [`ClientInfo`], the properties of a connection, and the command `CLIENT`.
 
+mod interrupt;
+
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
 
+pub use self::interrupt::Interrupt;
 use super::database::Database;
 use super::{Host, help, subcommand_error};
 use crate::command::args::{self, Keyword, SYNTAX};
@@ -10,7 +13,8 @@ use crate::command::quoted;
 use crate::resp::{ErrorReply, Protocol, Reply};
 
 const SUBCOMMANDS: &[&str] = &[
-    "getname", "help", "id", "info", "list", "no-evict", "no-touch", "setinfo", "setname",
+    "getname", "help", "id", "info", "kill", "list", "no-evict", "no-touch", "setinfo", "setname",
+    "unblock",
 ];
 /// The maximum size of the name of a client or of its library, in bytes.
 const LABEL_LEN_MAX: usize = 512;
@@ -26,6 +30,8 @@ pub struct ClientInfo {
     library_version: String,
     pub(super) protocol: Protocol,
     pub(super) database: Database,
+    /// The number of subscriptions in each family, if there are any.
+    pub(super) subscriptions: Option<[usize; 3]>,
 }
 
 impl ClientInfo {
@@ -60,7 +66,7 @@ impl ClientInfo {
     }
 
     pub(super) fn reset(&mut self) {
-        (self.name, self.protocol, self.database) = Default::default();
+        (self.name, self.protocol, self.database, self.subscriptions) = Default::default();
     }
 
     /// Runs `CLIENT`. `args` starts with the subcommand.
@@ -75,6 +81,9 @@ impl ClientInfo {
             (b"getname", []) => return Ok(Reply::bulk(self.name.clone())),
             (b"info", []) => return Ok(Reply::Text(self.line(host.now()))),
             (b"list", filter) => return list(filter, host),
+            (b"kill", filters @ [_, ..]) => return interrupt::kill(self.id, filters, host),
+            (b"unblock", [id]) => return interrupt::unblock(id, b"timeout", host),
+            (b"unblock", [id, reason]) => return interrupt::unblock(id, reason, host),
             (b"help", []) => return Ok(help("client", SUBCOMMANDS)),
             (b"setname", [name]) => self.name = parse_name(name)?,
             (b"setinfo", [attribute, value]) => self.set_info(attribute, value)?,
@@ -106,8 +115,11 @@ impl ClientInfo {
     /// Returns the line for `CLIENT LIST`. The constant fields are those that client libraries
     /// require.
     fn line(&self, now: UnixMillis) -> String {
+        let [sub, ssub, psub] = self.subscriptions.unwrap_or_default();
+        let flags = self.subscriptions.map_or('N', |_| 'P');
         format!(
-            "id={} addr={} name={} age={} idle=0 flags=N db={} sub=0 psub=0 multi=-1 qbuf=0 \
+            "id={} addr={} name={} age={} idle=0 flags={flags} db={} sub={sub} psub={psub} \
+             ssub={ssub} multi=-1 qbuf=0 \
              qbuf-free=0 argv-mem=0 obl=0 oll=0 omem=0 tot-mem=0 user=default resp={} lib-name={} \
              lib-ver={}\n",
             self.id,
@@ -136,18 +148,25 @@ fn parse_label(label: &[u8], subject: &str) -> Result<String, ErrorReply> {
     Err(ErrorReply::new(format!("ERR {subject} cannot {problem}")))
 }
 
+/// Applies the filter `TYPE`.
+fn retain_type(clients: &mut Vec<ClientInfo>, kind: &[u8]) -> Result<(), ErrorReply> {
+    match &*Keyword::new(kind) {
+        b"normal" => clients.retain(|client| client.subscriptions.is_none()),
+        b"pubsub" => clients.retain(|client| client.subscriptions.is_some()),
+        b"master" | b"replica" | b"slave" => clients.clear(),
+        _ => {
+            let text = format!("ERR Unknown client type '{}'", quoted(kind, 128));
+            return Err(ErrorReply::new(text));
+        }
+    }
+    Ok(())
+}
+
 fn list(filter: &[Bytes], host: &impl Host) -> Result<Reply, ErrorReply> {
     let mut clients = host.clients();
     match filter {
         [] => {}
-        [option, kind] if option.eq_ignore_ascii_case(b"type") => match &*Keyword::new(kind) {
-            b"normal" => {}
-            b"master" | b"replica" | b"slave" | b"pubsub" => clients.clear(),
-            _ => {
-                let text = format!("ERR Unknown client type '{}'", quoted(kind, 128));
-                return Err(ErrorReply::new(text));
-            }
-        },
+        [option, kind] if option.eq_ignore_ascii_case(b"type") => retain_type(&mut clients, kind)?,
         [option, ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
             let ids = ids.iter().map(|id| args::integer(id).ok()?.try_into().ok());
             let ids: Option<std::collections::BTreeSet<u64>> = ids.collect();

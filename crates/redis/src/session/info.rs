@@ -34,11 +34,13 @@ pub fn info_lists_databases(sections: &[Bytes]) -> bool {
 #[must_use]
 pub fn info(sections: &[Bytes], facts: &ServerFacts, databases: &[DatabaseSize]) -> Reply {
     let clients = format!(
-        "connected_clients:{}\nblocked_clients:{}\nmaxclients:{}\n",
-        facts.clients, facts.blocked_clients, facts.clients_max
+        "connected_clients:{}\nblocked_clients:{}\nmaxclients:{}\npubsub_clients:{}\n",
+        facts.clients, facts.blocked_clients, facts.clients_max, facts.pubsub_clients
     );
+    let (channels, patterns) = (facts.pubsub_channels, facts.pubsub_patterns);
     let stats = format!(
-        "total_connections_received:{}\ntotal_commands_processed:{}\nrejected_connections:{}\n\
+        "pubsub_channels:{channels}\npubsub_patterns:{patterns}\n\
+         total_connections_received:{}\ntotal_commands_processed:{}\nrejected_connections:{}\n\
          evicted_keys:{}\n",
         facts.connections, facts.commands, facts.refused_connections, facts.evicted_keys
     );

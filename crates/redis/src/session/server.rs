@@ -50,6 +50,14 @@ pub struct ServerFacts {
     pub refused_connections: u64,
     /// The total of commands.
     pub commands: u64,
+    /// The number of connections with a subscription.
+    pub pubsub_clients: usize,
+    /// The number of channels with a subscriber.
+    pub pubsub_channels: usize,
+    /// The number of patterns with a subscriber.
+    pub pubsub_patterns: usize,
+    /// The setting `notify-keyspace-events` of the selected database.
+    pub keyspace_events: String,
     /// The maximum size of a value, in bytes.
     pub value_len_max: usize,
 }
@@ -96,7 +104,8 @@ pub(super) fn config(args: &[Bytes], facts: &ServerFacts) -> Result<Reply, Error
         (b"get", patterns @ [_, ..]) => settings(patterns, facts),
         (b"help", []) => Ok(help("config", SUBCOMMANDS)),
         (b"set" | b"rewrite" | b"resetstat", _) => Err(ErrorReply::constant(
-            "ERR Ringwood supports only CONFIG GET; change settings in the node's configuration",
+            "ERR Ringwood supports only CONFIG GET and CONFIG SET notify-keyspace-events; change \
+             other settings in the node's configuration",
         )),
         _ => Err(subcommand_error("config", &args[0], SUBCOMMANDS)),
     }
@@ -115,7 +124,7 @@ fn settings(patterns: &[Bytes], facts: &ServerFacts) -> Result<Reply, ErrorReply
         ("maxclients", &clients_max),
         ("maxmemory", &quota),
         ("maxmemory-policy", facts.eviction_policy()),
-        ("notify-keyspace-events", ""),
+        ("notify-keyspace-events", &facts.keyspace_events),
         ("proto-max-bulk-len", &value_len_max),
         ("replica-read-only", "yes"),
         ("save", ""),

@@ -18,6 +18,14 @@ impl Host for Server {
         vec![ClientInfo::new(7, "a:1".into(), 0)]
     }
 
+    fn all_clients(&self) -> Vec<ClientInfo> {
+        self.clients()
+    }
+
+    fn interrupt(&self, id: u64, _: Interrupt) -> bool {
+        id == 7
+    }
+
     fn facts(&self) -> ServerFacts {
         ServerFacts::default()
     }

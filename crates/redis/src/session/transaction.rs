@@ -89,6 +89,7 @@ impl Queue {
                 ))
             }
             id if matches!(id, Id::Auth | Id::Hello | Id::FlushAll | Id::Scan)
+                || command.spec().changes_subscriptions()
                 || command.spec().is_slow_log()
                 || command.spec().is_subcommand_of("latency")
                 || command.spec().is_subcommand_of("sentinel") =>

@@ -2,23 +2,26 @@
 //!
 //! All complete requests in the input buffer run before their replies go out, usually in one
 //! write. The next requests run only after those replies are sent, so a client that does not read
-//! holds the replies of one batch at most.
+//! holds the replies of one batch at most. A subscriber gets its messages whenever the connection
+//! waits for a request or in a blocking command.
 //!
 //! As in HTTP, one timer per connection polls the request in flight periodically, so a fast request
 //! registers no timer of its own.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Buf;
 use ringwood_redis::command::Command;
-use ringwood_redis::resp::{RequestLimit, RequestParser};
+use ringwood_redis::resp::{Reply, RequestLimit, RequestParser};
 use ringwood_redis::session::Request;
 use ringwood_service::Stage;
 use ringwood_service::admission::Deadline;
-use ringwood_service::data::redis::{Blocked, Connection, Flow};
+use ringwood_service::data::redis::{Blocked, Connection, Control, Flow};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::task::yield_now;
@@ -65,19 +68,29 @@ pub(crate) async fn serve<T>(
         request_len_max,
         app,
     };
+    let (control, tick) = (
+        Arc::clone(handler.connection.control()),
+        limits.request_timeout.min(TICK_MAX),
+    );
     tokio::select! {
         biased;
         () = handler.run() => {}
-        () = when_woken(supervise(stage, limits.request_timeout.min(TICK_MAX), &ticks)) => {}
+        () = when_woken(supervise(stage, &control, tick, &ticks)) => {}
     }
 }
 
 /// Wakes the task at every tick and at every change of the stage. Returns when the connection must
 /// close at once.
-async fn supervise(mut stage: watch::Receiver<Stage>, tick: Duration, ticks: &AtomicU32) {
+async fn supervise(
+    mut stage: watch::Receiver<Stage>,
+    control: &Control,
+    tick: Duration,
+    ticks: &AtomicU32,
+) {
     loop {
         tokio::select! {
             biased;
+            () = control.killed() => return,
             changed = stage.changed() => if changed.is_err() || *stage.borrow() == Stage::Closed {
                 return;
             },
@@ -133,12 +146,39 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
                 login_due = (!is_authenticated).then(|| {
                     login_due.unwrap_or_else(|| Instant::now() + self.app.limits.idle_timeout)
                 });
+                if self.connection.is_subscribed() && Box::pin(self.listen()).await? {
+                    continue;
+                }
                 self.transport.flush().await?;
                 self.transport
                     .fill(login_due, self.parser.announced_arguments())
                     .await?;
             }
         }
+    }
+
+    /// Sends a subscriber's messages until more input has arrived. Returns `false` instead of waiting
+    /// if a request is incomplete, because that wait has a time limit.
+    async fn listen(&mut self) -> Result<bool, End> {
+        loop {
+            self.send_messages().await?;
+            let arguments = self.parser.announced_arguments();
+            if !self.transport.input.buffer.is_empty() {
+                return Ok(false);
+            }
+            tokio::select! {
+                biased;
+                filled = self.transport.fill(None, arguments) => return filled.map(|()| true),
+                () = self.connection.message_ready() => {}
+            }
+        }
+    }
+
+    async fn send_messages(&mut self) -> Result<(), End> {
+        self.connection
+            .take_messages(&mut self.transport.output)
+            .map_err(End::Refused)?;
+        self.transport.flush().await
     }
 
     /// Parses a batch of requests. Returns whether the input has no further complete request.
@@ -186,23 +226,42 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
     /// Attempts a blocking command whenever it may succeed, for as long as the client is connected.
     async fn wait(&mut self, mut blocked: Box<Blocked<'a>>) -> Result<(), End> {
         self.transport.flush().await?;
+        self.connection.control().set_blocked(true);
         self.transport.unless_disconnected(blocked.ready()).await?;
-        loop {
+        let reply = loop {
             // Dropping the attempt cancels a pop that still waits on its way to the log.
             let deadline = self.deadline();
             let attempt = self.connection.attempt(deadline, &mut blocked);
             let reply = self.transport.unless_disconnected(attempt).await?;
             if let Some(reply) = reply {
-                self.transport
-                    .output
-                    .push(reply, self.connection.protocol());
-                self.keep_reservation();
-                return Ok(());
+                break reply;
             }
             self.keep_reservation();
             let len = self.connection.retained_len() + blocked.retained_len();
             self.transport.retain(len).await?;
-            self.transport.unless_closed(blocked.ready()).await?;
+            if let Some(reply) = self.wait_for_turn(&mut blocked).await? {
+                break self.connection.end_unblocked(&mut blocked, reply);
+            }
+        };
+        self.connection.control().set_blocked(false);
+        self.transport
+            .output
+            .push(reply, self.connection.protocol());
+        self.keep_reservation();
+        Ok(())
+    }
+
+    /// Waits until the next attempt of `blocked`. Returns a reply if `CLIENT UNBLOCK` ends the command.
+    async fn wait_for_turn(&mut self, blocked: &mut Blocked<'a>) -> Result<Option<Reply>, End> {
+        let mut ready = pin!(blocked.ready());
+        loop {
+            tokio::select! {
+                biased;
+                reply = self.connection.control().unblocked() => return Ok(Some(reply)),
+                ended = self.transport.unless_closed(&mut ready) => return ended.map(|()| None),
+                () = self.connection.message_ready() => {}
+            }
+            self.send_messages().await?;
         }
     }
 

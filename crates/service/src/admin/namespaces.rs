@@ -137,7 +137,7 @@ impl<'a> Namespaces<'a> {
     ) -> Result<NamespaceReply<Policy>> {
         let levels = [change.read_consistency, change.write_consistency];
         self.check_default_levels(levels.map(Option::flatten))?;
-        if change.evict == Some(true) {
+        if change.evict == Some(true) || matches!(change.keyspace_events, Some(Some(_))) {
             self.backend.node.enable_extended_redis()?;
         }
         let (node, owned_name) = (self.backend.node.clone(), name.to_owned());
@@ -293,8 +293,8 @@ impl<'a> Namespaces<'a> {
         generation: Generation,
         home: Option<Home>,
     ) -> Result<Arc<Namespace>> {
-        // An earlier release cannot decode this field.
-        if policy.evict {
+        // An earlier release cannot decode these fields.
+        if policy.evict || policy.keyspace_events.is_some() {
             self.backend.node.enable_extended_redis()?;
         }
         let node = self.backend.node.clone();

@@ -17,7 +17,7 @@ pub struct Limits {
     /// Maximum number of blocking reads that are running or queued.
     pub blocking_queue: usize,
     /// Memory, in bytes, for replication and read repair that continue after the response.
-    /// Gets that wait for replicas may use half as much again.
+    /// Gets that wait for replicas may use half as much again, and messages for subscribers as much.
     pub behind_bytes: usize,
 }
 

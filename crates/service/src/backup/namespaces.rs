@@ -74,6 +74,9 @@ impl<'a> RestoredNamespaces<'a> {
             if policy.created_by.is_some() || self.manifest.collections.contains(&target.source) {
                 self.backend.node.require(Feature::Programs)?;
             }
+            if policy.keyspace_events.is_some() {
+                self.backend.node.require(Feature::ExtendedRedis)?;
+            }
             self.check_large_values(target)?;
             if policy.is_strong() {
                 target.generation = Some(self.generation(target, request)?.get());
@@ -293,6 +296,7 @@ impl<'a> RestoredNamespaces<'a> {
             durability: Some(policy.durability),
             read_consistency: Some(policy.read_consistency),
             write_consistency: Some(policy.write_consistency),
+            keyspace_events: Some(policy.keyspace_events),
             sloppy: Some(policy.sloppy),
             value_len_max: Some(policy.value_len_max),
             requests_per_second: Some(policy.requests_per_second),

@@ -9,6 +9,8 @@
 //! | `database` | Runs commands in one namespace, usually as one program on the leader of a shard |
 //! | `eventual`, `sharded` | Commands in eventual namespaces, and commands that span shards |
 //! | `blocking` | Commands that wait for an element |
+//! | `notify` | The messages of scripts, and keyspace notifications |
+//! | `control` | `CLIENT KILL` and `CLIENT UNBLOCK` |
 //! | `reply_memory` | Reserves the memory for replies |
 //! | `scan` | `SCAN` |
 //! | `info`, `latency`, `sentinel`, `slow_log` | The commands with these names |
@@ -19,11 +21,13 @@ mod access;
 mod blocking;
 mod clients;
 mod connection;
+mod control;
 mod database;
 mod errors;
 mod eventual;
 mod info;
 mod latency;
+mod notify;
 mod reply_memory;
 mod scan;
 mod sentinel;
@@ -31,16 +35,19 @@ mod sharded;
 mod slow_log;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::admission::{Budget, Waiters};
 use crate::backend::Backend;
 use crate::gate::Gate;
+use crate::runtime::Hub;
 use crate::telemetry::Page;
 use crate::telemetry::history::RequestCounts;
 
 pub use blocking::Blocked;
 pub use connection::{Connection, Flow};
+pub use control::Control;
 
 /// The state that the Redis connections of a node share.
 #[derive(Default)]
@@ -48,6 +55,8 @@ pub(crate) struct RedisState {
     clients: clients::Clients,
     /// The serial number of the first entry of the slow log that `LATENCY` shows.
     latency_from: AtomicU64,
+    controls: control::Controls,
+    expiries: notify::expiry::Expiries,
 }
 
 impl RedisState {
@@ -115,5 +124,15 @@ impl<'a> Redis<'a> {
             "Keys that this node has deleted to keep a cache within its quota.",
             self.backend.evicted_keys.load(Relaxed),
         );
+        self.hub().render(page);
+    }
+
+    /// Sends the keyspace event `expired` to this node's subscribers. The future never completes.
+    pub(crate) async fn announce_expiries(self) {
+        Box::pin(notify::expiry::run(self)).await;
+    }
+
+    fn hub(self) -> &'a Arc<Hub> {
+        &self.backend.replication.hub
     }
 }

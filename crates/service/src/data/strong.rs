@@ -28,6 +28,7 @@ use ringwood_strong::model::Expiry;
 use crate::admission::{Deadline, Waiters};
 use crate::backend::Backend;
 use crate::error::{Result, ServiceError};
+use crate::runtime::Hub;
 
 pub use collections::{CollectionPage, CollectionPart, ElementRange};
 pub use kinds::collection_type;
@@ -101,6 +102,10 @@ impl<'a> Strong<'a> {
 
     pub(super) fn node(self) -> &'a Node {
         &self.backend.node
+    }
+
+    pub(super) fn hub(self) -> &'a Arc<Hub> {
+        &self.backend.replication.hub
     }
 
     fn layout(self) -> Layout {

@@ -125,6 +125,7 @@ fn changed_limit(change: &PolicyChange) -> Option<&'static str> {
         durability: _,
         read_consistency: _,
         write_consistency: _,
+        keyspace_events: _,
         sloppy: _,
     } = change;
     let limits = [

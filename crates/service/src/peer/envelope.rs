@@ -16,7 +16,7 @@ use ringwood_wire::{Kind, encoded_fields};
 /// Requests for data use other replicas instead. The failure detector and strong namespaces have
 /// their own indirect paths. Node reports stay direct, because they show which replicas a node can
 /// use.
-const RELAYED: [Kind; 14] = [
+const RELAYED: [Kind; 15] = [
     Kind::Echo,
     Kind::Consensus,
     Kind::ConsensusSnapshot,
@@ -31,6 +31,7 @@ const RELAYED: [Kind; 14] = [
     Kind::HotKeysRequest,
     Kind::SlowLogRequest,
     Kind::HistoryRequest,
+    Kind::PubSubRequest,
 ];
 
 /// The response to a relayed request, or `None` if the target has not provided one.

@@ -36,6 +36,7 @@ use crate::admission::{Limits, Scheduler};
 use crate::peer::Peers;
 use crate::runtime::diagnostics::Diagnostics;
 use crate::runtime::disk_threads::{DiskJobError, DiskThreads};
+use crate::runtime::pubsub::Hub;
 use crate::runtime::strong::StrongRuntime;
 use crate::telemetry::history::History;
 use crate::telemetry::{DiskMonitor, Page};
@@ -73,6 +74,8 @@ pub struct ReplicationDriver {
     pub(crate) scheduler: Arc<Scheduler>,
     /// The driver of strong namespaces.
     pub strong: StrongRuntime,
+    /// The subscriptions and messages of Redis clients.
+    pub(crate) hub: Arc<Hub>,
     /// The threads for requests that block on disk I/O.
     pub disk: DiskThreads,
     /// The recent load of the node, which other nodes ask for too.
@@ -99,6 +102,7 @@ impl ReplicationDriver {
         Self {
             scheduler: Arc::new(scheduler),
             strong: StrongRuntime::new(node.clone()),
+            hub: Arc::new(Hub::new(node.clone(), limits.behind_bytes)),
             tracer: Tracer::new(node.clone()),
             disk_monitor: DiskMonitor::new(node.engine().clone()),
             node,
@@ -120,6 +124,7 @@ impl ReplicationDriver {
     /// Sets the RPC client. Until then, all other nodes are unreachable. Later calls have no
     /// effect.
     pub fn connect(&self, peers: Arc<Peers>) {
+        self.hub.connect(Arc::clone(&peers));
         let _ = self.peers.set(peers);
     }
 

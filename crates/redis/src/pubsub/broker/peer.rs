@@ -76,6 +76,10 @@ impl Peer {
         (self.leased_until <= now && self.retry_at.is_none() && until > now).then_some(until)
     }
 
+    pub(super) fn is_in_use(&self, now: Duration) -> bool {
+        self.granted_until > now || self.in_flight.is_some()
+    }
+
     pub(super) fn is_behind_by(&self, len: usize) -> bool {
         self.retry_at.is_none() && self.queue_len > len
     }

@@ -148,6 +148,7 @@ fn policy_change(given: &pb::NamespacePolicy) -> Result<PolicyChange> {
     }
     let policy = policy(given)?;
     Ok(PolicyChange {
+        keyspace_events: None,
         history_seconds: policy.history_seconds,
         default_ttl: policy.default_ttl.map(Some),
         durability: options::durability(given.durability)?,

@@ -7,9 +7,10 @@ use std::cell::Cell;
 
 use ringwood_api::error::Code;
 use ringwood_env::UnixMillis;
-use ringwood_redis::command::{Command, Id, Scope, Spec};
+use ringwood_redis::command::{Command, Group, Id, Scope, Spec};
+use ringwood_redis::pubsub::revealed_prefix;
 use ringwood_redis::resp::Reply;
-use ringwood_redis::session::{ClientInfo, Database, Host, ServerFacts};
+use ringwood_redis::session::{ClientInfo, Database, Host, Interrupt, ServerFacts};
 
 use super::Redis;
 use crate::auth::{Credentials, Extent, Extents, Operation, Principal, Role, Target, TokenCache};
@@ -43,6 +44,7 @@ pub(super) fn operation(spec: &Spec) -> Operation {
         | Time
         | Unwatch => Operation::RedisSession,
         Id::SlowLog | Id::SlowLogGet | Id::SlowLogHelp | Id::SlowLogLen => Operation::RedisSession,
+        Id::Unsubscribe | Id::PUnsubscribe | Id::SUnsubscribe => Operation::RedisSession,
         Id::Latency
         | Id::LatencyDoctor
         | Id::LatencyHelp
@@ -82,6 +84,7 @@ pub(super) fn target<'a>(
         _ if spec.scope == Scope::Keys || is_global => None,
         // `SCAN` narrows its range to the caller's scope.
         Id::Scan | Id::Select | Id::Watch => None,
+        _ if spec.group == Group::PubSub => channels(command),
         Id::Keys => (command.args()[1]
             .split(|byte| b"*?[\\".contains(byte))
             .next())
@@ -93,6 +96,23 @@ pub(super) fn target<'a>(
         ..named(spec)
     };
     target.extents(command.keys().map(|key| Extent::Key(key)).chain(range))
+}
+
+/// Returns the common prefix of the channels that `command` uses. A token's prefix limits channels as
+/// it limits keys. `PUBSUB` narrows its reply instead.
+fn channels(command: &Command) -> Option<Extent<'_>> {
+    let id = command.spec().id;
+    let names = match id {
+        Id::PubSub => return None,
+        Id::Publish | Id::SPublish => &command.args()[1..2],
+        _ => &command.args()[1..],
+    };
+    let prefixes = names
+        .iter()
+        .map(|name| revealed_prefix(name, id == Id::PSubscribe));
+    let common = prefixes
+        .reduce(|one, other| &one[..one.iter().zip(other).take_while(|(a, b)| a == b).count()]);
+    common.map(Extent::Prefix)
 }
 
 /// Returns a target that has only the name of a command.
@@ -158,6 +178,7 @@ pub(super) struct ClientView<'a> {
     /// The selected database, if the client may see it.
     database: Option<Database>,
     sees_others: bool,
+    principal: Principal,
     /// The reason why a token that the client has offered was refused.
     pub(super) refusal: Cell<Option<ServiceError>>,
 }
@@ -171,6 +192,7 @@ impl<'a> ClientView<'a> {
                 .filter(|one| principal.sees_namespace(one.namespace()))
                 .cloned(),
             sees_others: principal.may_monitor(),
+            principal: principal.clone(),
             refusal: Cell::new(None),
         }
     }
@@ -199,9 +221,20 @@ impl Host for ClientView<'_> {
         clients
     }
 
+    fn all_clients(&self) -> Vec<ClientInfo> {
+        self.redis.state.clients.list()
+    }
+
+    fn interrupt(&self, id: u64, interrupt: Interrupt) -> bool {
+        self.redis
+            .state
+            .controls
+            .interrupt(self.client_id, &self.principal, id, interrupt)
+    }
+
     fn facts(&self) -> ServerFacts {
         let backend = self.redis.backend;
-        let counts = match self.sees_others {
+        let mut counts = match self.sees_others {
             true => self.redis.state.clients.facts(),
             false => ServerFacts {
                 clients: 1,
@@ -222,7 +255,13 @@ impl Host for ClientView<'_> {
                     .map(|group| group.voters.len())
                     .min()
             });
+        if self.sees_others {
+            self.redis.hub().describe(&mut counts);
+        }
         ServerFacts {
+            keyspace_events: policy
+                .and_then(|policy| policy.keyspace_events.clone())
+                .unwrap_or_default(),
             quota: policy.and_then(|policy| policy.bytes_max).unwrap_or(0),
             evicts: policy.is_some_and(|policy| policy.cache_bytes().is_some()),
             confirmed_replicas: voters.unwrap_or(0) / 2,

@@ -4,6 +4,7 @@
 //! log entry and one sync. A batch of `GET`s on a sole voter usually needs no program. Every other
 //! request goes to `step`, and through the [`Session`].
 
+mod pubsub;
 mod step;
 
 use std::collections::VecDeque;
@@ -19,6 +20,7 @@ use ringwood_redis::session::{ClientInfo, Request, Session};
 use tokio::time::Instant;
 
 use super::blocking::Blocked;
+use super::control::Control;
 use super::database::{Database, Watches};
 use super::reply_memory::ReplyMemory;
 use super::{Redis, access, errors};
@@ -45,6 +47,8 @@ pub struct Connection<'a> {
     request_id: Arc<str>,
     token_cache: TokenCache,
     watches: Watches,
+    control: Arc<Control>,
+    subscriptions: Box<pubsub::Subscriptions>,
     memory: ReplyMemory<'a>,
     /// The commands of the running pipeline. Kept for its allocation.
     batch: Vec<Command>,
@@ -82,6 +86,8 @@ impl<'a> Connection<'a> {
             local_address,
             request_id: format!("redis-{}", client.id()).into(),
             token_cache: TokenCache::default(),
+            control: redis.state.controls.register(client.id()),
+            subscriptions: Box::default(),
             session: Session::new(client, transaction_len_max),
             watches: Watches::default(),
             memory: ReplyMemory::new(replies),
@@ -105,10 +111,10 @@ impl<'a> Connection<'a> {
         self.session.protocol()
     }
 
-    /// Returns the memory of the queued commands and the watched keys, in bytes.
+    /// Returns the memory of the queued commands, the watched keys and the subscriptions, in bytes.
     #[must_use]
     pub fn retained_len(&self) -> usize {
-        self.session.queued_len() + self.watches.len()
+        self.session.queued_len() + self.watches.len() + self.subscriptions.len
     }
 
     /// Returns the reservation for the `len` bytes of replies that wait to be sent, if they need one.
@@ -222,6 +228,18 @@ impl<'a> Connection<'a> {
             Err(error) => Some(Err(error)),
         };
         result.map(|result| self.conclude(blocked.pass.take(), result, true))
+    }
+
+    /// Returns the signals that other connections send to this one.
+    #[must_use]
+    pub fn control(&self) -> &Arc<Control> {
+        &self.control
+    }
+
+    /// Ends a blocking command with the reply from [`Control::unblocked`].
+    #[must_use]
+    pub fn end_unblocked(&self, blocked: &mut Blocked<'a>, reply: Reply) -> Reply {
+        self.conclude(blocked.pass.take(), Ok(reply), false)
     }
 
     /// Ends the trace of the commands that have just run. A command of the session is left out.
@@ -382,6 +400,8 @@ impl<'a> Connection<'a> {
 
 impl Drop for Connection<'_> {
     fn drop(&mut self) {
+        self.unsubscribe_all();
+        self.redis.state.controls.remove(self.session.client().id());
         self.redis.state.clients.remove(self.session.client());
     }
 }

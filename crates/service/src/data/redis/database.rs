@@ -20,7 +20,7 @@ use ringwood_strong::model::{ShardId, Sharding, limits};
 use ringwood_types::NamespaceId;
 
 use super::reply_memory::ReplyMemory;
-use super::{Redis, access, eventual, sharded};
+use super::{Redis, access, eventual, notify, sharded};
 use crate::admin::Namespaces;
 use crate::admission::Budget;
 use crate::context::RequestContext;
@@ -123,15 +123,19 @@ impl<'a> Database<'a> {
             && let Some(shard) = only_shard(&strong.sharding(), &commands[..1], &[])
         {
             check_support(strong, commands)?;
-            let replies = loop {
+            let mut replies = loop {
                 let room = memory.room(strong);
-                let program = pack_within(shard, commands, protocol, Batch::Pipeline, room);
+                let mut program = pack_within(shard, commands, protocol, Batch::Pipeline, room);
+                notify::prepare(strong, &mut program);
                 let enlarged = match strong.run(context, program, &[]).await {
                     Ok(ran) => break ran.output,
                     Err(error) => Box::pin(memory.enlarge(error, &context.deadline)),
                 };
                 enlarged.await?;
             };
+            if let Some(output) = &mut replies {
+                notify::publish(strong, context, output);
+            }
             let replies = replies.filter(|replies| (1..=commands.len()).contains(&replies.len()));
             let replies = replies.ok_or_else(ServiceError::unexpected_write_reply)?;
             let done = replies.len();
@@ -286,8 +290,12 @@ async fn atomically(
             None => sharded::execute(strong, context, commands, watched, protocol, memory).await,
             Some(shard) => {
                 let room = memory.room(strong);
-                let program = pack_within(shard, commands, protocol, Batch::Transaction, room);
-                let wrap = |replies: Vec<Bytes>| replies.into_iter().map(Reply::Encoded).collect();
+                let mut program = pack_within(shard, commands, protocol, Batch::Transaction, room);
+                notify::prepare(strong, &mut program);
+                let wrap = |mut replies: Vec<Bytes>| {
+                    notify::publish(strong, context, &mut replies);
+                    replies.into_iter().map(Reply::Encoded).collect()
+                };
                 (strong.run(context, program, watched).await).map(|ran| ran.output.map(wrap))
             }
         };

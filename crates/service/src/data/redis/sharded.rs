@@ -21,6 +21,7 @@ use ringwood_env::{Random, SystemRandom};
 use ringwood_redis::command::Command;
 use ringwood_redis::interpreter;
 use ringwood_redis::program::{Batch, pack_within};
+use ringwood_redis::pubsub::Emission;
 use ringwood_redis::remote::{Facts, RemoteStore, Request, Setting, Split, Wanted};
 use ringwood_redis::resp::{Protocol, Reply};
 use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
@@ -29,6 +30,7 @@ use ringwood_strong::program::{Halt, STEP_WORK};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::notify;
 use super::reply_memory::ReplyMemory;
 use crate::context::RequestContext;
 use crate::data::strong::Place;
@@ -70,13 +72,20 @@ pub(super) async fn execute(
         let programs = split.shards();
         let programs = programs
             .map(|(shard, own)| pack_within(shard, own, protocol, Batch::Transaction, room));
-        let mut outputs = strong.run_all(context, programs.collect(), watched).await;
+        let mut programs = Vec::from_iter(programs);
+        for program in &mut programs {
+            notify::prepare(strong, program);
+        }
+        let mut outputs = strong.run_all(context, programs, watched).await;
         if let Err(error) = &mut outputs {
             error.needed_room = error.needed_room.map(|len| len.saturating_mul(parts));
         }
-        let Some(outputs) = outputs? else {
+        let Some(mut outputs) = outputs? else {
             return Ok(None);
         };
+        for output in &mut outputs {
+            notify::publish(strong, context, output);
+        }
         let replies = split.merge(outputs, SystemRandom.next_u64());
         return Ok(Some(
             replies.ok_or_else(ServiceError::unexpected_write_reply)?,
@@ -159,8 +168,8 @@ struct Attempt<'a> {
     permit: Option<SemaphorePermit<'static>>,
 }
 
-/// The replies of a complete run and the operations that apply its writes, or the data to fetch first.
-type Ran = Result<(Vec<Reply>, Vec<Operation>), Wanted>;
+/// The replies, the writes and the keyspace events of a complete run, or the data to fetch first.
+type Ran = Result<(Vec<Reply>, Vec<Operation>, Vec<Emission>), Wanted>;
 
 /// Runs `commands` from the start. Returns `None` if they need more work than `budget`.
 fn interpret(
@@ -168,18 +177,21 @@ fn interpret(
     setting: Setting,
     commands: &[Command],
     budget: usize,
+    reports_events: bool,
 ) -> Result<Option<Ran>, Error> {
     let mut store = RemoteStore::new(facts, setting);
     store.set_budget(budget);
-    let replies = commands
-        .iter()
-        .map(|command| interpreter::execute(&mut store, command));
+    let mut events = Vec::new();
+    let replies = commands.iter().map(|command| match reports_events {
+        true => interpreter::execute_with_events(&mut store, command, &mut events),
+        false => interpreter::execute(&mut store, command),
+    });
     let replies = match replies.collect() {
         Ok(replies) => replies,
         Err(Halt::WouldBlock) => Vec::new(),
         Err(Halt::Failed(error)) => return Err(error),
     };
-    Ok((!store.is_over_budget()).then(|| store.finish().map(|writes| (replies, writes))))
+    Ok((!store.is_over_budget()).then(|| store.finish().map(|writes| (replies, writes, events))))
 }
 
 impl Attempt<'_> {
@@ -187,7 +199,13 @@ impl Attempt<'_> {
         let mut is_checked = false;
         loop {
             let ran = match self.permit {
-                None => interpret(&self.facts, self.setting(), self.commands, STEP_WORK)?,
+                None => interpret(
+                    &self.facts,
+                    self.setting(),
+                    self.commands,
+                    STEP_WORK,
+                    notify::reports_events(self.strong),
+                )?,
                 Some(_) => self.interpret_off_thread().await?,
             };
             let is_large = |ran: &Ran| ran.is_err() && self.facts.size() > SMALL_LEN_MAX;
@@ -203,11 +221,12 @@ impl Attempt<'_> {
                 continue;
             };
             match ran {
-                Ok((replies, writes)) => {
+                Ok((replies, writes, events)) => {
                     memory.cover(replies.iter().map(interpreter::size).sum())?;
                     if !writes.is_empty() || !is_checked && !self.watched.is_empty() {
                         self.transact(writes).await?;
                     }
+                    notify::emit(self.strong, self.context.principal(), events);
                     return Ok(replies);
                 }
                 Err(Wanted::Heads(keys)) => self.fetch_heads(&keys).await?,
@@ -221,9 +240,10 @@ impl Attempt<'_> {
         // The thread keeps the permit even if the client disconnects.
         let (facts, permit) = (mem::take(&mut self.facts), self.permit.take());
         let (setting, commands) = (self.setting(), self.commands.to_vec());
+        let reports_events = notify::reports_events(self.strong);
         let run = move || {
             (
-                interpret(&facts, setting, &commands, usize::MAX),
+                interpret(&facts, setting, &commands, usize::MAX, reports_events),
                 facts,
                 permit,
             )

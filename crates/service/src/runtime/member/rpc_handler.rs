@@ -91,6 +91,10 @@ impl MemberRpcHandler {
                 drop(payload);
                 Some(self.shipping.serve(from, request).await?.to_vec())
             }
+            Kind::PubSubRequest => {
+                let request = Encoded::decode(&payload).ok()?;
+                Some(self.driver.hub.serve(from, request).to_vec())
+            }
             Kind::LagRequest => {
                 ringwood_node::LagRequest::decode(&payload).ok()?;
                 Some(self.node.shipping().report().to_vec())

@@ -42,10 +42,17 @@ pub(in crate::access) const WRITES: &str = "\
     persist @; pexpire @ 0; pexpireat @ 1; rename @ @; renamenx @ @; sort @ alpha store @; \
     unlink @ @";
 
-const CASES: [(Allowed, &str); 10] = [
+const CASES: &[(Allowed, &str)] = &[
     (READ, READS),
     (WRITE, WRITES),
-    (READ_NARROWED, "scan 0"),
+    (WRITE, "publish @ m; spublish @ m"),
+    (READ, "subscribe @; psubscribe @*; ssubscribe @"),
+    (READ_NAMESPACE, "subscribe __keyevent"),
+    (
+        ANY_TOKEN,
+        "unsubscribe @; punsubscribe; sunsubscribe; unsubscribe",
+    ),
+    (READ_NARROWED, "scan 0; pubsub numpat"),
     (READ_NAMESPACE, "dbsize; randomkey; keys *; keys a[/]*"),
     (WRITE_NAMESPACE, "flushdb"),
     (WRITE_CLUSTER, "flushall"),
@@ -64,7 +71,7 @@ const CASES: [(Allowed, &str); 10] = [
 
 fn examples() -> impl Iterator<Item = (Allowed, &'static str)> {
     let each = |(allowed, list): (_, &'static str)| list.split("; ").map(move |one| (allowed, one));
-    CASES.into_iter().flat_map(each)
+    CASES.iter().copied().flat_map(each)
 }
 
 fn verdict(reply: &str) -> Verdict {

@@ -13,7 +13,7 @@ use ringwood_redis::interpreter::size;
 use ringwood_redis::resp::{Output, Reply};
 use ringwood_redis::session::{self, Host, Request, Step};
 
-use super::{Connection, Flow, writes};
+use super::{Connection, Flow, pubsub, writes};
 use crate::auth::{Extent, Operation, Target, TokenCache};
 use crate::context::RequestContext;
 use crate::data::redis::access::{self, ClientView};
@@ -43,6 +43,7 @@ impl<'a> Connection<'a> {
             }
         });
         let may_change_client = request.as_ref().is_ok_and(changes_client);
+        let id = request.as_ref().ok().map(|command| command.spec().id);
         let mut flow = Flow::Continue;
         let reply = match self.handle(context, request) {
             Step::Reply(reply) => {
@@ -64,14 +65,21 @@ impl<'a> Connection<'a> {
         };
         if may_change_client {
             self.redis.state.clients.update(self.session.client());
+            if self.control.quits() {
+                flow = Flow::Quit;
+            }
         }
+        if matches!(id, Some(Id::Auth | Id::Hello | Id::Reset)) {
+            self.control.set_owner(&self.caller().principal);
+        }
+        self.flush_messages(id, output);
         output.push(reply, self.protocol());
         flow
     }
 
     /// Reserves the memory for the reply of a command that has no effect. The reply exists already,
     /// so it cannot wait.
-    fn covered(&mut self, reply: Reply) -> Result<Reply> {
+    pub(super) fn covered(&mut self, reply: Reply) -> Result<Reply> {
         let fits = self.memory.try_cover(size(&reply));
         fits.then_some(reply).ok_or_else(reply_memory::exhausted)
     }
@@ -215,6 +223,11 @@ impl<'a> Connection<'a> {
         context: &RequestContext<'_>,
         command: &Command,
     ) -> Result<Attempt<'a>> {
+        if pubsub::handles(command) {
+            self.admit_pubsub(context, std::slice::from_ref(command))
+                .await?;
+            return Ok(Attempt::Done(self.run_pubsub(context, command).await));
+        }
         // The slow log needs no permit, because it must be readable under overload.
         if command.spec().is_slow_log() {
             let reply = slow_log::run(self.redis.backend, context.principal(), command);
@@ -275,6 +288,7 @@ impl<'a> Connection<'a> {
         watches: &Watches,
     ) -> Result<Reply> {
         let _permit = self.redis.backend.admission.admit()?;
+        self.admit_pubsub(context, commands).await?;
         let is_data = |command: &Command| command.spec().scope != Scope::Connection;
         let data: Vec<_> = commands
             .iter()
@@ -295,6 +309,7 @@ impl<'a> Connection<'a> {
         for command in commands {
             let reply = match command.spec().id {
                 _ if is_data(command) => results.next(),
+                _ if pubsub::handles(command) => Some(self.run_pubsub(context, command).await),
                 Id::Info => Some(self.info(context, &command.args()[1..]).await),
                 // The session queues it only for the database that is selected already.
                 Id::Select => Some(Reply::OK),
@@ -353,5 +368,5 @@ fn changes_client(command: &Command) -> bool {
     matches!(
         id,
         Id::Client | Id::Exec | Id::Hello | Id::Reset | Id::Select
-    )
+    ) || command.spec().changes_subscriptions()
 }
