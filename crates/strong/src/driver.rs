@@ -17,6 +17,7 @@
 //! | `clients`, `calls` | This node's requests, and their calls to shards |
 //! | `routes`, `dispatch` | The choice of a replica, and the sending of calls and commit messages |
 //! | `receive`, `served` | Incoming mail, and the requests that other nodes have forwarded |
+//! | `transfers` | Requests and responses that are too large for a frame |
 //! | `hosted` | The groups that have a copy on this node |
 //! | `writer` | The shared engine batch |
 //! | `links`, `outbox` | The node's incoming frames and its tick, and a lane's outgoing frames |
@@ -47,6 +48,7 @@ mod receive;
 mod relay;
 mod routes;
 mod served;
+mod transfers;
 mod waits;
 mod window;
 mod writer;
@@ -77,6 +79,7 @@ use mail::Mail;
 use outbox::Outbox;
 use routes::Routes;
 use served::Served;
+use transfers::Transfers;
 use writer::{BatchWriter, Progress};
 
 pub use id_map::{IdHasher, IdMap};
@@ -100,6 +103,7 @@ pub struct Driver {
     calls: Calls,
     routes: Routes,
     served: Served,
+    transfers: Transfers,
     hosted: Hosted,
     writer: BatchWriter,
     /// The mail of the next turn.
@@ -163,6 +167,7 @@ impl Driver {
             calls: Calls::new(Arc::clone(&lane.all.forwarded)),
             routes: Routes::default(),
             served: Served::new(lane.all.served.share()),
+            transfers: Transfers::default(),
             writer: BatchWriter::new(),
             inbox: Vec::new(),
             outbox: Outbox::default(),
@@ -350,6 +355,7 @@ impl Driver {
                 .overdue_at()
                 .filter(|_| self.hosted.has_writes()),
             self.calls.next_deadline(),
+            self.transfers.next_deadline(),
             self.clients.next_deadline(),
         ];
         deadlines.into_iter().flatten().min()
@@ -407,6 +413,10 @@ impl Driver {
         self.hosted.wake();
         self.replicate_ahead();
         self.clients.wake(self.now, &mut self.calls);
+        if !self.transfers.is_idle() {
+            self.transfers.wake(self.now);
+            self.send_pieces();
+        }
         for key in self.calls.wake(self.now) {
             self.resend(key);
         }

@@ -14,6 +14,7 @@
 mod command;
 mod effects;
 mod rows;
+mod staged;
 mod table;
 
 pub(crate) use command::Command;
@@ -23,4 +24,5 @@ pub(crate) use rows::{
     lease_member_key, lease_of_key, record_header,
 };
 pub use rows::{decode_record, is_valid_row};
+pub(crate) use staged::{Progress, piece_key};
 pub use table::{STATE_KEYSPACE, Slot, Table};

@@ -11,6 +11,7 @@
 //! ```
 //! `docs/internals/peer-protocol.md` lists the fields.
 
+use bytes::Bytes;
 use ringwood_protocol::raft::{Index, Term};
 use ringwood_protocol::topology::GroupId;
 use ringwood_types::NodeId;
@@ -157,6 +158,14 @@ pub(crate) enum Item {
     },
     /// The duration of the longest of the sender's recent batches. A fast node sends none.
     WriteLatency { millis: u64 },
+    /// A piece of a request or a response that is too large for a frame. It needs peer protocol 12.
+    Piece { piece: Piece },
+    /// The bytes that the sender has `received` of the transfer `number`, or `None` if it wants no more.
+    Receipt {
+        group: GroupId,
+        number: u64,
+        received: Option<u64>,
+    },
 }
 
 encoded_variants!(Item {
@@ -169,6 +178,43 @@ encoded_variants!(Item {
     7 => Relay { group, message, entries },
     8 => Relayed { group, message },
     50 => WriteLatency { millis },
+    70 => Piece { piece },
+    71 => Receipt { group, number, received },
+});
+
+/// The `bytes` at `offset` of a transfer that has `total` bytes.
+#[derive(Clone, Debug)]
+pub(crate) struct Piece {
+    pub(crate) group: GroupId,
+    /// The number that the sender gave the transfer. A repeated request or response gets a new one.
+    pub(crate) number: u64,
+    pub(crate) subject: Subject,
+    pub(crate) total: u64,
+    pub(crate) offset: u64,
+    pub(crate) bytes: Bytes,
+}
+
+encoded_fields!(Piece {
+    group,
+    number,
+    subject,
+    total,
+    offset,
+    bytes
+});
+
+/// The content of a transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Subject {
+    /// The sender's request `id`.
+    Request { id: RequestId },
+    /// The result of the receiver's request `id`.
+    Response { id: RequestId },
+}
+
+encoded_variants!(Subject {
+    1 => Request { id },
+    2 => Response { id },
 });
 
 /// One entry of a relayed append.

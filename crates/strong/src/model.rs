@@ -7,6 +7,7 @@
 //! The types that travel between nodes or are stored implement [`ringwood_wire::Encoded`]. A tag
 //! in these encodings never changes its meaning.
 
+mod chunked;
 mod collection;
 mod condition;
 mod error;
@@ -25,6 +26,7 @@ mod transaction;
 mod validate;
 mod verdict;
 
+pub use chunked::Chunked;
 pub use collection::{Collection, CollectionId, Kind};
 pub use condition::{Check, Comparison, Condition};
 pub use error::{Error, Limit};

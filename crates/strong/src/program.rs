@@ -41,7 +41,8 @@ pub const STEP_WORK: usize = 4096 * ROW_WORK;
 /// Runs the code of programs.
 pub trait Interpreter: Debug + Send + Sync {
     /// Runs `code`, and returns its output. The output may have up to
-    /// [`OUTPUT_LEN_MAX`](crate::model::limits::OUTPUT_LEN_MAX) bytes.
+    /// [`OUTPUT_LEN_MAX`](crate::model::limits::OUTPUT_LEN_MAX) bytes, unless the transaction
+    /// [may be large](crate::model::Transaction::may_be_large).
     ///
     /// # Errors
     /// Any error discards all writes of the program.
@@ -99,6 +100,18 @@ pub trait Store {
     /// Returns the maximum size of a plain value, in bytes. Headers and elements are limited only by
     /// the size of a log entry.
     fn value_len_max(&self) -> usize;
+
+    /// Returns the maximum size of a [chunked](crate::model::Chunked) string, in bytes, or 0 if the
+    /// program must store none.
+    fn string_len_max(&self) -> usize {
+        0
+    }
+
+    /// Returns whether `key` may become a chunked string that
+    /// [is joined](crate::model::Chunked::is_joined). That would drop a lease or a media type.
+    fn may_chunk(&mut self, _key: &Bytes) -> Result<bool, Halt> {
+        Ok(false)
+    }
 
     /// Reads the head of `key`. The leader deletes an expired key before the run that counts, but a
     /// head whose time has passed can still appear while it is locked or many keys expire at once.

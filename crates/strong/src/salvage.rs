@@ -18,7 +18,9 @@ use ringwood_lsm::{Iter, ReadOptions};
 use ringwood_protocol::topology::Generation;
 use ringwood_types::NamespaceId;
 
-use crate::format::{DecisionRow, Effect, Effects, PreparedRow, Table, decode_record};
+use crate::format::{
+    DecisionRow, Effect, Effects, PreparedRow, Progress, Table, decode_record, piece_key,
+};
 use crate::log::{Command, CopyRecord, Store, decode, revision, seek, unreadable};
 use crate::model::{Error, Item, Record, Revision, ShardId};
 
@@ -112,9 +114,10 @@ impl Salvage {
 struct Replay {
     keys: ShardKeys,
     elements: ShardElements,
-    /// The rows of the prepared table and of the decisions table.
+    /// The rows of the prepared, the decisions and the staged table.
     prepared: BTreeMap<Bytes, Bytes>,
     decisions: BTreeMap<Bytes, Bytes>,
+    staged: BTreeMap<Bytes, Bytes>,
 }
 
 impl Replay {
@@ -141,12 +144,25 @@ impl Replay {
             },
             prepared: read_all(rows(Table::Prepared)?)?,
             decisions: read_all(rows(Table::Decisions)?)?,
+            staged: read_all(rows(Table::Staged)?)?,
         };
         // INVARIANT log-3
         let lost = store.surviving_entries(copy, store.present_through(copy), usize::MAX)?;
         for entry in lost.into_iter().chain(store.unapplied(copy)?) {
             if let Some(effects) = Command::effects_of(&entry)? {
                 replay.apply(decode("log entry", effects)?, revision(entry.index));
+            }
+        }
+        // INVARIANT staging-1
+        let progress = replay.staged.remove(&Bytes::new());
+        let progress = progress
+            .map(|row| decode("staged write", &row))
+            .transpose()?;
+        if let Some(Progress::Committed { next, count }) = progress {
+            for (key, piece) in replay.staged.split_off(&piece_key(next)) {
+                if key < piece_key(count) {
+                    replay.apply(decode("staged write", &piece)?, revision(copy.last.index));
+                }
             }
         }
         Ok(replay)
@@ -178,6 +194,7 @@ impl Replay {
                     let rows = match table {
                         Table::Prepared => &mut self.prepared,
                         Table::Decisions => &mut self.decisions,
+                        Table::Staged => &mut self.staged,
                         _ => continue,
                     };
                     match value {

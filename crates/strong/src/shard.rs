@@ -14,6 +14,7 @@
 //! | `draft`, `evaluate`, `expiry`, `idempotency` | From a request to its result and effects |
 //! | `serve`, `tasks`, `job` | Running requests, and waiting for locks and for the disk |
 //! | `meter`, `pacing`, `long` | The budgets of work on the lane, and the evaluations that exceed them |
+//! | `staging` | Writes that exceed one log entry |
 //! | `plain` | The short path for a get or a put of one key |
 //! | `queues` | The order of the clients that wait for a lock, an element or a claim |
 //! | `direct` | Reads on other threads |
@@ -50,6 +51,7 @@ mod plain;
 mod queues;
 mod request;
 mod serve;
+mod staging;
 mod state;
 mod tasks;
 #[cfg(test)]
@@ -78,6 +80,7 @@ use crate::program::{Halt, Interpreter};
 
 use deletions::Deletions;
 use serve::Server;
+use staging::Staging;
 use state::{State, Through};
 use tasks::Tasks;
 use turn::{Tenure, Turn};
@@ -172,6 +175,7 @@ impl Shard {
         fn read(view: &View<'_>) -> Result<(), Halt> {
             view.rows::<PreparedRow>(Table::Prepared)?;
             view.rows::<DecisionRow>(Table::Decisions)?;
+            view.bytes(Table::Staged, &[])?;
             view.rows::<LeaseRow>(Table::Leases).map(drop)
         }
         let in_memory = self.state.view(Through::Applied, ReadTier::Memory);
@@ -221,6 +225,14 @@ impl Shard {
                     barrier: Barrier::None,
                 }),
         );
+        if let Some((id, error)) = self.tenure.staging.take().and_then(Staging::abandon) {
+            let (result, barrier) = (Err(error), Barrier::None);
+            out.push(Output::Respond {
+                id,
+                result,
+                barrier,
+            });
+        }
         self.state.drop_proposals();
         let ended = std::mem::take(&mut self.tenure);
         if is_planted(Plant::DeposedLeaderRevokesLease) {
@@ -230,7 +242,7 @@ impl Shard {
     }
 
     /// Serves a request other than [`ShardRequest::Events`]. Exactly one [`Output::Respond`] follows,
-    /// by `deadline` unless it waits for a job or a barrier.
+    /// by `deadline` unless it waits for a job or a barrier, or is being staged.
     ///
     /// The group passes on a stale read, and any read on a replica that does not lead, once the applied
     /// state is as fresh as the read's mode requires. A leader gets all other requests as they arrive,
@@ -285,7 +297,12 @@ impl Shard {
                 timers.next_deadline(),
                 pins.next_deadline(),
                 self.tenure.queues.next_deadline(),
-                self.tenure.pacing.next_deadline(),
+                match &self.tenure.staging {
+                    None => self.tenure.pacing.next_deadline(),
+                    Some(staging) => (staging.next_deadline(self.applied()).into_iter())
+                        .chain(self.tenure.pacing.next_deadline())
+                        .min(),
+                },
             ]
         });
         leader.chain([self.tasks.next_deadline()]).flatten().min()
@@ -358,6 +375,9 @@ impl Shard {
         for (key, row) in view.rows::<LeaseRow>(Table::Leases)? {
             let lease = lease_of_key(&key).ok_or_else(|| malformed(Table::Leases))?;
             self.tenure.timers.start_lease(now, lease, row.ttl_seconds);
+        }
+        if let Some(progress) = view.row(Table::Staged, &[])? {
+            self.tenure.begin_staging(Staging::resume(progress));
         }
         self.tenure.timers.sweep_by(now, &Bytes::new());
         Ok(committer)

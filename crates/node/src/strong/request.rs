@@ -10,7 +10,7 @@ use ringwood_protocol::topology::{Feature, GroupId, Home};
 use ringwood_strong::client::{Layout, Request};
 use ringwood_strong::driver::{ClientId, ClientRequest};
 use ringwood_strong::manifests::StoredCopies;
-use ringwood_strong::model::{Error, Operation, Transaction};
+use ringwood_strong::model::{Error, Operation, Transaction, limits};
 
 use crate::error::NodeError;
 use crate::namespace::Namespace;
@@ -62,6 +62,17 @@ impl Node {
     #[must_use]
     pub fn value_len_max(&self, namespace: &Namespace) -> usize {
         Validator::new(&self.shared, namespace).value_len_max()
+    }
+
+    /// Returns the size of the largest Redis string that `namespace` stores in chunks, in bytes, or 0
+    /// while some member cannot store one.
+    #[must_use]
+    pub fn string_len_max(&self, namespace: &Namespace) -> u32 {
+        if !self.supports(Feature::ExtendedRedis) {
+            return 0;
+        }
+        let own = namespace.policy().value_len_max.unwrap_or(u64::MAX);
+        u32::try_from(own.clamp(1, limits::STRING_LEN_MAX as u64)).unwrap_or(u32::MAX)
     }
 
     /// Counts a key that a program reads or writes, for the node's counters and its hot keys.
@@ -204,9 +215,13 @@ impl Node {
         namespace: &Namespace,
         transaction: &mut Transaction,
     ) -> Result<(), NodeError> {
-        match transaction.is_read_only() {
-            true => self.require(Feature::Programs)?,
-            false => self.enable_programs()?,
+        let string_len_max = self.string_len_max(namespace);
+        match (transaction.is_read_only(), string_len_max) {
+            (true, 0) => self.require(Feature::Programs)?,
+            (false, 0) => self.enable_programs()?,
+            (true, _) => {}
+            // Any write may store a chunked string, or be staged.
+            (false, _) => self.enable_extended_redis()?,
         }
         let value_len_max = self.value_len_max(namespace);
         let default_ttl = namespace.policy().default_ttl;
@@ -217,6 +232,7 @@ impl Node {
         {
             if let Operation::Run { program } = operation {
                 program.value_len_max = value_len_max as u64;
+                program.string_len_max = string_len_max;
                 program.default_ttl_ms = default_ttl.map(|seconds| seconds.saturating_mul(1000));
             }
         }

@@ -39,6 +39,7 @@ pub(super) const fn code_of(error: &Error) -> Code {
             Limit::Operations
             | Limit::TransactionLen
             | Limit::EntryLen { .. }
+            | Limit::StagedLen
             | Limit::ResultsLen
             | Limit::OutputLen
             | Limit::KeysVisited

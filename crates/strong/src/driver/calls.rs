@@ -37,7 +37,7 @@ use super::lock;
 use crate::group;
 use crate::injected_bugs::{Plant, is_planted};
 use crate::message::{Item, RequestHead};
-use crate::model::{Error, Idempotency, ShardId};
+use crate::model::{Error, Idempotency, ShardId, limits};
 use crate::shard::{RequestId, ShardRequest, ShardResponse};
 
 /// The pause before calls that found no leader are tried again.
@@ -115,10 +115,22 @@ pub(super) struct Attempt {
 }
 
 impl Call {
-    /// Returns the size of a large request, and otherwise 0.
+    /// Returns the bytes that a large request counts as, and otherwise 0.
     fn large_len(&self) -> usize {
         let len = *self.len.get_or_init(|| self.request.size());
-        if len >= LARGE_LEN { len } else { 0 }
+        match len {
+            ..LARGE_LEN => 0,
+            // Only one piece is on the link, so other requests may pass.
+            _ if self.needs_transfer() => FORWARDED_LEN_MAX / 2,
+            _ => len,
+        }
+    }
+
+    /// Returns whether the request must be sent in pieces.
+    #[inline]
+    pub(super) fn needs_transfer(&self) -> bool {
+        *self.len.get_or_init(|| self.request.size()) > limits::TRANSACTION_LEN_MAX
+            && matches!(&*self.request, ShardRequest::Transact { transaction } if transaction.may_be_large())
     }
 
     /// Returns the time that a replica gets for an attempt that starts `now`.
@@ -139,13 +151,17 @@ impl Call {
 
     /// Appends the request for an attempt on another node to a frame.
     pub(super) fn write(&self, id: RequestId, now: Time, frame: &mut Writer) {
-        let head = RequestHead {
+        Item::write_request(frame, &self.head(id, now), &self.request);
+    }
+
+    #[inline]
+    pub(super) fn head(&self, id: RequestId, now: Time) -> RequestHead {
+        RequestHead {
             id,
             group: self.group,
             timeout_ms: self.timeout(now).as_millis().try_into().unwrap_or(u64::MAX),
             is_buffered: self.durability == Durability::Buffered,
-        };
-        Item::write_request(frame, &head, &self.request);
+        }
     }
 }
 
@@ -184,6 +200,11 @@ impl Calls {
 
     pub(super) fn get(&self, key: CallKey) -> Option<&Call> {
         self.calls.get(&key)
+    }
+
+    /// Returns whether a call waits for the response to the attempt `id`.
+    pub(super) fn awaits(&self, id: RequestId) -> bool {
+        self.by_attempt.contains_key(&id)
     }
 
     /// Returns whether the calls have work for the driver in this turn.
@@ -234,7 +255,11 @@ impl Calls {
             return;
         };
         let is_resent = may_be_lost && call.request.is_repeatable();
-        let resend_at = is_resent.then(|| now.after(RESEND_PAUSE_MIN));
+        let resend_at = is_resent.then(|| match call.needs_transfer() {
+            // A transfer repeats its own pieces.
+            true => now.after(RESEND_PAUSE_MAX),
+            false => now.after(RESEND_PAUSE_MIN),
+        });
         let len = if may_be_lost { call.large_len() } else { 0 };
         if len > 0 {
             *lock(&self.forwarded).entry(to).or_default() += len;

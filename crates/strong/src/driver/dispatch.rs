@@ -10,10 +10,10 @@ use ringwood_wire::Encoded;
 use super::calls::{Attempt, CallKey};
 use super::hosted::Output;
 use super::mail::Mail;
-use super::{Driver, Effect};
-use crate::message::Item;
+use super::{Driver, Effect, transfers};
+use crate::message::{Item, Subject};
 use crate::model::Error;
-use crate::shard::{RequestId, ShardResponse};
+use crate::shard::{RequestId, ShardRequest, ShardResponse};
 use crate::{commit, group};
 
 impl Driver {
@@ -22,7 +22,10 @@ impl Driver {
         while let Some((group, Attempt { id, to, .. })) = self.calls.abandoned.pop() {
             match to == self.me {
                 true => self.hosted.cancel(group, id),
-                false => self.send(to, &Item::Cancel { id }),
+                false => {
+                    (self.transfers).cancel(to, Subject::Request { id }, Subject::Response { id });
+                    self.send(to, &Item::Cancel { id });
+                }
             }
         }
         let mut keys = mem::take(&mut self.dispatching);
@@ -39,7 +42,10 @@ impl Driver {
             && let Some(Attempt { id, to, .. }) = call.attempt
             && self.outbox.want(&self.lane.all, to)
         {
-            call.write(id, self.now, self.outbox.frame_to(to));
+            match call.needs_transfer() {
+                true => self.transfer_request(key, id, to),
+                false => call.write(id, self.now, self.outbox.frame_to(to)),
+            }
         }
     }
 
@@ -108,12 +114,43 @@ impl Driver {
         if matches!(result, Err(Error::NotLeader)) {
             self.send_leader(node, group);
         }
-        self.send(node, &Item::Response { id, result });
+        let is_large = result.as_ref().is_ok_and(transfers::is_large);
+        let item = Item::Response { id, result };
+        match is_large {
+            true => self.transfer(node, group, Subject::Response { id }, item),
+            false => self.send(node, &item),
+        }
+    }
+
+    /// Sends the pieces and the receipts of transfers.
+    pub(super) fn send_pieces(&mut self) {
+        for (to, item) in mem::take(&mut self.transfers.output) {
+            self.send(to, &item);
+        }
+    }
+
+    #[cold]
+    fn transfer_request(&mut self, key: CallKey, id: RequestId, to: NodeId) {
+        let subject = Subject::Request { id };
+        if let Some(call) = self.calls.get(key)
+            && !self.transfers.is_sending(to, subject)
+        {
+            let (head, request) = (call.head(id, self.now), ShardRequest::clone(&call.request));
+            self.transfer(to, head.group, subject, Item::Request { head, request });
+        }
+    }
+
+    #[cold]
+    fn transfer(&mut self, to: NodeId, group: GroupId, subject: Subject, item: Item) {
+        let number = self.next_request_id();
+        (self.transfers).start(self.now, (to, number), group, subject, item);
+        self.send_pieces();
     }
 
     /// Ends the requests between this node and `node`, whose responses may never arrive.
     pub(super) fn interrupt(&mut self, node: NodeId) {
         self.outbox.next_epoch(node);
+        self.transfers.interrupt(node);
         self.calls.interrupt(self.now, |_, to| to == node);
         for id in self.served.ids_where(|_, from| from == node) {
             if let Some((_, group)) = self.served.remove(id) {
@@ -174,7 +211,10 @@ impl Driver {
             // The first byte keeps this key apart from those of clients, which are text.
             let unique = || (0_u8, (me, (self.lane.all.boot, id))).to_vec().into();
             if let Some(call) = self.calls.make_repeatable(key, unique) {
-                call.write(id, self.now, self.outbox.frame_to(to));
+                match call.needs_transfer() {
+                    true => self.transfer_request(key, id, to),
+                    false => call.write(id, self.now, self.outbox.frame_to(to)),
+                }
             }
             self.calls.begin(self.now, key, (id, to), true);
         } else {

@@ -102,7 +102,9 @@ impl Lanes {
             | Item::Leader { group, .. }
             | Item::Commit { group, .. }
             | Item::Relay { group, .. }
+            | Item::Receipt { group, .. }
             | Item::Relayed { group, .. } => Some(lane_of(*group, self.count)),
+            Item::Piece { piece } => Some(lane_of(piece.group, self.count)),
             Item::Request { head, .. } => Some(lane_of(head.group, self.count)),
             // INVARIANT lanes-2
             Item::Response { id, .. } => (id % self.count.get() as u64).try_into().ok(),

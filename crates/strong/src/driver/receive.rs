@@ -11,9 +11,9 @@ use super::lock;
 use super::mail::{LinkEvent, Mail};
 use crate::commit;
 use crate::group::{self, Group};
-use crate::message::{Item, RequestHead};
+use crate::message::{Item, Piece, RequestHead, Subject};
 use crate::model::Error;
-use crate::shard::ShardRequest;
+use crate::shard::{RequestId, ShardRequest};
 
 impl Driver {
     pub(super) fn receive_mail(&mut self) {
@@ -74,7 +74,20 @@ impl Driver {
                         self.routes.set_hint(group, Some(from));
                     }
                 }
+                Item::Piece { piece } => self.receive_piece(from, &piece),
+                Item::Receipt {
+                    number, received, ..
+                } => {
+                    self.transfers
+                        .on_receipt(self.now, (from, number), received);
+                    self.send_pieces();
+                }
                 Item::Cancel { id } => {
+                    (self.transfers).cancel(
+                        from,
+                        Subject::Response { id },
+                        Subject::Request { id },
+                    );
                     if let Some(id) = self.served.local_id((from, id))
                         && let Some((_, group)) = self.served.remove(id)
                     {
@@ -85,10 +98,27 @@ impl Driver {
         }
     }
 
+    #[cold]
+    fn receive_piece(&mut self, from: NodeId, piece: &Piece) {
+        let is_wanted = match piece.subject {
+            Subject::Request { id } => !self.is_answering(from, id),
+            Subject::Response { id } => self.calls.awaits(id),
+        };
+        let item = self.transfers.on_piece(self.now, from, piece, is_wanted);
+        self.send_pieces();
+        self.receive_items(from, true, Vec::from_iter(item));
+    }
+
+    /// Returns whether the request `id` of `node` is running, or its response is being transferred.
+    fn is_answering(&self, node: NodeId, id: RequestId) -> bool {
+        self.served.local_id((node, id)).is_some()
+            || self.transfers.is_sending(node, Subject::Response { id })
+    }
+
     fn receive_request(&mut self, from: NodeId, head: RequestHead, body: ShardRequest) {
         let origin = (from, head.id);
         // The sender repeats a request that takes long, and the first copy will be answered.
-        if self.served.local_id(origin).is_some() {
+        if self.is_answering(from, head.id) {
             return;
         }
         let (id, is_full) = (self.next_request_id(), self.served.is_full());

@@ -56,6 +56,21 @@ encoded_variants!(Effect {
 });
 
 impl Effect {
+    /// Returns an upper bound on the size of the encoding, in bytes.
+    #[inline]
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Self::Put { key, record } => {
+                let content_type = record.content_type.as_ref().map_or(0, String::len);
+                key.len() + record.value.len() + content_type + record.collection.map_or(64, |_| 89)
+            }
+            Self::Delete { key, .. } => key.len() + 6,
+            Self::Row { key, value, .. } => key.len() + value.as_ref().map_or(0, Bytes::len) + 11,
+            Self::DropElements { .. } => 15,
+            Self::Truncate { from, .. } => from.len() + 6,
+        }
+    }
+
     /// Returns the table and the key of the row that changes, or `None` for a range.
     #[must_use]
     pub const fn row(&self) -> Option<(Table, &Bytes)> {
@@ -115,17 +130,7 @@ impl Effects {
     /// Returns an upper bound on the size of the encoding, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
-        let sizes = self.changes.iter().map(|change| match change {
-            Effect::Put { key, record } => {
-                let content_type = record.content_type.as_ref().map_or(0, String::len);
-                key.len() + record.value.len() + content_type + record.collection.map_or(64, |_| 89)
-            }
-            Effect::Delete { key, .. } => key.len() + 6,
-            Effect::Row { key, value, .. } => key.len() + value.as_ref().map_or(0, Bytes::len) + 11,
-            Effect::DropElements { .. } => 15,
-            Effect::Truncate { from, .. } => from.len() + 6,
-        });
-        sizes.sum::<usize>() + 25
+        self.changes.iter().map(Effect::size).sum::<usize>() + 25
     }
 
     /// Returns whether the effects delete all keys. They have no events for these keys.

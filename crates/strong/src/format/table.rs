@@ -121,11 +121,13 @@ pub enum Table {
     Elements = 9,
     /// One row with the time of the latest [fence](crate::model::Operation::Fence).
     Fence = 11,
+    /// The pieces and the progress of a write that exceeds one log entry.
+    Staged = 12,
 }
 
 impl Table {
     /// All tables, in the order of their keys.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Keys,
         Self::Deadlines,
         Self::Leases,
@@ -136,6 +138,7 @@ impl Table {
         Self::Usage,
         Self::Elements,
         Self::Fence,
+        Self::Staged,
     ];
 
     /// The number of bytes that precede the row key in an engine key.
@@ -144,7 +147,7 @@ impl Table {
     /// Returns the table's position in [`ALL`](Self::ALL).
     pub(crate) const fn index(self) -> usize {
         match self {
-            Self::Fence => 9,
+            Self::Fence | Self::Staged => self as usize - 2,
             _ => self as usize - 1,
         }
     }

@@ -203,6 +203,8 @@ pub enum Limit {
     },
     /// [`limits::OUTPUT_LEN_MAX`].
     OutputLen,
+    /// [`limits::STAGED_LEN_MAX`].
+    StagedLen,
     /// [`limits::KEYS_VISITED_MAX`].
     KeysVisited,
     /// [`limits::READ_LEN_MAX`].
@@ -229,6 +231,7 @@ encoded_variants!(Limit {
     11 => KeysVisited {},
     12 => ReadLen {},
     13 => ReplyRoom { needed },
+    30 => StagedLen {},
 });
 
 /// Describes a request that exceeds the limit.
@@ -264,6 +267,11 @@ impl fmt::Display for Limit {
             Self::EntryLen { max } => write!(
                 f,
                 "the changes do not fit into one log entry of {max} bytes; write fewer or smaller keys and values at once"
+            ),
+            Self::StagedLen => write!(
+                f,
+                "the changes are larger than {} MiB; write less at once",
+                limits::STAGED_LEN_MAX >> 20
             ),
             Self::ValueLen { max } => write!(f, "the value would be larger than {max} bytes"),
             Self::OutputLen => write!(

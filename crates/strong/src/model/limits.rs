@@ -26,6 +26,16 @@ pub const RANGE_KEYS_MAX: usize = 10_000;
 /// The maximum size of the output of a program. It has room for the largest value.
 pub const OUTPUT_LEN_MAX: usize = 16 << 20;
 
+/// The maximum size of the code, and of the output, of a transaction that
+/// [may be large](super::Transaction::may_be_large) and uses one shard.
+pub const LARGE_PROGRAM_LEN_MAX: usize = 128 << 20;
+
+/// The maximum size of the effects of such a transaction, which take several log entries.
+pub const STAGED_LEN_MAX: usize = 256 << 20;
+
+/// The maximum size of a [chunked](super::Chunked) string.
+pub const STRING_LEN_MAX: usize = 512 << 20;
+
 /// The maximum size of the output of programs in an idempotency record. After a larger output, the
 /// outcome of a retry is unknown.
 pub const RECORDED_OUTPUT_LEN_MAX: usize = 4 << 10;

@@ -1,7 +1,7 @@
 //! [`Program`]: the operation that the node's interpreter runs.
 
 use bytes::Bytes;
-use ringwood_wire::encoded_fields;
+use ringwood_wire::{Encoded, Reader, Writer};
 
 use super::id::ShardId;
 
@@ -23,16 +23,48 @@ pub struct Program {
     pub value_len_max: u64,
     /// The time to live of keys that are put without one. The accepting node sets it too.
     pub default_ttl_ms: Option<u64>,
+    /// The maximum size of a [chunked](super::Chunked) string, in bytes. The accepting node leaves it
+    /// at 0 until all members have peer protocol 12. The program then neither stores such a string
+    /// nor [is large](super::Transaction::may_be_large).
+    pub string_len_max: u32,
 }
 
-encoded_fields!(Program {
-    shard,
-    code,
-    is_read_only,
-    commands,
-    value_len_max,
-    default_ttl_ms
-});
+/// The flags in the encoding of a program. Before peer protocol 12, there is only the first.
+const READ_ONLY: u8 = 1;
+const HAS_STRING_LIMIT: u8 = 2;
+
+impl Encoded for Program {
+    fn write(&self, to: &mut Writer) {
+        let has_limit = self.string_len_max > 0;
+        self.shard.write(to);
+        self.code.write(to);
+        to.u8(u8::from(self.is_read_only) * READ_ONLY + u8::from(has_limit) * HAS_STRING_LIMIT);
+        (self.commands, (self.value_len_max, self.default_ttl_ms)).write(to);
+        if has_limit {
+            to.u32(self.string_len_max);
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Option<Self> {
+        let (shard, code) = Encoded::read(from)?;
+        let flags = from
+            .u8()
+            .filter(|&flags| flags <= READ_ONLY + HAS_STRING_LIMIT)?;
+        let (commands, (value_len_max, default_ttl_ms)) = Encoded::read(from)?;
+        Some(Self {
+            shard,
+            code,
+            is_read_only: flags & READ_ONLY != 0,
+            commands,
+            value_len_max,
+            default_ttl_ms,
+            string_len_max: match flags & HAS_STRING_LIMIT {
+                0 => 0,
+                _ => from.u32().filter(|&len| len > 0)?,
+            },
+        })
+    }
+}
 
 impl Program {
     /// Returns a program that counts as one command.
@@ -45,6 +77,7 @@ impl Program {
             commands: 1,
             value_len_max: u64::MAX,
             default_ttl_ms: None,
+            string_len_max: 0,
         }
     }
 }

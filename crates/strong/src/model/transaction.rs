@@ -102,6 +102,15 @@ impl Transaction {
         (self.operations()).any(|operation| matches!(operation, Operation::Run { .. }))
     }
 
+    /// Returns whether the transaction is one program whose code, effects and output may exceed a frame
+    /// and a log entry, provided that its conditions are on the same shard.
+    #[must_use]
+    #[inline]
+    pub fn may_be_large(&self) -> bool {
+        matches!(&self.then[..], [Operation::Run { program }] if program.string_len_max > 0)
+            && self.otherwise.is_empty()
+    }
+
     /// Returns whether the transaction is the put of one manifest, with a commit limit and with
     /// conditions on its key only.
     #[must_use]
@@ -134,6 +143,14 @@ impl Transaction {
         })
     }
 
+    #[cold]
+    fn is_valid_large_program(&self, sharding: &Sharding) -> bool {
+        let is_local = |one: &Condition| Some(one.shard(sharding)) == self.then[0].shard(sharding);
+        self.may_be_large()
+            && self.conditions.iter().all(is_local)
+            && self.size() <= limits::LARGE_PROGRAM_LEN_MAX
+    }
+
     /// Returns the only operation, if all conditions are on its key.
     fn sole_operation(&self) -> Option<&Operation> {
         let ([operation], []) = (&self.then[..], &self.otherwise[..]) else {
@@ -160,7 +177,7 @@ impl Transaction {
         if counts.iter().any(|&count| count > limits::OPERATIONS_MAX) {
             return Err(Limit::Operations.into());
         }
-        if self.size() > limits::TRANSACTION_LEN_MAX {
+        if self.size() > limits::TRANSACTION_LEN_MAX && !self.is_valid_large_program(sharding) {
             return Err(Limit::TransactionLen.into());
         }
         if let Some(Idempotency { key, .. }) = &self.idempotency

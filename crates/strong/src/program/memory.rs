@@ -16,6 +16,8 @@ pub struct MemoryStore {
     pub seed: u64,
     /// The value of [`Store::value_len_max`].
     pub value_len_max: usize,
+    /// See [`Store::string_len_max`]. Default: 0.
+    pub string_len_max: usize,
     /// The lead of [`Store::ttl_start`] over [`Store::now`].
     pub uncertainty_ms: u64,
     now: UnixMillis,
@@ -43,6 +45,7 @@ impl MemoryStore {
         Self {
             seed: 0,
             value_len_max: limits::TRANSACTION_LEN_MAX,
+            string_len_max: 0,
             uncertainty_ms: 0,
             now,
             keys: BTreeMap::new(),
@@ -103,6 +106,14 @@ impl Store for MemoryStore {
 
     fn value_len_max(&self) -> usize {
         self.value_len_max
+    }
+
+    fn string_len_max(&self) -> usize {
+        self.string_len_max
+    }
+
+    fn may_chunk(&mut self, _: &Bytes) -> Result<bool, Halt> {
+        Ok(true)
     }
 
     fn get(&mut self, key: &Bytes) -> Result<Option<Head>, Halt> {

@@ -41,6 +41,7 @@ impl DirectReader {
             is_disk_full: false,
             is_quota_reached: false,
             entry_len_max: usize::MAX,
+            may_be_large: false,
             needs_locks: false,
             shard: self.shard,
             sharding: self.sharding,
@@ -55,10 +56,12 @@ impl DirectReader {
             .filter(|_| evaluated.overdue.is_empty())
     }
 
-    /// Returns the record of `key`, if it exists, is in memory and is not overdue.
+    /// Returns the record of `key`, if it exists, is in memory, and is neither overdue nor chunked.
     pub(crate) fn record(&self, key: &[u8], now: impl FnOnce() -> UnixMillis) -> Option<Record> {
         let record = self.view().record(key).ok()?;
-        record.filter(|record| record.expires_at.is_none() || !record.is_overdue(now()))
+        record.filter(|record| {
+            !record.is_chunked() && (record.expires_at.is_none() || !record.is_overdue(now()))
+        })
     }
 
     /// Passes the plain value of `key`, or its absence, to `take`. Returns `None` without that call if

@@ -25,8 +25,8 @@ use super::view::View;
 use crate::commit::{LockMode, LockSet};
 use crate::format::{Effects, LeaseRow, Table, lease_key};
 use crate::model::{
-    DeleteCause, Error, KeyRange, LeaseId, Limit, Record, Revision, ShardId, Sharding, Usage,
-    limits,
+    Chunked, DeleteCause, Error, KeyRange, LeaseId, Limit, Record, Revision, ShardId, Sharding,
+    Usage, limits,
 };
 use crate::program::{Halt, Interpreter, ROW_WORK};
 
@@ -53,6 +53,8 @@ pub(super) struct Environment {
     pub(super) is_quota_reached: bool,
     /// The maximum size of a log entry, in bytes.
     pub(super) entry_len_max: usize,
+    /// Whether larger effects can be [staged](super::staging), and a larger output can be sent.
+    pub(super) may_be_large: bool,
     /// Whether to collect locks. They are not needed while no transaction is prepared.
     pub(super) needs_locks: bool,
     pub(super) shard: ShardId,
@@ -65,9 +67,11 @@ pub(super) struct Environment {
 }
 
 impl Environment {
-    /// Refuses an entry of `len` bytes if the log cannot store it.
+    /// Refuses effects of `len` bytes if the log cannot store them.
     pub(super) const fn check_entry(&self, len: usize) -> Result<(), Limit> {
         match len > self.entry_len_max {
+            true if self.may_be_large && len <= limits::STAGED_LEN_MAX => Ok(()),
+            true if self.may_be_large => Err(Limit::StagedLen),
             true => Err(Limit::EntryLen {
                 max: self.entry_len_max as u64,
             }),
@@ -199,6 +203,26 @@ impl<'a> Draft<'a> {
             Some((_, record)) => Ok(record),
             None => self.read(key),
         }
+    }
+
+    /// Like [`get`](Self::get), for a client that reads the value. It [joins](Record::joined) a chunked
+    /// string, so the result must not be the base of a write.
+    pub(super) fn get_value(&mut self, key: &Bytes) -> Result<Option<Record>, Halt> {
+        match self.get(key) {
+            Ok(Some(record)) if record.is_chunked() => self.join(record).map(Some),
+            other => other,
+        }
+    }
+
+    #[cold]
+    fn join(&self, record: Record) -> Result<Record, Halt> {
+        record.joined(|row_key| {
+            self.view.spend(ROW_WORK + Chunked::CHUNK_LEN)?;
+            match self.writes.elements.get(row_key) {
+                Some(own) => Ok(own.clone()),
+                None => self.view.bytes(Table::Elements, row_key),
+            }
+        })
     }
 
     /// Like [`get`](Self::get), for a key that is likely to be read again.

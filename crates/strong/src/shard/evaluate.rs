@@ -17,6 +17,9 @@ use crate::program::Halt;
 
 /// Checks the conditions of `transaction`, and runs one of its branches.
 pub(super) fn transact(draft: &mut Draft<'_>, transaction: &Transaction) -> Result<Verdict, Halt> {
+    // Only a part of a transaction across shards has no revision.
+    draft.environment.may_be_large =
+        transaction.may_be_large() && draft.environment.revision != Revision::NONE;
     let mut failed = None;
     for (position, condition) in (0..).zip(&transaction.conditions) {
         if !holds(draft, condition)? {
@@ -115,6 +118,9 @@ fn holds(draft: &mut Draft<'_>, condition: &Condition) -> Result<bool, Halt> {
                     reached if reached >= time => Err(Error::TimedOut.into()),
                     _ => Ok(true),
                 },
+                Check::Value { .. } if record.as_ref().is_some_and(Record::is_chunked) => {
+                    Ok(passes(draft.get_value(key)?.as_ref(), check))
+                }
                 _ => Ok(passes(record.as_ref(), check)),
             }
         }
@@ -194,7 +200,7 @@ fn run(
 }
 
 fn get(draft: &mut Draft<'_>, key: &Bytes, results_len: &mut usize) -> Result<OpResult, Halt> {
-    let record = draft.get(key)?;
+    let record = draft.get_value(key)?;
     let len = record.as_ref().map_or(0, |record| record.value.len());
     count_result(len, results_len)?;
     let record = record.map(|record| record.written_at(draft.environment.revision));

@@ -17,9 +17,9 @@ use super::draft::{Draft, Environment};
 use super::evaluate;
 use super::long::{LongEvaluation, LongResult};
 use super::request::ShardResponse;
-use super::view::{Frozen, View};
+use super::view::{Found, Frozen, View};
 use crate::format::{Slot, Table};
-use crate::model::{Error, Item, Page, PinnedRead, Revision, RowPage, Scan, limits};
+use crate::model::{Error, Item, Page, PinnedRead, Record, Revision, RowPage, Scan, limits};
 use crate::program::Halt;
 
 /// The maximum number of deleted keys that one page skips.
@@ -182,6 +182,10 @@ fn read_page(view: &View<'_>, scan: &Scan) -> Result<Page, Halt> {
             false => Bytes::copy_from_slice(value),
         })?;
         let is_full = page.items.len() == limit || len >= len_max;
+        let record = match record {
+            Some(record) if record.is_chunked() && !is_full => read_string(view, found, scan)?,
+            other => other,
+        };
         let size = record
             .as_ref()
             .map_or(0, |record| key.len() + record.value.len());
@@ -206,4 +210,17 @@ fn read_page(view: &View<'_>, scan: &Scan) -> Result<Page, Halt> {
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(page)
+}
+
+/// Returns the record of a chunked string as a scan shows it.
+fn read_string(view: &View<'_>, found: Found<'_>, scan: &Scan) -> Result<Option<Record>, Halt> {
+    let Some(mut record) = found.record(Bytes::copy_from_slice)? else {
+        return Ok(None);
+    };
+    if scan.keys_only && record.chunked().is_some_and(|header| header.is_joined) {
+        record.collection = None;
+    }
+    record
+        .joined(|row_key| view.bytes(Table::Elements, row_key))
+        .map(Some)
 }

@@ -103,8 +103,11 @@ impl LongEvaluation {
         if !met_locks && !matches!(self.body, Body::Part(_)) {
             evaluated.locks = LockSet::default();
         }
-        let changes = evaluated.changes.effects.changes.iter().cloned();
-        evaluated.changes.rows = Some(Box::new(EntryRows::new(last.next(), changes)));
+        // Larger effects are staged, and their pieces are small enough for the lane.
+        if evaluated.changes.effects.size() <= self.environment.entry_len_max {
+            let changes = evaluated.changes.effects.changes.iter().cloned();
+            evaluated.changes.rows = Some(Box::new(EntryRows::new(last.next(), changes)));
+        }
         let is_expiry = matches!(self.body, Body::Expire(_));
         Some(Box::new(LongResult {
             evaluated,

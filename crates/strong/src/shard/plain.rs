@@ -36,7 +36,9 @@ pub(super) fn serve(turn: &mut Turn<'_>, id: RequestId, request: &ShardRequest) 
 fn get(turn: &mut Turn<'_>, id: RequestId, key: &[u8]) -> Option<()> {
     let view = turn.state.view(Through::Proposed, ReadTier::Memory);
     let (record, revision) = (view.record(key).ok()?, view.revision());
-    if (record.as_ref()).is_some_and(|record| record.is_overdue(turn.context.now.wall)) {
+    if (record.as_ref())
+        .is_some_and(|record| record.is_chunked() || record.is_overdue(turn.context.now.wall))
+    {
         return None;
     }
     let response = ShardResponse::Record { record, revision };

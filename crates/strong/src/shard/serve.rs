@@ -7,6 +7,7 @@
 
 mod offload;
 mod reads;
+mod staged;
 mod upkeep;
 mod waiters;
 
@@ -143,7 +144,7 @@ impl Server<'_> {
         if task.long.is_some() {
             self.offload(task);
         } else if self.must_hold(&task.work) {
-            self.hold(task, tier, false);
+            self.hold(task, tier, self.turn.tenure.is_publishing());
         } else {
             self.attempt(task, tier);
         }
@@ -173,6 +174,7 @@ impl Server<'_> {
             Work::Queue(request) => self.queue(run, request),
             Work::EndLease(lease) => self.end_lease(run, *lease),
             Work::Sweep => self.sweep(run),
+            Work::Publish { number, count } => self.publish(run, *number, *count),
         };
         let Err(wait) = outcome else { return };
         match wait {
@@ -234,13 +236,20 @@ impl Server<'_> {
             observed,
             ..
         } = evaluated;
-        let environment = self.turn.environment(false);
+        let mut environment = self.turn.environment(false);
+        environment.may_be_large = transaction.may_be_large();
         if let Some(request) = &transaction.idempotency
             && !transaction.is_read_only()
             && let Err(error) =
                 idempotency::record(&mut changes.effects, request, &result, &environment)
         {
             (result, changes) = (Err(error), Changes::default());
+        }
+        if environment.may_be_large
+            && changes.effects.size() > environment.entry_len_max
+            && let Ok(verdict) = &mut result
+        {
+            return self.stage(run, std::mem::take(verdict), changes);
         }
         let has_failed = result.as_ref().is_ok_and(|verdict| !verdict.succeeded());
         let barrier = match self.turn.accept(changes) {

@@ -23,7 +23,7 @@ use super::interface::StateStore;
 use super::overlay::{EntryRows, Overlay, Row, Truncation};
 use super::view::{Extent, Frozen, View, malformed};
 use crate::commit::LockSet;
-use crate::format::{Command, Effect, Effects, PreparedRow, Slot, Table, record_header};
+use crate::format::{Command, Effect, Effects, PreparedRow, Progress, Slot, Table, record_header};
 use crate::injected_bugs::{Plant, is_planted};
 use crate::model::{CollectionId, Error, KeyRange, Revision, Usage};
 use crate::program::Halt;
@@ -47,7 +47,8 @@ pub(super) struct State {
     proposed_usage: Usage,
     /// The usage at `writing`.
     stored_usage: Usage,
-    /// The locks of the transactions that are prepared at `applied`, by the key of their row.
+    /// The locks of the transactions that are prepared at `applied`, by the key of their row. A
+    /// committed staged write has the empty key.
     locks: BTreeMap<Bytes, LockSet>,
     /// Empty unless this replica leads.
     pub(super) deletions: Deletions,
@@ -94,8 +95,11 @@ impl State {
         let view = View::new(&store.keyspace, slot, ReadTier::Disk, [None; 2], applied);
         let usage = view.row(Table::Usage, &[])?.unwrap_or_default();
         let prepared = view.rows::<PreparedRow>(Table::Prepared)?.into_iter();
+        let mut locks = BTreeMap::from_iter(prepared.map(|(key, row)| (key, row.locks)));
+        let staged = view.row(Table::Staged, &[])?.and_then(locks_of_staged);
+        locks.extend(staged.map(|all| (Bytes::new(), all)));
         Ok(Self {
-            locks: prepared.map(|(key, row)| (key, row.locks)).collect(),
+            locks,
             store,
             slot,
             proposals: VecDeque::new(),
@@ -397,15 +401,30 @@ fn decode(revision: Revision, entry: &Arc<[u8]>) -> Result<Effects, Error> {
 #[inline]
 fn lock_change(effect: &Effect) -> Option<Result<LockChange, Error>> {
     let Effect::Row {
-        table: Table::Prepared,
+        table: table @ (Table::Prepared | Table::Staged),
         key,
         value,
     } = effect
     else {
         return None;
     };
+    if *table == Table::Staged {
+        return key.is_empty().then(
+            || match value.as_deref().map(Progress::decode).transpose() {
+                Ok(progress) => Ok((Bytes::new(), progress.and_then(locks_of_staged))),
+                Err(_) => Err(malformed(Table::Staged)),
+            },
+        );
+    }
     Some(match value.as_deref().map(PreparedRow::locks_of) {
         Some(None) => Err(malformed(Table::Prepared)),
         locks => Ok((key.clone(), locks.flatten())),
     })
+}
+
+/// INVARIANT staging-2
+fn locks_of_staged(progress: Progress) -> Option<LockSet> {
+    let mut locks = LockSet::default();
+    locks.lock_shard();
+    (progress != Progress::Storing).then_some(locks)
 }

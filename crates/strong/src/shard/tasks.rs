@@ -11,6 +11,7 @@ use super::long::LongTask;
 use super::request::RequestId;
 use super::{evaluate, expiry, idempotency};
 use crate::commit::AttemptId;
+use crate::format::{Table, piece_key};
 use crate::model::{LeaseId, QueueRequest, ReadMode, Scan, Transaction};
 use crate::program::Halt;
 
@@ -50,6 +51,11 @@ pub(super) enum Work {
     Queue(QueueRequest),
     EndLease(LeaseId),
     Sweep,
+    /// Applies one of the pieces of a staged write.
+    Publish {
+        number: u64,
+        count: u64,
+    },
 }
 
 /// A scan. If its page contains overdue keys, the leader deletes them and reads the page again.
@@ -86,7 +92,11 @@ impl Work {
                 }
                 evaluate::transact(draft, transaction).map(drop)
             }
-            Self::Get { key, .. } => draft.get(key).map(drop),
+            Self::Get { key, .. } => draft.get_value(key).map(drop),
+            Self::Publish { number, .. } => draft
+                .view
+                .bytes(Table::Staged, &piece_key(*number))
+                .map(drop),
             Self::Scan(work) => expiry::expire(draft, &work.overdue),
             Self::Queue(QueueRequest::Wait { waiter, .. }) => {
                 (waiter.keys.iter()).try_for_each(|key| draft.get(key).map(drop))

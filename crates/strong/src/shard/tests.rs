@@ -10,6 +10,7 @@ mod plain;
 mod programs;
 mod queues;
 mod replication;
+mod staging;
 
 use std::sync::Arc;
 use std::time::Duration;

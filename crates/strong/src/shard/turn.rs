@@ -12,6 +12,7 @@ use super::pacing::Pacing;
 use super::pins::Pins;
 use super::queues::Queues;
 use super::request::{RequestId, ShardResponse};
+use super::staging::{self, Staging};
 use super::state::{State, Through};
 use super::tasks::Work;
 use super::timers::Timers;
@@ -33,10 +34,24 @@ pub(super) struct Tenure {
     pub(super) pins: Pins,
     pub(super) queues: Queues,
     pub(super) pacing: Pacing,
+    pub(super) staging: Option<Staging>,
     /// The effects of the prepared transactions, by the revision of their prepare entry.
     pub(super) prepared: BTreeMap<Revision, Effects>,
     /// The memory in which entries are encoded.
     buffer: Writer,
+}
+
+impl Tenure {
+    /// Holds back other writes and long evaluations until `staging` has ended.
+    pub(super) fn begin_staging(&mut self, staging: Staging) {
+        self.pacing.begin(staging::TICKET, true);
+        self.staging = Some(staging);
+    }
+
+    /// Returns whether the state may contain a part of a staged write.
+    pub(super) fn is_publishing(&self) -> bool {
+        self.staging.as_ref().is_some_and(Staging::is_committed)
+    }
 }
 
 #[derive(Debug)]
@@ -66,6 +81,7 @@ impl Turn<'_> {
             is_disk_full: self.context.is_disk_full,
             is_quota_reached: self.context.is_quota_reached,
             entry_len_max: self.context.entry_len_max.min(limits::TRANSACTION_LEN_MAX),
+            may_be_large: false,
             needs_locks,
             shard: self.shard,
             sharding: *self.sharding,

@@ -255,6 +255,14 @@ impl<'a> View<'a> {
             records_left -= u64::from(!matches!(version.row, Row::Deleted));
             self.observe(version.revision);
             overlay.insert(Table::Keys, key, version.clone());
+            // A page joins chunked strings. Every change of a chunk also changes its head.
+            if let (Extent::Page(_), Row::Record(record)) = (extent, &version.row)
+                && let Some(string) = record.collection.filter(|_| record.is_chunked())
+            {
+                for (key, version) in self.changed_in(Table::Elements, &string.id.rows(), false) {
+                    overlay.insert(Table::Elements, key, version.clone());
+                }
+            }
         }
         self.frozen(snapshot, [Some(overlay), None])
     }

@@ -4,6 +4,7 @@
 //! rows may grow. The space is therefore not checked for each element. It is checked for the whole
 //! command when that updates the header, and for the whole program at its end.
 
+use std::collections::VecDeque;
 use std::mem;
 use std::ops::ControlFlow;
 
@@ -29,6 +30,8 @@ const SPENT_LEN: usize = 2 << 20;
 const ROW_OVERHEAD: usize = 32;
 /// The part of a log entry that is kept free for the program's idempotency record, in bytes.
 const RESERVED_LEN: usize = limits::RECORDED_OUTPUT_LEN_MAX + 1024;
+/// The number of elements that a program remembers. It covers the paths through two trees.
+const RECENT_MAX: usize = 8;
 
 impl Draft<'_> {
     /// Runs `program`, and returns its output.
@@ -40,6 +43,7 @@ impl Draft<'_> {
             program,
             read_len: 0,
             keys_visited: 0,
+            recent: VecDeque::new(),
         };
         let output = interpreter.run(&program.code, &mut store)?;
         self.undo = UndoLog::default();
@@ -47,7 +51,11 @@ impl Draft<'_> {
         if self.tally.grows {
             self.check_growth(self.tally.usage.bytes)?;
         }
-        match parts_len(&output) > limits::OUTPUT_LEN_MAX {
+        let output_len_max = match self.environment.may_be_large {
+            true => limits::LARGE_PROGRAM_LEN_MAX,
+            false => limits::OUTPUT_LEN_MAX,
+        };
+        match parts_len(&output) > output_len_max {
             true => Err(Limit::OutputLen.into()),
             false => Ok(output),
         }
@@ -75,6 +83,8 @@ struct ShardStore<'r, 'a> {
     program: &'r Program,
     read_len: usize,
     keys_visited: usize,
+    /// The stored elements that a writing program has read last. A write needs their sizes again.
+    recent: VecDeque<(Bytes, Option<Bytes>)>,
 }
 
 impl Store for ShardStore<'_, '_> {
@@ -93,6 +103,15 @@ impl Store for ShardStore<'_, '_> {
     fn value_len_max(&self) -> usize {
         let len_max = usize::try_from(self.program.value_len_max).unwrap_or(usize::MAX);
         len_max.min(limits::TRANSACTION_LEN_MAX)
+    }
+
+    fn string_len_max(&self) -> usize {
+        (self.program.string_len_max as usize).min(limits::STRING_LEN_MAX)
+    }
+
+    fn may_chunk(&mut self, key: &Bytes) -> Result<bool, Halt> {
+        let record = self.record(key)?;
+        Ok(record.is_none_or(|record| record.lease.is_none() && record.content_type.is_none()))
     }
 
     fn get(&mut self, key: &Bytes) -> Result<Option<Head>, Halt> {
@@ -299,12 +318,27 @@ impl ShardStore<'_, '_> {
         self.draft.get_and_keep(key)
     }
 
-    fn read_element(&self, collection: Collection, row_key: &Bytes) -> Result<Option<Bytes>, Halt> {
+    fn read_element(
+        &mut self,
+        collection: Collection,
+        row_key: &Bytes,
+    ) -> Result<Option<Bytes>, Halt> {
         self.draft.view.spend(ROW_WORK)?;
         match self.draft.writes.elements.get(row_key) {
             Some(own) => Ok(own.clone()),
             None if collection.elements_len == 0 => Ok(None),
-            None => self.draft.view.bytes(Table::Elements, row_key),
+            None if self.program.is_read_only => self.draft.view.bytes(Table::Elements, row_key),
+            // This draft has created the collection.
+            None if collection.id.revision > self.draft.environment.last => Ok(None),
+            None => {
+                if let Some((_, value)) = self.recent.iter().find(|(key, _)| key == row_key) {
+                    return Ok(value.clone());
+                }
+                let value = self.draft.view.bytes(Table::Elements, row_key)?;
+                self.recent.truncate(RECENT_MAX - 1);
+                self.recent.push_front((row_key.clone(), value.clone()));
+                Ok(value)
+            }
         }
     }
 

@@ -17,17 +17,20 @@ use crate::shard::state::Through;
 use crate::shard::tasks::{Task, Wait, Work};
 
 impl Server<'_> {
-    /// Returns whether `work` must be held. Gets and keep-alives always run.
+    /// Returns whether `work` must be held. Keep-alives always run.
     pub(super) fn must_hold(&self, work: &Work) -> bool {
         match work {
             _ if self.turn.may_write() => false,
+            Work::Lease { .. } | Work::Publish { .. } => false,
+            // INVARIANT staging-2
+            _ if self.turn.tenure.is_publishing() => true,
             Work::Transact(transaction) => self.turn.is_spent() || !transaction.is_read_only(),
             other => matches!(other, Work::Part { .. } | Work::EndLease(_) | Work::Sweep),
         }
     }
 
-    /// Parks `task`. With `must_expire`, even a read has to write.
-    pub(super) fn hold(&mut self, task: Task, tier: ReadTier, must_expire: bool) {
+    /// Parks `task`. With `like_write`, even a read waits until writes may run.
+    pub(super) fn hold(&mut self, task: Task, tier: ReadTier, like_write: bool) {
         let pacing = &mut self.turn.tenure.pacing;
         // A long part can outlast its attempt. The next attempt then takes over the evaluation.
         if let Work::Part { attempt: next, .. } = task.work
@@ -44,7 +47,7 @@ impl Server<'_> {
             return;
         }
         let write_len = match &task.work {
-            Work::Transact(one) if one.is_read_only() && !must_expire => None,
+            Work::Transact(one) if one.is_read_only() && !like_write => None,
             Work::Transact(one) => Some(one.size()),
             _ => Some(0),
         };

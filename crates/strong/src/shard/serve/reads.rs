@@ -28,7 +28,7 @@ use crate::shard::view::{Extent, Frozen};
 impl Server<'_> {
     pub(super) fn get(&mut self, run: Run, key: &Bytes, mode: ReadMode) -> Result<(), Wait> {
         let hides_overdue = self.committer.is_none() && is_planted(Plant::FollowerExpiresKey);
-        let read = self.read(run, mode, |draft| draft.get(key))?;
+        let read = self.read(run, mode, |draft| draft.get_value(key))?;
         let (revision, now) = (read.observed, self.turn.context.now.wall);
         let result = read.result.map(|record| ShardResponse::Record {
             record: record.filter(|record| !(hides_overdue && record.is_overdue(now))),

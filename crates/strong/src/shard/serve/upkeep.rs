@@ -32,6 +32,7 @@ impl Server<'_> {
             return;
         };
         committer.wake(now, &mut self.turn);
+        self.advance_staging();
         self.turn.tenure.queues.wake(now.monotonic);
         self.turn.tenure.pins.release_idle(now.monotonic);
         for _ in 0..LEASES_PER_CALL_MAX {

@@ -1,0 +1,28 @@
+//! The rows of [`Table::Staged`](super::Table::Staged), which hold a write that exceeds one log entry.
+//!
+//! ```text
+//! empty key                                  ->  Progress
+//! number of a piece (8 bytes, big-endian)    ->  Effects
+//! ```
+
+use bytes::Bytes;
+use ringwood_wire::encoded_variants;
+
+/// The state of a staged write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Progress {
+    /// Pieces are being stored. The write has no effect yet.
+    Storing,
+    /// The write is committed. The pieces from `next` up to `count` have yet to be applied.
+    Committed { next: u64, count: u64 },
+}
+
+encoded_variants!(Progress {
+    1 => Storing {},
+    2 => Committed { next, count },
+});
+
+/// Returns the row key of a piece.
+pub(crate) fn piece_key(number: u64) -> Bytes {
+    Bytes::copy_from_slice(&number.to_be_bytes())
+}

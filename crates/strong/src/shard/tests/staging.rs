@@ -1,0 +1,133 @@
+//! Writes that exceed one log entry, and chunked strings.
+
+use super::*;
+
+const KEYS: usize = 40;
+const ENTRY_LEN: usize = 2000;
+
+/// Returns a shard with the key `old`, and the request that replaces it with `KEYS` keys.
+fn begin() -> (Replicas, RequestId) {
+    let mut shard = Replicas::new();
+    shard.context.entry_len_max = ENTRY_LEN;
+    shard.run(put("old", "1")).unwrap();
+    shard.commit();
+    let id = shard.submit(true, large_write());
+    (shard, id)
+}
+
+fn large_write() -> ShardRequest {
+    let puts = Vec::from_iter((0..KEYS).map(|n| format!("put k{n} 0 {n:0200}")));
+    let mut program = Script::program(&[&format!("delete old,{}", puts.join(","))]);
+    program.string_len_max = 1;
+    let mut transaction = Transaction::of(Operation::Run { program });
+    let (key, fingerprint) = (bytes("once"), 0);
+    transaction.idempotency = Some(Idempotency { key, fingerprint });
+    ShardRequest::Transact { transaction }
+}
+
+impl Replicas {
+    /// Runs the leader's timers, and commits one entry. Returns `false` if there is none.
+    fn commit_one(&mut self) -> bool {
+        self.wait(0);
+        let applied = self.leader.applied();
+        let Some(entry) = self.log.get(usize::try_from(applied.get()).unwrap()) else {
+            return false;
+        };
+        assert!(entry.as_ref().is_none_or(|entry| entry.len() <= ENTRY_LEN));
+        for shard in [&mut self.leader, &mut self.follower] {
+            shard.apply(applied.next(), entry.as_ref()).unwrap();
+        }
+        true
+    }
+
+    fn key_count(&mut self) -> usize {
+        self.scan(true, first(100)).unwrap().items.len()
+    }
+}
+
+#[test]
+fn staging_1_failover_after_any_entry_applies_all_or_nothing() {
+    let mut counts = Vec::new();
+    for (entries, restarts) in (0..34).flat_map(|entries| [(entries, false), (entries, true)]) {
+        let (mut shard, id) = begin();
+        for _ in 0..entries {
+            shard.commit_one();
+        }
+        shard.elect();
+        if restarts {
+            shard.restart();
+            shard.restart();
+        }
+        while shard.commit_one() {}
+        let count = shard.key_count();
+        match shard.response(id).unwrap().0 {
+            Ok(_) => assert_eq!(count, KEYS),
+            Err(Error::NotLeader) => assert_eq!(count, 1),
+            Err(error) => assert!(error == Error::OutcomeUnknown && [1, KEYS].contains(&count)),
+        }
+        assert_eq!(usize::try_from(shard.leader.usage().keys), Ok(count));
+        assert!(!shard.stored_tables().contains(&Table::Staged));
+        assert_eq!(shard.leader.digest(), shard.follower.digest());
+
+        let retry = shard.submit(true, large_write());
+        while shard.commit_one() {}
+        let retried = verdict(shard.response(retry).unwrap().0).unwrap();
+        assert_eq!((retried.replayed, shard.key_count()), (count == KEYS, KEYS));
+        counts.push(count);
+    }
+    counts.dedup();
+    assert_eq!(counts, [1, KEYS]);
+}
+
+#[test]
+fn staging_2_no_read_sees_a_part_and_other_writes_follow() {
+    let (mut shard, _) = begin();
+    let transaction = Transaction::of(put("k9", "later"));
+    shard.submit(true, ShardRequest::Transact { transaction });
+    let (mut scans, mut redirects) = (Vec::new(), 0);
+    while shard.commit_one() {
+        assert!(shard.last().get() - shard.leader.applied().get() <= 5);
+        let (scan, mode) = (first(100), ReadMode::Leader);
+        scans.push(shard.submit(true, ShardRequest::Scan { scan, mode }));
+        match shard.scan(false, first(100)) {
+            Ok(page) => assert!([1, KEYS].contains(&page.items.len())),
+            Err(error) => redirects += usize::from(error == Error::NotLeader),
+        }
+    }
+    let count = |id| page(shard.response(id).unwrap().0).unwrap().items.len();
+    let mut counts = Vec::from_iter(scans.into_iter().map(count));
+    counts.dedup();
+    assert_eq!(counts, [1, KEYS]);
+    assert!(redirects > 1);
+    assert_eq!(shard.get("k9").unwrap().value, "later");
+}
+
+#[test]
+fn full_disk_discards_the_stored_pieces() {
+    let (mut shard, id) = begin();
+    shard.commit_one();
+    shard.context.is_disk_full = true;
+    while shard.commit_one() {}
+    assert_eq!(shard.response(id).unwrap().0, Err(Error::DiskFull));
+    assert_eq!(shard.stored_tables(), [Table::Keys, Table::Usage]);
+    assert_eq!(shard.key_count(), 1);
+}
+
+#[test]
+fn joined_string_is_a_plain_value_for_gets_scans_and_conditions() {
+    let mut shard = Replicas::new();
+    // The header describes four bytes, of which the only chunk stores two.
+    shard.script(&["put s 254 \x01\x04\x01,set s \0\0\0\0\0\0\0\0 ab"]);
+    for _ in 0..2 {
+        let record = shard.get("s").unwrap();
+        assert_eq!(
+            (record.kind(), &record.value[..]),
+            (Kind::PLAIN, &b"ab\0\0"[..])
+        );
+        assert_eq!(shard.scan(true, first(1)).unwrap().items[0].record, record);
+        let (is, value) = (Comparison::Equal, record.value);
+        let check = all([]).when(bytes("s"), Check::Value { is, value });
+        assert!(shard.transact(check).unwrap().succeeded());
+        assert!(shard.stored_tables().contains(&Table::Elements));
+    }
+}
