@@ -15,6 +15,8 @@
 //! The hash of a member serves as the cursor of a scan. A head is a format byte, the number of the
 //! next new row as a varint, and the roots. `docs/internals/collections.md` has the details.
 
+mod build;
+mod leaf;
 mod node;
 mod rows;
 mod tree;
@@ -212,7 +214,7 @@ impl<R: Rows> Collection<R> {
         }
         let key = member_key(&element.member);
         let (rank, old) = self.members.find(&mut self.pages, &key)?;
-        let old = old.map(|entry| entry.value.clone());
+        let old = old.map(|entry| entry.value);
         let value = match self.shape {
             Shape::Set if old.is_some() => return Ok(false),
             Shape::SortedSet => {
@@ -270,7 +272,7 @@ impl<R: Rows> Collection<R> {
     /// Returns the element with `member`. Not for lists.
     pub(crate) fn get(&mut self, member: &[u8]) -> Result<Option<Element>, R::Error> {
         let (_, entry) = self.members.find(&mut self.pages, &member_key(member))?;
-        (entry.map(|entry| element(self.shape, &mut self.pages, entry))).transpose()
+        (entry.map(|entry| element(self.shape, &mut self.pages, &entry))).transpose()
     }
 
     /// Removes the element with `member`, and returns whether it existed. Not for lists.
@@ -279,8 +281,7 @@ impl<R: Rows> Collection<R> {
             return Ok(false);
         };
         if self.shape == Shape::SortedSet {
-            let score = entry.value.clone();
-            self.remove_score(&score, member)?;
+            self.remove_score(&entry.value, member)?;
         }
         self.members.remove(&mut self.pages, rank..rank + 1)?;
         Ok(true)
@@ -397,21 +398,30 @@ fn element<R: Rows>(
     })
 }
 
-fn member_key(member: &[u8]) -> Bytes {
-    let hash = xxhash_rust::xxh3::xxh3_64(member).to_be_bytes();
-    [&hash[..HASH_LEN], member].concat().into()
+/// Returns the hash by which the members of a collection are ordered.
+pub(crate) fn member_hash(member: &[u8]) -> u32 {
+    (xxhash_rust::xxh3::xxh3_64(member) >> 32) as u32
 }
 
-/// Encodes the score so that the order of the bytes is the order of the numbers.
+fn member_key(member: &[u8]) -> Bytes {
+    [&member_hash(member).to_be_bytes(), member].concat().into()
+}
+
 fn score_key(score: f64, member: &[u8]) -> Bytes {
+    [&ordered_score(score).to_be_bytes(), member]
+        .concat()
+        .into()
+}
+
+/// Converts a score to an integer with the same order.
+fn ordered_score(score: f64) -> u64 {
     // Adding zero turns -0 into 0, because the two are equal scores.
     let bits = (score + 0.0).to_bits();
-    let ordered = if bits >> 63 == 0 {
+    if bits >> 63 == 0 {
         bits | 1 << 63
     } else {
         !bits
-    };
-    [&ordered.to_be_bytes(), member].concat().into()
+    }
 }
 
 fn decode_score(key: &[u8]) -> Result<f64, Damaged> {

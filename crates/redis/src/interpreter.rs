@@ -34,7 +34,7 @@ mod strings;
 mod tests;
 
 use bytes::{Bytes, BytesMut};
-use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
+use ringwood_strong::model::limits::{LARGE_PROGRAM_LEN_MAX, OUTPUT_LEN_MAX};
 use ringwood_strong::model::{Error, Limit};
 use ringwood_strong::program::{Halt, Interpreter, PlainPut, ROW_WORK, Store};
 
@@ -123,7 +123,8 @@ fn make_room(buffer: &mut BytesMut, len: usize, count: usize) {
 /// If the store fails, would block or refuses the command, or if a limit is reached. The errors that
 /// Redis also has are a [`Reply::Error`].
 pub fn execute(store: &mut dyn Store, command: &Command) -> Result<Reply, Halt> {
-    attempt(&Db::new(store), command.args(), 0, OUTPUT_LEN_MAX)
+    let db = Db::new(store);
+    attempt(&db, command.args(), 0, room_max(&db))
 }
 
 /// Like [`execute`], but appends the keyspace events of the command to `events`.
@@ -137,7 +138,7 @@ pub fn execute_with_events(
 ) -> Result<Reply, Halt> {
     let db = Db::new(store);
     db.outbox.reports_events.set(true);
-    let reply = attempt(&db, command.args(), 0, OUTPUT_LEN_MAX)?;
+    let reply = attempt(&db, command.args(), 0, room_max(&db))?;
     events.extend(db.outbox.take());
     Ok(reply)
 }
@@ -152,6 +153,9 @@ fn attempt(db: &Db<'_>, args: &[Bytes], used: usize, room: usize) -> Result<Repl
     let failure = match spec.and_then(|spec| dispatch(db, spec, args)) {
         Ok(reply) => match used + size(&reply) + db.outbox.size() {
             needed if needed <= room => return Ok(reply),
+            needed if needed > OUTPUT_LEN_MAX && room_max(db) == OUTPUT_LEN_MAX => {
+                Failure::Halt(Limit::OutputLen.into())
+            }
             needed => Failure::Halt(exceeded_limit(needed).into()),
         },
         Err(failure) => failure,
@@ -164,13 +168,19 @@ fn attempt(db: &Db<'_>, args: &[Bytes], used: usize, room: usize) -> Result<Repl
     }
 }
 
+/// Returns the largest room that the sender of the program can ask for.
+fn room_max(db: &Db<'_>) -> usize {
+    match db.store().string_len_max() {
+        0 => OUTPUT_LEN_MAX,
+        _ => LARGE_PROGRAM_LEN_MAX,
+    }
+}
+
 /// Returns the limit for replies of `len` bytes that do not fit into the room of their program.
 #[must_use]
 pub fn exceeded_limit(len: usize) -> Limit {
-    match u32::try_from(len) {
-        Ok(needed) if len <= OUTPUT_LEN_MAX => Limit::ReplyRoom { needed },
-        _ => Limit::OutputLen,
-    }
+    let needed = u32::try_from(len).unwrap_or(u32::MAX);
+    Limit::ReplyRoom { needed }
 }
 
 fn dispatch(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
@@ -212,9 +222,16 @@ pub fn size(reply: &Reply) -> usize {
         Reply::Text(text) => text.len() + 8,
         Reply::Integer(_) | Reply::Double(_) => 24,
         Reply::Null | Reply::NullArray => 0,
-        Reply::Array(items) | Reply::Set(items) => items.iter().map(size).sum(),
-        Reply::Map(pairs) | Reply::Pairs(pairs) => {
-            pairs.iter().map(|(a, b)| size(a) + size(b)).sum()
-        }
+        Reply::Array(items) | Reply::Set(items) => items.iter().map(item_size).sum(),
+        Reply::Pairs(pairs) => pairs.iter().map(|(a, b)| size(a) + item_size(b)).sum(),
+        Reply::Map(pairs) => pairs.iter().map(|(a, b)| item_size(a) + item_size(b)).sum(),
+    }
+}
+
+/// Like [`size`], but exact enough for the millions of short strings that a reply can have.
+fn item_size(item: &Reply) -> usize {
+    match item {
+        Reply::Bulk(bytes) if bytes.len() < 100 => bytes.len() + "$99\r\n\r\n".len(),
+        _ => size(item),
     }
 }

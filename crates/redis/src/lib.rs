@@ -1,5 +1,6 @@
 //! The Redis protocol and its commands, without I/O.
 
+mod chunks;
 pub mod collection;
 pub mod command;
 pub mod interpreter;

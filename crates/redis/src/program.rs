@@ -13,7 +13,7 @@
 //! [emissions](crate::pubsub::Emission). The top bit of the protocol byte asks for keyspace events.
 
 use bytes::Bytes;
-use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
+use ringwood_strong::model::limits::{LARGE_PROGRAM_LEN_MAX, OUTPUT_LEN_MAX};
 use ringwood_strong::model::{Program, ShardId};
 use ringwood_wire::{Reader, Writer};
 
@@ -59,7 +59,7 @@ pub fn pack<'a>(
 /// Like [`pack`], for replies of at most `room` bytes. A pipeline stops before the reply that does not
 /// fit. If that is the first one, or in a transaction, the program fails with `Limit::ReplyRoom`.
 ///
-/// A `room` below [`OUTPUT_LEN_MAX`] needs a leader with peer protocol 11.
+/// A `room` other than [`OUTPUT_LEN_MAX`] needs a leader with peer protocol 11.
 pub fn pack_within<'a>(
     shard: ShardId,
     commands: impl IntoIterator<Item = &'a Command, IntoIter: Clone>,
@@ -74,7 +74,7 @@ pub fn pack_within<'a>(
     let counts = commands.clone().map(|command| command.args().len());
     // The reply of a plain `SET` needs no room.
     let is_set = args == 3 && commands.clone().all(|one| one.spec().id == Id::Set);
-    let room = (room < OUTPUT_LEN_MAX && !is_set).then_some(room);
+    let room = (room != OUTPUT_LEN_MAX && !is_set).then_some(room);
     program.code.push(header(protocol, batch, room, counts));
     for command in commands {
         program.code.extend_from_slice(command.args());
@@ -145,7 +145,9 @@ impl<'a> Code<'a> {
         };
         let room = match format {
             FORMAT => OUTPUT_LEN_MAX,
-            FORMAT_WITH_ROOM => usize::try_from(header.varint()?).ok()?.min(OUTPUT_LEN_MAX),
+            FORMAT_WITH_ROOM => usize::try_from(header.varint()?)
+                .ok()?
+                .min(LARGE_PROGRAM_LEN_MAX),
             _ => return None,
         };
         let mut commands = Vec::with_capacity(header.0.len());

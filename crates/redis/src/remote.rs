@@ -16,7 +16,7 @@ mod store;
 mod tests;
 
 pub use facts::{Facts, Wanted};
-pub use parts::{Part, PartRange, Restore};
+pub use parts::{Part, PartRange, Restore, STRING_PIECE_LEN};
 pub use request::{Request, Write};
 pub use split::Split;
 pub use store::{RemoteStore, Setting};

@@ -10,9 +10,13 @@
 //! All numbers but the height are varints.
 
 use std::mem;
+use std::ops::Deref;
 
 use bytes::Bytes;
 use ringwood_wire::{Reader, Writer};
+
+pub(super) use super::leaf::{Entry, RowId, Value};
+use super::leaf::{Leaf, read_key, read_number};
 
 /// A node above this size, in bytes, is split. Every change of a node logs the whole node.
 pub(super) const SIZE_MAX: usize = 1024;
@@ -23,43 +27,38 @@ pub(super) const LEN_MAX: u64 = 1 << 48;
 /// The maximum height of a node. It bounds the recursion through damaged rows.
 const HEIGHT_MAX: u8 = 48;
 
-/// The number of a row within its collection.
-pub(super) type RowId = u64;
+/// The longest separator that needs no memory of its own, in bytes.
+const SHORT_LEN: usize = 22;
 
 #[derive(Debug)]
 pub(super) enum Node {
-    Leaf(Vec<Entry>),
+    Leaf(Leaf),
     /// A height of at least 1, and at least one child.
     Branch(u8, Vec<Child>),
 }
 
+/// The key of a child. Most are short, and a copy costs less than a shared reference to the row.
 #[derive(Debug)]
-pub(super) struct Entry {
-    pub(super) key: Bytes,
-    pub(super) value: Value,
-}
-
-#[derive(Clone, Debug)]
-pub(super) enum Value {
-    Inline(Bytes),
-    Row(RowId),
+pub(super) enum Separator {
+    Short(u8, [u8; SHORT_LEN]),
+    Long(Box<[u8]>),
 }
 
 #[derive(Debug)]
 pub(super) struct Child {
     /// Above all keys of the previous children, and not above any key of this one. Searches
     /// ignore the key of a first child.
-    pub(super) key: Bytes,
+    pub(super) key: Separator,
     pub(super) row: RowId,
     pub(super) len: u64,
     /// The content of the row, once it has been read.
-    pub(super) node: Option<Node>,
+    pub(super) node: Option<Box<Node>>,
     /// Whether `node` differs from the row.
     pub(super) is_dirty: bool,
 }
 
 impl Node {
-    pub(super) const EMPTY: Self = Self::Leaf(Vec::new());
+    pub(super) const EMPTY: Self = Self::Leaf(Leaf::new());
 
     /// Returns the number of entries in and below the node.
     pub(super) fn len(&self) -> u64 {
@@ -79,35 +78,32 @@ impl Node {
     /// Returns the approximate size of the encoding, in bytes.
     pub(super) fn size(&self) -> usize {
         match self {
-            Self::Leaf(entries) => entries.iter().map(Entry::size).sum(),
-            Self::Branch(_, children) => children.iter().map(|child| child.key.len() + 12).sum(),
+            Self::Leaf(entries) => entries.sizes().sum(),
+            Self::Branch(_, children) => children.iter().map(Child::size).sum(),
         }
     }
 
-    /// Returns the memory that the node needs in addition to its row, in bytes.
+    /// Returns the memory that the node and the elements read from it need beside its row, in bytes.
     pub(super) fn memory(&self) -> usize {
         match self {
-            Self::Leaf(entries) => size_of_val(&entries[..]),
+            Self::Leaf(entries) => entries.len() * size_of::<Entry>(),
             Self::Branch(_, children) => size_of_val(&children[..]),
         }
     }
 
     /// If the node is too large, removes its upper half, and returns it with its separating key.
-    pub(super) fn split(&mut self) -> Option<(Bytes, Self)> {
+    pub(super) fn split(&mut self) -> Option<(Separator, Self)> {
         let size = Some(self.size()).filter(|&size| size > SIZE_MAX)?;
         match self {
             Self::Leaf(entries) if entries.len() >= 2 => {
                 // Split by size, so that a large entry is soon alone in its leaf.
                 let mut lower = 0;
-                let middle = entries.iter().position(|entry| {
-                    lower += entry.size();
+                let middle = entries.sizes().position(|entry| {
+                    lower += entry;
                     lower > size / 2
                 });
                 let upper = entries.split_off(middle?.max(1));
-                let (before, after) = (&entries[entries.len() - 1].key, &upper[0].key);
-                let shared = before.iter().zip(after).take_while(|(a, b)| a == b).count();
-                let key = after.slice(..after.len().min(shared + 1));
-                Some((key, Self::Leaf(upper)))
+                Some((Separator::between(entries, &upper), Self::Leaf(upper)))
             }
             // Both halves keep two children, so the height is logarithmic even with long keys.
             Self::Branch(height, children) if children.len() >= 4 => {
@@ -119,9 +115,9 @@ impl Node {
     }
 
     /// Reverses a [split](Self::split). `upper` has the same height.
-    pub(super) fn merge(&mut self, key: Bytes, upper: Self) {
+    pub(super) fn merge(&mut self, key: Separator, upper: Self) {
         match (self, upper) {
-            (Self::Leaf(entries), Self::Leaf(upper)) => entries.extend(upper),
+            (Self::Leaf(entries), Self::Leaf(upper)) => entries.append(&upper),
             (Self::Branch(_, children), Self::Branch(_, mut upper)) => {
                 upper[0].key = key;
                 children.extend(upper);
@@ -131,30 +127,15 @@ impl Node {
     }
 
     pub(super) fn encode(&self, to: &mut Writer) {
-        let key = |key: &[u8], to: &mut Writer| {
-            to.varint(key.len() as u64);
-            to.put(key);
-        };
         to.reserve(self.size() + 8);
         to.u8(self.height());
         match self {
-            Self::Leaf(entries) => {
-                to.varint(entries.len() as u64);
-                for entry in entries {
-                    key(&entry.key, to);
-                    match &entry.value {
-                        Value::Inline(value) => {
-                            to.varint(2 * value.len() as u64);
-                            to.put(value);
-                        }
-                        Value::Row(row) => to.varint(2 * row + 1),
-                    }
-                }
-            }
+            Self::Leaf(entries) => entries.encode(to),
             Self::Branch(_, children) => {
                 to.varint(children.len() as u64);
                 for child in children {
-                    key(&child.key, to);
+                    to.varint(child.key.len() as u64);
+                    to.put(&child.key);
                     to.varint(child.row);
                     to.varint(child.len);
                 }
@@ -164,29 +145,17 @@ impl Node {
 
     /// Reads a node that is not empty. `from` reads a part of `row`, whose memory the node shares.
     pub(super) fn decode(row: &Bytes, from: &mut Reader<'_>) -> Option<Self> {
-        let take = |len: u64, from: &mut Reader<'_>| {
-            Some(row.slice_ref(from.take(usize::try_from(len).ok()?)?))
-        };
         let height = from.u8().filter(|&height| height <= HEIGHT_MAX)?;
         let count = from.short_count(2).filter(|n| (1..=SIZE_MAX).contains(n))?;
         if height == 0 {
-            let mut entries = Vec::with_capacity(count + 1);
-            for _ in 0..count {
-                let key = take(from.varint()?, from)?;
-                let value = match from.varint()? {
-                    even if even % 2 == 0 => Value::Inline(take(even / 2, from)?),
-                    odd => Value::Row(odd / 2),
-                };
-                entries.push(Entry { key, value });
-            }
-            return Some(Self::Leaf(entries));
+            return Leaf::decode(row, from, count).map(Self::Leaf);
         }
         let mut children = Vec::with_capacity(count + 1);
         for _ in 0..count {
             children.push(Child {
-                key: take(from.varint()?, from)?,
-                row: from.varint()?,
-                len: from.varint().filter(|len| (1..=LEN_MAX).contains(len))?,
+                key: Separator::new(read_key(from)?),
+                row: read_number(from)?,
+                len: read_number(from).filter(|len| (1..=LEN_MAX).contains(len))?,
                 node: None,
                 is_dirty: false,
             });
@@ -195,25 +164,59 @@ impl Node {
     }
 }
 
-impl Entry {
-    fn size(&self) -> usize {
-        let value_len = match &self.value {
-            Value::Inline(value) => value.len(),
-            // Counted high, so that a leaf refers to a few dozen rows at most.
-            Value::Row(_) => 16,
-        };
-        self.key.len() + value_len + 4
+impl Separator {
+    /// Returns the shortest key that separates two leaves, neither of which is empty.
+    pub(super) fn between(lower: &Leaf, upper: &Leaf) -> Self {
+        let (before, after) = (lower.key(lower.len() - 1), upper.key(0));
+        let shared = before.iter().zip(after).take_while(|(a, b)| a == b).count();
+        Self::new(&after[..after.len().min(shared + 1)])
+    }
+
+    #[inline]
+    fn new(key: &[u8]) -> Self {
+        match u8::try_from(key.len()) {
+            Ok(0) => Self::default(),
+            Ok(len) if key.len() <= SHORT_LEN => {
+                let mut short = [0; SHORT_LEN];
+                short[..key.len()].copy_from_slice(key);
+                Self::Short(len, short)
+            }
+            _ => Self::Long(key.into()),
+        }
+    }
+}
+
+impl Default for Separator {
+    fn default() -> Self {
+        Self::Short(0, [0; SHORT_LEN])
+    }
+}
+
+impl Deref for Separator {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Short(len, short) => &short[..usize::from(*len)],
+            Self::Long(long) => long,
+        }
     }
 }
 
 impl Child {
+    /// Returns the bytes that the child counts towards the size of its parent.
+    pub(super) fn size(&self) -> usize {
+        self.key.len() + 12
+    }
+
     /// Creates the link to a node that is not stored yet.
-    pub(super) fn new(key: Bytes, row: RowId, node: Node) -> Self {
+    pub(super) fn new(key: Separator, row: RowId, node: Node) -> Self {
         Self {
             key,
             row,
             len: node.len(),
-            node: Some(node),
+            node: Some(Box::new(node)),
             is_dirty: true,
         }
     }

@@ -54,14 +54,17 @@ impl<R: Rows> Pages<R> {
         child: &'c mut Child,
         height: u8,
     ) -> Result<&'c mut Node, R::Error> {
-        let node = self.take(child, height)?;
-        Ok(child.node.insert(node))
+        let node = match child.node.take() {
+            Some(node) => node,
+            None => Box::new(self.take(child, height)?),
+        };
+        Ok(&mut **child.node.insert(node))
     }
 
     /// Like [`load`](Self::load), and passes the node to the caller.
     pub(super) fn take(&mut self, child: &mut Child, height: u8) -> Result<Node, R::Error> {
         if let Some(node) = child.node.take() {
-            return Ok(node);
+            return Ok(*node);
         }
         let row = self.get(child.row)?;
         let mut from = Reader(&row);
@@ -96,10 +99,8 @@ impl<R: Rows> Pages<R> {
     pub(super) fn copy(&mut self, node: &mut Node, to: &mut R) -> Result<(), R::Error> {
         match node {
             Node::Leaf(entries) => {
-                for entry in entries {
-                    if let Value::Row(row) = entry.value {
-                        to.set(&row.to_be_bytes(), Some(self.get(row)?))?;
-                    }
+                for row in entries.rows(0..entries.len()) {
+                    to.set(&row.to_be_bytes(), Some(self.get(row)?))?;
                 }
             }
             Node::Branch(height, children) => {
@@ -128,13 +129,6 @@ impl<R: Rows> Pages<R> {
         let row = self.allocate();
         self.set(row, Some(value))?;
         Ok(Value::Row(row))
-    }
-
-    pub(super) fn free(&mut self, value: &Value) -> Result<(), R::Error> {
-        match value {
-            Value::Inline(_) => Ok(()),
-            Value::Row(row) => self.set(*row, None),
-        }
     }
 
     pub(super) const fn allocate(&mut self) -> RowId {

@@ -142,6 +142,32 @@ fn tree_1_sorted_set_equals_its_model_by_member_and_by_rank() {
 }
 
 #[test]
+fn filled_collection_equals_one_with_added_elements() {
+    for shape in [Shape::Hash, Shape::Set, Shape::List, Shape::SortedSet] {
+        for count in [0, 1, 9, 700] {
+            let element = |n: usize| match shape {
+                Shape::Hash => Element::field(member(n % 600), member(n)),
+                _ => Element::scored(member(n % 600), (n % 7) as f64),
+            };
+            let elements = Vec::from_iter((0..count).map(element));
+            let mut filled = Stored::new(shape, []);
+            filled.with(|open| open.fill(&elements)).unwrap();
+            let mut added = Stored::new(shape, elements);
+            assert!(filled.all() == added.all());
+            for n in (0..900).step_by(7) {
+                assert_eq!(
+                    filled.with(|open| open.add(element(n))),
+                    added.with(|open| open.add(element(n)))
+                );
+            }
+            assert!(filled.all() == added.all());
+            filled.with(|open| open.remove_range(0..u64::MAX)).unwrap();
+            assert!(filled.head.is_none() && filled.memory.rows.is_empty());
+        }
+    }
+}
+
+#[test]
 fn element_operations_access_few_rows_of_a_large_collection() {
     let element = |n: u32| Element::scored(n.to_string().into(), n.into());
     let mut set = Stored::new(Shape::SortedSet, (0..20_000).map(element));

@@ -12,9 +12,7 @@
 use std::mem;
 use std::ops::{ControlFlow, Range};
 
-use bytes::Bytes;
-
-use super::node::{Child, Entry, Node, SIZE_MAX};
+use super::node::{Child, Entry, Node, SIZE_MAX, Separator};
 use super::rows::{Pages, Rows};
 
 #[derive(Debug)]
@@ -32,13 +30,14 @@ impl Tree {
         &mut self,
         pages: &mut Pages<R>,
         key: &[u8],
-    ) -> Result<(u64, Option<&Entry>), R::Error> {
+    ) -> Result<(u64, Option<Entry>), R::Error> {
         let (mut node, mut rank) = (&mut self.root, 0);
         loop {
             match node {
                 Node::Leaf(entries) => {
-                    let at = entries.partition_point(|entry| entry.key[..] < *key);
-                    let entry = entries.get(at).filter(|entry| entry.key == key);
+                    let at = entries.rank(key);
+                    let entry =
+                        (at < entries.len() && entries.key(at) == key).then(|| entries.entry(at));
                     return Ok((rank + at as u64, entry));
                 }
                 Node::Branch(height, children) => {
@@ -73,7 +72,7 @@ impl Tree {
         if let Some((key, upper)) = self.root.split() {
             let height = upper.height() + 1;
             let lower = mem::replace(&mut self.root, Node::EMPTY);
-            let halves = [(Bytes::new(), lower), (key, upper)];
+            let halves = [(Separator::default(), lower), (key, upper)];
             let children = halves.map(|(key, node)| Child::new(key, pages.allocate(), node));
             self.root = Node::Branch(height, children.into());
         }
@@ -113,7 +112,7 @@ fn visit<R: Rows>(
         Node::Leaf(entries) => {
             let indexes = indexes(&ranks, entries.len());
             for at in directed(indexes, reverse) {
-                if visitor(pages, &entries[at])?.is_break() {
+                if visitor(pages, &entries.entry(at))?.is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
             }
@@ -143,15 +142,18 @@ fn put<R: Rows>(
         Node::Branch(height, children) => (*height, children),
         Node::Leaf(entries) => {
             let replaced = indexes(&(rank..rank + u64::from(replaces)), entries.len());
-            let mut old = entries.splice(replaced, [entry]);
-            return old.try_for_each(|old| pages.free(&old.value));
+            entries
+                .rows(replaced.clone())
+                .try_for_each(|row| pages.set(row, None))?;
+            entries.splice(replaced, Some(&entry));
+            return Ok(());
         }
     };
     let mut at = 0;
     // A new entry between two children goes to the side of the separating key that it belongs to.
     while let Some(next) = children.get(at + 1)
         && rank >= children[at].len
-        && (replaces || rank > children[at].len || next.key <= entry.key)
+        && (replaces || rank > children[at].len || next.key[..] <= entry.key[..])
     {
         rank -= children[at].len;
         at += 1;
@@ -175,8 +177,12 @@ fn remove<R: Rows>(
     let (height, children) = match node {
         Node::Branch(height, children) => (*height, children),
         Node::Leaf(entries) => {
-            let mut removed = entries.drain(indexes(&ranks, entries.len()));
-            return removed.try_for_each(|entry| pages.free(&entry.value));
+            let removed = indexes(&ranks, entries.len());
+            entries
+                .rows(removed.clone())
+                .try_for_each(|row| pages.set(row, None))?;
+            entries.splice(removed, None);
+            return Ok(());
         }
     };
     // From the last child to the first, so that a removal does not move the remaining parts.
@@ -204,7 +210,7 @@ fn merge_if_small<R: Rows>(
     height: u8,
     at: usize,
 ) -> Result<(), R::Error> {
-    let changed = children.get(at).and_then(|child| child.node.as_ref());
+    let changed = children.get(at).and_then(|child| child.node.as_deref());
     if children.len() < 2 || changed.is_none_or(|node| node.size() >= SIZE_MAX / 4) {
         return Ok(());
     }

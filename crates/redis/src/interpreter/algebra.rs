@@ -1,6 +1,5 @@
 //! Unions, intersections and differences of sets and sorted sets.
 
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -8,7 +7,7 @@ use bytes::Bytes;
 use super::db::{Db, Open, Outcome, fail};
 use super::members;
 use super::numbers::index;
-use crate::collection::{Element, Shape};
+use crate::collection::{Element, Shape, member_hash};
 use crate::command::args::{self, Keyword, Options, SYNTAX};
 use crate::command::{Id, Spec};
 use crate::resp::{ErrorReply, Reply};
@@ -65,11 +64,14 @@ pub(super) fn of_sets(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
     for key in keys {
         combination.inputs.push((db.open(key, Shape::Set)?, 1.0));
     }
-    let elements = combination.evaluate()?;
+    let mut elements = combination.evaluate()?;
     match spec.id {
         Id::SInterCard => Ok(Reply::count(elements.len())),
         _ if spec.writes() => db.replace(&args[1], Shape::Set, elements),
-        _ => Ok(set_reply(elements)),
+        _ => {
+            elements.sort_unstable_by(|a, b| a.member.cmp(&b.member));
+            Ok(set_reply(elements))
+        }
     }
 }
 
@@ -98,16 +100,21 @@ pub(super) fn of_sorted_sets(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcom
     }
     combination.parse(spec, options)?;
     let mut elements = combination.evaluate()?;
-    // The sort is stable, and the elements are in the order of their members.
-    elements.sort_by(|a, b| (a.score + 0.0).total_cmp(&(b.score + 0.0)));
     match spec.id {
         Id::ZInterCard => Ok(Reply::count(elements.len())),
         _ if spec.writes() => db.replace(&args[1], Shape::SortedSet, elements),
-        _ => Ok(members::reply(
-            Shape::SortedSet,
-            elements,
-            combination.with_scores,
-        )),
+        _ => {
+            elements.sort_unstable_by(|a, b| {
+                (a.score + 0.0)
+                    .total_cmp(&(b.score + 0.0))
+                    .then_with(|| a.member.cmp(&b.member))
+            });
+            Ok(members::reply(
+                Shape::SortedSet,
+                elements,
+                combination.with_scores,
+            ))
+        }
     }
 }
 
@@ -153,40 +160,46 @@ impl Combination<'_> {
         Ok(())
     }
 
-    /// Returns the resulting elements in the order of their members.
+    /// Returns the resulting elements, in any order.
     fn evaluate(&mut self) -> Outcome<Vec<Element>> {
         if self.operator != Operator::Difference {
             // An intersection then costs as much as its smallest input.
             self.inputs.sort_by_key(|(input, _)| input.len());
         }
-        let scores = match self.operator {
-            Operator::Union => self.unite()?,
-            Operator::Intersection | Operator::Difference => self.filter_first()?,
-        };
-        let elements = scores.into_iter();
-        Ok(elements
-            .map(|(member, score)| Element::scored(member, score))
+        match self.operator {
+            Operator::Union => self.unite(),
+            Operator::Intersection | Operator::Difference => self.filter_first(),
+        }
+    }
+
+    fn unite(&mut self) -> Outcome<Vec<Element>> {
+        let mut all = Vec::new();
+        for (input, weight) in &mut self.inputs {
+            let shape = input.shape();
+            all.extend(input.all_by_hash()?.into_iter().map(|element| {
+                let score = or_zero(weighted(shape, &element, *weight));
+                ((member_hash(&element.member), element.member), score)
+            }));
+        }
+        // Each input is in this order already, so the sort only merges them. It is stable, which
+        // keeps the order in which scores are added.
+        all.sort_by(|a, b| a.0.cmp(&b.0));
+        all.dedup_by(|later, kept| {
+            let is_repeated = later.0 == kept.0;
+            if is_repeated {
+                kept.1 = (self.aggregate)(kept.1, later.1);
+            }
+            is_repeated
+        });
+        Ok(all
+            .into_iter()
+            .map(|((_, member), score)| Element::scored(member, score))
             .collect())
     }
 
-    fn unite(&mut self) -> Outcome<BTreeMap<Bytes, f64>> {
-        let mut scores = BTreeMap::new();
-        for (input, weight) in &mut self.inputs {
-            for element in input.all()? {
-                let score = or_zero(weighted(input.shape(), &element, *weight));
-                let combine = |old: &mut f64| *old = (self.aggregate)(*old, score);
-                scores
-                    .entry(element.member)
-                    .and_modify(combine)
-                    .or_insert(score);
-            }
-        }
-        Ok(scores)
-    }
-
     /// Keeps the members of the first input that all others have, or that all others lack.
-    fn filter_first(&mut self) -> Outcome<BTreeMap<Bytes, f64>> {
-        let mut scores = BTreeMap::new();
+    fn filter_first(&mut self) -> Outcome<Vec<Element>> {
+        let mut kept = Vec::new();
         let ((first, weight), others) = self.inputs.split_first_mut().ok_or(SYNTAX)?;
         let (shape, intersects) = (first.shape(), self.operator == Operator::Intersection);
         first.visit(0..u64::MAX, false, |element| {
@@ -200,13 +213,13 @@ impl Combination<'_> {
                     _ => return Ok(ControlFlow::Continue(())),
                 }
             }
-            scores.insert(element.member, score);
-            Ok(match scores.len() as u64 == self.limit {
+            kept.push(Element::scored(element.member, score));
+            Ok(match kept.len() as u64 == self.limit {
                 true => ControlFlow::Break(()),
                 false => ControlFlow::Continue(()),
             })
         })?;
-        Ok(scores)
+        Ok(kept)
     }
 }
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::db::{Db, Expiry, Outcome, fail};
+use super::db::{Db, Expiry, OpenString, Outcome, fail};
 use super::numbers::index;
 use super::strings::offsets;
 use crate::command::args::{self, Keyword, Options, SYNTAX};
@@ -13,26 +13,33 @@ use crate::resp::Reply;
 
 const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
 
-/// The largest offset that Redis accepts. A write must also respect the maximum size of a value.
+/// The largest offset that Redis accepts. A write must also respect the maximum size of a string.
 const OFFSET_MAX: u64 = (1 << 32) - 1;
+
+/// A count or a search reads this many bytes of a string at a time.
+const WINDOW_LEN: u64 = 64 << 10;
 
 pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
     let offset = || args::count(&args[2], 0..=OFFSET_MAX, BAD_OFFSET);
     match spec.id {
         Id::GetBit => {
             let offset = offset()?;
-            Ok(bit(&db.string(&args[1])?.unwrap_or_default(), offset).into())
+            let byte = db
+                .open_string(&args[1])?
+                .read(bytes_of(&(offset..offset + 1)))?;
+            Ok(bit(&byte, offset % 8).into())
         }
         Id::SetBit => {
             let offset = offset()?;
             let new = args::count(&args[3], 0..=1, "ERR bit is not an integer or out of range")?;
-            let old = db.string(&args[1])?.unwrap_or_default();
-            let mut value = db.padded(&old, offset / 8 + 1)?;
-            set_bit(&mut value, offset, new == 1);
-            if value != old {
-                db.set_string(&args[1], value.into(), Expiry::Keep)?;
-            }
-            Ok(bit(&old, offset).into())
+            let mut value = db.open_string(&args[1])?;
+            value.pad(offset / 8 + 1)?;
+            let old = edit(&mut value, &(offset..offset + 1), |byte| {
+                let old = bit(byte, offset % 8);
+                set_bit(byte, offset % 8, new == 1);
+                old
+            })?;
+            value.commit().and(Ok(old.into()))
         }
         Id::BitCount => count(db, &args[1], &args[2..]),
         Id::BitPos => position(db, args),
@@ -40,6 +47,37 @@ pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
         Id::BitField | Id::BitFieldRo => fields(db, spec, &args[1], &Field::parse(&args[2..])?),
         _ => super::misplaced(spec),
     }
+}
+
+/// Passes the bytes that contain `bits` to `change`, and writes them if it has changed them.
+fn edit<T>(
+    value: &mut OpenString<'_, '_>,
+    bits: &Range<u64>,
+    change: impl FnOnce(&mut [u8]) -> T,
+) -> Outcome<T> {
+    let old = value.read(bytes_of(bits))?;
+    let mut new = old.to_vec();
+    let result = change(&mut new);
+    if new != old {
+        value.write(bits.start / 8, new.into())?;
+    }
+    Ok(result)
+}
+
+/// Returns the bytes that contain `bits`.
+fn bytes_of(bits: &Range<u64>) -> Range<usize> {
+    index(bits.start / 8)..index(bits.end.div_ceil(8))
+}
+
+/// Returns the position of `bits` within the bytes that contain them.
+const fn relative(bits: &Range<u64>) -> Range<u64> {
+    bits.start % 8..bits.end - bits.start / 8 * 8
+}
+
+/// Divides `bits` into the ranges that are read at once.
+fn windows(bits: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let end = bits.end;
+    (bits.step_by(index(8 * WINDOW_LEN))).map(move |start| start..end.min(start + 8 * WINDOW_LEN))
 }
 
 fn bit(value: &[u8], offset: u64) -> bool {
@@ -52,13 +90,13 @@ fn set_bit(value: &mut [u8], offset: u64, is_set: bool) {
 }
 
 /// Converts inclusive offsets in `unit`, which is `BYTE` or `BIT`, to a range of bits.
-fn bit_range(value: &[u8], start: i64, end: i64, unit: Option<&Bytes>) -> Outcome<Range<u64>> {
+fn bit_range(len: usize, start: i64, end: i64, unit: Option<&Bytes>) -> Outcome<Range<u64>> {
     let width = match unit.map(|unit| Keyword::new(unit)).as_deref() {
         None | Some(b"byte") => 8,
         Some(b"bit") => 1,
         Some(_) => return Err(SYNTAX.into()),
     };
-    let units = offsets(start, end, value.len() as u64 * 8 / width);
+    let units = offsets(start, end, len as u64 * 8 / width);
     Ok(units.start * width..units.end * width)
 }
 
@@ -78,9 +116,10 @@ fn masks(value: &[u8], bits: Range<u64>, wanted: bool) -> impl Iterator<Item = (
 }
 
 fn count(db: &Db<'_>, key: &Bytes, range: &[Bytes]) -> Outcome {
-    let Some(value) = db.string(key)? else {
+    let value = db.open_string(key)?;
+    if !value.exists {
         return Ok(Reply::Integer(0));
-    };
+    }
     let (start, end) = match range {
         [] => (0, -1),
         [start, end] | [start, end, _] => (args::integer(start)?, args::integer(end)?),
@@ -89,10 +128,20 @@ fn count(db: &Db<'_>, key: &Bytes, range: &[Bytes]) -> Outcome {
     if start < 0 && start > end {
         return Ok(Reply::Integer(0));
     }
-    let masks = masks(&value, bit_range(&value, start, end, range.get(2))?, true);
-    Ok(Reply::Integer(
-        masks.map(|(_, mask)| i64::from(mask.count_ones())).sum(),
-    ))
+    let mut ones = 0;
+    for window in windows(bit_range(value.len(), start, end, range.get(2))?) {
+        let (bytes, bits) = (value.read(bytes_of(&window))?, relative(&window));
+        let outside = (0..bits.start).chain(bits.end..bytes.len() as u64 * 8);
+        ones += index(
+            bytes
+                .iter()
+                .map(|byte| byte.count_ones())
+                .sum::<u32>()
+                .into(),
+        );
+        ones -= outside.filter(|&at| bit(&bytes, at)).count();
+    }
+    Ok(Reply::count(ones))
 }
 
 fn position(db: &Db<'_>, args: &[Bytes]) -> Outcome {
@@ -100,23 +149,31 @@ fn position(db: &Db<'_>, args: &[Bytes]) -> Outcome {
         bit @ (0 | 1) => bit == 1,
         _ => return fail("ERR The bit argument must be 1 or 0."),
     };
-    let Some(value) = db.string(&args[1])? else {
+    let value = db.open_string(&args[1])?;
+    if !value.exists {
         return Ok(Reply::Integer(-i64::from(wanted)));
-    };
+    }
     if args.len() > 6 {
         return Err(SYNTAX.into());
     }
     let start = args.get(3).map_or(Ok(0), |start| args::integer(start))?;
     // An invalid unit is reported before an invalid end.
     let end = args.get(4).map_or(Ok(-1), |end| args::integer(end));
-    let bits = bit_range(&value, start, end.clone().unwrap_or(0), args.get(5))?;
+    let bits = bit_range(value.len(), start, end.clone().unwrap_or(0), args.get(5))?;
     end?;
-    let found = masks(&value, bits.clone(), wanted).find(|&(_, mask)| mask != 0);
-    Ok(match found {
-        Some((offset, mask)) => Reply::count(offset + u64::from(mask.leading_zeros())),
-        // Without an end, the string counts as followed by zeros.
-        None if !wanted && args.len() < 5 && !bits.is_empty() => Reply::count(bits.end),
-        None => Reply::Integer(-1),
+    for window in windows(bits.clone()) {
+        let bytes = value.read(bytes_of(&window))?;
+        let found = masks(&bytes, relative(&window), wanted).find(|&(_, mask)| mask != 0);
+        if let Some((offset, mask)) = found {
+            return Ok(Reply::count(
+                window.start / 8 * 8 + offset + u64::from(mask.leading_zeros()),
+            ));
+        }
+    }
+    // Without an end, the string counts as followed by zeros.
+    Ok(match !wanted && args.len() < 5 && !bits.is_empty() {
+        true => Reply::count(bits.end),
+        false => Reply::Integer(-1),
     })
 }
 
@@ -130,13 +187,14 @@ fn combine(db: &Db<'_>, operator: &[u8], destination: &Bytes, sources: &[Bytes])
         b"not" => return fail("ERR BITOP NOT must be called with a single source key."),
         _ => return Err(SYNTAX.into()),
     };
-    let mut result = db.string(&sources[0])?.unwrap_or_default().to_vec();
+    let mut result = Vec::from(db.string(&sources[0])?.unwrap_or_default());
     if *operator == *b"not" {
         result.iter_mut().for_each(|byte| *byte = !*byte);
     }
     for source in &sources[1..] {
         let source = db.string(source)?.unwrap_or_default();
-        db.charge(result.len())?;
+        // Short sources must not buy an unlimited number of passes over a long result.
+        db.charge(result.len().saturating_sub(source.len()))?;
         result.resize(result.len().max(source.len()), 0);
         for (at, byte) in result.iter_mut().enumerate() {
             *byte = apply(*byte, source.get(at).copied().unwrap_or(0));
@@ -219,12 +277,16 @@ impl Field {
         Ok((is_signed, start..start + width))
     }
 
-    /// Runs the operation. Returns `None` if it overflows and must not.
+    /// Runs the operation on the bytes that contain its bits. Returns `None` if it overflows and must not.
     fn apply(&self, value: &mut [u8]) -> Option<i64> {
+        let bits = relative(&self.bits);
         let span = 1_i128 << (self.bits.end - self.bits.start);
         let min = if self.is_signed { -span / 2 } else { 0 };
         let wrap = |number: i128| (number - min).rem_euclid(span) + min;
-        let old = wrap((self.bits.clone()).fold(0, |sum, at| 2 * sum + i128::from(bit(value, at))));
+        let old = wrap(
+            bits.clone()
+                .fold(0, |sum, at| 2 * sum + i128::from(bit(value, at))),
+        );
         let exact = match self.change {
             None => return old.try_into().ok(),
             Some(Change::Set(new)) if self.is_signed => new.into(),
@@ -236,7 +298,7 @@ impl Field {
             Overflow::Saturate => exact.clamp(min, min + span - 1),
             Overflow::Fail => Some(exact).filter(|&exact| exact == wrap(exact))?,
         };
-        for (shift, at) in self.bits.clone().rev().enumerate() {
+        for (shift, at) in bits.rev().enumerate() {
             set_bit(value, at, (new >> shift) & 1 == 1);
         }
         let is_set = matches!(self.change, Some(Change::Set(_)));
@@ -250,11 +312,9 @@ fn fields(db: &Db<'_>, spec: &Spec, key: &Bytes, fields: &[Field]) -> Outcome {
     if len.is_some() && !spec.writes() {
         return fail("ERR BITFIELD_RO only supports the GET subcommand");
     }
-    let old = db.string(key)?.unwrap_or_default();
-    let mut value = db.padded(&old, len.unwrap_or(0))?;
-    let results = fields.iter().map(|field| field.apply(&mut value)).collect();
-    if value != old {
-        db.set_string(key, value.into(), Expiry::Keep)?;
-    }
-    Ok(results)
+    let mut value = db.open_string(key)?;
+    value.pad(len.unwrap_or(0))?;
+    let apply = |field: &Field| edit(&mut value, &field.bits, |bytes| field.apply(bytes));
+    let results = fields.iter().map(apply).collect::<Outcome>()?;
+    value.commit().and(Ok(results))
 }

@@ -1,5 +1,7 @@
 //! [`Db`]: the store of a shard, in the terms of Redis: typed keys, strings and collections.
 
+mod string;
+
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell, RefMut};
 
@@ -9,6 +11,7 @@ use ringwood_strong::model::{Kind, Limit};
 use ringwood_strong::program::{self, Halt, ROW_WORK, Store};
 use ringwood_wire::{Encoded, Reader};
 
+pub(super) use self::string::OpenString;
 use super::numbers::index;
 use crate::collection::{Collection, Damaged, Element, Rows, Shape};
 use crate::command::End;
@@ -24,6 +27,9 @@ const LOOKUP_COST: usize = 64;
 
 /// Work is reported to the store in portions of this size, so that a small command reports none.
 const WORK_PORTION: usize = 16 * ROW_WORK;
+
+const UNFINISHED: &str =
+    "ERR the key is still being restored or imported; try again later, or delete it";
 
 pub(super) type Outcome<T = Reply> = Result<T, Failure>;
 
@@ -50,8 +56,9 @@ pub(super) struct Db<'a> {
 pub(super) struct Head {
     /// `None` for a string.
     pub(super) shape: Option<Shape>,
-    /// Empty for a large value.
+    /// Empty for a large value, and the header of a chunked string. See [`Db::string_of`].
     pub(super) value: Bytes,
+    pub(super) is_chunked: bool,
     /// The size of a large value, which is a string whose bytes no command can read.
     pub(super) large_len: Option<u64>,
     /// A Unix time in milliseconds.
@@ -151,18 +158,9 @@ impl<'a> Db<'a> {
         self.used.get() > PIPELINE_BUDGET || self.store().is_spent()
     }
 
-    /// Checks that a string of `len` bytes can be stored.
+    /// Checks that a plain string or an element of `len` bytes can be stored.
     pub(super) fn check_len(&self, len: u64) -> Outcome<()> {
         check_len(&*self.store(), len)
-    }
-
-    /// Returns a copy of `value`, with zeros appended up to `len` bytes.
-    pub(super) fn padded(&self, value: &[u8], len: u64) -> Outcome<Vec<u8>> {
-        self.check_len(len)?;
-        self.charge(index(len))?;
-        let mut padded = vec![0; value.len().max(index(len))];
-        padded[..value.len()].copy_from_slice(value);
-        Ok(padded)
     }
 
     pub(super) fn head(&self, key: &Bytes) -> Outcome<Option<Head>> {
@@ -170,27 +168,30 @@ impl<'a> Db<'a> {
             return Ok(None);
         };
         let (shape, value, large_len) = match head.kind {
-            Kind::PLAIN => (None, head.value, None),
+            Kind::PLAIN | Kind::CHUNKED => (None, head.value, None),
             Kind::LARGE => (None, Bytes::new(), Some(large_len(&head.value))),
             kind => (Some(Shape::of(kind).ok_or(Damaged)?), head.value, None),
         };
         Ok(Some(Head {
             shape,
             value,
+            is_chunked: head.kind == Kind::CHUNKED,
             large_len,
             expires_at: (head.expires_at).map(|time| time.try_into().unwrap_or(i64::MAX)),
         }))
     }
 
     pub(super) fn string(&self, key: &Bytes) -> Outcome<Option<Bytes>> {
-        let value = self.head(key)?.map(Head::string).transpose()?;
-        self.charge(value.as_ref().map_or(0, Bytes::len))?;
-        Ok(value)
+        self.head(key)?
+            .map(|head| self.string_of(key, head))
+            .transpose()
     }
 
     /// Sets `key` to a string, whatever type it has.
     pub(super) fn set_string(&self, key: &Bytes, value: Bytes, expiry: Expiry) -> Outcome<()> {
-        self.check_len(value.len() as u64)?;
+        if value.len() > self.store().value_len_max() {
+            return self.set_chunked(key, value, expiry);
+        }
         let expires_at = match expiry {
             Expiry::Never => None,
             Expiry::At(time) => Some(time),
@@ -199,6 +200,7 @@ impl<'a> Db<'a> {
                 Some(Head {
                     shape: None,
                     large_len: None,
+                    is_chunked: false,
                     ..
                 }) => {
                     return Ok(self.store().update(key, value).map(drop)?);
@@ -226,9 +228,7 @@ impl<'a> Db<'a> {
     pub(super) fn open(&self, key: &Bytes, shape: Shape) -> Outcome<Open<'_>> {
         match self.head(key)? {
             None => Ok(Collection::new(shape, self.rows(key, shape, false))),
-            Some(head) if head.shape == Some(shape) && head.value.is_empty() => fail(
-                "ERR the key is still being restored or imported; try again later, or delete it",
-            ),
+            Some(head) if head.shape == Some(shape) && head.value.is_empty() => fail(UNFINISHED),
             Some(head) if head.shape == Some(shape) => {
                 let opened = Collection::open(shape, &head.value, self.rows(key, shape, true))?;
                 self.charge(head.value.len() + opened.root_memory())?;
@@ -248,7 +248,13 @@ impl<'a> Db<'a> {
     ) -> Outcome {
         self.delete(key)?;
         let mut collection = Collection::new(shape, self.rows(key, shape, false));
-        collection.extend(elements)?;
+        let elements = Vec::from_iter(elements);
+        let lens = elements
+            .iter()
+            .map(|one| one.member.len().max(one.value.len()));
+        self.check_len(lens.max().unwrap_or(0) as u64)?;
+        self.spend(elements.len().saturating_mul(ROW_WORK))?;
+        collection.fill(&elements)?;
         collection.commit().and(Ok(Reply::count(collection.len())))
     }
 
@@ -311,11 +317,6 @@ impl Shared for Db<'_> {
 }
 
 impl Head {
-    pub(super) fn string(self) -> Result<Bytes, ErrorReply> {
-        self.reject_large()?;
-        self.shape.is_none().then_some(self.value).ok_or(WRONG_TYPE)
-    }
-
     /// Fails for a large value. Its chunks belong to its key, so it cannot be moved or copied either.
     pub(super) fn reject_large(&self) -> Result<(), ErrorReply> {
         self.large_len.map_or(Ok(()), |len| {
@@ -333,6 +334,13 @@ impl Open<'_> {
         let work = index(self.len()).saturating_mul(ROW_WORK / 4);
         self.rows().db.spend(work)?;
         self.range(0..self.len())
+    }
+
+    /// Like [`all`](Self::all), in the order of the hashes of the members. Not for lists.
+    pub(super) fn all_by_hash(&mut self) -> Outcome<Vec<Element>> {
+        let work = index(self.len()).saturating_mul(ROW_WORK / 4);
+        self.rows().db.spend(work)?;
+        Ok(self.scan(0, u64::MAX)?.1)
     }
 
     /// Like [`get`](Self::get), for a lookup that is repeated for each element of another key.

@@ -88,7 +88,7 @@ fn copy(db: &Db<'_>, from: &Bytes, to: &Bytes, mut options: Options<'_>) -> Outc
         return Ok(false.into());
     }
     match head.shape {
-        None => db.set_string(to, head.value, Expiry::Never)?,
+        None => db.set_string(to, db.string(from)?.unwrap_or_default(), Expiry::Never)?,
         Some(shape) => db.copy(from, to, shape, head.value)?,
     }
     if head.expires_at.is_some() {
@@ -149,13 +149,14 @@ fn encoding(db: &Db<'_>, key: &Bytes) -> Outcome {
         shape,
         value,
         large_len,
+        is_chunked,
         ..
     }) = db.head(key)?
     else {
         return Ok(Reply::Null);
     };
     Ok(Reply::bulk(match shape {
-        None if large_len.is_some() => "raw",
+        None if is_chunked || large_len.is_some() => "raw",
         None if args::integer(&value).is_ok() => "int",
         None if value.len() <= 44 => "embstr",
         None => "raw",
@@ -178,6 +179,8 @@ fn usage(db: &Db<'_>, key: &Bytes, mut options: Options<'_>) -> Outcome {
     let mut size = (key.len() + head.value.len()) as u64 + head.large_len.unwrap_or(0);
     if let Some(shape) = head.shape {
         size += db.open(key, shape)?.estimate_rows_len()?;
+    } else if head.is_chunked {
+        size += db.open_string(key)?.len() as u64;
     }
     Ok(Reply::count(size))
 }

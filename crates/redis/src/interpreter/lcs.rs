@@ -12,7 +12,7 @@ const CELLS_MAX: usize = 16_000_000;
 pub(super) fn run(db: &Db<'_>, args: &[Bytes]) -> Outcome {
     let string = |key| match db.head(key)? {
         None => Ok(Bytes::new()),
-        Some(head) if head.shape.is_none() => Ok(head.string()?),
+        Some(head) if head.shape.is_none() => db.string_of(key, head),
         Some(_) => fail("ERR The specified keys must contain string values"),
     };
     let (a, b) = (string(&args[1])?, string(&args[2])?);

@@ -55,10 +55,8 @@ pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
         Id::GetEx => get_and_expire(db, spec, key, &SetOptions::parse(spec, &args[2..])?),
         Id::MGet => (args[1..].iter())
             .map(|key| {
-                let head = db.head(key)?;
-                // A null reply would pass a large value off as a missing key.
-                head.iter().try_for_each(|head| head.reject_large())?;
-                Ok(head.and_then(|head| head.string().ok()))
+                let head = db.head(key)?.filter(|head| head.shape.is_none());
+                head.map(|head| db.string_of(key, head)).transpose()
             })
             .collect(),
         Id::StrLen => Ok(match db.head(key)? {
@@ -67,10 +65,7 @@ pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
                 large_len: Some(len),
                 ..
             }) => Reply::count(len),
-            Some(head) => {
-                let len = head.string()?.len();
-                db.charge(len).map(|()| Reply::count(len))?
-            }
+            Some(_) => Reply::count(db.open_string(key)?.len()),
         }),
         Id::GetRange | Id::SubStr => get_range(db, args),
         Id::SetRange => set_range(db, key, args::integer(&args[2])?, &args[3]),
@@ -168,12 +163,14 @@ fn get_and_expire(db: &Db<'_>, spec: &Spec, key: &Bytes, options: &SetOptions<'_
 
 fn get_range(db: &Db<'_>, args: &[Bytes]) -> Outcome {
     let (start, end) = (args::integer(&args[2])?, args::integer(&args[3])?);
-    let value = db.string(&args[1])?.unwrap_or_default();
+    let value = db.open_string(&args[1])?;
     let range = match start < 0 && start > end {
         true => 0..0,
         false => offsets(start, end, value.len() as u64),
     };
-    Ok(value.slice(index(range.start)..index(range.end)).into())
+    let range = index(range.start)..index(range.end);
+    db.charge(range.len())?;
+    Ok(value.read(range)?.into())
 }
 
 /// Converts inclusive offsets into a string of `len` units. Unlike an index of a list, an end
@@ -183,24 +180,21 @@ pub(super) fn offsets(start: i64, end: i64, len: u64) -> std::ops::Range<u64> {
     numbers::ranks(start, if is_before { 0 } else { end }, len)
 }
 
-fn set_range(db: &Db<'_>, key: &Bytes, offset: i64, part: &[u8]) -> Outcome {
+fn set_range(db: &Db<'_>, key: &Bytes, offset: i64, part: &Bytes) -> Outcome {
     let Ok(offset) = u64::try_from(offset) else {
         return fail("ERR offset is out of range");
     };
-    let old = db.string(key)?.unwrap_or_default();
-    if part.is_empty() {
-        return Ok(Reply::count(old.len()));
+    let mut value = db.open_string(key)?;
+    if !part.is_empty() {
+        value.write(offset, part.clone())?;
     }
-    let mut value = db.padded(&old, offset + part.len() as u64)?;
-    value[index(offset)..][..part.len()].copy_from_slice(part);
-    let len = Reply::count(value.len());
-    db.set_string(key, value.into(), Expiry::Keep).and(Ok(len))
+    value.commit().map(Reply::count)
 }
 
-fn append(db: &Db<'_>, key: &Bytes, part: &[u8]) -> Outcome {
-    let value = [&db.string(key)?.unwrap_or_default()[..], part].concat();
-    let len = Reply::count(value.len());
-    db.set_string(key, value.into(), Expiry::Keep).and(Ok(len))
+fn append(db: &Db<'_>, key: &Bytes, part: &Bytes) -> Outcome {
+    let mut value = db.open_string(key)?;
+    value.write(value.len() as u64, part.clone())?;
+    value.commit().map(Reply::count)
 }
 
 fn increment(db: &Db<'_>, key: &Bytes, change: i64) -> Outcome {

@@ -1,6 +1,8 @@
 //! Moves a collection in pieces of bounded size: as elements for exports and imports, and as rows
 //! for restores.
 
+mod string;
+
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -9,6 +11,7 @@ use ringwood_strong::model::{Error, Kind, Limit};
 use ringwood_strong::program::{Halt, Head, Store};
 use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 
+pub use self::string::STRING_PIECE_LEN;
 use crate::collection::{Collection, Damaged, Element, Rows, Shape};
 
 /// Consecutive elements of a collection.
@@ -59,6 +62,9 @@ impl Part {
         let Some(head) = head.filter(|head| !matches!(head.kind, Kind::PLAIN | Kind::LARGE)) else {
             return Ok(None);
         };
+        if head.kind == Kind::CHUNKED {
+            return string::read(store, key, &head, range).map(Some);
+        }
         let mut collection = open(store, key, &head)?;
         let (length, mut elements, mut len) = (collection.len(), Vec::new(), 0);
         let ranks = range.offset.min(length)..range.offset.saturating_add(range.limit).min(length);
@@ -82,6 +88,9 @@ impl Part {
     /// Replaces `key` with the part, or adds the part if its offset is not 0. Returns false, and
     /// changes nothing, if the elements before the offset are missing.
     pub(super) fn write(self, store: &mut dyn Store, key: &Bytes) -> Result<bool, Halt> {
+        if self.kind == Kind::CHUNKED {
+            return string::write(store, key, self);
+        }
         let max = store.value_len_max();
         let is_too_large = |one: &Element| one.member.len().max(one.value.len()) > max;
         if self.elements.iter().any(is_too_large) {

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use ringwood_env::UnixMillis;
-use ringwood_strong::model::{Error, Kind, Operation, Program, ShardId};
+use ringwood_strong::model::{Chunked, Error, Kind, Operation, Program, ShardId};
 use ringwood_strong::program::{Eviction, Halt, Head, Store};
 use ringwood_wire::{Encoded, encoded_variants};
 
@@ -150,6 +150,25 @@ fn read_rows(
     Ok(values)
 }
 
+/// Replaces a value or a header. The sender has fetched a joined string as a plain value, and never
+/// creates one, so `value` is then the whole new string.
+fn update(store: &mut dyn Store, key: &Bytes, value: Bytes) -> Result<(), Halt> {
+    let is_joined = |head: &Head| {
+        head.kind == Kind::CHUNKED && Chunked::decode(&head.value).is_ok_and(|one| one.is_joined)
+    };
+    let Some(old) = store.get(key)?.filter(is_joined) else {
+        return store.update(key, value).map(drop);
+    };
+    store.put(
+        key,
+        Head {
+            value,
+            ..Head::default()
+        },
+    )?;
+    store.set_expiry(key, old.expires_at).map(drop)
+}
+
 impl Write {
     /// Returns the key, or `None` if the write concerns every shard.
     pub(super) const fn key(&self) -> Option<&Bytes> {
@@ -179,7 +198,7 @@ impl Write {
                 };
                 store.put(&key, head)
             }
-            Self::Update { key, value } => store.update(&key, value).map(drop),
+            Self::Update { key, value } => update(store, &key, value),
             Self::SetExpiry { key, time } => store.set_expiry(&key, time).map(drop),
             Self::Delete { key } => store.delete(&key).map(drop),
             Self::Rename { key, to } => store.rename(&key, &to).map(drop),

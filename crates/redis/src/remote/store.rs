@@ -28,6 +28,8 @@ pub struct Setting {
     pub seed: u64,
     /// See [`Store::value_len_max`].
     pub value_len_max: usize,
+    /// See [`Store::string_len_max`].
+    pub string_len_max: usize,
     /// The time to live of keys that are put without one.
     pub default_ttl_ms: Option<u64>,
 }
@@ -207,6 +209,10 @@ impl Store for RemoteStore<'_> {
 
     fn value_len_max(&self) -> usize {
         self.setting.value_len_max
+    }
+
+    fn string_len_max(&self) -> usize {
+        self.setting.string_len_max
     }
 
     fn get(&mut self, key: &Bytes) -> Result<Option<Head>, Halt> {

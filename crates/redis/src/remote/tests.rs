@@ -72,6 +72,7 @@ impl Shards {
             now: NOW,
             ttl_start: NOW,
             seed: 0,
+            string_len_max: 0,
             value_len_max: 1000,
             default_ttl_ms: None,
         }

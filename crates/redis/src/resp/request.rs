@@ -131,6 +131,17 @@ impl RequestParser {
         self.count
     }
 
+    /// Returns the size that the incomplete request in `input` has announced so far, in bytes.
+    #[must_use]
+    pub fn announced_len(&self, input: &[u8]) -> usize {
+        let rest = input
+            .get(self.parsed..)
+            .filter(|rest| rest.starts_with(b"$"));
+        let line = rest.and_then(|rest| length_line(rest, ProtocolError::ArgumentLen).ok()?);
+        let len = line.and_then(|(len, _)| usize::try_from(len).ok());
+        self.parsed.saturating_add(len.unwrap_or(0))
+    }
+
     fn parse_array(
         &mut self,
         input: &mut BytesMut,

@@ -9,6 +9,9 @@ use crate::resp::{ErrorReply, Reply};
 /// The memory of an argument apart from its bytes.
 const ARGUMENT_OVERHEAD: usize = size_of::<Bytes>();
 
+/// An argument of this size has had a buffer to itself, and is not copied.
+const SHARED_LEN_MIN: usize = 16 << 20;
+
 /// The maximum number of commands that describe the server. Their replies are large, and the limit
 /// on the results of a program does not cover them.
 const REPORTS_MAX: usize = 16;
@@ -59,7 +62,10 @@ impl Queue {
         (self.check(command, database, len)).inspect_err(|_| self.abort())?;
         if !self.is_aborted {
             // An argument is a slice of the connection's input buffer, and would keep all of it.
-            let args = command.args().iter().map(|arg| Bytes::copy_from_slice(arg));
+            let args = command.args().iter().map(|arg| match arg.len() {
+                ..SHARED_LEN_MIN => Bytes::copy_from_slice(arg),
+                _ => arg.clone(),
+            });
             self.commands.push(Command::parse(args.collect())?);
             self.len = len;
         }

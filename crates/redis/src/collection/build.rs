@@ -1,0 +1,126 @@
+//! Builds a new collection from the bottom up, which takes no search and no split for each element.
+
+use std::mem;
+
+use bytes::Bytes;
+
+use super::leaf::{Leaf, LeafBuilder, Value, entry_size};
+use super::node::{Child, Node, SIZE_MAX, Separator};
+use super::rows::{Pages, Rows};
+use super::{Collection, Element, Shape, member_hash, ordered_score};
+
+/// Collects the entries of a tree in their order.
+#[derive(Default)]
+struct TreeBuilder {
+    leaves: Vec<Leaf>,
+    open: LeafBuilder,
+    size: usize,
+}
+
+impl<R: Rows> Collection<R> {
+    /// Has the effect of [adding](Self::add) each of `elements` to this collection, which is empty.
+    pub(crate) fn fill(&mut self, elements: &[Element]) -> Result<(), R::Error> {
+        let (mut members, mut scores) = (TreeBuilder::default(), TreeBuilder::default());
+        let mut sorted = Vec::new();
+        if self.shape == Shape::List {
+            for element in elements {
+                members.push(&[], &[], &self.pages.store(element.member.clone())?);
+            }
+        } else {
+            sorted.extend(elements.iter().map(|one| (member_hash(&one.member), one)));
+            sorted.sort_by_key(|&(hash, one)| (hash, &one.member));
+            sorted.dedup_by(|later, kept| {
+                let is_repeated = later.0 == kept.0 && later.1.member == kept.1.member;
+                if is_repeated {
+                    *kept = *later;
+                }
+                is_repeated
+            });
+        }
+        let mut by_score = Vec::new();
+        for (
+            hash,
+            Element {
+                member,
+                value,
+                score,
+            },
+        ) in sorted
+        {
+            if self.shape == Shape::SortedSet {
+                let score = ordered_score(*score);
+                members.push(
+                    &hash.to_be_bytes(),
+                    member,
+                    &Value::Inline(score.to_be_bytes()),
+                );
+                by_score.push((score, &member[..]));
+            } else {
+                members.push(
+                    &hash.to_be_bytes(),
+                    member,
+                    &self.pages.store(value.clone())?,
+                );
+            }
+        }
+        by_score.sort_unstable();
+        let empty = Value::Inline(Bytes::new());
+        for (score, member) in by_score {
+            scores.push(&score.to_be_bytes(), member, &empty);
+        }
+        self.members.root = members.finish(&mut self.pages);
+        self.scores.root = scores.finish(&mut self.pages);
+        Ok(())
+    }
+}
+
+impl TreeBuilder {
+    fn push(&mut self, prefix: &[u8], rest: &[u8], value: &Value<impl AsRef<[u8]>>) {
+        let size = entry_size(prefix.len() + rest.len(), value);
+        if self.size > 0 && self.size + size > SIZE_MAX {
+            let full = mem::take(&mut self.open).finish();
+            self.open.reserve(full.len(), SIZE_MAX);
+            self.leaves.push(full);
+            self.size = 0;
+        }
+        self.open.push(prefix, rest, value);
+        self.size += size;
+    }
+
+    /// Returns the root. The other nodes are written when it is saved.
+    fn finish<R: Rows>(mut self, pages: &mut Pages<R>) -> Node {
+        self.leaves.push(self.open.finish());
+        let mut keys = vec![Separator::default()];
+        keys.extend(
+            self.leaves
+                .windows(2)
+                .map(|pair| Separator::between(&pair[0], &pair[1])),
+        );
+        let mut level = Vec::from_iter(
+            keys.into_iter()
+                .zip(self.leaves.into_iter().map(Node::Leaf)),
+        );
+        while level.len() > 1 {
+            let mut size = 0;
+            for (key, node) in mem::take(&mut level) {
+                let height = node.height() + 1;
+                let mut child = Child::new(key, pages.allocate(), node);
+                size += child.size();
+                match level.last_mut() {
+                    // With two children in a branch, the height is logarithmic even with long keys.
+                    Some((_, Node::Branch(_, children)))
+                        if size <= SIZE_MAX || children.len() < 2 =>
+                    {
+                        children.push(child)
+                    }
+                    _ => {
+                        let key = mem::take(&mut child.key);
+                        size = child.size();
+                        level.push((key, Node::Branch(height, vec![child])));
+                    }
+                }
+            }
+        }
+        level.pop().map_or(Node::EMPTY, |(_, root)| root)
+    }
+}
