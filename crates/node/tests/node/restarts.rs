@@ -82,7 +82,7 @@ fn store_with_a_newer_format_is_refused_with_its_version() {
         world.open(),
         Err(OpenError::UnsupportedFormat {
             found: 10,
-            supported: 8,
+            supported: 9,
             ..
         })
     ));
