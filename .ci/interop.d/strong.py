@@ -7,6 +7,7 @@ from io import BytesIO
 from ringwood_client import Client, models
 from ringwood_client.api.default import (
     cluster_shards_get_v_1_cluster_shards,
+    collection_edit_post_v_1_namespaces_ns_collections_key,
     collection_get_get_v_1_namespaces_ns_collections_key,
     collection_put_put_v_1_namespaces_ns_collections_key,
     lease_get_get_v_1_namespaces_ns_leases_id,
@@ -63,6 +64,9 @@ def collection(client: Client) -> None:
     expect(models.WriteReply, put(NS, "list", client=client, body=body, idempotency_key="list"))
     part = collection_get_get_v_1_namespaces_ns_collections_key.sync(NS, "list", client=client)
     assert expect(models.CollectionReply, part).elements == body.elements
+    edit = collection_edit_post_v_1_namespaces_ns_collections_key.sync
+    append = models.ElementEditBody(models.CollectionType.LIST, new=models.Element("Yg=="))
+    expect(models.WriteReply, edit(NS, "list", client=client, body=append))
 
 
 def transaction(client: Client, revision: str, range_token: str) -> None:

@@ -48,7 +48,10 @@ pub use cluster_change::{
     Seconds, SettingsBody, SettingsReply,
 };
 pub use cluster_shards::{ShardRow, ShardsReply, ShardsSummary};
-pub use collection::{CollectionBody, CollectionReply, CollectionType, Element};
+pub use collection::{
+    CollectionBody, CollectionReply, CollectionType, Element, ElementEditBody, StreamRecord,
+    StreamRecordType,
+};
 pub use compat::{BatchEntry, CompatBatchBody, CompatDeleteReply, CompatNotFound, CompatPageReply};
 pub use crdt::{CountBody, CounterReply, SetBody, SetReply};
 pub use encoding::{Encoding, KeyText, base64_decode};

@@ -278,6 +278,7 @@ pub async fn commit_with_origin(
         uploaded_bytes: 0,
         stored_bytes: 0,
         collections: BTreeSet::new(),
+        extended_kinds: BTreeSet::new(),
         largest_values: BTreeMap::new(),
         origin,
     };
@@ -342,6 +343,7 @@ fn describe(namespace: &Namespace, settings: Option<&ClusterSettings>) -> Namesp
 fn add_part(manifest: &mut Manifest, index: &PartIndex) {
     manifest.uploaded_bytes += index.stored_len;
     manifest.collections.extend(&index.collections);
+    manifest.extended_kinds.extend(&index.extended_kinds);
     for (name, len) in index.objects() {
         manifest.stored_bytes += len;
         if layout::owner(name).as_ref() == Some(&manifest.id) {

@@ -4,7 +4,7 @@
 //! ```text
 //! formats 1 and 2   CHECKSUM " ringwood-backup " FORMAT "\n" JSON
 //! format 3          CHECKSUM " ringwood-backup 3\n" KEY-ID "\n" sealed JSON
-//! format 4          CHECKSUM " ringwood-backup 4\n" [KEY-ID] "\n" JSON, sealed if there is a key
+//! formats 4 and 5   CHECKSUM " ringwood-backup " FORMAT "\n" [KEY-ID] "\n" JSON, sealed if there is a key
 //! ```
 //! `CHECKSUM` is the XXH3-128 of all bytes after it, as 32 hexadecimal digits. Every format keeps
 //! this first line, so a reader can tell a corrupt document from a newer one, and from one whose
@@ -19,8 +19,10 @@ use crate::error::{Error, Result};
 use crate::layout::{self, checksum};
 
 /// The newest version of the backup format that this build reads. Only a document that refers to
-/// large values has it.
-pub const FORMAT: u32 = 4;
+/// streams or later kinds of collections has it.
+pub const FORMAT: u32 = 5;
+/// The format of any other document that refers to large values.
+const LARGE_VALUES_FORMAT: u32 = 4;
 /// The format of any other encrypted document.
 const ENCRYPTED_FORMAT: u32 = 3;
 /// The format of a plain document that refers to collections.
@@ -39,6 +41,11 @@ pub(crate) trait Document: Serialize {
         false
     }
 
+    /// Returns whether the document refers to streams, or to later kinds of collections.
+    fn has_extended_kinds(&self) -> bool {
+        false
+    }
+
     /// Returns whether the document refers to large values.
     fn has_large_values(&self) -> bool {
         false
@@ -48,8 +55,14 @@ pub(crate) trait Document: Serialize {
 /// Returns the content of the object with this [stem](layout::stem).
 pub(crate) fn encode(document: &impl Document, cipher: Cipher<'_>, stem: &str) -> Bytes {
     let head = match (cipher.key_id(), document.has_collections()) {
-        (key, _) if document.has_large_values() => {
+        (key, _) if document.has_extended_kinds() => {
             format!("{MAGIC}{FORMAT}\n{}\n", key.unwrap_or_default())
+        }
+        (key, _) if document.has_large_values() => {
+            format!(
+                "{MAGIC}{LARGE_VALUES_FORMAT}\n{}\n",
+                key.unwrap_or_default()
+            )
         }
         (Some(key), _) => format!("{MAGIC}{ENCRYPTED_FORMAT}\n{key}\n"),
         (None, true) => format!("{MAGIC}{COLLECTIONS_FORMAT}\n"),
@@ -76,8 +89,8 @@ impl<'a> Envelope<'a> {
             checked.ok_or_else(|| Error::corrupt(name, "its checksum does not match"))?;
         let (key, body) = match split_format(checked) {
             Some((FIRST_FORMAT..=COLLECTIONS_FORMAT, json)) => (None, json),
-            Some((FORMAT, [b'\n', json @ ..])) => (None, json),
-            Some((ENCRYPTED_FORMAT | FORMAT, rest)) => {
+            Some((LARGE_VALUES_FORMAT..=FORMAT, [b'\n', json @ ..])) => (None, json),
+            Some((ENCRYPTED_FORMAT..=FORMAT, rest)) => {
                 let line = split_line(rest).filter(|(key, _)| layout::is_key_id(key));
                 let (key, sealed) = line.ok_or_else(|| Error::corrupt(name, "it names no key"))?;
                 (Some(key), sealed)
@@ -146,8 +159,8 @@ mod tests {
 
     #[test]
     fn newer_format_is_not_reported_as_corruption() {
-        let checked = b" ringwood-backup 5\n\xff\x00";
+        let checked = b" ringwood-backup 6\n\xff\x00";
         let error = decode(&[checksum(checked).as_bytes(), checked].concat()).unwrap_err();
-        assert!(matches!(error, Error::NewerFormat { found: 5, .. }));
+        assert!(matches!(error, Error::NewerFormat { found: 6, .. }));
     }
 }

@@ -28,6 +28,7 @@ pub(crate) fn reusable(mut base: PartIndex) -> PartIndex {
     PartIndex {
         layers: base.layers,
         collections: base.collections,
+        extended_kinds: base.extended_kinds,
         ..PartIndex::default()
     }
 }

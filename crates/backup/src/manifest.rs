@@ -100,6 +100,9 @@ pub struct Manifest {
     /// The ids of the namespaces whose segments may contain collections.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub collections: BTreeSet<u32>,
+    /// Those of them that may contain streams, or later kinds of collections.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub extended_kinds: BTreeSet<u32>,
     /// The size in bytes of the largest value of each namespace that has large values, by its id.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub largest_values: BTreeMap<u32, u64>,
@@ -127,6 +130,10 @@ pub struct Origin {
 impl Document for Manifest {
     fn has_large_values(&self) -> bool {
         !self.largest_values.is_empty()
+    }
+
+    fn has_extended_kinds(&self) -> bool {
+        !self.extended_kinds.is_empty()
     }
 
     fn has_collections(&self) -> bool {
@@ -207,6 +214,9 @@ pub(crate) struct PartIndex {
     /// The ids of the namespaces that have a collection in any layer, even a deleted one.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) collections: BTreeSet<u32>,
+    /// Those of them that may contain streams, or later kinds of collections.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) extended_kinds: BTreeSet<u32>,
     /// The live large values, by the upload id in their manifests.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) large: BTreeMap<String, LargeValue>,
@@ -218,6 +228,10 @@ pub(crate) struct PartIndex {
 impl Document for PartIndex {
     fn has_large_values(&self) -> bool {
         !self.large.is_empty()
+    }
+
+    fn has_extended_kinds(&self) -> bool {
+        !self.extended_kinds.is_empty()
     }
 
     fn has_collections(&self) -> bool {

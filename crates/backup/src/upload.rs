@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ringwood_node::Namespace;
+use ringwood_redis::collection::Shape;
 use ringwood_strong::model::Item;
 use ringwood_types::PartitionId;
 
@@ -189,6 +190,9 @@ impl<S: Store> Upload<'_, S> {
                 self.add(key, ValueList::of_strong(&item.record)).await?;
                 if let Some(collection) = item.record.collection {
                     self.index.collections.insert(namespace.id().get());
+                    if collection.kind >= Shape::Stream.kind() {
+                        self.index.extended_kinds.insert(namespace.id().get());
+                    }
                     if let Some(cut) = page.cut.as_ref().filter(|_| collection.elements_len > 0) {
                         self.add_rows(source, namespace, cut, item).await?;
                     }

@@ -1,8 +1,8 @@
-//! Hashes, sets, lists and sorted sets, stored as a head and element rows.
+//! Hashes, sets, lists, sorted sets and [streams](stream), stored as a head and element rows.
 //!
-//! Every collection is a counted B+tree, and a sorted set is two. The roots are part of the head,
-//! so a small collection has no rows. The other nodes and the large values are rows that are read
-//! by their number. No operation scans a range of rows, so deleted rows never slow a read down.
+//! Every collection is a counted B+tree, and a sorted set or a stream is two. The roots are part of
+//! the head, so a small collection has no rows. The other nodes and the large values are rows that are
+//! read by their number. No operation scans a range of rows, so deleted rows never slow a read down.
 //!
 //! | Tree | Key | Value |
 //! |---|---|---|
@@ -19,6 +19,7 @@ mod build;
 mod leaf;
 mod node;
 mod rows;
+pub mod stream;
 mod tree;
 
 #[cfg(test)]
@@ -52,6 +53,9 @@ pub enum Shape {
     List = 3,
     /// Distinct members, ordered by score and then by member.
     SortedSet = 4,
+    /// Entries in the order of their ids, with consumer groups. The methods of [`Collection`] for
+    /// elements do not apply to it.
+    Stream = 5,
 }
 
 /// One element of a collection.
@@ -72,12 +76,18 @@ pub struct Collection<R> {
     pages: Pages<R>,
     /// The elements of a list by index, or of any other type by the hash of the member.
     members: Tree,
-    /// The members of a sorted set by score. Empty in the other types.
+    /// The members of a sorted set by score, or the entries of a stream. Empty in the other types.
     scores: Tree,
 }
 
 impl Shape {
-    const ALL: [Self; 4] = [Self::Hash, Self::Set, Self::List, Self::SortedSet];
+    const ALL: [Self; 5] = [
+        Self::Hash,
+        Self::Set,
+        Self::List,
+        Self::SortedSet,
+        Self::Stream,
+    ];
 
     /// Returns the type of a key with `kind`, or `None` if it is a string or of an unknown type.
     #[must_use]
@@ -99,6 +109,7 @@ impl Shape {
             Self::Set => "set",
             Self::List => "list",
             Self::SortedSet => "zset",
+            Self::Stream => "stream",
         }
     }
 }
@@ -156,6 +167,8 @@ impl<R: Rows> Collection<R> {
             if shape == Shape::SortedSet {
                 let root = Node::decode(head, &mut from);
                 opened.scores.root = root.filter(|root| root.len() == opened.len())?;
+            } else if shape == Shape::Stream && !from.is_empty() {
+                opened.scores.root = Node::decode(head, &mut from)?;
             }
             (from.is_empty() && opened.len() <= LEN_MAX).then_some(())
         };
@@ -363,7 +376,7 @@ impl<R: Rows> Collection<R> {
             let element = self.range(rank..rank + 1)?.pop().unwrap_or_default();
             sampled += match self.shape {
                 Shape::List => element.member.len() + 2,
-                Shape::Hash | Shape::Set => {
+                Shape::Hash | Shape::Set | Shape::Stream => {
                     HASH_LEN + element.member.len() + element.value.len() + 2
                 }
                 Shape::SortedSet => HASH_LEN + 2 * (SCORE_LEN + element.member.len() + 2),
@@ -393,6 +406,7 @@ fn element<R: Rows>(
     };
     Ok(match shape {
         Shape::List => Element::new(value),
+        Shape::Stream => Element::field(entry.key.clone(), value),
         Shape::Hash | Shape::Set => Element::field(member()?, value),
         Shape::SortedSet => Element::scored(member()?, decode_score(&value)?),
     })

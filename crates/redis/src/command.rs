@@ -9,6 +9,7 @@ mod glob;
 mod options;
 mod scan;
 mod spec;
+mod stream_read;
 
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ pub(crate) use self::blocking::{End, MultiPop, timeout};
 pub use self::glob::Glob;
 pub use self::scan::ScanOptions;
 pub use self::spec::{Group, Id, KeyPositions, Scope, Spec};
+pub use self::stream_read::StreamRead;
 use crate::resp::ErrorReply;
 
 /// The number of bytes of a client's text that an error quotes.
@@ -57,6 +59,7 @@ impl Command {
         let args = &self.args[..];
         let (single, many, step) = match self.spec.keys {
             KeyPositions::None => (None, None, 1),
+            KeyPositions::Streams => (None, StreamRead::keys_of(self.spec.id, args), 1),
             KeyPositions::Range { first, last, step } => {
                 let from_end = args.len().saturating_sub(last.unsigned_abs().into());
                 let last = usize::try_from(last).unwrap_or(from_end);
@@ -86,13 +89,18 @@ impl Command {
     }
 
     /// Returns how long a blocking command may wait, or `None` for any other command. A duration
-    /// of zero means that there is no limit.
+    /// of zero means that there is no limit. A read of streams blocks only with `BLOCK`.
     ///
     /// A program makes one attempt of a blocking command, and returns a null if there is no
     /// element. The inner error is the one that such an attempt would return.
     #[must_use]
     pub fn blocking(&self) -> Option<Result<Duration, ErrorReply>> {
-        (self.spec.blocks()).then(|| blocking::limit(self.spec.id, &self.args))
+        match self.spec.id {
+            id @ (Id::XRead | Id::XReadGroup) => StreamRead::parse(id, &self.args)
+                .map(|read| read.block)
+                .transpose(),
+            id => (self.spec.blocks()).then(|| blocking::limit(id, &self.args)),
+        }
     }
 }
 

@@ -28,6 +28,7 @@ mod ranges;
 mod sets;
 mod sort;
 mod sorted_sets;
+mod streams;
 mod strings;
 
 #[cfg(test)]
@@ -201,6 +202,7 @@ fn run_in_family(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
         Group::HyperLogLog => hyperloglog::run(db, spec, args),
         Group::Hash => hashes::run(db, spec, args),
         Group::List => lists::run(db, spec, args),
+        Group::Stream => streams::run(db, spec, args),
         Group::Set => sets::run(db, spec, args),
         Group::SortedSet => sorted_sets::run(db, spec, args),
         _ => keys::run(db, spec, args),
@@ -223,7 +225,9 @@ pub fn size(reply: &Reply) -> usize {
         Reply::Integer(_) | Reply::Double(_) => 24,
         Reply::Null | Reply::NullArray => 0,
         Reply::Array(items) | Reply::Set(items) => items.iter().map(item_size).sum(),
-        Reply::Pairs(pairs) => pairs.iter().map(|(a, b)| size(a) + item_size(b)).sum(),
+        Reply::Pairs(pairs) | Reply::Keyed(pairs) => {
+            pairs.iter().map(|(a, b)| size(a) + item_size(b)).sum()
+        }
         Reply::Map(pairs) => pairs.iter().map(|(a, b)| item_size(a) + item_size(b)).sum(),
     }
 }

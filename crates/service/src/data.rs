@@ -28,7 +28,7 @@ pub use results::{BatchResults, ItemResult, Lookup, Missing, ScanPage, Written};
 pub(crate) use sets::SETS;
 pub use sets::{SetKey, Sets};
 pub use strong::{
-    CollectionPage, CollectionPart, Committed, ElementRange, KeyState, LOCK_WAIT_MAX, LeaseState,
-    LeaseTarget, Ran, ReadOptions, Requirement, Strong, StrongBatch, StrongWrite, Watched,
-    collection_type,
+    CollectionPage, CollectionPart, Committed, ElementEdit, ElementRange, KeyState, LOCK_WAIT_MAX,
+    LeaseState, LeaseTarget, Ran, ReadOptions, Requirement, Strong, StrongBatch, StrongWrite,
+    Watched, collection_type, record_from_json, record_to_json,
 };

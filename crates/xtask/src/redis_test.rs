@@ -7,6 +7,7 @@
 
 mod compare;
 mod generate;
+mod streams;
 mod unspecified;
 
 use std::fmt::Write;
@@ -112,12 +113,17 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
 
 impl Comparison {
     fn run(&mut self, mut random: Generator, commands: usize) -> Result<()> {
+        let mut streams = streams::StreamCommands::default();
         while self.history.len() < commands {
             let hello = random.fill("hello 2|3");
             for server in [&mut self.ours, &mut self.theirs] {
                 ensure!(!server.call(&hello)?.is_error(), "{hello:?} failed");
             }
             let mut batch = random.batch(BATCH_LEN);
+            // The lag of a group and the id `+` differ in Redis 7.2.
+            if self.is_valkey {
+                batch.extend(streams.batch(&mut random));
+            }
             if random.below(100) == 0 {
                 batch.push(random.fill("flushdb [sync|async]"));
             }

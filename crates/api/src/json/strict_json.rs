@@ -45,6 +45,13 @@ pub fn object<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     Object::deserialize(deserializer).map(|Object(one)| one)
 }
 
+/// Like [`object`], for a field that may also be null.
+pub(super) fn optional_object<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    deserializer: D,
+) -> Result<Option<T>, D::Error> {
+    Ok(Option::<Object<T>>::deserialize(deserializer)?.map(|Object(one)| one))
+}
+
 /// Deserializes a field that must be an array of objects. Use it with `deserialize_with`.
 ///
 /// # Errors

@@ -41,7 +41,8 @@ fn redis(node: &Single, line: &str) -> Bytes {
     let args = line.split(' ').map(|word| Bytes::from(word.to_owned()));
     let command = Command::parse(args.collect()).unwrap();
     let namespace = node.node.namespace("redis").unwrap();
-    let shard = (node.node.strong_layout(&namespace).sharding).of_key(&command.args()[1]);
+    let shard =
+        (node.node.strong_layout(&namespace).sharding).of_key(command.keys().next().unwrap());
     let program = pack(shard, [&command], Protocol::Resp2, Batch::Transaction);
     let request = Request::Transact(Transaction::of(Operation::Run { program }));
     let response = node.shards.lock().unwrap().call(&namespace, request);
@@ -113,6 +114,30 @@ fn all_types_restore_from_a_new_backup_and_from_the_fixture_of_format_2() {
         assert_eq!(database.unwrap().policy["created_by"], "redis");
         assert_restores(store, &plan.id, &source);
     }
+}
+
+#[test]
+fn stream_restores_with_its_groups_from_a_backup_of_format_5() {
+    let (source, store) = (node_with_database(), Memory::default());
+    redis(&source, "XGROUP CREATE stream g $ MKSTREAM");
+    for id in 1..60 {
+        redis(
+            &source,
+            &format!("XADD stream {id} f {}", "v".repeat(3 * id)),
+        );
+    }
+    run(source.back_up(&store)).unwrap();
+    redis(&source, "XREADGROUP GROUP g c COUNT 50 STREAMS stream >");
+    redis(&source, "XDEL stream 59");
+    let (id, copy) = (run(source.back_up(&store)).unwrap().id, Single::new(2));
+    assert!(has_format(&store, &id, 5));
+    copy.verify(&store, &id).unwrap();
+    copy.restore(&store, &id).unwrap();
+    let describe = |node: &Single| {
+        let reply = redis(node, "XINFO STREAM stream FULL COUNT 0");
+        String::from_utf8(reply.to_vec()).unwrap()
+    };
+    assert_eq!(describe(&copy), describe(&source));
 }
 
 #[test]

@@ -89,6 +89,8 @@ pub enum KeyPositions {
     },
     /// The first argument, and the argument of the option `STORE` or `STOREDIST`.
     Sort,
+    /// The first half of the arguments after the option `STREAMS`.
+    Streams,
 }
 
 /// A family of commands.
@@ -200,7 +202,10 @@ impl Spec {
     /// Returns the flags that `COMMAND` reports.
     pub fn flag_names(&self) -> impl Iterator<Item = &'static str> + use<> {
         let has_data = matches!(self.scope, Scope::Keys | Scope::Database);
-        let is_movable = matches!(self.keys, KeyPositions::Counted { .. } | KeyPositions::Sort);
+        let is_movable = matches!(
+            self.keys,
+            KeyPositions::Counted { .. } | KeyPositions::Streams | KeyPositions::Sort
+        );
         let flags = [
             ("write", self.writes()),
             ("readonly", has_data && !self.writes()),
@@ -221,7 +226,7 @@ impl Spec {
                 has_destination: true,
                 ..
             } => [1, 1, 1],
-            KeyPositions::None | KeyPositions::Counted { .. } => [0, 0, 0],
+            KeyPositions::None | KeyPositions::Streams | KeyPositions::Counted { .. } => [0, 0, 0],
         }
     }
 }

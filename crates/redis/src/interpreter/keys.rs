@@ -160,6 +160,7 @@ fn encoding(db: &Db<'_>, key: &Bytes) -> Outcome {
         None if args::integer(&value).is_ok() => "int",
         None if value.len() <= 44 => "embstr",
         None => "raw",
+        Some(Shape::Stream) => "stream",
         Some(shape) if db.open(key, shape)?.len() <= 128 => "listpack",
         Some(Shape::Hash | Shape::Set) => "hashtable",
         Some(Shape::List) => "quicklist",
@@ -178,7 +179,10 @@ fn usage(db: &Db<'_>, key: &Bytes, mut options: Options<'_>) -> Outcome {
     };
     let mut size = (key.len() + head.value.len()) as u64 + head.large_len.unwrap_or(0);
     if let Some(shape) = head.shape {
-        size += db.open(key, shape)?.estimate_rows_len()?;
+        size += match shape {
+            Shape::Stream => super::streams::open(db, key)?.estimate_len()?,
+            _ => db.open(key, shape)?.estimate_rows_len()?,
+        };
     } else if head.is_chunked {
         size += db.open_string(key)?.len() as u64;
     }

@@ -48,7 +48,7 @@ pub(super) fn scan(db: &Db<'_>, shape: Shape, args: &[Bytes]) -> Outcome {
             _ if options.omits_values => None,
             Shape::Hash => Some(element.value),
             Shape::SortedSet => Some(format_double(element.score).into()),
-            Shape::Set | Shape::List => None,
+            Shape::Set | Shape::List | Shape::Stream => None,
         };
         [element.member].into_iter().chain(value)
     });

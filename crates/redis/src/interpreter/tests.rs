@@ -7,7 +7,7 @@ use super::*;
 use crate::program::{pack, pack_within};
 use crate::resp::Protocol;
 
-fn parse(line: &str) -> Command {
+pub(super) fn parse(line: &str) -> Command {
     Command::parse(line.split(' ').map(|arg| arg.to_owned().into()).collect()).unwrap()
 }
 
@@ -29,7 +29,7 @@ fn run(store: &mut MemoryStore, batch: Batch, lines: &[&str]) -> Vec<String> {
 
 /// Checks the start of the reply of each command.
 #[track_caller]
-fn check(store: &mut MemoryStore, steps: &[(&str, &str)]) {
+pub(super) fn check(store: &mut MemoryStore, steps: &[(&str, &str)]) {
     for (line, expected) in steps {
         let reply = run(store, Batch::Pipeline, &[line]).remove(0);
         assert!(reply.starts_with(expected), "{line}: {reply:.200}");

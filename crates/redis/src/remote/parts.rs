@@ -12,6 +12,7 @@ use ringwood_strong::program::{Halt, Head, Store};
 use ringwood_wire::{Encoded, Reader, Writer, encoded_fields};
 
 pub use self::string::STRING_PIECE_LEN;
+use crate::collection::stream::{Record, Stream};
 use crate::collection::{Collection, Damaged, Element, Rows, Shape};
 
 /// Consecutive elements of a collection.
@@ -21,7 +22,7 @@ pub struct Part {
     pub kind: Kind,
     /// The position of the first element.
     pub offset: u64,
-    /// The elements.
+    /// The elements. Those of a stream are its [records](Record::to_element).
     pub elements: Vec<Element>,
     /// The time at which the collection expires.
     pub expires_at: Option<UnixMillis>,
@@ -66,16 +67,24 @@ impl Part {
             return string::read(store, key, &head, range).map(Some);
         }
         let mut collection = open(store, key, &head)?;
-        let (length, mut elements, mut len) = (collection.len(), Vec::new(), 0);
-        let ranks = range.offset.min(length)..range.offset.saturating_add(range.limit).min(length);
-        collection.visit(ranks, false, |element| {
+        let (mut elements, mut len) = (Vec::new(), 0);
+        let ranks = range.offset..range.offset.saturating_add(range.limit);
+        let take = |element: Element| -> Result<_, Halt> {
             len += (element.member.len() + element.value.len()) as u64;
             if len > range.len_max && !elements.is_empty() {
                 return Ok(ControlFlow::Break(()));
             }
             elements.push(element);
             Ok(ControlFlow::Continue(()))
-        })?;
+        };
+        let length = if collection.shape() == Shape::Stream {
+            let mut stream = Stream::new(collection);
+            stream.visit_records(ranks, take)?;
+            stream.record_count()?
+        } else {
+            collection.visit(ranks, false, take)?;
+            collection.len()
+        };
         let part = Self {
             kind: head.kind,
             offset: range.offset,
@@ -91,11 +100,7 @@ impl Part {
         if self.kind == Kind::CHUNKED {
             return string::write(store, key, self);
         }
-        let max = store.value_len_max();
-        let is_too_large = |one: &Element| one.member.len().max(one.value.len()) > max;
-        if self.elements.iter().any(is_too_large) {
-            return Err(Limit::ValueLen { max: max as u64 }.into());
-        }
+        check_sizes(store, &self.elements)?;
         let mut collection = if self.offset == 0 {
             store.put(key, unfinished(self.kind))?;
             Collection::new(shape(self.kind)?, StoredRows { store, key })
@@ -105,15 +110,29 @@ impl Part {
                 None => return Ok(false),
             }
         };
-        if collection.len() < self.offset {
-            return Ok(false);
-        }
-        // An earlier attempt may have added the part. The other types ignore repeated members.
-        if collection.shape() == Shape::List && collection.len() > self.offset {
-            collection.remove_range(self.offset..collection.len())?;
-        }
-        for element in self.elements {
-            collection.add(element)?;
+        if collection.shape() == Shape::Stream {
+            let mut stream = Stream::new(collection);
+            if stream.record_count()? < self.offset {
+                return Ok(false);
+            }
+            for element in &self.elements {
+                let record = Record::from_element(element);
+                let record =
+                    record.ok_or_else(|| Error::invalid("a record of the stream is malformed"))?;
+                stream.import(&record)?.map_err(Error::invalid)?;
+            }
+            collection = stream.into_collection();
+        } else {
+            if collection.len() < self.offset {
+                return Ok(false);
+            }
+            // An earlier attempt may have added the part. The other types ignore repeated members.
+            if collection.shape() == Shape::List && collection.len() > self.offset {
+                collection.remove_range(self.offset..collection.len())?;
+            }
+            for element in self.elements {
+                collection.add(element)?;
+            }
         }
         match collection.save()? {
             Some(value) => finish(store, key, value, self.expires_at)?,
@@ -170,6 +189,15 @@ impl Restore {
     }
 }
 
+pub(super) fn check_sizes(store: &dyn Store, elements: &[Element]) -> Result<(), Halt> {
+    let max = store.value_len_max();
+    let is_too_large = |one: &Element| one.member.len().max(one.value.len()) > max;
+    if elements.iter().any(is_too_large) {
+        return Err(Limit::ValueLen { max: max as u64 }.into());
+    }
+    Ok(())
+}
+
 fn unfinished(kind: Kind) -> Head {
     Head {
         kind,
@@ -191,7 +219,7 @@ fn shape(kind: Kind) -> Result<Shape, Halt> {
     Shape::of(kind).ok_or(Halt::Failed(Error::WrongKind))
 }
 
-fn open<'a>(
+pub(super) fn open<'a>(
     store: &'a mut dyn Store,
     key: &'a Bytes,
     head: &Head,
@@ -205,7 +233,7 @@ fn open<'a>(
 }
 
 /// The rows of one key of a [`Store`].
-struct StoredRows<'a> {
+pub(super) struct StoredRows<'a> {
     store: &'a mut dyn Store,
     key: &'a Bytes,
 }

@@ -9,6 +9,7 @@ use ringwood_strong::model::{Chunked, Error, Kind, Operation, Program, ShardId};
 use ringwood_strong::program::{Eviction, Halt, Head, Store};
 use ringwood_wire::{Encoded, encoded_variants};
 
+use super::edit::Edit;
 use super::parts::{Part, PartRange, Restore};
 
 /// The first part of the code.
@@ -33,6 +34,9 @@ pub enum Request {
     /// Stores a `part` of the collection `key`. The output is false if the part does not continue
     /// the collection.
     WritePart { key: Bytes, part: Part },
+    /// Applies an `edit` to the collection `key`. The output is false if its expectation fails. It
+    /// needs peer protocol 12.
+    Edit { key: Bytes, edit: Edit },
     /// Stores some rows of a collection from a backup.
     Restore { restore: Restore },
 }
@@ -43,6 +47,7 @@ encoded_variants!(Request {
     3 => ReadPart { key, range },
     4 => WritePart { key, part },
     5 => Restore { restore },
+    16 => Edit { key, edit },
     20 => Evict { eviction },
 });
 
@@ -126,6 +131,7 @@ impl Request {
                 let deleted = store.evict(&mut eviction)?;
                 return Ok((eviction, deleted).to_vec());
             }
+            Self::Edit { key, edit } => return Ok(edit.apply(store, &key)?.to_vec()),
             Self::Write { writes } => writes.into_iter().try_for_each(|one| one.apply(store))?,
             Self::Restore { restore } => restore.apply(store)?,
         }

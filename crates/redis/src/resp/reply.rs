@@ -46,6 +46,8 @@ pub enum Reply {
     Map(Vec<(Reply, Reply)>),
     /// An array of pairs, such as members with their scores. A flat array in RESP2.
     Pairs(Vec<(Reply, Reply)>),
+    /// Streams with their entries. A map in RESP3, and an array of pairs in RESP2.
+    Keyed(Vec<(Reply, Reply)>),
     /// Replies that are already encoded for the client's protocol version.
     Encoded(Bytes),
 }
@@ -107,11 +109,11 @@ impl Reply {
                 length(b'*', 2 * pairs.len(), out);
                 each_pair(b"", pairs, protocol, out);
             }
-            (Self::Map(pairs), Resp3) => {
+            (Self::Map(pairs) | Self::Keyed(pairs), Resp3) => {
                 length(b'%', pairs.len(), out);
                 each_pair(b"", pairs, protocol, out);
             }
-            (Self::Pairs(pairs), Resp3) => {
+            (Self::Pairs(pairs), Resp3) | (Self::Keyed(pairs), Resp2) => {
                 length(b'*', pairs.len(), out);
                 each_pair(b"*2\r\n", pairs, protocol, out);
             }

@@ -7,6 +7,7 @@ mod databases;
 mod eventual;
 mod memory;
 mod sharded;
+mod streams;
 
 use std::future::Future;
 use std::net::SocketAddr;

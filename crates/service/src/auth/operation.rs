@@ -107,6 +107,7 @@ operations! {
     TxnRead "txn_read" Read Read;
     CollectionGet "collection_get" Read Read;
     CollectionPut "collection_put" Write Write;
+    CollectionEdit "collection_edit" Write Write;
     Watch "watch" Read Read;
     LeaseGrant "lease_grant" Write Write;
     LeaseGet "lease_get" Read Read;

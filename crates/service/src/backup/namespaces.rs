@@ -77,6 +77,9 @@ impl<'a> RestoredNamespaces<'a> {
             if policy.keyspace_events.is_some() {
                 self.backend.node.require(Feature::ExtendedRedis)?;
             }
+            if self.manifest.extended_kinds.contains(&target.source) {
+                self.backend.node.enable_extended_redis()?;
+            }
             self.check_large_values(target)?;
             if policy.is_strong() {
                 target.generation = Some(self.generation(target, request)?.get());

@@ -8,7 +8,7 @@
 //! | `access` | The permission and the audit line of each command |
 //! | `database` | Runs commands in one namespace, usually as one program on the leader of a shard |
 //! | `eventual`, `sharded` | Commands in eventual namespaces, and commands that span shards |
-//! | `blocking` | Commands that wait for an element |
+//! | `blocking`, `stream_wait` | Commands that wait for an element, or for an entry of a stream |
 //! | `notify` | The messages of scripts, and keyspace notifications |
 //! | `control` | `CLIENT KILL` and `CLIENT UNBLOCK` |
 //! | `reply_memory` | Reserves the memory for replies |
@@ -33,6 +33,7 @@ mod scan;
 mod sentinel;
 mod sharded;
 mod slow_log;
+mod stream_wait;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -52,6 +53,7 @@ pub use control::Control;
 /// The state that the Redis connections of a node share.
 #[derive(Default)]
 pub(crate) struct RedisState {
+    stream_lines: stream_wait::Lines,
     clients: clients::Clients,
     /// The serial number of the first entry of the slow log that `LATENCY` shows.
     latency_from: AtomicU64,

@@ -15,6 +15,7 @@ mod leases;
 mod programs;
 mod queues;
 mod reads;
+mod stream_json;
 mod uploads;
 mod writes;
 
@@ -30,12 +31,13 @@ use crate::backend::Backend;
 use crate::error::{Result, ServiceError};
 use crate::runtime::Hub;
 
-pub use collections::{CollectionPage, CollectionPart, ElementRange};
+pub use collections::{CollectionPage, CollectionPart, ElementEdit, ElementRange};
 pub use kinds::collection_type;
 pub use leases::{LOCK_WAIT_MAX, LeaseState, LeaseTarget};
 pub use programs::{Ran, Watched};
 pub(crate) use queues::Place;
 pub use reads::{KeyState, ReadOptions};
+pub use stream_json::{record_from_json, record_to_json};
 pub use writes::{Committed, Requirement, StrongBatch, StrongWrite};
 
 /// The operations on one strong namespace.

@@ -19,8 +19,8 @@ use crate::auth::{Extent, Extents, Operation, Role, Scope, Target};
 use crate::backup::BackupRuntime;
 use crate::context::RequestContext;
 use crate::data::{
-    CollectionPage, CollectionPart, Committed, ElementRange, LeaseState, LeaseTarget, Requirement,
-    Strong, StrongWrite,
+    CollectionPage, CollectionPart, Committed, ElementEdit, ElementRange, LeaseState, LeaseTarget,
+    Requirement, Strong, StrongWrite,
 };
 use crate::error::{Result, ServiceError};
 use crate::gate::{Guarded, Pass};
@@ -164,6 +164,19 @@ impl<'a> GuardedStrong<'a> {
         let (strong, pass) = self.enter(context, Operation::CollectionPut, [Extent::Key(&key)])?;
         let write = own_write(context, write);
         pass.finish(strong.put_elements(context, key, part, write).await)
+    }
+
+    /// Runs [`Strong::edit_element`].
+    pub async fn edit_element(
+        self,
+        context: &RequestContext<'_>,
+        key: Bytes,
+        edit: ElementEdit,
+        write: StrongWrite,
+    ) -> Result<Committed<OpResult>> {
+        let (strong, pass) = self.enter(context, Operation::CollectionEdit, [Extent::Key(&key)])?;
+        let write = own_write(context, write);
+        pass.finish(strong.edit_element(context, key, edit, write).await)
     }
 
     /// Runs [`Strong::grant`]. A caller with a key prefix gets an id that belongs to the prefix.

@@ -22,6 +22,7 @@ pub(super) fn agrees(command: &[String], ours: &Value, theirs: &Value) -> bool {
         "smembers" | "sinter" | "sunion" | "sdiff" | "hkeys" | "hvals" | "keys" => {
             unordered(ours, 1) == unordered(theirs, 1)
         }
+        "xinfo" | "xpending" => agrees_in_stream(ours, theirs),
         "hgetall" => unordered(ours, 2) == unordered(theirs, 2),
         // Redis counts expired keys until it reclaims them. `unspecified` checks the exact number.
         "dbsize" => is_close(ours, theirs, 3),
@@ -32,6 +33,35 @@ pub(super) fn agrees(command: &[String], ours: &Value, theirs: &Value) -> bool {
         }
         _ => false,
     }
+}
+
+/// Returns whether two replies to `XINFO` or `XPENDING` differ only in the sizes of the radix tree,
+/// and by the skew of their times.
+fn agrees_in_stream(ours: &Value, theirs: &Value) -> bool {
+    let (Value::List(our_marker, ours), Value::List(marker, theirs)) = (ours, theirs) else {
+        return ours == theirs;
+    };
+    // A pending entry starts with its id, and ends with a time and the number of deliveries.
+    let is_pending = matches!(
+        theirs[..],
+        [
+            Value::Bulk(_),
+            ..,
+            Value::Line(b':', _),
+            Value::Line(b':', _)
+        ]
+    );
+    let agrees_at = |at: usize| {
+        let name = at
+            .checked_sub(1)
+            .map_or_else(String::new, |before| theirs[before].text());
+        let is_time = matches!(&*name, "idle" | "inactive" | "seen-time" | "active-time")
+            || (is_pending && at + 2 == theirs.len());
+        name.starts_with("radix-tree-")
+            || (is_time && is_close(&ours[at], &theirs[at], 1000 * SKEW_SECONDS))
+            || agrees_in_stream(&ours[at], &theirs[at])
+    };
+    our_marker == marker && ours.len() == theirs.len() && (0..ours.len()).all(agrees_at)
 }
 
 /// Sorts the groups of `width` items of a list.

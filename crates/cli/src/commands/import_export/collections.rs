@@ -1,4 +1,4 @@
-//! Transfers the hashes, sets, lists and sorted sets of a strong namespace.
+//! Transfers the hashes, sets, lists, sorted sets and streams of a strong namespace.
 //!
 //! A collection can be larger than memory, so it travels in parts. Each part is one item of the
 //! file, and names the position of its first element. The part at position 0 replaces the key. The
@@ -52,8 +52,14 @@ impl Part {
     /// Returns the size of the encoded fields and values.
     pub(super) fn size(&self) -> usize {
         let elements = self.body.elements.iter();
-        let sizes = elements.map(|one| one.field.as_ref().map_or(0, String::len) + one.value.len());
-        sizes.sum()
+        let texts = elements.flat_map(|one| {
+            let of_entry = one
+                .stream
+                .iter()
+                .flat_map(|record| record.fields.iter().flatten());
+            of_entry.chain(&one.field).chain([&one.value])
+        });
+        texts.map(String::len).sum()
     }
 
     /// Stores the part, with retries. The inner error is the reason why the server rejected it.
@@ -121,13 +127,14 @@ impl Part {
 }
 
 /// The errors that concern one part, and not the whole import.
-const REJECTIONS: [Code; 9] = [
+const REJECTIONS: [Code; 10] = [
     Code::BodyTooLarge,
     Code::Base64Invalid,
     Code::KeyTooLarge,
     Code::OtherKind,
     Code::ParameterInvalid,
     Code::PreconditionFailed,
+    Code::TransactionInvalid,
     Code::TransactionTooLarge,
     Code::ValueTooLarge,
     Code::WrongType,

@@ -77,6 +77,32 @@ fn export_has_every_element_or_lists_the_collection_as_skipped() {
 }
 
 #[test]
+fn stream_keeps_every_record_through_import_backup_restore_and_export() {
+    let site = Site::new();
+    let node = site.node("data");
+    let records = json!([
+        {"value": "9-0", "stream": {"record": "state", "max_deleted_id": "3-0", "entries_added": 4}},
+        {"value": "2-1", "stream": {"record": "entry", "fields": ["/w==", "AAAA".repeat(100)]}},
+        {"value": "Zw==", "stream": {"record": "group", "last_id": "3-0", "entries_read": 3}},
+        {"value": "Yw==", "stream": {"record": "consumer", "group": "Zw==", "seen_at": 7, "active_at": 6}},
+        {"value": "3-0", "stream": {"record": "pending", "group": "Zw==", "consumer": "Yw==", "delivered_at": 6, "deliveries": 2}},
+    ]);
+    let item =
+        json!({"key": "events", "type": "stream", "encoding": "base64", "elements": records});
+    site.run(&node, "namespace create s --mode strong");
+    import(&site, &node, "s", &item.to_string());
+    for command in [
+        "backup create URL",
+        "backup verify URL",
+        "restore URL -n s --as copy",
+    ] {
+        site.run(&node, command);
+    }
+    let exported: Value = serde_json::from_str(&export(&site, &node, "copy")).unwrap();
+    assert_eq!(exported["elements"], records);
+}
+
+#[test]
 fn incremental_backup_and_rescue_restore_every_element() {
     let site = Site::new();
     let mut node = site.node("data");

@@ -247,6 +247,39 @@ commands! {
             / "Never waits. Returns a majority minus one, or 0 in an eventual namespace.";
     }
     Stream {
+        XAck "xack" -4 Keys ONE, [WRITE FAST EXTENDED] "Acknowledges pending entries.";
+        XAdd "xadd" -5 Keys ONE, [WRITE FAST EXTENDED] "Appends an entry."
+            / "An entry is limited to `limits.value_len`. Trims like `XTRIM`.";
+        XAutoClaim "xautoclaim" -6 Keys ONE, [WRITE FAST EXTENDED] "Finds and claims idle pending entries.";
+        XClaim "xclaim" -6 Keys ONE, [WRITE FAST EXTENDED] "Changes the owner of pending entries.";
+        XDel "xdel" -3 Keys ONE, [WRITE FAST EXTENDED] "Deletes entries.";
+        XGroup "xgroup" -2 Keys NONE, [CONTAINER EXTENDED] "Manages consumer groups."
+            / "Names have up to 1,024 bytes. A change of a group or its pending entries counts for `WATCH`.";
+        XGroupCreate "xgroup|create" -5 Keys range(2, 2, 1), [WRITE EXTENDED] "Creates a group.";
+        XGroupCreateConsumer "xgroup|createconsumer" 5 Keys range(2, 2, 1), [WRITE EXTENDED] "Creates a consumer.";
+        XGroupDelConsumer "xgroup|delconsumer" 5 Keys range(2, 2, 1), [WRITE EXTENDED] "Deletes a consumer.";
+        XGroupDestroy "xgroup|destroy" 4 Keys range(2, 2, 1), [WRITE EXTENDED] "Deletes a group.";
+        XGroupHelp "xgroup|help" 2 Keys NONE, [EXTENDED] "Lists the subcommands.";
+        XGroupSetId "xgroup|setid" -5 Keys range(2, 2, 1), [WRITE EXTENDED] "Sets the position of a group.";
+        XInfo "xinfo" -2 Keys NONE, [CONTAINER EXTENDED] "Describes streams.";
+        XInfoConsumers "xinfo|consumers" 4 Keys range(2, 2, 1), [EXTENDED] "Lists the consumers of a group."
+            / "`idle` can be a second too high.";
+        XInfoGroups "xinfo|groups" 3 Keys range(2, 2, 1), [EXTENDED] "Lists the groups."
+            / "`entries-read` and `lag` follow Valkey 9.";
+        XInfoHelp "xinfo|help" 2 Keys NONE, [EXTENDED] "Lists the subcommands.";
+        XInfoStream "xinfo|stream" -3 Keys range(2, 2, 1), [EXTENDED] "Describes a stream."
+            / "The sizes of the radix tree are estimates.";
+        XLen "xlen" 2 Keys ONE, [FAST EXTENDED] "Counts the entries.";
+        XPending "xpending" -3 Keys ONE, [EXTENDED] "Lists pending entries.";
+        XRange "xrange" -4 Keys ONE, [EXTENDED] "Returns a range of entries.";
+        XRead "xread" -4 Keys KeyPositions::Streams, [BLOCKING EXTENDED] "Returns or waits for later entries."
+            / "Accepts the id `+`. A wait fails if its key gets another type.";
+        XReadGroup "xreadgroup" -7 Keys KeyPositions::Streams, [WRITE BLOCKING EXTENDED] "Delivers entries to a consumer."
+            / "With `NOTOUCH`, an empty read neither creates nor updates the consumer.";
+        XRevRange "xrevrange" -4 Keys ONE, [EXTENDED] "Returns a range in reverse.";
+        XSetId "xsetid" -3 Keys ONE, [WRITE FAST EXTENDED] "Sets the last id.";
+        XTrim "xtrim" -4 Keys ONE, [WRITE EXTENDED] "Removes the oldest entries."
+            / "`~` removes multiples of 100 entries, or of a lower `LIMIT`.";
     }
     Geo {
         GeoAdd "geoadd" -5 Keys ONE, [WRITE EXTENDED] "Adds or moves members.";
@@ -352,8 +385,6 @@ unsupported! {
     Server: "acl" "bgrewriteaof" "bgsave" "debug" "failover" "lastsave" "lolwut" "monitor"
         "psync" "replconf" "replicaof" "save" "shutdown" "slaveof" "swapdb" "sync";
     Scripting: "eval" "eval_ro" "evalsha" "evalsha_ro" "fcall" "fcall_ro" "function" "script";
-    Stream: "xack" "xadd" "xautoclaim" "xclaim" "xdel" "xgroup" "xinfo" "xlen" "xpending" "xrange"
-        "xread" "xreadgroup" "xrevrange" "xsetid" "xtrim";
     Cluster: "asking" "cluster";
     Module: "module";
 }

@@ -43,6 +43,7 @@ pub(super) fn of_record(record: Record) -> pb::Value {
         Some(CollectionType::Set) => pb::CollectionType::Set,
         Some(CollectionType::List) => pb::CollectionType::List,
         Some(CollectionType::Zset) => pb::CollectionType::SortedSet,
+        Some(CollectionType::Stream) => pb::CollectionType::Stream,
     };
     let large = LargeValue::of_record(&record);
     let value = pb::Value {

@@ -11,10 +11,14 @@ use super::{PATIENCE, Redis, config, encode, start, until_metric};
 use crate::client::Client;
 use crate::members::{self, Whole};
 
-const BLOCKED: &str = "ringwood_resp_connections_blocked";
+pub(super) const BLOCKED: &str = "ringwood_resp_connections_blocked";
 
 /// Sends `command` on a new connection, and waits until `count` connections are blocked.
-async fn block(addresses: (SocketAddr, Option<SocketAddr>), command: &str, count: u64) -> Redis {
+pub(super) async fn block(
+    addresses: (SocketAddr, Option<SocketAddr>),
+    command: &str,
+    count: u64,
+) -> Redis {
     let mut redis = Redis::connect(addresses.1).await;
     redis.write(encode(command)).await;
     until_metric(addresses.0, BLOCKED, |blocked| blocked == count).await;
@@ -132,7 +136,7 @@ async fn waiter_wakes_in_a_namespace_without_history() {
 }
 
 /// Connects to `node`, and waits until it serves the namespace `s`.
-async fn select(node: &Whole) -> Redis {
+pub(super) async fn select(node: &Whole) -> Redis {
     let mut redis = Redis::connect(node.resp_address).await;
     let until_served = async {
         while redis.call("SELECT s").await != "OK" || redis.call("DEL none").await != "0" {

@@ -67,6 +67,78 @@ async fn routes_for_values_name_the_type_and_never_show_the_head() {
 }
 
 #[tokio::test]
+async fn edit_applies_only_to_the_element_that_its_sender_has_read() {
+    let (_server, mut strong) = standalone(json!({})).await;
+    let plain = |value: &str| json!({"value": value});
+    let field = |name: &str, value: &str| json!({"field": name, "value": value});
+    let scored = |value: &str, score: &str| json!({"value": value, "score": score});
+    let entry =
+        |id: &str| json!({"value": id, "stream": {"record": "entry", "fields": ["f", "v"]}});
+    for (kind, elements) in [
+        ("list", values(&["a", "b"])),
+        ("set", values(&["a"])),
+        ("hash", json!([field("x", "1"), field("y", "2")])),
+        ("zset", json!([scored("a", "1"), scored("b", "2")])),
+        ("stream", json!([entry("5-0")])),
+    ] {
+        ok(strong.put_part(kind, kind, 0, elements).await);
+    }
+    for (kind, mut edit, status) in [
+        ("list", json!({"position": 0, "old": plain("b")}), 412),
+        ("list", json!({"position": 3, "new": plain("c")}), 412),
+        ("list", json!({"old": plain("b")}), 400),
+        (
+            "list",
+            json!({"position": 1, "old": plain("b"), "new": plain("c")}),
+            200,
+        ),
+        ("list", json!({"new": plain("d")}), 200),
+        ("list", json!({"position": 0, "old": plain("a")}), 200),
+        ("set", json!({}), 400),
+        ("set", json!({"new": entry("1-0")}), 400),
+        ("set", json!({"old": plain("a")}), 200),
+        ("set", json!({"new": plain("a")}), 412),
+        ("hash", json!({"old": field("x", "stale")}), 412),
+        (
+            "hash",
+            json!({"old": field("x", "1"), "new": field("y", "1")}),
+            412,
+        ),
+        (
+            "hash",
+            json!({"old": field("x", "1"), "new": field("x", "2")}),
+            200,
+        ),
+        (
+            "zset",
+            json!({"old": scored("a", "1"), "new": scored("a", "3")}),
+            200,
+        ),
+        ("stream", json!({"old": entry("5-0")}), 200),
+        ("stream", json!({"new": entry("5-0")}), 412),
+        ("stream", json!({"new": entry("five")}), 400),
+        ("stream", json!({"new": plain("6-0")}), 400),
+        ("stream", json!({"new": entry("9000000000000-0")}), 200),
+        ("stream", json!({"new": entry("*")}), 200),
+    ] {
+        edit["type"] = json!(kind);
+        edit["encoding"] = json!("utf8");
+        let answer = strong
+            .post(&format!("/collections/{kind}"), edit.clone())
+            .await;
+        assert_eq!(answer.status, status, "{edit}");
+    }
+    assert_eq!(strong.members("list", "limit=9").await, ["c", "d"]);
+    assert_eq!(strong.members("hash", "limit=9").await, ["2", "2"]);
+    assert_eq!(strong.members("zset", "limit=9").await, ["b", "a"]);
+    let ids = strong.members("stream", "limit=1").await;
+    assert_eq!(
+        ids,
+        ["9000000000000-1", "9000000000000-0", "9000000000000-1"]
+    );
+}
+
+#[tokio::test]
 async fn part_can_be_repeated_but_cannot_leave_a_gap() {
     let (_server, mut strong) = standalone(json!({"shards": 2})).await;
     let second = || values(&["c", "a"]);

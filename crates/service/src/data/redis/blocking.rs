@@ -2,6 +2,7 @@
 //!
 //! A program never waits. The node that has the client's connection attempts the command. If there
 //! is no element, it waits for its turn in the leader's queues, and attempts the command again.
+//! A read of streams joins no queue, and gets its turns from a [`StreamWait`].
 //!
 //! An element that is popped for a client that has left is lost. Every long wait, including that for
 //! an election before the first attempt, is therefore part of [`Blocked::ready`], which takes
@@ -18,6 +19,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::database::Database;
 use super::errors;
 use super::reply_memory::ReplyMemory;
+use super::stream_wait::StreamWait;
 use crate::admission::{Deadline, GaugeGuard, WaiterPermit};
 use crate::context::{Caller, RequestContext};
 use crate::data::strong::Place;
@@ -50,6 +52,8 @@ pub struct Blocked<'a> {
     /// The end of the wait. `None` waits for ever.
     until: Option<Instant>,
     place: Place<'a>,
+    /// Set for a read of streams, after its first attempt.
+    streams: Option<StreamWait>,
     /// The error of the last wait or attempt.
     failure: Option<ServiceError>,
     /// Counts the client as blocked. `None` until the first attempt has found no element.
@@ -95,6 +99,7 @@ impl<'a> Blocked<'a> {
             caller: context.caller.clone(),
             pass: None,
             deadline: context.deadline,
+            streams: None,
             failure: None,
             waiting: None,
         })))
@@ -103,6 +108,11 @@ impl<'a> Blocked<'a> {
     /// Returns whether an attempt has found no element, so that the command waits for other clients.
     const fn is_waiting(&self) -> bool {
         self.waiting.is_some()
+    }
+
+    /// Returns whether the command may change data.
+    pub(super) const fn writes(&self) -> bool {
+        self.command.spec().writes()
     }
 
     /// Returns an estimate of the memory that the wait uses, in bytes.
@@ -136,10 +146,16 @@ impl<'a> Blocked<'a> {
         };
         let turn = async {
             if self.failure.is_none() {
-                return self.place.turn(&context).await;
+                return match &mut self.streams {
+                    Some(streams) => streams.turn(self.database.strong()?, &context).await,
+                    None => self.place.turn(&context).await,
+                };
             }
             // Other clients must not wait for a turn that this one cannot use.
             self.place.leave();
+            if let Some(streams) = &mut self.streams {
+                streams.reset();
+            }
             sleep(FAILURE_PAUSE).await;
             self.place
                 .confirm_leaders(&context.deadline.restarted())
@@ -186,11 +202,15 @@ impl<'a> Blocked<'a> {
         }
         let redis = self.database.redis;
         let _permit = redis.backend.admission.admit()?;
+        let streams = StreamWait::prepare(&self.database, context, &self.command).await?;
         let reply = self.pop(context, memory).await?;
+        self.streams = streams;
         if reply.is_none() {
             let permit = redis.waiters.admit()?;
             // ORDER: a client that `INFO` counts as blocked has its place.
-            self.failure = self.place.join(&context.deadline).await.err();
+            if self.streams.is_none() {
+                self.failure = self.place.join(&context.deadline).await.err();
+            }
             let counted = GaugeGuard::below(&redis.state.clients.blocked, usize::MAX);
             self.waiting = Some((permit, counted));
         }
@@ -204,9 +224,13 @@ impl<'a> Blocked<'a> {
         memory: &mut ReplyMemory<'_>,
     ) -> Result<Option<Reply>> {
         let turn = self.place.conditions();
+        let command = self
+            .streams
+            .as_ref()
+            .map_or(&self.command, |streams| &streams.retry);
         let reply = (self
             .database
-            .run(context, &self.command, &turn, self.protocol, memory))
+            .run(context, command, &turn, self.protocol, memory))
         .await?;
         Ok((!is_null(&reply)).then_some(reply))
     }

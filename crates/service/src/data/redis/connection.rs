@@ -227,7 +227,7 @@ impl<'a> Connection<'a> {
             }
             Err(error) => Some(Err(error)),
         };
-        result.map(|result| self.conclude(blocked.pass.take(), result, true))
+        result.map(|result| self.conclude(blocked.pass.take(), result, blocked.writes()))
     }
 
     /// Returns the signals that other connections send to this one.

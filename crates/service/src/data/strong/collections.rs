@@ -1,4 +1,4 @@
-//! The hashes, sets, lists and sorted sets of a strong namespace, for protocols other than Redis.
+//! The collections of a strong namespace, for protocols other than Redis.
 //!
 //! The elements of a collection are read and written in parts, which is how exports and imports move it.
 
@@ -8,7 +8,7 @@ use ringwood_api::json::CollectionType;
 use ringwood_env::UnixMillis;
 use ringwood_node::NodeError;
 use ringwood_redis::collection::Element;
-use ringwood_redis::remote::{Part, PartRange, Request as Remote};
+use ringwood_redis::remote::{Edit, Part, PartRange, Request as Remote};
 use ringwood_strong::client::{Request, Response, WatchCursor};
 use ringwood_strong::model::{
     OpResult, Operation, PinnedRead, Revision, ShardId, Transaction, limits,
@@ -45,6 +45,16 @@ pub struct CollectionPart {
     pub elements: Vec<Element>,
     /// The time at which the collection expires.
     pub expires_at: Option<UnixMillis>,
+}
+
+/// A change of one element. [`Edit`] describes the fields.
+#[derive(Clone, Debug)]
+#[allow(missing_docs)]
+pub struct ElementEdit {
+    pub kind: CollectionType,
+    pub position: Option<u64>,
+    pub old: Option<Element>,
+    pub new: Option<Element>,
 }
 
 /// The result of reading elements.
@@ -150,6 +160,9 @@ impl Strong<'_> {
             let detail = "a part needs at least one element; delete the key to remove them all";
             return Err(ServiceError::new(Code::ParameterInvalid, detail));
         }
+        if kind == CollectionType::Stream {
+            self.require_extended_redis(true)?;
+        }
         let part = Part {
             kind: shape_of(kind).kind(),
             offset,
@@ -159,11 +172,7 @@ impl Strong<'_> {
         let shard = self.sharding().of_key(&key);
         let operation = Remote::WritePart { key, part }.on(shard);
         let done = self.write(context, operation, &[], write).await?;
-        let is_stored = match &done.result {
-            OpResult::Ran { output } => Remote::output::<bool>(output),
-            _ => None,
-        };
-        if !is_stored.ok_or_else(ServiceError::unexpected_write_reply)? {
+        if !is_applied(&done.result)? {
             let detail = format!(
                 "the key is not a {kind} with at least {offset} elements; store the earlier parts \
                  first"
@@ -176,6 +185,67 @@ impl Strong<'_> {
             expires_at,
         }))
     }
+
+    /// Adds, replaces or removes one element of the existing collection `key`, and keeps its expiry.
+    ///
+    /// # Errors
+    /// `PRECONDITION_FAILED` if the collection is not as the edit expects, or the errors of
+    /// [`Strong::transact`].
+    pub async fn edit_element(
+        self,
+        context: &RequestContext<'_>,
+        key: Bytes,
+        edit: ElementEdit,
+        write: StrongWrite,
+    ) -> Result<Committed<OpResult>> {
+        let ElementEdit {
+            kind,
+            position,
+            old,
+            new,
+        } = edit;
+        let has_valid_position = match kind {
+            CollectionType::List => position.is_some() || old.is_none(),
+            _ => position.is_none(),
+        };
+        if !has_valid_position || (old.is_none() && new.is_none()) {
+            let detail = "an edit needs `old` or `new`; `old` in a list also needs `position`, which \
+                          other types cannot have";
+            return Err(ServiceError::new(Code::ParameterInvalid, detail));
+        }
+        // An edit creates no collection, so it needs no newer format.
+        self.require_extended_redis(false)?;
+        let edit = Edit {
+            kind: shape_of(kind).kind(),
+            position,
+            old,
+            new,
+        };
+        let shard = self.sharding().of_key(&key);
+        let operation = Remote::Edit { key, edit }.on(shard);
+        let done = self.write(context, operation, &[], write).await?;
+        if !is_applied(&done.result)? {
+            let detail = format!(
+                "the key is not a {kind} with the old element, or the name, id or position of the \
+                 new element is not available; read the collection again"
+            );
+            return Err(ServiceError::new(Code::PreconditionFailed, detail));
+        }
+        let (revision, expires_at) = (done.revision, None);
+        Ok(done.with(OpResult::Stored {
+            revision,
+            expires_at,
+        }))
+    }
+}
+
+/// Decodes the output of a program that stores a part or applies an edit.
+fn is_applied(result: &OpResult) -> Result<bool> {
+    let output = match result {
+        OpResult::Ran { output } => Remote::output(output),
+        _ => None,
+    };
+    output.ok_or_else(ServiceError::unexpected_write_reply)
 }
 
 /// Combines the results of a get and of a read of elements.

@@ -16,6 +16,7 @@ pub fn collection_type(record: &Record) -> Option<CollectionType> {
         Shape::Set => CollectionType::Set,
         Shape::List => CollectionType::List,
         Shape::SortedSet => CollectionType::Zset,
+        Shape::Stream => CollectionType::Stream,
     })
 }
 
@@ -25,6 +26,7 @@ pub(super) const fn shape_of(kind: CollectionType) -> Shape {
         CollectionType::Set => Shape::Set,
         CollectionType::List => Shape::List,
         CollectionType::Zset => Shape::SortedSet,
+        CollectionType::Stream => Shape::Stream,
     }
 }
 

@@ -3,6 +3,8 @@
 //! The service keeps nothing between calls. A [`Watched`] key is a condition that its caller stores,
 //! and a wait starts from a revision that a program has returned.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
@@ -12,8 +14,8 @@ use ringwood_node::NodeError;
 use ringwood_protocol::topology::Feature;
 use ringwood_strong::client::{Request, Response, WatchCursor, WatchRequest};
 use ringwood_strong::model::{
-    Check, Condition, Error, KeyRange, OpResult, Operation, Program, ReadMode, Revision, Sharding,
-    Transaction, Verdict,
+    Check, Condition, Error, KeyRange, OpResult, Operation, Program, ReadMode, Record, Revision,
+    Sharding, Transaction, Verdict,
 };
 
 use super::Strong;
@@ -107,16 +109,27 @@ impl Strong<'_> {
     /// # Errors
     /// Fails if the key is invalid, or its shard is unavailable.
     pub async fn watch_key(self, context: &RequestContext<'_>, key: Bytes) -> Result<Watched> {
-        let request = Request::Get {
-            key: key.clone(),
-            mode: ReadMode::Leader,
-        };
-        let Response::Record { record, revision } = self.call(request, &context.deadline).await?
-        else {
-            return Err(ServiceError::unexpected_reply());
-        };
+        let (record, revision) = self.read_head(&key, &context.deadline).await?;
         let check = Check::unchanged(record.as_ref(), revision);
         Ok(Watched { key, check })
+    }
+
+    /// Returns each key with the present revision of its shard, for [`changed`](Self::changed).
+    pub(crate) async fn shard_revisions(
+        self,
+        keys: Vec<Bytes>,
+        deadline: &Deadline,
+    ) -> Result<Vec<(Bytes, Revision)>> {
+        let (sharding, mut shards) = (self.sharding(), BTreeMap::new());
+        let mut revisions = Vec::with_capacity(keys.len());
+        for key in keys {
+            let revision: Revision = match shards.entry(sharding.of_key(&key)) {
+                Entry::Vacant(shard) => *shard.insert(self.read_head(&key, deadline).await?.1),
+                Entry::Occupied(shard) => *shard.get(),
+            };
+            revisions.push((key, revision));
+        }
+        Ok(revisions)
     }
 
     /// Waits up to `wait` until one of `keys` has changed after the given revision of its shard. It
@@ -169,6 +182,19 @@ impl Strong<'_> {
             Ok(Response::Verdict(verdict)) => Ok(verdict),
             Err(error) => Err(error.into()),
             _ => Err(ServiceError::unexpected_write_reply()),
+        }
+    }
+
+    /// Returns the record of `key`, and the revision of its shard.
+    async fn read_head(
+        self,
+        key: &Bytes,
+        deadline: &Deadline,
+    ) -> Result<(Option<Record>, Revision)> {
+        let (key, mode) = (key.clone(), ReadMode::Leader);
+        match self.call(Request::Get { key, mode }, deadline).await? {
+            Response::Record { record, revision } => Ok((record, revision)),
+            _ => Err(ServiceError::unexpected_reply()),
         }
     }
 

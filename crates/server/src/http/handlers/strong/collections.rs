@@ -1,12 +1,17 @@
-//! Handlers that read and write the elements of a collection in parts, for exports and imports.
+//! Handlers that read and write the elements of a collection in parts, and that edit one element.
 
 use bytes::Bytes;
 use ringwood_api::error::Code;
-use ringwood_api::json::{self as api, CollectionBody, CollectionReply, CollectionType, Encoding};
+use ringwood_api::json::{
+    self as api, CollectionBody, CollectionReply, CollectionType, ElementEditBody, Encoding,
+};
 use ringwood_node::Scan;
 use ringwood_redis::collection::Element;
+use ringwood_redis::collection::stream::Record;
 use ringwood_service::ServiceError;
-use ringwood_service::data::{CollectionPart, ElementRange};
+use ringwood_service::data::{
+    CollectionPart, ElementEdit, ElementRange, record_from_json, record_to_json,
+};
 use ringwood_service::operations::GuardedStrong;
 
 use crate::http::handlers::call::Call;
@@ -26,6 +31,11 @@ actions! {
     /// Store a part of a collection
     PUT "/v1/namespaces/{ns}/collections/{key}" => strong(put),
         "collection_put" Write CollectionPut, body: json::<CollectionBody>(),
+        reply: json::<WriteReply>(), query: "key64 durability", headers: "Idempotency-Key",
+        reply_headers: STRONG_WRITE_REPLY;
+    /// Add, replace or remove one element of a collection
+    POST "/v1/namespaces/{ns}/collections/{key}" => strong(edit),
+        "collection_edit" Write CollectionEdit, body: json::<ElementEditBody>(),
         reply: json::<WriteReply>(), query: "key64 durability", headers: "Idempotency-Key",
         reply_headers: STRONG_WRITE_REPLY;
 }
@@ -86,6 +96,25 @@ async fn put(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullRespo
     Ok(records::with_write_headers(json::ok(&reply), &done))
 }
 
+async fn edit(call: &mut Call<'_>, strong: GuardedStrong<'_>) -> Result<FullResponse> {
+    let key = Bytes::copy_from_slice(&call.key()?);
+    let write = call.strong_write()?;
+    call.query.finish()?;
+    let received = call.read_elements().await?;
+    let body: ElementEditBody = parse(&received.bytes)?;
+    let (kind, encoding) = (body.kind, body.encoding);
+    let element = |one| decode(kind, one, encoding);
+    let edit = ElementEdit {
+        kind,
+        position: body.position,
+        old: body.old.map(element).transpose()?,
+        new: body.new.map(element).transpose()?,
+    };
+    let done = (strong.edit_element(&call.context, key.clone(), edit, write)).await?;
+    let reply = records::written(&key, &done.result, done.revision);
+    Ok(records::with_write_headers(json::ok(&reply), &done))
+}
+
 fn encode(kind: CollectionType, element: &Element, encoding: Encoding) -> Result<api::Element> {
     let text = |bytes: &Bytes| -> Result<String> {
         check_encoding(bytes, encoding)?;
@@ -95,6 +124,11 @@ fn encode(kind: CollectionType, element: &Element, encoding: Encoding) -> Result
         })
     };
     let (field, value) = match kind {
+        CollectionType::Stream => {
+            let damaged = || Problem::new(Code::CorruptData, "a record of the stream is damaged");
+            let record = Record::from_element(element).ok_or_else(damaged)?;
+            return record_to_json(&record, text);
+        }
         CollectionType::Hash => (Some(text(&element.member)?), text(&element.value)?),
         _ => (None, text(&element.member)?),
     };
@@ -102,13 +136,20 @@ fn encode(kind: CollectionType, element: &Element, encoding: Encoding) -> Result
         field,
         value,
         score: (kind == CollectionType::Zset).then(|| format!("{:?}", element.score)),
+        stream: None,
     })
 }
 
 fn decode(kind: CollectionType, element: api::Element, encoding: Encoding) -> Result<Element> {
+    if kind == CollectionType::Stream {
+        return Ok(record_from_json(element, |text| decode_value(text, encoding))?.to_element());
+    }
     let value = decode_value(element.value, encoding)?;
     let invalid = |detail| Problem::new(Code::ParameterInvalid, detail);
     match (kind, element.field, element.score) {
+        _ if element.stream.is_some() => {
+            Err(invalid("only an element of a stream can have `stream`"))
+        }
         (CollectionType::Hash, Some(field), None) => {
             Ok(Element::field(decode_value(field, encoding)?, value))
         }

@@ -83,6 +83,7 @@ fn case(action: &str, lease: u64) -> Case {
 fn single_request(action: &str, lease: u64) -> (Allowed, &'static str, Value) {
     let body = |body| (ADMINISTER, "", body);
     let allowed = match action {
+        "collection_edit" => return (WRITE, "", json!({"type": "list", "new": {"value": ""}})),
         "collection_put" => {
             return (
                 WRITE,

@@ -10,6 +10,8 @@ use crate::resp::encode;
 
 /// The commands that read the keys that they name.
 pub(in crate::access) const READS: &str = "\
+    xinfo consumers @ g; xinfo groups @; xinfo stream @; xlen @; xpending @ g; xrange @ - +; \
+    xread streams @ @ 0 0; xread block 1 streams @ $; xrevrange @ + -; \
     get @; getrange @ 0 1; lcs @ @; mget @ @; strlen @; substr @ 0 1; bitcount @; \
     bitfield_ro @ get u8 0; bitpos @ 1; getbit @ 0; hexists @ f; hget @ f; hgetall @; hkeys @; \
     geodist @ a b; geohash @ a; geopos @ a; georadius_ro @ 1 1 1 m; georadiusbymember_ro @ a 1 m; \
@@ -25,6 +27,9 @@ pub(in crate::access) const READS: &str = "\
 
 /// The commands that write the keys that they name. None leaves a key with an expiry time.
 pub(in crate::access) const WRITES: &str = "\
+    xack @ g 1; xadd @ nomkstream * f 1; xautoclaim @ g c 0 0; xclaim @ g c 0 1; xdel @ 1; \
+    xgroup create @ g 0; xgroup createconsumer @ g c; xgroup delconsumer @ g c; xgroup destroy @ g; \
+    xgroup setid @ g 0; xreadgroup group streams c streams @ @ > >; xsetid @ 1; xtrim @ maxlen 0; \
     append @ 1; decr @; decrby @ 1; getdel @; getex @; getset @ 1; incr @; incrby @ 1; \
     incrbyfloat @ 1; mset @ 1 @ 2; msetnx @ 1 @ 2; psetex @ 0 1; set @ 1; setex @ 0 1; setnx @ 1; \
     setrange @ 0 1; bitfield @ get u8 0; bitop or @ @ @; setbit @ 7 1; hdel @ f; hincrby @ f 1; \
@@ -52,7 +57,10 @@ const CASES: &[(Allowed, &str)] = &[
         ANY_TOKEN,
         "unsubscribe @; punsubscribe; sunsubscribe; unsubscribe",
     ),
-    (READ_NARROWED, "scan 0; pubsub numpat"),
+    (
+        READ_NARROWED,
+        "xgroup help; xinfo help; scan 0; pubsub numpat",
+    ),
     (READ_NAMESPACE, "dbsize; randomkey; keys *; keys a[/]*"),
     (WRITE_NAMESPACE, "flushdb"),
     (WRITE_CLUSTER, "flushall"),
