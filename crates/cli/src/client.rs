@@ -235,6 +235,19 @@ impl Client {
         &self.options.namespace
     }
 
+    /// Returns the name of the selected namespace, unless it is the default one.
+    pub(crate) fn chosen_namespace(&self) -> Option<&str> {
+        Some(self.namespace()).filter(|&name| name != DEFAULT_NAMESPACE)
+    }
+
+    /// Returns a client for the namespace `name`.
+    pub(crate) fn in_namespace(&self, name: &str) -> Result<Self> {
+        Self::new(Options {
+            namespace: name.to_owned(),
+            ..self.options.clone()
+        })
+    }
+
     /// Returns the URL of the current server.
     pub(crate) fn base(&self) -> &str {
         self.sdk.current_address()

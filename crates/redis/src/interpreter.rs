@@ -14,6 +14,7 @@
 mod algebra;
 mod bits;
 mod db;
+mod dump;
 mod expiry;
 mod geo;
 mod hashes;

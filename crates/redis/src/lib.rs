@@ -6,6 +6,7 @@ pub mod command;
 pub mod interpreter;
 pub mod program;
 pub mod pubsub;
+pub mod rdb;
 pub mod remote;
 pub mod resp;
 pub mod session;

@@ -91,6 +91,8 @@ enum Chore {
     RegionBench(system::region_test::bench::Arguments),
     /// Send random commands to Ringwood and to Valkey, and compare the replies.
     RedisTest(redis_test::Arguments),
+    /// Move a million keys from Valkey into Ringwood and back, through RDB files.
+    RdbTest(redis_test::round_trip::Arguments),
     /// Move a shard ten times the memory budget, time failovers, and measure 1,024 idle shards.
     ShardTest(system::shard_test::Arguments),
     /// Upgrade a cluster of the previous release to this build, one node at a time, under load.
@@ -159,6 +161,7 @@ fn run(chore: Chore) -> Result<()> {
         Chore::RegionTest(arguments) => system::region_test::run(&root(), &arguments),
         Chore::RegionBench(arguments) => system::region_test::bench::run(&root(), &arguments),
         Chore::RedisTest(arguments) => redis_test::run(&root(), &arguments),
+        Chore::RdbTest(arguments) => redis_test::round_trip::run(&root(), &arguments),
         Chore::ShardTest(arguments) => system::shard_test::run(&root(), &arguments),
         Chore::TreeTest(arguments) => system::tree_test::run(&root(), &arguments),
         Chore::HealTest(arguments) => system::heal_test::run(&root(), &arguments),

@@ -6,7 +6,9 @@
 //! latest commands that named the same keys. Redis 7.2 can take the place of Valkey.
 
 mod compare;
+mod everyday;
 mod generate;
+pub(crate) mod round_trip;
 mod streams;
 mod unspecified;
 
@@ -128,6 +130,7 @@ impl Comparison {
                 batch.push(random.fill("flushdb [sync|async]"));
             }
             self.compare(batch)?;
+            everyday::check(&mut random, &mut self.ours, &mut self.theirs)?;
             unspecified::check(&mut random, &mut self.ours, &mut self.theirs)?;
         }
         Ok(())

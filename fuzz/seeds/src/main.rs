@@ -72,6 +72,11 @@ fn main() -> Result<()> {
     texts(&corpus, "http_body", BODIES)?;
     texts(&corpus, "http_connection", CONVERSATIONS)?;
     texts(&corpus, "resp_requests", RESP_REQUESTS)?;
+    for name in ["redis-6.2", "redis-7.4-extras", "valkey-9.1"] {
+        let root = env!("CARGO_MANIFEST_DIR");
+        let path = format!("{root}/../../crates/redis/tests/fixtures/{name}.rdb");
+        seed(&corpus, "rdb_file", name, &fs::read(path)?)?;
+    }
     small_values(&corpus)?;
     peers(&corpus)?;
     topology(&corpus)?;

@@ -1,10 +1,11 @@
-//! The `import` and `export` commands, for directory trees, newline-delimited JSON (NDJSON) and CSV.
+//! The `import` and `export` commands, for directory trees, newline-delimited JSON (NDJSON), CSV and
+//! the RDB files of Redis.
 //!
 //! A transfer survives server restarts by retrying unacknowledged requests. Retries are safe
 //! because they write the same value to the same key. With a journal, a transfer also resumes after
 //! its own process was interrupted.
 //!
-//! `tree_import`, `tree_export`, `ndjson` and `csv` implement the formats. The last two only convert
+//! `tree_*`, `rdb_*`, `ndjson` and `csv` implement the formats. The last two only convert
 //! records, and leave the transfer to `import` and `export`. `window` sends the records of an import,
 //! `value_field` interprets the value of a JSON item, and `collections` transfers hashes, sets, lists
 //! and sorted sets, and `large` transfers large values. The formats share `journal` (resume
@@ -19,6 +20,8 @@ mod journal;
 mod large;
 mod ndjson;
 mod pages;
+mod rdb_export;
+mod rdb_import;
 mod summary;
 mod tree_export;
 mod tree_import;
@@ -33,20 +36,22 @@ use crate::client::Client;
 use crate::outcome::Outcome;
 use crate::ui::output::Format;
 
-/// Import a directory tree, NDJSON or CSV.
+/// Import a directory tree, NDJSON, CSV or RDB.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Import {
     Tree(tree_import::ImportTree),
     Ndjson(ndjson::ImportNdjson),
     Csv(csv::ImportCsv),
+    Rdb(rdb_import::ImportRdb),
 }
 
-/// Export keys as a directory tree, NDJSON or CSV.
+/// Export keys as a directory tree, NDJSON, CSV or RDB.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Export {
     Tree(tree_export::ExportTree),
     Ndjson(ndjson::ExportNdjson),
     Csv(csv::ExportCsv),
+    Rdb(rdb_export::ExportRdb),
 }
 
 impl Import {
@@ -60,6 +65,7 @@ impl Import {
             Self::Tree(tree) => tree.run(client, format),
             Self::Ndjson(ndjson) => ndjson.run(client, format),
             Self::Csv(csv) => csv.run(client, format),
+            Self::Rdb(rdb) => rdb.run(client, format),
         }
     }
 }
@@ -74,6 +80,7 @@ impl Export {
             Self::Tree(tree) => tree.run(client, format),
             Self::Ndjson(ndjson) => ndjson.run(client, format),
             Self::Csv(csv) => csv.run(client, format),
+            Self::Rdb(rdb) => rdb.run(client, format),
         }
     }
 }

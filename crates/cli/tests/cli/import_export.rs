@@ -2,6 +2,7 @@
 
 mod extremes;
 mod interrupted;
+mod rdb;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

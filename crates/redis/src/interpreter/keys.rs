@@ -6,6 +6,7 @@ use bytes::Bytes;
 use ringwood_strong::model::KeyRange;
 
 use super::db::{Db, Expiry, Head, Outcome, fail};
+use super::dump;
 use super::expiry::{self, Unit};
 use super::numbers::index;
 use super::sort;
@@ -31,6 +32,8 @@ pub(super) fn run(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
         })),
         Id::Rename | Id::RenameNx => rename(db, &args[1], &args[2], spec.id == Id::Rename),
         Id::Copy => copy(db, &args[1], &args[2], Options(&args[3..])),
+        Id::Dump => dump::dump(db, &args[1]),
+        Id::Restore => dump::restore(db, args),
         Id::Expire => expiry::expire(db, spec, args, Unit::Seconds),
         Id::PExpire => expiry::expire(db, spec, args, Unit::Millis),
         Id::ExpireAt => expiry::expire(db, spec, args, Unit::UnixSeconds),

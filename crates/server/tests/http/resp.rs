@@ -6,6 +6,7 @@ mod connections;
 mod databases;
 mod eventual;
 mod memory;
+mod operations;
 mod sharded;
 mod streams;
 

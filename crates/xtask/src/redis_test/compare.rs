@@ -65,7 +65,7 @@ fn agrees_in_stream(ours: &Value, theirs: &Value) -> bool {
 }
 
 /// Sorts the groups of `width` items of a list.
-fn unordered(value: &Value, width: usize) -> Value {
+pub(super) fn unordered(value: &Value, width: usize) -> Value {
     let Value::List(marker, items) = value else {
         return value.clone();
     };
@@ -81,7 +81,7 @@ fn is_close(ours: &Value, theirs: &Value, skew: i64) -> bool {
 
 /// Gives one notation to the scores that have several. Redis keeps the sign of zero only in a large
 /// sorted set, and does not always find the fewest digits for a number that has 16 or more.
-fn plain_scores(value: &Value) -> Value {
+pub(super) fn plain_scores(value: &Value) -> Value {
     let text = match value.text().parse::<f64>() {
         Ok(_) if value.text() == "-0" => "0".to_owned(),
         Ok(score) if score.is_finite() && score.abs() >= 1e16 => score.to_string(),

@@ -68,18 +68,23 @@ impl Connection {
     }
 
     pub(crate) fn call(&mut self, command: &[impl AsRef<str>]) -> Result<Value> {
-        let command = command.iter().map(|arg| arg.as_ref().to_owned()).collect();
+        let command: Vec<_> = command.iter().map(|arg| arg.as_ref().to_owned()).collect();
         Ok(self.pipeline(&[command])?.remove(0))
     }
 
     /// Sends all `commands` and returns their replies. Another thread writes, because a server
     /// stops reading while its replies are not read.
-    pub(crate) fn pipeline(&mut self, commands: &[Vec<String>]) -> Result<Vec<Value>> {
+    pub(crate) fn pipeline(
+        &mut self,
+        commands: &[Vec<impl AsRef<[u8]> + fmt::Debug>],
+    ) -> Result<Vec<Value>> {
         let mut request = Vec::new();
         for command in commands {
             write!(request, "*{}\r\n", command.len())?;
             for arg in command {
-                write!(request, "${}\r\n{arg}\r\n", arg.len())?;
+                write!(request, "${}\r\n", arg.as_ref().len())?;
+                request.extend_from_slice(arg.as_ref());
+                request.extend_from_slice(b"\r\n");
             }
         }
         let mut stream = self.0.get_ref().try_clone()?;

@@ -89,6 +89,7 @@ const MAY_USE: &[(&str, &[&str])] = &[
     (
         "ringwood",
         &[
+            "ringwood-redis",
             "ringwood-client",
             "ringwood-server",
             "ringwood-service",

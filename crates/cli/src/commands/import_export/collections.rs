@@ -30,7 +30,7 @@ pub(super) struct Part {
     #[serde(flatten)]
     name: KeyText,
     #[serde(flatten)]
-    body: CollectionBody,
+    pub(super) body: CollectionBody,
     #[serde(skip)]
     key: Vec<u8>,
 }

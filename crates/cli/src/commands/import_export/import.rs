@@ -58,7 +58,7 @@ pub(super) enum Writes {
 
 impl Writes {
     /// Adds the writes to `window`, and skips those that have expired.
-    fn add_to(self, window: &mut Window, summary: &mut Summary) {
+    pub(super) fn add_to(self, window: &mut Window, summary: &mut Summary) {
         match self {
             Self::Puts(puts) => {
                 for mut put in puts {
@@ -304,7 +304,7 @@ impl<S: Source> Reader<S> {
     }
 }
 
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     let now = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();

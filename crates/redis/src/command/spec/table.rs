@@ -214,6 +214,7 @@ commands! {
             / "The option `DB` is not supported.";
         Del "del" -2 Keys ALL, [WRITE EVENTUAL] "Deletes keys."
             / "The cost does not depend on the size of a collection.";
+        Dump "dump" 2 Keys ONE, [EXTENDED] "Returns a value in the RDB format.";
         Exists "exists" -2 Keys ALL, [FAST EVENTUAL] "Counts how many of the keys exist.";
         Expire "expire" -3 Keys ONE, [WRITE FAST] "Makes a key expire after some seconds.";
         ExpireAt "expireat" -3 Keys ONE, [WRITE FAST] "Makes a key expire at a Unix time in seconds.";
@@ -233,6 +234,8 @@ commands! {
             / "The keys are not equally likely.";
         Rename "rename" 3 Keys TWO, [WRITE] "Renames a key.";
         RenameNx "renamenx" 3 Keys TWO, [WRITE FAST] "Renames a key if the new name is free.";
+        Restore "restore" -4 Keys ONE, [WRITE EXTENDED] "Creates a key from the result of `DUMP`."
+            / "`IDLETIME` and `FREQ` have no effect.";
         Scan "scan" -2 Connection NONE, [EVENTUAL] "Returns a page of keys."
             / "A cursor can expire, and needs the node that returned it to be running.";
         Sort "sort" -2 Keys SORT, [WRITE] "Returns or stores the elements of a list, set or sorted set in order."
@@ -381,7 +384,7 @@ commands! {
 }
 
 unsupported! {
-    Generic: "dump" "migrate" "move" "restore" "waitaof";
+    Generic: "migrate" "move" "waitaof";
     Server: "acl" "bgrewriteaof" "bgsave" "debug" "failover" "lastsave" "lolwut" "monitor"
         "psync" "replconf" "replicaof" "save" "shutdown" "slaveof" "swapdb" "sync";
     Scripting: "eval" "eval_ro" "evalsha" "evalsha_ro" "fcall" "fcall_ro" "function" "script";

@@ -15,7 +15,7 @@ pub(in crate::access) const READS: &str = "\
     get @; getrange @ 0 1; lcs @ @; mget @ @; strlen @; substr @ 0 1; bitcount @; \
     bitfield_ro @ get u8 0; bitpos @ 1; getbit @ 0; hexists @ f; hget @ f; hgetall @; hkeys @; \
     geodist @ a b; geohash @ a; geopos @ a; georadius_ro @ 1 1 1 m; georadiusbymember_ro @ a 1 m; \
-    geosearch @ frommember a byradius 1 m; pfcount @ @; sort_ro @ by @* get @*->f alpha; \
+    geosearch @ frommember a byradius 1 m; pfcount @ @; dump @; sort_ro @ by @* get @*->f alpha; \
     hlen @; hmget @ f; hrandfield @; hscan @ 0; hstrlen @ f; hvals @; lindex @ 0; llen @; lpos @ e; \
     lrange @ 0 -1; scard @; sdiff @ @; sinter @ @; sintercard 2 @ @; sismember @ e; smembers @; \
     smismember @ e; srandmember @; sscan @ 0; sunion @ @; zcard @; zcount @ 0 9; zdiff 2 @ @; \
@@ -36,7 +36,7 @@ pub(in crate::access) const WRITES: &str = "\
     hincrbyfloat @ f 1; hmset @ f 1; hset @ f 1; hsetnx @ f 1; blmove @ @ left left 0.001; \
     blmpop 0.001 2 @ @ left; blpop @ @ 0.001; brpop @ @ 0.001; brpoplpush @ @ 0.001; \
     geoadd @ 1 1 a; georadius @ 1 1 1 m store @; georadiusbymember @ a 1 m count 1 storedist @; \
-    geosearchstore @ @ frommember a byradius 1 m; pfadd @ e; pfmerge @ @; \
+    geosearchstore @ @ frommember a byradius 1 m; pfadd @ e; pfmerge @ @; restore @ 0 x; \
     linsert @ before e e; lmove @ @ left left; lmpop 2 @ @ left; lpop @; lpush @ e; lpushx @ e; \
     lrem @ 0 e; lset @ 0 e; ltrim @ 0 1; rpop @; rpoplpush @ @; rpush @ e; rpushx @ e; sadd @ e; \
     sdiffstore @ @ @; sinterstore @ @ @; smove @ @ e; spop @; srem @ e; sunionstore @ @ @; \

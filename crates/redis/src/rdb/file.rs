@@ -1,0 +1,149 @@
+//! Reads and writes whole RDB files.
+
+use std::io::{self, Read, Write};
+
+use bytes::Bytes;
+use crc_fast::{CrcAlgorithm, Digest};
+
+use super::encode::{Encoder, put_lengths};
+use super::input::Input;
+use super::{Error, Item, REDIS_VERSION_MAX, VALKEY_VERSION, value};
+
+const SLOT_SIZES: u8 = 0xf4;
+const FUNCTIONS: u8 = 0xf5;
+const MODULE_DATA: u8 = 0xf7;
+const IDLE_TIME: u8 = 0xf8;
+const FREQUENCY: u8 = 0xf9;
+const PROPERTY: u8 = 0xfa;
+const DATABASE_SIZES: u8 = 0xfb;
+const EXPIRY: u8 = 0xfc;
+const DATABASE: u8 = 0xfe;
+const END: u8 = 0xff;
+
+/// A key of a file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Key {
+    /// The number of its database.
+    pub database: u64,
+    /// Its name.
+    pub name: Bytes,
+    /// Its expiry, as a Unix time in milliseconds.
+    pub expires_at: Option<u64>,
+}
+
+/// One step through a file.
+#[derive(Debug)]
+pub enum Event<'a> {
+    /// The next item of a key.
+    Item(&'a Key, Item),
+    /// The key has no further items.
+    End(&'a Key),
+    /// The source code of a library of functions.
+    Functions(Bytes),
+    /// The module of this type has data outside of any key.
+    ModuleData(String),
+}
+
+/// Writes a file that Redis 7.2, Valkey and their later releases can load.
+#[derive(Debug)]
+pub struct FileWriter<W> {
+    out: W,
+    checksum: Digest,
+    database: Option<u64>,
+}
+
+/// Passes the contents of a file to `sink`. Only the end of the file has a checksum.
+///
+/// # Errors
+/// If the file is invalid or cannot be read, or if `sink` fails.
+pub fn read_file<E: From<Error>>(
+    mut reader: impl Read,
+    mut sink: impl FnMut(Event<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut input = Input::new(&mut reader, u64::MAX);
+    let (version, mut key) = (version_of(&input.array()?)?, Key::default());
+    loop {
+        match input.array()? {
+            [END] => break,
+            [DATABASE] => key.database = input.length()?,
+            [EXPIRY] => key.expires_at = Some(input.time()?.unwrap_or(0)),
+            [FUNCTIONS] => sink(Event::Functions(input.string()?))?,
+            [MODULE_DATA] => sink(Event::ModuleData(value::skip_module(&mut input)?))?,
+            // These are hints for the server that loads the file.
+            [FREQUENCY] => _ = input.array::<1>()?,
+            [IDLE_TIME] => _ = input.length()?,
+            [DATABASE_SIZES] => _ = (input.length()?, input.length()?),
+            [SLOT_SIZES] => _ = (input.length()?, input.length()?, input.length()?),
+            [PROPERTY] => _ = (input.string()?, input.string()?),
+            [opcode @ 0x80..] => return Err(Error::UnknownType(opcode, input.offset).into()),
+            [code] => {
+                key.name = input.string()?;
+                value::read(&mut input, code, version, &mut |item| {
+                    sink(Event::Item(&key, item))
+                })?;
+                sink(Event::End(&key))?;
+                key.expires_at = None;
+            }
+        }
+    }
+    // A server with `rdbchecksum no` writes 0.
+    let accepted = [input.checksum.finalize(), 0];
+    if !accepted.contains(&u64::from_le_bytes(input.array()?)) {
+        return Err(Error::Checksum.into());
+    }
+    Ok(input.finish()?)
+}
+
+fn version_of(header: &[u8; 9]) -> Result<u16, Error> {
+    let digits = header
+        .strip_prefix(b"REDIS")
+        .or(header.strip_prefix(b"VALKEY"));
+    match digits.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok()) {
+        Some(version @ (8..=REDIS_VERSION_MAX | VALKEY_VERSION)) => Ok(version),
+        other => Err(other.map_or(Error::NotRdb, Error::Version)),
+    }
+}
+
+#[allow(clippy::missing_errors_doc)] // Every error is one of the output.
+impl<W: Write> FileWriter<W> {
+    /// Writes the header.
+    pub fn new(out: W) -> io::Result<Self> {
+        let mut writer = Self {
+            out,
+            checksum: Digest::new(CrcAlgorithm::Crc64Redis),
+            database: None,
+        };
+        writer.put(b"REDIS0011").and(Ok(writer))
+    }
+
+    /// Writes a key, and returns the size of its encoded value.
+    pub fn write(&mut self, key: &Key, value: Encoder) -> io::Result<usize> {
+        let mut opcodes = Vec::new();
+        if self.database.replace(key.database) != Some(key.database) {
+            opcodes.push(DATABASE);
+            put_lengths(&mut opcodes, [key.database]);
+        }
+        if let Some(time) = key.expires_at {
+            opcodes.push(EXPIRY);
+            opcodes.extend(i64::try_from(time).unwrap_or(i64::MAX).to_le_bytes());
+        }
+        let [start, body] = value.finish(Some(&key.name[..]));
+        [&opcodes, &start, &body]
+            .into_iter()
+            .try_for_each(|bytes| self.put(bytes))?;
+        Ok(body.len())
+    }
+
+    /// Writes the checksum, and flushes the output.
+    pub fn finish(mut self) -> io::Result<()> {
+        self.put(&[END])?;
+        self.out
+            .write_all(&self.checksum.finalize().to_le_bytes())?;
+        self.out.flush()
+    }
+
+    fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.checksum.update(bytes);
+        self.out.write_all(bytes)
+    }
+}

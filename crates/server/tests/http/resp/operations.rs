@@ -1,0 +1,124 @@
+//! Operating Ringwood like Redis: cursors across nodes, `SENTINEL`, `INFO`, eviction, and patterns of
+//! `SORT` across shards.
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::members::{self, Whole};
+
+async fn start_with_policy(policy: Value) -> (Running, Redis) {
+    let (server, redis) = start(config()).await;
+    let mut http = Client::connect(server.address).await;
+    http.create_namespace(&json!({"name": "redis", "policy": policy}))
+        .await;
+    (server, redis)
+}
+
+/// Repeats `command` until its reply passes `check`.
+async fn until(redis: &mut Redis, command: &str, check: impl Fn(&str) -> bool) {
+    let poll = async {
+        while !check(&redis.call(command).await) {
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(PATIENCE, poll).await.expect(command);
+}
+
+#[tokio::test]
+async fn sentinels_find_each_other_and_a_scan_alternates_between_them() {
+    let one = Whole::with(members::config("n1", None), config()).await;
+    let two = Whole::with(members::config("n2", Some(&one)), config()).await;
+    let mut clients = Vec::new();
+    for nodes in [[&one, &two], [&two, &one]] {
+        let [own, other] = nodes.map(|node| node.resp_address.unwrap().port());
+        let mut redis = Redis::connect(nodes[0].resp_address).await;
+        until(
+            &mut redis,
+            "SENTINEL get-master-addr-by-name any",
+            |reply| reply == format!("[127.0.0.1 {own}]"),
+        )
+        .await;
+        until(&mut redis, "SENTINEL sentinels any", |reply| {
+            reply.contains(&format!("port {other} "))
+        })
+        .await;
+        redis
+            .expect(&[("ROLE", "[master 0 []]"), ("MSET a 1 b 1 c 1 d 1", "OK")])
+            .await;
+        clients.push(redis);
+    }
+    let (mut cursor, mut keys) = ("0".to_owned(), String::new());
+    for turn in 0.. {
+        let page = clients[turn % 2]
+            .call(&format!("SCAN {cursor} COUNT 1"))
+            .await;
+        let (next, found) = page[1..].split_once(" [").expect(&page);
+        keys += found.trim_end_matches(']');
+        if next == "0" {
+            break;
+        }
+        cursor = next.to_owned();
+    }
+    assert_eq!(keys, "abcd");
+    clients[0].fails("SCAN 12345", "ERR invalid cursor").await;
+}
+
+#[tokio::test]
+async fn cache_accepts_writes_beyond_its_quota_and_keeps_the_newest_key() {
+    let (server, mut redis) =
+        start_with_policy(json!({"mode": "strong", "bytes_max": 20_000, "evict": true})).await;
+    for number in 100..160 {
+        redis
+            .expect(&[(&format!("SET k{number} {number:01000}"), "OK")])
+            .await;
+    }
+    until_metric(server.address, "ringwood_keys_evicted_total", |keys| {
+        keys > 40
+    })
+    .await;
+    assert!((15..20).contains(&redis.call("DBSIZE").await.parse::<u32>().unwrap()));
+    redis
+        .expect(&[
+            ("EXISTS k100", "0"),
+            ("EXISTS k159", "1"),
+            (
+                "CONFIG GET maxmemory*",
+                "[maxmemory 20000 maxmemory-policy allkeys-lru]",
+            ),
+        ])
+        .await;
+}
+
+#[tokio::test]
+async fn info_counts_the_keys_that_expire() {
+    let (_server, mut redis) = start(config()).await;
+    redis
+        .expect(&[
+            ("SET a 1", "OK"),
+            ("SET b 1 EX 9000", "OK"),
+            ("WAIT 1 0", "0"),
+            ("LATENCY HISTORY fork", "[]"),
+        ])
+        .await;
+    until(&mut redis, "INFO", |info| {
+        info.contains("db0:keys=2,expires=1,avg_ttl=8")
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn sort_reads_its_patterns_from_all_shards() {
+    let (_server, mut redis) = start_with_policy(json!({"mode": "strong", "shards": 8})).await;
+    let exchanges = [
+        ("RPUSH l a b c d", "4"),
+        ("MSET w:a 3 w:b 2 w:c 1 h:b text", "OK"),
+        ("HSET h:a name Ada", "1"),
+        (
+            "SORT l BY w:* GET # GET h:*->name",
+            "[d nil c nil b nil a Ada]",
+        ),
+        ("SORT l BY w:* DESC LIMIT 0 2 GET w:* STORE out", "2"),
+        ("LRANGE out 0 -1", "[3 2]"),
+    ];
+    redis.expect(&exchanges).await;
+}
