@@ -100,7 +100,9 @@ impl Part {
     fn piece(&self, range: Range<usize>) -> CollectionBody {
         let CollectionBody { kind, offset, .. } = self.body;
         CollectionBody {
-            offset: match kind == CollectionType::List || range.start == 0 {
+            offset: match matches!(kind, CollectionType::List | CollectionType::String)
+                || range.start == 0
+            {
                 true => offset + range.start as u64,
                 // The earlier elements may have repeated each other, so their number is unknown.
                 false => offset.max(1),

@@ -19,6 +19,7 @@ use ringwood_api::json::{CollectionBody, CollectionType, Element, Encoding, Entr
 use ringwood_client::blocking::Wait;
 use ringwood_redis::collection::Shape;
 use ringwood_redis::rdb::{self, Event, Item, Key};
+use ringwood_redis::remote::STRING_PIECE_LEN;
 use ringwood_redis::resp::format_double;
 use ringwood_redis::session::Database;
 use ringwood_service::data::record_to_json;
@@ -38,8 +39,6 @@ use super::window::Window;
 /// The [sizes](Item::size) of the items in one part, and in one window.
 const PART_SIZE: usize = 512 << 10;
 const WINDOW_SIZE: usize = 4 << 20;
-/// The server takes a long string in pieces of this size.
-const PIECE_LEN: usize = 64 << 10;
 
 /// Import a snapshot of Redis 6 or 7, or of Valkey 8 or 9.
 ///
@@ -118,9 +117,7 @@ impl ImportRdb {
         if importer.expired > 0 {
             output::diagnostic(format_args!("expired keys left out: {}", importer.expired));
         }
-        imported
-            .context("the import is incomplete, so run it again")
-            .and(outcome)
+        imported.context("the import is incomplete").and(outcome)
     }
 }
 
@@ -156,7 +153,12 @@ impl Importer<'_> {
         match event {
             Event::Item(key, _) | Event::End(key)
                 if only.is_some_and(|only| only != key.database) => {}
-            Event::Item(key, _) if has_expired(key) => {}
+            Event::Item(key, _) if has_expired(key) || key.name.is_empty() => {}
+            Event::End(key) if key.name.is_empty() => {
+                let name = format!("the empty key in database {}", key.database);
+                self.summary
+                    .skip(name, "a key needs at least one byte".to_owned());
+            }
             Event::Item(key, item) => {
                 self.select(key.database)?;
                 self.add(key, item)?;
@@ -221,10 +223,11 @@ impl Importer<'_> {
                     .skip(name, format!("is {value}, which Ringwood cannot store"));
                 Ok(())
             }
-            Item::String(value) if value.len() > self.value_len_max => (value.chunks(PIECE_LEN))
-                .try_for_each(|piece| {
+            Item::String(value) if value.len() > self.value_len_max => {
+                (value.chunks(STRING_PIECE_LEN)).try_for_each(|piece| {
                     self.add_element(key, CollectionType::String, plain(piece), piece.len())
-                }),
+                })
+            }
             Item::String(value) => {
                 let entry = EntryReply {
                     value: Some(text(&value)),
