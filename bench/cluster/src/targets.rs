@@ -44,7 +44,8 @@ pub(crate) struct Arguments {
     /// Another build of Ringwood to measure. May be repeated.
     #[arg(long)]
     baseline: Vec<PathBuf>,
-    /// The loads to run. By default, all but `hot-put` and `hot-get` run.
+    /// The loads to run. By default, all run but `hot-put`, `hot-get`, `redis-applications` and
+    /// `redis-on-disk`.
     #[arg(long, value_delimiter = ',')]
     loads: Vec<Load>,
     /// Run every load on Ringwood clusters of these sizes. By default, loads run on 3 nodes, `mix`
@@ -77,6 +78,9 @@ pub(crate) struct Arguments {
     /// A Kvrocks server to include in the Redis loads.
     #[arg(long)]
     kvrocks: Option<PathBuf>,
+    /// A directory in which `npm install bullmq` has run. It adds jobs to `redis-applications`.
+    #[arg(long)]
+    bullmq: Option<PathBuf>,
 }
 
 /// The loads, in the order in which a round runs them.
@@ -118,6 +122,11 @@ enum Load {
     LoneStrongGet,
     /// `SET` and `GET` on one node under `valkey-benchmark`, singly and in pipelines of 16.
     Redis,
+    /// `HSET`, `LPUSH`, `ZADD`, `XADD`, a rate limiter script, a large `ZUNIONSTORE`, and fan-out to 100
+    /// subscribers, on one node.
+    RedisApplications,
+    /// `GET`, `SET` and `HSET` on one node whose data is ten times its memory budget.
+    RedisOnDisk,
 }
 
 impl Load {
@@ -133,7 +142,11 @@ impl Load {
             Self::Batch => Operation::Batch,
             Self::Page => Operation::Page,
             Self::GroupPage => Operation::GroupPage,
-            Self::StrongPut | Self::LoneStrongPut | Self::Redis => Operation::StrongPut,
+            Self::StrongPut
+            | Self::LoneStrongPut
+            | Self::Redis
+            | Self::RedisApplications
+            | Self::RedisOnDisk => Operation::StrongPut,
             Self::StrongGet | Self::LoneStrongGet => Operation::StrongGet,
             Self::CompareAndSet => Operation::CompareAndSet,
         }
@@ -170,8 +183,14 @@ pub(crate) fn measure(arguments: &Arguments, binary: &Path, directory: &Path) ->
             eventual.push(row);
         }
     }
-    if arguments.loads().any(|load| load == Load::Redis) {
+    if arguments
+        .loads()
+        .any(|load| matches!(load, Load::Redis | Load::RedisApplications))
+    {
         strong.extend(redis::measure(arguments, &builds, directory)?);
+    }
+    if arguments.loads().any(|load| load == Load::RedisOnDisk) {
+        strong.extend(redis::on_disk::measure(arguments, &builds, directory)?);
     }
     let rounds = &arguments.rounds;
     let [eventual, strong] = [eventual, strong].map(|rows| Run {
@@ -201,7 +220,10 @@ impl Arguments {
     fn loads(&self) -> impl Iterator<Item = Load> {
         Load::value_variants().iter().copied().filter(|&load| {
             let needs = |&selected: &Load| selected == load || selected.saturating() == Some(load);
-            let is_default = !matches!(load, Load::HotPut | Load::HotGet);
+            let is_default = !matches!(
+                load,
+                Load::HotPut | Load::HotGet | Load::RedisApplications | Load::RedisOnDisk
+            );
             self.loads.iter().any(needs) || self.loads.is_empty() && is_default
         })
     }
@@ -209,7 +231,7 @@ impl Arguments {
     /// Whether a load runs on the cluster with this name and size.
     fn runs(&self, load: Load, name: &str, nodes: usize) -> bool {
         match (name, load) {
-            (_, Load::Redis) => false,
+            (_, Load::Redis | Load::RedisApplications | Load::RedisOnDisk) => false,
             (ETCD | VALKEY, Load::Put | Load::Get | Load::HotPut | Load::HotGet)
             | (ETCD, Load::StrongPut | Load::StrongGet | Load::CompareAndSet) => {
                 !self.only_ringwood

@@ -69,7 +69,7 @@ impl Valkey {
         Ok(Self(BufReader::new(connect(server, timeout)?)))
     }
 
-    /// Sends a command whose reply is a status or a string, and returns the reply.
+    /// Sends a command whose reply is a status, a number or a string, and returns the reply.
     pub(crate) fn call(&mut self, words: &[&[u8]]) -> Result<Vec<u8>> {
         let mut request = Vec::new();
         encode(words, &mut request)?;
@@ -77,7 +77,7 @@ impl Valkey {
         let mut line = String::new();
         self.0.read_line(&mut line)?;
         match line.trim_end().split_at_checked(1) {
-            Some(("+", status)) => Ok(status.into()),
+            Some(("+" | ":", status)) => Ok(status.into()),
             Some(("$", len)) => {
                 let len: usize = len.parse()?;
                 let mut reply = vec![0; len + 2];

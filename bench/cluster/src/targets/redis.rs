@@ -1,5 +1,8 @@
 //! Compares the Redis protocol of one node with Valkey and Kvrocks, under `valkey-benchmark`.
 
+mod applications;
+pub(super) mod on_disk;
+
 use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -22,22 +25,38 @@ const CONNECTIONS: usize = 50;
 /// The number of requests from which the rate of a load is estimated before its first round.
 const TRIAL_REQUESTS: u64 = 20_000;
 
-/// A command of `valkey-benchmark`, and the depth of its pipelines.
+/// A server, and the address of its Redis listener.
+type Server = (System, SocketAddr);
+
+/// A load of `valkey-benchmark`.
 #[derive(Clone, Copy)]
-struct Load(&'static str, usize);
+struct Load<'a> {
+    name: &'a str,
+    /// The name of a built-in test, or a command with its arguments.
+    command: &'a str,
+    /// The number of commands in a pipeline.
+    depth: usize,
+    /// The number of values that `__rand_int__` takes.
+    keys: u64,
+}
+
+impl<'a> Load<'a> {
+    const fn new(name: &'a str, command: &'a str, keys: u64) -> Self {
+        Self {
+            name,
+            command,
+            depth: 1,
+            keys,
+        }
+    }
+}
 
 pub(super) fn measure(
     arguments: &Arguments,
     builds: &[(String, &Path)],
     directory: &Path,
 ) -> Result<Vec<Row>> {
-    let mut servers = Vec::new();
-    for (name, binary) in builds {
-        let address = free_addresses(1)?[0];
-        let flags = ["--resp-listen", &address.to_string()];
-        let system = System::start(name, Program::Single, binary, 1, directory, &flags)?;
-        servers.push((system, address));
-    }
+    let mut servers = start_builds(builds, directory, &[])?;
     for (name, program, binary) in [
         (VALKEY, Program::Valkey, Some(&arguments.valkey)),
         (KVROCKS, Program::Kvrocks, arguments.kvrocks.as_ref()),
@@ -48,41 +67,78 @@ pub(super) fn measure(
             servers.push((system, address));
         }
     }
-    for (_, address) in &servers {
-        fill(*address, arguments.keys)?;
-    }
     let mut rows = Vec::new();
-    for load in [
-        Load("set", 1),
-        Load("get", 1),
-        Load("set", 16),
-        Load("get", 16),
-    ] {
-        let contenders = servers
-            .iter()
-            .map(|(system, at)| arguments.contender(load, system, *at));
-        rows.extend(arguments.rounds.compare(&contenders.collect::<Vec<_>>())?);
+    if arguments.loads().any(|load| load == super::Load::Redis) {
+        for (_, address) in &servers {
+            fill(*address, arguments.keys, |_| vec![b'x'; VALUE_LEN])?;
+        }
+        for (name, depth) in [("set", 1), ("get", 1), ("set", 16), ("get", 16)] {
+            let load = Load {
+                depth,
+                ..Load::new(name, name, arguments.keys)
+            };
+            rows.extend(arguments.compare_load(load, &servers)?);
+        }
+    }
+    if arguments
+        .loads()
+        .any(|load| load == super::Load::RedisApplications)
+    {
+        rows.extend(applications::measure(arguments, &servers)?);
     }
     Ok(rows)
 }
 
+/// Starts one node of each build.
+fn start_builds(
+    builds: &[(String, &Path)],
+    directory: &Path,
+    flags: &[&str],
+) -> Result<Vec<Server>> {
+    let mut servers = Vec::new();
+    for (name, binary) in builds {
+        let address = free_addresses(1)?[0];
+        let listen = ["--resp-listen", &address.to_string()];
+        let flags = [&listen[..], flags].concat();
+        let system = System::start(name, Program::Single, binary, 1, directory, &flags)?;
+        servers.push((system, address));
+    }
+    Ok(servers)
+}
+
 /// Stores every key that `valkey-benchmark` can draw, so that no `GET` misses.
-fn fill(server: SocketAddr, keys: u64) -> Result<()> {
+fn fill(server: SocketAddr, keys: u64, value_of: fn(&str) -> Vec<u8>) -> Result<()> {
     const KEYS_PER_COMMAND: usize = 500;
     let mut connection = Valkey::connect(server, PATIENCE)?;
     let keys: Vec<_> = (0..keys).map(|key| format!("key:{key:012}")).collect();
-    let value = [b'x'; VALUE_LEN];
     for keys in keys.chunks(KEYS_PER_COMMAND) {
+        let values = Vec::from_iter(keys.iter().map(|key| value_of(key)));
         let mut words: Vec<&[u8]> = vec![b"MSET"];
-        words.extend(keys.iter().flat_map(|key| [key.as_bytes(), &value]));
+        words.extend(
+            keys.iter()
+                .zip(&values)
+                .flat_map(|(key, value)| [key.as_bytes(), &value[..]]),
+        );
         connection.call(&words)?;
     }
     Ok(())
 }
 
 impl Arguments {
+    fn compare_load(&self, load: Load<'_>, servers: &[Server]) -> Result<Vec<Row>> {
+        let contenders = servers
+            .iter()
+            .map(|(system, at)| self.contender(load, system, *at));
+        self.rounds.compare(&Vec::from_iter(contenders))
+    }
+
     /// `valkey-benchmark` takes a number of requests, so each round uses the rate of the last.
-    fn contender<'a>(&'a self, load: Load, system: &'a System, at: SocketAddr) -> Contender<'a> {
+    fn contender<'a>(
+        &'a self,
+        load: Load<'a>,
+        system: &'a System,
+        at: SocketAddr,
+    ) -> Contender<'a> {
         let last_rate = Cell::new(None);
         let run = move |duration: Duration| {
             let rate = match last_rate.get() {
@@ -96,22 +152,23 @@ impl Arguments {
             Ok(sample)
         };
         let load = match load {
-            Load(command, 1) => format!("redis-{command}"),
-            Load(command, depth) => format!("redis-{command}-{depth}"),
+            Load { name, depth: 1, .. } => format!("redis-{name}"),
+            Load { name, depth, .. } => format!("redis-{name}-{depth}"),
         };
         let run = Box::new(run);
         Contender { load, system, run }
     }
 
     /// Runs the load generator, which exits at the first error reply.
-    fn generate(&self, load: Load, server: SocketAddr, requests: u64) -> Result<Sample> {
-        let Load(command, depth) = load;
+    fn generate(&self, load: Load<'_>, server: SocketAddr, requests: u64) -> Result<Sample> {
         let output = Command::new(&self.valkey_benchmark)
-            .args(["--csv", "-t", command, "-P", &depth.to_string()])
+            .args(["--csv", "-P", &load.depth.to_string()])
             .args(["-h", &server.ip().to_string()])
             .args(["-p", &server.port().to_string()])
             .args(["-c", &CONNECTIONS.to_string(), "-n", &requests.to_string()])
-            .args(["-r", &self.keys.to_string(), "-d", &VALUE_LEN.to_string()])
+            .args(["-r", &load.keys.to_string(), "-d", &VALUE_LEN.to_string()])
+            .args((!load.command.contains(' ')).then_some("-t"))
+            .args(load.command.split(' '))
             .output()
             .with_context(|| format!("{} does not start", self.valkey_benchmark.display()))?;
         let errors = String::from_utf8_lossy(&output.stderr);
