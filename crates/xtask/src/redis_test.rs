@@ -9,6 +9,7 @@ mod compare;
 mod everyday;
 mod generate;
 pub(crate) mod round_trip;
+mod sizes;
 mod streams;
 mod unspecified;
 
@@ -51,6 +52,12 @@ pub(crate) struct Arguments {
     /// Number of nodes.
     #[arg(long, default_value_t = 1)]
     nodes: u16,
+    /// Also send a string, a bitmap, a transaction and a reply of this many MiB through each node.
+    #[arg(long, conflicts_with = "shards")]
+    large_mib: Option<usize>,
+    /// Fail if the shard changes its leader during these large commands. A busy machine can cause that.
+    #[arg(long, requires = "large_mib")]
+    stable_leader: bool,
     /// The reference server: Valkey, or Redis 7.2.
     #[arg(long, default_value = "valkey-server")]
     valkey: PathBuf,
@@ -71,7 +78,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let directory = tempfile::tempdir()?;
     let (_reference, mut theirs) = start_reference(&arguments.valkey, directory.path())?;
     // The guards keep the processes running.
-    let (_server, _nodes, url, address) = if arguments.nodes == 1 {
+    let (_server, nodes, url, address) = if arguments.nodes == 1 {
         let address = ports::free_address()?;
         let settings = [format!("resp_listen={address}")];
         let server = Server::start_with(&binary, directory.path(), &settings)?;
@@ -105,6 +112,21 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
     let seed = arguments.seed;
     let random = Generator::new(seed, arguments.shards > 1);
     (comparison.run(random, arguments.commands)).with_context(|| format!("seed {seed}"))?;
+    let mut random = Generator::new(seed, arguments.shards > 1);
+    comparison
+        .compare_long_strings(&mut random)
+        .with_context(|| format!("seed {seed}"))?;
+    if let Some(mib) = arguments.large_mib {
+        let urls = nodes
+            .as_ref()
+            .map_or_else(|| vec![url], |nodes| nodes.urls().get());
+        let elections = comparison.compare_large_commands(mib << 20, address, &urls)?;
+        println!("commands of {mib} MiB: {elections} elections");
+        ensure!(
+            elections == 0 || !arguments.stable_leader,
+            "the leader has changed"
+        );
+    }
     process::check_no_panic(directory.path())?;
     println!(
         "{} commands with seed {seed}: no difference",

@@ -26,6 +26,9 @@ pub enum CollectionType {
     Zset,
     /// Entries in the order of their ids, with consumer groups.
     Stream,
+    /// A Redis string above the limit for values. Its elements are its consecutive pieces, each of
+    /// 65,536 bytes except for the last.
+    String,
 }
 
 impl fmt::Display for CollectionType {
@@ -36,6 +39,7 @@ impl fmt::Display for CollectionType {
             Self::List => "list",
             Self::Zset => "zset",
             Self::Stream => "stream",
+            Self::String => "string",
         })
     }
 }

@@ -194,12 +194,12 @@ pub(crate) struct RawStorage {
 #[serde(deny_unknown_fields, default)]
 pub(crate) struct RawLimits {
     /// Maximum size of a value that is stored in one piece, and of any value in JSON, a batch or a
-    /// Redis command. It is clamped to half of `storage.log_segment_len` minus 4 KiB.
+    /// Redis collection. It is clamped to half of `storage.log_segment_len` minus 4 KiB.
     pub(super) value_len: Bytes,
     /// Maximum size of a large value, which is streamed and stored in chunks. If `value_len` is set
     /// and this key is not, it equals `value_len`, so that no larger value is accepted.
     pub(super) object_len: Bytes,
-    /// Maximum size of the body of a batch request, and of a Redis command or transaction.
+    /// Maximum size of the body of a batch request. A Redis command may always have this size.
     pub(super) batch_len: Bytes,
     /// Maximum number of items in a batch.
     pub(super) batch_items: usize,

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
-use super::transport::{End, Transport};
+use super::transport::{End, Transport, request_len_max};
 use crate::http::app::App;
 use crate::http::transport::response_budget::SMALL_LEN_MAX;
 use crate::http::transport::when_woken::when_woken;
@@ -37,8 +37,6 @@ pub(crate) const OVERLOAD_REPLY: &[u8] = b"-ERR max number of clients reached\r\
 
 /// The maximum number of requests that are parsed before they run.
 const BATCH_REQUESTS_MAX: usize = 1024;
-/// The room that a request has for its key and options, beside a value of the maximum size.
-const REQUEST_OVERHEAD: usize = 128 << 10;
 /// The longest time between two polls of a connection.
 const TICK_MAX: Duration = Duration::from_secs(5);
 
@@ -54,9 +52,9 @@ pub(crate) async fn serve<T>(
     T: AsyncRead + AsyncWrite + Unpin,
 {
     let (limits, ticks) = (&app.limits, AtomicU32::new(0));
-    let request_len_max = (limits.batch_len).max(limits.value_len.saturating_add(REQUEST_OVERHEAD));
+    let request_len_max = request_len_max(app);
     let handler = Handler {
-        transport: Transport::new(stream, app, stage.clone(), &ticks, request_len_max),
+        transport: Transport::new(stream, app, stage.clone(), &ticks),
         connection: app.service.redis().connect(
             address,
             local_address,
@@ -150,9 +148,7 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
                     continue;
                 }
                 self.transport.flush().await?;
-                self.transport
-                    .fill(login_due, self.parser.announced_arguments())
-                    .await?;
+                self.transport.fill(login_due, &self.parser).await?;
             }
         }
     }
@@ -162,13 +158,12 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Handler<'a, T> {
     async fn listen(&mut self) -> Result<bool, End> {
         loop {
             self.send_messages().await?;
-            let arguments = self.parser.announced_arguments();
             if !self.transport.input.buffer.is_empty() {
                 return Ok(false);
             }
             tokio::select! {
                 biased;
-                filled = self.transport.fill(None, arguments) => return filled.map(|()| true),
+                filled = self.transport.fill(None, &self.parser) => return filled.map(|()| true),
                 () = self.connection.message_ready() => {}
             }
         }

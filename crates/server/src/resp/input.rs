@@ -10,13 +10,17 @@
 //! Both are charged to the memory for request bodies, apart from a small free amount.
 //! While that memory is scarce, a large request reserves its maximum size (`growth-1`). It is then
 //! read in small pieces, so that the bytes after it fit into a free buffer.
+//!
+//! A request above that size is *oversized*. It reserves the size that it announces, and stays out of
+//! the budget's queue while it waits, so that it holds up no other request.
 
 use std::collections::VecDeque;
 use std::mem::take;
+use std::time::Duration;
 
 use bytes::{BufMut, BytesMut};
 use ringwood_service::admission::{Budget, Reservation};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 /// The initial size of the buffer, in bytes.
 const BUFFER_LEN_MIN: usize = 4 << 10;
@@ -29,6 +33,8 @@ const BACKLOG_LEN_MAX: usize = 64 << 20;
 /// The memory of a parsed argument besides its bytes, and the smallest size of one on the wire.
 const ARGUMENT_OVERHEAD: usize = 64;
 const ARGUMENT_LEN_MIN: usize = 6;
+/// The interval at which an oversized request looks for free memory.
+const OVERSIZED_PAUSE: Duration = Duration::from_millis(10);
 
 /// The unparsed input of one connection.
 pub(super) struct Input<'a> {
@@ -40,9 +46,16 @@ pub(super) struct Input<'a> {
     was_filled: bool,
     backlog: VecDeque<(BytesMut, Option<Reservation>)>,
     budget: &'a Budget,
-    /// The size of a buffer that holds the largest request.
+    /// The size of a buffer that holds the largest request that is not oversized.
     size_max: usize,
     loan: Loan,
+}
+
+/// The size in bytes and the number of arguments that an incomplete request has announced.
+#[derive(Clone, Copy)]
+pub(super) struct Announced {
+    pub(super) len: usize,
+    pub(super) arguments: usize,
 }
 
 /// Whether the buffer has grown while memory was scarce, and so is kept for only one request.
@@ -56,7 +69,8 @@ enum Loan {
 }
 
 impl<'a> Input<'a> {
-    /// Creates an empty input that draws on `budget`, for requests of up to `request_len_max` bytes.
+    /// Creates an empty input that draws on `budget`, where a request above `request_len_max` bytes
+    /// is oversized.
     pub(super) fn new(budget: &'a Budget, request_len_max: usize) -> Self {
         Self {
             buffer: BytesMut::new(),
@@ -122,6 +136,38 @@ impl<'a> Input<'a> {
         }
         self.move_to(size);
         true
+    }
+
+    /// Returns whether the request that fills the buffer, and has `announced` this size, is oversized.
+    pub(super) fn is_oversized(&self, announced: usize) -> bool {
+        announced.max(self.size) >= self.size_max
+    }
+
+    /// Like [`Input::grow`], for an oversized request of at most `len_max` bytes.
+    pub(super) async fn grow_oversized(
+        &mut self,
+        request: Announced,
+        len_max: usize,
+        until: Instant,
+    ) -> bool {
+        let size = request.len.max(self.size + self.size / 2).min(len_max) + FREE_LEN;
+        let memory = charge(size) + request.arguments * ARGUMENT_OVERHEAD;
+        while !self.budget.try_grow_to(&mut self.reservation, memory) {
+            if Instant::now() >= until {
+                return false;
+            }
+            sleep(OVERSIZED_PAUSE).await;
+        }
+        self.loan = Loan::Open;
+        self.move_to(size);
+        true
+    }
+
+    /// Returns the memory of an oversized request that has run, or that a transaction has queued.
+    pub(super) fn release_oversized(&mut self) {
+        if self.loan == Loan::Due && self.size > self.size_max {
+            self.make_room();
+        }
     }
 
     /// Returns the part of the buffer that the next read may fill.
@@ -237,6 +283,31 @@ mod tests {
         assert_eq!(budget.held(), (1 << 20) - FREE_LEN);
         input.buffer.clear();
         input.shrink();
+        assert_eq!(budget.held(), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn oversized_request_waits_outside_the_queue_and_returns_its_memory() {
+        let budget = Budget::new(4 << 20);
+        let (mut input, other) = (Input::new(&budget, 1 << 20), budget.try_take(2 << 20));
+        let request = Announced {
+            len: 3 << 20,
+            arguments: 0,
+        };
+        assert!(input.is_oversized(request.len) && !input.is_oversized(1 << 20));
+        assert!(!input.grow_oversized(request, 3 << 20, Instant::now()).await);
+        let release = async {
+            sleep(OVERSIZED_PAUSE).await;
+            assert!(budget.try_take(2 << 20).is_some());
+            drop(other);
+        };
+        let grow = input.grow_oversized(request, 3 << 20, Instant::now() + 5 * OVERSIZED_PAUSE);
+        assert_eq!(
+            (tokio::join!(grow, release).0, budget.held()),
+            (true, 3 << 20)
+        );
+        input.note_request();
+        input.release_oversized();
         assert_eq!(budget.held(), 0);
     }
 

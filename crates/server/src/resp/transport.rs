@@ -11,17 +11,20 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut};
-use ringwood_redis::resp::{ErrorReply, Output};
+use ringwood_redis::resp::{ErrorReply, Output, RequestParser};
 use ringwood_service::Stage;
 use ringwood_service::admission::Reservation;
+use ringwood_strong::model::limits::LARGE_PROGRAM_LEN_MAX;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use super::input::{FREE_LEN, Input};
+use super::input::{Announced, FREE_LEN, Input};
 use crate::http::app::App;
 use crate::http::transport::response_budget::SMALL_LEN_MAX;
 
+/// The room that a request has for its key and options, beside a value of the maximum size.
+const REQUEST_OVERHEAD: usize = 128 << 10;
 /// The limits on the input that is read and discarded before a connection closes.
 const LINGER_LEN: u64 = 512 << 20;
 const LINGER_TIME: Duration = Duration::from_secs(5);
@@ -82,11 +85,10 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
         app: &'a App,
         stage: watch::Receiver<Stage>,
         ticks: &'a AtomicU32,
-        request_len_max: usize,
     ) -> Self {
         Self {
             stream,
-            input: Input::new(&app.bodies, request_len_max),
+            input: Input::new(&app.bodies, ordinary_len_max(app)),
             output: Output::default(),
             reserved: None,
             has_ended: false,
@@ -105,11 +107,11 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
     }
 
     /// Appends more bytes to the input buffer. `login_due` limits the wait of a client that has not
-    /// authenticated. An incomplete request has announced this many `arguments`.
+    /// authenticated.
     pub(super) async fn fill(
         &mut self,
         login_due: Option<Instant>,
-        arguments: usize,
+        parser: &RequestParser,
     ) -> Result<(), End> {
         if self.input.buffer.is_empty() {
             self.request_due = None;
@@ -118,18 +120,30 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
                 return self.read().await.map(drop);
             }
         }
-        Box::pin(self.fill_in_time(login_due, arguments)).await
+        Box::pin(self.fill_in_time(login_due, parser)).await
     }
 
     async fn fill_in_time(
         &mut self,
         login_due: Option<Instant>,
-        arguments: usize,
+        parser: &RequestParser,
     ) -> Result<(), End> {
         let limits = &self.app.limits;
         let fresh = Instant::now() + limits.body_timeout;
         if !self.input.make_room() {
-            if !self.input.grow(arguments, fresh).await {
+            let request = Announced {
+                len: parser.announced_len(&self.input.buffer),
+                arguments: parser.announced_arguments(),
+            };
+            let has_grown = match self.input.is_oversized(request.len) {
+                true => {
+                    self.input
+                        .grow_oversized(request, request_len_max(self.app), fresh)
+                        .await
+                }
+                false => self.input.grow(request.arguments, fresh).await,
+            };
+            if !has_grown {
                 return Err(End::Refused(NO_MEMORY));
             }
             // The wait for memory is not the client's fault.
@@ -261,6 +275,7 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
         if needed == 0 {
             self.retained = None;
         } else if needed > held {
+            self.input.release_oversized();
             // Only their clients release this memory, so transactions can block each other. The
             // short wait ends one of them before the requests behind it time out.
             let until = Instant::now() + self.app.limits.body_timeout / 8;
@@ -331,6 +346,16 @@ impl<'a, T: AsyncRead + AsyncWrite + Unpin> Transport<'a, T> {
         }
         Ok(read)
     }
+}
+
+/// Returns the size of the largest request, and of the commands of the largest transaction, in bytes.
+pub(super) fn request_len_max(app: &App) -> usize {
+    ordinary_len_max(app).max(app.bodies.capacity().min(LARGE_PROGRAM_LEN_MAX) / 4 * 3)
+}
+
+/// Returns the size of the largest request that is not oversized, in bytes.
+fn ordinary_len_max(app: &App) -> usize {
+    (app.limits.batch_len).max(app.limits.value_len.saturating_add(REQUEST_OVERHEAD))
 }
 
 /// The result of filling the backlog.

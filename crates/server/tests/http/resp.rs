@@ -8,6 +8,7 @@ mod eventual;
 mod memory;
 mod operations;
 mod sharded;
+mod sizes;
 mod streams;
 
 use std::future::Future;

@@ -12,6 +12,7 @@
 //! - `stream-2`: an upload that fails before it writes its manifest reports `not_applied`.
 
 mod download;
+mod string;
 mod upload;
 
 use std::sync::Arc;

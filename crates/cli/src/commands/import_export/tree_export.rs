@@ -80,7 +80,7 @@ impl ExportTree {
                         let written = self.write(&key, |file| Ok(file.write_all(&value)?));
                         Some((value.len() as u64, written))
                     }
-                    (None, Some(kind)) => {
+                    (None, Some(kind)) if item.size.is_none() => {
                         summary.skip(printable(&key), collections::unsupported(kind));
                         None
                     }

@@ -91,8 +91,8 @@ impl ValueDisplay {
     /// Formats the value of an entry, the size of a large value, or the type of a Redis collection, such as `(hash)`.
     pub(super) fn content(self, entry: &EntryReply) -> Option<String> {
         match (entry.collection, entry.size) {
-            (Some(kind), _) => Some(format!("({kind})")),
-            (None, Some(size)) => Some(large_value(size)),
+            (Some(kind), None) => Some(format!("({kind})")),
+            (_, Some(size)) => Some(large_value(size)),
             (None, None) => Some(self.value(&entry.value_bytes()?)),
         }
     }

@@ -103,6 +103,34 @@ fn stream_keeps_every_record_through_import_backup_restore_and_export() {
 }
 
 #[test]
+fn long_string_passes_through_export_backup_and_verify() {
+    let site = Site::new();
+    let mut node = site.node("data");
+    let text = "0123456789".repeat(120_000);
+    let pieces = text.as_bytes().chunks(64 << 10);
+    let pieces = pieces.map(|piece| json!({"value": String::from_utf8_lossy(piece)}));
+    let item = json!({"key": "long", "type": "string", "elements": Value::from_iter(pieces), "expires_at": EXPIRES_AT});
+    for namespace in ["s", "copy"] {
+        site.run(
+            &node,
+            &format!("namespace create {namespace} --mode strong"),
+        );
+    }
+    import(&site, &node, "s", &item.to_string());
+    let exported = export(&site, &node, "s");
+    import(&site, &node, "copy", &exported);
+    site.run(&node, "backup create URL");
+
+    let (target, tree) = (site.node("target-node"), site.path("tree"));
+    site.run(&target, "restore URL");
+    assert!(export(&site, &target, "copy") == exported);
+    site.run(&target, &format!("-n copy export tree {}", tree.display()));
+    assert!(fs::read_to_string(tree.join("long")).unwrap() == text);
+    node.kill();
+    site.run(&target, &format!("verify {}", site.path("data").display()));
+}
+
+#[test]
 fn incremental_backup_and_rescue_restore_every_element() {
     let site = Site::new();
     let mut node = site.node("data");

@@ -89,6 +89,7 @@ impl<'a> Db<'a> {
         if store.get(key)?.is_some() {
             chunks::write(store, key, 0, value)?;
             chunks::finish(store, key, header)?;
+            self.outbox.note_write(key);
         }
         Ok(())
     }
@@ -169,6 +170,7 @@ impl OpenString<'_, '_> {
             Form::Edited(value) => db.set_string(key, value.into(), Expiry::Keep)?,
             Form::Chunked(header) if self.is_changed => {
                 chunks::finish(&mut *db.store(), key, header)?;
+                db.outbox.note_write(key);
                 // A string that has just become chunked has the default expiry of a new key.
                 if self.exists
                     && db

@@ -103,7 +103,7 @@ export type CollectionReply = {
   revision: string;
   type: CollectionType;
 };
-export type CollectionType = "hash" | "set" | "list" | "zset";
+export type CollectionType = "hash" | "set" | "list" | "zset" | "string";
 export type ConfigReply = { settings: ConfigRow[] };
 export type ConfigRow = { key: string; origin: string; value: string };
 export type CounterReply = { value: number };

@@ -44,6 +44,7 @@ pub(super) fn of_record(record: Record) -> pb::Value {
         Some(CollectionType::List) => pb::CollectionType::List,
         Some(CollectionType::Zset) => pb::CollectionType::SortedSet,
         Some(CollectionType::Stream) => pb::CollectionType::Stream,
+        Some(CollectionType::String) => pb::CollectionType::LargeValue,
     };
     let large = LargeValue::of_record(&record);
     let value = pb::Value {

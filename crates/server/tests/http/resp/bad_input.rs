@@ -10,7 +10,9 @@ const DROPPED: &str = "ringwood_resp_connections_dropped_total";
 
 #[tokio::test]
 async fn malformed_input_gets_an_error_and_nothing_after_it_runs() {
-    let (server, mut other) = start(config()).await;
+    let mut config = config();
+    config.limits.body_bytes = 12 << 20;
+    let (server, mut other) = start(config).await;
     let web_page = "POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: 27\r\n\r\n";
     let oversized = encode(&format!("SET k {}", "v".repeat(9 << 20)));
     for (bad, error) in [
@@ -114,7 +116,7 @@ async fn queued_transactions_count_towards_the_memory_for_requests() {
 #[tokio::test]
 async fn bad_command_does_not_fail_its_neighbours() {
     let (_server, mut redis) = start(config()).await;
-    let large = format!("SET large {}", "v".repeat((1 << 20) + 1));
+    let large = format!("RPUSH large {}", "v".repeat((1 << 20) + 1));
     let long_key = format!("SET {} v", "k".repeat(70_000));
     let exchanges = [
         ("SET a 1", "OK"),

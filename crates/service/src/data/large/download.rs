@@ -14,18 +14,19 @@ use ringwood_node::large::Manifest;
 use ringwood_protocol::scheduling::Work;
 use tokio::task::JoinHandle;
 
-use super::{Large, Steps, WINDOW, memory_exhausted, task_failed};
+use super::{Large, Steps, WINDOW, memory_exhausted, string, task_failed};
 use crate::admission::{ChunkMemory, ChunkReservation};
 use crate::context::RequestContext;
-use crate::data::LargeValue;
+use crate::data::large_value::Source;
+use crate::data::{LargeValue, Strong};
 use crate::error::{Result, ServiceError};
 
 /// The state of a read of a large value.
 pub struct Download {
     namespace: Arc<Namespace>,
     key: Bytes,
-    manifest: Arc<Manifest>,
-    /// The bytes to return.
+    source: Source,
+    /// The bytes to return. For a string, the start advances with each piece.
     range: Range<u64>,
     /// The chunks that have not been requested yet.
     unrequested: Range<u32>,
@@ -48,16 +49,19 @@ impl Download {
     /// # Errors
     /// `CORRUPT_DATA` if the manifest cannot be decoded.
     pub fn new(namespace: Arc<Namespace>, key: Bytes, value: LargeValue) -> Result<Self> {
-        let manifest = value.manifest.ok_or_else(|| {
+        let source = value.source.ok_or_else(|| {
             let detail = "the manifest of this large value is damaged; write the value again";
             ServiceError::new(Code::CorruptData, detail)
         })?;
         Ok(Self {
             namespace,
             key,
-            range: 0..manifest.len,
-            unrequested: 0..manifest.chunk_count(),
-            manifest: Arc::new(manifest),
+            range: 0..source.size(),
+            unrequested: match &source {
+                Source::Chunks(manifest) => 0..manifest.chunk_count(),
+                Source::String { .. } => 0..0,
+            },
+            source,
             reads: VecDeque::new(),
         })
     }
@@ -65,9 +69,9 @@ impl Download {
     /// Limits the download to `range`, which must lie within the value. Call it before the first
     /// piece.
     pub fn select(&mut self, range: Range<u64>) {
-        self.unrequested = match range.is_empty() {
-            true => 0..0,
-            false => self.manifest.chunks_of(range.clone()),
+        self.unrequested = match &self.source {
+            Source::Chunks(manifest) if !range.is_empty() => manifest.chunks_of(range.clone()),
+            _ => 0..0,
         };
         self.range = range;
     }
@@ -75,19 +79,22 @@ impl Download {
     /// Returns the size of the whole value in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
-        self.manifest.len
+        self.source.size()
     }
 
     /// Returns the media type that the writer supplied.
     #[must_use]
     pub fn content_type(&self) -> Option<&str> {
-        self.manifest.content_type.as_deref()
+        self.source.content_type()
     }
 
     /// Returns whether all pieces have been returned.
     #[must_use]
     pub fn is_done(&self) -> bool {
-        self.unrequested.is_empty() && self.reads.is_empty()
+        match self.source {
+            Source::Chunks(_) => self.unrequested.is_empty() && self.reads.is_empty(),
+            Source::String { .. } => self.range.is_empty(),
+        }
     }
 
     /// Returns the namespace and the key.
@@ -96,12 +103,12 @@ impl Download {
     }
 
     /// Starts the read of the next chunk.
-    fn request(&mut self, steps: &Steps, memory: ChunkReservation) {
+    fn request(&mut self, steps: &Steps, manifest: &Arc<Manifest>, memory: ChunkReservation) {
         let Some(index) = self.unrequested.next() else {
             return;
         };
         let (steps, namespace) = (steps.clone(), Arc::clone(&self.namespace));
-        let (manifest, range) = (Arc::clone(&self.manifest), self.range.clone());
+        let (manifest, range) = (Arc::clone(manifest), self.range.clone());
         self.reads.push_back(tokio::spawn(async move {
             let work = Work::request(namespace.id(), 1, manifest.chunk_len as usize);
             let _permit = steps.backend.scheduler().slice(work).await;
@@ -131,17 +138,28 @@ impl Large<'_> {
         download: &mut Download,
         memory: ChunkMemory<'_>,
     ) -> Result<Option<Piece>> {
+        let manifest = match &download.source {
+            Source::Chunks(manifest) => Arc::clone(manifest),
+            Source::String { .. } if download.range.is_empty() => return Ok(None),
+            Source::String { revision, .. } => {
+                let strong = Strong::new(self.backend, self.waiters, &download.namespace)?;
+                let (version, range) = ((download.key.clone(), *revision), download.range.clone());
+                let piece = Box::pin(string::read(strong, context, version, range, memory)).await?;
+                download.range.start += piece.bytes.len() as u64;
+                return Ok(Some(piece));
+            }
+        };
         let steps = Steps::new(self, &context.deadline);
-        let chunk_len = download.manifest.chunk_len as usize;
+        let chunk_len = manifest.chunk_len as usize;
         if download.reads.is_empty() && !download.unrequested.is_empty() {
             let reserved = memory.take(chunk_len, context.deadline.expires_at()).await;
-            download.request(&steps, reserved.ok_or_else(memory_exhausted)?);
+            download.request(&steps, &manifest, reserved.ok_or_else(memory_exhausted)?);
         }
         while download.reads.len() < WINDOW
             && !download.unrequested.is_empty()
             && let Some(reserved) = memory.take_spare(chunk_len)
         {
-            download.request(&steps, reserved);
+            download.request(&steps, &manifest, reserved);
         }
         match download.reads.pop_front() {
             Some(read) => read.await.map_err(task_failed)?.map(Some),

@@ -29,6 +29,8 @@ use crate::error::{Result, ServiceError};
 
 /// A pipeline is split into programs of about this many bytes.
 const PROGRAM_LEN: usize = 1 << 20;
+/// The room for a reply such as `OK` or a count, in bytes.
+const SHORT_REPLY_LEN: usize = 16;
 /// The estimated memory of a watched key apart from its bytes.
 const WATCH_OVERHEAD: usize = 128;
 
@@ -194,6 +196,8 @@ impl<'a> Database<'a> {
         if self.was_recreated(watches)? || watches.is_broken {
             return Ok(None);
         }
+        // Without this, a long transaction would run several times until its short replies fit.
+        memory.try_cover(commands.len() * SHORT_REPLY_LEN);
         atomically(strong, context, commands, &watches.keys, protocol, memory).await
     }
 

@@ -12,7 +12,7 @@ use ringwood_api::error::Code;
 use ringwood_protocol::topology::Feature;
 use ringwood_redis::interpreter::exceeded_limit;
 use ringwood_strong::model::Error;
-use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
+use ringwood_strong::model::limits::{LARGE_PROGRAM_LEN_MAX, OUTPUT_LEN_MAX};
 
 use crate::admission::{Budget, Deadline, Reservation};
 use crate::data::strong::Strong;
@@ -81,7 +81,7 @@ impl<'a> ReplyMemory<'a> {
 
     /// Like [`ReplyMemory::try_cover`], but fails like a program whose room is too small.
     pub(super) fn cover(&mut self, len: usize) -> Result<()> {
-        let len = len.min(OUTPUT_LEN_MAX);
+        let len = len.min(self.room_max());
         match self.try_cover(len) {
             true => Ok(()),
             false => Err(Error::from(exceeded_limit(len)).into()),
@@ -93,7 +93,7 @@ impl<'a> ReplyMemory<'a> {
     pub(super) async fn enlarge(&mut self, error: ServiceError, deadline: &Deadline) -> Result<()> {
         let needed = error.needed_room.ok_or(error)?.get() as usize;
         // A transaction reports only the size up to the first reply that does not fit.
-        let room = with_headroom(needed).max(2 * self.room).min(OUTPUT_LEN_MAX);
+        let room = self.room_for(needed)?;
         // INVARIANT room-1
         (self.reservation, self.room) = (None, FREE_ROOM);
         // A write that started just before its deadline would have an unknown outcome.
@@ -115,6 +115,30 @@ impl<'a> ReplyMemory<'a> {
         let mut reservation = self.reservation.take().filter(|_| len > FREE_ROOM)?;
         reservation.shrink_to(len);
         Some(reservation)
+    }
+
+    /// Returns the room for the next run of commands whose replies have at least `needed` bytes.
+    fn room_for(&self, needed: usize) -> Result<usize> {
+        let max = self.room_max();
+        if needed > max {
+            let advice = match max {
+                LARGE_PROGRAM_LEN_MAX => "",
+                _ => ", or raise limits.answer_bytes",
+            };
+            let detail = format!(
+                "the reply would be larger than {} MiB; read less at once{advice}",
+                max >> 20
+            );
+            return Err(ServiceError::new(Code::TransactionTooLarge, detail));
+        }
+        Ok(with_headroom(needed).max(2 * self.room).min(max))
+    }
+
+    /// Returns the largest room. Even with a small budget, it suffices for the largest plain value.
+    fn room_max(&self) -> usize {
+        self.budget
+            .capacity()
+            .clamp(OUTPUT_LEN_MAX, LARGE_PROGRAM_LEN_MAX)
     }
 }
 

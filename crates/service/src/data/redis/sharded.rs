@@ -25,7 +25,7 @@ use ringwood_redis::pubsub::Emission;
 use ringwood_redis::remote::{Facts, RemoteStore, Request, Setting, Split, Wanted};
 use ringwood_redis::resp::{Protocol, Reply};
 use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
-use ringwood_strong::model::{Error, OpResult, Operation};
+use ringwood_strong::model::{Error, Limit, OpResult, Operation};
 use ringwood_strong::program::{Halt, STEP_WORK};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -77,8 +77,17 @@ pub(super) async fn execute(
             notify::prepare(strong, program);
         }
         let mut outputs = strong.run_all(context, programs, watched).await;
-        if let Err(error) = &mut outputs {
-            error.needed_room = error.needed_room.map(|len| len.saturating_mul(parts));
+        if let Err(error) = &mut outputs
+            && let Some(needed) = error.needed_room
+        {
+            // The output of a shard travels in one frame.
+            let limit = match needed.get() as usize {
+                len @ ..=OUTPUT_LEN_MAX => interpreter::exceeded_limit(
+                    len.saturating_mul(parts.get() as usize).min(OUTPUT_LEN_MAX),
+                ),
+                _ => Limit::OutputLen,
+            };
+            *error = Error::from(limit).into();
         }
         let Some(mut outputs) = outputs? else {
             return Ok(None);
@@ -264,6 +273,7 @@ impl Attempt<'_> {
             ttl_start: time.latest,
             seed: self.seed,
             value_len_max: node.value_len_max(namespace),
+            string_len_max: node.string_len_max(namespace) as usize,
             default_ttl_ms: (namespace.policy().default_ttl).map(|ttl| ttl.saturating_mul(1000)),
         }
     }

@@ -14,7 +14,7 @@ use ringwood_strong::model::{
     OpResult, Operation, PinnedRead, Revision, ShardId, Transaction, limits,
 };
 
-use super::kinds::{collection_type, shape_of};
+use super::kinds::{collection_type, stored_kind};
 use super::{Committed, Strong, StrongWrite};
 use crate::context::RequestContext;
 use crate::error::{Result, ServiceError};
@@ -160,11 +160,11 @@ impl Strong<'_> {
             let detail = "a part needs at least one element; delete the key to remove them all";
             return Err(ServiceError::new(Code::ParameterInvalid, detail));
         }
-        if kind == CollectionType::Stream {
+        if matches!(kind, CollectionType::Stream | CollectionType::String) {
             self.require_extended_redis(true)?;
         }
         let part = Part {
-            kind: shape_of(kind).kind(),
+            kind: stored_kind(kind),
             offset,
             elements,
             expires_at,
@@ -216,7 +216,7 @@ impl Strong<'_> {
         // An edit creates no collection, so it needs no newer format.
         self.require_extended_redis(false)?;
         let edit = Edit {
-            kind: shape_of(kind).kind(),
+            kind: stored_kind(kind),
             position,
             old,
             new,

@@ -3,7 +3,7 @@
 use ringwood_api::error::Code;
 use ringwood_api::json::CollectionType;
 use ringwood_redis::collection::Shape;
-use ringwood_strong::model::Record;
+use ringwood_strong::model::{Kind, Record};
 
 use crate::error::{Result, ServiceError};
 
@@ -11,6 +11,11 @@ use crate::error::{Result, ServiceError};
 /// is its stored head, which clients must not see.
 #[must_use]
 pub fn collection_type(record: &Record) -> Option<CollectionType> {
+    if record.is_chunked() {
+        // Only the event of a watch has the head of a joined string. It looks like a large value.
+        let is_joined = record.chunked().is_some_and(|header| header.is_joined);
+        return (!is_joined).then_some(CollectionType::String);
+    }
     Shape::of(record.kind()).map(|shape| match shape {
         Shape::Hash => CollectionType::Hash,
         Shape::Set => CollectionType::Set,
@@ -20,14 +25,16 @@ pub fn collection_type(record: &Record) -> Option<CollectionType> {
     })
 }
 
-pub(super) const fn shape_of(kind: CollectionType) -> Shape {
-    match kind {
+pub(super) const fn stored_kind(kind: CollectionType) -> Kind {
+    let shape = match kind {
         CollectionType::Hash => Shape::Hash,
         CollectionType::Set => Shape::Set,
         CollectionType::List => Shape::List,
         CollectionType::Zset => Shape::SortedSet,
         CollectionType::Stream => Shape::Stream,
-    }
+        CollectionType::String => return Kind::CHUNKED,
+    };
+    shape.kind()
 }
 
 /// Fails with `WRONG_TYPE` if a read of a value has found a collection.
@@ -35,6 +42,12 @@ pub(super) fn require_value(record: Option<&Record>) -> Result<()> {
     let Some(kind) = record.and_then(collection_type) else {
         return Ok(());
     };
-    let detail = format!("the key holds a {kind}, not a value; read it with a Redis client");
+    let detail = match kind {
+        CollectionType::String if record.and_then(Record::chunked).is_some() => return Ok(()),
+        CollectionType::String => {
+            "the string is damaged, or its restore has not finished".to_owned()
+        }
+        _ => format!("the key holds a {kind}, not a value; read it with a Redis client"),
+    };
     Err(ServiceError::new(Code::WrongType, detail))
 }

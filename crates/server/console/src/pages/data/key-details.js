@@ -70,7 +70,7 @@ async function describe(subject) {
   const remove = (seen) =>
     session.can("write") &&
     button("Delete", () => confirmDelete(subject, seen), { style: "small danger" });
-  if (entry === "collection" || entry.type) {
+  if (entry === "collection" || (entry.type && entry.type !== "string")) {
     const collection = await readCollection(namespace.name, key, signal);
     return {
       content: collectionView(collection),

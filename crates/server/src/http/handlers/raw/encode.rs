@@ -77,7 +77,10 @@ impl ReadEncoder<'_> {
         let answered = entry.answered();
         headers.reserve(HEADERS);
         describe(headers, &etag, &entry.context(), entry.deadline(), answered);
-        let wanted = self.select(etag.as_bytes(), entry.content_type(), entry.value())?;
+        let wanted = match LargeValue::of_entry(&entry) {
+            None => self.select_part(etag.as_bytes(), entry.content_type(), entry.value().len())?,
+            Some(value) => self.select_large(etag.as_bytes(), value)?,
+        };
         Ok(self.set_body(entry.into_value(), wanted))
     }
 
@@ -98,7 +101,10 @@ impl ReadEncoder<'_> {
         }
         add_expiry(headers, record.expires_at);
         let stored_type = record.content_type.as_deref();
-        let mut wanted = self.select(etag.as_bytes(), stored_type, &record.value)?;
+        let mut wanted = match LargeValue::of_record(&record) {
+            None => self.select_part(etag.as_bytes(), stored_type, record.value.len())?,
+            Some(value) => self.select_large(etag.as_bytes(), value)?,
+        };
         if let Wanted::Large(chunks) = &mut wanted {
             chunks.namespace = Some(state.namespace);
         }
@@ -106,11 +112,8 @@ impl ReadEncoder<'_> {
         Ok(self.set_body(record.value, wanted))
     }
 
-    /// Chooses the part of a `stored` value, which may be the manifest of a large one.
-    fn select(&mut self, etag: &[u8], stored_type: Option<&str>, stored: &[u8]) -> Result<Wanted> {
-        let Some(value) = LargeValue::of(stored_type, stored) else {
-            return self.select_part(etag, stored_type, stored.len());
-        };
+    /// Chooses the part of a large value.
+    fn select_large(&mut self, etag: &[u8], value: LargeValue) -> Result<Wanted> {
         let len = usize::try_from(value.size()).unwrap_or(usize::MAX);
         let part = match self.select_part(etag, value.content_type(), len)? {
             Wanted::Whole => Some(0..value.size()),

@@ -153,7 +153,9 @@ fn decode(kind: CollectionType, element: api::Element, encoding: Encoding) -> Re
         (CollectionType::Hash, Some(field), None) => {
             Ok(Element::field(decode_value(field, encoding)?, value))
         }
-        (CollectionType::Set | CollectionType::List, None, None) => Ok(Element::new(value)),
+        (CollectionType::Set | CollectionType::List | CollectionType::String, None, None) => {
+            Ok(Element::new(value))
+        }
         (CollectionType::Zset, None, Some(score)) => match score.parse::<f64>() {
             Ok(score) if !score.is_nan() => Ok(Element::scored(value, score)),
             _ => Err(invalid("`score` must be a number in quotes, inf or -inf")),

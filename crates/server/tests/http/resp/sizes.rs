@@ -1,0 +1,77 @@
+//! Long strings, as Redis and HTTP clients see them.
+
+use serde_json::json;
+
+use super::{PATIENCE, config, start, until_metric};
+use crate::client::Client;
+
+const RAW: &str = "/v1/namespaces/redis/raw/k";
+
+#[tokio::test]
+async fn string_above_a_log_entry_is_stored_changed_and_read_over_http() {
+    let mut config = config();
+    (config.limits.body_timeout, config.limits.request_timeout) = (PATIENCE, PATIENCE);
+    config.limits.answer_bytes = 32 << 20;
+    let ((server, mut redis), mut value) = (start(config).await, "0123456789".repeat(1_800_000));
+    let set = format!("SET k {value}");
+    value.replace_range(65_535..65_537, "ab");
+    redis
+        .expect(&[
+            ("MULTI", "OK"),
+            (&set, "QUEUED"),
+            ("EXEC", "[OK]"),
+            ("SETRANGE k 65535 ab", "18000000"),
+            ("GET k", &value),
+            ("MGET k k", "-ERR the reply would be larger than 24 MiB"),
+        ])
+        .await;
+    let mut http = Client::connect(server.address).await;
+    assert!(http.get(RAW).await.body == value.as_bytes());
+    let part = http
+        .call("GET", RAW, &[("Range", "bytes=65534-65537")], b"")
+        .await;
+    assert_eq!(part.body, b"4ab7");
+    drop(redis);
+    for budget in ["ringwood_http_answer_bytes", "ringwood_http_body_bytes"] {
+        until_metric(server.address, budget, |len| len == 0).await;
+    }
+}
+
+#[tokio::test]
+async fn chunked_string_keeps_the_limit_of_its_namespace_and_moves_between_shards() {
+    let (server, mut redis) = start(config()).await;
+    let mut http = Client::connect(server.address).await;
+    let policy = json!({"mode": "strong", "shards": 4, "value_len_max": 3_000_000});
+    http.create_namespace(&json!({"name": "redis", "policy": policy}))
+        .await;
+    let others = format!(
+        "MSET {}",
+        Vec::from_iter((0..20).map(|n| format!("{n} v"))).join(" ")
+    );
+    redis
+        .expect(&[
+            ("SETRANGE k 99999 a", "100000"),
+            // With keys of several shards, the receiving node changes the string.
+            ("MULTI", "OK"),
+            (&others, "QUEUED"),
+            ("APPEND k b", "QUEUED"),
+            ("EXEC", "[OK 100001]"),
+            ("APPEND k c", "100002"),
+        ])
+        .await;
+    assert!(http.get(RAW).await.body == [&[0; 99_999][..], &b"abc"[..]].concat());
+    redis
+        .expect(&[
+            (
+                "SETBIT k 24000000 1",
+                "-ERR string exceeds maximum allowed size (3000000 bytes)",
+            ),
+            ("SETBIT k 10000000 1", "0"),
+            ("RENAME k 0", "OK"),
+            ("RENAME 0 1", "OK"),
+            ("RENAME 1 2", "OK"),
+            ("BITPOS 2 1 100002", "10000000"),
+            ("GETRANGE 2 99999 100001", "abc"),
+        ])
+        .await;
+}
