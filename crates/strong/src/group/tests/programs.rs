@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::program::Script;
+use crate::salvage::Salvage;
 
 fn script(line: &str) -> ShardRequest {
     let program = Script::program(&[line]);
@@ -68,6 +69,51 @@ fn clear_ends_waiting_and_resuming_watches() {
         events_of(cluster.call(0, events_after(floor, 0))).0.len(),
         1
     );
+}
+
+#[test]
+fn staged_write_is_atomic_for_direct_reads_salvage_and_a_power_cut() {
+    const KEYS: usize = 40;
+    let puts = Vec::from_iter((0..KEYS).map(|n| format!("put k{n} 0 {n:0200}")));
+    let mut program = Script::program(&[&puts.join(",")]);
+    program.string_len_max = 1;
+    let write = transact(Operation::Run { program });
+    for (nodes, steps) in [(1, 3), (1, 8), (1, 200), (3, 8), (3, 20), (3, 30), (3, 200)] {
+        let mut cluster = Cluster::new(steps, nodes, nodes);
+        cluster.converge();
+        cluster.settings.entry_len_max = 2000;
+        for node in 0..nodes {
+            cluster.crash(node);
+            cluster.start(node);
+        }
+        cluster.converge();
+        let leader = cluster.leader();
+        let id = cluster.send(leader, write.clone());
+        for _ in 0..steps {
+            cluster.step();
+            let ends = read_directly(&cluster, "get k0, get k9");
+            assert!(ends.is_none_or(|ends| ends.starts_with(b"none") == ends.ends_with(b"none")));
+            let process = cluster.process(leader);
+            let mut salvage =
+                Salvage::open(&[&process.store], process.group.id().namespace).unwrap();
+            assert!(
+                [0, KEYS].contains(&std::iter::from_fn(|| salvage.next_item().unwrap()).count())
+            );
+        }
+        let is_acknowledged = cluster.responses.remove(&id).map(revision_of).is_some();
+        assert!(is_acknowledged || steps < 200);
+        cluster.crash(leader);
+        cluster.start(leader);
+        cluster.converge();
+        let is_stored = |n: &usize| {
+            value_of(cluster.call_leader(get(&format!("k{n}"), ReadMode::Leader))).is_some()
+        };
+        let stored = (0..KEYS).filter(is_stored).count();
+        assert!(
+            stored == KEYS || stored == 0 && !is_acknowledged,
+            "{nodes} nodes, {steps} steps"
+        );
+    }
 }
 
 #[test]
