@@ -384,6 +384,7 @@ impl Loaded {
         server.limits.body_bytes = limits.body_bytes.len();
         server.limits.behind_bytes = (limits.body_bytes.len() / 2).max(4 << 20);
         server.limits.answer_bytes = limits.answer_bytes.len();
+        server.limits.script_bytes = limits.script_bytes.len();
         server.limits.request_timeout = limits.request_timeout.into();
         server.limits.idle_timeout = limits.idle_timeout.into();
         let mut warnings = [&self.ignored[..], &self.warnings[..]].concat();

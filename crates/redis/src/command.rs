@@ -53,6 +53,11 @@ impl Command {
         &self.args
     }
 
+    /// Replaces the first two arguments, to [bind](crate::script) a script.
+    pub(crate) fn replace_start(&mut self, name: Bytes, first: Bytes) {
+        (self.args[0], self.args[1]) = (name, first);
+    }
+
     /// Returns the keys that the command may read or write. A key can occur more than once. If the
     /// number of keys is invalid, the command fails when it runs, and this omits those keys.
     pub fn keys(&self) -> impl Iterator<Item = &Bytes> + Clone {

@@ -6,7 +6,7 @@
 //! # Invariants
 //!
 //! - `interpreter-1`: a command that replies with an error changes nothing. The other commands
-//!   of its program still run.
+//!   of its program still run. A script keeps the writes of the commands before its error.
 //! - `interpreter-2`: the data that a program reads, and the replies that it returns, are bounded.
 //! - `interpreter-3`: a transaction that meets a limit, the quota or a full disk fails as a whole.
 //!   Redis has no such errors in the middle of a transaction, so clients do not expect a part of it.
@@ -26,6 +26,7 @@ mod members;
 mod notify;
 mod numbers;
 mod ranges;
+mod scripts;
 mod sets;
 mod sort;
 mod sorted_sets;
@@ -46,6 +47,7 @@ use crate::program::{Batch, Code, plain_set};
 use crate::pubsub::Emission;
 use crate::remote::Request;
 use crate::resp::Reply;
+use crate::script::is_bound;
 
 /// The limits on the replies that share an allocation, which lives until the last of them is sent.
 const REPLIES_PER_BUFFER_MAX: usize = 16;
@@ -72,7 +74,8 @@ impl Interpreter for Redis {
             }
             let reply = match attempt(&db, args, used, code.room) {
                 // The command gets a program of its own, so that it cannot fail the earlier ones.
-                Err(Halt::Failed(_)) if may_stop => break,
+                // INVARIANT script-2: the writes of a script have not been undone.
+                Err(Halt::Failed(_)) if may_stop && !is_bound(args) => break,
                 reply => reply?,
             };
             make_room(&mut buffer, size(&reply), code.commands.len() - at);
@@ -147,6 +150,9 @@ pub fn execute_with_events(
 
 /// Runs a command, and undoes it if it fails or if its reply and the `used` bytes exceed `room`.
 fn attempt(db: &Db<'_>, args: &[Bytes], used: usize, room: usize) -> Result<Reply, Halt> {
+    if is_bound(args) {
+        return scripts::run(db, args, used, room);
+    }
     // An argument beyond the first few usually names an element to find or to store.
     db.spend(args.len().saturating_sub(4) * ROW_WORK)?;
     db.store().mark();
@@ -203,6 +209,7 @@ fn run_in_family(db: &Db<'_>, spec: &Spec, args: &[Bytes]) -> Outcome {
         Group::HyperLogLog => hyperloglog::run(db, spec, args),
         Group::Hash => hashes::run(db, spec, args),
         Group::List => lists::run(db, spec, args),
+        Group::Scripting => scripts::unbound(spec, args),
         Group::Stream => streams::run(db, spec, args),
         Group::Set => sets::run(db, spec, args),
         Group::SortedSet => sorted_sets::run(db, spec, args),

@@ -12,6 +12,7 @@
 
 mod encode;
 mod file;
+mod functions;
 mod input;
 mod packed;
 mod stream;
@@ -24,6 +25,7 @@ use crc_fast::CrcAlgorithm::Crc64Redis;
 
 pub use self::encode::Encoder;
 pub use self::file::{Event, FileWriter, Key, read_file};
+pub(crate) use self::functions::{dump_functions, restore_functions};
 use self::input::Input;
 use crate::collection::stream::Record;
 use crate::collection::{Element, Shape};
@@ -108,17 +110,23 @@ pub fn read_payload<E: From<Error>>(
     payload: &[u8],
     mut sink: impl FnMut(Item) -> Result<(), E>,
 ) -> Result<(), E> {
-    let (checked, &checksum) = payload.split_last_chunk().ok_or(Error::Checksum)?;
-    let (mut body, &version) = checked.split_last_chunk().ok_or(Error::Checksum)?;
-    if crc_fast::checksum(Crc64Redis, checked) != u64::from_le_bytes(checksum) {
-        return Err(Error::Checksum.into());
-    }
-    let version = u16::from_le_bytes(version);
-    if version > REDIS_VERSION_MAX && version != VALKEY_VERSION {
-        return Err(Error::Version(version).into());
-    }
+    let (mut body, version) = open_payload(payload)?;
     let mut input = Input::new(&mut body, PAYLOAD_LEN_MAX);
     let [code] = input.array()?;
     value::read(&mut input, code, version, &mut sink)?;
     Ok(input.finish()?)
+}
+
+/// Checks the end of a payload, and returns the bytes before it and the version.
+fn open_payload(payload: &[u8]) -> Result<(&[u8], u16), Error> {
+    let (checked, &checksum) = payload.split_last_chunk().ok_or(Error::Checksum)?;
+    let (body, &version) = checked.split_last_chunk().ok_or(Error::Checksum)?;
+    if crc_fast::checksum(Crc64Redis, checked) != u64::from_le_bytes(checksum) {
+        return Err(Error::Checksum);
+    }
+    let version = u16::from_le_bytes(version);
+    if version > REDIS_VERSION_MAX && version != VALKEY_VERSION {
+        return Err(Error::Version(version));
+    }
+    Ok((body, version))
 }

@@ -184,6 +184,16 @@ pub trait Store {
         Ok(())
     }
 
+    /// Returns whether the run moves to another thread once it has [spent](Self::spend) its budget.
+    fn has_budget(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the shard has all keys of its namespace.
+    fn is_only_shard(&self) -> bool {
+        true
+    }
+
     /// Returns whether the program has written `key` while other clients wait for it. They get their
     /// turn when the program ends, so an independent command should not take from the key before that.
     fn has_written_for_waiters(&self, _key: &[u8]) -> bool {

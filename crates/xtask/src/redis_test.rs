@@ -9,6 +9,7 @@ mod compare;
 mod everyday;
 mod generate;
 pub(crate) mod round_trip;
+mod scripts;
 mod sizes;
 mod streams;
 mod unspecified;
@@ -109,6 +110,7 @@ pub(crate) fn run(root: &Path, arguments: &Arguments) -> Result<()> {
         theirs,
         history: Vec::new(),
     };
+    scripts::check(&mut comparison.ours, &mut comparison.theirs)?;
     let seed = arguments.seed;
     let random = Generator::new(seed, arguments.shards > 1);
     (comparison.run(random, arguments.commands)).with_context(|| format!("seed {seed}"))?;

@@ -218,6 +218,8 @@ pub(crate) struct RawLimits {
     /// reserved for responses of up to 16 KiB. The default is at most 1/8 of the cgroup memory
     /// limit.
     pub(super) answer_bytes: Bytes,
+    /// Memory for one run of a Redis script or function that this node accepts. 0 turns scripts off.
+    pub(super) script_bytes: Bytes,
     /// Time from receiving a complete request to its response. In a cluster, a read that takes more
     /// than 20 s may miss a delete made in the meantime.
     pub(super) request_timeout: Span,
@@ -381,6 +383,7 @@ impl Default for RawLimits {
             requests: 4096,
             body_bytes: Bytes(128 << 20),
             answer_bytes: Bytes(128 << 20),
+            script_bytes: Bytes(64 << 20),
             request_timeout: Span(10_000),
             idle_timeout: Span(300_000),
         }

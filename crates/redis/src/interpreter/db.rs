@@ -4,6 +4,7 @@ mod string;
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell, RefMut};
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringwood_strong::model::limits::READ_LEN_MAX;
@@ -151,6 +152,16 @@ impl<'a> Db<'a> {
         }
         self.unreported_work.set(work);
         Ok(())
+    }
+
+    /// Counts the time of a script. A pipeline stops after about 4 ms of scripts, and a program leaves
+    /// its lane after about 8 ms.
+    pub(super) fn spend_time(&self, time: Duration) -> Result<(), Halt> {
+        let nanos = time.as_nanos().try_into().unwrap_or(usize::MAX);
+        let left = (PIPELINE_BUDGET + 1).saturating_sub(self.used.get());
+        self.used
+            .set(self.used.get() + left.min(nanos.saturating_mul(2)));
+        self.spend(nanos / 2)
     }
 
     /// Returns whether a pipeline should continue in another program.

@@ -78,7 +78,14 @@ fn session_1_commands_need_a_valid_token() {
 #[test]
 fn rejected_command_aborts_the_transaction() {
     let large = format!("SET k {}", "v".repeat(1024));
-    for bad in ["GET", "NOSUCH", "SELECT 1", "FLUSHALL", "EVAL x 0", &large] {
+    for bad in [
+        "GET",
+        "NOSUCH",
+        "SELECT 1",
+        "FLUSHALL",
+        "MODULE LIST",
+        &large,
+    ] {
         let lines = [
             ("MULTI", "+OK"),
             (bad, "-ERR"),
@@ -132,7 +139,7 @@ fn connection_commands_have_the_replies_of_redis() {
         ("CLIENT ID 1", "arguments for 'client|id'"),
         ("CLIENT X", "-ERR unknown subcommand 'X'. Try CLIENT HELP."),
         ("CONFIG GET SAVE sav?", "*2 $4 save $0"),
-        ("COMMAND INFO eval get", "*2 $-1 *10 $3 get :2"),
+        ("COMMAND INFO module get", "*2 $-1 *10 $3 get :2"),
         ("COMMAND GETKEYS MSET a 1 b 2", "*2 $1 a $1 b"),
         ("COMMAND DOCS get x", "*2 $3 get *6 $7 summary"),
     ];

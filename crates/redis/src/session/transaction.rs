@@ -96,6 +96,8 @@ impl Queue {
             }
             id if matches!(id, Id::Auth | Id::Hello | Id::FlushAll | Id::Scan)
                 || command.spec().changes_subscriptions()
+                || matches!(id, Id::ScriptFlush | Id::ScriptHelp | Id::ScriptKill)
+                || command.spec().is_subcommand_of("function")
                 || command.spec().is_slow_log()
                 || command.spec().is_subcommand_of("latency")
                 || command.spec().is_subcommand_of("sentinel") =>

@@ -14,6 +14,8 @@ pub struct Limits {
     pub object_len: u64,
     /// Maximum size of the body of a batch, or of another JSON request.
     pub batch_len: usize,
+    /// Memory for one run of a Redis script, in bytes. 0 turns scripts off.
+    pub script_bytes: usize,
     /// Maximum size of the request line and headers together. The request target alone is limited
     /// to 65,534 bytes.
     pub head_len: usize,
@@ -62,6 +64,7 @@ impl Limits {
         admission::Limits {
             value_len: self.value_len,
             object_len: self.object_len,
+            script_bytes: self.script_bytes,
             batch_len: self.batch_len,
             requests: self.requests,
             blocking_reads: self.blocking_reads,
@@ -77,6 +80,7 @@ impl Default for Limits {
         Self {
             value_len: service.value_len,
             object_len: service.object_len,
+            script_bytes: service.script_bytes,
             batch_len: service.batch_len,
             head_len: 128 << 10,
             connections: 20_000,

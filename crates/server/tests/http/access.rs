@@ -4,6 +4,7 @@ mod audit;
 mod matrix;
 mod oracle;
 mod revocation;
+mod scripts;
 mod slow_log;
 mod tenants;
 

@@ -7,6 +7,7 @@ mod databases;
 mod eventual;
 mod memory;
 mod operations;
+mod scripts;
 mod sharded;
 mod sizes;
 mod streams;

@@ -263,6 +263,19 @@ impl<'a> Namespaces<'a> {
         Err(ServiceError::new(Code::OtherKind, detail))
     }
 
+    /// Creates a strong namespace for the service's own data, or returns the existing one.
+    pub(crate) async fn add_built_in_strong(
+        self,
+        context: &RequestContext<'_>,
+        name: &str,
+    ) -> Result<Arc<Namespace>> {
+        let policy = Policy {
+            mode: Mode::Strong,
+            ..Policy::default()
+        };
+        self.add_built_in(context, name, policy).await
+    }
+
     async fn add_built_in(
         self,
         context: &RequestContext<'_>,

@@ -10,6 +10,8 @@ pub struct Limits {
     pub object_len: u64,
     /// Maximum encoded size of a batch, in bytes. Adapters enforce it while they read a request.
     pub batch_len: usize,
+    /// Memory for one run of a Redis script, in bytes. 0 turns scripts off.
+    pub script_bytes: usize,
     /// Maximum number of requests in flight.
     pub requests: usize,
     /// Maximum number of reads that block on the disk at the same time.
@@ -33,6 +35,7 @@ impl Default for Limits {
         Self {
             value_len: 1 << 20,
             object_len: 5 << 30,
+            script_bytes: 64 << 20,
             batch_len: 8 << 20,
             requests: 4096,
             blocking_reads: 32,

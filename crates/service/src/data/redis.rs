@@ -13,6 +13,7 @@
 //! | `control` | `CLIENT KILL` and `CLIENT UNBLOCK` |
 //! | `reply_memory` | Reserves the memory for replies |
 //! | `scan` | `SCAN` |
+//! | `scripts` | The sources of scripts and functions, `SCRIPT` and `FUNCTION` |
 //! | `info`, `latency`, `sentinel`, `slow_log` | The commands with these names |
 //! | `clients` | The open connections, and the metrics |
 //! | `errors` | The Redis form of a [`ServiceError`](crate::ServiceError) |
@@ -30,6 +31,7 @@ mod latency;
 mod notify;
 mod reply_memory;
 mod scan;
+mod scripts;
 mod sentinel;
 mod sharded;
 mod slow_log;
@@ -55,6 +57,7 @@ pub use control::Control;
 pub(crate) struct RedisState {
     stream_lines: stream_wait::Lines,
     clients: clients::Clients,
+    scripts: scripts::Cache,
     /// The serial number of the first entry of the slow log that `LATENCY` shows.
     latency_from: AtomicU64,
     controls: control::Controls,

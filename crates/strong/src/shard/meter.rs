@@ -44,6 +44,10 @@ impl Meter {
         }
     }
 
+    pub(super) const fn has_budget(&self) -> bool {
+        self.is_cancelled.is_none() && self.budget < usize::MAX
+    }
+
     pub(super) const fn is_over_budget(&self) -> bool {
         self.used.get() > self.budget
     }

@@ -304,6 +304,34 @@ commands! {
         PfMerge "pfmerge" -2 Keys ALL, [WRITE EXTENDED] "Merges sketches into the first.";
     }
     Scripting {
+        Eval "eval" -3 Keys counted(2), [WRITE EXTENDED] "Runs a Lua script.";
+        EvalRo "eval_ro" -3 Keys counted(2), [EXTENDED] "Is `EVAL` without writes.";
+        EvalSha "evalsha" -3 Keys counted(2), [WRITE EXTENDED] "Runs a loaded script.";
+        EvalShaRo "evalsha_ro" -3 Keys counted(2), [EXTENDED] "Is `EVALSHA` without writes.";
+        FCall "fcall" -3 Keys counted(2), [WRITE EXTENDED] "Calls a function.";
+        FCallRo "fcall_ro" -3 Keys counted(2), [EXTENDED] "Is `FCALL` without writes.";
+        Function "function" -2 Connection NONE, [CONTAINER] "Manages libraries of functions."
+            / "Not allowed in a transaction.";
+        FunctionDelete "function|delete" 3 Connection NONE, [WRITE] "Deletes a library.";
+        FunctionDump "function|dump" 2 Connection NONE, [] "Serializes all libraries.";
+        FunctionFlush "function|flush" -2 Connection NONE, [WRITE] "Deletes all libraries.";
+        FunctionHelp "function|help" 2 Connection NONE, [] "Lists the subcommands.";
+        FunctionKill "function|kill" 2 Connection NONE, [] "Returns `NOTBUSY`.";
+        FunctionList "function|list" -2 Connection NONE, [] "Describes the libraries.";
+        FunctionLoad "function|load" -3 Connection NONE, [WRITE] "Stores a library."
+            / "All libraries together must fit into `limits.value_len`.";
+        FunctionRestore "function|restore" -3 Connection NONE, [WRITE] "Stores serialized libraries.";
+        FunctionStats "function|stats" 2 Connection NONE, [] "Counts libraries and functions."
+            / "Shows no running function.";
+        Script "script" -2 Connection NONE, [CONTAINER] "Manages loaded scripts."
+            / "There is no `DEBUG`. A transaction allows only `LOAD` and `EXISTS`, which run first, even if it fails.";
+        ScriptExists "script|exists" -3 Connection NONE, [] "Tests whether scripts are loaded.";
+        ScriptFlush "script|flush" -2 Connection NONE, [WRITE] "Deletes all scripts."
+            / "Other nodes may keep cached copies.";
+        ScriptHelp "script|help" 2 Connection NONE, [] "Lists the subcommands.";
+        ScriptKill "script|kill" 2 Connection NONE, [] "Returns `NOTBUSY`.";
+        ScriptLoad "script|load" 3 Connection NONE, [] "Stores a script."
+            / "Up to 64 MiB in total. A reader's script is only cached on its node.";
     }
     PubSub {
         PSubscribe "psubscribe" -2 Connection NONE, [EVENTUAL] "Subscribes to patterns.";
@@ -387,7 +415,6 @@ unsupported! {
     Generic: "migrate" "move" "waitaof";
     Server: "acl" "bgrewriteaof" "bgsave" "debug" "failover" "lastsave" "lolwut" "monitor"
         "psync" "replconf" "replicaof" "save" "shutdown" "slaveof" "swapdb" "sync";
-    Scripting: "eval" "eval_ro" "evalsha" "evalsha_ro" "fcall" "fcall_ro" "function" "script";
     Cluster: "asking" "cluster";
     Module: "module";
 }

@@ -124,7 +124,7 @@ async fn bad_command_does_not_fail_its_neighbours() {
         ("INCR a", "2"),
         (&long_key, "-ERR"),
         ("NO\r\n+OK", "-ERR unknown command 'NO  +OK'"),
-        ("EVAL x 0", "-ERR Ringwood does not support scripting"),
+        ("MODULE LIST", "-ERR Ringwood does not support modules"),
         ("INCR a", "3"),
         ("DBSIZE", "1"),
     ];

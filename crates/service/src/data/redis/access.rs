@@ -84,6 +84,8 @@ pub(super) fn target<'a>(
         _ if spec.scope == Scope::Keys || is_global => None,
         // `SCAN` narrows its range to the caller's scope.
         Id::Scan | Id::Select | Id::Watch => None,
+        // Each scope has its own scripts and functions.
+        _ if spec.group == Group::Scripting => None,
         _ if spec.group == Group::PubSub => channels(command),
         Id::Keys => (command.args()[1]
             .split(|byte| b"*?[\\".contains(byte))

@@ -5,6 +5,7 @@
 //! request goes to `step`, and through the [`Session`].
 
 mod pubsub;
+mod scripting;
 mod step;
 
 use std::collections::VecDeque;
@@ -16,6 +17,7 @@ use bytes::Buf;
 use ringwood_api::error::Code;
 use ringwood_redis::command::{Command, Id, Spec};
 use ringwood_redis::resp::{Output, Protocol, Reply};
+use ringwood_redis::script;
 use ringwood_redis::session::{ClientInfo, Request, Session};
 use tokio::time::Instant;
 
@@ -23,7 +25,7 @@ use super::blocking::Blocked;
 use super::control::Control;
 use super::database::{Database, Watches};
 use super::reply_memory::ReplyMemory;
-use super::{Redis, access, errors};
+use super::{Redis, access, errors, scripts};
 use crate::admission::{Budget, Deadline, Reservation};
 use crate::auth::{Credentials, Principal, TokenCache, policy};
 use crate::context::{self, Caller, RequestContext};
@@ -166,6 +168,9 @@ impl<'a> Connection<'a> {
         if is_data {
             let direct = self.get_directly(&caller, output);
             let done = match direct {
+                0 if self.batch.iter().any(script::is_call) => {
+                    Box::pin(self.pipeline_with_scripts(context, output)).await
+                }
                 0 => self.pipeline(context, output).await,
                 done => done,
             };
@@ -337,8 +342,9 @@ impl<'a> Connection<'a> {
             let database = Database::open(self.redis, context, selected).await?;
             commands = database.first_program(commands);
             passes = access::begin_all(gate, context, commands, selected)?.into_iter();
-            let answer = |reply| {
+            let answer = |mut reply: Reply| {
                 if let Some(pass) = passes.next() {
+                    scripts::log_calls(gate, context, selected, &mut reply);
                     access::record(pass, &reply);
                 }
                 output.push(reply, protocol);

@@ -24,6 +24,7 @@ use ringwood_redis::program::{Batch, pack_within};
 use ringwood_redis::pubsub::Emission;
 use ringwood_redis::remote::{Facts, RemoteStore, Request, Setting, Split, Wanted};
 use ringwood_redis::resp::{Protocol, Reply};
+use ringwood_redis::script;
 use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
 use ringwood_strong::model::{Error, Limit, OpResult, Operation};
 use ringwood_strong::program::{Halt, STEP_WORK};
@@ -99,6 +100,11 @@ pub(super) async fn execute(
         return Ok(Some(
             replies.ok_or_else(ServiceError::unexpected_write_reply)?,
         ));
+    }
+    if commands.iter().any(script::is_call) {
+        let detail = "a script runs on one shard, but its keys, or those of another command of its \
+                      transaction, are in several shards; keep them in one shard";
+        return Err(ServiceError::new(Code::TransactionInvalid, detail));
     }
     let (mut pause, mut claim) = (FIRST_PAUSE, None);
     loop {

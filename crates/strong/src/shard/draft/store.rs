@@ -22,6 +22,7 @@ use crate::model::{
     Usage, limits, parts_len, validate_key,
 };
 use crate::program::{Eviction, Halt, Head, KeyVisitor, ROW_WORK, Store};
+use crate::shard::meter::Meter;
 use crate::shard::view::malformed;
 
 /// A program is spent once it has read or written this many bytes.
@@ -299,6 +300,14 @@ impl Store for ShardStore<'_, '_> {
         self.draft.view.spend(work)
     }
 
+    fn has_budget(&self) -> bool {
+        self.draft.view.meter.is_some_and(Meter::has_budget)
+    }
+
+    fn is_only_shard(&self) -> bool {
+        self.draft.environment.sharding.count() == 1
+    }
+
     fn is_spent(&self) -> bool {
         let len = self.draft.tally.len;
         self.read_len.max(len) >= SPENT_LEN || len >= self.draft.environment.entry_len_max / 4
@@ -313,7 +322,9 @@ impl ShardStore<'_, '_> {
             return Ok(None);
         }
         if environment.sharding.of_key(key) != environment.shard {
-            return Err(Error::invalid("the program used a key of another shard").into());
+            let why = "the script or program used a key of another shard; keep all of its keys in \
+                       one shard";
+            return Err(Error::invalid(why).into());
         }
         self.draft.get_and_keep(key)
     }

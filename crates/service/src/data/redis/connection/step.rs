@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ringwood_api::error::{Code, Outcome};
 use ringwood_node::Creator;
 use ringwood_redis::command::args::{Keyword, SYNTAX};
-use ringwood_redis::command::{Command, Id, Scope};
+use ringwood_redis::command::{Command, Group, Id, Scope};
 use ringwood_redis::interpreter::size;
 use ringwood_redis::resp::{Output, Reply};
 use ringwood_redis::session::{self, Host, Request, Step};
@@ -19,6 +19,7 @@ use crate::context::RequestContext;
 use crate::data::redis::access::{self, ClientView};
 use crate::data::redis::blocking::{Attempt, Blocked};
 use crate::data::redis::database::{Database, Watches};
+use crate::data::redis::scripts::{self, Scripts};
 use crate::data::redis::{errors, info, latency, reply_memory, scan, sentinel, slow_log};
 use crate::error::{Result, ServiceError};
 use crate::gate::Pass;
@@ -255,6 +256,11 @@ impl<'a> Connection<'a> {
                 )
                 .await
             }
+            _ if command.spec().group == Group::Scripting => {
+                let mut scripts = Scripts::open(redis, context, self.protocol())?;
+                let reply = Box::pin(scripts.manage(command)).await?;
+                self.covered(reply)?
+            }
             Id::Select => self.select(&args[0])?,
             Id::FlushAll => self.flush_all(context, args).await?,
             Id::Scan => {
@@ -290,18 +296,32 @@ impl<'a> Connection<'a> {
         let _permit = self.redis.backend.admission.admit()?;
         self.admit_pubsub(context, commands).await?;
         let is_data = |command: &Command| command.spec().scope != Scope::Connection;
-        let data: Vec<_> = commands
+        let mut data: Vec<_> = commands
             .iter()
             .filter(|one| is_data(one))
             .cloned()
             .collect();
+        let mut managed = self
+            .bind_transaction(context, commands, &mut data)
+            .await?
+            .into_iter();
         let mut results = Vec::new().into_iter();
         if !data.is_empty() || !watches.is_empty() {
             let database = Database::open(self.redis, context, self.session.database()).await?;
             match (database.transaction(context, &data, watches, self.protocol(), &mut self.memory))
                 .await?
             {
-                Some(replies) => results = replies.into_iter(),
+                Some(mut replies) => {
+                    for reply in &mut replies {
+                        scripts::log_calls(
+                            self.redis.gate,
+                            context,
+                            self.session.database(),
+                            reply,
+                        );
+                    }
+                    results = replies.into_iter();
+                }
                 None => return Ok(Reply::NullArray),
             }
         }
@@ -309,6 +329,7 @@ impl<'a> Connection<'a> {
         for command in commands {
             let reply = match command.spec().id {
                 _ if is_data(command) => results.next(),
+                Id::ScriptExists | Id::ScriptLoad => managed.next(),
                 _ if pubsub::handles(command) => Some(self.run_pubsub(context, command).await),
                 Id::Info => Some(self.info(context, &command.args()[1..]).await),
                 // The session queues it only for the database that is selected already.

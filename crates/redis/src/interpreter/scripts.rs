@@ -1,0 +1,288 @@
+//! Runs a [bound](crate::script) script, and the commands that it calls.
+//!
+//! On a lane a script gets a few milliseconds and megabytes. One that needs more starts again as a
+//! long evaluation, with the limits of its binding.
+//!
+//! # Invariants
+//! - `script-2`: a script that is stopped fails its whole program, and so changes nothing. The store
+//!   can undo only the latest of its commands.
+//! - `script-3`: every command of a script is checked against the rights of its caller.
+
+#[cfg(test)]
+mod tests;
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_strong::model::limits::OUTPUT_LEN_MAX;
+use ringwood_strong::model::{Error, Limit};
+use ringwood_strong::program::Halt;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::db::{Db, Failure, Outcome, fail};
+use super::{attempt, exceeded_limit, size};
+use crate::command::{Command, Id, ScanOptions, Scope, Spec, args};
+use crate::lua::{self, Call, Limits, Stop};
+use crate::pubsub::revealed_prefix;
+use crate::resp::{ErrorReply, Protocol, Reply};
+use crate::script::{self, Binding, Caller, DIGEST_LEN, Ending, Trail};
+
+const LANE_TIME: Duration = Duration::from_millis(8);
+const LANE_MEMORY: usize = 4 << 20;
+
+/// Each page of `SCAN` lists all matching keys, so a page is never smaller than this.
+const SCAN_PAGE_MIN: usize = 1000;
+
+/// Runs a bound command. It fails if the reply and the `used` bytes exceed `room`.
+#[inline(never)]
+pub(super) fn run(db: &Db<'_>, args: &[Bytes], used: usize, room: usize) -> Result<Reply, Halt> {
+    let binding = Binding::of(&args[0]).filter(|_| args.len() >= 3);
+    let binding = binding.ok_or_else(|| Error::invalid("the program is malformed"))?;
+    let reply = or_error(evaluate(db, &binding, args))?;
+    match used + size(&reply) + db.outbox.size() {
+        needed if needed <= room => Ok(reply),
+        needed => Err(exceeded_limit(needed).into()),
+    }
+}
+
+/// Answers a command whose script or function does not exist.
+pub(super) fn unbound(spec: &Spec, args: &[Bytes]) -> Outcome {
+    if matches!(spec.id, Id::FCall | Id::FCallRo) {
+        return fail("ERR Function not found");
+    }
+    if args[1].len() == DIGEST_LEN {
+        split_keys(args, false)?;
+    }
+    fail("NOSCRIPT No matching script. Please use EVAL.")
+}
+
+fn evaluate(db: &Db<'_>, binding: &Binding, all: &[Bytes]) -> Outcome {
+    let (caller, source) = (&binding.caller, &all[1]);
+    let (keys, args) = split_keys(all, binding.function.is_some())?;
+    let commands = Commands {
+        db,
+        caller,
+        may_write: binding.may_write(source)?,
+        trail: RefCell::default(),
+    };
+    let call = Call {
+        source,
+        digest: &binding.digest,
+        function: binding.function.as_ref().map(|(name, _)| name.as_str()),
+        keys,
+        args,
+        protocol: if caller.is_resp3 {
+            Protocol::Resp3
+        } else {
+            Protocol::Resp2
+        },
+        seed: db.random_below(u64::MAX),
+    };
+    let (is_brief, mut limits) = (db.store().has_budget(), Limits::from(caller.limits));
+    if is_brief {
+        (limits.time, limits.memory) = (limits.time.min(LANE_TIME), limits.memory.min(LANE_MEMORY));
+    }
+    let (reply, took) = match lua::run(&call, limits, &commands, is_brief) {
+        Ok(done) => done,
+        Err(Stop::Halt(halt)) => return Err(halt.into()),
+        Err(stop) => {
+            // This exceeds any budget, so only a long evaluation continues to the error.
+            db.spend(usize::MAX / 2)?;
+            return Err(Failure::Halt(Error::invalid(limits.explain(&stop)).into()));
+        }
+    };
+    db.spend_time(took)?;
+    Ok(match caller.is_audited {
+        true => commands.trail.take().attach(&reply, call.protocol),
+        false => reply,
+    })
+}
+
+/// Returns the keys and the other arguments of a call.
+fn split_keys(all: &[Bytes], is_function: bool) -> Outcome<(&[Bytes], &[Bytes])> {
+    let count = match args::integer(&all[2]) {
+        Err(_) if is_function => return fail("ERR Bad number of keys provided"),
+        count => count?,
+    };
+    match usize::try_from(count).map(|count| all[3..].split_at_checked(count)) {
+        Ok(Some(parts)) => Ok(parts),
+        Ok(None) => fail("ERR Number of keys can't be greater than number of args"),
+        Err(_) => fail("ERR Number of keys can't be negative"),
+    }
+}
+
+fn or_error(outcome: Outcome) -> Result<Reply, Halt> {
+    match outcome {
+        Ok(reply) => Ok(reply),
+        Err(Failure::Reply(error)) => Ok(error.into()),
+        Err(Failure::Halt(halt)) => Err(halt),
+    }
+}
+
+/// Runs the commands of one script.
+struct Commands<'r, 'a> {
+    db: &'r Db<'a>,
+    caller: &'r Caller,
+    may_write: bool,
+    trail: RefCell<Trail>,
+}
+
+impl lua::Host for Commands<'_, '_> {
+    fn call(&self, args: Vec<Bytes>) -> Result<Reply, Halt> {
+        let command = match parse(args) {
+            Ok(command) => command,
+            Err(error) => return Ok(error.into()),
+        };
+        // INVARIANT script-3
+        let (reply, ending) = match self.authorize(&command) {
+            Err(error) => (Reply::Error(error), Ending::Denied),
+            Ok(()) => match or_error(self.execute(&command))? {
+                reply @ Reply::Error(_) => (reply, Ending::Rejected),
+                reply => (reply, Ending::Done),
+            },
+        };
+        if self.caller.is_audited {
+            let memory =
+                self.trail
+                    .borrow_mut()
+                    .add(command.spec().name, ending, self.reach(&command));
+            if memory > OUTPUT_LEN_MAX {
+                return Err(Limit::OutputLen.into());
+            }
+        }
+        Ok(reply)
+    }
+
+    fn allows(&self, args: Vec<Bytes>) -> Result<bool, ErrorReply> {
+        Ok(self.authorize(&parse(args)?).is_ok())
+    }
+}
+
+impl Commands<'_, '_> {
+    fn authorize(&self, command: &Command) -> Result<(), ErrorReply> {
+        if command.spec().writes() && !self.may_write {
+            return Err(ErrorReply::constant(
+                "ERR Write commands are not allowed from read-only scripts.",
+            ));
+        }
+        let prefix = &self.caller.prefix;
+        match prefix.is_empty() || self.reach(command).all(|(key, _)| key.starts_with(prefix)) {
+            true => Ok(()),
+            false => Err(ErrorReply::new(format!(
+                "NOPERM the token is limited to the keys that start with {:?}, but the script reaches \
+                 beyond them",
+                String::from_utf8_lossy(prefix)
+            ))),
+        }
+    }
+
+    /// Returns the keys and channels that `command` can use. The flag marks a prefix of keys.
+    fn reach<'c>(&'c self, command: &'c Command) -> impl Iterator<Item = (&'c [u8], bool)> {
+        let (spec, args) = (command.spec(), command.args());
+        let further = match spec.id {
+            Id::Publish | Id::SPublish => Some((revealed_prefix(&args[1], false), false)),
+            Id::Keys => args[1]
+                .split(|byte| b"*?[\\".contains(byte))
+                .next()
+                .map(|fixed| (fixed, true)),
+            Id::Scan => Some((&self.caller.prefix[..], true)),
+            _ if spec.scope == Scope::Database => Some((&[][..], true)),
+            _ => command.pattern_prefix().map(|prefix| (prefix, true)),
+        };
+        command.keys().map(|key| (&key[..], false)).chain(further)
+    }
+
+    fn execute(&self, command: &Command) -> Outcome {
+        let (spec, args) = (command.spec(), command.args());
+        if (spec.scope == Scope::Database || spec.id == Id::Scan)
+            && !self.db.store().is_only_shard()
+        {
+            return fail(format!(
+                "ERR '{}' needs all shards, but a script runs on one",
+                spec.name
+            ));
+        }
+        let is_data = spec.scope != Scope::Connection && !script::is_call(command);
+        match (spec.id, &args[1..]) {
+            (Id::Ping, []) => Ok(Reply::Status("PONG")),
+            (Id::Ping | Id::Echo, [text]) => Ok(Reply::Bulk(text.clone())),
+            (Id::Time, _) => {
+                let now = self.db.ttl_start();
+                Ok([now / 1000, now % 1000 * 1000]
+                    .iter()
+                    .map(|part| Reply::bulk(part.to_string()))
+                    .collect())
+            }
+            (Id::Scan, [cursor, options @ ..]) => self.scan(
+                ScanOptions::cursor(cursor)?,
+                &ScanOptions::parse(options, true)?,
+            ),
+            (id, _) if is_data || matches!(id, Id::Publish | Id::SPublish) => self.attempt(args),
+            _ => fail("ERR This Redis command is not allowed from script"),
+        }
+    }
+
+    fn attempt(&self, args: &[Bytes]) -> Outcome {
+        Ok(attempt(self.db, args, 0, OUTPUT_LEN_MAX)?)
+    }
+
+    /// Returns keys in the order of a hash, which is also the cursor. It needs no state between runs,
+    /// and is short enough to survive `tonumber` and `tostring`.
+    fn scan(&self, cursor: u64, options: &ScanOptions) -> Outcome {
+        let (own, wanted) = (&self.caller.prefix[..], options.pattern.prefix());
+        let prefix = if wanted.starts_with(own) { wanted } else { own };
+        let pattern: Bytes = prefix
+            .iter()
+            .flat_map(|byte| [b'\\', *byte])
+            .chain(*b"*")
+            .collect();
+        let listed = match self.attempt(&["keys".into(), pattern])? {
+            Reply::Array(listed) => listed,
+            error => return Ok(error),
+        };
+        let hashed = listed.into_iter().filter_map(|item| match item {
+            Reply::Bulk(key) if options.pattern.matches(&key) => Some((xxh3_64(&key) >> 24, key)),
+            _ => None,
+        });
+        let mut keys: Vec<_> = hashed.filter(|(hash, _)| *hash >= cursor).collect();
+        keys.sort_unstable();
+        let count = usize::try_from(options.count)
+            .unwrap_or(usize::MAX)
+            .max(SCAN_PAGE_MIN);
+        let last = keys.get(count).map(|_| keys[count - 1].0);
+        keys.retain(|(hash, _)| last.is_none_or(|last| *hash <= last));
+        let mut page = Vec::new();
+        for (_, key) in keys {
+            if let Some(name) = &options.type_name
+                && let Reply::Status(kind) = self.attempt(&["type".into(), key.clone()])?
+                && !name.eq_ignore_ascii_case(kind.as_bytes())
+            {
+                continue;
+            }
+            page.push(Reply::Bulk(key));
+        }
+        let next = last.map_or(0, |last| last + 1);
+        Ok(Reply::Array(vec![
+            Reply::bulk(next.to_string()),
+            Reply::Array(page),
+        ]))
+    }
+}
+
+fn parse(args: Vec<Bytes>) -> Result<Command, ErrorReply> {
+    if args.is_empty() {
+        return Err(ErrorReply::constant(
+            "ERR Please specify at least one argument for this redis lib call",
+        ));
+    }
+    Command::parse(args).map_err(|error| match error.text() {
+        text if text.starts_with("ERR unknown") => {
+            ErrorReply::constant("ERR Unknown Redis command called from script")
+        }
+        text if text.starts_with("ERR wrong number") => {
+            ErrorReply::constant("ERR Wrong number of args calling Redis command from script")
+        }
+        _ => error.clone(),
+    })
+}

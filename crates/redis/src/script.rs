@@ -1,0 +1,167 @@
+//! The parts of scripting that the receiving node and the leader of a shard share.
+//!
+//! The receiving node finds the source of a script, and *binds* the command: it replaces the first two
+//! arguments with a [`Binding`] and the source. The leader therefore needs no registry of scripts and
+//! no tokens. A command whose script is unknown stays unbound, and the leader answers it with an error.
+//!
+//! ```text
+//! argument 0    `|` | the encoded binding
+//! argument 1    the source
+//! the rest      unchanged: the number of keys, the keys and the arguments
+//! ```
+//!
+//! # Invariants
+//! - `script-1`: neither a client nor a script can forge a binding, because [`Command::parse`] rejects
+//!   every name that contains `|`.
+
+mod libraries;
+mod shebang;
+mod trail;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ringwood_wire::{Encoded, Writer, encoded_fields};
+
+pub use self::libraries::Libraries;
+pub use self::trail::{Ending, Trail, Use};
+use crate::command::{Command, Id};
+use crate::lua;
+pub use crate::lua::digest;
+use crate::resp::ErrorReply;
+
+const MARK: u8 = b'|';
+
+/// The length of a [`digest`], in bytes.
+pub const DIGEST_LEN: usize = 40;
+
+/// The limits of one run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// The time, in milliseconds.
+    pub time_ms: u64,
+    /// The memory, in bytes.
+    pub memory: u64,
+}
+
+encoded_fields!(Limits { time_ms, memory });
+
+/// The facts about a client that its scripts need.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Caller {
+    /// The prefix of all keys and channels that the client may use.
+    pub prefix: Bytes,
+    /// Whether the client uses RESP3.
+    pub is_resp3: bool,
+    /// Whether a [`Trail`] must precede each reply.
+    pub is_audited: bool,
+    /// The limits on the client's node.
+    pub limits: Limits,
+}
+
+encoded_fields!(Caller {
+    prefix,
+    is_resp3,
+    is_audited,
+    limits
+});
+
+/// The code that a command names.
+#[derive(Clone, Debug)]
+pub struct Code {
+    /// The source of the script or the library.
+    pub source: Bytes,
+    /// The [`digest`] of the source.
+    pub digest: String,
+    /// For a library: the name of the function, and whether it has the flag `no-writes`.
+    pub function: Option<(String, bool)>,
+}
+
+/// Everything apart from its source and arguments that the leader needs to run a script.
+#[derive(Debug)]
+pub struct Binding {
+    pub(crate) caller: Caller,
+    pub(crate) digest: String,
+    pub(crate) function: Option<(String, bool)>,
+    /// Whether the command is an `_RO` form. The others need the right to write.
+    is_read_only_command: bool,
+}
+
+encoded_fields!(Binding {
+    caller,
+    digest,
+    function,
+    is_read_only_command
+});
+
+/// Binds a command that [calls a script](is_call).
+pub fn bind(command: &mut Command, code: Code, caller: &Caller) {
+    let binding = Binding {
+        caller: caller.clone(),
+        digest: code.digest,
+        function: code.function,
+        is_read_only_command: !command.spec().writes(),
+    };
+    let mut name = Writer::new();
+    name.reserve(2 * DIGEST_LEN);
+    name.put(&[MARK]);
+    binding.write(&mut name);
+    command.replace_start(name.into_vec().into(), code.source);
+}
+
+/// Returns whether `command` runs a script or a function.
+#[inline]
+#[must_use]
+pub const fn is_call(command: &Command) -> bool {
+    use Id::{Eval, EvalRo, EvalSha, EvalShaRo, FCall, FCallRo};
+    matches!(
+        command.spec().id,
+        Eval | EvalRo | EvalSha | EvalShaRo | FCall | FCallRo
+    )
+}
+
+/// Returns whether `args` belong to a bound command.
+#[inline]
+#[must_use]
+pub fn is_bound(args: &[Bytes]) -> bool {
+    args.first().is_some_and(|name| name.first() == Some(&MARK))
+}
+
+/// Checks a script for `SCRIPT LOAD`. This can take the whole time of `limits`.
+///
+/// # Errors
+/// The reply for a script that does not compile.
+pub fn check(source: &[u8], limits: Limits) -> Result<(), ErrorReply> {
+    shebang::declares_no_writes(source)?;
+    lua::check(source, limits.into())
+}
+
+impl Binding {
+    /// Returns `None` if the name of a bound command is malformed.
+    pub(crate) fn of(name: &[u8]) -> Option<Self> {
+        Self::decode(name.strip_prefix(&[MARK])?).ok()
+    }
+
+    /// Returns whether the script with `source` may write.
+    pub(crate) fn may_write(&self, source: &[u8]) -> Result<bool, ErrorReply> {
+        let no_writes = match &self.function {
+            Some((_, no_writes)) => Some(*no_writes),
+            None => shebang::declares_no_writes(source)?,
+        };
+        match no_writes {
+            Some(false) if self.is_read_only_command => Err(ErrorReply::constant(
+                "ERR Can not execute a script with write flag using *_ro command.",
+            )),
+            declared => Ok(!declared.unwrap_or(self.is_read_only_command)),
+        }
+    }
+}
+
+impl From<Limits> for lua::Limits {
+    fn from(limits: Limits) -> Self {
+        Self {
+            time: Duration::from_millis(limits.time_ms),
+            memory: usize::try_from(limits.memory).unwrap_or(usize::MAX),
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Scripts and functions. Their sources use tabs, because a space separates the arguments of a command.
+
+use serde_json::json;
+
+use super::*;
+use crate::members::Whole;
+
+const COUNT: &str = "return\tredis.call('incr',KEYS[1])";
+
+/// Returns the command that loads a function `f` with a constant result.
+fn load_function(result: u32) -> String {
+    format!(
+        "FUNCTION LOAD REPLACE #!lua\tname=l\nredis.register_function('f',function()return({result})end)"
+    )
+}
+
+/// Repeats an idempotent command until a leader has answered it.
+async fn settled(redis: &mut Redis, command: &str) -> String {
+    let poll = async {
+        loop {
+            let reply = redis.call(command).await;
+            if !reply.starts_with("-TRYAGAIN") && !reply.starts_with("-UNCONFIRMED") {
+                return reply;
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, poll).await.expect(command)
+}
+
+#[tokio::test]
+async fn scripts_run_in_pipelines_and_transactions_until_they_are_flushed() {
+    let (_server, mut redis) = start(config()).await;
+    let digest = ringwood_redis::script::digest(COUNT.as_bytes());
+    let call = format!("EVALSHA {digest} 1 n");
+    let exchanges = [
+        (&*call, "-NOSCRIPT"),
+        ("MULTI", "OK"),
+        (&format!("SCRIPT LOAD {COUNT}"), "QUEUED"),
+        (&call, "QUEUED"),
+        ("EXEC", &format!("[{digest} 1]")),
+        (&load_function(7), "l"),
+        ("FLUSHALL", "OK"),
+        (&call, "1"),
+        ("FCALL f 0", "7"),
+        ("SCRIPT FLUSH", "OK"),
+        (&call, "-NOSCRIPT"),
+        (&format!("EVAL {COUNT} 1 n"), "2"),
+        (&call, "3"),
+        ("FUNCTION DELETE l", "OK"),
+        ("FCALL f 0", "-ERR Function not found"),
+    ];
+    redis.expect(&exchanges).await;
+}
+
+#[tokio::test]
+async fn script_2_a_restarted_script_applies_once_and_a_stopped_one_never() {
+    let mut config = config();
+    (config.limits.script_bytes, config.limits.request_timeout) = (32 << 20, PATIENCE);
+    let (server, mut redis) = start(config).await;
+    let mut subscriber = Redis::connect(server.resp_address).await;
+    subscriber
+        .expect(&[("SUBSCRIBE c", "[subscribe c 1]")])
+        .await;
+    let script = "EVAL redis.call('publish','c',redis.call('incr','n'))\
+        local\ts='x'for\ti=1,ARGV[1]do\ts=s..s\tend\treturn#s 0";
+    let exchanges = [
+        (&*format!("{script} 22"), "4194304"),
+        (&format!("{script} 40"), "-ERR the script needed more than"),
+        (&format!("{script} 18"), "262144"),
+        ("GET n", "2"),
+        ("PUBLISH c end", "1"),
+    ];
+    redis.expect(&exchanges).await;
+    for message in ["1", "2", "end"] {
+        assert_eq!(subscriber.reply().await, format!("[message c {message}]"));
+    }
+}
+
+#[tokio::test]
+async fn endless_script_is_stopped_while_another_database_serves() {
+    let (server, mut redis) = start(config()).await;
+    let mut other = Redis::connect(server.resp_address).await;
+    other.expect(&[("SELECT 1", "OK"), ("INCR n", "1")]).await;
+    redis
+        .write(encode("EVAL redis.call('incr','n')while(true)do\tend 0"))
+        .await;
+    other.expect(&[("INCR n", "2")]).await;
+    let reply = redis.reply().await;
+    assert!(
+        reply.starts_with("-ERR the script ran") && reply.ends_with("not applied)"),
+        "{reply}"
+    );
+    redis.expect(&[("GET n", "nil")]).await;
+}
+
+#[tokio::test]
+async fn scripts_can_be_turned_off() {
+    let mut config = config();
+    config.limits.script_bytes = 0;
+    let (_server, mut redis) = start(config).await;
+    let off = "-NOPERM scripts are turned off";
+    redis
+        .expect(&[
+            ("INCR n", "1"),
+            ("EVAL return 0", off),
+            ("INCR n", "2"),
+            (&load_function(1), off),
+        ])
+        .await;
+}
+
+#[tokio::test]
+async fn script_stays_in_its_shard() {
+    let (server, mut redis) = start(config()).await;
+    let body = json!({"name": "s", "policy": {"mode": "strong", "shards": 8}});
+    Client::connect(server.address)
+        .await
+        .create_namespace(&body)
+        .await;
+    let exchanges = [
+        ("SELECT s", "OK"),
+        (&*format!("EVAL {COUNT} 1 n"), "1"),
+        (
+            "EVAL for\ti=1,20\tdo\tredis.pcall('incr',i)end 1 1",
+            "-ERR the script or program used a key of another shard",
+        ),
+        (
+            "EVAL return 12 a b c d e f g h i j k l",
+            "-ERR a script runs on one shard",
+        ),
+        (
+            "EVAL redis.call('flushdb') 1 n",
+            "-ERR 'flushdb' needs all shards",
+        ),
+        ("DBSIZE", "1"),
+    ];
+    redis.expect(&exchanges).await;
+}
+
+#[tokio::test]
+async fn loaded_code_works_through_every_node_after_its_loader_has_died() {
+    let mut nodes = Whole::three_with_shards(config(), config(), 1).await;
+    let mut loader = Redis::connect(nodes[0].resp_address).await;
+    let mut caller = Redis::connect(nodes[1].resp_address).await;
+    let digest = settled(&mut loader, "SCRIPT LOAD return(5)").await;
+    for version in 1..=2 {
+        assert_eq!(settled(&mut loader, &load_function(version)).await, "l");
+        assert_eq!(settled(&mut caller, "FCALL f 0").await, version.to_string());
+    }
+    nodes[0]
+        .until(|now| now["partitions_under_replicated"] == 0 && now["moves"] == 0)
+        .await;
+    drop(nodes.remove(0));
+    for node in &nodes {
+        let mut redis = Redis::connect(node.resp_address).await;
+        assert_eq!(
+            settled(&mut redis, &format!("EVALSHA {digest} 0")).await,
+            "5"
+        );
+        assert_eq!(settled(&mut redis, "FCALL f 0").await, "2");
+    }
+}

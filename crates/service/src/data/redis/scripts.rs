@@ -1,0 +1,238 @@
+//! Scripts on the receiving node: binds calls to their sources, runs `SCRIPT` and `FUNCTION`, and logs
+//! the commands that scripts have called.
+//!
+//! Each token scope has its own scripts and functions. All tokens without a scope share one set.
+
+mod registry;
+
+use bytes::Bytes;
+use ringwood_api::error::Code;
+use ringwood_protocol::topology::Feature;
+use ringwood_redis::command::args::Keyword;
+use ringwood_redis::command::{Command, Id, Spec};
+use ringwood_redis::resp::{Protocol, Reply};
+use ringwood_redis::script::{self, Caller, DIGEST_LEN, Ending, Libraries, Limits, Trail};
+use ringwood_redis::session::Database;
+use tokio::sync::Semaphore;
+use tokio::time::timeout_at;
+
+pub(super) use self::registry::Cache;
+use self::registry::Registry;
+use super::{Redis, access};
+use crate::auth::{Extent, Operation, Target, policy};
+use crate::context::RequestContext;
+use crate::error::{Result, ServiceError};
+use crate::gate::Gate;
+use crate::task::spawn_blocking;
+
+/// A script may use this fraction of the request timeout. The writes that wait behind it, and the
+/// error for its own client, then still arrive in time.
+const TIMEOUT_DIVISOR: u32 = 4;
+
+/// Bounds the threads and the memory with which this process checks new sources.
+static CHECKS: Semaphore = Semaphore::const_new(2);
+
+/// The scripts and functions of one caller, during one batch of commands.
+pub(super) struct Scripts<'a> {
+    context: &'a RequestContext<'a>,
+    registry: Registry<'a>,
+    caller: Caller,
+}
+
+impl<'a> Scripts<'a> {
+    /// Fails if scripts are off, or if a member is too old for them.
+    pub(super) fn open(
+        redis: Redis<'a>,
+        context: &'a RequestContext<'a>,
+        protocol: Protocol,
+    ) -> Result<Self> {
+        let memory = redis.backend.admission.limits.script_bytes as u64;
+        if memory == 0 {
+            let detail = "scripts are turned off on this node, because limits.script_bytes is 0";
+            return Err(ServiceError::new(Code::Forbidden, detail));
+        }
+        redis.backend.node.require(Feature::ExtendedRedis)?;
+        let time = context.deadline.timeout() / TIMEOUT_DIVISOR;
+        let prefix = context.principal().scope().map_or("", |scope| scope.prefix);
+        let caller = Caller {
+            prefix: Bytes::copy_from_slice(prefix.as_bytes()),
+            is_resp3: protocol == Protocol::Resp3,
+            is_audited: redis.gate.has_audit_log(),
+            limits: Limits {
+                time_ms: time.as_millis().try_into().unwrap_or(u64::MAX),
+                memory,
+            },
+        };
+        Ok(Self {
+            context,
+            registry: Registry::new(redis, context),
+            caller,
+        })
+    }
+
+    /// Binds `command` if it calls a script or a function that exists.
+    pub(super) async fn bind(&mut self, command: &mut Command) -> Result<()> {
+        if !script::is_call(command) || script::is_bound(command.args()) {
+            return Ok(());
+        }
+        let name = &command.args()[1];
+        let code = match command.spec().id {
+            Id::FCall | Id::FCallRo => self.registry.libraries().await?.find(name),
+            Id::EvalSha | Id::EvalShaRo => self.find(name).await?,
+            _ => {
+                let digest = script::digest(name);
+                self.registry.remember(&digest, name);
+                Some(script::Code {
+                    source: name.clone(),
+                    digest,
+                    function: None,
+                })
+            }
+        };
+        if let Some(code) = code {
+            script::bind(command, code, &self.caller);
+        }
+        Ok(())
+    }
+
+    /// Runs a subcommand of `SCRIPT` or `FUNCTION`.
+    pub(super) async fn manage(&mut self, command: &Command) -> Result<Reply> {
+        let (spec, args) = (command.spec(), &command.args()[2..]);
+        let is_mode = |mode: &Bytes| matches!(&*Keyword::new(mode), b"sync" | b"async");
+        let has_bad_mode = args.len() > 1 || !args.iter().all(is_mode);
+        Ok(match spec.id {
+            Id::ScriptLoad => self.load(args[0].clone()).await?,
+            Id::ScriptExists => {
+                let mut found = Vec::new();
+                for digest in args {
+                    found.push(self.find(digest).await?.is_some().into());
+                }
+                Reply::Array(found)
+            }
+            Id::ScriptFlush if has_bad_mode => {
+                Reply::error("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
+            }
+            Id::FunctionFlush if has_bad_mode => {
+                Reply::error("ERR FUNCTION FLUSH only supports SYNC|ASYNC option")
+            }
+            Id::ScriptFlush => self.registry.flush_scripts().await.map(|()| Reply::OK)?,
+            Id::FunctionFlush => self.registry.flush_libraries().await.map(|()| Reply::OK)?,
+            Id::ScriptKill | Id::FunctionKill => Reply::error(
+                "NOTBUSY No scripts to kill; a script stops by itself at its time limit.",
+            ),
+            Id::ScriptHelp | Id::FunctionHelp => {
+                let is_sibling =
+                    |other: &&Spec| other.name.starts_with(spec.name.trim_end_matches("help"));
+                let line = |other: &Spec| Reply::bulk(other.name.replace('|', " ").to_uppercase());
+                Spec::supported().filter(is_sibling).map(line).collect()
+            }
+            _ => self.manage_libraries(command).await?,
+        })
+    }
+
+    async fn find(&self, digest: &[u8]) -> Result<Option<script::Code>> {
+        if digest.len() != DIGEST_LEN {
+            return Ok(None);
+        }
+        let digest = String::from_utf8_lossy(digest).to_ascii_lowercase();
+        let source = self.registry.script(&digest).await?;
+        Ok(source.map(|source| script::Code {
+            source,
+            digest,
+            function: None,
+        }))
+    }
+
+    async fn load(&self, source: Bytes) -> Result<Reply> {
+        let (digest, limits, copy) = (script::digest(&source), self.caller.limits, source.clone());
+        if !self.registry.is_stored(&digest).await? {
+            if let Err(error) = self
+                .off_thread(move || script::check(&copy, limits))
+                .await?
+            {
+                return Ok(error.into());
+            }
+            // A reader needs `SCRIPT LOAD` for `EVALSHA_RO`, but must not use disk space.
+            if policy::decide_by_role(self.context.principal(), Operation::RedisWrite).is_ok() {
+                self.registry.store(&digest, source.clone()).await?;
+            }
+        }
+        self.registry.remember(&digest, &source);
+        Ok(Reply::bulk(digest))
+    }
+
+    async fn manage_libraries(&mut self, command: &Command) -> Result<Reply> {
+        loop {
+            let guard = match command.spec().writes() {
+                true => Some(self.registry.guard_libraries().await?),
+                false => None,
+            };
+            let before = self.registry.libraries().await?;
+            let (libraries, command, limits) = (
+                Libraries::clone(&before),
+                command.clone(),
+                self.caller.limits,
+            );
+            let (reply, after) = match self
+                .off_thread(move || libraries.apply(&command, limits))
+                .await?
+            {
+                Ok(applied) => applied,
+                Err(error) => return Ok(error.into()),
+            };
+            let Some(guard) = guard.filter(|_| after != *before) else {
+                return Ok(reply);
+            };
+            if self.registry.replace_libraries(&after, guard).await? {
+                return Ok(reply);
+            }
+        }
+    }
+
+    /// Runs the compiler or the body of a library on a blocking thread.
+    async fn off_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T> {
+        let Ok(Ok(permit)) = timeout_at(self.context.deadline.expires_at(), CHECKS.acquire()).await
+        else {
+            let detail = "too many scripts and libraries are being loaded; retry later";
+            return Err(ServiceError::new(Code::Overloaded, detail));
+        };
+        // The thread keeps the permit even if the client disconnects.
+        let done = spawn_blocking(move || (work(), permit)).await;
+        Ok(done.map_err(|_| ServiceError::unexpected_reply())?.0)
+    }
+}
+
+/// Moves the trail of a script from its `reply` into the audit log. Other replies have none.
+pub(super) fn log_calls(
+    gate: &Gate,
+    context: &RequestContext<'_>,
+    database: &Database,
+    reply: &mut Reply,
+) {
+    for used in Trail::detach(reply).unwrap_or_default() {
+        let Some(spec) = Spec::find(used.command.as_bytes()) else {
+            continue;
+        };
+        let extents = used.keys.iter().map(|(key, is_prefix)| match is_prefix {
+            true => Extent::Prefix(key),
+            false => Extent::Key(key),
+        });
+        let target = Target {
+            namespace: Some(database.namespace()),
+            ..access::named(spec)
+        };
+        let (target, operation) = (target.extents(extents), access::operation(spec));
+        if used.ending == Ending::Denied {
+            let error = ServiceError::new(Code::Forbidden, "the script may not run this command");
+            gate.log(context, Some(operation), &target, &error);
+        } else if let Ok(pass) = gate.begin(context, operation, &target) {
+            match used.ending {
+                Ending::Done => pass.record(None),
+                _ => pass.record_rejection(),
+            }
+        }
+    }
+}
